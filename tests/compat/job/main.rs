@@ -143,10 +143,13 @@ fn local_objects(dir: &str) -> ObjectStoreSink<String> {
     ObjectStoreSink::local(dir, "rows".parse().unwrap(), JsonLines::new()).build().unwrap()
 }
 
-fn bucket() -> ObjectStoreSink<String> {
+fn s3_store() -> AmazonS3Builder {
     let store = AmazonS3Builder::new().with_endpoint(variable("SERVER")).with_allow_http(true).with_bucket_name("lake");
-    let store = store.with_region("us-east-1").with_access_key_id("tester").with_secret_access_key("secret");
-    let sink = ObjectStoreSink::multipart(store.build().unwrap(), "rows".parse().unwrap(), JsonLines::new());
+    store.with_region("us-east-1").with_access_key_id("tester").with_secret_access_key("secret")
+}
+
+fn bucket() -> ObjectStoreSink<String> {
+    let sink = ObjectStoreSink::multipart(s3_store().build().unwrap(), "rows".parse().unwrap(), JsonLines::new());
     sink.prefix(&name()).build().unwrap()
 }
 

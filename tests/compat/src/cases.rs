@@ -68,11 +68,27 @@ const F88EB99: &[(Backend, &str, &[&str])] = &[
     (Backend::Commands, "named-budget", &["decided"]),
     (Backend::Commands, "named-replayed", &["decided"]),
 ];
+/// The jobs of fc7afd28, chosen in the same way.
+const FC7AFD28: &[(Backend, &str, &[&str])] = &[
+    (Backend::Local, "named-array", &["staged", "decided"]),
+    (Backend::Local, "named-arrays", &["decided"]),
+    (Backend::Local, "named-diskless-earlier-state", &["finished"]),
+    (Backend::Postgres, "named-remembered-deletes", &["applied"]),
+    (Backend::Postgres, "named-forgotten-deletes", &["applied"]),
+    (Backend::S3, "named-bucket", &["decided"]),
+    (Backend::Kafka, "named-as-written", &["decided"]),
+    (Backend::Kafka, "named-direct-kafka", &["prepared", "committed", "lost"]),
+    (Backend::Kafka, "named-diskless-direct-kafka", AROUND_COMMIT),
+    (Backend::Iceberg, "named-diskless-iceberg", &["decided"]),
+    (Backend::Iceberg, "named-diskless-iceberg-state", &["acked"]),
+    (Backend::Parquet, "named-parquet", &["decided"]),
+];
 
 /// The case and step of each job that runs on a backend.
 pub(crate) fn jobs(release: Release, backend: Backend) -> Vec<(&'static str, &'static str)> {
-    let cases: Vec<_> = if release == Release::Fifth {
-        F88EB99.iter().filter(|(own, ..)| *own == backend).map(|(_, case, steps)| (*case, steps.to_vec())).collect()
+    let cases: Vec<_> = if release >= Release::Fifth {
+        let listed = if release == Release::Fifth { F88EB99 } else { FC7AFD28 };
+        listed.iter().filter(|(own, ..)| *own == backend).map(|(_, case, steps)| (*case, steps.to_vec())).collect()
     } else {
         cases(release, backend).into_iter().map(|case| (case, steps(release, case))).collect()
     };

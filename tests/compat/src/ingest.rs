@@ -1,4 +1,4 @@
-//! The example `ingest`, whose later runs keep or widen the types of its Parquet columns.
+//! The example `ingest`, whose later runs keep or widen the types of its Parquet columns, and know its earlier inputs.
 
 use std::{
     fs::{self, File},
@@ -48,4 +48,37 @@ pub(crate) fn resume(programs: &Programs, dir: &Path) {
     let rejected = files(&dir.join("ingest/lake/_rejected"));
     let [letters] = &rejected[..] else { panic!("expected one file of dead letters, found {rejected:?}") };
     assert_eq!(serde_json::from_slice::<Value>(&fs::read(letters).unwrap()).unwrap()["content"], MISFIT);
+}
+
+fn load_inputs(programs: &Programs, dir: &Path, inputs: &[&str]) {
+    run(Command::new(programs.job.with_file_name("ingest")).args(inputs).arg("out").current_dir(dir.join("inputs")));
+}
+
+fn write_input(dir: &Path, name: &str, id: u32) {
+    let path = dir.join("inputs").join(name);
+    fs::create_dir_all(path.parent().unwrap()).unwrap();
+    fs::write(path, format!("id,note\n{id},x\n")).unwrap();
+}
+
+/// Loads two files and a directory, which get one job each.
+pub(crate) fn start_inputs(programs: &Programs, dir: &Path) {
+    for (name, id) in [("first.csv", 1), ("named/a.csv", 2), ("folder/a.csv", 3)] {
+        write_input(dir, name, id);
+    }
+    load_inputs(programs, dir, &["first.csv", "named/a.csv", "folder"]);
+    assert!(dir.join("inputs/out/_ingest-inputs").exists());
+}
+
+/// Names the inputs in another order, so that only the stored list gives each its job.
+pub(crate) fn resume_inputs(programs: &Programs, dir: &Path) {
+    write_input(dir, "named/b.csv", 4);
+    write_input(dir, "folder/b.csv", 5);
+    load_inputs(programs, dir, &["folder", "named", "first.csv"]);
+
+    let mut output = files(&dir.join("inputs/out"));
+    output.retain(|path| path.extension().is_some_and(|extension| extension == "jsonl"));
+    let text: String = output.iter().map(|path| fs::read_to_string(path).unwrap()).collect();
+    let mut rows: Vec<_> = text.lines().collect();
+    rows.sort_unstable();
+    assert_eq!(rows, Vec::from_iter((1..=5).map(|id| format!(r#"{{"id":"{id}","note":"x"}}"#))));
 }

@@ -5,6 +5,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use serde_json::json;
+
 use crate::job::{Job, files, lines};
 
 const EARTHQUAKES: &str = include_str!("../../../examples/data/earthquakes.csv");
@@ -33,6 +35,16 @@ pub(crate) fn write_inbox(dir: &Path) {
     }
 }
 
+/// Writes the rows as one indented JSON array, and again as a directory of arrays.
+pub(crate) fn write_arrays(dir: &Path) {
+    let objects: Vec<_> = rows(dir).iter().map(|row| json!({"line": row})).collect();
+    fs::write(dir.join("array.json"), serde_json::to_vec_pretty(&objects).unwrap()).unwrap();
+    fs::create_dir(dir.join("arrays")).unwrap();
+    for (number, objects) in objects.chunks(4).enumerate() {
+        fs::write(dir.join(format!("arrays/{number:05}.json")), serde_json::to_vec_pretty(objects).unwrap()).unwrap();
+    }
+}
+
 pub(crate) fn last_in_inbox(dir: &Path) -> PathBuf {
     files(&dir.join("inbox")).pop().unwrap()
 }
@@ -52,6 +64,7 @@ pub(crate) fn expected(dir: &Path, job: &Job) -> (Vec<String>, Vec<String>) {
     match job.kind() {
         "replayed" => return ([&accepted[..], &accepted].concat(), [&rejected[..], &rejected].concat()),
         "timer" => accepted.push(format!("{} rows", accepted.len())),
+        "forgotten-deletes" => accepted.push("deleted".to_owned()),
         _ => {}
     }
     if job.kind().ends_with("-state") || job.kind() == "hold" {

@@ -5,7 +5,7 @@ use std::{fs, os::unix::process::ExitStatusExt as _, path::Path, process::Comman
 use ratified_tests::process::copy_dir;
 
 use crate::{
-    Api, Backend, Programs, Scenario, avro, cases, cdc, etcd, ingest, input,
+    Api, Backend, Programs, Release, Scenario, avro, cases, cdc, etcd, ingest, input,
     job::{self, Job},
     postgres,
     process::{Coordinator, Process, ratifyd, run},
@@ -41,6 +41,10 @@ impl Scenario {
                     server.create_topic("avro", 1, &[("retention.ms", "-1")]);
                     fill("named-fill-avro");
                 }
+                if self.has_kind("as-written") {
+                    server.create_topic("avro", 1, &[("retention.ms", "-1")]);
+                    fill("named-fill-documents");
+                }
                 if self.has_kind("shared") {
                     server.create_topic("shared", TRANSACTIONS as u32, &[("retention.ms", "-1")]);
                     fill("named-fill-shared");
@@ -56,7 +60,11 @@ impl Scenario {
             Server::None if self.backend == Backend::Parquet => {
                 python::write_parquet(dir, self.batch());
                 ingest::start(programs, dir);
+                if self.release >= Release::Sixth {
+                    ingest::start_inputs(programs, dir);
+                }
             }
+            Server::S3(server) if self.has_kind("bucket") => server.move_in(dir, "inbox"),
             Server::None | Server::S3(_) | Server::Nats(_) | Server::Iceberg(_) => {}
         }
     }
@@ -121,7 +129,8 @@ impl Scenario {
             assert!(output.len() + letters.len() < 2 * self.batch(), "{name} has applied its decided commit");
             assert!(!job.is_named() || !job.files("rejects/.staged").is_empty(), "{name} has staged no dead letter");
             assert!(job.kind() != "large-state" || !job.files("state").is_empty(), "{name} has no state snapshot");
-            assert!(job.kind() != "directory" || !job.files("files").is_empty(), "{name} has no index page");
+            let has_index = ["bucket", "directory"].contains(&job.kind());
+            assert!(!has_index || !job.files("files").is_empty(), "{name} has no index page");
             assert!(job.kind() != "hold" || !job.hold_expiries().is_empty(), "{name} has no hold");
         }
     }
@@ -155,7 +164,7 @@ async fn complete(job: &Job, command: impl Fn() -> Command) {
     match job.kind() {
         "gap" => drop(run(command().env("COMMAND", "accept"))),
         // The destination returns to the first commit.
-        "restored" => {
+        "restored" | "earlier-state" => {
             expect_kill(job, command().env("FIRST_START", "1").env("KILL_AT", "acked").env("KILL_SKIP", "0")).await;
             let backup = job.dir.with_extension("backup");
             copy_dir(&job.dir, &backup);

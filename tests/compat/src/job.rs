@@ -58,10 +58,13 @@ impl Job {
             "delta",
             "direct-deletes",
             "external-iceberg",
+            "forgotten-deletes",
             "iceberg",
+            "iceberg-state",
             "partitioned-files",
             "partitioned-objects",
             "redrive",
+            "remembered-deletes",
             "shared",
         ];
         !unordered.contains(&self.kind()) && self.step != "rejected"
@@ -172,6 +175,9 @@ pub(crate) async fn outputs(jobs: impl Iterator<Item = &Job>, server: &Server, p
                 Server::Postgres(server) | Server::Cdc(server),
             ) => lines(&server.sql(&format!("SELECT line FROM output WHERE job = '{name}' ORDER BY id"))),
             ("direct-deletes", Server::Cdc(server)) => lines(&server.sql("SELECT line FROM versioned")),
+            ("remembered-deletes" | "forgotten-deletes", Server::Postgres(server)) => lines(
+                &server.sql(&format!("SELECT split_part(line, '|', 2) FROM versioned WHERE line LIKE '{name}|%'")),
+            ),
             ("mirror" | "migration", Server::Cdc(server)) => {
                 lines(&cdc::in_mirror(server, &format!("SELECT line FROM {} ORDER BY id", job.identifier())))
             }
@@ -212,7 +218,9 @@ fn table_rows(tool: &mut Option<TableTool>, format: &str, table: Value) -> Vec<S
 
 fn is_staged(path: &Path) -> bool {
     let has = |name| path.iter().any(|part| part == name);
-    has(".staged") || has("spool") || (has("_ratified") && !["receipts", "claims", ".claims"].into_iter().any(has))
+    has(".staged")
+        || has("spool")
+        || (has("_ratified") && !["receipts", "claims", ".claims", "state"].into_iter().any(has))
 }
 
 /// The files below a directory, in order.

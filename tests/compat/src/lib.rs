@@ -44,11 +44,13 @@ pub enum Release {
     Fourth,
     /// Commit f88eb99, version 0.4.0.
     Fifth,
+    /// Commit fc7afd28, version 0.5.0.
+    Sixth,
 }
 
 impl Release {
     /// Every earlier release, oldest first.
-    pub const ALL: [Self; 5] = [Self::First, Self::Second, Self::Third, Self::Fourth, Self::Fifth];
+    pub const ALL: [Self; 6] = [Self::First, Self::Second, Self::Third, Self::Fourth, Self::Fifth, Self::Sixth];
 
     /// The release's commit.
     pub fn commit(self) -> &'static str {
@@ -58,6 +60,7 @@ impl Release {
             Self::Third => "6a97d1f",
             Self::Fourth => "e223ad2",
             Self::Fifth => "f88eb99",
+            Self::Sixth => "fc7afd28",
         }
     }
 
@@ -75,6 +78,7 @@ impl Release {
                 &[Local, Postgres, S3, Kafka, Nats, Etcd, Cdc, Delta, Iceberg, Pulsar, Sqlite, Parquet, Commands]
             }
             Self::Fifth => &[Local, Postgres, PostgresStore, S3, Kafka, Cdc, Delta, Pulsar, Sqlite, Parquet, Commands],
+            Self::Sixth => &[Local, Postgres, S3, Kafka, Iceberg, Parquet],
         }
     }
 

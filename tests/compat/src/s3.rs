@@ -5,7 +5,9 @@
 
 use std::{
     collections::BTreeMap,
+    fs,
     net::SocketAddr,
+    path::Path,
     sync::{Arc, Mutex},
 };
 
@@ -14,6 +16,8 @@ use ratified_servers::{
     proxy::{self, HttpProxy, Response},
 };
 use serde::{Deserialize, Serialize};
+
+use crate::job::files;
 
 /// A request as fixtures store it.
 #[derive(Serialize, Deserialize)]
@@ -58,6 +62,16 @@ impl S3 {
             let body = self.recorder.succeed(&request);
             self.recorder.upload_ids.lock().unwrap().extend(old_id.zip(elements(&body, "UploadId").pop()));
         }
+    }
+
+    /// Moves a folder of `dir` into the bucket.
+    pub(crate) fn move_in(&self, dir: &Path, folder: &str) {
+        for file in files(&dir.join(folder)) {
+            let uri = format!("/lake/{}", file.strip_prefix(dir).unwrap().display());
+            let request = proxy::Request::new("PUT", &uri, fs::read_to_string(file).unwrap().as_str());
+            assert_eq!(self.recorder.record(request).status, 200, "{uri}");
+        }
+        fs::remove_dir_all(dir.join(folder)).unwrap();
     }
 
     /// Returns the keys under a prefix, in order.

@@ -30,8 +30,11 @@ impl Scenario {
         let scenario = Self { release, backend, server: Server::start(backend).await, dir: TempDir::new().unwrap() };
         let dir = scenario.dir.path();
         input::write(dir, rows);
-        if scenario.has_kind("directory") {
+        if scenario.has_kind("directory") || scenario.has_kind("bucket") {
             input::write_inbox(dir);
+        }
+        if scenario.has_kind("array") {
+            input::write_arrays(dir);
         }
         // Records from before a restart or a move are in tables or map cells; later ones are in the journal or log.
         let first = Coordinator::start(&programs.ratifyd, &dir.join("data"), &[]).await;
@@ -103,6 +106,9 @@ impl Scenario {
         coordinator.stop().await;
         if self.backend == Backend::Parquet {
             ingest::resume(programs, dir);
+            if self.release >= Release::Sixth {
+                ingest::resume_inputs(programs, dir);
+            }
         }
         if self.has_backup() {
             records::compare_backup(&programs.ratifyd, dir).await;

@@ -16,12 +16,15 @@ use crate::{
 
 impl Scenario {
     /// Freezes a job of `old` at each step of a direct commit, lets `new` take over, and continues the old process. Then
-    /// starts `old` again, on the same coordinator and on an empty one. On Kafka, it must reject the new
-    /// marker. Returns the number of jobs.
+    /// starts `old` again, on the same coordinator and on an empty one. On Kafka, a release before 0.5.0 must
+    /// reject the new marker. Returns the number of jobs.
     ///
     /// # Panics
     /// If a row or dead letter is lost or duplicated, or a process that was replaced keeps writing.
     pub async fn take_over(release: Release, backend: Backend, old: &Programs, new: &Programs) -> usize {
+        let reads_new_markers = release >= Release::Sixth;
+        // Later releases have fixtures of only a few direct commits.
+        let release = release.min(Release::Fifth);
         let scenario = Self { release, backend, server: Server::start(backend).await, dir: TempDir::new().unwrap() };
         let dir = scenario.dir.path();
         input::write(dir, usize::MAX);
@@ -38,7 +41,7 @@ impl Scenario {
                 command
             };
             replace(job, &coordinator, command(old, &coordinator, "old"), command(new, &coordinator, "new")).await;
-            if backend == Backend::Kafka {
+            if backend == Backend::Kafka && !reads_new_markers {
                 expect_stop(&mut command(old, &coordinator, "old"), "version 2").await;
                 Process::start(&mut command(new, &coordinator, "new")).succeeds().await;
                 continue;

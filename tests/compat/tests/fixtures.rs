@@ -96,6 +96,16 @@ mod local {
     async fn redrives_seeks_and_budgets_of_f88eb99_still_apply() {
         assert_eq!(resume(Release::Fifth, Backend::Commands).await, 3);
     }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn json_arrays_and_earlier_snapshots_of_fc7afd28_resume() {
+        assert_eq!(resume(Release::Sixth, Backend::Local).await, 4);
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn ingest_keeps_the_inputs_of_fc7afd28() {
+        assert_eq!(resume(Release::Sixth, Backend::Parquet).await, 1);
+    }
 }
 
 mod postgres {
@@ -155,6 +165,11 @@ mod postgres {
     async fn direct_commits_and_mirrors_of_f88eb99_on_postgres15_finish_exactly_once() {
         assert_eq!(resume(Release::Fifth, Backend::Cdc).await, 15);
     }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn jobs_of_fc7afd28_remember_deletes_as_they_chose() {
+        assert_eq!(resume(Release::Sixth, Backend::Postgres).await, 2);
+    }
 }
 
 mod s3 {
@@ -189,6 +204,11 @@ mod s3 {
     async fn killed_jobs_of_f88eb99_finish_exactly_once() {
         assert_eq!(resume(Release::Fifth, Backend::S3).await, 6);
     }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn a_bucket_source_of_fc7afd28_finishes_exactly_once() {
+        assert_eq!(resume(Release::Sixth, Backend::S3).await, 1);
+    }
 }
 
 mod kafka {
@@ -217,6 +237,11 @@ mod kafka {
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
     async fn killed_jobs_of_f88eb99_finish_exactly_once() {
         assert_eq!(resume(Release::Fifth, Backend::Kafka).await, 13);
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn killed_jobs_of_fc7afd28_finish_exactly_once() {
+        assert_eq!(resume(Release::Sixth, Backend::Kafka).await, 6);
     }
 }
 
@@ -309,5 +334,10 @@ mod lake {
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
     async fn killed_delta_jobs_of_f88eb99_finish_exactly_once() {
         assert_eq!(resume(Release::Fifth, Backend::Delta).await, 6);
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn iceberg_jobs_of_fc7afd28_without_a_disk_finish_exactly_once() {
+        assert_eq!(resume(Release::Sixth, Backend::Iceberg).await, 2);
     }
 }

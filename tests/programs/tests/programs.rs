@@ -73,6 +73,22 @@ fn the_timer_test_tools_and_own_loop_of_f88eb99_work() {
     assert_eq!(squares, Vec::from_iter((0..400).map(|n| n * n)));
 }
 
+#[test]
+fn the_bucket_plain_quotes_and_receipts_of_fc7afd28_work() {
+    let dir = tempdir().unwrap();
+    run_embedded(env!("CARGO_BIN_EXE_features-fc7afd28"), &[], &dir, &[]);
+    let output = String::from_utf8(files(&dir, "out").concat()).unwrap();
+    let mut rows: Vec<_> = output.lines().collect();
+    rows.sort_unstable();
+    let expected = [
+        r#"{"id":1,"note":"a"}"#,
+        r#"{"id":2,"note":"b"}"#,
+        r#"{"id":3,"note":"\"Go\" on"}"#,
+        r#"{"id":4,"note":"sent"}"#,
+    ];
+    assert_eq!(rows, expected);
+}
+
 mod pulsar {
     use ratified_servers::Pulsar;
     use serde_json::json;
@@ -226,6 +242,20 @@ mod postgres {
         assert_eq!(server.sql("SELECT * FROM orders ORDER BY id"), "1|a|5\n3|c|6");
         let letter: serde_json::Value = serde_json::from_slice(&files(&dir, "rejects").concat()).unwrap();
         assert_eq!(letter["content"], "2,b,-1");
+    }
+
+    #[test]
+    fn the_readme_job_of_fc7afd28_takes_its_name_in_a_command() {
+        let (dir, server) = (tempdir().unwrap(), Postgres::start());
+        let url = server.url();
+        let job =
+            |arguments| run_embedded(env!("CARGO_BIN_EXE_readme-fc7afd28"), arguments, &dir, &[("DATABASE_URL", &url)]);
+        server.sql("CREATE TABLE orders (id bigint, customer text, cents bigint)");
+        fs::write(dir.path().join("orders.csv"), "id,customer,cents\n1,a,5\n2,b,many\n").unwrap();
+        job(&[]);
+        job(&["--job", "orders", "seek", "--to", "start", "--yes"]);
+        job(&[]);
+        assert_eq!(server.sql("SELECT * FROM orders"), "1|a|5\n1|a|5");
     }
 
     #[test]

@@ -2,7 +2,7 @@
 //!
 //! * `compat generate DIR [NAME...]` writes the fixtures that do not exist yet, or only those of them that are named.
 //! * `compat campaign DIR` upgrades interrupted jobs and a live cluster, using the whole earthquake data.
-//! * `compat takeover DIR [RELEASE...]` replaces running jobs of 0.3.0 and 0.4.0 that commit directly, and starts the old program again.
+//! * `compat takeover DIR [RELEASE...]` replaces running jobs of 0.3.0 and later that commit directly, and starts the old program again.
 
 use std::{env, error::Error, io, path::Path};
 
@@ -28,7 +28,7 @@ fn current() -> io::Result<Programs> {
 }
 
 async fn take_over(dir: &Path, commits: &[String], new: &Programs) {
-    for release in [Release::Fourth, Release::Fifth] {
+    for release in [Release::Fourth, Release::Fifth, Release::Sixth] {
         let commit = release.commit();
         if !commits.is_empty() && !commits.iter().any(|named| named == commit) {
             continue;

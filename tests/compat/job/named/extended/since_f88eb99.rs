@@ -1,6 +1,7 @@
 //! The jobs that store the formats which release f88eb99 added.
 
 mod identified;
+mod since_fc7afd28;
 
 use std::time::Duration;
 
@@ -39,7 +40,7 @@ pub(super) async fn run(case: &str) {
             let sink = SqliteSink::open("out.db", "output", |row: &String| vec![row.clone().into()]).unwrap();
             finish(lines().sink(Direct::new(Identified(sink)))).await;
         }
-        "fill-avro" => fill_avro().await,
+        "fill-avro" => fill_avro(&[0]).await,
         "avro" | "avro-state" => {
             let registry = SchemaRegistry::new(&variable("REGISTRY")).unwrap();
             let source = KafkaSource::new(brokers(), "avro", &name()).unwrap().until_end();
@@ -54,13 +55,13 @@ pub(super) async fn run(case: &str) {
             let row = |change: &Change| line(&change.after().unwrap().deserialize().unwrap());
             finish(numbered(rows_of(changes(), row), 1).sink(files())).await;
         }
-        other => panic!("unknown case named-{other}"),
+        other => since_fc7afd28::run(other).await,
     }
 }
 
 /// The jobs of a scenario share tables and topics, so a first start must be declared.
 pub(super) fn without_disk<J: JobSource, S: TwoPhaseSink>(job: JobBuilder<J, S>) -> JobBuilder<J, S> {
-    job.state_in_destination().durable_dir(".").first_start(is_first_start())
+    job.state_in_destination().durable_dir(".").durable_dir(variable("WAREHOUSE")).first_start(is_first_start())
 }
 
 /// In 0.4.0, reading a missing JSON document into a `Value` gives the job's snapshots format 4.
@@ -104,16 +105,16 @@ async fn delete_and_upsert() {
     finish(lines().flat_map(changes).sink(sink.build().unwrap())).await;
 }
 
-/// Writes each row with schema 1 of `src/avro.rs`.
-async fn fill_avro() {
-    let record = |row: String| {
+/// Writes each row with schema 1 of `src/avro.rs`, and with this encoded document.
+async fn fill_avro(document: &'static [u8]) {
+    let record = move |row: String| {
         let mut bytes = vec![0, 0, 0, 0, 1];
         let mut length = 2 * row.len();
         while length >= 0x80 {
             bytes.push(length as u8 | 0x80);
             length >>= 7;
         }
-        KafkaRecord::new("avro", [&bytes[..], &[length as u8], row.as_bytes(), &[0]].concat())
+        KafkaRecord::new("avro", [&bytes[..], &[length as u8], row.as_bytes(), document].concat())
     };
     let sink = KafkaSink::builder(brokers(), ["avro"]).build().unwrap();
     finish(Job::named(name()).source(LineSource::new(INPUT)).map(record).sink(sink)).await;
