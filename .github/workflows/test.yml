@@ -59,6 +59,14 @@ jobs:
           rustup default "$version"
       # With micromamba, scripts/test installs prebuilt servers and tools from conda-forge.
       - uses: mamba-org/setup-micromamba@v2
+      # Only a push to main saves the dependencies' builds. The campaigns and pull requests reuse them.
+      - uses: Swatinem/rust-cache@v2
+        with:
+          shared-key: test
+          save-if: ${{ github.event_name == 'push' }}
+          cache-directories: /root/.m2/repository
       - run: |
           git config --global --add safe.directory "$PWD"
           ${{ matrix.command }}
+      - name: Keep installed servers and tools out of the cache
+        run: find target -mindepth 1 -maxdepth 1 -type d ! -name debug -exec rm -rf {} +

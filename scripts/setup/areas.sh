@@ -21,9 +21,14 @@ QUICK_TESTS="($CORE_TESTS) - package(ratified-postgres) - test(/postgres::|full_
 # Cargo's arguments for the two builds of CI. tests/features explains why there are two. Each has its own kill matrix.
 CORE=("${CORE_PACKAGES[@]/#/--package=}" --package=ratified-crash --package=ratified-features
   --features=ratified/topic --features=ratified-crash/postgres --locked)
-CONNECTOR_FEATURES=(ratified-features/connectors ratified-crash/connectors ingest/parquet ingest/s3 outbox/nats relay/nats)
-WORKSPACE=(--workspace "${CONNECTOR_FEATURES[@]/#/--features=}" --locked)
-REST=("${WORKSPACE[@]}" "${CORE_PACKAGES[@]/#/--exclude=}")
+CONNECTOR_FEATURES=(ratified-features/connectors ratified-crash/connectors ingest/parquet ingest/s3 outbox/nats)
+EVERYTHING=(--workspace "${CONNECTOR_FEATURES[@]/#/--features=}" --locked)
+BENCHMARKS=(ratified-bench ratified-compare ratified-loads)
+WORKSPACE=("${EVERYTHING[@]}" "${BENCHMARKS[@]/#/--exclude=}")
+# CI only lints the frozen programs, and the demos that repeat the kill matrix. Their areas and `scripts/test long` run them.
+LINTED_ONLY=(ratified-programs orders timely-sink relay kafka-relay pulsar-relay)
+TESTED=("${WORKSPACE[@]}" "${LINTED_ONLY[@]/#/--exclude=}")
+REST=("${TESTED[@]}" "${CORE_PACKAGES[@]/#/--exclude=}")
 
 AREAS=(driver files postgres cdc kafka pulsar object-store delta iceberg topics coordinator processes simulation
   compat examples values harness manual)
@@ -121,7 +126,7 @@ resolved_features() {
 
 # Every package is in an area, no area rebuilds a dependency with other features, and small selections stay small.
 check_areas() {
-  local BUILD area core rest shared different covered=(ratified-features)
+  local BUILD area core rest shared different covered=(ratified-features "${BENCHMARKS[@]}")
   core="$(resolved_features "${CORE[@]}")"
   rest="$(resolved_features "${WORKSPACE[@]}")"
   for area in "${AREAS[@]}"; do

@@ -10,9 +10,6 @@ use anyhow::{Context as _, Result, ensure};
 use ratified_servers::launcher::Launcher;
 use tempfile::TempDir;
 
-/// The measured packages of the benchmarks' workspace. The others are in the main workspace.
-const BENCHMARK_PACKAGES: [&str; 2] = ["ratified-bench", "ratified-loads"];
-
 /// The root of the repository.
 pub fn workspace() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..")
@@ -38,9 +35,6 @@ pub fn release_bin(package: &str, bin: &str, features: &[&str]) -> Result<PathBu
     }
     let mut cargo = Command::new(env!("CARGO"));
     cargo.args(["build", "--release", "-p", package, "--bin", bin, "--features", &features.join(",")]);
-    if BENCHMARK_PACKAGES.contains(&package) {
-        cargo.args(["--manifest-path", "tests/bench/Cargo.toml"]);
-    }
     cargo.arg("--target-dir").arg(target_dir());
     output(cargo.current_dir(workspace()).stderr(Stdio::inherit()))?;
     Ok(target_dir().join("release").join(bin))
