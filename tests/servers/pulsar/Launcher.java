@@ -24,6 +24,7 @@ public class Launcher {
       if (args[4].equals("standalone")) {
         PulsarStandaloneStarter standalone = new PulsarStandaloneStarter(rest);
         standalone.start();
+        DroppingHandler.install(standalone);
         // A standalone broker tells clients to reach every other broker through itself, although it is no proxy.
         standalone.getConfig().setRunningStandalone(zookeeper == 0);
       } else {

@@ -120,6 +120,10 @@ class Tool {
       case "abort":
         transaction.abort().get();
         return true;
+      case "drop_next_end":
+        return DroppingHandler.ARMED.add(request.get("topic").asText());
+      case "dropped_ends":
+        return DroppingHandler.DROPPED;
       case "token":
         Date expiry = new Date(System.currentTimeMillis() + 1000 * request.get("seconds").asLong());
         byte[] secret = request.get("secret").binaryValue();

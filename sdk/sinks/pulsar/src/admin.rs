@@ -1,13 +1,14 @@
 //! The admin API, for the settings and statistics that the binary protocol lacks.
 
-use std::sync::{
-    OnceLock,
-    atomic::{AtomicBool, Ordering::Relaxed},
-};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
+use bytes::Bytes;
 use magnetar_proto::pb::ServerError;
 use ratified_runtime::author;
-use reqwest::{Method, StatusCode, header::LOCATION};
+use reqwest::{
+    Method, StatusCode,
+    header::{HeaderMap, LOCATION},
+};
 use serde::Deserialize;
 use serde_json::Value;
 use tokio::sync::OnceCell;
@@ -28,13 +29,14 @@ pub(crate) struct Admin {
     http: OnceCell<reqwest::Client>,
     /// Whether the job does without an API that it has never reached.
     is_optional: AtomicBool,
-    is_present: OnceLock<bool>,
+    has_responded: AtomicBool,
+    has_failed: AtomicBool,
 }
 
 #[derive(Debug)]
-pub(crate) enum Response {
+pub(crate) enum Response<T = Value> {
     /// Null for an empty body.
-    Found(Value),
+    Found(T),
     Missing,
     /// The role lacks the permission, the broker lacks the feature, or the job has no access to the API.
     Forbidden,
@@ -115,7 +117,13 @@ fn is_temporary(method: &Method, status: StatusCode) -> bool {
 
 impl Admin {
     pub(crate) fn new(pulsar: Pulsar) -> Self {
-        Self { pulsar, http: OnceCell::new(), is_optional: AtomicBool::new(false), is_present: OnceLock::new() }
+        Self {
+            pulsar,
+            http: OnceCell::new(),
+            is_optional: AtomicBool::new(false),
+            has_responded: AtomicBool::new(false),
+            has_failed: AtomicBool::new(false),
+        }
     }
 
     /// Lets every request be [forbidden](Response::Forbidden) if the first cannot connect.
@@ -124,23 +132,58 @@ impl Admin {
     }
 
     pub(crate) fn is_absent(&self) -> bool {
-        self.is_present.get() == Some(&false)
+        self.has_failed.load(Relaxed) && !self.has_responded.load(Relaxed)
+    }
+
+    /// Uses an absent API again if it responds now.
+    pub(crate) async fn probe(&self) {
+        if self.is_absent() {
+            let _ = self.attempt(&Method::GET, "v2/brokers/ready", None).await;
+        }
     }
 
     pub(crate) async fn call(&self, method: Method, path: &str) -> Result<Response> {
         self.send(method, path, None).await
     }
 
-    /// Retries until the timeout if a broker responds with a temporary error.
     pub(crate) async fn send(&self, method: Method, path: &str, body: Option<Value>) -> Result<Response> {
+        self.json(method, &format!("v2/{path}"), body).await
+    }
+
+    /// Reads a path of the API for transactions.
+    pub(crate) async fn transactions(&self, path: &str) -> Result<Response> {
+        self.json(Method::GET, &format!("v3/transactions/{path}"), None).await
+    }
+
+    /// The metadata and the uncompressed payload of an entry, whether or not it has committed.
+    pub(crate) async fn entry(&self, partition: &Topic, id: EntryId) -> Result<Response<(HeaderMap, Bytes)>> {
+        self.request(&Method::GET, &format!("v2/{}/ledger/{}/entry/{}", partition.path(), id.0, id.1), None).await
+    }
+
+    async fn json(&self, method: Method, path: &str, body: Option<Value>) -> Result<Response> {
+        match self.request(&method, path, body.as_ref()).await? {
+            Response::Found((_, body)) if body.is_empty() => Ok(Response::Found(Value::Null)),
+            Response::Found((_, body)) => serde_json::from_slice(&body).map(Response::Found).map_err(|_| {
+                Error::Permanent(format!(
+                    "{method} admin/{path} at {} returned no JSON; check the admin URL",
+                    self.pulsar.admin
+                ))
+            }),
+            Response::Missing => Ok(Response::Missing),
+            Response::Forbidden => Ok(Response::Forbidden),
+        }
+    }
+
+    /// Retries until the timeout if a broker responds with a temporary error.
+    async fn request(&self, method: &Method, path: &str, body: Option<&Value>) -> Result<Response<(HeaderMap, Bytes)>> {
         if self.is_absent() {
             return Ok(Response::Forbidden);
         }
-        retrying(self.pulsar.timeout, || self.attempt(&method, path, body.as_ref())).await
+        retrying(self.pulsar.timeout, || self.attempt(method, path, body)).await
     }
 
     /// Follows redirects to the broker that owns a topic.
-    async fn attempt(&self, method: &Method, path: &str, body: Option<&Value>) -> Result<Response> {
+    async fn attempt(&self, method: &Method, path: &str, body: Option<&Value>) -> Result<Response<(HeaderMap, Bytes)>> {
         let (base, permanent) =
             (self.pulsar.admin.as_str().trim_end_matches('/'), |why: &dyn ToString| Error::Permanent(why.to_string()));
         let http = self
@@ -155,7 +198,7 @@ impl Admin {
                 causes.last().unwrap_or(&error)
             ))
         };
-        let mut url = format!("{base}/admin/v2/{path}");
+        let mut url = format!("{base}/admin/{path}");
         for _ in 0..MAX_REDIRECTS {
             let request = http
                 .request(method.clone(), &url)
@@ -165,13 +208,15 @@ impl Admin {
             let request = body.iter().fold(request, |request, body| request.body(body.to_string()));
             let response = match request.send().await {
                 Ok(response) => response,
-                Err(error) if self.is_optional.load(Relaxed) && !self.is_present.get_or_init(|| false) => {
-                    tracing::warn!("{}; continuing without it", unavailable(error));
+                Err(error) if self.is_optional.load(Relaxed) && !self.has_responded.load(Relaxed) => {
+                    if !self.has_failed.swap(true, Relaxed) {
+                        tracing::warn!("{}; continuing without it", unavailable(error));
+                    }
                     return Ok(Response::Forbidden);
                 }
                 Err(error) => return Err(unavailable(error)),
             };
-            self.is_present.get_or_init(|| true);
+            self.has_responded.store(true, Relaxed);
             let status = response.status();
             if let Some(target) = response.headers().get(LOCATION).filter(|_| status.is_redirection()) {
                 let target =
@@ -183,18 +228,16 @@ impl Admin {
                     .clone_into(&mut url);
                 continue;
             }
+            let headers = response.headers().clone();
             let body = response.bytes().await.map_err(unavailable)?;
             let failed = || {
                 format!(
-                    "{method} {base}/admin/v2/{path} returned {status}: {:.300}",
+                    "{method} {base}/admin/{path} returned {status}: {:.300}",
                     String::from_utf8_lossy(&body).escape_debug().to_string()
                 )
             };
             return match status {
-                _ if status.is_success() && body.is_empty() => Ok(Response::Found(Value::Null)),
-                _ if status.is_success() => serde_json::from_slice(&body)
-                    .map(Response::Found)
-                    .map_err(|_| Error::Permanent(failed() + "; check the admin URL")),
+                _ if status.is_success() => Ok(Response::Found((headers, body))),
                 StatusCode::NOT_FOUND => Ok(Response::Missing),
                 StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN | StatusCode::METHOD_NOT_ALLOWED => {
                     Ok(Response::Forbidden)

@@ -97,6 +97,12 @@ impl EntryId {
     pub(crate) const EARLIEST: Self = Self(-1, -1);
     pub(crate) const LATEST: Self = Self(i64::MAX, i64::MAX);
 
+    /// Parses `ledger:entry`.
+    pub(crate) fn parse(text: &str) -> Option<Self> {
+        let (ledger, entry) = text.split_once(':')?;
+        Some(Self(ledger.parse().ok()?, entry.parse().ok()?))
+    }
+
     pub(crate) const fn previous(self) -> Self {
         Self(self.0, self.1.saturating_sub(1))
     }

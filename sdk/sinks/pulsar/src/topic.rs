@@ -6,7 +6,7 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use ratified_runtime::Cause;
 
 /// A persistent topic, or one partition.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) struct Topic {
     /// `tenant/namespace`.
     pub(crate) namespace: String,
@@ -31,8 +31,11 @@ impl Topic {
 
     /// The partitions of a topic that has this many. A topic with 0 is its own only partition.
     pub(crate) fn partitions(&self, count: u32) -> Vec<Self> {
-        let partition = |index| Self { name: format!("{}-partition-{index}", self.name), ..self.clone() };
-        if count == 0 { vec![self.clone()] } else { (0..count).map(partition).collect() }
+        if count == 0 { vec![self.clone()] } else { (0..count as usize).map(|index| self.partition(index)).collect() }
+    }
+
+    pub(crate) fn partition(&self, index: usize) -> Self {
+        Self { name: format!("{}-partition-{index}", self.name), ..self.clone() }
     }
 
     /// The topic that this partition belongs to, or this topic. Policies are set on it.
@@ -43,7 +46,12 @@ impl Topic {
 
     /// The path in the admin API.
     pub(crate) fn path(&self) -> String {
-        format!("persistent/{}/{}", self.namespace, utf8_percent_encode(&self.name, NON_ALPHANUMERIC))
+        format!("persistent/{}", self.encoded())
+    }
+
+    /// `tenant/namespace/name` for a URL.
+    pub(crate) fn encoded(&self) -> String {
+        format!("{}/{}", self.namespace, utf8_percent_encode(&self.name, NON_ALPHANUMERIC))
     }
 }
 

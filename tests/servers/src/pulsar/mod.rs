@@ -117,26 +117,31 @@ impl Pulsar {
     /// anything. Ledgers roll over after 1,000 entries.
     pub fn shared() -> Self {
         let (dir, ports) = shared::join("pulsar", || {
-            let (new, authority) = (Self::new(1, FRUGAL), Authority::new("pulsar"));
-            let (identity, Node { service_tls, admin_tls, .. }) =
-                (authority.issue(new.dir.path(), "broker", &["127.0.0.1"]), &new.nodes[0]);
-            authority.write(&new.authority());
-            let secured = format!(
-                "brokerServicePortTls={service_tls}\nwebServicePortTls={admin_tls}\ntlsCertificateFilePath={}\n\
-                 tlsKeyFilePath={}\nauthenticationEnabled=true\nauthorizationEnabled=true\n\
-                 authenticationProviders=org.apache.pulsar.broker.authentication.AuthenticationProviderToken\n\
-                 tokenSecretKey=data:;base64,{TOKEN_SECRET}\nanonymousUserRole=admin\nsuperUserRoles=admin\n\
-                 authenticationRefreshCheckSeconds=2\nmanagedLedgerMaxEntriesPerLedger=1000\n\
-                 managedLedgerMinLedgerRolloverTimeMinutes=0",
-                identity.certificate.display(),
-                identity.key.display()
-            );
-            let mut started = new.started(&[ALONE, &secured]);
+            let mut started = Self::secured();
             let node = &mut started.nodes[0];
             let ports = vec![node.tool, node.service, node.admin, node.service_tls, node.admin_tls, node.bookie];
             Detached { id: node.child.take().unwrap().id(), ports, dir: started.dir.keep() }
         });
         Self { nodes: vec![Node::at(ports.try_into().unwrap())], dir, jvm: FRUGAL, zookeeper: 0 }
+    }
+
+    /// A broker with the settings of the [shared](Self::shared) one, for one test.
+    pub fn secured() -> Self {
+        let (new, authority) = (Self::new(1, FRUGAL), Authority::new("pulsar"));
+        let (identity, Node { service_tls, admin_tls, .. }) =
+            (authority.issue(new.dir.path(), "broker", &["127.0.0.1"]), &new.nodes[0]);
+        authority.write(&new.authority());
+        let secured = format!(
+            "brokerServicePortTls={service_tls}\nwebServicePortTls={admin_tls}\ntlsCertificateFilePath={}\n\
+                 tlsKeyFilePath={}\nauthenticationEnabled=true\nauthorizationEnabled=true\n\
+                 authenticationProviders=org.apache.pulsar.broker.authentication.AuthenticationProviderToken\n\
+                 tokenSecretKey=data:;base64,{TOKEN_SECRET}\nanonymousUserRole=admin\nsuperUserRoles=admin\n\
+                 authenticationRefreshCheckSeconds=2\nmanagedLedgerMaxEntriesPerLedger=1000\n\
+                 managedLedgerMinLedgerRolloverTimeMinutes=0",
+            identity.certificate.display(),
+            identity.key.display()
+        );
+        new.started(&[ALONE, &secured])
     }
 
     fn new(brokers: usize, jvm: &'static str) -> Self {

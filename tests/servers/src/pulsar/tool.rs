@@ -114,16 +114,34 @@ impl Pulsar {
         self.call(&request).as_str().unwrap().to_owned()
     }
 
+    /// Makes the first broker acknowledge the next commit or abort on this partition without delivering it.
+    pub fn drop_next_end(&self, partition: &str) {
+        self.call(&json!({"command": "drop_next_end", "topic": partition}));
+    }
+
+    /// The number of commits and aborts that the first broker has dropped on partitions whose names contain this text.
+    pub fn dropped_ends(&self, text: &str) -> u64 {
+        let counts = self.call(&json!({"command": "dropped_ends"}));
+        let matching = counts.as_object().unwrap().iter().filter(|(partition, _)| partition.contains(text));
+        matching.map(|(_, count)| count.as_u64().unwrap()).sum()
+    }
+
+    /// The bundle of a topic or partition.
+    pub fn bundle(&self, topic: &str) -> String {
+        let path = format!("../lookup/v2/topic/persistent/{topic}/bundle");
+        let response = self.call(&json!({"command": "admin", "method": "GET", "path": path, "body": ""}));
+        response[1].as_str().unwrap().trim_matches('"').to_owned()
+    }
+
     /// Moves the bundle of a topic or partition to a broker of a [cluster](Self::cluster).
     pub fn move_topic(&self, topic: &str, node: usize) {
         let (namespace, _) = topic.rsplit_once('/').unwrap();
-        let lookup = |path: &str| format!("../lookup/v2/topic/persistent/{topic}{path}");
+        let lookup = format!("../lookup/v2/topic/persistent/{topic}");
         wait_for("the topic to move", || {
-            if self.try_admin("GET", &lookup(""), "").ok()?["brokerUrl"] == self.url_of(node) {
+            if self.try_admin("GET", &lookup, "").ok()?["brokerUrl"] == self.url_of(node) {
                 return Some(());
             }
-            let request = json!({"command": "admin", "method": "GET", "path": lookup("/bundle"), "body": ""});
-            let bundle = self.call(&request)[1].as_str()?.trim_matches('"').to_owned();
+            let bundle = self.bundle(topic);
             let unload = format!(
                 "v2/namespaces/{namespace}/{bundle}/unload?destinationBroker=127.0.0.1:{}",
                 self.nodes[node].admin

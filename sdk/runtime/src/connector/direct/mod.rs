@@ -103,6 +103,12 @@ impl Marker<'_> {
     pub fn conflict(&self) -> SinkError {
         SinkError::determinate(format!("another process changed the marker of {}", self.key))
     }
+
+    /// Describes the source position of the newest commit in a marker's value, for an error message. `None` if it has no
+    /// commit with a position.
+    pub fn position_in(value: &str) -> Option<String> {
+        serde_json::from_str::<state::State>(value).ok()?.position()
+    }
 }
 
 /// A destination with atomic transactions. Wrap it in [`Direct`] to use it as a sink.

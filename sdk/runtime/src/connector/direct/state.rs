@@ -3,11 +3,14 @@
 use std::collections::BTreeMap;
 
 use base64::{Engine, engine::general_purpose::STANDARD};
-use ratified_protocol::TxnId;
+use ratified_protocol::{Payload, TxnId, describe_position};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 use uuid::Uuid;
 
-use crate::{connector::author::Version, error::SinkError};
+use crate::{
+    connector::{Key, author::Version},
+    error::SinkError,
+};
 
 /// Old commits are pruned in groups of this size, because pruning lists the spool.
 const PRUNE_STEP: usize = 64;
@@ -142,6 +145,15 @@ impl State {
 
     pub(super) fn claim(&self, key: &str) -> Result<Option<Vec<u8>>, SinkError> {
         self.claims.get(key).map(|value| STANDARD.decode(value)).transpose().map_err(SinkError::unusable)
+    }
+
+    pub(super) fn position(&self) -> Option<String> {
+        #[derive(Deserialize)]
+        struct Record {
+            payload: Payload,
+        }
+        let record = self.claim(&Key::Commit(self.commits.last()?.txn).to_string()).ok()??;
+        describe_position(serde_json::from_slice::<Record>(&record).ok()?.payload.as_bytes())
     }
 
     pub(super) fn change_claims(&mut self, changes: &Changes) {

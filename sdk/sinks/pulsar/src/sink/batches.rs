@@ -17,7 +17,7 @@ const MAX_BATCH_BYTES: usize = 128 << 10;
 /// The size of an entry's own metadata, apart from its keys.
 const ENTRY_OVERHEAD_BYTES: usize = 256;
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Batch {
     pub(super) metadata: MessageMetadata,
     pub(super) payload: Vec<u8>,
@@ -108,6 +108,11 @@ impl Batches {
 }
 
 impl Batch {
+    /// A batch that takes no more messages.
+    pub(super) fn closed(metadata: MessageMetadata, payload: Vec<u8>, count: usize) -> Self {
+        Self { overhead_bytes: metadata.encoded_len(), metadata, payload, count, version: None }
+    }
+
     /// Its memory, roughly.
     pub(super) fn bytes(&self) -> usize {
         if self.count == 0 { 0 } else { self.payload.len() + self.overhead_bytes + size_of::<Self>() }

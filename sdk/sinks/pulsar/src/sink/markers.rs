@@ -18,9 +18,10 @@
 //! To commit, a writer:
 //!
 //! 1. reads up to its own intent, and aborts every unresolved transaction with an earlier one;
-//! 2. appends a barrier and then its marker;
+//! 2. appends a barrier with the *manifest* of its rows, and then its marker;
 //! 3. reads up to the barrier;
-//! 4. commits if the last marker that it read is the expected one, and aborts otherwise.
+//! 4. commits if the last marker that it read is the expected one, and aborts otherwise;
+//! 5. [confirms](super::confirm) the commit on every partition.
 //!
 //! Of two writers, the one with the later intent ends the other's transaction before it reads the value. So at most one
 //! commits on top of any value. After any error, the SDK aborts the announced transaction and reads the marker, which gives
@@ -38,7 +39,7 @@
 //! # Retention
 //!
 //! A marker holds the whole state, so the subscription `ratified-markers` is acknowledged up to just before the intent of
-//! the last commit. The subscription also keeps the broker from deleting the idle topic. If the marker is missing or older
+//! the last confirmed commit. The subscription also keeps the broker from deleting the idle topic. If the marker is missing or older
 //! than the job's last commit, the continuity check stops the job.
 //!
 //! A marker also has the creation time of each output partition that has rows. Another time means that the partition was
@@ -46,7 +47,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use ratified_runtime::direct::Marker;
+use ratified_runtime::Outcome;
 use reqwest::Method;
 use serde_json::json;
 use tokio::time::{Instant, timeout};
@@ -54,6 +55,8 @@ use tokio::time::{Instant, timeout};
 use super::{
     history::{History, Kind, OUTPUT},
     identity::Identity,
+    manifest::Manifest,
+    orphans::Orphans,
     output::Output,
 };
 use crate::{
@@ -145,13 +148,14 @@ pub(super) struct MarkerLog {
     producer: Producer,
     reader: Consumer,
     holder: Consumer,
-    history: History,
+    pub(super) history: History,
+    pub(super) orphans: Orphans,
     has_swept: bool,
     timeout: Duration,
 }
 
 impl MarkerLog {
-    pub(super) async fn open(client: &Client, coordinators: Arc<Coordinators>, topic: &Topic) -> Result<Self> {
+    pub(super) async fn open(client: &Client, orphans: Orphans, topic: &Topic) -> Result<Self> {
         let subscription = client.pulsar.subscription_name(SUBSCRIPTION);
         let holder = Consumer::holder(client, topic, &subscription).await?;
         let start = holder.bounds().await?.acknowledged;
@@ -160,7 +164,8 @@ impl MarkerLog {
             Producer::open(client, topic, None)
         )?;
         Ok(Self {
-            coordinators,
+            coordinators: orphans.coordinators.clone(),
+            orphans,
             topic: topic.clone(),
             producer,
             reader,
@@ -201,56 +206,81 @@ impl MarkerLog {
         self.producer.send(None, Kind::Barrier.metadata(), &[])
     }
 
-    /// The last committed value. The transactions in `own` are never aborted.
-    pub(super) async fn read(&mut self, own: &[TxnId]) -> Result<Option<String>> {
-        let barrier = self.barrier().wait().await?;
-        self.read_to(barrier, own, EntryId::EARLIEST).await?;
-        Ok(self.history.value.clone())
+    /// Reads all committed markers. The transactions in `own` are never aborted.
+    pub(super) async fn read(&mut self, own: &[TxnId]) -> Result<()> {
+        let barrier = self.barrier().wait().await.map_err(|error| self.failed(error))?;
+        self.read_to(barrier, own, EntryId::EARLIEST).await
+    }
+
+    /// Reads up to a marker that has just committed, without a barrier. Returns `false` if it does not arrive promptly.
+    pub(super) async fn read_marker(&mut self, id: EntryId) -> Result<bool> {
+        while self.history.read_to < id {
+            let Ok(entry) = timeout(STALL / 10, self.reader.next()).await else { break };
+            self.history.apply(&entry?)?;
+        }
+        Ok(self.history.read_to == id)
     }
 
     /// Ends every transaction that has been announced.
     pub(super) async fn evict(&mut self) -> Result<()> {
-        let barrier = self.barrier().wait().await?;
+        let barrier = self.barrier().wait().await.map_err(|error| self.failed(error))?;
         self.read_to(barrier, &[], barrier).await
     }
 
-    /// Adds the marker to a transaction. Returns whether that may commit: all earlier ones have ended, and the last marker
-    /// among them is the expected one. Any later one aborts this one before it commits.
-    pub(super) async fn compare_and_set(
+    /// Adds a marker to a transaction, and returns its entry. All earlier transactions have then ended, and the history has
+    /// their markers. Any later one aborts this one before it commits.
+    pub(super) async fn propose(
         &mut self,
         txn: TxnId,
         intent: EntryId,
-        marker: Marker<'_>,
+        value: &str,
+        manifest: &Manifest,
         output: Option<&Output>,
-    ) -> Result<bool> {
+    ) -> Result<EntryId> {
         self.read_to(intent, &[txn], intent).await?;
         let earlier = self.identity();
         let identity = output.and_then(|output| Some(earlier.after(&output.creation_times()?, output.written())));
         let identity = serde_json::to_string(identity.as_ref().unwrap_or(earlier)).map_err(Error::protocol)?;
         let mut metadata = Kind::Marker(txn).metadata();
         metadata.properties.extend(key_values([(OUTPUT.to_owned(), identity)]));
-        let barrier = self.barrier();
-        let stored = self.producer.send(Some(txn), metadata, marker.value.as_bytes());
-        let (barrier, _) = tokio::try_join!(barrier.wait(), stored.wait())?;
+        let barrier = if manifest.rows.is_empty() && manifest.replaces.is_empty() {
+            self.barrier()
+        } else {
+            let json = serde_json::to_vec(manifest).map_err(Error::protocol)?;
+            self.producer.send(None, Kind::Manifest(txn).metadata(), &json)
+        };
+        let stored = self.producer.send(Some(txn), metadata, value.as_bytes());
+        let (barrier, stored) = tokio::try_join!(barrier.wait(), stored.wait()).map_err(|error| self.failed(error))?;
         self.read_to(barrier, &[txn], intent).await?;
-        Ok(self.history.value.as_deref() == marker.previous)
+        Ok(stored)
     }
 
-    /// A committed marker holds the whole state, so nothing before its intent is needed.
+    /// A confirmed marker holds the whole state, so nothing before its intent is needed.
     pub(super) fn trim_before(&self, intent: EntryId) {
         self.holder.acknowledge(intent.previous(), &[]);
     }
 
     /// Reads up to an entry, and aborts the transactions that were announced before `aborted_before`.
     async fn read_to(&mut self, target: EntryId, own: &[TxnId], aborted_before: EntryId) -> Result<()> {
+        let read = self.advance(target, own, aborted_before).await;
+        read.map_err(|error| self.failed(error))
+    }
+
+    pub(super) fn failed(&self, error: Error) -> Error {
+        error.during(format!("cannot use the marker topic {}", self.topic))
+    }
+
+    async fn advance(&mut self, target: EntryId, own: &[TxnId], aborted_before: EntryId) -> Result<()> {
         let mut deadline = Instant::now() + self.timeout + STALL;
+        let mut stalls_at = Instant::now() + STALL;
         while self.history.read_to < target {
             // An intent is usually followed by its marker, which makes an abort unnecessary.
             let may_block = self.history.unresolved.first().is_some_and(|(intent, _)| *intent < aborted_before);
-            match timeout(if may_block { STALL / 30 } else { STALL }, self.reader.next()).await {
+            match timeout(if may_block { STALL / 30 } else { STALL / 10 }, self.reader.next()).await {
                 Ok(entry) => {
                     self.history.apply(&entry?)?;
-                    deadline = Instant::now() + self.timeout + STALL;
+                    stalls_at = Instant::now() + STALL;
+                    deadline = stalls_at + self.timeout;
                 }
                 Err(_) if Instant::now() >= deadline => {
                     return Err(Error::Unavailable(
@@ -258,13 +288,38 @@ impl MarkerLog {
                     ));
                 }
                 Err(_) if may_block => self.abort_before(aborted_before, own).await?,
+                Err(_) if Instant::now() < stalls_at => self.discard_orphans(own).await?,
                 Err(_) => {
                     self.abort_before(EntryId::LATEST, own).await?;
+                    for txn in self.announced_by_others(own) {
+                        self.coordinators.finish(txn).await?;
+                    }
+                    self.discard_orphans(own).await?;
                     self.sweep().await?;
+                    stalls_at = Instant::now() + STALL;
                 }
             }
         }
         self.abort_before(aborted_before, own).await
+    }
+
+    fn announced_by_others(&self, own: &[TxnId]) -> Vec<TxnId> {
+        self.history.announced.iter().copied().filter(|txn| !own.contains(txn)).collect()
+    }
+
+    /// Discards the markers whose end has missed this topic. Afterwards they look aborted, so a commit is recorded first.
+    async fn discard_orphans(&mut self, own: &[TxnId]) -> Result<()> {
+        for txn in self.orphans.among(&self.topic, &self.announced_by_others(own)).await? {
+            let attempt = self.history.candidates().into_iter().find(|attempt| attempt.txn == txn);
+            if let Some(attempt) = attempt.filter(|attempt| !attempt.is_committed)
+                && self.orphans.outcome(&self.topic, &attempt).await? == Outcome::Committed
+            {
+                self.producer.send(None, Kind::Committed(txn).metadata(), &[]).wait().await?;
+                self.history.note_commit(txn);
+            }
+            self.coordinators.discard(txn, &self.topic).await?;
+        }
+        Ok(())
     }
 
     async fn abort_before(&mut self, end: EntryId, own: &[TxnId]) -> Result<()> {

@@ -1,15 +1,21 @@
 //! The sink and its options.
 
 mod batches;
+mod buffers;
+mod confirm;
 mod encoding;
 mod history;
 mod identity;
 mod inferred;
+mod manifest;
 mod markers;
+mod orphans;
 mod output;
+mod repair;
 mod routing;
 mod session;
 mod shapes;
+mod stored;
 mod transactions;
 
 use std::{fmt, sync::Arc, time::Duration};
@@ -30,6 +36,7 @@ use crate::{
     Compression, Pulsar, PulsarMessage, PulsarSchema,
     message::key_values,
     topic::{Topic, is_namespace},
+    wire::TxnId,
 };
 
 type Annotate<R> = Box<dyn Fn(&R, &mut Envelope) + Send + Sync>;
@@ -47,6 +54,7 @@ struct Settings {
     /// `None` for the topic's newest.
     schema: Option<PulsarSchema>,
     is_raw: bool,
+    accepted: Vec<TxnId>,
 }
 
 /// Writes to an existing topic exactly once. Pass it to `Job::named`, or call [`write_ahead`](Self::write_ahead) for an
@@ -121,6 +129,7 @@ impl<R> PulsarSink<R> {
             batches_by_key: None,
             schema: None,
             is_raw: matches!(format, Format::Raw(_)),
+            accepted: Vec::new(),
         };
         Ok(Self { session: Session::new(pulsar, &settings.topic), settings, format, annotations: Vec::new() })
     }
@@ -221,6 +230,21 @@ impl<R> PulsarSink<R> {
             return Err(Cause::new(format!("invalid Pulsar namespace {namespace:?}; use TENANT/NAMESPACE")));
         }
         namespace.clone_into(&mut self.settings.marker_namespace);
+        Ok(self)
+    }
+
+    /// Continues after a transaction whose commit Pulsar has dropped, although some of its rows may be missing.
+    ///
+    /// The sink normally repairs such a commit. If the broker has already deleted the rows, the job stops and names the
+    /// transaction, such as `"3:1207"`. This call affects no other transaction, and can be removed after the next start.
+    ///
+    /// # Errors
+    /// The text is not the id of a Pulsar transaction.
+    pub fn accept_commit(mut self, transaction: &str) -> Result<Self, Cause> {
+        let invalid = |_| {
+            Cause::new(format!("invalid Pulsar transaction {transaction:?}; copy it from the error, as in \"3:1207\""))
+        };
+        self.settings.accepted.push(transaction.parse().map_err(invalid)?);
         Ok(self)
     }
 

@@ -11,6 +11,7 @@ use super::{
     Settings,
     batches::{Batch, Batches, Limits, entry_bytes},
     encoding::{Envelope, TopicSchema},
+    manifest::Span,
 };
 use crate::{
     PulsarSchema,
@@ -22,6 +23,8 @@ use crate::{
 /// Each for all partitions together.
 const MAX_BUFFERED_BYTES: usize = 8 << 20;
 const MAX_UNCONFIRMED_BYTES: usize = 8 << 20;
+/// The repair of a larger transaction reads its rows back from the broker.
+const MAX_RETAINED_BYTES: usize = 16 << 20;
 
 struct Partition {
     topic: Topic,
@@ -31,6 +34,8 @@ struct Partition {
     /// Whether the transaction's coordinator knows of this partition.
     is_added: bool,
     batches: Batches,
+    /// The transaction's stored entries.
+    span: Option<Span>,
 }
 
 /// They serve one transaction at a time, and are reused after it has committed.
@@ -49,8 +54,12 @@ pub(super) struct Output {
     /// The partitions that have full batches.
     ready: Vec<usize>,
     buffered_bytes: usize,
-    unconfirmed: VecDeque<(usize, Receipt)>,
+    /// The partition, weight and receipt of each entry in flight.
+    unconfirmed: VecDeque<(usize, usize, Receipt)>,
     unconfirmed_bytes: usize,
+    /// Every batch of the transaction with its partition, or none if they are too large.
+    pub(super) sent: Vec<(usize, Batch)>,
+    sent_bytes: usize,
     pub(super) listed_at: Instant,
 }
 
@@ -87,6 +96,8 @@ impl Output {
             buffered_bytes: 0,
             unconfirmed: VecDeque::new(),
             unconfirmed_bytes: 0,
+            sent: Vec::new(),
+            sent_bytes: 0,
             listed_at: Instant::now(),
         }
     }
@@ -113,7 +124,8 @@ impl Output {
             let producer = Producer::open(client, &topic, schema).await?;
             let stats = client.admin.statistics(&topic, "stats").await?.unwrap_or_default();
             let created = stats.get("topicCreationTimeStamp").and_then(Value::as_u64).filter(|time| *time > 0);
-            let partition = Partition { topic, producer, created, is_added: false, batches: Batches::new(index) };
+            let partition =
+                Partition { topic, producer, created, is_added: false, batches: Batches::new(index), span: None };
             Result::<_>::Ok((partition, has_key_shared(&stats)))
         };
         let added = try_join_all(partitions.into_iter().enumerate().skip(self.partitions.len()).map(open)).await?;
@@ -138,6 +150,11 @@ impl Output {
     /// The partitions that the transaction has written to.
     pub(super) fn written(&self) -> impl Iterator<Item = usize> {
         self.partitions.iter().enumerate().filter(|(_, partition)| partition.is_added).map(|(index, _)| index)
+    }
+
+    /// Complete after a [`flush`](Self::flush).
+    pub(super) fn spans(&self) -> Vec<Span> {
+        self.partitions.iter().filter_map(|partition| partition.span).collect()
     }
 
     /// The topic's version of a schema. One that `is_optional` may be rejected.
@@ -232,12 +249,31 @@ impl Output {
                 self.buffered_bytes -= batch.bytes();
                 // The broker stops reading a connection with too many entries in flight, so small ones count for more.
                 let weight = batch.payload.len().max(4096);
-                self.unconfirmed.push_back((weight, send_batch(&mut partition.producer, batch, sending)));
+                self.unconfirmed.push_back((index, weight, send_batch(&mut partition.producer, &batch, sending)));
                 self.unconfirmed_bytes += weight;
-                self.confirm(MAX_UNCONFIRMED_BYTES).await?;
+                self.retain(index, batch);
+                self.confirm(sending.settings, MAX_UNCONFIRMED_BYTES).await?;
             }
         }
         Ok(())
+    }
+
+    fn retain(&mut self, index: usize, batch: Batch) {
+        self.sent_bytes += batch.bytes();
+        if self.sent_bytes <= MAX_RETAINED_BYTES {
+            self.sent.push((index, batch));
+        } else {
+            self.sent.clear();
+        }
+    }
+
+    /// Sends a batch of an earlier transaction to the same partition.
+    pub(super) async fn resend(&mut self, index: usize, batch: Batch, sending: Sending<'_>) -> Result<()> {
+        let missing = || Error::Unavailable(format!("{} has no partition {index}", sending.settings.topic));
+        self.buffered_bytes += batch.bytes();
+        self.partitions.get_mut(index).ok_or_else(missing)?.batches.full.push_back(batch);
+        self.ready.push(index);
+        self.send(sending).await
     }
 
     async fn add_partitions(&mut self, sending: Sending<'_>) -> Result<()> {
@@ -254,35 +290,47 @@ impl Output {
     pub(super) async fn flush(&mut self, sending: Sending<'_>) -> Result<()> {
         self.close_batches();
         self.send(sending).await?;
-        self.confirm(0).await
+        self.confirm(sending.settings, 0).await
     }
 
-    async fn confirm(&mut self, max_bytes: usize) -> Result<()> {
+    async fn confirm(&mut self, settings: &Settings, max_bytes: usize) -> Result<()> {
         while self.unconfirmed_bytes > max_bytes
-            && let Some((bytes, receipt)) = self.unconfirmed.pop_front()
+            && let Some((index, bytes, receipt)) = self.unconfirmed.pop_front()
         {
-            receipt.wait().await.map_err(|error| error.during("cannot store a batch in Pulsar"))?;
+            let id = receipt.wait().await.map_err(|error| error.during("cannot store a batch in Pulsar"))?;
             self.unconfirmed_bytes -= bytes;
+            if let Some(Partition { topic, span, .. }) = self.partitions.get_mut(index) {
+                let partition = (*topic != settings.topic).then_some(index);
+                let span = span.get_or_insert(Span { partition, first: id, last: id, entries: 0 });
+                span.last = id;
+                span.entries += 1;
+            }
         }
         Ok(())
     }
 
     /// Prepares for the next transaction.
     pub(super) fn reset(&mut self) {
-        self.partitions.iter_mut().for_each(|partition| partition.is_added = false);
+        for partition in &mut self.partitions {
+            partition.is_added = false;
+            partition.span = None;
+        }
+        self.sent.clear();
+        self.sent_bytes = 0;
     }
 }
 
 fn send_batch(
     producer: &mut Producer,
-    Batch { mut metadata, payload, count, .. }: Batch,
+    Batch { metadata, payload, count, .. }: &Batch,
     sending: Sending<'_>,
 ) -> Receipt {
-    let compressed = sending.settings.compression.apply(&payload);
-    metadata.num_messages_in_batch = Some(count as i32);
+    let compressed = sending.settings.compression.apply(payload);
+    let mut metadata = metadata.clone();
+    metadata.num_messages_in_batch = Some(*count as i32);
     metadata.uncompressed_size = Some(payload.len() as u32);
     metadata.compression = compressed.as_ref().map(|(kind, _)| (*kind).into());
-    producer.send(Some(sending.txn), metadata, compressed.as_ref().map_or(&payload, |(_, compressed)| compressed))
+    producer.send(Some(sending.txn), metadata, compressed.as_ref().map_or(payload, |(_, compressed)| compressed))
 }
 
 fn has_key_shared(stats: &Value) -> bool {

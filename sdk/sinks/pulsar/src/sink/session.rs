@@ -13,8 +13,11 @@ use tokio::sync::OnceCell;
 
 use super::{
     Settings,
+    batches::Batch,
+    buffers::Buffers,
     identity::Identity,
     markers::{self, MarkerLog},
+    orphans::Orphans,
     output::Output,
 };
 use crate::{
@@ -27,11 +30,17 @@ use crate::{
 const DISCOVERY_INTERVAL: Duration = Duration::from_secs(10);
 
 type LogSlot = Arc<tokio::sync::Mutex<Option<MarkerLog>>>;
+/// Each batch of a transaction, with its partition.
+pub(super) type SentBatches = Arc<Vec<(usize, Batch)>>;
 
 pub(super) struct Session {
     pub(super) client: Arc<Client>,
     pub(super) coordinators: Arc<Coordinators>,
+    pub(super) buffers: Arc<Buffers>,
+    /// For each marker topic, the last commit until it is confirmed.
+    pub(super) unconfirmed: Mutex<HashMap<Topic, (TxnId, SentBatches)>>,
     is_checked: OnceCell<()>,
+    is_access_checked: OnceCell<()>,
     logs: Mutex<HashMap<String, LogSlot>>,
     /// That of each key's marker when it was last read.
     pub(super) identities: Mutex<HashMap<String, Identity>>,
@@ -51,13 +60,12 @@ pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 pub(super) struct Lease {
     slot: tokio::sync::OwnedMutexGuard<Option<MarkerLog>>,
     pub(super) log: MarkerLog,
-    pub(super) topic: Topic,
 }
 
 impl Lease {
     pub(super) fn release<T>(mut self, result: Result<T>) -> Result<T> {
         *self.slot = result.is_ok().then_some(self.log);
-        result.map_err(|error| error.during(format!("cannot use the marker topic {}", self.topic)))
+        result
     }
 }
 
@@ -67,8 +75,11 @@ impl Session {
         client.admin.set_optional(true);
         Arc::new(Self {
             coordinators: Arc::new(Coordinators::new(client.clone(), output)),
+            buffers: Arc::new(Buffers::new(client.clone(), output)),
             client,
+            unconfirmed: Mutex::default(),
             is_checked: OnceCell::new(),
+            is_access_checked: OnceCell::new(),
             logs: Mutex::default(),
             identities: Mutex::default(),
             idle: Mutex::default(),
@@ -87,7 +98,7 @@ impl Session {
         let slot = lock(&self.logs).entry(key.to_owned()).or_default().clone();
         let mut slot = slot.lock_owned().await;
         if let Some(log) = slot.take().filter(MarkerLog::is_open) {
-            return Ok(Some(Lease { slot, topic: log.topic.clone(), log }));
+            return Ok(Some(Lease { slot, log }));
         }
         let whole = markers::topic_of(&settings.topic, &settings.marker_namespace, key);
         let count = match client.partition_count(&whole).await? {
@@ -106,7 +117,12 @@ impl Session {
         }
         // A broker that creates topics on demand may give them partitions.
         let topic = whole.partitions(count.min(1)).pop().unwrap_or(whole);
-        Ok(Some(Lease { slot, log: MarkerLog::open(client, coordinators.clone(), &topic).await?, topic }))
+        let orphans = Orphans {
+            coordinators: coordinators.clone(),
+            buffers: self.buffers.clone(),
+            accepted: settings.accepted.clone(),
+        };
+        Ok(Some(Lease { slot, log: MarkerLog::open(client, orphans, &topic).await? }))
     }
 
     pub(super) async fn existing_lease(&self, settings: &Settings, key: &str, creates: bool) -> Result<Lease> {
@@ -120,6 +136,7 @@ impl Session {
         if !output.is_open() || output.listed_at.elapsed() >= DISCOVERY_INTERVAL {
             output.discover(&self.client, settings).await?;
         }
+        self.is_access_checked.get_or_try_init(|| self.buffers.check_access()).await?;
         output.has_key_shared |= self.has_key_shared.fetch_or(output.has_key_shared, Relaxed);
         Ok(output)
     }
@@ -133,7 +150,7 @@ impl Session {
 }
 
 /// Reopens the idle producers after their topic has moved. By default, a broker deletes a topic that has neither producers
-/// nor subscriptions for a minute.
+/// nor subscriptions for a minute. Also watches for output that consumers cannot read.
 async fn keep_open(session: Weak<Session>, settings: Settings) {
     loop {
         tokio::time::sleep(DISCOVERY_INTERVAL).await;
@@ -143,5 +160,7 @@ async fn keep_open(session: Weak<Session>, settings: Settings) {
         if is_closed() && output.discover(&session.client, &settings).await.is_ok() && is_closed() {
             *lock(&session.idle) = Some(output);
         }
+        session.client.admin.probe().await;
+        session.buffers.report_held_back().await;
     }
 }

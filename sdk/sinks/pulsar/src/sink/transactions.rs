@@ -6,14 +6,16 @@ use async_trait::async_trait;
 use futures_util::TryFutureExt as _;
 use magnetar_proto::pb::schema::Type;
 use ratified_runtime::{
-    Capabilities, CheckpointHint, ErrorScope, SinkError,
+    Capabilities, CheckpointHint, ErrorScope, Outcome, SinkError,
     direct::{DirectSink, Marker},
 };
 use tokio::time::Instant;
 
 use super::{
     PulsarSink, Settings,
+    confirm::Commits,
     encoding::{Envelope, Format, Serde, TopicSchema, value_of},
+    markers::MarkerLog,
     output::{Output, Sending},
     session::{Session, lock},
 };
@@ -53,23 +55,63 @@ async fn open_output(session: Arc<Session>, settings: Settings) -> Result<bool, 
 /// An open transaction of a [`PulsarSink`]. Dropping it aborts it.
 pub struct PulsarTransaction {
     registration: Registration,
-    intent: EntryId,
+    pub(super) intent: EntryId,
     /// `None` until the first row.
-    output: Option<Output>,
+    pub(super) output: Option<Output>,
     begun_at: Instant,
+}
+
+impl PulsarTransaction {
+    pub(super) async fn begin(session: &Arc<Session>, settings: &Settings, log: &mut MarkerLog) -> Result<Self> {
+        let begun_at = Instant::now();
+        let id = session.coordinators.begin(settings.transaction_timeout).await?;
+        lock(&session.open).push(id);
+        let registration = Registration { session: session.clone(), id, stage: Stage::Open };
+        let added = session.coordinators.add_partitions(id, vec![log.topic.to_string()]);
+        let (intent, ()) = tokio::try_join!(log.announce(id).wait(), added).map_err(|error| log.failed(error))?;
+        Ok(Self { registration, intent, output: None, begun_at })
+    }
+
+    pub(super) fn id(&self) -> TxnId {
+        self.registration.id
+    }
+
+    pub(super) fn sending<'a>(&self, session: &'a Session, settings: &'a Settings) -> Sending<'a> {
+        let timeout = settings.transaction_timeout;
+        let deadline = self.begun_at + timeout - timeout / MARGIN_DIVISOR;
+        Sending { settings, coordinators: &session.coordinators, txn: self.id(), deadline }
+    }
+
+    pub(super) async fn commit(mut self) -> Result<()> {
+        self.registration.stage = Stage::Committing;
+        self.registration.session.coordinators.commit(self.id()).await?;
+        self.registration.stage = Stage::Committed;
+        Ok(())
+    }
+}
+
+enum Stage {
+    Open,
+    Committing,
+    Committed,
 }
 
 struct Registration {
     session: Arc<Session>,
     id: TxnId,
-    is_committed: bool,
+    stage: Stage,
 }
 
 impl Drop for Registration {
     fn drop(&mut self) {
         lock(&self.session.open).retain(|id| *id != self.id);
+        match self.stage {
+            Stage::Open => self.session.coordinators.remember(self.id, Outcome::Aborted),
+            Stage::Committing => {}
+            Stage::Committed => return,
+        }
         // If this abort is lost, the next commit repeats it.
-        if let (false, Ok(runtime)) = (self.is_committed, tokio::runtime::Handle::try_current()) {
+        if let Ok(runtime) = tokio::runtime::Handle::try_current() {
             let (coordinators, id) = (self.session.coordinators.clone(), self.id);
             runtime.spawn(async move { coordinators.abort(id).await });
         }
@@ -84,13 +126,11 @@ impl fmt::Debug for PulsarTransaction {
 
 impl<R> PulsarSink<R> {
     fn sending(&self, transaction: &PulsarTransaction) -> Sending<'_> {
-        let timeout = self.settings.transaction_timeout;
-        Sending {
-            settings: &self.settings,
-            coordinators: &self.session.coordinators,
-            txn: transaction.registration.id,
-            deadline: transaction.begun_at + timeout - timeout / MARGIN_DIVISOR,
-        }
+        transaction.sending(&self.session, &self.settings)
+    }
+
+    fn commits<'a>(&'a self, log: &'a mut MarkerLog) -> Commits<'a> {
+        Commits { session: &self.session, settings: &self.settings, log }
     }
 
     /// A broker reports a transaction that has timed out with errors that are otherwise permanent.
@@ -182,14 +222,9 @@ impl<R: Send + Sync + 'static> DirectSink for PulsarSink<R> {
     }
 
     async fn begin(&self, key: &str) -> Result<PulsarTransaction, SinkError> {
-        let (mut lease, session, begun_at) =
-            (self.session.existing_lease(&self.settings, key, true).await?, self.session.clone(), Instant::now());
-        let id = session.coordinators.begin(self.settings.transaction_timeout).await?;
-        lock(&session.open).push(id);
-        let registration = Registration { session, id, is_committed: false };
-        let added = self.session.coordinators.add_partitions(id, vec![lease.topic.to_string()]);
-        let announced = tokio::try_join!(lease.log.announce(id).wait(), added);
-        Ok(PulsarTransaction { registration, intent: lease.release(announced)?.0, output: None, begun_at })
+        let mut lease = self.session.existing_lease(&self.settings, key, true).await?;
+        let begun = PulsarTransaction::begin(&self.session, &self.settings, &mut lease.log).await;
+        Ok(lease.release(begun)?)
     }
 
     async fn write(&self, transaction: &mut PulsarTransaction, records: &[R]) -> Result<(), SinkError> {
@@ -243,29 +278,16 @@ impl<R: Send + Sync + 'static> DirectSink for PulsarSink<R> {
     async fn commit(&self, mut transaction: PulsarTransaction, marker: Marker<'_>) -> Result<(), SinkError> {
         self.flush(&mut transaction).await?;
         let sending = self.sending(&transaction);
-        let PulsarTransaction { mut registration, intent, output, .. } = transaction;
         let mut lease = self.session.existing_lease(&self.settings, marker.key, false).await?;
         sending.check_deadline().map_err(|error| self.explain(sending, error))?;
-        let is_allowed = match lease.log.compare_and_set(registration.id, intent, marker, output.as_ref()).await {
-            Ok(is_allowed) => is_allowed,
-            failed => return lease.release(failed).map(drop).map_err(|error| self.explain(sending, error)),
-        };
-        if !is_allowed {
-            // Its marker blocks the topic's readers until then.
-            let aborted = self.session.coordinators.abort(registration.id).await;
-            return Err(lease.release(aborted).map_or_else(Into::into, |()| marker.conflict()));
-        }
-        self.session.coordinators.commit(registration.id).await.map_err(|error| self.explain(sending, error))?;
-        registration.is_committed = true;
-        lease.log.trim_before(intent);
-        output.into_iter().for_each(|output| self.session.keep(&self.settings, output));
-        Ok(lease.release(Ok(()))?)
+        let committed = self.commits(&mut lease.log).commit(transaction, marker).await;
+        let is_committed = lease.release(committed).map_err(|error| self.explain(sending, error))?;
+        if is_committed { Ok(()) } else { Err(marker.conflict()) }
     }
 
     async fn marker(&self, key: &str) -> Result<Option<String>, SinkError> {
         let Some(mut lease) = self.session.lease(&self.settings, key, false).await? else { return Ok(None) };
-        let own = lock(&self.session.open).clone();
-        let value = lease.log.read(&own).await;
+        let value = self.commits(&mut lease.log).settle().await;
         if value.is_ok() {
             lock(&self.session.identities).insert(key.to_owned(), lease.log.identity().clone());
         }

@@ -7,7 +7,7 @@ use ratified_runtime::job::{Relocate, Relocation};
 use serde_json::Value;
 
 use super::{
-    place::{Place, parse_id},
+    place::Place,
     position::{Cursor, PulsarPosition},
 };
 use crate::{
@@ -87,7 +87,7 @@ fn at(text: &str, old: &[Cursor], ends: &[Cursor]) -> Result<Vec<Cursor>> {
             .parse()
             .ok()
             .and_then(|index: usize| cursors.get_mut(index).zip(ends.get(index)))
-            .zip(parse_id(id).filter(|id| id.is_entry()));
+            .zip(EntryId::parse(id).filter(|id| id.is_entry()));
         let invalid =
             || Error::Permanent(format!("{part:?} is not PARTITION=LEDGER:ENTRY with a partition below {count}"));
         let ((cursor, end), next) = found.ok_or_else(invalid)?;

@@ -69,12 +69,6 @@ pub(super) struct Standing {
     pub(super) next: Option<EntryId>,
 }
 
-/// Parses `ledger:entry`.
-pub(super) fn parse_id(text: &str) -> Option<EntryId> {
-    let (ledger, entry) = text.split_once(':')?;
-    Some(EntryId(ledger.parse().ok()?, entry.parse().ok()?))
-}
-
 impl Place {
     /// Null for a partition that does not exist, and `None` without access to the admin API.
     async fn internal(&self) -> Result<Option<Value>> {
@@ -90,7 +84,7 @@ impl Place {
     }
 
     fn acknowledged_in(&self, internal: &Value) -> Option<EntryId> {
-        parse_id(self.cursor_in(internal)?.get("markDeletePosition")?.as_str()?)
+        EntryId::parse(self.cursor_in(internal)?.get("markDeletePosition")?.as_str()?)
     }
 
     /// The subscription's position, if it exists and the admin API shows it.

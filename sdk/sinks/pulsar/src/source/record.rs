@@ -159,7 +159,7 @@ impl Received {
         let partition =
             name.strip_prefix(&format!("{topic}-partition-")).and_then(|index| index.parse().ok()).unwrap_or(0);
         let (entry, index) = id.rsplit_once(':').unwrap_or_default();
-        let cursor = Cursor::new(super::place::parse_id(entry).unwrap_or(EntryId::EARLIEST));
+        let cursor = Cursor::new(EntryId::parse(entry).unwrap_or(EntryId::EARLIEST));
         let topic = Arc::new(Topic::parse(name).unwrap_or_else(|_| topic.clone()));
         let index = index.parse().unwrap_or(0);
         Ok((

@@ -71,6 +71,11 @@ pub(crate) fn append(batch: &mut Vec<u8>, metadata: &mut SingleMessageMetadata, 
     batch.extend_from_slice(value);
 }
 
+/// The metadata of the first message of an uncompressed batch.
+pub(crate) fn first(mut payload: Bytes) -> Result<SingleMessageMetadata, String> {
+    take_sized(&mut payload)
+}
+
 /// The messages of an entry, with `None` for each that compaction has removed. The error is the reason why they are
 /// unreadable.
 pub(crate) fn messages(metadata: &MessageMetadata, payload: Bytes) -> Result<Vec<Option<PulsarMessage>>, String> {

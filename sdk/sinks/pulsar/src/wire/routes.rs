@@ -125,6 +125,7 @@ fn request_id(command: &BaseCommand) -> Option<u64> {
         tc_client_connect_response,
         new_txn_response,
         add_partition_to_txn_response,
-        end_txn_response
+        end_txn_response,
+        end_txn_on_partition_response
     )
 }

@@ -1,15 +1,23 @@
 //! Requests to Pulsar's transaction coordinators, each on the broker that owns it.
 
 use std::{
-    collections::HashMap,
+    collections::{HashMap, VecDeque},
     fmt,
     str::FromStr,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
 use magnetar_proto::pb::{self, BaseCommand, ServerError, TxnAction};
-use tokio::sync::OnceCell;
+use ratified_runtime::Outcome;
+use serde::{Deserialize, Serialize};
+use tokio::{
+    sync::OnceCell,
+    time::{Instant, sleep},
+};
 
 use super::{Client, command, connection::Connection};
 use crate::{
@@ -17,11 +25,15 @@ use crate::{
     topic::Topic,
 };
 
+const REMEMBERED_OUTCOMES: usize = 1024;
+/// A coordinator repeats an end every second by itself, unless it takes the error for permanent.
+const REDELIVERY_DELAY: Duration = Duration::from_secs(3);
+
 /// A Pulsar transaction.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct TxnId {
-    pub(super) coordinator: u64,
-    pub(super) number: u64,
+    pub(crate) coordinator: u64,
+    pub(crate) number: u64,
 }
 
 impl fmt::Display for TxnId {
@@ -46,6 +58,10 @@ pub(crate) struct Coordinators {
     /// The one that begins this process's transactions.
     own: OnceCell<u64>,
     connections: Mutex<HashMap<u64, Arc<Connection>>>,
+    /// The latest outcomes that this process knows.
+    outcomes: Mutex<VecDeque<(TxnId, Outcome)>>,
+    /// Until a broker rejects that.
+    may_end_on_partitions: AtomicBool,
 }
 
 fn assignments() -> Topic {
@@ -63,7 +79,25 @@ fn disabled() -> Error {
 impl Coordinators {
     pub(crate) fn new(client: Arc<Client>, output: &Topic) -> Self {
         let choice = crc32c::crc32c(output.to_string().as_bytes());
-        Self { client, choice, own: OnceCell::new(), connections: Mutex::default() }
+        Self {
+            client,
+            choice,
+            own: OnceCell::new(),
+            connections: Mutex::default(),
+            outcomes: Mutex::default(),
+            may_end_on_partitions: AtomicBool::new(true),
+        }
+    }
+
+    pub(crate) fn remember(&self, txn: TxnId, outcome: Outcome) {
+        let mut outcomes = self.outcomes.lock().unwrap_or_else(PoisonError::into_inner);
+        outcomes.push_front((txn, outcome));
+        outcomes.truncate(REMEMBERED_OUTCOMES);
+    }
+
+    pub(crate) fn outcome(&self, txn: TxnId) -> Option<Outcome> {
+        let outcomes = self.outcomes.lock().unwrap_or_else(PoisonError::into_inner);
+        outcomes.iter().find(|(other, _)| *other == txn).map(|(_, outcome)| *outcome)
     }
 
     fn connections(&self) -> MutexGuard<'_, HashMap<u64, Arc<Connection>>> {
@@ -165,10 +199,85 @@ impl Coordinators {
             let response = response.end_txn_response.unwrap_or_default();
             Error::check(response.error, response.message.as_deref())
         };
-        self.call(txn.coordinator, request, read).await
+        self.call(txn.coordinator, request, read).await?;
+        self.remember(txn, if action == TxnAction::Commit { Outcome::Committed } else { Outcome::Aborted });
+        Ok(())
     }
 
-    /// An error says nothing about the outcome.
+    /// Whether the coordinator has finished with a transaction, and will deliver its end to no further partition.
+    pub(crate) async fn has_forgotten(&self, txn: TxnId) -> Result<bool> {
+        match self.add_partitions(txn, Vec::new()).await {
+            // Another role's transaction has the same code.
+            Err(error) if error.is(ServerError::TransactionNotFound) => Ok(!error.to_string().contains("owner")),
+            Err(error) if error.is(ServerError::InvalidTxnStatus) => Ok(false),
+            added => added.map(|()| false),
+        }
+    }
+
+    /// Aborts an open transaction, or makes the coordinator deliver the end of any other again.
+    pub(crate) async fn finish(&self, txn: TxnId) -> Result<()> {
+        for action in [TxnAction::Abort, TxnAction::Commit] {
+            match self.end(txn, action).await {
+                Err(error) if error.is(ServerError::InvalidTxnStatus) => {}
+                Err(error) if error.is(ServerError::TransactionNotFound) => break,
+                ended => return ended.map_err(|error| error.during(format!("cannot end Pulsar transaction {txn}"))),
+            }
+        }
+        Ok(())
+    }
+
+    /// Waits for the coordinator to deliver the end of a decided transaction.
+    pub(crate) async fn until_forgotten(&self, txn: TxnId) -> Result<()> {
+        let deadline = Instant::now() + REDELIVERY_DELAY;
+        while Instant::now() < deadline {
+            if self.has_forgotten(txn).await? {
+                return Ok(());
+            }
+            sleep(REDELIVERY_DELAY / 60).await;
+        }
+        self.finish(txn).await?;
+        if self.has_forgotten(txn).await? {
+            return Ok(());
+        }
+        Err(Error::Unavailable(format!("Pulsar transaction {txn} has not ended on all its partitions yet")))
+    }
+
+    /// Aborts a [forgotten](Self::has_forgotten) transaction on a partition that has missed its end.
+    ///
+    /// Only a superuser may send that abort. Any other role ends an empty transaction there. The partition then aborts the
+    /// forgotten one by itself, but only if the coordinator has no older transaction open.
+    pub(crate) async fn discard(&self, txn: TxnId, partition: &Topic) -> Result<()> {
+        if self.may_end_on_partitions.load(Relaxed) {
+            match self.abort_on(txn, partition).await {
+                Err(error) if error.is(ServerError::TransactionNotFound) || !error.is_temporary() => {
+                    self.may_end_on_partitions.store(false, Relaxed);
+                }
+                aborted => return aborted,
+            }
+        }
+        let empty = self.begin(self.client.pulsar.timeout).await?;
+        self.add_partitions(empty, vec![partition.to_string()]).await?;
+        self.commit(empty).await
+    }
+
+    async fn abort_on(&self, txn: TxnId, partition: &Topic) -> Result<()> {
+        let connection = self.client.broker_of(partition).await?;
+        let request_id = connection.new_id();
+        let request = pb::CommandEndTxnOnPartition {
+            request_id,
+            txnid_most_bits: Some(txn.coordinator),
+            txnid_least_bits: Some(txn.number),
+            topic: Some(partition.to_string()),
+            txn_action: Some(TxnAction::Abort.into()),
+            // The broker reads this as -1, which ends no other transaction.
+            txnid_least_bits_of_low_watermark: Some(u64::MAX),
+        };
+        let response = connection.request(request_id, &command!(EndTxnOnPartition, end_txn_on_partition: request));
+        let response = response.await?.end_txn_on_partition_response.unwrap_or_default();
+        Error::check(response.error, response.message.as_deref())
+    }
+
+    /// An error says nothing about the outcome. Success does not prove that every partition has committed.
     pub(crate) async fn commit(&self, txn: TxnId) -> Result<()> {
         self.end(txn, TxnAction::Commit)
             .await

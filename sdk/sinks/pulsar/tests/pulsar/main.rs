@@ -5,7 +5,9 @@
 
 mod costs;
 mod documents;
+mod dropped;
 mod failures;
+mod moves;
 mod operations;
 mod proxy;
 mod schemas;
