@@ -5,7 +5,10 @@
 
 use std::{
     collections::HashMap,
-    sync::{Arc, Mutex},
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
@@ -69,16 +72,22 @@ fn loading(partition: &Topic) -> Error {
     Error::broker(ServerError::ServiceNotReady.into(), &format!("the broker is loading {partition}"))
 }
 
+fn denied(partition: &Topic) -> Error {
+    Error::Unavailable(format!("the admin API denies access to the transactions of {partition}; check the credential"))
+}
+
 pub(super) struct Buffers {
     pub(super) client: Arc<Client>,
     pub(super) output: Topic,
+    /// A role that loses its access, as when a token expires, waits instead of committing unconfirmed.
+    has_had_access: AtomicBool,
     /// For each partition, a committed entry that consumers could not read, and when that was noticed or last reported.
     held_back: Mutex<HashMap<Topic, (EntryId, Instant)>>,
 }
 
 impl Buffers {
     pub(super) fn new(client: Arc<Client>, output: &Topic) -> Self {
-        Self { client, output: output.clone(), held_back: Mutex::default() }
+        Self { client, output: output.clone(), has_had_access: AtomicBool::new(false), held_back: Mutex::default() }
     }
 
     /// `None` if the partition does not exist, or the API is not accessible.
@@ -89,11 +98,13 @@ impl Buffers {
             match admin.transactions(&path).await? {
                 Response::Found(stats) => {
                     let buffer: Buffer = serde_json::from_value(stats).map_err(Error::protocol)?;
+                    self.has_had_access.store(true, Relaxed);
                     // Until it has recovered, a buffer knows no transaction.
                     let is_ready = matches!(buffer.state.as_str(), "Ready" | "NoSnapshot" | "FirstSnapshotting");
                     if is_ready { Ok(Some(buffer)) } else { Err(loading(partition)) }
                 }
                 Response::Missing if self.load(partition).await? => Err(loading(partition)),
+                Response::Forbidden if self.has_had_access.load(Relaxed) => Err(denied(partition)),
                 Response::Missing | Response::Forbidden => Ok(None),
             }
         };
@@ -113,7 +124,7 @@ impl Buffers {
         let found = match self.client.admin.transactions(&path).await? {
             Response::Found(stats) => serde_json::from_value(stats).map_err(Error::protocol)?,
             Response::Missing => return Err(loading(partition)),
-            Response::Forbidden => return Ok(Status::Unknown),
+            Response::Forbidden => return Err(denied(partition)),
         };
         if self.buffer(partition).await?.is_none_or(|after| after.recover_start_time != before.recover_start_time) {
             return Err(loading(partition));

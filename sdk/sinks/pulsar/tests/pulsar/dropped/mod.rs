@@ -2,15 +2,21 @@
 
 mod rig;
 
-use std::sync::Arc;
+use std::sync::{
+    Arc,
+    atomic::{AtomicU32, Ordering::SeqCst},
+};
 
 use ratified::{direct::DirectSink as _, prelude::*};
-use ratified_servers::process::wait_for;
+use ratified_servers::{
+    process::wait_for,
+    proxy::{HttpProxy, Response},
+};
 use serde_json::json;
 use tokio::runtime::Runtime;
 
 use self::rig::{Api, Fault, Rig};
-use crate::{Broker, connect};
+use crate::{Broker, connect, write};
 
 const JOB: Api = Api::Job { has_disk: true };
 const PARTITION: &[&str] = &["partition-0"];
@@ -197,4 +203,31 @@ fn the_documented_permissions_suffice(broker: &Arc<Broker>) {
     grant(&format!("persistent/{}", rig.topic), r#"["produce", "consume"]"#);
     rig.run(Fault::default()).unwrap();
     rig.assert_rows_from(0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_sink_runs_without_the_admin_api_but_waits_if_it_loses_access() {
+    let broker = Broker::shared();
+    for allowed in [0, 1] {
+        let admin = broker.admin_url().replace("http://", "").parse().unwrap();
+        let requests = Arc::new(AtomicU32::new(0));
+        let counted = requests.clone();
+        // The first request is the check at startup.
+        let proxy = HttpProxy::start(move |request| {
+            if request.path.contains("/v3/") && counted.fetch_add(1, SeqCst) >= allowed {
+                return Ok(Response::new(401, "text/plain", "expired"));
+            }
+            request.send(admin)
+        });
+        let (topic, dir) = (broker.create_topic(0), tempfile::tempdir().unwrap());
+        let sink = PulsarSink::json(&Pulsar::new(&broker.url(), &proxy.url()).unwrap(), &topic).unwrap();
+        let running = tokio::spawn(write(vec![1], sink, dir.path()).run());
+        if allowed == 0 {
+            running.await.unwrap().unwrap();
+        } else {
+            wait_for("retries", || (running.is_finished() || requests.load(SeqCst) > 5).then_some(()));
+            assert!(!running.is_finished());
+        }
+        assert_eq!(broker.count(&topic), u64::from(allowed == 0));
+    }
 }
