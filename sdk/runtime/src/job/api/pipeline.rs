@@ -140,6 +140,9 @@ impl<J: JobSource, V: Send + 'static, const IS_SOURCE: bool, E: Into<BoxError> +
     /// This speeds up a job from CSV or JSON Lines files to Parquet, if no transform follows. It has no effect after a
     /// transform that is asynchronous or has state.
     ///
+    /// In a rolling deploy, a job whose transforms are all pure also calls them for up to 64 committed inputs, to check its
+    /// record type before it takes over.
+    ///
     /// A counter or a clock in such a transform gives wrong values.
     ///
     /// The job uses separate stages anyway for the input around a rejected record. It also does so if its sink chooses a

@@ -98,11 +98,11 @@ impl Splits {
         Ok(position)
     }
 
-    /// Only a value shows the fields of its type, so this transforms some committed input again and discards the output. An
-    /// asynchronous step may call another system, so it is never run.
+    /// Only a value shows the fields of its type, so this transforms some committed input again and discards the output. Any
+    /// step that is not declared pure may have side effects, so its job goes without that.
     async fn check_record_type(&self, source: &mut dyn DynSource, committed: &Position) -> Result<(), JobError> {
         let mut step = self.transformation().step;
-        let check = self.sinks.capabilities().services.record_check.filter(|_| step.properties.concurrency.is_none());
+        let check = self.sinks.capabilities().services.record_check.filter(|_| step.properties.is_pure());
         let unfit = |cause: Cause| {
             let why = format!(
                 "{cause}. This copy has not taken over. If only later input will fit it, stop the running one first"

@@ -98,6 +98,11 @@ pub(super) struct Properties {
 impl Properties {
     const STATEFUL: Self = Self { is_repeatable: true, is_stateful: true, is_fallible: true, concurrency: None };
 
+    /// A stateful step counts as repeatable without any declaration.
+    pub(super) const fn is_pure(self) -> bool {
+        self.is_repeatable && !self.is_stateful
+    }
+
     /// Whether a second run must emit as many records as the first, and nothing guarantees it. An async call may get
     /// another response.
     pub(super) fn may_hide_state(self) -> bool {

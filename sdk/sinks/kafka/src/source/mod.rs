@@ -451,7 +451,7 @@ impl Source for KafkaSource {
         trial.seek(position).await
     }
 
-    /// Reads the oldest records with another source.
+    /// Reads the newest committed records with another source.
     async fn preview(&mut self, committed: &KafkaPosition, max_records: usize) -> Result<Vec<KafkaMessage>, Cause> {
         if max_records == 0 {
             return Ok(Vec::new());
@@ -460,6 +460,9 @@ impl Source for KafkaSource {
             Self::with_settings(Settings { start: Start::Earliest, is_bounded: true, ..self.settings.clone() });
         let read = async {
             trial.seek(None).await.ok()?;
+            let mut recent = trial.position();
+            recent.approach(committed, max_records);
+            trial.seek(Some(&recent)).await.ok()?;
             loop {
                 match trial.read(max_records).await.ok()? {
                     Read::Records(records) => return Some(records),

@@ -141,6 +141,18 @@ impl KafkaPosition {
         self.partitions.get(&partition).copied()
     }
 
+    /// Moves each partition forward to `distance` offsets before `target`.
+    pub(super) fn approach(&mut self, target: &Self, distance: usize) {
+        self.anchors.clear();
+        for topic in &mut self.topics {
+            topic.approach(target, distance);
+        }
+        let Some(target) = target.topic(&self.origin.topic) else { return };
+        for (partition, next) in &mut self.partitions {
+            *next = target.offset(*partition).unwrap_or(0).saturating_sub_unsigned(distance as u64).max(*next);
+        }
+    }
+
     /// The next offsets by partition, in ascending order.
     pub fn offsets(&self) -> impl Iterator<Item = (i32, i64)> {
         self.partitions.iter().map(|(partition, next)| (*partition, *next))

@@ -316,3 +316,23 @@ async fn the_group_hears_what_was_acknowledged_and_another_job_may_continue_it()
     let mut other = opened(source(&cluster, &topic).until_end(), None).await;
     assert_eq!(rest(&mut other).await, ["a0", "a1", "a2"]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_copy_samples_the_newest_committed_records() {
+    let cluster = Cluster::shared();
+    let topic = cluster.topic("sampled", 1, &[]);
+    produce(&cluster, &topic, 0, How::Plain, &numbered("a", 10));
+    let mut reader = opened(source(&cluster, &topic), None).await;
+    next(&mut reader, 8).await;
+    for (count, first) in [(3, 5), (64, 0)] {
+        // A sample that takes too long is empty.
+        let sample = loop {
+            let sample = source(&cluster, &topic).preview(&reader.position(), count).await.unwrap();
+            if !sample.is_empty() {
+                break sample;
+            }
+        };
+        assert_eq!(sample[0].offset, first);
+        assert!(sample.iter().all(|record| record.offset < 8));
+    }
+}

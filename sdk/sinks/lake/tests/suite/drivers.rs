@@ -103,8 +103,10 @@ pub(crate) async fn copy_with_another_record_type<X: Fixture>(lake: &Lake<X>) {
     let deploy = async {
         input.write_all(b"1\n").unwrap();
         commits.wait_for(|count| *count == 1).await.unwrap();
-        let wider =
-            ids(false).map(|id| Wider { id, region: "north" }).sink(LakeSink::<X::Format, _>::records(lake.table()));
+        let wider = ids(false)
+            .map(|id| Wider { id, region: "north" })
+            .pure()
+            .sink(LakeSink::<X::Format, _>::records(lake.table()));
         let error = Box::pin(wider.state_in_destination().durable_dir(&directory).run()).await.unwrap_err().to_string();
         assert!(error.contains("region"), "{error}");
         input.write_all(b"2\n").unwrap();

@@ -97,10 +97,44 @@ async fn a_copy_whose_record_type_does_not_fit_the_table_fences_nobody() {
     let healthy = ids(true).map(|id| Row { id }).sink(PostgresSink::table(&database, "orders"));
     let healthy = tokio::spawn(healthy.state_in_destination().stop_on_signals(false).run());
     until(&server, "SELECT sum(id) FROM orders", "1").await;
-    let wider = ids(false).map(|id| Wider { id, region: "north" }).sink(PostgresSink::table(&database, "orders"));
+    let wider =
+        ids(false).map(|id| Wider { id, region: "north" }).pure().sink(PostgresSink::table(&database, "orders"));
     let error = wider.state_in_destination().stop_on_signals(false).run().await.unwrap_err().to_string();
     assert!(error.contains("region"), "{error}");
     std::io::Write::write_all(&mut fs::File::options().append(true).open(&input).unwrap(), b"2\n").unwrap();
     until(&server, "SELECT sum(id) FROM orders", "3").await;
     assert!(!healthy.is_finished());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_copy_runs_no_step_on_committed_input() {
+    #[derive(Serialize)]
+    struct Row {
+        id: u64,
+    }
+    let (server, dir) = (Postgres::start_with(&[("fsync", "off")]), tempfile::tempdir().unwrap());
+    let (input, database) = (dir.path().join("in"), Database::new(&server.url()).unwrap());
+    fs::write(&input, "1\n2\n").unwrap();
+    for name in ["stateless", "stateful"] {
+        server.sql(&format!("CREATE TABLE {name} (id bigint)"));
+        let (notices, sent) = std::sync::mpsc::channel();
+        let copy = |follows| {
+            let notices = notices.clone();
+            let notify = move |id| notices.send(id).map(|()| Row { id }).unwrap();
+            let ids = Job::named(name).source(JsonLinesSource::<u64>::new(&input).follow(follows));
+            let rows = match name {
+                "stateless" => ids.map(notify),
+                _ => ids.stateful(State::version(1), move |_: &mut u64, id, emit| {
+                    emit.push(notify(id));
+                    Ok(())
+                }),
+            };
+            rows.sink(PostgresSink::table(&database, name)).state_in_destination().stop_on_signals(false)
+        };
+        let old = tokio::spawn(copy(true).run());
+        until(&server, &format!("SELECT sum(id) FROM {name}"), "3").await;
+        copy(false).run().await.unwrap();
+        old.abort();
+        assert_eq!(Vec::from_iter(sent.try_iter()), [1, 2], "{name}");
+    }
 }
