@@ -19,7 +19,7 @@ use tokio::{
 
 use self::Step::{After, Before, Verify};
 use crate::support::{
-    copy_dir,
+    World, copy_dir,
     numbers::{Kind, Numbers},
 };
 
@@ -250,4 +250,31 @@ async fn a_failover_during_a_commit_is_not_hidden_by_its_done_record() {
     let error = run.finish().await.unwrap_err();
     assert!(error.to_string().contains("was restored or has failed over"), "{error}");
     assert_eq!(destination.keys().await, keys);
+}
+
+#[tokio::test]
+async fn a_copy_that_fails_at_either_outcome_of_an_undecided_commit_takes_nothing_over() {
+    for crashes in [false, true] {
+        let (world, dir) = (World::start().await, tempfile::tempdir().unwrap());
+        let sink = MemorySink::<u64>::default().direct_commit(true);
+        std::fs::write(dir.path().join("in"), "0\n1\n2\n").unwrap();
+        let job = |input: &str, sink: MemorySink<u64>| {
+            let job = Job::named("load").source(JsonLinesSource::<u64>::new(dir.path().join(input))).sink(sink);
+            job.checkpoint_records(1).stop_on_signals(false).coordinator_api(world.api())
+        };
+        let (sender, steps) = mpsc::unbounded_channel();
+        let mut healthy =
+            Run { steps, held: None, job: tokio::spawn(job("in", sink.clone().hooks(Stepper(sender))).run()) };
+        healthy.through(&[After(SinkMethod::Decide), After(SinkMethod::Decide)]).await;
+
+        let error = job("missing", sink.clone()).run().await.unwrap_err().to_string();
+        assert!(error.contains("missing"), "{error}");
+        if crashes {
+            healthy.job.abort();
+            job("in", sink.clone()).run().await.unwrap();
+        } else {
+            healthy.finish().await.unwrap();
+        }
+        assert_eq!(sink.visible(), [0, 1, 2]);
+    }
 }

@@ -59,6 +59,8 @@ pub(crate) struct Inspection {
     pub(crate) pending: usize,
     /// A prepared direct commit. The position depends on its outcome.
     pub(crate) undecided: Option<TxnId>,
+    /// Its payload.
+    pub(crate) undecided_payload: Option<Payload>,
     /// Whether a commit with output was acknowledged.
     pub(crate) has_published: bool,
     /// The error with which the job would stop, because the destination is ahead or behind.
@@ -167,6 +169,7 @@ impl Inspector {
         ledger.accepted = ledger.accepted.max(self.settings.accepted_through);
         let prepared = unfinished.iter().filter(|txn| txn.state == Told::Known(TxnState::Prepared));
         found.undecided = prepared.map(|txn| txn.txn_id).find(|txn| ledger.undecided.contains_key(txn));
+        found.undecided_payload = found.undecided.and_then(|txn| ledger.undecided.get(&txn).cloned());
         found.pending = ledger.decided.len() + usize::from(found.undecided.is_some());
         found.has_published = ledger.published.is_some();
         let claim = WriterClaim::new(session, client, found.item.as_ref().map_or(Epoch::new(0), |item| item.epoch));
@@ -347,6 +350,13 @@ impl Inspector {
 }
 
 impl Inspection {
+    /// The position and the lineage that the client has if its undecided commit succeeds.
+    pub(crate) fn if_committed(&self) -> Result<Option<Self>, RuntimeError> {
+        let Some(payload) = &self.undecided_payload else { return Ok(None) };
+        let envelope = Envelope::from_payload(payload)?;
+        Ok(Some(Self { lineage: Lineage::of(&envelope)?, position: envelope.position, ..Self::default() }))
+    }
+
     pub(crate) fn has_output(&self) -> bool {
         self.lineage.previous.is_some()
     }

@@ -70,8 +70,14 @@ impl Splits {
             let now = inspector.inspect(&self.name).await?;
             let last = |found: &Inspection| found.last.as_ref().map(|last| last.txn_id);
             let has_moved = last(&now) != last(&found);
-            // No copy is finishing or repairing this, and only `open` can tell the true position.
-            if !has_moved && (now.undecided.is_some() || now.problem.is_some() || now.has_other_store) {
+            // No copy is repairing this, and only `open` can tell the true position.
+            if !has_moved && (now.problem.is_some() || now.has_other_store) {
+                return Ok(());
+            }
+            // Only `open` can settle an undecided commit, so it is enough that the job can continue after that.
+            if let Some(next) = now.if_committed()?.filter(|_| !has_moved)
+                && self.check_resume(source, &next, store.clone()).await.is_ok()
+            {
                 return Ok(());
             }
             if readings == MAX_READINGS || !(has_moved || error.is_temporary()) {
