@@ -34,6 +34,7 @@ mod gather;
 mod half;
 mod interleavings;
 mod job;
+mod job_lists;
 mod library;
 mod network;
 mod operators;

@@ -9,6 +9,7 @@ mod diagnosis;
 mod diskless;
 mod inline;
 mod job;
+mod jobs;
 mod launch;
 mod message;
 mod named;
@@ -34,6 +35,7 @@ pub use commands::{ChangeFlags, JobCommand};
 pub use commands::{ClientStatus, Command, CommandOptions, CommandReport, SeekTarget, SharedPositions, SplitRecords};
 pub use connectors::{CustomSource, IntoSink, JobSource, RecordOf, SinkContext};
 pub use job::Job;
+pub use jobs::Jobs;
 #[doc(hidden)]
 pub use launch::{EmbeddedLauncher, Service};
 pub use named_sink::NamedSink;

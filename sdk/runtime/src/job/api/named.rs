@@ -131,6 +131,12 @@ impl DynJob {
         self.configured.as_ref().ok().map(|(name, _)| name.clone())
     }
 
+    /// Fails if the configuration is invalid.
+    pub(super) fn with_name(self) -> Result<(ClientName, Self), RunError> {
+        let (name, sinks) = self.configured?;
+        Ok((name.clone(), Self { configured: Ok((name, sinks)), ..self }))
+    }
+
     pub(super) fn run(self) -> BoxFuture<'static, Result<Summary, RunError>> {
         Box::pin(self.launch(None))
     }
@@ -163,7 +169,7 @@ impl DynJob {
         }
         let usage = Usage {
             has_commands: process.has_commands || request.is_some(),
-            job: None,
+            job: settings.usage.job.take(),
             state_dir: process
                 .state_dir
                 .clone()

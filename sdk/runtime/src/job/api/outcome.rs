@@ -139,6 +139,11 @@ impl RunError {
         self
     }
 
+    /// Names the job, in a program with several.
+    pub(super) fn of_job(self, name: &ClientName) -> Self {
+        Self { message: format!("job {name}: {}", self.message), ..self }
+    }
+
     /// The exit code for this error: 3 if the job was [interrupted](Self::interrupted), 4 if it was
     /// [fenced](Self::is_fenced), and otherwise 1. Code 2 is left for usage errors.
     pub fn exit_code(&self) -> ExitCode {

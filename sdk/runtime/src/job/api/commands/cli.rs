@@ -16,8 +16,8 @@ use futures_util::future::BoxFuture;
 use super::{Command, CommandOptions, CommandReport, SeekTarget, recipients::Recipients};
 use crate::{
     connector::TwoPhaseSink,
-    job::api::{message::Usage, named::DynJob},
-    job::{JobBuilder, JobSource, RunError},
+    job::api::{jobs::run_together, message::Usage, named::DynJob},
+    job::{JobBuilder, JobSource, Jobs, RunError},
 };
 
 /// The jobs of this process that have commands. If there are several, errors name the job in their commands.
@@ -122,7 +122,8 @@ impl<J: JobSource, S: TwoPhaseSink> JobBuilder<J, S> {
     /// Runs the job or one of its [commands](JobCommand), as the process's arguments say, and prints the result. A run
     /// shows its progress on a terminal. Return the [exit code](RunError::exit_code) from `main`.
     ///
-    /// A command changes one job. If several jobs of a process call this, it needs `--job NAME`, and the others do nothing.
+    /// For several jobs in one program, use [`Jobs::run_cli`]. This call does not know the others, so it cannot reject a
+    /// mistyped `--job`.
     pub async fn run_cli(self) -> ExitCode {
         run_cli(self.with_commands().job).await
     }
@@ -132,6 +133,57 @@ impl<J: JobSource, S: TwoPhaseSink> JobBuilder<J, S> {
     pub async fn run_command(self, command: Option<JobCommand>) -> ExitCode {
         run_command(self.with_commands().job, command).await
     }
+}
+
+impl Jobs {
+    /// Runs the jobs or a [command](JobCommand), as the process's arguments say, and prints the result.
+    ///
+    /// `--job NAME` selects one job. Without it, `run` and `status` apply to all, and any other command needs a list of
+    /// one. A missing or unknown name gives exit code 2 before any job is touched.
+    pub async fn run_cli(self) -> ExitCode {
+        let CommandLine { job, command } = CommandLine::parse();
+        self.dispatch(command, job).await.unwrap_or_else(|error| exit(Err(error)))
+    }
+
+    /// Like [`run_cli`](Self::run_cli), for a program with arguments of its own. See [`JobBuilder::run_command`].
+    pub async fn run_command(self, command: Option<JobCommand>) -> ExitCode {
+        self.dispatch(command, None).await.unwrap_or_else(|error| exit(Err(error)))
+    }
+
+    async fn dispatch(self, command: Option<JobCommand>, selected: Option<String>) -> Result<ExitCode, RunError> {
+        let mut jobs = self.named()?;
+        let names = Vec::from_iter(jobs.iter().map(|(name, _)| name.as_str())).join(", ");
+        let are_several = jobs.len() > 1;
+        let flags = command.as_ref().and_then(JobCommand::flags);
+        if let Some(selected) = selected.or_else(|| flags?.job.clone()) {
+            jobs.retain(|(name, _)| name.as_str() == selected);
+            if jobs.is_empty() {
+                return Ok(misuse(&format!("there is no job {selected:?}; give --job one of: {names}")));
+            }
+        } else if are_several && flags.is_some() {
+            return Ok(misuse(&format!("this command changes one job; add --job with one of: {names}")));
+        }
+        for (name, job) in &mut jobs {
+            job.process.has_commands = true;
+            job.settings.usage.job = are_several.then(|| name.clone());
+        }
+        if jobs.len() > 1 && matches!(command, None | Some(JobCommand::Run)) {
+            run_together(jobs).await?.iter().for_each(|summary| print(&format!("{summary}\n")));
+            return Ok(ExitCode::SUCCESS);
+        }
+        let mut code = ExitCode::SUCCESS;
+        for (name, job) in jobs {
+            if let Err(error) = execute(job, command.clone()).await {
+                code = exit(Err(error.of_job(&name)));
+            }
+        }
+        Ok(code)
+    }
+}
+
+fn misuse(message: &str) -> ExitCode {
+    let _ = writeln!(stderr(), "error: {message}");
+    ExitCode::from(2)
 }
 
 fn run_cli(job: DynJob) -> BoxFuture<'static, ExitCode> {
