@@ -196,6 +196,17 @@ impl Capabilities {
         self
     }
 
+    /// Copies settings that the sink stores under a job's name. The command `accept` calls this with the old and the new name
+    /// of a renamed job, before it moves the position. It calls it again if it is repeated after a crash.
+    #[must_use]
+    pub fn on_rename<F>(mut self, copy: impl Fn(ClientName, ClientName) -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = Result<(), SinkError>> + Send + 'static,
+    {
+        self.services.on_rename.push(Arc::new(move |from, to| Box::pin(copy(from, to))));
+        self
+    }
+
     /// Describes, for `status`, the behaviour that a client keeps from its earlier runs.
     #[doc(hidden)]
     #[must_use]

@@ -15,6 +15,7 @@ use super::{StateStore, erased::Batch};
 use crate::error::SinkError;
 
 type ClientCall = Arc<dyn Fn(ClientName) -> BoxFuture<'static, Result<(), SinkError>> + Send + Sync>;
+type Rename = Arc<dyn Fn(ClientName, ClientName) -> BoxFuture<'static, Result<(), SinkError>> + Send + Sync>;
 type Probe = Arc<dyn Fn() -> BoxFuture<'static, Result<bool, SinkError>> + Send + Sync>;
 type Describe = Arc<dyn Fn(ClientName) -> BoxFuture<'static, Result<Vec<String>, SinkError>> + Send + Sync>;
 type SystemId = Arc<dyn Fn() -> BoxFuture<'static, Result<Option<String>, SinkError>> + Send + Sync>;
@@ -45,6 +46,7 @@ pub(crate) struct Services {
     pub(crate) catch_ups: Vec<ClientCall>,
     /// Called once a client has been reset and closed.
     pub(crate) after_reset: Vec<ClientCall>,
+    pub(crate) on_rename: Vec<Rename>,
     pub(super) output_probes: Vec<Probe>,
     /// Like the output probes, for a directory. Jobs share directories, so its files do not hinder a first start.
     pub(crate) file_probes: Vec<Probe>,
@@ -74,6 +76,7 @@ impl Services {
             staging_checks: [self.staging_checks, other.staging_checks].concat(),
             record_check: None,
             catch_ups: [self.catch_ups, other.catch_ups].concat(),
+            on_rename: [self.on_rename, other.on_rename].concat(),
             after_reset: [self.after_reset, other.after_reset].concat(),
             output_probes: [self.output_probes, other.output_probes].concat(),
             system_ids: self.system_ids.zip(other.system_ids).map(|(first, second)| [first, second].concat()),

@@ -194,12 +194,14 @@ impl<R: Send + 'static> TwoPhaseSink for PostgresSink<R> {
         let (sink, staging, settings) = (self.clone(), self.clone(), self.settings.clone());
         let keyed = self.settings.clone();
         let typed = self.clone();
+        let renamed = self.settings.clone();
         let described = self.settings.clone();
         let overwrites = self.settings.tables.iter().any(Table::changes_rows);
         let mut capabilities = Capabilities::default()
             .start_check(move |client| sink.for_check(client).check_start())
             .staging_check(move |client| staging.for_check(client).check_staging())
             .record_check(move |client, sample| typed.for_check(client).check_type(sample))
+            .on_rename(move |from, to| keyed::remembering::carry(renamed.clone(), from, to))
             .recorded_choices(move |client| keyed::remembering::describe(described.clone(), client))
             .has_output(move || services::has_rows(settings.clone(), false))
             .has_keyed_output(move || services::has_rows(keyed.clone(), true))

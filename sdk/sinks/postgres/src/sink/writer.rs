@@ -68,7 +68,7 @@ impl<R: Send + 'static> SinkWriter for PostgresWriter<R> {
         self.lines.clear();
         self.encoder.take_new_fields();
         self.deadline = None;
-        if self.settings.job.is_none() && self.settings.is_keyed() {
+        if self.settings.job.is_none() {
             self.learn_job(txn).await.map_err(|error| self.lines.not_begun(txn, error))?;
         }
         self.settings.step(PostgresStep::Begin);

@@ -61,10 +61,14 @@ async fn jobs_with_and_without_a_disk_continue_in_the_target_of_a_cutover() {
         let totals = Job::named("totals").source(MemorySource::new(0..end)).stateful(State::version(1), add);
         totals.sink(low(place, &url)).state_in_destination().run().await.unwrap();
         let high = PostgresSink::builder(Database::new(&url).unwrap(), [place.table("high")]);
-        let copy = Job::named("copy").source(MemorySource::new(0..end)).map(number).sink(high);
+        let copy = Job::named("copy.0").source(MemorySource::new(0..end)).map(number).sink(high);
         copy.state_dir(dir.path().join("copy")).run().await.unwrap();
     };
     run_jobs(&source, 4).await;
+    // As in a Kafka group, whose choice is stored under the job's name, and whose commits are under those of its partitions.
+    source
+        .server
+        .sql("UPDATE ratified.staged SET sink = left(sink, -2), parts = 'false' WHERE sink LIKE 'deletes:%.0'");
 
     let changes = CdcSource::new(&Database::new(&source.server.url()).unwrap(), "everything", "slot").unwrap();
     let changes = changes.until_caught_up(true);
@@ -72,7 +76,9 @@ async fn jobs_with_and_without_a_disk_continue_in_the_target_of_a_cutover() {
     let job = Job::named("mirror").source(changes).sink(mirror.clone()).state_dir(dir.path().join("mirror"));
     Box::pin(job.run()).await.unwrap();
     let cutover = Box::pin(mirror.cutover(|_, _| {})).await.unwrap();
-    assert!(cutover.is_ready() && cutover.jobs == ["copy", "totals"], "{cutover:?}");
+    assert!(cutover.is_ready() && cutover.jobs == ["copy.0", "totals"], "{cutover:?}");
+    let choices = "SELECT split_part(sink, ':', 3), parts FROM ratified.staged WHERE sink LIKE 'deletes:%' ORDER BY 1";
+    assert_eq!(target.server.sql(choices), "copy|false\ntotals|true");
 
     run_jobs(&target, 6).await;
     assert_eq!(target.visible(), [running_totals(0..6), Vec::from_iter(0..6)].concat());

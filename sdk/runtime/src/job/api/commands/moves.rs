@@ -161,6 +161,14 @@ impl Operator {
     pub(super) async fn apply(&mut self, part: &mut Part, planned: Move, is_reset: bool) -> Result<(), JobError> {
         let builder = self.conditional(part, &planned.effect, planned.repair).await?;
         let mut sink = builder.open(part.client.clone()).await?;
+        if let Some(from) = planned.notes.as_ref().and_then(|notes| notes.earlier_names.first()) {
+            for copy in self.splits.sinks.capabilities().services.on_rename {
+                if let Err(error) = copy(from.clone(), part.client.clone()).await {
+                    sink.close().await?;
+                    return Err(RuntimeError::Sink { call: "sink.on_rename", error }.into());
+                }
+            }
+        }
         // While the position is stored, a repeated command can still recognize what belongs to the job.
         let committed = part.position().ok().flatten();
         if let Some(source) = part.source.as_mut().filter(|_| is_reset)

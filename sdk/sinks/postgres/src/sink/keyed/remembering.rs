@@ -1,6 +1,6 @@
 //! Whether a job remembers its deletes. Releases before 0.4.0 did not, and a job continues as it last ran.
 //!
-//! Each job with keyed writes records the choice, so a job that adds versions later is not taken for an old one.
+//! Every job records the choice, so one that adds keys or versions later is not taken for an old one.
 
 use std::sync::Arc;
 
@@ -30,18 +30,25 @@ pub(in crate::sink) async fn choose(
     settings: &Settings,
     job: &ClientName,
 ) -> Result<Arc<Settings>, Failure> {
-    let mut chosen = Settings { job: Some(job.clone()), ..settings.clone() };
-    if settings.tables.iter().any(Table::is_keyed) {
-        let recorded = recorded(session, settings, job).await?;
-        let remembers = current(session, settings, job, recorded).await?;
-        if recorded != Some(remembers) && !settings.is_check {
-            let sink = Kind::Deletes.of(settings, job);
-            let record = notes::replace(settings, &sink, &[""], "", &literal(&remembers.to_string()));
-            session.run("record whether the job remembers deletes", &record).await?;
-        }
-        chosen.remembers_deletes = Some(remembers);
+    let recorded = recorded(session, settings, job).await?;
+    let remembers = current(session, settings, job, recorded).await?;
+    if recorded != Some(remembers) && !settings.is_check {
+        record(session, settings, job, remembers).await?;
     }
-    Ok(Arc::new(chosen))
+    Ok(Arc::new(Settings { job: Some(job.clone()), remembers_deletes: Some(remembers), ..settings.clone() }))
+}
+
+/// Gives a renamed job the choice of its earlier name.
+pub(in crate::sink) async fn carry(settings: Arc<Settings>, from: ClientName, to: ClientName) -> Result<(), SinkError> {
+    let Connected { session, .. } = connect(&settings, COMMITTER).await?;
+    let remembers = current(&session, &settings, &from, recorded(&session, &settings, &from).await?).await?;
+    Ok(record(&session, &settings, &to, remembers).await?)
+}
+
+async fn record(session: &Session, settings: &Settings, job: &ClientName, remembers: bool) -> Result<(), Failure> {
+    let statements =
+        notes::replace(settings, &Kind::Deletes.of(settings, job), &[""], "", &literal(&remembers.to_string()));
+    session.run("record whether the job remembers deletes", &statements).await
 }
 
 /// The choice as `status` shows it. Empty for a sink without versions.

@@ -41,7 +41,12 @@ impl Writer {
     /// Selects its rows in `staged`. The claim of a process stays behind.
     fn notes(&self) -> String {
         let kinds = Kind::ALL.map(|kind| literal(&kind.named(&self.sink, &self.client)));
-        format!("sink IN ({}) AND NOT starts_with(client, 'claim_')", kinds.join(", "))
+        // A partition's client is named `<job>.<partition>`, and the job's choice is stored under `<job>`.
+        let choice = literal(&Kind::Deletes.named(&self.sink, &self.client));
+        format!(
+            "(sink IN ({}) OR starts_with({choice}, sink || '.')) AND NOT starts_with(client, 'claim_')",
+            kinds.join(", ")
+        )
     }
 }
 

@@ -113,3 +113,32 @@ async fn a_deleted_row_stays_deleted_after_a_dump_and_restore() {
         assert_eq!(shop.rows(), "(1,3)");
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_job_that_appended_remembers_its_later_deletes() {
+    let mut shop = Shop::start().await;
+    shop.create(TABLE);
+    let mut input = Input::default();
+    input.load(&shop, shop.table(), &[json!({"id": 0, "v": 0})]).await;
+    assert!(input.remembers(&shop, sink(&shop)).await);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_renamed_job_keeps_its_choice() {
+    use ratified::{job::JsonLinesSource, prelude::JobExt as _};
+
+    let (mut shop, dir) = (Shop::start().await, tempfile::tempdir().unwrap());
+    shop.create(TABLE);
+    let input = dir.path().join("in.jsonl");
+    let job = |name, sink| {
+        Job::named(name).source(JsonLinesSource::<Value>::new(&input)).sink(sink).state_dir(dir.path().join("state"))
+    };
+    let changes = [json!({"id": 1, "v": 2}), json!({"id": 1, "v": 3, "gone": true}), json!({"id": 1, "v": 1})];
+    let lines = changes.map(|change| format!("{change}\n"));
+    std::fs::write(&input, &lines[0]).unwrap();
+    job("old", sink(&shop).remember_deletes(false)).run().await.unwrap();
+    job("new", sink(&shop)).execute(Command::Accept, CommandOptions::default()).await.unwrap();
+    std::fs::write(&input, lines.concat()).unwrap();
+    assert_eq!(job("new", sink(&shop)).run().await.unwrap().records_in, 2);
+    assert_eq!(shop.server.sql("TABLE t"), "1|1");
+}
