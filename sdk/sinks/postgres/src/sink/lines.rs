@@ -1,6 +1,6 @@
 //! A writer's connections from one transaction to the next.
 
-use std::sync::Arc;
+use std::sync::{Arc, atomic::Ordering::Relaxed};
 
 use ratified_runtime::{Certainty, CommitRecord, ErrorScope, SinkError, TxnContext, TxnId};
 
@@ -85,6 +85,7 @@ impl Lines {
         let (line, watch) = self.marked.take().ok_or_else(|| direct::not_marked(txn))?;
         drop(watch);
         direct::decide(line.session(), &self.settings, txn).await?;
+        self.settings.stalls.store(0, Relaxed);
         if txn.record.is_some() {
             self.pruner.committed(line.session(), &self.settings, txn).await;
         }

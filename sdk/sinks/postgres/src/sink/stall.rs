@@ -4,9 +4,13 @@
 //! large state, or a `ratifyd` that keeps its store there. A pooler's `PAUSE` holds that connection until the transaction
 //! has ended, and so does `VACUUM FULL` of a control table. The server cannot see that deadlock.
 //!
-//! A transaction that is only slow stays open. After a rollback, the job finds its commit aborted, and repeats it.
+//! After a rollback, the job finds its commit aborted, and repeats it. In a pool of one connection, a commit that is only slow
+//! blocks the probe too. Each rollback therefore doubles the timeout until a commit succeeds.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
 
 use ratified_runtime::SinkError;
 use tokio::{
@@ -41,10 +45,11 @@ impl Drop for StallWatch {
 }
 
 async fn watch(settings: Arc<Settings>, connection: AbortHandle) {
+    let limit = PROBE_TIMEOUT * 2_u32.saturating_pow(settings.stalls.load(Relaxed));
     loop {
         sleep(PERIOD).await;
         // An error is a response too.
-        if timeout(PROBE_TIMEOUT, probe(&settings)).await.is_err() {
+        if timeout(limit, probe(&settings)).await.is_err() {
             break;
         }
     }
@@ -53,6 +58,7 @@ async fn watch(settings: Arc<Settings>, connection: AbortHandle) {
         "a second connection is blocked, as by a pooler's PAUSE or by VACUUM FULL; rolling back the open commit, which \
          may be the cause"
     );
+    settings.stalls.fetch_add(1, Relaxed);
     connection.abort();
 }
 

@@ -160,3 +160,22 @@ async fn a_pause_of_the_pooler_between_the_rows_and_their_dead_letters_completes
     assert!(pause.lock().unwrap().as_mut().unwrap().wait().unwrap().success());
     assert_eq!((place.visible(), place.server.sql("SELECT content FROM letters")), (vec![0, 2], "1".to_owned()));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn slow_dead_letters_commit_although_the_pool_has_one_connection() {
+    let place = Place::new();
+    place.server.sql("CREATE TABLE letters (position text, content text, reason text)");
+    let pooler = place.server.pooler("pool_mode = transaction\ndefault_pool_size = 1");
+    let direct = Database::new(&place.server.url()).unwrap();
+    let letters = PostgresSink::<DeadLetter>::table(&direct, "letters").on_step(|step| {
+        if step == PostgresStep::Begin {
+            tokio::task::block_in_place(|| thread::sleep(Duration::from_secs(6)));
+        }
+    });
+    let readable = |n: &u64| if *n == 1 { Err("unreadable".into()) } else { Ok(number(*n)) };
+    let job = Job::named("slow").source(MemorySource::new(0..3)).parse(readable).sink(low(&place, &pooler.url()));
+    let job =
+        job.dead_letters(letters).retry_policy(ratified::job::RetryPolicy::default().max_restarts_without_progress(2));
+    assert!(Box::pin(job.state_in_destination().run()).await.unwrap().restarts > 0);
+    assert_eq!((place.visible(), place.server.sql("SELECT content FROM letters")), (vec![0, 2], "1".to_owned()));
+}
