@@ -75,8 +75,8 @@ pub(crate) struct Settings {
     pub(crate) has_warned_of_claims: Arc<AtomicBool>,
     /// The checksum of the destination's id, once a client of a shared coordinator has looked it up.
     pub(crate) system: Arc<OnceLock<u32>>,
-    /// Without a position, the source starts at its end, so it cannot duplicate earlier output.
-    pub(crate) starts_at_end: bool,
+    /// The program says where a job without a position starts, so earlier output does not stop it.
+    pub(crate) has_stated_start: bool,
     /// An inspection expects the commits of an engine, which have no position.
     pub(crate) inspects_engine: bool,
 }
@@ -119,7 +119,7 @@ impl Default for Settings {
             imported: None,
             has_warned_of_claims: Arc::default(),
             system: Arc::default(),
-            starts_at_end: false,
+            has_stated_start: false,
             inspects_engine: false,
             observer: Observer::default(),
         }

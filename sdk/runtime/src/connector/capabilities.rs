@@ -324,6 +324,9 @@ pub struct SourceCapabilities {
     /// Whether a job without a position starts at the end of the input. Such a job cannot duplicate earlier output, so it
     /// starts even if it has no state and its destination is not empty. This flag is read before the first `seek`.
     pub starts_at_end: bool,
+    /// Whether the program names where a job without a position starts, such as a time or another consumer's offsets. Such a
+    /// job also starts on a destination that is not empty. This flag is read before the first `seek`.
+    pub has_explicit_start: bool,
     /// Whether a process gets each record only once, and cannot copy it.
     pub(crate) is_read_once: bool,
     /// The time between a [`read`](super::Source::read) that finds nothing and the next. A stop interrupts that wait.
@@ -358,6 +361,17 @@ impl SourceCapabilities {
     pub const fn starts_at_end(mut self, starts_at_end: bool) -> Self {
         self.starts_at_end = starts_at_end;
         self
+    }
+
+    /// Sets `has_explicit_start`.
+    #[must_use]
+    pub const fn has_explicit_start(mut self, has_explicit_start: bool) -> Self {
+        self.has_explicit_start = has_explicit_start;
+        self
+    }
+
+    pub(crate) const fn states_its_start(self) -> bool {
+        self.starts_at_end || self.has_explicit_start
     }
 
     /// Sets `has_boundaries`.

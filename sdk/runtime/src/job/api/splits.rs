@@ -261,7 +261,7 @@ impl Splits {
 
     fn supervisor(&self, source: Box<dyn DynSource>, split: Option<Split>) -> Supervisor {
         let mut sink = self.sink_builder(split.as_ref());
-        sink.settings.starts_at_end = source.capabilities().starts_at_end;
+        sink.settings.has_stated_start = source.capabilities().states_its_start();
         let is_whole_job = split.is_none();
         let split = split.unwrap_or_else(|| Split::new(self.name.clone(), self.context.stop.clone()));
         let mut reporter = Reporter::default();

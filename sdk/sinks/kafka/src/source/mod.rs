@@ -506,7 +506,9 @@ impl Source for KafkaSource {
 
     fn capabilities(&self) -> SourceCapabilities {
         let capabilities = SourceCapabilities::default().bounded(self.settings.is_bounded).can_rewind(true);
-        let capabilities = capabilities.starts_at_end(self.settings.start == Start::Latest);
+        let capabilities = capabilities
+            .starts_at_end(self.settings.start == Start::Latest)
+            .has_explicit_start(self.settings.start != Start::Earliest);
         capabilities.commits_start(self.readers.iter().any(|reader| reader.commits_start))
     }
 

@@ -78,7 +78,9 @@ impl<T: Send + 'static> Source for PulsarSource<T> {
 
     fn capabilities(&self) -> SourceCapabilities {
         let capabilities = SourceCapabilities::default().bounded(self.is_bounded).commits_start(self.has_moved);
-        capabilities.starts_at_end(self.start == PulsarStart::Latest)
+        capabilities
+            .starts_at_end(self.start == PulsarStart::Latest)
+            .has_explicit_start(self.start != PulsarStart::Earliest)
     }
 
     ratified_runtime::deprecated_flags!(source);

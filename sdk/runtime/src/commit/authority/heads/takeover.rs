@@ -139,8 +139,8 @@ impl<'a> Takeover<'a> {
 
     async fn may_have_lost_state(&self, reader: &WriterClaim, found: &Recorded) -> Result<bool, RuntimeError> {
         let has_state = |lists: &[Records]| heads_in(lists).epoch().is_some();
-        let Settings { first_start, starts_at_end, imported, .. } = self.settings;
-        if has_state(&found.lists) || *first_start || *starts_at_end || imported.is_some() {
+        let Settings { first_start, has_stated_start, imported, .. } = self.settings;
+        if has_state(&found.lists) || *first_start || *has_stated_start || imported.is_some() {
             return Ok(false);
         }
         let services = self.context.sink.capabilities().services;

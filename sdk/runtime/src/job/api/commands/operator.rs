@@ -185,7 +185,7 @@ impl Operator {
     /// Only a command that says where to continue may give state to a job that has output without it.
     async fn check_state(&mut self, part: &mut Part, command: &Command) -> Result<(), JobError> {
         let settings = &self.splits.context.options.settings;
-        let may_repeat = part.source.as_ref().is_some_and(|source| !source.capabilities().starts_at_end);
+        let may_repeat = part.source.as_ref().is_some_and(|source| !source.capabilities().states_its_start());
         if self.splits.has_coordinator() || settings.first_start || part.found.item.is_some() || !may_repeat {
             return Ok(());
         }
