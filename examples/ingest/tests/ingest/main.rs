@@ -232,3 +232,15 @@ fn an_emptied_inbox_is_no_error_but_a_mistyped_glob_is() {
     ingest(&dir, "*.csv out").unwrap();
     assert!(ingest(&dir, "*.cvs out").unwrap_err().contains("check the glob"));
 }
+
+#[test]
+fn an_output_that_was_emptied_by_hand_offers_the_reload() {
+    let dir = input("in.csv", "note,id\nx,1\n");
+    ingest(&dir, "in.csv out").unwrap();
+    run(Command::new("sh").args(["-c", "rm -r out/*"]).current_dir(&dir)).unwrap();
+    let error = ingest(&dir, "in.csv out").unwrap_err();
+    assert!(error.contains("seek --to destination") && error.contains("seek --to start"), "{error}");
+    ingest(&dir, "in.csv out seek --to start --yes").unwrap();
+    ingest(&dir, "in.csv out").unwrap();
+    assert_eq!(deliveries::ids(&dir), [1]);
+}

@@ -50,7 +50,7 @@ pub fn read_target(root: &Path, target: &TargetName) -> io::Result<Vec<u8>> {
     Ok(content)
 }
 
-/// Whether a directory has output of any job. Hidden entries and folders such as `_state` do not count.
+/// Whether a directory has output of any job. Hidden entries, and those such as `_state` and `_SUCCESS`, do not count.
 pub(super) async fn has_files(root: PathBuf) -> Result<bool, SinkError> {
     blocking(move || {
         let mut dirs = vec![root];
@@ -62,7 +62,7 @@ pub(super) async fn has_files(root: PathBuf) -> Result<bool, SinkError> {
             for entry in entries {
                 let entry = entry?;
                 match (entry.file_name().as_encoded_bytes().first(), entry.file_type()?.is_dir()) {
-                    (Some(b'.'), _) | (Some(b'_'), true) => {}
+                    (Some(b'.' | b'_'), _) => {}
                     (_, true) => dirs.push(entry.path()),
                     (_, false) => return Ok(true),
                 }
