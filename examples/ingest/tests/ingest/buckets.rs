@@ -60,7 +60,7 @@ impl Site {
     }
 }
 
-fn send(server: SocketAddr, method: &str, key: &str, body: impl Into<Vec<u8>>) -> String {
+pub(crate) fn send(server: SocketAddr, method: &str, key: &str, body: impl Into<Vec<u8>>) -> String {
     let escape = |byte: u8| if byte == b'/' { "/".to_owned() } else { format!("%{byte:02X}") };
     let path: String = key.bytes().map(escape).collect();
     let mut request = Request::new(method, &format!("/data/{path}"), body);
@@ -71,7 +71,7 @@ fn send(server: SocketAddr, method: &str, key: &str, body: impl Into<Vec<u8>>) -
     response.text()
 }
 
-fn command_at(dir: &TempDir, server: SocketAddr, args: &str) -> Command {
+pub(crate) fn command_at(dir: &TempDir, server: SocketAddr, args: &str) -> Command {
     let (mut command, endpoint) = (command(dir, args), format!("http://{server}"));
     command.env_clear().envs([("AWS_ENDPOINT", &endpoint), ("AWS_METADATA_ENDPOINT", &endpoint)]);
     command.envs([("AWS_ACCESS_KEY_ID", "job"), ("AWS_SECRET_ACCESS_KEY", "secret")]);

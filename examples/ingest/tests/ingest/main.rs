@@ -1,6 +1,8 @@
 //! The program as a user runs it, and file jobs whose output is checked by pyarrow and DuckDB.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a failure here is a failed test")]
 
+#[cfg(all(feature = "parquet", feature = "s3"))]
+mod backends;
 mod batches;
 #[cfg(feature = "s3")]
 mod buckets;

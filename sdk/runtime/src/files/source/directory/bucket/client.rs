@@ -1,6 +1,7 @@
 //! Lists a bucket, and shares each listing between the readers of one source, because listings cost money. Blocks.
 
 use std::{
+    collections::BTreeSet,
     fmt,
     path::Path,
     sync::{Arc, Mutex, OnceLock, PoisonError, mpsc},
@@ -8,11 +9,12 @@ use std::{
     time::{Duration, Instant, SystemTime},
 };
 
-use tokio::{runtime, task::AbortHandle};
+use tokio::{runtime, sync::OnceCell, task::AbortHandle};
 
 use super::{
     Bucket, BucketObject, MAX_BUCKET_OBJECTS,
     keys::{plain_name, split_url, table_of},
+    tables,
 };
 use crate::{
     error::Cause,
@@ -30,7 +32,11 @@ const PROGRESS_KEYS: usize = 100_000;
 pub(in super::super) struct Client {
     pub(super) bucket: Arc<dyn Bucket>,
     listing: Mutex<Option<Arc<Listing>>>,
+    tables_above: Arc<Tables>,
 }
+
+/// The tables that contain the listed folder. They are looked up once, when it first has an object.
+type Tables = OnceCell<BTreeSet<String>>;
 
 pub(in super::super) struct Listing {
     /// The selected objects, named by their whole keys.
@@ -83,7 +89,7 @@ pub(super) fn failed(path: &Path) -> impl Fn(Cause) -> FileSourceError + '_ {
 
 impl Client {
     pub(in super::super) fn new(bucket: Arc<dyn Bucket>) -> Self {
-        Self { bucket, listing: Mutex::default() }
+        Self { bucket, listing: Mutex::default(), tables_above: Arc::default() }
     }
 
     /// The last listing, unless it has expired more than `grace` ago.
@@ -97,7 +103,7 @@ impl Client {
         if let Some(listing) = &*last {
             return Ok(listing.clone());
         }
-        let request = list(self.bucket.clone(), settings.clone(), Selection::of(settings)?);
+        let request = list(self.bucket.clone(), settings.clone(), Selection::of(settings)?, self.tables_above.clone());
         let listing = Request::send(request).and_then(Request::wait).map_err(failed(&settings.path))?;
         Ok(last.insert(Arc::new(listing)).clone())
     }
@@ -113,11 +119,16 @@ impl fmt::Debug for Client {
     }
 }
 
-async fn list(bucket: Arc<dyn Bucket>, settings: Settings, selection: Selection) -> Result<Listing, Cause> {
+async fn list(
+    bucket: Arc<dyn Bucket>,
+    settings: Settings,
+    selection: Selection,
+    above: Arc<Tables>,
+) -> Result<Listing, Cause> {
     let (started, url) = (Instant::now(), selection.root.to_string_lossy());
     let (_, folder) = split_url(&url);
     let prefix = if folder.is_empty() { String::new() } else { format!("{folder}/") };
-    let (mut objects, mut keys, mut table) = (Vec::new(), 0_usize, None);
+    let (mut objects, mut keys, mut tables) = (Vec::new(), 0_usize, BTreeSet::new());
     let mut visit = |object: BucketObject| {
         keys += 1;
         if keys.is_multiple_of(PROGRESS_KEYS) {
@@ -128,8 +139,8 @@ async fn list(bucket: Arc<dyn Bucket>, settings: Settings, selection: Selection)
         if settings.own.contains_object(&url, name) {
             return true;
         }
-        if settings.tail.rows.is_some() && table.is_none() {
-            table = table_of(&object.key).map(str::to_owned);
+        if settings.tail.rows.is_some() {
+            tables.extend(table_of(&object.key).map(str::to_owned));
         }
         if selection.selects(&plain_name(name), false) {
             objects.push(Found::of_object(object.key.clone(), &object));
@@ -151,17 +162,16 @@ async fn list(bucket: Arc<dyn Bucket>, settings: Settings, selection: Selection)
             "more than {MAX_BUCKET_OBJECTS} objects match; remove the finished ones, or give each job a narrower prefix"
         )));
     }
-    if let Some(table) = table.filter(|table| objects.iter().any(|one| one.name.starts_with(table))) {
-        return Err(Cause::new(format!(
-            "{table:?} is a Delta Lake or Iceberg table, whose files include deleted rows; export the table first"
-        )));
-    }
     if folder.is_empty() {
         separate_twins(&mut objects);
     }
     let may_be_object = keys == 0 && !folder.is_empty() && settings.path.as_os_str() == selection.root.as_os_str();
     if may_be_object && let Some(object) = bucket.find(folder).await? {
         objects.push(Found::of_object(folder.to_owned(), &object));
+    }
+    if settings.tail.rows.is_some() && !objects.is_empty() {
+        tables.extend(above.get_or_try_init(|| tables::above(&*bucket, folder)).await?.iter().cloned());
+        tables::check(&tables, objects.iter().map(|object| object.name.as_str()))?;
     }
     let pause = settings.poll_interval.unwrap_or(POLL_INTERVAL.max(started.elapsed() * PAUSE_FACTOR));
     objects.shrink_to_fit();

@@ -17,8 +17,16 @@ pub(super) fn plain_name(name: &str) -> Cow<'_, str> {
     Cow::Owned(name.split('/').filter(is_plain).collect::<Vec<_>>().join("/"))
 }
 
-/// The folder of the table whose metadata has this key.
+/// The folder of the table whose metadata has this key, with its last slash.
 pub(super) fn table_of(key: &str) -> Option<&str> {
-    let iceberg = || key.rsplit_once("metadata/").filter(|_| key.ends_with(".metadata.json"));
-    key.split_once("_delta_log/").or_else(iceberg).map(|(table, _)| table)
+    folders_of(key).find(|folder| match key.strip_prefix(folder).and_then(|below| below.split_once('/')) {
+        Some(("_delta_log", _)) => true,
+        Some(("metadata", name)) => name.ends_with(".metadata.json") && !name.contains('/'),
+        _ => false,
+    })
+}
+
+/// The folders above a key, from the empty root on, each with its last slash.
+pub(super) fn folders_of(key: &str) -> impl Iterator<Item = &str> {
+    [""].into_iter().chain(key.match_indices('/').filter_map(|(at, _)| key.get(..=at)))
 }

@@ -6,6 +6,7 @@
 mod client;
 mod downloads;
 mod keys;
+mod tables;
 mod visits;
 
 use std::{fs::File, time::SystemTime};
