@@ -73,7 +73,7 @@ fn loading(partition: &Topic) -> Error {
 }
 
 fn denied(partition: &Topic) -> Error {
-    Error::Unavailable(format!("the admin API denies access to the transactions of {partition}; check the credential"))
+    Error::Unavailable(format!("cannot read the transactions of {partition}; check the admin URL and the credential"))
 }
 
 pub(super) struct Buffers {
@@ -90,6 +90,10 @@ impl Buffers {
         Self { client, output: output.clone(), has_had_access: AtomicBool::new(false), held_back: Mutex::default() }
     }
 
+    pub(super) fn has_had_access(&self) -> bool {
+        self.has_had_access.load(Relaxed)
+    }
+
     /// `None` if the partition does not exist, or the API is not accessible.
     async fn buffer(&self, partition: &Topic) -> Result<Option<Buffer>> {
         let admin = &self.client.admin;
@@ -104,7 +108,10 @@ impl Buffers {
                     if is_ready { Ok(Some(buffer)) } else { Err(loading(partition)) }
                 }
                 Response::Missing if self.load(partition).await? => Err(loading(partition)),
-                Response::Forbidden if self.has_had_access.load(Relaxed) => Err(denied(partition)),
+                Response::Forbidden if self.has_had_access() => {
+                    admin.probe().await;
+                    Err(denied(partition))
+                }
                 Response::Missing | Response::Forbidden => Ok(None),
             }
         };
@@ -151,6 +158,7 @@ impl Buffers {
 
     /// The status of each span of a manifest. `is_committed` says that the coordinator's decision is known to be a commit.
     pub(super) async fn statuses(&self, attempt: &Attempt, is_committed: bool) -> Result<Vec<Status>> {
+        self.has_had_access.fetch_or(attempt.manifest.confirms, Relaxed);
         let txn = attempt.txn;
         let status = |span: Span| retrying(self.client.pulsar.timeout, move || self.status(txn, span, is_committed));
         let statuses = stream::iter(attempt.manifest.rows.clone()).map(status).buffered(CONCURRENT_REQUESTS);
@@ -207,8 +215,8 @@ impl Buffers {
         let peek = format!("{}/lastMessageId", partition.path());
         if self.buffer(&partition).await?.is_none() {
             tracing::warn!(
-                "cannot confirm commits to {output}, so rows can be lost or duplicated when a bundle moves; let the role \
-                 read /admin/v3/transactions at {}, and grant it consume on the topic",
+                "cannot confirm commits to {output}, so rows can be lost or duplicated when a bundle moves; check that the \
+                 admin URL {} is right, and let the role read /admin/v3/transactions there",
                 self.client.pulsar.admin
             );
         } else if matches!(self.client.admin.call(Method::GET, &peek).await?, Response::Forbidden) {

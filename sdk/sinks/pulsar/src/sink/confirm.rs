@@ -105,7 +105,8 @@ impl Commits<'_> {
         let txn = transaction.id();
         let output = transaction.output.take();
         let rows = output.as_ref().map(Output::spans).unwrap_or_default();
-        let mut manifest = Manifest { previous: checksum(previous), rows, replaces: Vec::new() };
+        let confirms = self.session.buffers.has_had_access();
+        let mut manifest = Manifest { previous: checksum(previous), rows, confirms, replaces: Vec::new() };
         if let Some(Incomplete { attempt, .. }) = repaired {
             manifest.replaces.clone_from(&attempt.manifest.replaces);
             manifest.replaces.push(attempt.txn);

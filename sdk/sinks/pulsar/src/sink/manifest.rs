@@ -31,6 +31,8 @@ pub(super) struct Manifest {
     /// The [`checksum`] of the marker that the transaction expects.
     pub(super) previous: u32,
     pub(super) rows: Vec<Span>,
+    /// Whether its writer could use the admin API. A successor then waits for that API instead of doing without.
+    pub(super) confirms: bool,
     /// The transactions whose missing parts this one writes again.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) replaces: Vec<TxnId>,
@@ -78,8 +80,9 @@ mod tests {
     #[test]
     fn a_manifest_is_this_json() {
         let span = Span { partition: Some(2), first: EntryId(7, 0), last: EntryId(8, 1), entries: 3 };
-        let manifest = Manifest { previous: 5, rows: vec![span], replaces: vec!["1:9".parse().unwrap()] };
-        let json = r#"{"previous":5,"rows":[{"partition":2,"first":[7,0],"last":[8,1],"entries":3}],"replaces":[{"coordinator":1,"number":9}]}"#;
+        let manifest =
+            Manifest { previous: 5, rows: vec![span], confirms: true, replaces: vec!["1:9".parse().unwrap()] };
+        let json = r#"{"previous":5,"rows":[{"partition":2,"first":[7,0],"last":[8,1],"entries":3}],"confirms":true,"replaces":[{"coordinator":1,"number":9}]}"#;
         assert_eq!(serde_json::to_string(&manifest).unwrap(), json);
     }
 }

@@ -73,7 +73,7 @@ impl Repair {
                 },
             };
             let rows = if matches!(origin, Origin::Remainder) { "only its remaining rows" } else { "its rows" };
-            tracing::warn!("{dropped}; writing {rows} again");
+            tracing::warn!("{dropped}; writing {rows} again, in up to {} batches", span.entries);
             parts.push((*span, origin));
         }
         Ok(Self { txn, marker, parts })

@@ -205,6 +205,19 @@ fn the_documented_permissions_suffice(broker: &Arc<Broker>) {
     rig.assert_rows_from(0);
 }
 
+#[test]
+fn a_restart_without_the_admin_api_does_not_skip_the_confirmation() {
+    let rig = Rig::new(&shared(), JOB);
+    rig.run(kill_after(PARTITION)).unwrap();
+    let forbidding = HttpProxy::start(|_| Ok(Response::new(403, "text/plain", "forbidden")));
+    let sink =
+        PulsarSink::<u64>::json(&Pulsar::new(&rig.broker.url(), &forbidding.url()).unwrap(), &rig.topic).unwrap();
+    let error = Runtime::new().unwrap().block_on(sink.marker("writer")).unwrap_err().to_string();
+    assert!(error.contains("check the admin URL"), "{error}");
+    rig.run(Fault::default()).unwrap();
+    rig.assert_rows_from(0);
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_sink_runs_without_the_admin_api_but_waits_if_it_loses_access() {
     let broker = Broker::shared();
