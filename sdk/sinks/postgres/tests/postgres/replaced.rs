@@ -48,7 +48,11 @@ async fn a_table_with_rows_that_is_recreated_or_swapped_is_a_loss_however_long_a
         let third = commit(&sink, 3, &[3]).await;
         verify(&sink, 3, &third).await.unwrap();
     }
-    assert_eq!(server.sql("SELECT count(*) FROM own.staged"), "4", "outdated records are pruned");
+    assert_eq!(
+        server.sql("SELECT count(*) FROM own.staged WHERE sink LIKE 'tables:%'"),
+        "4",
+        "outdated records are pruned"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
