@@ -66,8 +66,11 @@ impl Run<'_> {
         let (glob, last_glob) = (path.as_os_str().as_encoded_bytes(), out.read(LAST_GLOB).await?);
         let has_matched = last_glob.as_ref().map_or_else(|| out.path.join("_state").exists(), |last| last == glob);
         let has_other_files = matches!(&load.scope, Scope::Directory { excluded, .. } if !excluded.is_empty());
+        // The format of a bucket's glob is known without an object.
+        let is_first_glob = is_url(path) && load.kind.is_some() && last_glob.is_none() && !has_matched;
+        let has_match = found.is_some() && !(is_first_glob && self.args.input.list(path)?.is_empty());
         ensure!(
-            found.is_some() || path.exists() || has_matched || has_other_files,
+            has_match || path.exists() || has_matched || has_other_files,
             "no file with content matches {}; check the glob",
             path.display()
         );

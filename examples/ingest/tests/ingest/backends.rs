@@ -105,7 +105,9 @@ fn run_cases(bucket: Option<&Moto>) {
                 }
                 (Put(name, content), None) => {
                     fs::create_dir_all(path(name).parent().unwrap()).unwrap();
-                    fs::write(path(name), bytes(content)).unwrap();
+                    // Like an upload, this replaces the file.
+                    fs::write(path(".next"), bytes(content)).unwrap();
+                    fs::rename(path(".next"), path(name)).unwrap();
                 }
                 (Remove(name), Some(server)) => drop(send(server.address(), "DELETE", &format!("{case}/{name}"), "")),
                 (Remove(name), None) => fs::remove_file(path(name)).unwrap(),
