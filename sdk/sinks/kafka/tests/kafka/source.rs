@@ -339,20 +339,22 @@ async fn a_new_copy_samples_the_newest_committed_records() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_job_without_a_disk_continues_a_group_into_a_destination_with_rows() {
-    use ratified::prelude::{FileSink, Job};
+    use ratified::prelude::{Database, Job, PostgresSink};
 
-    let (cluster, dir) = (Cluster::shared(), tempfile::tempdir().unwrap());
+    let (cluster, server) = (Cluster::shared(), ratified_servers::Postgres::start());
     let topic = cluster.topic("inherited", 1, &[]);
     produce(&cluster, &topic, 0, How::Plain, &numbered("a", 3));
     let mut predecessor = opened(source(&cluster, &topic), None).await;
     next(&mut predecessor, 2).await;
     predecessor.acknowledge(&predecessor.position()).await.unwrap();
-    std::fs::write(dir.path().join("earlier.jsonl"), "0\n1\n").unwrap();
+    server.sql("CREATE TABLE copied AS SELECT generate_series(0, 1) AS id");
+    let database = Database::new(&server.url()).unwrap();
     let run = |source: KafkaSource| {
-        let job = Job::named("heir").source(source.until_end()).map(|record| record.offset);
-        job.sink(FileSink::json(dir.path())).state_in_destination().durable_dir(dir.path()).run()
+        let job = Job::named("heir").source(source.until_end()).map(|record| serde_json::json!({"id": record.offset}));
+        job.sink(PostgresSink::table(&database, "copied")).state_in_destination().run()
     };
     let error = run(source(&cluster, &topic)).await.unwrap_err().to_string();
     assert!(error.contains("first_start"), "{error}");
-    assert_eq!(run(source(&cluster, &topic).continue_group()).await.unwrap().records_out, 1);
+    run(source(&cluster, &topic).continue_group()).await.unwrap();
+    assert_eq!(server.sql("TABLE copied ORDER BY id"), "0\n1\n2");
 }
