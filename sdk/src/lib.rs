@@ -90,7 +90,8 @@ pub use ratified_kafka as kafka;
 #[doc(inline)]
 pub use ratified_object_store as object_store;
 #[cfg(feature = "postgres")]
-#[doc(inline)]
+// Inlining would also copy all of rustls and tokio-postgres, which the connector re-exports.
+#[doc(no_inline)]
 pub use ratified_postgres as postgres;
 #[cfg(feature = "pulsar")]
 #[doc(inline)]

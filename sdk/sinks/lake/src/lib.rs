@@ -59,10 +59,7 @@ pub use self::{committer::LakeCommitter, sink::LakeSink, storage::Storage, store
 
 /// The versions of the Arrow and Parquet crates that the sinks use.
 pub mod arrow {
-    #[doc(no_inline)]
     pub use ::parquet;
-    #[doc(no_inline)]
     pub use arrow_array as array;
-    #[doc(no_inline)]
     pub use arrow_schema as schema;
 }

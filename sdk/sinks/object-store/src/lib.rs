@@ -72,7 +72,6 @@ use self::{backend::Backend, config::Settings};
 use ratified_runtime::{Capabilities, RecordSize, SinkError, TwoPhaseSink, author::BlockFormat};
 
 /// The version of the `object_store` crate that this sink uses.
-#[doc(no_inline)]
 pub use ::object_store as store;
 
 pub use ratified_runtime::author::Partition;

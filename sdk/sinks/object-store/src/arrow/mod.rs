@@ -27,11 +27,8 @@ use ratified_runtime::{Cause, UnknownFields};
 use serde::Serialize;
 use serde_arrow::ArrayBuilder;
 
-#[doc(no_inline)]
 pub use ::parquet;
-#[doc(no_inline)]
 pub use arrow_array as array;
-#[doc(no_inline)]
 pub use arrow_schema as schema;
 
 use self::checked::{Column, Conversion};
