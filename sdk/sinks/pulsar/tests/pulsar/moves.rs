@@ -17,7 +17,7 @@ use crate::{Broker, connect};
 const PARTITIONS: u32 = 4;
 const KEYS: u64 = 13;
 
-/// Writes increasing numbers until it is told to stop, and returns their count.
+/// Writes increasing numbers until `is_done` is set, and returns their count.
 async fn stream(pulsar: Pulsar, topic: String, name: &'static str, is_done: Arc<AtomicBool>) -> u64 {
     let (mut sender, source) = channel::<u64, u64>(1000);
     let sink = PulsarSink::json(&pulsar, &topic).unwrap().key(move |number| format!("{name}{}", number % KEYS));
