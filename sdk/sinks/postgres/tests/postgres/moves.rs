@@ -144,3 +144,35 @@ async fn a_new_copy_runs_no_step_on_committed_input() {
         assert_eq!(Vec::from_iter(sent.try_iter()), [1, 2], "{name}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cutover_creates_the_table_of_deleted_keys() {
+    #[derive(Debug, Clone, Serialize)]
+    struct Order {
+        id: &'static str,
+        version: i32,
+    }
+    let source = Postgres::start_with(&[("wal_level", "logical"), ("fsync", "off")]);
+    let target = Postgres::start_with(&[("fsync", "off")]);
+    for server in [&source, &target] {
+        server.sql("CREATE TABLE orders (id text PRIMARY KEY, version int NOT NULL)");
+    }
+    source.sql("CREATE PUBLICATION shop FOR TABLE orders");
+    let database = |server: &Postgres| Database::new(&server.url()).unwrap();
+    let orders = [("a", 1), ("a", 9), ("a", 2), ("b", 1)].map(|(id, version)| Order { id, version });
+    let load = async |server: &Postgres, count: usize| {
+        let sink = PostgresSink::table(&database(server), "orders").upsert(["id"]).version_column("version");
+        let job = Job::named("orders").source(MemorySource::new(orders[..count].to_vec()));
+        job.sink(sink.delete_when(|order: &Order| order.version == 9)).state_in_destination().run().await.unwrap();
+    };
+    load(&source, 2).await;
+
+    let changes = CdcSource::new(&database(&source), "shop", "slot").unwrap().until_caught_up(true);
+    let mirror = MirrorSink::new(&database(&target), &changes);
+    Box::pin(Job::named("mirror").source(changes).sink(mirror.clone()).state_in_destination().run()).await.unwrap();
+    let cutover = Box::pin(mirror.cutover(|_, _| {})).await.unwrap();
+    assert!(cutover.is_ready(), "{cutover:?}");
+
+    load(&target, 4).await;
+    assert_eq!(target.sql("SELECT id FROM orders"), "b");
+}

@@ -8,7 +8,10 @@ use super::cutover::{Cutover, Definition, get, with_grant};
 use crate::{
     cdc::catalog::Catalog,
     database::{Failure, Session, identifier, literal, qualified},
-    sink::{control::control_tables, notes::Kind},
+    sink::{
+        control::{control_tables, hand_over},
+        notes::Kind,
+    },
 };
 
 const DOING: &str = "copy the state of the source's jobs";
@@ -179,7 +182,7 @@ impl Schema<'_> {
     /// A table of deleted keys or of decisions.
     async fn carry_table(&self, name: &str, has_moved: bool, cutover: &mut Cutover) -> Result<(), Failure> {
         let table = self.table(name);
-        if !self.is_in_target(&table).await? {
+        if !self.is_in_target(&table).await? && !self.create(name).await? {
             cutover.missing.push(Definition { name: format!("table {}.{name}", self.name), statement: None });
             Ok(())
         } else if has_moved || !name.starts_with("deleted_") {
@@ -187,6 +190,21 @@ impl Schema<'_> {
         } else {
             self.replace(&table, "true").await
         }
+    }
+
+    /// Returns `false` if the target lacks the schema or the type of a column.
+    async fn create(&self, name: &str) -> Result<bool, Failure> {
+        const IS_POSSIBLE: &str = "SELECT bool_and(to_regtype(name) IS NOT NULL) AND to_regnamespace($2) IS NOT NULL \
+             FROM unnest($1::text[]) AS name";
+        let found = self.source.query_one(DOING, include_str!("control_table.sql"), &[&self.table(name)]).await?;
+        let statements: String = get(&found, 0)?;
+        let types: Vec<String> = get(&found, 1)?;
+        let is_possible = get(&self.target.query_one(DOING, IS_POSSIBLE, &[&types, &identifier(self.name)]).await?, 0)?;
+        if is_possible {
+            let block = format!("BEGIN {statements}; {}; END", hand_over(self.name, &[name]));
+            self.target.run(DOING, &format!("DO {}", literal(&block))).await?;
+        }
+        Ok(is_possible)
     }
 
     async fn replace(&self, table: &str, condition: &str) -> Result<(), Failure> {
