@@ -127,9 +127,11 @@ impl Scope<'_> {
     pub(super) fn adopt(&self, position: &mut PostgresPosition, has_new_row: bool) {
         let (tables, (exact, query)) = (&self.tables, self.query.digests(position));
         position.origin = Origin { query: exact, files: tables.files };
+        let rows = self.query.rows_digest(position);
         if has_new_row {
             position.evidence = Some(Evidence {
                 query,
+                rows,
                 tables: tables.roots,
                 horizon: tables.horizon,
                 columns: self.width,
@@ -138,6 +140,7 @@ impl Scope<'_> {
             });
         } else if let Some(evidence) = &mut position.evidence {
             (evidence.query, evidence.tables, evidence.horizon) = (query, tables.roots, tables.horizon);
+            evidence.rows = rows;
         }
     }
 }

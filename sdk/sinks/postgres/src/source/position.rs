@@ -50,6 +50,9 @@ pub(super) struct Origin {
 pub(super) struct Evidence {
     /// A digest of the query without comments and layout.
     pub(super) query: u64,
+    /// A digest of the parts of the query that decide its rows. Absent in positions of releases up to 0.5.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) rows: Option<u64>,
     /// A digest of the table OIDs, with partitions counted as their root.
     pub(super) tables: u64,
     /// Every transaction with an older id had ended.

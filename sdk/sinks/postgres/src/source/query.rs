@@ -69,10 +69,18 @@ impl Query {
         digest(&[text, &self.list(position.values().len().max(1), ", ", str::to_owned)])
     }
 
+    /// A digest that stays the same if only the other selected columns change.
+    pub(super) fn rows_digest(&self, position: &PostgresPosition) -> Option<u64> {
+        let columns = self.columns.get(..position.values().len().max(1))?;
+        Some(self.digest(&text::row_selection(&self.given, columns)?, position))
+    }
+
     pub(super) fn is_query_of(&self, position: &PostgresPosition) -> bool {
         let (exact, normalized) = self.digests(position);
         [exact, self.digest(text::trimmed(&self.given), position)].contains(&position.origin.query)
-            || position.evidence.as_ref().is_some_and(|evidence| evidence.query == normalized)
+            || position.evidence.as_ref().is_some_and(|evidence| {
+                evidence.query == normalized || (evidence.rows.is_some() && evidence.rows == self.rows_digest(position))
+            })
     }
 
     /// Compares the leading position columns with a key. An empty key sets no condition.

@@ -1,4 +1,6 @@
-//! Just enough SQL lexing to find comments and the end of a statement.
+//! Just enough SQL lexing to find comments, the select list and the end of a statement.
+
+use crate::database::identifier;
 
 /// The query without trailing semicolons, comments and spaces, so that it can be a subquery.
 pub(super) fn trimmed(query: &str) -> &str {
@@ -9,6 +11,49 @@ pub(super) fn trimmed(query: &str) -> &str {
 /// The same text for queries that differ only in comments and layout.
 pub(super) fn normalized(query: &str) -> String {
     tokens(trimmed(query)).map(|(_, token)| token).collect::<Vec<_>>().join(" ")
+}
+
+/// The normalized query without the select items other than `*` and the position columns. It decides which rows the query
+/// has, and their positions. `None` if the other items can affect that, or a position column is not among the items.
+pub(super) fn row_selection(query: &str, position_columns: &[String]) -> Option<String> {
+    let terms = terms(query);
+    let find = |keyword: &str| terms.iter().position(|term| term.eq_ignore_ascii_case(keyword));
+    let (select, from) = find("select").zip(find("from"))?;
+    let depends_on_items = ["union", "intersect", "except", "limit", "offset", "fetch"].map(find);
+    if depends_on_items.iter().any(Option::is_some) || find("distinct").is_some_and(|at| at < from) {
+        return None;
+    }
+    let items = terms.get(select + 1..from)?.split(|term| term == ",");
+    let mut kept = terms.get(..=select)?.to_vec();
+    for column in position_columns {
+        let is_column =
+            |name: &String| name == "*" || name.to_ascii_lowercase() == *column || *name == identifier(column);
+        let candidates: Vec<_> = items.clone().filter(|item| item.last().is_some_and(is_column)).collect();
+        if candidates.is_empty() {
+            return None;
+        }
+        kept.extend(candidates.concat());
+    }
+    kept.extend_from_slice(terms.get(from..)?);
+    Some(kept.join(" "))
+}
+
+/// The tokens, with everything inside a pair of brackets as one.
+fn terms(query: &str) -> Vec<String> {
+    let mut terms: Vec<String> = Vec::new();
+    let mut depth = 0_usize;
+    for (_, token) in tokens(trimmed(query)) {
+        match terms.last_mut() {
+            Some(open) if depth > 0 => open.extend([" ", token]),
+            _ => terms.push(token.to_owned()),
+        }
+        match token {
+            "(" | "[" => depth += 1,
+            ")" | "]" => depth = depth.saturating_sub(1),
+            _ => {}
+        }
+    }
+    terms
 }
 
 /// Each token with the offset of its end.
@@ -82,6 +127,26 @@ mod tests {
             }
         }
         assert_eq!(trimmed("a /* open"), "a /* open");
+    }
+
+    #[test]
+    fn only_the_position_columns_of_the_select_list_decide_the_rows() {
+        let rows = |query| row_selection(query, &["id".to_owned()]);
+        let plain = rows("SELECT id, a FROM t WHERE a > 0").unwrap();
+        for same in
+            ["SELECT id FROM t WHERE a > 0", "SELECT f(a, id), extract(day FROM b), id, 'from' FROM t WHERE a>0"]
+        {
+            assert_eq!(rows(same).unwrap(), plain, "{same}");
+        }
+        for other in ["SELECT b AS id, a FROM t WHERE a > 0", "SELECT id, a FROM t", "SELECT id, a FROM u WHERE a > 0"]
+        {
+            assert_ne!(rows(other).unwrap(), plain, "{other}");
+        }
+        for unclear in
+            ["SELECT DISTINCT a, id FROM t", "SELECT id FROM t EXCEPT TABLE u", "SELECT id::int FROM t", "TABLE t"]
+        {
+            assert_eq!(rows(unclear), None, "{unclear}");
+        }
     }
 
     #[test]

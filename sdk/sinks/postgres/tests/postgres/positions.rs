@@ -229,6 +229,17 @@ async fn a_position_of_another_query_or_column_is_refused() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_query_that_selects_more_or_fewer_columns_continues() {
+    let server = Postgres::start();
+    server.sql(&format!("CREATE TABLE s (id bigserial PRIMARY KEY, note text, other bigserial); {}", fill("old", 10)));
+    let position = at_ten(&server, "SELECT note, 1 AS one, id FROM s").await;
+    server.sql(&fill("new", 1));
+    for query in ["SELECT note, other, 1 AS one, id FROM s", "SELECT note, id FROM s"] {
+        assert_eq!(resume(source(&server, query, "id"), &position).await.unwrap(), ["new 1"], "{query}");
+    }
+}
+
 async fn resume(mut source: PostgresSource<String>, position: &PostgresPosition) -> Result<Vec<String>, String> {
     source.seek(Some(position)).await.map_err(|error| error.to_string())?;
     read_all(&mut source, 5).await
