@@ -60,7 +60,8 @@ fn of_stop(error: &JobError, stop: Stop, facts: &Facts) -> Message {
     };
     // The output of a replaced file cannot be written again.
     let is_replaced = stop == Stop::ChangedInput(Replacement::New) && facts.rows != Rows::None;
-    let can_reload = !matches!(facts.since_start, Replay::Gone(_)) && !facts.needs_reset && !is_replaced;
+    let can_reload =
+        !matches!(facts.since_start, Replay::Gone(_)) && !facts.needs_reset && !facts.has_stated_start && !is_replaced;
     let remedies = first.map(Line::Plain).into_iter().chain(choose(stop, facts).lines());
     Message::new(cause, remedies.chain(can_reload.then_some(Line::DeleteAll)))
 }

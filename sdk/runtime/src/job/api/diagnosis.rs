@@ -113,6 +113,7 @@ impl Splits {
         let mut facts = evident(error);
         let Some(stop) = stop_of(error) else { return facts };
         facts.needs_reset = source.as_ref().is_some_and(|source| source.capabilities().has_boundaries);
+        facts.has_stated_start = source.as_ref().is_some_and(|source| source.capabilities().states_its_start());
         facts.is_stateful = self.transformation().step.properties.is_stateful;
         let collect = async {
             let rows = self.sink_builder(None).rows().await;

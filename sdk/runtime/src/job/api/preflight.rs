@@ -75,12 +75,14 @@ impl Splits {
                 return Ok(());
             }
             // Only `open` can settle an undecided commit, so it is enough that the job can continue after that.
-            if let Some(next) = now.if_committed()?.filter(|_| !has_moved)
-                && self.check_resume(source, &next, store.clone()).await.is_ok()
-            {
-                return Ok(());
+            let mut may_pass = has_moved || error.is_temporary();
+            if let Some(next) = now.if_committed()?.filter(|_| !has_moved) {
+                match self.check_resume(source, &next, store.clone()).await {
+                    Ok(_) => return Ok(()),
+                    Err(other) => may_pass |= other.is_temporary(),
+                }
             }
-            if readings == MAX_READINGS || !(has_moved || error.is_temporary()) {
+            if readings == MAX_READINGS || !may_pass {
                 return Err(error);
             }
             found = now;

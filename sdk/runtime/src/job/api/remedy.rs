@@ -48,6 +48,8 @@ pub(super) struct Facts {
     /// The source cannot seek, so only `reset` makes it start over.
     pub(super) needs_reset: bool,
     pub(super) is_stateful: bool,
+    /// The program says where to start, so the oldest input may not belong to the job.
+    pub(super) has_stated_start: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -68,6 +70,7 @@ pub(super) struct Advice {
     /// Each with its purpose or its condition.
     pub(super) remedies: Vec<(&'static str, Remedy)>,
     needs_reset: bool,
+    has_stated_start: bool,
 }
 
 const CATCH_UP: (&str, Remedy) = ("To continue after the destination's last commit", Remedy::Return);
@@ -95,7 +98,7 @@ pub(super) fn choose(stop: Stop, facts: &Facts) -> Advice {
         (Stop::LostOutput, LastCommit::Earlier) => earlier_commit(facts),
         (Stop::LostOutput, _) => unknown_loss(facts),
     };
-    Advice { caveat, remedies, needs_reset: facts.needs_reset }
+    Advice { caveat, remedies, needs_reset: facts.needs_reset, has_stated_start: facts.has_stated_start }
 }
 
 fn renamed(facts: &Facts) -> Vec<(&'static str, Remedy)> {
@@ -222,6 +225,11 @@ impl Advice {
                 Remedy::Accept => "accept",
             };
             let first = if *remedy == Remedy::Reload { " empty the destination and" } else { "" };
+            if self.has_stated_start && matches!(remedy, Remedy::Restart | Remedy::Reload) {
+                return Line::Commands(format!(
+                    "{purpose},{first} give the seek command the position or time at which the job first started"
+                ));
+            }
             Line::Command(format!("{purpose},{first}"), command)
         });
         caveat.chain(remedies).collect()
@@ -282,6 +290,14 @@ mod tests {
             };
             let deletes_for_good = remedies.contains(&Remedy::Reload) && matches!(facts.since_start, Replay::Gone(_));
             assert!(is_right && !deletes_for_good, "{stop:?} {facts:?}: {advice}");
+        }
+    }
+
+    #[test]
+    fn a_job_that_states_its_start_is_never_sent_to_the_oldest_input() {
+        for (stop, facts) in all_cases() {
+            let advice = choose(stop, &Facts { has_stated_start: true, ..facts }).to_string();
+            assert!(!advice.contains("--to start"), "{advice}");
         }
     }
 
