@@ -18,10 +18,22 @@ impl DynSinkBuilder {
 
     /// The destination by the ids of its systems, if all sinks know them.
     pub(crate) async fn destination_id(&self) -> Result<Option<String>, RuntimeError> {
-        let capabilities = self.sink.capabilities();
-        let identify = || capabilities.services.identify();
-        let ids = sink_call("sink.system_id", self.settings.delays, self.settings.open_limit(), identify).await?;
-        Ok(ids.map(|ids| format!("{} in {}", capabilities.targets.join(", "), ids.join(", "))))
+        let targets = self.sink.capabilities().targets;
+        Ok(self.system_ids().await?.map(|ids| format!("{} in {}", targets.join(", "), ids.join(", "))))
+    }
+
+    pub(crate) async fn target_ids(&self) -> Result<Vec<String>, RuntimeError> {
+        let targets = self.sink.capabilities().targets;
+        let systems = self.system_ids().await?.unwrap_or_default();
+        Ok(systems
+            .iter()
+            .flat_map(|system| targets.iter().map(move |target| format!("{target} in {system}")))
+            .collect())
+    }
+
+    async fn system_ids(&self) -> Result<Option<Vec<String>>, RuntimeError> {
+        let services = self.sink.capabilities().services;
+        sink_call("sink.system_id", self.settings.delays, self.settings.open_limit(), || services.identify()).await
     }
 
     /// Checks the sink if another copy may be running, and then returns an inspector for further checks. Otherwise

@@ -5,7 +5,7 @@ use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use ratified_protocol::ClientName;
 
-use super::{CheckpointHint, Place, StateStore, services::Services};
+use super::{CheckpointHint, Notices, Place, StateStore, services::Services};
 use crate::error::SinkError;
 
 /// The properties of a [sink](super::TwoPhaseSink::capabilities).
@@ -204,6 +204,13 @@ impl Capabilities {
         F: Future<Output = Result<(), SinkError>> + Send + 'static,
     {
         self.services.on_rename.push(Arc::new(move |from, to| Box::pin(copy(from, to))));
+        self
+    }
+
+    /// Includes these warnings of the sink in the job's summary.
+    #[must_use]
+    pub fn notices(mut self, notices: Notices) -> Self {
+        self.services.notices.push(notices);
         self
     }
 

@@ -12,6 +12,7 @@ pub(crate) mod handle;
 pub(crate) mod letter;
 mod line_sample;
 mod line_sketch;
+mod notices;
 mod own_files;
 pub(crate) mod position;
 mod record_keys;
@@ -31,6 +32,7 @@ pub use self::{
     commit_record::{CommitRecord, RecordChange},
     letter::DeadLetter,
     line_sample::LineSample,
+    notices::Notices,
     own_files::OwnFiles,
     relocation::{LagProbe, Relocate, Relocation, Replay},
     sink::{

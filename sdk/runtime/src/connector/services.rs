@@ -11,7 +11,7 @@ use std::{
 use futures_util::future::BoxFuture;
 use ratified_protocol::ClientName;
 
-use super::{StateStore, erased::Batch};
+use super::{Notices, StateStore, erased::Batch};
 use crate::error::SinkError;
 
 type ClientCall = Arc<dyn Fn(ClientName) -> BoxFuture<'static, Result<(), SinkError>> + Send + Sync>;
@@ -47,6 +47,7 @@ pub(crate) struct Services {
     /// Called once a client has been reset and closed.
     pub(crate) after_reset: Vec<ClientCall>,
     pub(crate) on_rename: Vec<Rename>,
+    pub(crate) notices: Vec<Notices>,
     pub(super) output_probes: Vec<Probe>,
     /// Like the output probes, for a directory. Jobs share directories, so its files do not hinder a first start.
     pub(crate) file_probes: Vec<Probe>,
@@ -77,6 +78,7 @@ impl Services {
             record_check: None,
             catch_ups: [self.catch_ups, other.catch_ups].concat(),
             on_rename: [self.on_rename, other.on_rename].concat(),
+            notices: [self.notices, other.notices].concat(),
             after_reset: [self.after_reset, other.after_reset].concat(),
             output_probes: [self.output_probes, other.output_probes].concat(),
             system_ids: self.system_ids.zip(other.system_ids).map(|(first, second)| [first, second].concat()),

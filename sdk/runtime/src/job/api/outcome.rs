@@ -42,6 +42,8 @@ pub struct Summary {
     pub elapsed: Duration,
     /// Set if the previous run wrote to another destination. A partitioned job reports one of its partitions.
     pub earlier_destination: Option<EarlierDestination>,
+    /// Ambiguous input that a connector has handled by a fixed rule, such as a rewritten file that was read again.
+    pub notices: Vec<String>,
     /// How to load the input again, if the run had nothing to do although the destination is empty.
     pub(super) reload_hint: Option<String>,
     /// A bounded source was stopped before its end.
@@ -66,6 +68,7 @@ impl Summary {
             ended,
             elapsed,
             earlier_destination: None,
+            notices: Vec::new(),
             reload_hint: None,
             has_unread_input: false,
             report: None,
@@ -100,7 +103,7 @@ impl fmt::Display for Summary {
         if self.ended == Ended::Stopped {
             f.write_str("; stopped on request, run it again to continue")?;
         }
-        self.reload_hint.iter().try_for_each(|hint| write!(f, "; {}", Escaped(hint)))
+        self.notices.iter().chain(&self.reload_hint).try_for_each(|text| write!(f, "; {}", Escaped(text)))
     }
 }
 

@@ -18,7 +18,7 @@ use super::{
 use crate::{
     client::CoordinatorApi,
     connector::{
-        Source,
+        Notices, Source,
         erased::{DynSink, DynSource, Position, erase_source},
     },
     job::{Command, JobError, StopHandle, state, witness::Witness},
@@ -85,6 +85,15 @@ impl<Src> Runner<Src> {
         self.inner.destination_id().await
     }
 
+    /// Like [`destination_id`](Self::destination_id), with an id for each [target](crate::Capabilities::targets). A sink that
+    /// gains a target keeps the ids that it had.
+    ///
+    /// # Errors
+    /// The sink is unreachable.
+    pub async fn target_ids(&self) -> Result<Vec<String>, JobError> {
+        self.inner.target_ids().await
+    }
+
     /// See [`Capabilities::threads_per_client`](crate::Capabilities::threads_per_client).
     pub fn threads_per_split(&self) -> usize {
         self.inner.splits.sinks.capabilities().threads_per_client
@@ -110,6 +119,11 @@ impl<Src> Runner<Src> {
         };
         let store = splits.settings.config.state_store.clone();
         splits.witness.get_or_init(|| Arc::new(Witness::new(dir, state::prefix(self.name().as_str()), store)));
+    }
+
+    /// Takes the source's warnings for the job's summary.
+    pub fn notices(&self) -> Notices {
+        self.inner.splits.notices.clone()
     }
 
     /// The handle that stops the whole job.
@@ -218,6 +232,10 @@ impl DynRunner {
 
     fn destination_id(&self) -> BoxFuture<'_, Result<Option<String>, JobError>> {
         Box::pin(async move { Ok(self.splits.sink_builder(None).destination_id().await?) })
+    }
+
+    fn target_ids(&self) -> BoxFuture<'_, Result<Vec<String>, JobError>> {
+        Box::pin(async move { Ok(self.splits.sink_builder(None).target_ids().await?) })
     }
 
     fn operate(

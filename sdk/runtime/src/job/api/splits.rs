@@ -21,7 +21,7 @@ use crate::{
     client::pending::MemoryStore,
     commit::DynSinkBuilder,
     connector::{
-        IndexStorage, Rows, SourceCapabilities,
+        IndexStorage, Notices, Rows, SourceCapabilities,
         erased::{DynSink, DynSource},
     },
     job::{
@@ -58,6 +58,7 @@ pub(super) struct Splits {
     pub(super) settings: Settings,
     pub(super) context: Context,
     summary: Mutex<Summary>,
+    pub(super) notices: Notices,
     pub(super) has_opened: Arc<AtomicBool>,
     siblings: Siblings,
     pub(super) witness: OnceLock<Arc<Witness>>,
@@ -87,6 +88,7 @@ impl Splits {
             settings,
             context,
             summary,
+            notices: Notices::default(),
             has_opened: Arc::default(),
             siblings: Siblings::default(),
             witness: OnceLock::new(),
@@ -111,7 +113,9 @@ impl Splits {
             None if this.context.stop.is_stopped() => Ended::Stopped,
             None => Ended::EndOfInput,
         };
-        let summary = Summary { ended, elapsed: started.elapsed(), ..summary };
+        let of_sinks = this.sinks.capabilities().services.notices;
+        let notices = of_sinks.iter().chain([&this.notices]).flat_map(Notices::take).collect();
+        let summary = Summary { ended, notices, elapsed: started.elapsed(), ..summary };
         tracing::info!("{summary}");
         Ok(summary)
     }
@@ -214,7 +218,7 @@ impl Splits {
 
     /// For a job that has nothing to do: how to load its input again, if the destination is empty.
     async fn reload_hint(&self, source: SourceCapabilities) -> Option<String> {
-        if source.is_read_once || self.rows().await != Rows::None {
+        if source.is_read_once || source.states_its_start() || self.rows().await != Rows::None {
             return None;
         }
         let command = if source.has_boundaries { "reset" } else { "seek --to start" };

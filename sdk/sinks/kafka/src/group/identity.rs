@@ -3,7 +3,7 @@
 //!
 //! Members advertise both in their `client.id`. The group's offsets carry them too, for a job that is not running.
 
-use std::{fmt, time::UNIX_EPOCH};
+use std::{collections::BTreeSet, fmt, time::UNIX_EPOCH};
 
 use crate::{
     members::GroupMember,
@@ -13,6 +13,10 @@ use crate::{
 const TAG: &str = " ratified-job-1 ";
 /// Precedes [`TAG`], where earlier releases ignore it.
 const ID_TAG: &str = " ratified-destination-1 ";
+/// Precedes [`ID_TAG`].
+const TARGETS_TAG: &str = " ratified-targets-1 ";
+/// Every request carries the `client.id`.
+const MAX_TARGETS: usize = 256;
 const DESTINATION_CHARS: usize = 160;
 /// The default `client.id`, which members of earlier releases use without a tag.
 const UNTAGGED: &str = "ratified";
@@ -26,6 +30,8 @@ pub(super) struct Identity {
     destination: String,
     /// The checksum of the destination's id, which is the same under all its addresses.
     id: Option<u32>,
+    /// The same for each table or topic. With only one, that is `id`.
+    targets: BTreeSet<u32>,
 }
 
 impl Identity {
@@ -37,6 +43,7 @@ impl Identity {
             checksum: crc32fast::hash(destination.as_bytes()),
             destination: printable.take(DESTINATION_CHARS).collect(),
             id: None,
+            targets: BTreeSet::new(),
         }
     }
 
@@ -44,26 +51,45 @@ impl Identity {
         Self { id: destination_id.map(|id| crc32fast::hash(id.as_bytes())), ..self }
     }
 
+    pub(super) fn with_targets(self, target_ids: &[String]) -> Self {
+        Self { targets: target_ids.iter().map(|id| crc32fast::hash(id.as_bytes())).collect(), ..self }
+    }
+
     pub(super) fn client_id(&self, configured: &str) -> String {
-        let Self { rank: (is_new, since_ms), store, checksum, destination, id } = self;
-        let id = id.map(|id| format!("{ID_TAG}{id}")).unwrap_or_default();
-        format!("{configured}{id}{TAG}{is_new} {since_ms} {store} {checksum} {destination}")
+        let Self { rank: (is_new, since_ms), store, checksum, destination, id, targets } = self;
+        let mut tags = String::new();
+        if (2..=MAX_TARGETS).contains(&targets.len()) {
+            tags += TARGETS_TAG;
+            tags += &Vec::from_iter(targets.iter().map(u32::to_string)).join(",");
+        }
+        if let Some(id) = id {
+            tags += &format!("{ID_TAG}{id}");
+        }
+        format!("{configured}{tags}{TAG}{is_new} {since_ms} {store} {checksum} {destination}")
     }
 
     fn of(member: &GroupMember) -> Option<Self> {
-        let (configured, fields) = member.client_id.split_once(TAG)?;
+        let (tags, fields) = member.client_id.split_once(TAG)?;
+        let (tags, id) = tags.rsplit_once(ID_TAG).unwrap_or_default();
+        let targets = tags.rsplit_once(TARGETS_TAG).map_or(id, |(_, targets)| targets);
         let mut fields = fields.splitn(5, ' ');
         Some(Self {
             rank: (fields.next()?.parse().ok()?, fields.next()?.parse().ok()?),
             store: fields.next()?.to_owned(),
             checksum: fields.next()?.parse().ok()?,
             destination: fields.next()?.to_owned(),
-            id: configured.rsplit_once(ID_TAG).and_then(|(_, id)| id.parse().ok()),
+            id: id.parse().ok(),
+            targets: targets.split(',').filter_map(|target| target.parse().ok()).collect(),
         })
     }
 
     fn is_same_job(&self, other: &Self) -> bool {
-        self.store == other.store && (self.checksum == other.checksum || (self.id.is_some() && self.id == other.id))
+        let is_same_destination = self.checksum == other.checksum || (self.id.is_some() && self.id == other.id);
+        self.store == other.store && (is_same_destination || self.extends(other) || other.extends(self))
+    }
+
+    fn extends(&self, other: &Self) -> bool {
+        !other.targets.is_empty() && self.targets.is_superset(&other.targets)
     }
 
     pub(super) fn stamp(&self) -> String {
@@ -171,6 +197,18 @@ mod tests {
         assert_eq!(at("t at db-1", None).check_joining("g", &members), Ok(()));
         assert!(at("t at db-2", Some("t in 8")).check_joining("g", &members).is_err());
         assert!(at("t at db-2", None).check_joining("g", &[member(at("t at db-1", None).client_id("a"))]).is_err());
+    }
+
+    #[test]
+    fn a_job_may_gain_or_lose_targets_but_not_replace_one() {
+        let to = |targets: &str| {
+            let ids = Vec::from_iter(targets.split(' ').map(str::to_owned));
+            job("A", targets, true, 1).with_id(Some(targets)).with_targets(&ids)
+        };
+        for (old, new, joins) in [("t", "t u", true), ("t u", "u", true), ("t u", "t u v", true), ("t u", "t v", false)]
+        {
+            assert_eq!(to(new).check_joining("g", &[member(to(old).client_id("a"))]).is_ok(), joins, "{old}, {new}");
+        }
     }
 
     #[test]

@@ -209,6 +209,7 @@ impl KafkaGroup {
         let predecessors = self.predecessors.iter().map(|name| parse_client(name)).collect::<Result<_, _>>()?;
         let mut settings = self.template.settings.clone();
         settings.group = job.name().as_str().into();
+        settings.notices = job.notices();
         Ok((settings, predecessors))
     }
 
@@ -278,7 +279,8 @@ async fn admit<S>(job: &Runner<S>, settings: &Settings) -> Result<(Identity, Gro
     }
     let identity =
         Identity::new(store.cluster_id().to_string(), job.destination(), roster.has_positions(&settings.topics))
-            .with_id(job.destination_id().await?.as_deref());
+            .with_id(job.destination_id().await?.as_deref())
+            .with_targets(&job.target_ids().await?);
     identity.check_joining(group, &members).map_err(invalid)?;
     if members.iter().any(identity::is_tagged) {
         job.check_sinks().await?;

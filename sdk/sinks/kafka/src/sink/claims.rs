@@ -5,7 +5,6 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    mem,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicBool, Ordering},
@@ -25,9 +24,9 @@ use super::{
     KafkaCommitter,
     cluster::{LOOK_AGAIN, PROPAGATION},
     config::Settings,
-    marker_log::MAX_READ_GAP,
     markers::Owner,
     reader::Stop,
+    scan_clock::{ScanClock, marker_retention},
     slots,
 };
 
@@ -80,7 +79,7 @@ pub(super) struct ClaimLog {
 struct Records {
     values: BTreeMap<String, Vec<u8>>,
     read_to: i64,
-    read_at: Option<Instant>,
+    clock: Option<ScanClock>,
 }
 
 impl Records {
@@ -137,7 +136,7 @@ impl ClaimLog {
 
     /// The Kafka keys that had this claim at the last read. A caller deletes only what it has listed or written.
     fn stored_keys(&self, settings: &Settings, owner: &Owner, key: &str) -> Result<Vec<String>, SinkError> {
-        let has_read = lock(&self.records).read_at.is_some();
+        let has_read = lock(&self.records).clock.is_some();
         let records = if has_read { lock(&self.records) } else { self.current(settings)? };
         Ok(records.stored_keys(owner, key))
     }
@@ -150,12 +149,13 @@ impl ClaimLog {
             *records = Records::default();
             settings.readers.clear();
         }
-        if mem::take(&mut records.read_at).is_some_and(|at| at.elapsed() > MAX_READ_GAP) {
+        let began = Instant::now();
+        if records.clock.is_some_and(|clock| clock.has_paused(began)) {
             *records = Records::default();
         }
-        records.read_at = Some(Instant::now());
         let (topic, unread) = (settings.markers(), records.read_to..end);
         if unread.is_empty() {
+            records.clock = Some(ScanClock::new(began));
             return Ok(records);
         }
         let read = settings.readers.uncommitted.read(|reader| {
@@ -164,11 +164,18 @@ impl ClaimLog {
                 Ok(())
             })
         });
-        records.read_at = Some(Instant::now());
-        if matches!(read, Err(Stop::Gone(_))) {
-            *records = Records::default();
+        let clock = records.clock.get_or_insert(ScanClock::new(began));
+        if let Err(stop) = read {
+            clock.interrupted(Instant::now());
+            if matches!(stop, Stop::Gone(_)) {
+                *records = Records::default();
+            }
+            return Err(stop.into_error());
         }
-        read.map_err(Stop::into_error)?;
+        if let Err(error) = clock.finish(began, Instant::now(), || marker_retention(settings)) {
+            *records = Records::default();
+            return Err(error);
+        }
         records.read_to = records.read_to.max(end);
         Ok(records)
     }

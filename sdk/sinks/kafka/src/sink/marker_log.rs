@@ -22,10 +22,9 @@ use super::{
     markers::{Known, Owner},
     proof::Marker,
     reader::{Reader, Stop},
+    scan_clock::{ScanClock, marker_retention},
 };
 
-/// Compaction removes tombstones. After a longer pause a reader starts over, or it could miss the end of a transaction.
-pub(super) const MAX_READ_GAP: Duration = Duration::from_secs(5 * 60);
 /// The silence after which a reader looks for an open transaction. It doubles up to `LONGEST_WAIT`.
 const FIRST_WAIT: Duration = Duration::from_millis(500);
 const LONGEST_WAIT: Duration = Duration::from_secs(8);
@@ -61,14 +60,14 @@ pub(super) struct MarkerLog {
     pub(super) first_open: i64,
     /// Whether the last read to the end was [`Reached::Undecided`].
     pub(super) is_undecided: bool,
-    read_at: Instant,
+    clock: ScanClock,
     was_blocked: bool,
 }
 
 impl MarkerLog {
     pub(super) fn new(owner: Owner) -> Self {
-        let (known, read_at) = (Known::default(), Instant::now());
-        Self { owner, known, first_open: 0, is_undecided: false, read_at, was_blocked: false }
+        let clock = ScanClock::new(Instant::now());
+        Self { owner, known: Known::default(), first_open: 0, is_undecided: false, clock, was_blocked: false }
     }
 
     pub(super) fn read(
@@ -78,14 +77,26 @@ impl MarkerLog {
         until: Until,
         timeout: Duration,
     ) -> Result<Reached, Stop> {
-        let (began, mut wait) = (Instant::now(), FIRST_WAIT);
-        if mem::replace(&mut self.read_at, began).elapsed() > MAX_READ_GAP && !matches!(until, Until::Committed { .. })
-        {
-            self.known = Known::default();
+        let began = Instant::now();
+        if self.clock.has_paused(began) {
+            self.clock = ScanClock::new(began);
+            if !matches!(until, Until::Committed { .. }) {
+                self.known = Known::default();
+            }
         }
+        let reached =
+            self.scan(settings, reader, until, timeout).inspect_err(|_| self.clock.interrupted(Instant::now()))?;
+        if let Err(error) = self.clock.finish(began, Instant::now(), || marker_retention(settings)) {
+            *self = Self::new(self.owner.clone());
+            return Err(error.into());
+        }
+        Ok(reached)
+    }
+
+    fn scan(&mut self, settings: &Settings, reader: &Reader, until: Until, timeout: Duration) -> Result<Reached, Stop> {
+        let (began, mut wait) = (Instant::now(), FIRST_WAIT);
         if let Until::End(end) = until {
             let reached = self.read_to_end(settings, reader, end)?;
-            self.read_at = Instant::now();
             self.is_undecided = reached == Reached::Undecided;
             return Ok(reached);
         }

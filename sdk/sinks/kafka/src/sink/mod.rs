@@ -27,6 +27,7 @@ mod reader;
 mod readers;
 mod record;
 mod routing;
+mod scan_clock;
 mod session;
 mod settle;
 mod shared;
@@ -193,6 +194,12 @@ impl KafkaSink {
 /// Whether the brokers may have removed records between a topic's first and last offsets.
 pub(crate) async fn is_compacted(brokers: &crate::Brokers, topic: &str) -> Result<bool, SinkError> {
     Ok(cluster::describe(brokers, topic).await?.needs_keys)
+}
+
+/// The `delete.retention.ms` of a compacted topic.
+pub(crate) async fn tombstone_retention(brokers: &crate::Brokers, topic: &str) -> Result<Option<Duration>, SinkError> {
+    let target = cluster::describe(brokers, topic).await?;
+    Ok(target.tombstone_ms.filter(|_| target.needs_keys).map(Duration::from_millis))
 }
 
 #[async_trait]

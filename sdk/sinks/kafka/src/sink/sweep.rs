@@ -13,10 +13,10 @@ use rdkafka::message::Message as _;
 use super::{
     cluster,
     config::Settings,
-    marker_log::MAX_READ_GAP,
     markers::Unfinished,
     plain::SharedPlain,
     reader::{Reader, Stop},
+    scan_clock::MAX_PAUSE,
 };
 
 /// What ends a reading of all owners' notes.
@@ -118,7 +118,7 @@ impl Sweeper {
         let (settings, began) = (&self.settings, Instant::now());
         // What is done from now on is for the next one.
         self.turns().insert(partition, Turn { due: began + settings.sweep_every, is_waiting: false });
-        let recent = all.remove(&partition).filter(|(read_at, _)| read_at.elapsed() < MAX_READ_GAP);
+        let recent = all.remove(&partition).filter(|(read_at, _)| read_at.elapsed() < MAX_PAUSE);
         let mut unfinished = recent.map(|(_, unfinished)| unfinished).unwrap_or_default();
         let brokers = settings.brokers.clone().timeout(STEP_TIMEOUT).map_err(SinkError::unusable)?;
         let (reader, markers) = (Reader::open(&brokers)?, settings.markers());

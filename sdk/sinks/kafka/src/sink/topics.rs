@@ -15,7 +15,7 @@ use super::{
 const DEFAULT_MAX_MESSAGE_BYTES: usize = 1_048_588;
 const CLEANUP: &str = "cleanup.policy";
 const DELETE_RETENTION_MS: &str = "delete.retention.ms";
-const MIN_DELETE_RETENTION_MS: i64 = 3_600_000;
+pub(super) const MIN_DELETE_RETENTION_MS: i64 = 3_600_000;
 const RETENTION_MS: &str = "retention.ms";
 const RETENTION_BYTES: &str = "retention.bytes";
 const MAX_MESSAGE_BYTES: &str = "max.message.bytes";
@@ -158,6 +158,8 @@ pub(super) struct Target {
     pub(super) max_message_bytes: usize,
     /// The topic is compacted.
     pub(super) needs_keys: bool,
+    /// How long compaction keeps a tombstone.
+    pub(super) tombstone_ms: Option<u64>,
     codec: Option<Codec>,
     /// How far a timestamp may lie before and behind the brokers' clock, in milliseconds, if they keep it.
     pub(super) before_ms: i64,
@@ -176,6 +178,7 @@ impl Target {
             partitions,
             max_message_bytes: setting(settings, MAX_MESSAGE_BYTES).unwrap_or(DEFAULT_MAX_MESSAGE_BYTES),
             needs_keys: settings.get(CLEANUP).is_some_and(|policy| policy.contains("compact")),
+            tombstone_ms: setting(settings, DELETE_RETENTION_MS),
             codec: Codec::of(producer, settings.get("compression.type").map(String::as_str)),
             before_ms: bound("message.timestamp.before.max.ms"),
             after_ms: bound("message.timestamp.after.max.ms"),

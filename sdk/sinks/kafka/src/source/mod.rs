@@ -17,6 +17,7 @@ mod relocate;
 mod replay;
 pub(crate) mod sharing;
 pub(crate) mod start;
+mod tombstones;
 mod topic;
 pub(crate) mod topics;
 mod trail;
@@ -35,6 +36,7 @@ use std::{
 use async_trait::async_trait;
 use ratified_runtime::{
     Cause, ClientName, CoordinatorApi,
+    author::Notices,
     job::{
         DeadLetter, JobError, JobSource, LagProbe, PartitionRun, Read, Relocate, Relocation, Replay, Runner, Source,
         SourceCapabilities, SourceProgress,
@@ -51,6 +53,7 @@ use self::{
     position::{Look, Split},
     sharing::Sharing,
     start::Start,
+    tombstones::Retentions,
     topic::TopicReader,
 };
 pub use self::{
@@ -193,6 +196,8 @@ pub(crate) struct Settings {
     /// Set in a consumer group, where only the member may commit offsets.
     pub(crate) group_offsets: Option<GroupOffsets>,
     shared_offsets: SharedOffsets,
+    retentions: Retentions,
+    pub(crate) notices: Notices,
 }
 
 impl Settings {
@@ -278,6 +283,8 @@ impl KafkaSource {
             accepted_losses: BTreeSet::new(),
             group_offsets: None,
             shared_offsets: SharedOffsets::default(),
+            retentions: Retentions::default(),
+            notices: Notices::default(),
         };
         Ok(Self::with_settings(settings))
     }
@@ -406,6 +413,7 @@ impl KafkaSource {
     /// Prepares the source for a job of the builder.
     fn for_job<S>(mut self, job: &Runner<S>) -> Self {
         self.settings.repeats_order = false;
+        self.settings.notices = job.notices();
         self.unchecked_job = Some((job.has_coordinator().then(|| job.coordinator().clone()), job.name().clone()));
         self
     }

@@ -21,6 +21,7 @@ use super::{
     probe,
     progress::Progress,
     start::Start,
+    tombstones,
 };
 use crate::{
     failure::{Meaning, meaning_of, told},
@@ -102,6 +103,9 @@ impl TopicReader {
         (self.open, self.settings) = (None, settings.clone());
         let (cluster, look, begun) = resolve(settings, &self.topic, stored.or(self.pinned.as_ref())).await?;
         settings.check_known(&look)?;
+        if stored.is_some() {
+            tombstones::report_expired(settings, &cluster, &look, &begun.position).await;
+        }
         match stored {
             Some(stored) if !mem::replace(&mut self.owns_offsets, true) && self.may_be_reset(stored) => {
                 self.first_offsets = Some(group_offsets(&cluster, &look, settings).await);

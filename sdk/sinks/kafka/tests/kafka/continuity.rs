@@ -7,7 +7,7 @@ use std::{
 
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 use ratified::job::{Command, CommandOptions, Job};
-use ratified_kafka::{KafkaGroup, KafkaSink, KafkaStep, StartAt};
+use ratified_kafka::{KafkaGroup, KafkaRecord, KafkaSink, KafkaStep, StartAt};
 use rdkafka::{
     ClientConfig,
     consumer::{BaseConsumer, Consumer as _},
@@ -256,4 +256,42 @@ async fn the_lag_rises_while_the_sink_is_blocked() {
     drop(closed);
     site.expect_output(1002);
     running.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_job_that_resumes_after_its_tombstones_expired_reports_that() {
+    let site = Fixture::new(1).await;
+    let runs =
+        [("compact", "0", false), ("compact", "86400000", false), ("delete", "0", false), ("compact", "0", true)];
+    for (number, (policy, retention, is_reported)) in runs.into_iter().enumerate() {
+        site.cluster.put(&site.input, 0, &number.to_string(), &number.to_string());
+        site.cluster.configure(&site.input, &[("cleanup.policy", policy), ("delete.retention.ms", retention)]).await;
+        let summary = site.plain().run().await.unwrap();
+        assert_eq!(summary.to_string().contains("may have missed deletes"), is_reported, "run {number}: {summary}");
+    }
+    site.expect_output(4);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_copy_with_one_more_output_topic_joins_the_group() {
+    let site = Fixture::new(2).await;
+    let old = Running::start(site.grouped());
+    site.put(0, 0..2);
+    site.expect_output(2);
+    let topics = [site.output.clone(), site.cluster.topic("audit", 1, &[])];
+    let sink = KafkaSink::builder(site.cluster.reached(), topics.each_ref().map(String::as_str)).build().unwrap();
+    let audit = topics[1].clone();
+    let to_both = move |number: u64| topics.clone().map(|topic| KafkaRecord::new(topic.as_str(), number.to_string()));
+    let job = Job::named(&site.job).source(site.group().json()).flat_map(to_both).sink(sink).coordinator(site.url());
+    let (readiness, stop) = (job.readiness(), job.stop_handle());
+    let new = tokio::spawn(job.stop_on_signals(false).run());
+    old.until("the new copy", || readiness.is_ready() || new.is_finished()).await;
+    assert!(!new.is_finished(), "{:?}", new.await);
+    old.stop().await;
+    site.put(0, 2..3);
+    site.put(1, 3..4);
+    site.expect_output(4);
+    assert_eq!(site.await_records(&audit, 2).len(), 2);
+    stop.stop();
+    new.await.unwrap().unwrap();
 }

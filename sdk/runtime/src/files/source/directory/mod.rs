@@ -45,7 +45,7 @@ use super::{
     typed::{Format, unless_unfit},
 };
 use crate::{
-    connector::{BlockFormat, BlockRead, is_durable},
+    connector::{BlockFormat, BlockRead, Notices, is_durable},
     error::Cause,
     job::{
         DeadLetter, JobError, JobSource, LagProbe, OwnFiles, Read, Relocate, Relocation, Replay, Runner, Source,
@@ -121,6 +121,7 @@ pub(super) struct Settings {
     earlier_pages: Option<Arc<StoredPages>>,
     own: OwnFiles,
     accepted_loss: Option<String>,
+    notices: Notices,
 }
 
 impl Settings {
@@ -130,6 +131,16 @@ impl Settings {
 
     fn poll_interval(&self) -> Duration {
         self.poll_interval.unwrap_or(POLL_INTERVAL)
+    }
+
+    /// Reports that a name of which `lines` were loaded is read from its start, unless the program has asked for that.
+    fn report_reread(&self, path: &Path, lines: u64) {
+        if self.on_rewrite == OnRewrite::Detect && lines > 0 {
+            self.notices.add(format!(
+                "{path:?} has other content than was loaded, and is read in full again (to stop instead, set \
+                 OnRewrite::Resume)"
+            ));
+        }
     }
 
     async fn fetch_pages(&self, position: &DirectoryPosition) -> Result<(), Cause> {
@@ -177,6 +188,7 @@ impl<T> DirectorySource<T> {
             earlier_pages: None,
             own: OwnFiles::default(),
             accepted_loss: None,
+            notices: Notices::default(),
         };
         Self {
             settings,
@@ -331,6 +343,7 @@ impl<T: Send + 'static> DirectorySource<T> {
             job.note_commits_in(self.settings.index_dir.clone().into_iter().chain(beside));
         }
         self.settings.index_dir = self.settings.index_dir.or_else(|| Some(job.state_dir()?.join("files")));
+        self.settings.notices = job.notices();
         self
     }
 }

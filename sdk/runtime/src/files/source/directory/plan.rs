@@ -274,6 +274,8 @@ impl<'a, T: Send + 'static> Draft<'a, T> {
                         if lines > 0 && self.arrivals.has_generations(&old.entry) {
                             let path = path.display();
                             tracing::warn!(%path, lines, "the rotated file is gone, with any lines that were not read yet");
+                        } else {
+                            self.files.settings.report_reread(&path, lines);
                         }
                         return Ok(true);
                     }

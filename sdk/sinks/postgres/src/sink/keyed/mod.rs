@@ -89,6 +89,15 @@ fn proposed(table: &Table, name: &str, filled: &[&Column], same_key: &str) -> St
     }))
 }
 
+/// A query for the rows that an upsert will insert.
+fn unmatched(table: &Table, parts: &audit::Parts<'_>) -> String {
+    let audit::Parts { name, rows, same_key, is_deleted, .. } = parts;
+    format!(
+        "SELECT FROM (SELECT {} FROM {rows}) u WHERE NOT EXISTS (SELECT FROM {name} t WHERE {same_key}) AND NOT {is_deleted}",
+        key_first(table)
+    )
+}
+
 /// These columns of a [`batch`].
 pub(super) fn values(indexes: impl IntoIterator<Item = usize>) -> String {
     list(indexes.into_iter().map(|at| format!("c{at}")))
@@ -126,6 +135,8 @@ pub(super) struct Keyed {
     pub(super) guard: Option<String>,
     /// Follows the guard of an upsert, and returns the rows that a remembered delete supersedes.
     pub(super) dropped: Option<String>,
+    /// Precedes an upsert with placeholders, and returns its rows that have no stored values to keep.
+    pub(super) unmatched: Option<String>,
     /// The table of deleted keys, if it does not exist and this role may not create it.
     pub(super) awaited: Option<String>,
 }
@@ -192,6 +203,7 @@ impl Keyed {
             .filter(|_| table.mode == Mode::Upsert)
             .map(|deleted| deleted.dropped(table, &rows, &same_key));
         keyed.guard = deleted.map(|deleted| deleted.guard(table, &rows));
+        keyed.unmatched = (!table.kept.is_empty()).then(|| unmatched(table, &parts));
         keyed.awaited = awaited;
         if behaviour.refers_to_itself() || indexes.iter().any(|index| !index.is_immediate) {
             keyed.batching = Batching::OneRow;
@@ -200,7 +212,16 @@ impl Keyed {
     }
 
     fn new(statement: String, batching: Batching) -> Self {
-        Self { statement, typed: None, batching, audit: None, guard: None, dropped: None, awaited: None }
+        Self {
+            statement,
+            typed: None,
+            batching,
+            audit: None,
+            guard: None,
+            dropped: None,
+            unmatched: None,
+            awaited: None,
+        }
     }
 
     fn insert(table: &Table, name: &str, filled: &[&Column], (rows, same_key): (&str, &str), can_skip: bool) -> Self {

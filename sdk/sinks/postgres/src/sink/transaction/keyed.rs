@@ -46,6 +46,7 @@ impl Transaction {
             [(target @ Target { keyed: Some(keyed), .. }, rows)]
                 if rows.len() >= MIN_PIPELINED_BYTES
                     && keyed.guard.is_none()
+                    && keyed.unmatched.is_none()
                     && audit(target, &self.settings).is_none() =>
             {
                 (*target, keyed, rows)

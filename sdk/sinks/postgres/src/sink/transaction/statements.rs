@@ -22,6 +22,8 @@ pub(super) struct Statements<'a> {
     audited: Vec<Audited<'a>>,
     /// The indexes of the queries for dropped upserts.
     dropped: Vec<usize>,
+    /// The indexes of the queries for placeholders without a row.
+    unmatched: Vec<usize>,
 }
 
 /// The audit of a keyed target, unless rows may be skipped.
@@ -39,6 +41,10 @@ impl<'a> Statements<'a> {
                 }
                 if let Some(query) = &keyed.dropped {
                     self.dropped.push(self.list.len());
+                    self.list.push((query, rows.clone()));
+                }
+                if let Some(query) = &keyed.unmatched {
+                    self.unmatched.push(self.list.len());
                     self.list.push((query, rows.clone()));
                 }
                 for (statement, rows) in keyed.statements(rows) {
@@ -75,6 +81,14 @@ impl<'a> Statements<'a> {
             if let Some((target, count)) = self.target(*index).zip(counts.get(*index)) {
                 settings.dropped.add(&target.table, *count);
             }
+        }
+        let unmatched = self.unmatched.iter().filter(|index| counts.get(**index).is_some_and(|count| *count > 0));
+        for target in unmatched.filter_map(|index| self.target(*index)) {
+            settings.notices.add(format!(
+                "Debezium's placeholder arrived for a row that table {} does not have, and was written as NULL (a snapshot \
+                 of the source table restores the value)",
+                target.table
+            ));
         }
     }
 

@@ -76,3 +76,16 @@ async fn an_append_and_a_key_store_the_text() {
     assert_eq!(shop.load(shop.table().upsert(["id"]), &records, 9).await, Ok(0));
     assert_eq!(shop.rows(), format!("({PLACEHOLDER},)"));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_a_placeholder_without_a_row_is_reported() {
+    let mut shop = Shop::start().await;
+    shop.create("CREATE TABLE t (id int PRIMARY KEY, note text)");
+    let records = [(1, "a"), (1, PLACEHOLDER), (2, PLACEHOLDER)].map(|(id, note)| json!({"id": id, "note": note}));
+    for (count, is_reported) in [(2, false), (3, true)] {
+        let job = Job::named("notes").source(MemorySource::new(records[..count].to_vec()));
+        let summary = job.sink(shop.table().upsert(["id"])).state_in_destination().run().await.unwrap();
+        assert_eq!(summary.to_string().contains("was written as NULL"), is_reported, "{summary}");
+    }
+    assert_eq!(shop.rows(), "(1,a) (2,)");
+}

@@ -167,7 +167,7 @@ impl Objects {
                 Verdict::Continue => at = old.end,
                 Verdict::Ambiguous => return Err(FileSourceError::Redelivered { path, lines }),
                 Verdict::Overwritten => return Err(FileSourceError::Replaced { path, lines }),
-                Verdict::New | Verdict::Wait => {}
+                Verdict::New | Verdict::Wait => files.settings.report_reread(&path, lines),
             }
         }
         let mut decoder = files.open(&listed.name, false, at.offset == 0)?;
