@@ -6,7 +6,10 @@ use anyhow::Result;
 use ratified::{
     RecordSize,
     author::json_line,
-    object_store::{Encoder, Format, ObjectStateStore, s3_from_env, store::aws::AmazonS3},
+    object_store::{
+        Encoder, Format, ObjectStateStore, s3_from_env,
+        store::{self, ObjectStoreExt as _, aws::AmazonS3},
+    },
     prelude::*,
 };
 
@@ -23,6 +26,11 @@ impl Bucket {
         let url = url.to_string_lossy();
         let prefix = url.splitn(4, '/').nth(3).unwrap_or_default().trim_end_matches('/').to_owned();
         Ok(Self { store: s3_from_env(&url).await.map_err(|cause| plain(cause).context(url.to_string()))?, prefix })
+    }
+
+    pub(crate) async fn first_bytes(&self, url: &Path, count: u64) -> Option<Vec<u8>> {
+        let key = store::path::Path::parse(url.to_str()?.splitn(4, '/').nth(3)?).ok()?;
+        Some(self.store.get_range(&key, 0..count).await.ok()?.into())
     }
 
     fn folder(&self, name: &str) -> String {

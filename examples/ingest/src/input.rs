@@ -28,8 +28,9 @@ pub(crate) struct Load {
     pub(crate) job: String,
     pub(crate) path: PathBuf,
     pub(crate) scope: Scope,
-    /// As the names declare it.
     pub(crate) kind: Option<Kind>,
+    /// It may have both CSV and JSON files.
+    pub(crate) is_mixed: bool,
     pub(crate) infers_quoting: bool,
 }
 
@@ -52,7 +53,10 @@ macro_rules! select {
         let source = match $load.scope.clone() {
             Scope::File => source,
             Scope::Directory { excluded, is_exact } => {
-                source.filter(move |name| !excluded.contains(name) && (is_exact || !is_stray(name)))
+                let is_parquet = $load.kind == Some(Kind::Parquet);
+                let fits = move |kind: Kind| (kind == Kind::Parquet) == is_parquet;
+                let is_data = move |name: &str| !is_stray(name) && Kind::declared_by(name).is_none_or(fits);
+                source.filter(move |name| !excluded.contains(name) && (is_exact || is_data(name)))
             }
             Scope::Named(names) => source.only(names).settle_time(NAMED_SETTLE_TIME),
         };
@@ -156,7 +160,6 @@ fn renaming(text: &str) -> Result<(String, String)> {
 }
 
 impl Input {
-    /// Files that are named one by one may differ in their formats.
     pub(crate) fn files<F: BatchFormat>(
         &self,
         load: &Load,
@@ -164,10 +167,13 @@ impl Input {
         format: impl Fn() -> F,
     ) -> FileSource<F::Batch> {
         let json = || self.json(&load.path).batches_of(format());
-        match load.scope {
-            Scope::Named(_) => self.csv(load).batches_of(format()).or_json(json()),
-            _ if is_json => json(),
-            _ => self.csv(load).batches_of(format()),
+        let csv = || self.csv(load).batches_of(format());
+        if load.is_mixed {
+            csv().or_json(json())
+        } else if is_json {
+            json()
+        } else {
+            csv()
         }
     }
 
@@ -213,14 +219,6 @@ impl Input {
         directory(self.lines(path)).lister()().map_err(|cause| anyhow!("{}", cause.as_error()))
     }
 
-    /// Empty for a file that is not text.
-    pub(crate) async fn first_lines(&self, file: &Path) -> Vec<Vec<u8>> {
-        let mut lines = FileSource::from(self.lines(file).follow(true));
-        let read = async { lines.seek(None).await.and(lines.read(2).await) };
-        let Ok(Read::Records(records)) = read.await else { return Vec::new() };
-        records.iter().map(|record| record.content().to_vec()).collect()
-    }
-
     /// Whether a file starts with the rows before a position.
     pub(crate) async fn holds(&self, file: &Path, position: &FilePosition) -> bool {
         FileSource::from(self.json::<serde_json::Map<_, _>>(file)).seek(Some(position)).await.is_ok()
@@ -228,7 +226,7 @@ impl Input {
 
     /// Decides by the first line, and then by the extension. `None` if the input has no content.
     pub(crate) async fn is_json(&self, load: &Load) -> Result<Option<bool>> {
-        if matches!(load.scope, Scope::Named(_)) || (is_url(&load.path) && load.kind.is_some()) {
+        if load.is_mixed || (is_url(&load.path) && load.kind.is_some()) {
             return Ok(Some(load.kind == Some(Kind::Json)));
         }
         // The job reports a bad file or a wrong encoding when it gets there.

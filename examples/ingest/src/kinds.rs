@@ -1,17 +1,18 @@
-//! Tells data files from stray ones by their names. No I/O.
+//! Tells data files from stray ones by their names and first lines. No I/O.
 
 use serde::{Deserialize, Serialize};
 
-const NOT_DATA: [&str; 37] = [
+const NOT_DATA: [&str; 38] = [
     "md", "markdown", "rst", "pdf", "htm", "html", "doc", "docx", "png", "jpg", "jpeg", "gif", "svg", "xml", "yaml",
     "yml", "toml", "ini", "sh", "py", "r", "sql", "ipynb", "crc", "md5", "sha1", "sha256", "sig", "asc", "done", "xls",
-    "xlsx", "ods", "bak", "orig", "old", "swp",
+    "xlsx", "ods", "bak", "orig", "old", "swp", "metadata",
 ];
 const DOCUMENTS: [&str; 7] = ["readme", "license", "licence", "notice", "changelog", "copying", "manifest"];
 /// With the extension `.json`, these describe a data set.
 const DESCRIPTIONS: [&str; 6] = ["metadata", "dataset-metadata", "dataset_info", "datapackage", "schema", "manifest"];
+const PACKINGS: [&str; 8] = ["gz", "gzip", "zst", "zstd", "bz2", "xz", "zip", "snappy"];
 
-/// The format that a file's name declares. Of equally common ones, a folder takes the last.
+/// The format of a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Kind {
@@ -35,28 +36,67 @@ impl Kind {
         })
     }
 
-    /// The format of a folder. It keeps its earlier one, unless only files of another are left. A `.json` file does not
-    /// change it, since that may only describe the data.
-    pub(crate) fn of_folder<'a>(names: impl Iterator<Item = &'a str> + Clone, earlier: Option<Self>) -> Option<Self> {
-        let data = names.filter(|name| !is_stray(name));
-        let count = |kind| data.clone().filter(|name| Self::of(name) == Some(kind)).count();
-        let most = [Self::Json, Self::Parquet, Self::Csv].map(|kind| (count(kind), kind)).into_iter().max();
-        let most = most.filter(|(count, _)| *count > 0).map(|(_, kind)| kind);
-        let has_records =
-            || data.clone().any(|name| Self::of(name).is_some() && !name.to_lowercase().ends_with(".json"));
-        if earlier.is_some_and(|earlier| count(earlier) > 0 || !has_records()) { earlier } else { most }
+    /// Like [`of`](Self::of), unless an unknown extension follows, as in the sidecar `a.csv.index`.
+    pub(crate) fn declared_by(name: &str) -> Option<Self> {
+        let is_suffix = |part: &String| PACKINGS.contains(&part.as_str()) || !part.contains(char::is_alphabetic);
+        let extension = parts(name).into_iter().skip(1).rfind(|part| !is_suffix(part))?;
+        Self::of(&format!(".{extension}"))
+    }
+}
+
+/// What a file holds, by its own name and first bytes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Content {
+    Records(Kind),
+    /// Neither says, as with a list of words or one indented JSON object.
+    Unclear,
+    /// The job that loads it reports the cause.
+    Unreadable,
+    Stray,
+}
+
+impl Content {
+    /// `None` if the first bytes are needed.
+    pub(crate) fn by_name(name: &str) -> Option<Self> {
+        if is_stray(name) {
+            return Some(Self::Stray);
+        }
+        Kind::declared_by(name).filter(|_| !name.ends_with(".json")).map(Self::Records)
     }
 
-    /// Whether the first lines of a file with an unknown extension have this format.
-    pub(crate) fn fits(self, lines: &[Vec<u8>]) -> bool {
-        let count = |line: &[u8], delimiter: u8| line.iter().filter(|byte| **byte == delimiter).count();
-        match (self, lines) {
-            (Self::Json, [first, ..]) => first.trim_ascii_start().starts_with(b"{") || first.starts_with(b"["),
-            (Self::Csv, [first, second, ..]) => {
-                b",;\t|".iter().any(|byte| count(first, *byte) > 0 && count(second, *byte) >= count(first, *byte))
-            }
-            _ => false,
+    /// `start` is decompressed.
+    pub(crate) fn by_start(name: &str, start: &[u8]) -> Self {
+        if start.starts_with(b"PAR1\x15") {
+            return Self::Records(Kind::Parquet);
         }
+        let text = without_wide_characters(start);
+        let is_binary = text.contains(&0);
+        let mut lines = text.split(|byte| *byte == b'\n').filter(|line| !line.trim_ascii().is_empty());
+        let first = lines.next().unwrap_or_default();
+        let second = lines.next().unwrap_or_default();
+        let count = |line: &[u8], delimiter: &u8| line.iter().filter(|byte| *byte == delimiter).count();
+        let is_delimiter = |byte: &u8| (1..=count(second, byte)).contains(&count(first, byte));
+        match (Kind::of(name), first.trim_ascii()) {
+            (Some(_), _) if is_binary && Kind::declared_by(name).is_none() => Self::Stray,
+            (_, b"{") => Self::Unclear,
+            (Some(kind), _) => Self::Records(kind),
+            (None, [b'{', ..]) => Self::Records(Kind::Json),
+            (None, [b'[', rest @ ..]) if matches!(rest.trim_ascii_start(), [] | [b'{' | b']', ..]) => {
+                Self::Records(Kind::Json)
+            }
+            (None, _) if !is_binary && b",;\t|".iter().any(is_delimiter) => Self::Records(Kind::Csv),
+            (None, _) => Self::Unclear,
+        }
+    }
+}
+
+/// Drops a byte order mark, and the zero bytes of UTF-16, so that delimiters can be compared as ASCII.
+fn without_wide_characters(start: &[u8]) -> Vec<u8> {
+    let narrow = |text: &[u8]| text.iter().copied().filter(|byte| *byte != 0).collect();
+    match start {
+        [0xff, 0xfe, text @ ..] | [0xfe, 0xff, text @ ..] => narrow(text),
+        [1.., 0, 1.., 0, 1.., 0, ..] | [0, 1.., 0, 1.., 0, 1.., ..] => narrow(start),
+        _ => start.strip_prefix(b"\xef\xbb\xbf").unwrap_or(start).to_vec(),
     }
 }
 
@@ -83,14 +123,5 @@ mod tests {
         for name in ["readme.csv", "orders.txt", "app.log.1", "md", "a.md/part-0"] {
             assert!(!is_stray(name), "{name}");
         }
-    }
-
-    #[test]
-    fn a_folder_keeps_its_format_beside_a_description() {
-        let of = |names: &[&'static str], earlier| Kind::of_folder(names.iter().copied(), earlier);
-        assert_eq!(of(&["about.json", "orders.csv.gz"], None), Some(Kind::Csv));
-        assert_eq!(of(&["about.json"], Some(Kind::Csv)), Some(Kind::Csv));
-        assert_eq!(of(&["orders.jsonl"], Some(Kind::Csv)), Some(Kind::Json));
-        assert_eq!(of(&["app.log", "a.csv.md5"], None), None);
     }
 }

@@ -15,6 +15,7 @@ mod parquet;
 mod plan;
 mod record;
 mod run;
+mod sniff;
 
 use std::{fmt, io::Write as _, path::PathBuf, process::ExitCode};
 
@@ -180,7 +181,7 @@ async fn plan<S: TwoPhaseSink>(
         loads.truncate(1);
         loads.iter_mut().for_each(|load| load.job.clone_from(owners.redriving_job.get_or_insert(load.job.clone())));
     }
-    moves::note_places(&mut owners, &destination.path);
+    moves::note_places(&mut owners, inputs, &destination.path);
     let json = serde_json::to_vec_pretty(&owners)?;
     if stored.as_ref() != Some(&json) && !matches!(args.command, Some(JobCommand::Status)) {
         destination.write(&note, &json).await?;

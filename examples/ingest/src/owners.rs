@@ -3,6 +3,7 @@
 //! The first file or directory of an output gets the first job. Any other file belongs to a job of its directory.
 
 use std::{
+    collections::BTreeMap,
     path::{Path, PathBuf},
     time::SystemTime,
 };
@@ -33,6 +34,9 @@ pub(crate) struct Owners {
     /// Where the last run had its output.
     #[serde(default)]
     pub(crate) anchor: PathBuf,
+    /// The formats of the objects whose names do not declare one.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) objects: BTreeMap<PathBuf, Kind>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -46,6 +50,9 @@ pub(crate) struct Folder {
     pub(crate) kind: Option<Kind>,
     #[serde(default)]
     pub(crate) id: Option<DirectoryId>,
+    /// The root as the last command line had it, which may be relative.
+    #[serde(default)]
+    pub(crate) given: Option<PathBuf>,
 }
 
 impl Owners {
@@ -60,6 +67,7 @@ impl Owners {
             folders,
             redriving_job,
             anchor: PathBuf::new(),
+            objects: BTreeMap::new(),
         }
     }
 
@@ -79,6 +87,25 @@ impl Owners {
                 *path = to.iter().chain(below).collect();
             }
         }
+    }
+
+    /// Gives a copy of a directory the jobs of the original.
+    pub(crate) fn add_copy(&mut self, original: &Path, copy: &Path) {
+        let mut copied = self.clone();
+        copied.first_file.retain(|file| file.starts_with(original));
+        copied.folders.retain(|folder| folder.root.starts_with(original));
+        copied.rename(original, copy);
+        self.first_file.extend(copied.first_file);
+        self.folders.extend(copied.folders);
+    }
+
+    /// The folders that were given by this relative path, the latest first. Release 0.5.0 recorded only their roots.
+    pub(crate) fn namesakes(&self, given: &Path) -> Vec<PathBuf> {
+        let has_name = |folder: &&Folder| match &folder.given {
+            Some(earlier) => earlier == given,
+            None => folder.root.is_absolute() && folder.root.ends_with(given),
+        };
+        self.folders.iter().rev().filter(has_name).map(|folder| folder.root.clone()).collect()
     }
 
     /// Follows inputs that were moved or copied together with their output.
@@ -133,7 +160,8 @@ impl Owners {
         let job = job
             .or_else(|| names.find(|name| self.folders.iter().all(|folder| folder.job != *name)))
             .unwrap_or_default();
-        let folder = Folder { root: root.to_owned(), job, is_parquet, is_tree: false, kind: None, id: None };
+        let folder =
+            Folder { root: root.to_owned(), job, is_parquet, is_tree: false, kind: None, id: None, given: None };
         self.folders.push(folder.clone());
         folder
     }

@@ -11,13 +11,15 @@ use ratified::job::FilePosition;
 use crate::{
     content::{is_json_document, is_parquet, starts_with},
     input::{Input, Load, Scope},
-    kinds::{Kind, is_stray},
+    kinds::{Content, Kind, is_stray},
     moves::files_of,
     owners::{Folder, Owners},
     report,
+    sniff::{Listed, classify},
 };
 
 const MAX_LISTED: usize = 20;
+const PARQUET: Content = Content::Records(Kind::Parquet);
 
 pub(crate) fn is_url(path: &Path) -> bool {
     path.to_string_lossy().contains("://")
@@ -28,7 +30,7 @@ fn is_glob(path: &Path) -> bool {
 }
 
 /// The directory of a glob, as the directory source finds it.
-fn root_of(path: &Path) -> &Path {
+pub(crate) fn root_of(path: &Path) -> &Path {
     path.ancestors().find(|dir| !is_glob(dir)).unwrap_or(path)
 }
 
@@ -52,6 +54,11 @@ fn data_names(listed: &[(String, PathBuf)]) -> BTreeSet<String> {
         .filter(|(name, file)| !is_stray(name) && !is_json_document(file))
         .map(|(name, _)| name.clone())
         .collect()
+}
+
+/// The format of a data file, if its name has that extension.
+fn named_kind(listed: &Listed) -> Option<Kind> {
+    Kind::of(&listed.name).filter(|kind| listed.content == Content::Records(*kind))
 }
 
 pub(crate) struct Planner<'a> {
@@ -101,7 +108,7 @@ impl<'a> Planner<'a> {
                 self.add_directory(path, paths.len() == 1).await?;
             } else {
                 path.metadata().with_context(|| path.display().to_string())?;
-                self.add_file(path)?;
+                self.add_file(path, is_parquet(path))?;
             }
         }
         Ok(self.finish())
@@ -156,7 +163,7 @@ impl<'a> Planner<'a> {
         Ok(())
     }
 
-    fn add_file(&mut self, path: &Path) -> Result<()> {
+    fn add_file(&mut self, path: &Path, is_parquet: bool) -> Result<()> {
         let key = key_of_file(path);
         if self.owners.first_file.contains(&key) {
             // Of two names of that file, the later one is the longer.
@@ -164,7 +171,7 @@ impl<'a> Planner<'a> {
             self.loads.push(self.load(&self.owners.first_job, path, Scope::File, None));
             return Ok(());
         }
-        let Folder { root, job, is_parquet, .. } = self.owners.add_file(&key, is_parquet(path));
+        let Folder { root, job, is_parquet, .. } = self.owners.add_file(&key, is_parquet);
         let name = key.strip_prefix(&root)?;
         let shown = path.ancestors().nth(name.iter().count()).filter(|dir| key_of_root(dir) == root);
         let shown = shown.map_or(root.as_path(), |dir| if dir.as_os_str().is_empty() { Path::new(".") } else { dir });
@@ -182,39 +189,77 @@ impl<'a> Planner<'a> {
             !self.owners.first_file.is_empty() || self.owners.folders.iter().any(|other| other.root != root);
         let is_listed = !is_exact || is_shared || !is_url(path) || Kind::of(&glob).is_none();
         let listed = if is_listed { self.input.list(path)? } else { Vec::new() };
-        if listed.iter().any(|(_, file)| file == path) {
-            return self.add_file(path);
+        let takes_first_job = is_only_input && self.replaces_first_root(&root, &data_names(&listed))?;
+        let declared = Kind::of(&glob).filter(|_| is_exact);
+        let mut files = match declared.map(Content::Records) {
+            Some(content) => listed.into_iter().map(|(name, file)| Listed { name, file, content }).collect(),
+            None => classify(&root, listed, &mut self.owners.objects).await?,
+        };
+        if let Some(object) = files.iter().find(|listed| listed.file == path) {
+            return self.add_file(path, object.content == PARQUET);
         }
         let earlier = self.owners.folders.iter().find(|folder| folder.root == root).and_then(|folder| folder.kind);
-        let declared = Kind::of(&glob).filter(|_| is_exact);
-        let data = data_names(&listed);
-        let kind = declared.or_else(|| Kind::of_folder(data.iter().map(String::as_str), earlier));
-        let takes_first_job = is_only_input && self.replaces_first_root(&root, &data)?;
-        // A glob of another format does not change that of its folder.
-        let own_kind = kind.filter(|kind| !is_exact || earlier.is_none() || *kind == Kind::Parquet);
-        let folder = self.owners.add_directory(&root, own_kind, takes_first_job);
-        if folder.root != root && listed.is_empty() {
-            report(&format!("no file matches {}", path.display()));
+        let skipped = if is_exact { BTreeSet::new() } else { self.skip_strays(&root, &mut files, earlier) };
+
+        let (parquet, text): (Vec<_>, Vec<_>) = files.into_iter().partition(|listed| listed.content == PARQUET);
+        let has_parquet = !parquet.is_empty() || (text.is_empty() && declared.or(earlier) == Some(Kind::Parquet));
+        let without = |others: &[Listed]| others.iter().map(|other| &other.name).chain(&skipped).cloned().collect();
+        if !text.is_empty() || !has_parquet {
+            let named = declared.or_else(|| text.iter().find_map(named_kind));
+            // A glob of another format does not change that of its folder.
+            let recorded = named.filter(|_| !is_exact || earlier.is_none());
+            let folder = self.owners.add_directory(&root, recorded, takes_first_job);
+            self.add_load(path, &Folder { kind: named.or(folder.kind), ..folder }, &text, without(&parquet), is_exact)?;
         }
-        // In a new folder that has nothing else, the job explains how to convert JSON documents.
-        let skips_documents = !data.is_empty() || earlier.is_some();
-        let mut excluded = BTreeSet::new();
-        for (name, file) in listed {
-            let key = root.join(&name);
-            let is_first_file = self.owners.first_file.contains(&key);
-            let is_foreign = folder.root != root || self.owners.folder_of(&key, folder.is_parquet) != Some(&folder);
-            let is_document = skips_documents && !data.contains(&name);
-            if !is_exact && !is_first_file && (is_document || !self.is_data(&name, &file, kind).await) {
-                self.skipped.push(file);
-            } else if is_first_file || is_foreign {
-                self.add_file(&file)?;
-            } else {
-                continue;
+        if has_parquet {
+            let folder = self.owners.add_directory(&root, Some(Kind::Parquet), takes_first_job);
+            self.add_load(path, &Folder { kind: Some(Kind::Parquet), ..folder }, &parquet, without(&text), is_exact)?;
+        }
+        Ok(())
+    }
+
+    /// Removes the files that are not loaded, and returns their names.
+    fn skip_strays(&mut self, root: &Path, files: &mut Vec<Listed>, earlier: Option<Kind>) -> BTreeSet<String> {
+        let has_text = files.iter().any(|listed| matches!(listed.content, Content::Records(Kind::Csv | Kind::Json)));
+        // Where no file has ever had the extension of a format, as in a folder of logs, the job takes any text.
+        let is_typed = earlier.is_some() || files.iter().any(|one| one.content == PARQUET || named_kind(one).is_some());
+        let is_skipped = |listed: &mut Listed| match listed.content {
+            _ if self.owners.first_file.contains(&root.join(&listed.name)) => false,
+            Content::Stray => true,
+            Content::Unclear => is_typed || (has_text && listed.name.ends_with(".json")),
+            PARQUET => has_text && !cfg!(feature = "parquet"),
+            Content::Records(_) | Content::Unreadable => false,
+        };
+        let (names, paths): (_, Vec<_>) = files.extract_if(.., is_skipped).map(|one| (one.name, one.file)).unzip();
+        self.skipped.extend(paths);
+        names
+    }
+
+    /// Loads these files of a directory with the folder's job, except those that have another.
+    fn add_load(
+        &mut self,
+        path: &Path,
+        folder: &Folder,
+        files: &[Listed],
+        mut excluded: BTreeSet<String>,
+        is_exact: bool,
+    ) -> Result<()> {
+        let root = key_of_root(path);
+        for Listed { name, file, .. } in files {
+            let key = root.join(name);
+            let is_own = self.owners.folder_of(&key, folder.is_parquet).is_some_and(|owner| owner.root == root);
+            if !is_own || self.owners.first_file.contains(&key) {
+                self.add_file(file, folder.is_parquet)?;
+                excluded.insert(name.clone());
             }
-            excluded.insert(name);
         }
         if folder.root == root {
-            self.loads.push(self.load(&folder.job, path, Scope::Directory { excluded, is_exact }, kind));
+            let has = |kind| files.iter().any(|listed| listed.content == Content::Records(kind));
+            let kind = [Kind::Csv, Kind::Json].into_iter().find(|kind| has(*kind)).or(folder.kind);
+            let load = self.load(&folder.job, path, Scope::Directory { excluded, is_exact }, kind);
+            self.loads.push(Load { is_mixed: has(Kind::Csv) && has(Kind::Json), ..load });
+        } else if files.is_empty() {
+            report(&format!("no file matches {}", path.display()));
         }
         Ok(())
     }
@@ -232,25 +277,16 @@ impl<'a> Planner<'a> {
         Ok(left.intersection(names).all(is_copy))
     }
 
-    async fn is_data(&self, name: &str, file: &Path, kind: Option<Kind>) -> bool {
-        match (kind, Kind::of(name)) {
-            _ if is_stray(name) => false,
-            (None, _) => true,
-            (wanted, Some(found)) => wanted == Some(found),
-            (Some(Kind::Parquet), None) => is_parquet(file),
-            (Some(wanted), None) => !is_url(file) && wanted.fits(&self.input.first_lines(file).await),
-        }
-    }
-
     fn load(&self, job: &str, path: &Path, scope: Scope, kind: Option<Kind>) -> Load {
         let infers_quoting = !(self.owners.keeps_quoting && job == self.owners.first_job);
-        Load { job: job.to_owned(), path: path.to_owned(), scope, kind, infers_quoting }
+        let is_mixed = matches!(scope, Scope::Named(_));
+        Load { job: job.to_owned(), path: path.to_owned(), scope, kind, is_mixed, infers_quoting }
     }
 
     fn finish(mut self) -> Vec<Load> {
         for file in self.skipped.iter().take(MAX_LISTED) {
             report(&format!(
-                "skipped {file:?}, which is not data, or differs in format from the other files; to load it, pass it as the only INPUT"
+                "skipped {file:?}, which does not look like data in a supported format; to load it, pass it as the only INPUT"
             ));
         }
         if self.skipped.len() > MAX_LISTED {

@@ -67,7 +67,8 @@ impl Run<'_> {
         let has_matched = last_glob.as_ref().map_or_else(|| out.path.join("_state").exists(), |last| last == glob);
         let has_other_files = matches!(&load.scope, Scope::Directory { excluded, .. } if !excluded.is_empty());
         // The format of a bucket's glob is known without an object.
-        let is_first_glob = is_url(path) && load.kind.is_some() && last_glob.is_none() && !has_matched;
+        let is_glob = self.is_load() && matches!(load.scope, Scope::Directory { .. });
+        let is_first_glob = is_glob && is_url(path) && load.kind.is_some() && last_glob.is_none() && !has_matched;
         let has_match = found.is_some() && !(is_first_glob && self.args.input.list(path)?.is_empty());
         ensure!(
             has_match || path.exists() || has_matched || has_other_files,
@@ -139,7 +140,7 @@ impl Run<'_> {
         let summary = job.with_commands().run().await;
         bar.finish_and_clear();
         let summary = summary?;
-        report(&summary.to_string());
+        report(&summary.to_string().replace("set OnRewrite::Resume", "pass --on-rewrite resume"));
         if summary.dead_letters > 0 {
             let rejected = self.destination.path.join("_rejected");
             report(&format!("unreadable records, with line numbers and reasons: {}", rejected.display()));

@@ -2,7 +2,7 @@
 
 use ratified_servers::Moto;
 
-use self::Step::{Loads, Put, Remove, Stops};
+use self::Step::{Loads, Put, Remove, Reports, Stops};
 use super::*;
 use crate::{
     buckets::{command_at, send},
@@ -14,6 +14,8 @@ enum Step {
     Remove(&'static str),
     /// The arguments, and all ids in the output afterwards.
     Loads(&'static str, &'static [u64]),
+    /// The arguments, and a part of the report.
+    Reports(&'static str, &'static str),
     /// The arguments, and a part of the error.
     Stops(&'static str, &'static str),
 }
@@ -69,6 +71,7 @@ const CASES: &[(&str, &[Step])] = &[
             Loads("*.csv", &[1, 2]),
             Put("a.csv", "note,id\ny,3\n"),
             Stops("*.csv --on-rewrite resume", "a.csv"),
+            Reports("*.csv", "is read in full again"),
             Loads("*.csv", &[1, 2, 3]),
         ],
     ),
@@ -81,6 +84,20 @@ const CASES: &[(&str, &[Step])] = &[
             Loads("*.csv", &[1]),
             Put("b.csv", "note,id\ny,2\n"),
             Loads("*.csv", &[1, 2]),
+        ],
+    ),
+    (
+        "formats",
+        &[
+            Put("in/unload_1", PARQUET),
+            Put("in/q.csv", "note,id\nx,2\n"),
+            Put("in/q.csv.index", "\n\x04hive,id\0\n\x04hive,9\n"),
+            Put("in/events-1", "{\"id\":\"3\"}\n"),
+            Put("in/backfill.json", "{\"id\":\"4\"}\n"),
+            Put("in/about.json", "{\n  \"id\": \"9\"\n}\n"),
+            Loads("in", &[1, 2, 3, 4]),
+            Put("in/export", "note;id\nx;5\n"),
+            Loads("in", &[1, 2, 3, 4, 5]),
         ],
     ),
     ("no-match", &[Put("a.csv", "note,id\nx,1\n"), Stops("*.tsv", "match")]),
@@ -113,6 +130,10 @@ fn run_cases(bucket: Option<&Moto>) {
                 (Remove(name), None) => fs::remove_file(path(name)).unwrap(),
                 (Loads(arguments, expected), _) => {
                     assert_eq!(load(arguments).map(|_| ids(&dir)), Ok(expected.to_vec()), "{case}")
+                }
+                (Reports(arguments, expected), _) => {
+                    let report = load(arguments).unwrap();
+                    assert!(report.contains(expected), "{case}: {report}");
                 }
                 (Stops(arguments, expected), _) => {
                     let result = load(arguments);

@@ -189,3 +189,28 @@ fn a_glob_of_another_format_leaves_that_of_its_folder() {
     ingest(&dir, "in out").unwrap();
     assert_eq!(ids(&dir), [1, 2, 3]);
 }
+
+#[test]
+fn relative_inputs_continue_in_another_working_directory_unless_they_are_other_files() {
+    for inputs in ["in/a.csv in/b.csv more/c.csv", "./in more/*.csv"] {
+        for (change, expected) in [
+            ("cp -r one two", &[1, 2, 3][..]),
+            ("cp -r one two && rm -r one && echo x,4 >> two/in/a.csv", &[1, 2, 3, 4]),
+            ("cp -r one two && rm -r one && sed -i s/given/unknown/ out/_ingest-inputs", &[1, 2, 3]),
+            ("cp -r one two && sed -i s/x,/x,1/ two/*/*", &[1, 2, 3, 11, 12, 13]),
+        ] {
+            let dir = tempdir().unwrap();
+            for (id, name) in (1..).zip(["in/a", "in/b", "more/c"]) {
+                put(&dir, &format!("one/{name}.csv"), &format!("note,id\nx,{id}\n"));
+            }
+            let load_in = |home| run(command(&dir, &format!("{inputs} ../out")).current_dir(dir.path().join(home)));
+            load_in("one").unwrap();
+            run(Command::new("sh").args(["-c", change]).current_dir(&dir)).unwrap();
+            load_in("two").unwrap();
+            if dir.path().join("one").exists() {
+                load_in("one").unwrap();
+            }
+            assert_eq!(ids(&dir), expected, "{inputs}: {change}");
+        }
+    }
+}
