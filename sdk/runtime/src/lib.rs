@@ -27,6 +27,7 @@ mod store_identity;
 pub mod testkit;
 #[cfg(feature = "topic")]
 pub mod topic;
+mod transactions;
 pub mod value;
 mod warnings;
 
@@ -61,3 +62,6 @@ pub use runtime::{
     UnnamedPolicy, Worker,
 };
 pub use store_identity::MetStore;
+pub use transactions::{
+    AbortedTxn, Client, ClientBuilder, CommittedTxn, LastCommit, OpenTxn, PreparedTxn, Recovered, TxnError, TxnOutcome,
+};

@@ -16,8 +16,8 @@ const ORDER: &[&str] = &[
     "connector",
     // The commit protocol.
     "commit",
-    // `JobSink`, `EngineSink`, and the other ways into a transaction.
-    "sink", "participant", "half",
+    // `JobSink`, `EngineSink`, `Client`, and the other ways into a transaction.
+    "sink", "transactions", "participant", "half",
     "testkit",
     // The driver, its steps and its commands.
     "job",

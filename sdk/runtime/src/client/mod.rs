@@ -39,7 +39,10 @@ use self::{
     trace::Tracer,
     transport::HttpTransport,
 };
-use crate::{error::ApiError, store_identity::MetStore};
+use crate::{
+    error::{ApiError, Cause},
+    store_identity::MetStore,
+};
 
 /// Timeouts, retries, authentication and tracing for a [`CoordinatorApi`].
 #[derive(Debug, Clone)]
@@ -135,6 +138,21 @@ impl ApiOptions {
 /// With several URLs, a failed attempt moves to the next URL immediately and backs off only after all have failed.
 /// Requests for a client go directly to its partition's owner once a response has identified it.
 ///
+/// It has one method for each request of the protocol. To commit transactions, use [`Client`](crate::Client).
+///
+/// ```no_run
+/// use ratified::{ApiOptions, CoordinatorApi, Credential, TxnQuery};
+///
+/// # async fn run() -> Result<(), ratified::ApiError> {
+/// let options = ApiOptions::default().credential(Credential::token_file("orders.token"));
+/// let api = CoordinatorApi::with_options("https://ratifyd-1:7117,https://ratifyd-2:7117", options)?;
+/// for txn in api.txns(&TxnQuery::default()).await?.items {
+///     println!("{} of {} is {}", txn.txn_id, txn.client_name, txn.state);
+/// }
+/// # Ok(())
+/// # }
+/// ```
+///
 /// # Retries
 /// * Transport errors, 5xx, 429 (honouring `Retry-After`) and truncated or mismatched responses are retried until
 ///   [`ApiOptions::call_deadline`]. `commit`, `abort` and `ack` are retried indefinitely, because a decision must be
@@ -188,6 +206,23 @@ impl CoordinatorApi {
         let gather = if options.gather { Gather::OfThisProcess } else { Gather::Off };
         let transport = transport::production(&options.tls)?;
         Self::by(urls, options, transport, gather)
+    }
+
+    /// A client with the credentials that `ratify` would use.
+    pub(crate) fn from_environment(urls: &str) -> Result<Self, ApiError> {
+        let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty());
+        let token = variable("RATIFY_TOKEN").map(|_| Credential::token_env("RATIFY_TOKEN"));
+        let credential = variable("RATIFY_TOKEN_FILE").map(Credential::token_file).or(token);
+        let mut options = ApiOptions { credential, ..ApiOptions::default() };
+        if let Some(ca) = variable("RATIFY_CA") {
+            options.tls = options.tls.add_ca(ca);
+        }
+        match (variable("RATIFY_CERT"), variable("RATIFY_KEY")) {
+            (Some(certificate), Some(key)) => options.tls = options.tls.identity(certificate, key),
+            (None, None) => {}
+            _ => return Err(ApiError::Setup(Cause::new("RATIFY_CERT and RATIFY_KEY must be set together"))),
+        }
+        Self::with_options(urls, options)
     }
 
     /// Like [`Self::with_options`], with a custom transport.
@@ -269,8 +304,13 @@ impl CoordinatorApi {
     }
 
     /// The limit of a call that is repeated within a deadline.
-    fn within_deadline(&self) -> Limit {
-        self.limit.earlier(Limit::Until(Instant::now() + self.options.call_deadline))
+    pub(crate) fn within_deadline(&self) -> Limit {
+        self.limit.earlier(Instant::now().checked_add(self.options.call_deadline).map_or(Limit::Never, Limit::Until))
+    }
+
+    pub(crate) fn with_call_deadline(mut self, deadline: Option<Duration>) -> Self {
+        self.options.call_deadline = deadline.unwrap_or(self.options.call_deadline);
+        self
     }
 }
 

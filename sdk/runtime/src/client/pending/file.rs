@@ -27,6 +27,15 @@ const MAX_HOLDER_BYTES: u64 = 200;
 /// Beginning a transaction costs one `fdatasync`, which also syncs earlier changes. A file is compacted atomically when
 /// its size has doubled. A tail torn by a crash is discarded; any other damage is an error. A file lock excludes other
 /// processes.
+///
+/// ```no_run
+/// use ratified::{CoordinatorApi, JobSinkBuilder, pending::FileStore, sinks::file::FileSink};
+///
+/// # async fn run(api: CoordinatorApi, sink: FileSink<u64>) -> Result<(), ratified::BoxError> {
+/// let sink = JobSinkBuilder::new(sink, api).pending(FileStore::new("orders.pending")).open("orders".parse()?).await?;
+/// # Ok(())
+/// # }
+/// ```
 #[derive(Debug, Clone)]
 pub struct FileStore {
     dir: PathBuf,

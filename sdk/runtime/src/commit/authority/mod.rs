@@ -13,7 +13,9 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 pub(crate) use self::{
-    coordinator::{Coordinator, client_item, commit_without_output, find_owner, list_transactions, whole},
+    coordinator::{
+        Coordinator, client_item, commit_without_output, complete_unfinished, find_owner, list_transactions, whole,
+    },
     heads::{Condition, HeadLog, HeadRecords, Imported, Outcomes, lacks_state},
 };
 use super::{

@@ -1,7 +1,6 @@
 //! The process around a job: its coordinator, signals, warnings and metrics server.
 
 use std::{
-    env,
     fs::{self, File, TryLockError},
     path::PathBuf,
     sync::Arc,
@@ -158,19 +157,6 @@ impl Process {
     }
 }
 
-/// A client with the credentials that `ratify` would use.
 pub(super) fn connect(urls: &str) -> Result<CoordinatorApi, RunError> {
-    let variable = |name| env::var_os(name).filter(|value| !value.is_empty());
-    let token = variable("RATIFY_TOKEN").map(|_| Credential::token_env("RATIFY_TOKEN"));
-    let credential = variable("RATIFY_TOKEN_FILE").map(Credential::token_file).or(token);
-    let mut options = ApiOptions { credential, ..ApiOptions::default() };
-    if let Some(ca) = variable("RATIFY_CA") {
-        options.tls = options.tls.add_ca(ca);
-    }
-    match (variable("RATIFY_CERT"), variable("RATIFY_KEY")) {
-        (Some(certificate), Some(key)) => options.tls = options.tls.identity(certificate, key),
-        (None, None) => {}
-        _ => return Err(RunError::setup("RATIFY_CERT and RATIFY_KEY must be set together")),
-    }
-    CoordinatorApi::with_options(urls, options).map_err(RunError::setup)
+    CoordinatorApi::from_environment(urls).map_err(RunError::setup)
 }

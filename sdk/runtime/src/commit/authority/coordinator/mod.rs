@@ -19,7 +19,9 @@ use ratified_protocol::{
 };
 use tokio::time::Instant;
 
-pub(crate) use self::requests::{client_item, commit_without_output, find_owner, list_transactions, whole};
+pub(crate) use self::requests::{
+    client_item, commit_without_output, complete_unfinished, find_owner, list_transactions, whole,
+};
 use super::{Authority, Opened, Owner};
 use crate::{
     boxed::boxed,
@@ -38,9 +40,6 @@ use crate::{
     error::ApiError,
     store_identity::MetStore,
 };
-
-/// The response to `open` lists at most this many unfinished transactions.
-const MAX_UNFINISHED_IN_RESPONSE: usize = 1000;
 
 #[derive(Debug)]
 pub(crate) struct Coordinator {
@@ -102,7 +101,7 @@ impl Authority for Coordinator {
             generation: settings.generation,
         };
         let api = self.api.within(context.limit);
-        let response = match &settings.opener {
+        let mut response = match &settings.opener {
             Some(opener) => {
                 let proof = boxed(prove_first_start(context, &client, &contents));
                 match opener.open(&api, &client, request, proof).await {
@@ -115,14 +114,10 @@ impl Authority for Coordinator {
         let owner = Owner { client, slot, epoch: response.epoch, pending };
         self.note_store(&owner).await?;
         let floors = newest_of(&response).into_iter().chain(contents.entries.into_keys()).collect();
-        let unfinished = if response.unfinished.len() < MAX_UNFINISHED_IN_RESPONSE {
-            response.unfinished
-        } else {
-            list_transactions(&api, TxnQuery { client: Some(owner.client.clone()), ..TxnQuery::default() }).await?
-        };
+        complete_unfinished(&api, &owner.client, &mut response).await?;
         Ok(Opened {
             owner,
-            unfinished,
+            unfinished: response.unfinished,
             last_committed: response.last_committed,
             newest: response.newest_txn_id,
             floors,

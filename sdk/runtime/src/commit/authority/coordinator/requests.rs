@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use ratified_protocol::{
-    BatchItem, BatchOp, BatchRequest, BeginRequest, ClientItem, ClientName, CommitRequest, List, Txn, TxnId,
+    BatchItem, BatchOp, BatchRequest, BeginRequest, ClientItem, ClientName, CommitRequest, List, OpenAnswer, Txn, TxnId,
 };
 use tokio::time::Instant;
 
@@ -15,6 +15,8 @@ use crate::{
 
 /// How long a process that has failed waits to learn whether it was fenced.
 pub(super) const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
+/// The response to `open` lists at most this many unfinished transactions.
+const MAX_UNFINISHED_IN_RESPONSE: usize = 1000;
 const PAGE_SIZE: u32 = 1000;
 
 /// A client as the coordinator lists it.
@@ -37,7 +39,7 @@ pub(crate) fn whole<T>(call: &'static str, page: List<T>) -> Result<List<T>, Api
 }
 
 /// Reads all pages of a listing.
-pub(crate) async fn list_transactions(api: &CoordinatorApi, mut query: TxnQuery) -> Result<Vec<Txn>, RuntimeError> {
+pub(crate) async fn list_transactions(api: &CoordinatorApi, mut query: TxnQuery) -> Result<Vec<Txn>, ApiError> {
     query.page_size = Some(PAGE_SIZE);
     let mut txns = Vec::new();
     loop {
@@ -48,6 +50,19 @@ pub(crate) async fn list_transactions(api: &CoordinatorApi, mut query: TxnQuery)
             return Ok(txns);
         }
     }
+}
+
+/// Adds the unfinished transactions that did not fit into the response.
+pub(crate) async fn complete_unfinished(
+    api: &CoordinatorApi,
+    client: &ClientName,
+    opened: &mut OpenAnswer,
+) -> Result<(), ApiError> {
+    if opened.unfinished.len() >= MAX_UNFINISHED_IN_RESPONSE {
+        opened.unfinished =
+            list_transactions(api, TxnQuery { client: Some(client.clone()), ..TxnQuery::default() }).await?;
+    }
+    Ok(())
 }
 
 /// Begins and commits a transaction in one request.

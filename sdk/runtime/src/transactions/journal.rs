@@ -1,0 +1,131 @@
+//! What a client keeps in its pending file: its ids, the coordinator's store, and the id of its last commit.
+
+use std::{
+    collections::BTreeSet,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+
+use ratified_protocol::{ClientName, Code, OpenAnswer, TxnId};
+use tokio::sync::Mutex;
+
+use super::TxnError;
+use crate::{
+    client::pending::{FileStore, PendingContents, PendingLog, PendingStore as _},
+    error::{ApiError, Cause},
+    store_identity::MetStore,
+};
+
+/// The handle of this entry is the id of the last commit. A snapshot of a running coordinator has the same store identity as
+/// the original, so only that id reveals its restore.
+const LAST_COMMIT_ENTRY: &str = "00000000-0000-7000-8000-000000000000";
+/// The handle of an id that was pending during a restore.
+const RESTORED: &[u8] = b"restored";
+
+pub(super) struct Journal {
+    client: ClientName,
+    file: PathBuf,
+    log: Arc<dyn PendingLog>,
+    last_commit_entry: TxnId,
+    noted_store: Mutex<Option<MetStore>>,
+    restored: BTreeSet<TxnId>,
+}
+
+impl Journal {
+    pub(super) async fn open(dir: &Path, client: &ClientName) -> Result<Self, TxnError> {
+        let log = FileStore::new(dir).open(client).await?;
+        Ok(Self {
+            client: client.clone(),
+            file: dir.join(format!("{client}.pending")),
+            last_commit_entry: LAST_COMMIT_ENTRY.parse().map_err(TxnError::setup)?,
+            noted_store: Mutex::default(),
+            restored: BTreeSet::new(),
+            log,
+        })
+    }
+
+    /// `None` if the client has never run.
+    pub(super) fn store(&self) -> Option<MetStore> {
+        self.log.contents().store
+    }
+
+    pub(super) fn ids(&self) -> Vec<TxnId> {
+        self.log.contents().entries.into_keys().filter(|id| *id != self.last_commit_entry).collect()
+    }
+
+    /// Whether the restored store may lack a commit of this id.
+    pub(super) fn predates_restore(&self, id: TxnId) -> bool {
+        self.restored.contains(&id)
+    }
+
+    /// Checks the coordinator's response to `open` against the earlier runs, and records this one.
+    pub(super) async fn resume(&mut self, opened: &OpenAnswer, store: Option<MetStore>) -> Result<(), TxnError> {
+        let PendingContents { store: earlier, entries, .. } = self.log.contents();
+        let found = opened.last_committed.as_ref().map(|last| last.txn_id);
+        let noted = entries.get(&self.last_commit_entry).cloned().flatten();
+        let noted = noted.and_then(|bytes| TxnId::from_bytes(bytes.try_into().ok()?).ok());
+        // The request succeeds on another store only if an operator has accepted its restore.
+        if earlier.zip(store.as_ref()).is_some_and(|(earlier, now)| earlier.cluster_id() != now.cluster_id()) {
+            for id in self.ids() {
+                self.log.attach(id, RESTORED.to_vec()).await?;
+            }
+            self.log.remove(self.last_commit_entry).await?;
+        } else if let Some(id) = noted.filter(|_| found < noted) {
+            return Err(self.store_lost(Cause::new(format!("it lacks the commit {id}"))));
+        }
+        let entries = self.log.contents().entries;
+        let marked = entries.iter().filter(|(_, handle)| handle.as_deref() == Some(RESTORED));
+        self.restored = marked.map(|(id, _)| *id).collect();
+        self.note_store(store).await?;
+        if !entries.contains_key(&self.last_commit_entry) {
+            self.log.begin(self.last_commit_entry).await?;
+        }
+        match found {
+            Some(id) => self.note_commit(id).await,
+            None => Ok(()),
+        }
+    }
+
+    async fn note_store(&self, store: Option<MetStore>) -> Result<(), TxnError> {
+        let mut noted = self.noted_store.lock().await;
+        if let Some(store) = store.filter(|store| noted.as_ref() != Some(store)) {
+            self.log.note_store(store.clone()).await?;
+            *noted = Some(store);
+        }
+        Ok(())
+    }
+
+    pub(super) async fn begin(&self, id: TxnId, store: Option<MetStore>) -> Result<(), TxnError> {
+        self.note_store(store).await?;
+        Ok(self.log.begin(id).await?)
+    }
+
+    pub(super) async fn note_commit(&self, id: TxnId) -> Result<(), TxnError> {
+        Ok(self.log.attach(self.last_commit_entry, id.as_bytes().to_vec()).await?)
+    }
+
+    pub(super) async fn remove(&self, id: TxnId) -> Result<(), TxnError> {
+        Ok(self.log.remove(id).await?)
+    }
+
+    /// The meaning of an error for the client as a whole.
+    pub(super) fn explain(&self, error: ApiError) -> TxnError {
+        match (&error, error.code()) {
+            (ApiError::StoreChanged { known, met }, _) => {
+                self.store_lost(Cause::new(format!("its store was {known}, and now is {met}")))
+            }
+            (_, Some(Code::ClientNotFound | Code::EpochUnknown | Code::StoreRestored)) => {
+                self.store_lost(Cause::new(error))
+            }
+            (ApiError::Refused(problem), code) if code == Some(Code::Fenced) || problem.current_epoch.is_some() => {
+                let owner = problem.owner.clone().unwrap_or_else(|| "of an unknown process".to_owned());
+                TxnError::Fenced { client: self.client.clone(), owner }
+            }
+            _ => TxnError::Coordinator(error),
+        }
+    }
+
+    fn store_lost(&self, cause: Cause) -> TxnError {
+        TxnError::StoreLost { client: self.client.clone(), pending: self.ids(), file: self.file.clone(), cause }
+    }
+}

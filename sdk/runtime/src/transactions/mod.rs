@@ -1,0 +1,168 @@
+//! [`Client`]: transactions for a program that stages and publishes its work itself.
+//!
+//! 1. `begin` persists a new id, and begins it at the coordinator with the client as its participant.
+//! 2. `commit` is retried until the outcome is known. The coordinator keeps the payload until step 3.
+//! 3. `finish` removes the id, and acknowledges the outcome.
+//!
+//! `recover` looks up every id that is pending locally or unfinished at the coordinator, and that no value in the program
+//! stands for.
+
+mod builder;
+mod error;
+mod journal;
+mod payload;
+mod recovery;
+mod requests;
+mod shared;
+mod txn;
+
+use std::{fmt, sync::Arc};
+
+use ratified_protocol::{ClientName, Code, Outcome, TxnId};
+
+use self::shared::Shared;
+pub use self::{
+    builder::ClientBuilder,
+    error::TxnError,
+    txn::{AbortedTxn, CommittedTxn, LastCommit, OpenTxn, PreparedTxn, Recovered},
+};
+use crate::warnings::reported;
+
+/// Commits transactions under a stable name, and finds their outcomes after a crash.
+///
+/// Clones share one client, and each task can have its own transactions. Every call is retried with backoff until the
+/// [deadline](ClientBuilder::deadline), and can be cancelled.
+///
+/// ```no_run
+/// # use ratified::{BoxError, TxnId};
+/// # fn stage(_: TxnId) -> Result<String, BoxError> { Ok(String::new()) }
+/// # fn publish(_: String) -> Result<(), BoxError> { Ok(()) }
+/// # fn discard(_: TxnId) -> Result<(), BoxError> { Ok(()) }
+/// use ratified::{Client, Recovered};
+///
+/// # async fn run(url: &str) -> Result<(), BoxError> {
+/// let client = Client::named("orders").coordinator(url).pending_dir("orders.pending").open().await?;
+/// for txn in client.recover().await? {
+///     match txn {
+///         Recovered::Committed(txn) => { publish(txn.payload()?)?; txn.finish().await? }
+///         Recovered::Aborted(txn) => { discard(txn.id())?; txn.finish().await? }
+///         Recovered::Prepared(_) => unreachable!("this program never prepares"),
+///     }
+/// }
+/// let txn = client.begin().await?;
+/// let staged = stage(txn.id())?;
+/// let txn = txn.commit(&staged).await?;
+/// publish(txn.payload()?)?;
+/// txn.finish().await?;
+/// # Ok(())
+/// # }
+/// ```
+///
+/// `publish` and `discard` run again after a crash before `finish`, so they must be idempotent.
+#[derive(Clone)]
+pub struct Client(Arc<Shared>);
+
+/// What the coordinator knows about a transaction id. See [`Client::outcome`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum TxnOutcome {
+    /// It was committed.
+    Committed,
+    /// It was aborted, timed out or was fenced.
+    Aborted,
+    /// It is open or prepared.
+    Undecided,
+    /// The client has not begun this id.
+    NotBegun,
+    /// The id is older than the retained outcomes. It may have been committed.
+    Expired,
+}
+
+impl Client {
+    /// Configures a client. The name must be the same after a restart, and no job or other program may use it.
+    pub fn named(name: impl fmt::Display) -> ClientBuilder {
+        ClientBuilder::new(name.to_string())
+    }
+
+    /// The client's name.
+    pub fn name(&self) -> &ClientName {
+        &self.0.name
+    }
+
+    /// Returns the unfinished transactions that the program does not hold, oldest first. Call it after `open`, and after an
+    /// error or a cancellation has dropped a transaction.
+    ///
+    /// It repeats a commit that this process has started, and aborts a transaction that was dropped while it was open.
+    ///
+    /// # Errors
+    /// [`TxnError::OutcomeLost`], or the coordinator is unavailable. All transactions stay pending.
+    pub async fn recover(&self) -> Result<Vec<Recovered>, TxnError> {
+        let mut recovered = Vec::new();
+        for lease in self.0.lease_all() {
+            recovered.extend(reported(recovery::resolve(lease)).await?);
+        }
+        Ok(recovered)
+    }
+
+    /// Begins a transaction. Its id is on disk before this returns.
+    ///
+    /// # Errors
+    /// The client is fenced, the pending directory cannot be written, or the coordinator is unavailable.
+    pub async fn begin(&self) -> Result<OpenTxn, TxnError> {
+        reported(OpenTxn::begin(self.0.lease_new()?)).await
+    }
+
+    /// Repeats a commit that was cancelled or has ended in [`TxnError::OutcomeUnknown`], in this process or a later one.
+    ///
+    /// # Errors
+    /// As for [`OpenTxn::commit`]. A restart aborts an unprepared transaction whose commit had not reached the coordinator.
+    pub async fn retry_commit(&self, id: TxnId) -> Result<CommittedTxn, TxnError> {
+        match reported(recovery::resolve(self.0.lease(id)?)).await? {
+            Some(Recovered::Committed(txn)) => Ok(txn),
+            Some(Recovered::Prepared(txn)) => txn.commit().await,
+            Some(Recovered::Aborted(txn)) => Err(TxnError::Aborted { id, reason: txn.reason() }),
+            None => Err(TxnError::NotPending { id }),
+        }
+    }
+
+    /// Of the commits that this client knows, the one that began last. It never expires, so its payload can hold a source
+    /// position. Read it after [`recover`](Self::recover).
+    pub fn last_commit(&self) -> Option<LastCommit> {
+        self.0.last_commit()
+    }
+
+    /// Looks up any id of this client in the coordinator's preserver. This changes nothing.
+    ///
+    /// # Errors
+    /// The coordinator is unavailable, or has lost the client.
+    pub async fn outcome(&self, id: TxnId) -> Result<TxnOutcome, TxnError> {
+        match reported(self.0.api().get(self.name(), id, None)).await {
+            Ok(txn) => Ok(match recovery::state_of(&txn)?.outcome() {
+                Some(Outcome::Committed) => TxnOutcome::Committed,
+                Some(Outcome::Aborted) => TxnOutcome::Aborted,
+                None => TxnOutcome::Undecided,
+            }),
+            Err(error) if error.code() == Some(Code::TxnNotFound) => Ok(TxnOutcome::NotBegun),
+            Err(error) if error.code() == Some(Code::OutcomeExpired) => Ok(TxnOutcome::Expired),
+            Err(error) => Err(self.0.explain(id, error)),
+        }
+    }
+
+    /// Drops an id that [`TxnError::OutcomeLost`] has named, once you have published or discarded its work yourself. It does
+    /// nothing for any other id.
+    ///
+    /// # Errors
+    /// The coordinator is unavailable, or the pending directory cannot be written.
+    pub async fn forget(&self, id: TxnId) -> Result<(), TxnError> {
+        match self.0.lease(id) {
+            Ok(lease) => reported(recovery::forget_if_lost(lease)).await,
+            Err(_) => Ok(()),
+        }
+    }
+}
+
+impl fmt::Debug for Client {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Client").field(self.name()).finish()
+    }
+}

@@ -1,0 +1,30 @@
+//! Payloads as JSON or bytes.
+
+use ratified_protocol::{MAX_PAYLOAD_BYTES, Payload};
+use serde::{Serialize, de::DeserializeOwned};
+
+use super::TxnError;
+use crate::{connector::author::json_line, error::Cause};
+
+/// Rejects NaN and infinities, which JSON would change.
+pub(super) fn encode<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, TxnError> {
+    let mut line = Vec::new();
+    json_line(value, &mut line).map_err(TxnError::Payload)?;
+    line.pop();
+    Ok(line)
+}
+
+pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, TxnError> {
+    serde_json::from_slice(bytes).map_err(|error| TxnError::Payload(Cause::new(error)))
+}
+
+pub(super) fn checked(bytes: Vec<u8>) -> Result<Payload, TxnError> {
+    if bytes.len() > MAX_PAYLOAD_BYTES {
+        return Err(TxnError::PayloadTooLarge { bytes: bytes.len() });
+    }
+    Ok(Payload::new(bytes))
+}
+
+pub(super) fn or_empty(payload: Option<Payload>) -> Payload {
+    payload.unwrap_or_else(|| Payload::new(Vec::new()))
+}
