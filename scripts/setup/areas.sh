@@ -7,7 +7,7 @@ CORE_PACKAGES=(ratified-protocol ratified-core ratified-cluster ratified-coordin
 # The tests that a plain `scripts/test` runs, as a nextest filter.
 CORE_TESTS='(
     package(/^(ratified(-(protocol|core|cluster|coordinator|cli|runtime|postgres|postgres-connect))?|quickstart)$/)
-    | (package(ratified-tests) & (binary(wire) | test(/^retry_faults::/)))
+    | (package(ratified-tests) & (binary(wire) | binary(retries) | test(/^retry_faults::/)))
     | (package(ratified-crash) & test(/^main_points::(files::|postgres::(direct|prepared|ledger)$)/))
     | (package(ratified-crash) & test(/^diskless::(files::jobs_and_own_loops|postgres::direct_commits)/))
   )
@@ -16,7 +16,7 @@ CORE_TESTS='(
   - test(/etcd|nats::|postgres18/)'
 
 # The tests of the core that need no root, no PostgreSQL and no strace.
-QUICK_TESTS="($CORE_TESTS) - package(ratified-postgres) - test(/postgres::|full_disk|another_file_system|while_the_store_is_loaded/)"
+QUICK_TESTS="($CORE_TESTS) - package(ratified-postgres) - test(/postgres::|full_disk|another_file_system|while_the_store_is_loaded|each_system_call|curl_commands/)"
 
 # Cargo's arguments for the two builds of CI. tests/features explains why there are two. Each has its own kill matrix.
 CORE=("${CORE_PACKAGES[@]/#/--package=}" --package=ratified-crash --package=ratified-features

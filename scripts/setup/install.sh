@@ -53,7 +53,7 @@ has_package() {
   esac
 }
 
-need_core() { need_packages build-essential python3 postgresql pgbouncer openssl strace; }
+need_core() { need_packages build-essential python3 postgresql pgbouncer openssl strace curl; }
 
 # To build librdkafka.
 need_native() { need_packages make pkg-config libssl-dev libcurl4-openssl-dev; }

@@ -13,7 +13,8 @@ use ratified_runtime::{
 /// every checkpoint. All runs must write the same records and dead letters, in any order.
 ///
 /// `build` stands for the start of a process, and is called again after each crash. Give it a source that ends, and end it
-/// with the given sink. The test supplies the coordinator and the dead-letter sink. Timers fire only at the end of the input.
+/// with the given sink. The test replaces the coordinator, `state_dir` or `state_in_destination`, and the
+/// dead-letter sink, so the function that builds the production job will do. Timers fire only at the end of the input.
 ///
 /// ```
 /// use ratified::{prelude::*, testkit::check_job};

@@ -2,7 +2,7 @@
 //!
 //! A job commits its output together with its source position, and a coordinator preserves the outcome of each commit.
 //! A restarted job learns that outcome, so it neither loses nor duplicates records. This crate provides the job runtime,
-//! connectors, sink traits and the coordinator client, [`CoordinatorApi`].
+//! connectors, sink traits and a plain [`Client`].
 //!
 //! # Example
 //!
@@ -38,6 +38,7 @@
 //! * [`Job::new`](job::Job::new) and [`JobSinkBuilder`] are the layers below those two.
 //! * [`EngineSink`] integrates with an engine that has checkpoint barriers, as Flink does. The engine stores a
 //!   [`Snapshot`] in each checkpoint. Configure it with [`EngineSinkBuilder`].
+//! * [`Client`] commits transactions for a program that stages and publishes its work itself.
 //! * [`participant`] adds a resource in another process to a transaction.
 //! * [`half`] publishes a message if and only if a local database transaction commits.
 //!
@@ -76,6 +77,8 @@ pub mod prelude;
 mod prometheus;
 #[cfg(feature = "embedded")]
 mod state_dir;
+#[cfg(all(feature = "embedded", feature = "testkit"))]
+mod test_coordinator;
 
 #[cfg(feature = "delta")]
 #[doc(inline)]
@@ -129,13 +132,18 @@ pub mod job {
 }
 
 /// Tests for sinks and jobs. See [`SinkHarness`](testkit::SinkHarness) for a sink. With the feature `embedded`, `check_job`
-/// tests a job.
+/// tests a job, and `TestCoordinator` tests retries.
 #[cfg(feature = "testkit")]
 pub mod testkit {
     pub use ratified_runtime::{job::JobOutput, testkit::*};
 
     #[cfg(feature = "embedded")]
-    pub use crate::check_job::check_job;
+    pub use crate::{
+        check_job::check_job,
+        test_coordinator::{
+            CoordinatorProxy, HeldRequest, NetworkFault, Operation, RequestFilter, SeenRequest, TestCoordinator,
+        },
+    };
 }
 
 /// The file and composite sinks, and the sinks of the enabled connectors.

@@ -65,7 +65,7 @@ async fn start(dir: &Path, done: StopHandle) -> Result<(CoordinatorApi, Service)
 }
 
 /// The coordinator of a job that was dropped keeps its store until it has finished its last write.
-async fn start_coordinator(config: Config) -> Result<Handle, StartError> {
+pub(crate) async fn start_coordinator(config: Config) -> Result<Handle, StartError> {
     for _ in 0..STORE_ATTEMPTS {
         match Coordinator::start_on_data_dir(config.clone()).await {
             Err(StartError::Store(StoreError::Locked { .. })) => tokio::time::sleep(LOCK_PAUSE).await,

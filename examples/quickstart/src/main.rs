@@ -1,23 +1,19 @@
 //! A process commits a transaction and dies before it learns the outcome. Its successor finds the transaction's id on disk,
-//! retries the commit under the same client name, and gets the outcome from the coordinator's preserver.
+//! and gets the outcome from the coordinator under the same client name.
 
 use std::{
     env,
     error::Error,
     path::Path,
     process::{self, Command, ExitCode},
+    time::Duration,
 };
 
 use ratified::{
-    ClientName, CoordinatorApi, Epoch, TxnId,
-    pending::{FileStore, PendingStore},
-    protocol::{BeginRequest, CommitRequest, Incarnation, OpenRequest},
+    Client, Recovered, TxnError,
+    testkit::{NetworkFault, Operation, TestCoordinator},
 };
-use ratified_coordinator::{Config, Coordinator};
-use uuid::Uuid;
 
-/// The client name is the same in every process of the job.
-const CLIENT: &str = "orders";
 const CRASHED: i32 = 137;
 
 #[tokio::main]
@@ -34,54 +30,53 @@ async fn main() -> ExitCode {
     ExitCode::SUCCESS
 }
 
-/// Starts the job twice, and restarts the coordinator in between.
+/// Starts the job twice. The first gets no response to its commit, and the coordinator restarts before the second.
 async fn demonstrate() -> Result<(), Box<dyn Error>> {
-    let dir = tempfile::tempdir()?;
-    for (step, expected) in [("Starting", CRASHED), ("Restarting", 0)] {
-        println!("{step} the coordinator and the job.");
-        let coordinator = Coordinator::start(Config::local(dir.path().join("coordinator"))).await?;
-        let mut job = Command::new(env::current_exe()?);
-        job.args(["job", &coordinator.base_url()]).arg(dir.path().join("pending"));
-        let status = tokio::task::spawn_blocking(move || job.status()).await??;
-        coordinator.shutdown().await?;
-        if status.code() != Some(expected) {
-            return Err(format!("the job ended with {status}").into());
-        }
-    }
-    Ok(())
+    let coordinator = TestCoordinator::start().await;
+    let mut job = Command::new(env::current_exe()?);
+    job.args(["job", &coordinator.url()]).arg(coordinator.pending_dir());
+
+    println!("Starting the job on a network that loses every response to a commit.");
+    coordinator.inject_always(Operation::Commit, NetworkFault::LoseResponse);
+    run(&mut job, CRASHED)?;
+
+    println!("Restarting the coordinator and the job.");
+    coordinator.heal();
+    coordinator.restart().await;
+    run(&mut job, 0)
+}
+
+fn run(job: &mut Command, expected: i32) -> Result<(), Box<dyn Error>> {
+    let status = job.status()?;
+    if status.code() == Some(expected) { Ok(()) } else { Err(format!("the job ended with {status}").into()) }
 }
 
 async fn job(url: &str, pending_dir: &Path) -> Result<(), Box<dyn Error>> {
-    let api = CoordinatorApi::new(url)?;
-    let client: ClientName = CLIENT.parse()?;
-    let pending = FileStore::new(pending_dir).open(&client).await?;
-
-    // Each start gets a new epoch, which fences the previous process.
-    let incarnation = Incarnation::new(Uuid::new_v4());
-    let epoch =
-        api.open(&client, &OpenRequest { incarnation, owner: None, create: true, generation: None }).await?.epoch;
-    println!("  opened client {client} with epoch {epoch}");
-
-    if let Some(&id) = pending.contents().entries.keys().next() {
-        println!("  found pending id {id} on disk");
-        let retried = api.commit(&client, id, &commit_request(epoch), None).await?;
-        println!(
-            "  retried the commit: {}, replayed: {}, preserved: {}",
-            retried.state, retried.replayed, retried.preserved
-        );
-        pending.remove(id).await?;
-        return if retried.replayed { Ok(()) } else { Err("the commit was carried out twice".into()) };
+    // The name is the same in every process of the job.
+    let options = Client::named("orders").coordinator(url).pending_dir(pending_dir);
+    let client = options.deadline(Duration::from_secs(3)).open().await?;
+    for txn in client.recover().await? {
+        match txn {
+            Recovered::Committed(txn) => {
+                println!("  recovered {}: committed with {:?}", txn.id(), txn.payload::<String>()?);
+                txn.finish().await?;
+            }
+            Recovered::Aborted(txn) => txn.finish().await?,
+            Recovered::Prepared(txn) => txn.abort().await?.finish().await?,
+        }
+    }
+    if let Some(last) = client.last_commit() {
+        println!("  the preserver reports {:?}, so the batch is not written again", client.outcome(last.id()).await?);
+        return Ok(());
     }
 
-    let id = TxnId::try_from(Uuid::now_v7())?;
-    pending.begin(id).await?;
-    println!("  persisted pending id {id}");
-    api.begin(&client, id, &BeginRequest { epoch: Some(epoch), ..BeginRequest::default() }).await?;
-    let _lost_response = api.commit(&client, id, &commit_request(epoch), None).await;
-    println!("  sent the commit, lost its response, and crashed");
-    process::exit(CRASHED)
-}
-
-fn commit_request(epoch: Epoch) -> CommitRequest {
-    CommitRequest { epoch: Some(epoch), ..CommitRequest::default() }
+    let txn = client.begin().await?;
+    println!("  persisted pending id {}", txn.id());
+    match txn.commit("batch 1").await {
+        Err(TxnError::OutcomeUnknown { .. }) => {
+            println!("  the outcome is unknown, and the process crashes");
+            process::exit(CRASHED)
+        }
+        committed => Ok(committed?.finish().await?),
+    }
 }

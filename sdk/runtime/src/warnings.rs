@@ -44,7 +44,12 @@ impl Subscriber for Stderr {
                 name => write!(line, "; {name}: {value:?}"),
             };
         });
-        let _ = writeln!(std::io::stderr(), "warning: {}", Escaped(&line));
+        if cfg!(all(feature = "testkit", panic = "unwind")) {
+            // The test harness captures only this macro, which panics if stderr is closed.
+            let _ = std::panic::catch_unwind(|| eprintln!("warning: {}", Escaped(&line)));
+        } else {
+            let _ = writeln!(std::io::stderr(), "warning: {}", Escaped(&line));
+        }
     }
 
     fn new_span(&self, _: &Attributes<'_>) -> Id {

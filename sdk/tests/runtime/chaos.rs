@@ -4,13 +4,8 @@
 
 use crate::support;
 
-use ratified::{CheckpointId, EngineSink, SinkName, Snapshot, SnapshotElement};
-use support::{
-    World, api_at, checkpoint,
-    proxy::{EVERY_MISCHIEF, Proxy},
-    sink::TestSink,
-    worker,
-};
+use ratified::{CheckpointId, EngineSink, SinkName, Snapshot, SnapshotElement, testkit::CoordinatorProxy};
+use support::{QUICK_FAULTS, World, api_at, checkpoint, sink::TestSink, worker};
 
 /// A small generator with a seed of its own: a failing life can be lived again.
 struct Dice(u64);
@@ -50,7 +45,7 @@ struct Reached {
 
 struct Engine<'a> {
     world: &'a World,
-    proxy: &'a Proxy,
+    proxy: &'a CoordinatorProxy,
     name: SinkName,
     sink: TestSink,
     dice: Dice,
@@ -72,7 +67,7 @@ impl Engine<'_> {
         }
         self.workers.clear();
         for (index, elements) in dealt.into_iter().enumerate() {
-            let builder = self.world.builder_at(api_at(self.proxy.addr)).first_start(true);
+            let builder = self.world.builder_at(api_at(self.proxy.address())).first_start(true);
             let builder = builder.worker(worker(u32::try_from(index).unwrap(), parallelism)).max_pending(2);
             let restored = Some(CheckpointId::new(self.completed.id));
             let opened = builder.open(self.name.clone(), restored, [Snapshot::from_elements(elements)]).await;
@@ -143,8 +138,8 @@ impl Engine<'_> {
         self.start_attempt().await;
         for _ in 0..steps {
             if self.dice.one_in(3) {
-                let mischief = EVERY_MISCHIEF[self.dice.roll(EVERY_MISCHIEF.len() as u64) as usize];
-                self.proxy.plan("/v1/", mischief, 1);
+                let fault = QUICK_FAULTS[self.dice.roll(QUICK_FAULTS.len() as u64) as usize];
+                self.proxy.inject("/v1/", fault);
             }
             match self.dice.roll(12) {
                 0..5 => self.write().await,
@@ -188,7 +183,7 @@ fn seeds() -> u64 {
 #[tokio::test]
 async fn whatever_happens_in_whatever_order_every_record_is_visible_once() {
     let mut world = World::start().await;
-    let proxy = Proxy::start(world.addr()).await;
+    let proxy = CoordinatorProxy::start(world.addr());
     let mut reached = Reached::default();
     for seed in 0..seeds() {
         println!("seed {seed}");
@@ -209,6 +204,10 @@ async fn whatever_happens_in_whatever_order_every_record_is_visible_once() {
         engine.live(30).await;
         let left = world.unfinished().await;
         assert_eq!(left, [], "seed {seed}");
+    }
+    // The last faults may have been planned after the last request.
+    while !proxy.all_faults_fired() {
+        proxy.api().txns(&Default::default()).await.unwrap();
     }
     let Reached { crashes, declined, lost, late, zombies, rescaled } = reached;
     assert!([crashes, declined, lost, late, zombies, rescaled].iter().all(|count| *count > 10), "{reached:?}");

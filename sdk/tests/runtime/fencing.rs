@@ -7,12 +7,9 @@ use ratified::{
     CheckpointId, EngineSink, Epoch, Generation, RuntimeError, SinkError, Snapshot, TxnState,
     pending::FileStore,
     protocol::{Incarnation, OpenRequest, ShortText, TimeoutMs},
+    testkit::{CoordinatorProxy, NetworkFault},
 };
-use support::{
-    World, api_at, checkpoint, client, completed, name,
-    proxy::{Mischief, Proxy},
-    sink::TestSink,
-};
+use support::{World, api_at, checkpoint, client, completed, name, sink::TestSink};
 
 fn text(text: &str) -> ShortText {
     ShortText::try_from(text.to_owned()).unwrap()
@@ -228,14 +225,14 @@ async fn keep_alives_hold_a_transaction_open_far_beyond_its_timeout() {
 #[tokio::test]
 async fn keep_alives_that_are_lost_three_times_in_a_row_hold_a_transaction_open() {
     let world = World::start().await;
-    let proxy = Proxy::start(world.addr()).await;
-    proxy.plan("/keep-alive ", Mischief::LoseRequest, 3);
-    let builder = world.builder_at(api_at(proxy.addr)).first_start(true);
+    let proxy = CoordinatorProxy::start(world.addr());
+    proxy.inject_times("/keep-alive ", NetworkFault::LoseRequest, 3);
+    let builder = world.builder_at(api_at(proxy.address())).first_start(true);
     let builder = builder.transaction_timeout(TimeoutMs::try_from(3000).unwrap());
     let mut runtime = builder.open(name(), None, []).await.unwrap();
     runtime.write("1".into()).await.unwrap();
     until_renewed(&world).await;
-    assert!(proxy.is_spent());
+    assert!(proxy.all_faults_fired());
 }
 
 /// Returns once the deadline of the open transaction is farther away than it was.
@@ -258,14 +255,14 @@ async fn until_renewed(world: &World) {
 #[tokio::test]
 async fn a_keep_alive_that_gets_no_answer_for_a_period_is_asked_for_again_at_once() {
     let world = World::start().await;
-    let proxy = Proxy::start(world.addr()).await;
-    proxy.plan("/keep-alive ", Mischief::Silence, 1);
-    let builder = world.builder_at(api_at(proxy.addr)).first_start(true);
+    let proxy = CoordinatorProxy::start(world.addr());
+    proxy.inject("/keep-alive ", NetworkFault::Silence);
+    let builder = world.builder_at(api_at(proxy.address())).first_start(true);
     let mut runtime =
         builder.transaction_timeout(TimeoutMs::try_from(3000).unwrap()).open(name(), None, []).await.unwrap();
     runtime.write("1".into()).await.unwrap();
     until_renewed(&world).await;
-    assert!(proxy.is_spent());
+    assert!(proxy.all_faults_fired());
 }
 
 #[tokio::test]

@@ -15,12 +15,9 @@ use async_trait::async_trait;
 use ratified::{
     Cause, ClientName,
     job::{Ended, Job, JobError, Read, Source},
+    testkit::CoordinatorProxy,
 };
-use support::{
-    World, api_at,
-    proxy::{EVERY_MISCHIEF, Proxy},
-    sink::TestSink,
-};
+use support::{QUICK_FAULTS, World, api_at, sink::TestSink};
 
 const RECORDS: u64 = 100;
 
@@ -207,13 +204,13 @@ async fn a_transformation_may_drop_and_multiply_records() {
 #[tokio::test]
 async fn a_job_lives_through_a_bad_network_and_a_restarted_coordinator() {
     let mut world = World::start().await;
-    let proxy = Proxy::start(world.addr()).await;
-    for mischief in EVERY_MISCHIEF {
+    let proxy = CoordinatorProxy::start(world.addr());
+    for fault in QUICK_FAULTS {
         for target in ["PUT ", "/commit ", "/ack "] {
-            proxy.plan(target, mischief, 2);
+            proxy.inject_times(target, fault, 2);
         }
     }
-    let builder = world.job_builder_at(api_at(proxy.addr)).first_start(true);
+    let builder = world.job_builder_at(api_at(proxy.address())).first_start(true);
     let job = Job::new(client(), Numbers::new(&world), transform, builder);
     let job = tokio::spawn(job.batch_records(1).checkpoint_records(2).run());
     for round in 1..=3 {
@@ -227,7 +224,7 @@ async fn a_job_lives_through_a_bad_network_and_a_restarted_coordinator() {
     let report = job.await.unwrap().unwrap();
     assert_eq!((report.records_in, report.commits), (100, 50));
     assert_eq!(world.sink.visible(), expected());
-    assert!(proxy.is_spent());
+    assert!(proxy.all_faults_fired());
 }
 
 #[tokio::test]

@@ -3,12 +3,8 @@
 
 use crate::support;
 
-use ratified::{CheckpointId, SinkName, Slot, Snapshot, TxnState};
-use support::{
-    World, api_at, checkpoint, client, completed, log_of, name,
-    proxy::{EVERY_MISCHIEF, Mischief, Proxy},
-    sink::TestSink,
-};
+use ratified::{CheckpointId, SinkName, Slot, Snapshot, TxnState, testkit::CoordinatorProxy};
+use support::{QUICK_FAULTS, World, api_at, checkpoint, client, completed, log_of, name, sink::TestSink};
 
 /// The calls of a job's life, by what their request lines contain.
 const CALLS: [&str; 8] =
@@ -16,23 +12,23 @@ const CALLS: [&str; 8] =
 
 #[tokio::test]
 async fn whatever_happens_to_any_call_the_records_are_visible_once() {
-    for mischief in EVERY_MISCHIEF {
+    for fault in QUICK_FAULTS {
         let mut world = World::start().await;
-        let proxy = Proxy::start(world.addr()).await;
+        let proxy = CoordinatorProxy::start(world.addr());
         for (number, target) in CALLS.into_iter().enumerate() {
             world.sink = TestSink::default();
             let name: SinkName = format!("job.{number}").parse().unwrap();
-            proxy.plan(target, mischief, 1);
+            proxy.inject(target, fault);
             live_through_a_failed_checkpoint(&world, &proxy, &name).await;
-            assert_eq!(world.sink.visible(), ["1", "2"], "{mischief:?} {target}");
-            assert_eq!((world.sink.staged(), world.unfinished().await), (0, vec![]), "{mischief:?} {target}");
-            assert!(proxy.is_spent(), "{mischief:?} {target} was never reached");
+            assert_eq!(world.sink.visible(), ["1", "2"], "{fault:?} {target}");
+            assert_eq!((world.sink.staged(), world.unfinished().await), (0, vec![]), "{fault:?} {target}");
+            assert!(proxy.all_faults_fired(), "{fault:?} {target} was never reached");
         }
     }
 }
 
-async fn live_through_a_failed_checkpoint(world: &World, proxy: &Proxy, name: &SinkName) {
-    let through = || world.builder_at(api_at(proxy.addr));
+async fn live_through_a_failed_checkpoint(world: &World, proxy: &CoordinatorProxy, name: &SinkName) {
+    let through = || world.builder_at(api_at(proxy.address()));
     let mut runtime = through().first_start(true).open(name.clone(), None, []).await.unwrap();
     runtime.write("1".into()).await.unwrap();
     runtime.pre_commit(checkpoint(1)).await.unwrap();
@@ -56,42 +52,6 @@ async fn live_through_a_failed_checkpoint(world: &World, proxy: &Proxy, name: &S
 }
 
 #[tokio::test]
-async fn a_commit_whose_answer_is_lost_ten_times_is_one_commit() {
-    let world = World::start().await;
-    let proxy = Proxy::start(world.addr()).await;
-    let builder = world.builder_at(api_at(proxy.addr)).first_start(true);
-    let mut runtime = builder.open(name(), None, []).await.unwrap();
-    runtime.write("1".into()).await.unwrap();
-    runtime.pre_commit(checkpoint(1)).await.unwrap();
-    proxy.plan("/commit ", Mischief::LoseAnswer, 10);
-    runtime.checkpoint_completed(completed(1)).unwrap();
-    runtime.flush_commits().await.unwrap();
-    assert!(proxy.is_spent());
-    assert_eq!(world.sink.visible(), ["1"]);
-    assert_eq!(world.sink.calls().iter().filter(|call| call.starts_with("commit")).count(), 1);
-}
-
-#[tokio::test]
-async fn a_coordinator_that_is_away_is_waited_for_and_no_commit_is_forgotten() {
-    let mut world = World::start().await;
-    let mut runtime = world.first().await;
-    runtime.write("1".into()).await.unwrap();
-    runtime.pre_commit(checkpoint(1)).await.unwrap();
-    world.stop_coordinator().await;
-    runtime.checkpoint_completed(completed(1)).unwrap();
-    assert_eq!(world.sink.visible(), [""; 0]);
-    world.start_coordinator().await;
-    runtime.flush_commits().await.unwrap();
-    assert_eq!(world.sink.visible(), ["1"]);
-    // The restart did not cost the runtime its epoch.
-    runtime.write("2".into()).await.unwrap();
-    runtime.pre_commit(checkpoint(2)).await.unwrap();
-    runtime.checkpoint_completed(completed(2)).unwrap();
-    runtime.flush_commits().await.unwrap();
-    assert_eq!(world.sink.visible(), ["1", "2"]);
-}
-
-#[tokio::test]
 async fn open_finishes_what_is_unfinished_through_a_bad_network() {
     let world = World::start().await;
     let mut runtime = world.first().await;
@@ -100,14 +60,14 @@ async fn open_finishes_what_is_unfinished_through_a_bad_network() {
         runtime.pre_commit(checkpoint(id)).await.unwrap();
     }
     drop(runtime);
-    let proxy = Proxy::start(world.addr()).await;
-    for mischief in EVERY_MISCHIEF {
-        proxy.plan("/abort ", mischief, 1);
-        proxy.plan("/ack ", mischief, 1);
+    let proxy = CoordinatorProxy::start(world.addr());
+    for fault in QUICK_FAULTS {
+        proxy.inject("/abort ", fault);
+        proxy.inject("/ack ", fault);
     }
-    let through = world.builder_at(api_at(proxy.addr));
+    let through = world.builder_at(api_at(proxy.address()));
     let runtime = through.open(name(), Some(CheckpointId::new(0)), [Snapshot::default()]).await.unwrap();
     assert_eq!((runtime.report().aborted, world.sink.staged()), (5, 0));
     assert_eq!(world.states(&client(0)).await, [TxnState::Aborted; 5]);
-    assert!(proxy.is_spent());
+    assert!(proxy.all_faults_fired());
 }

@@ -12,12 +12,12 @@ use async_trait::async_trait;
 use ratified::{
     job::{Command, CommandOptions, Read, SeekTarget, Source, SourceCapabilities},
     prelude::*,
+    testkit::{CoordinatorProxy, NetworkFault},
 };
 use serde::Deserialize;
 
 use crate::support::{
     World, api_at,
-    proxy::{Mischief, Proxy},
     site::{Site, advised},
 };
 
@@ -187,9 +187,9 @@ async fn a_letter_of_an_earlier_release_is_delivered_once() {
 #[tokio::test]
 async fn an_outage_does_not_cancel_the_check_for_lost_redriven_rows() {
     let (world, site) = (World::start().await, Site::new());
-    let proxy = Proxy::start(world.addr()).await;
+    let proxy = CoordinatorProxy::start(world.addr());
     let job = |is_fixed| {
-        orders!(site, CsvSource::<Order>::new(site.path("in.csv")), is_fixed).coordinator_api(api_at(proxy.addr))
+        orders!(site, CsvSource::<Order>::new(site.path("in.csv")), is_fixed).coordinator_api(api_at(proxy.address()))
     };
     fs::write(site.path("in.csv"), "id,cents\n1,10\n2,9000\n").unwrap();
     job(false).run().await.unwrap();
@@ -197,10 +197,10 @@ async fn an_outage_does_not_cancel_the_check_for_lost_redriven_rows() {
     job(true).execute(Command::Redrive(site.path("rejects")), CommandOptions::default()).await.unwrap();
     site.copy("backup", "out");
     // The check's second request outlasts the deadline, so the job reopens.
-    proxy.plan("orders.redrive", Mischief::Twice, 1);
-    proxy.plan("orders.redrive", Mischief::Silence, 1);
-    proxy.plan("ifEpoch", Mischief::BadGateway, 1);
+    proxy.inject("orders.redrive", NetworkFault::DeliverTwice);
+    proxy.inject("orders.redrive", NetworkFault::Silence);
+    proxy.inject("ifEpoch", NetworkFault::GatewayError(502));
     let deadline = std::time::Duration::from_secs(4);
     let error = job(true).sink_options(move |options| options.open_deadline(deadline)).run().await.unwrap_err();
-    assert!(proxy.is_spent() && advised(&error)[0] == Command::Seek(SeekTarget::Destination), "{error}");
+    assert!(proxy.all_faults_fired() && advised(&error)[0] == Command::Seek(SeekTarget::Destination), "{error}");
 }

@@ -11,12 +11,9 @@ use std::sync::{
 use ratified::{
     ClientName, EngineSinkBuilder, JobSink, Point, RuntimeError, SinkError, Snapshot, TxnState,
     protocol::{BeginRequest, CommitRequest, Incarnation, OpenRequest, Payload, PrepareRequest},
+    testkit::{CoordinatorProxy, NetworkFault},
 };
-use support::{
-    World, api_at,
-    proxy::{EVERY_MISCHIEF, Mischief, Proxy},
-    sink::TestSink,
-};
+use support::{QUICK_FAULTS, World, api_at, sink::TestSink};
 
 fn split() -> ClientName {
     "import.part-0".parse().unwrap()
@@ -51,13 +48,13 @@ async fn a_commit_decides_and_stores_the_position_in_one_step() {
 #[tokio::test]
 async fn an_interval_that_writes_nothing_stores_its_position_by_one_call_and_without_the_sink() {
     let world = World::start().await;
-    let proxy = Proxy::start(world.addr()).await;
-    let builder = world.job_builder_at(api_at(proxy.addr)).first_start(true);
+    let proxy = CoordinatorProxy::start(world.addr());
+    let builder = world.job_builder_at(api_at(proxy.address())).first_start(true);
     let mut runtime = builder.open(split()).await.unwrap();
     // Whatever happens to the one call, it is the same transaction.
-    proxy.plan("/batch ", Mischief::LoseAnswer, 2);
+    proxy.inject_times("/batch ", NetworkFault::LoseResponse, 2);
     let id = runtime.commit(b"one").await.unwrap().unwrap();
-    assert!(proxy.is_spent());
+    assert!(proxy.all_faults_fired());
     runtime.flush_commits().await.unwrap();
     assert_eq!(runtime.finished(), Some(id));
     assert_eq!(runtime.commit(b"one").await.unwrap(), None, "it is stored");
@@ -143,12 +140,12 @@ async fn a_crash_at_any_point_loses_nothing_and_doubles_nothing() {
 
 #[tokio::test]
 async fn whatever_happens_to_the_deciding_call_it_decides_once() {
-    for mischief in EVERY_MISCHIEF {
+    for fault in QUICK_FAULTS {
         let world = World::start().await;
-        let proxy = Proxy::start(world.addr()).await;
-        let builder = world.job_builder_at(api_at(proxy.addr)).first_start(true);
+        let proxy = CoordinatorProxy::start(world.addr());
+        let builder = world.job_builder_at(api_at(proxy.address())).first_start(true);
         let mut runtime = builder.open(split()).await.unwrap();
-        proxy.plan("/commit ", mischief, 3);
+        proxy.inject_times("/commit ", fault, 3);
         runtime.write("1".into()).await.unwrap();
         runtime.commit(b"one").await.unwrap();
         runtime.write("2".into()).await.unwrap();
@@ -156,21 +153,21 @@ async fn whatever_happens_to_the_deciding_call_it_decides_once() {
         runtime.write("3".into()).await.unwrap();
         runtime.commit(b"three").await.unwrap();
         runtime.flush_commits().await.unwrap();
-        assert_eq!(world.sink.visible(), ["1", "2", "3"], "{mischief:?}");
+        assert_eq!(world.sink.visible(), ["1", "2", "3"], "{fault:?}");
         drop(runtime);
-        assert_eq!(again(&world).await.position(), Some(&b"three"[..]), "{mischief:?}");
-        assert!(proxy.is_spent(), "{mischief:?}");
+        assert_eq!(again(&world).await.position(), Some(&b"three"[..]), "{fault:?}");
+        assert!(proxy.all_faults_fired(), "{fault:?}");
     }
 }
 
 #[tokio::test]
 async fn closing_after_a_dropped_commit_does_not_remove_what_it_decided() {
     let world = World::start().await;
-    let proxy = Proxy::start(world.addr()).await;
-    let builder = world.job_builder_at(api_at(proxy.addr)).first_start(true);
+    let proxy = CoordinatorProxy::start(world.addr());
+    let builder = world.job_builder_at(api_at(proxy.address())).first_start(true);
     let mut runtime = builder.open(split()).await.unwrap();
     runtime.write("1".into()).await.unwrap();
-    proxy.plan("/commit ", Mischief::LoseAnswer, usize::MAX);
+    proxy.inject_always("/commit ", NetworkFault::LoseResponse);
     let id = world.sink.ids(&split())[0];
     let decided = async { while world.api().get(&split(), id, None).await.unwrap().state != TxnState::Committing {} };
     tokio::select! {

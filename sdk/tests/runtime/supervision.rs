@@ -15,16 +15,12 @@ use ratified::{
     job::{Ended, JobBuilder, JobError, Read, Source, StopHandle, Summary, encode_position},
     prelude::*,
     protocol::{ClientItem, ForgetRequest, TimeoutMs},
+    testkit::{CoordinatorProxy, NetworkFault},
 };
 use ratified_servers::proxy::HttpProxy;
 use tokio::task::JoinHandle;
 
-use crate::support::{
-    World, api_at, client, completed, name, one_committed_one_prepared,
-    proxy::{Mischief, Proxy},
-    reason,
-    sink::TestSink,
-};
+use crate::support::{World, api_at, client, completed, name, one_committed_one_prepared, reason, sink::TestSink};
 
 /// The numbers below a limit that the test raises.
 #[derive(Clone, Default)]
@@ -177,11 +173,13 @@ async fn an_overdue_stop_does_not_report_an_outage_that_is_over() {
 #[tokio::test]
 async fn a_transaction_that_timed_out_during_an_outage_is_written_again() {
     let world = World::start().await;
-    let proxy = Proxy::start(world.addr()).await;
-    proxy.plan("keep-alive", Mischief::Silence, 4);
+    let proxy = CoordinatorProxy::start(world.addr());
+    proxy.inject_times("keep-alive", NetworkFault::Silence, 4);
     let job = Instance::start(&world, |job| {
-        let job =
-            job.coordinator_api(api_at(proxy.addr)).checkpoint_records(2).checkpoint_interval(Duration::from_secs(600));
+        let job = job
+            .coordinator_api(api_at(proxy.address()))
+            .checkpoint_records(2)
+            .checkpoint_interval(Duration::from_secs(600));
         job.sink_options(|options| options.transaction_timeout(TimeoutMs::try_from(1000).unwrap()))
     });
     job.feed.limit.store(1, SeqCst);
@@ -257,16 +255,17 @@ async fn a_fenced_job_can_idle_until_it_is_stopped() {
 #[tokio::test]
 async fn a_reopen_whose_response_was_lost_is_not_taken_for_fencing() {
     let world = World::start().await;
-    let proxy = Proxy::start(world.addr()).await;
+    let proxy = CoordinatorProxy::start(world.addr());
     // The first request takes effect, and its retry hangs until the attempt's deadline.
-    proxy.plan("ifEpoch", Mischief::LoseAnswer, 1);
-    proxy.plan("ifEpoch", Mischief::Silence, 1);
+    proxy.inject("ifEpoch", NetworkFault::LoseResponse);
+    proxy.inject("ifEpoch", NetworkFault::Silence);
     let job = Instance::start(&world, |job| {
-        job.coordinator_api(api_at(proxy.addr)).sink_options(|options| options.open_deadline(Duration::from_secs(4)))
+        job.coordinator_api(api_at(proxy.address()))
+            .sink_options(|options| options.open_deadline(Duration::from_secs(4)))
     });
     job.publish_up_to(1).await;
     job.feed.fails_once.store(true, SeqCst);
-    until(|| proxy.is_spent()).await;
+    until(|| proxy.all_faults_fired()).await;
     job.publish_up_to(2).await;
     assert!(job.stop().await.unwrap().restarts >= 2);
     assert_eq!(only_client(&world).await.epoch.as_u64(), 2);

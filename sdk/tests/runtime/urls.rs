@@ -8,12 +8,10 @@ use std::{net::SocketAddr, time::Duration};
 use ratified::{
     ApiOptions, CoordinatorApi, RetryDelays,
     protocol::{Incarnation, OpenRequest},
+    testkit::{CoordinatorProxy, NetworkFault},
 };
 use ratified_servers::{Cutter, process::lasting_port};
-use support::{
-    World, checkpoint, client, completed, name,
-    proxy::{Mischief, Proxy},
-};
+use support::{World, checkpoint, client, completed, name};
 use tokio::net::TcpListener;
 
 /// A client that would give up rather than wait once between two attempts.
@@ -30,15 +28,21 @@ async fn closed_port() -> SocketAddr {
 #[tokio::test]
 async fn an_attempt_that_fails_goes_to_the_next_url_at_once() {
     let world = World::start().await;
-    let bad = Proxy::start(world.addr()).await;
+    let bad = CoordinatorProxy::start(world.addr());
     let (closed, good) = (closed_port().await, world.addr());
-    for mischief in [Mischief::LoseRequest, Mischief::Silence, Mischief::BadGateway, Mischief::Html, Mischief::Twice] {
-        bad.plan("/open", mischief, 1);
-        let coordinator = never_waits(&format!("http://{closed}, http://{}, http://{good}", bad.addr));
+    for fault in [
+        NetworkFault::LoseRequest,
+        NetworkFault::Silence,
+        NetworkFault::GatewayError(502),
+        NetworkFault::ReplaceResponse("<html>"),
+        NetworkFault::DeliverTwice,
+    ] {
+        bad.inject("/open", fault);
+        let coordinator = never_waits(&format!("http://{closed}, http://{}, http://{good}", bad.address()));
         let incarnation = Incarnation::new(uuid::Uuid::new_v4());
         let request = OpenRequest { incarnation, owner: None, create: true, generation: None };
         coordinator.open(&client(0), &request).await.unwrap();
-        assert!(bad.is_spent(), "{mischief:?}");
+        assert!(bad.all_faults_fired(), "{fault:?}");
     }
 }
 

@@ -1,4 +1,4 @@
-//! A coordinator, a sink in memory, and a proxy that loses and garbles answers.
+//! A coordinator and a sink in memory.
 #![allow(dead_code, reason = "each test file uses its part")]
 
 pub(crate) mod apis;
@@ -7,7 +7,6 @@ pub(crate) mod contract;
 pub(crate) mod database;
 pub(crate) mod descriptors;
 pub(crate) mod numbers;
-pub(crate) mod proxy;
 pub(crate) mod sink;
 pub(crate) mod site;
 
@@ -26,10 +25,22 @@ use ratified::{
     RetryDelays, RuntimeError, SinkBuilder, SinkName, Snapshot, TxnQuery, TxnState, Worker,
     pending::{MemoryStore, PendingStore},
     protocol::{BeginRequest, CommitRequest, ParticipantSet, PrepareRequest, Txn},
+    testkit::NetworkFault,
 };
 use ratified_coordinator::{Config, Coordinator, Handle};
 use sink::TestSink;
 use tempfile::TempDir;
+
+/// The faults that a client notices at once.
+pub(crate) const QUICK_FAULTS: [NetworkFault; 7] = [
+    NetworkFault::LoseRequest,
+    NetworkFault::LoseResponse,
+    NetworkFault::TruncateResponse,
+    NetworkFault::ReplaceResponse("<html>Please log in</html>"),
+    NetworkFault::ReplaceResponse(""),
+    NetworkFault::DeliverTwice,
+    NetworkFault::GatewayError(502),
+];
 
 /// A coordinator that can be restarted at its address, and what a job of one sink needs.
 pub(crate) struct World {

@@ -9,7 +9,7 @@ use ratified_crash::{
 use ratified_tests::{
     config::Config,
     process::Ratifyd,
-    proxy::{Fault, FaultProxy, Policy, only, seeded},
+    proxy::{Fault, FaultProxy, Policy, seeded},
     tally,
 };
 use serde_json::json;
@@ -30,41 +30,6 @@ async fn run(api: Api, policy: Policy) -> FaultProxy {
     assert_eq!(committed["items"].as_array().unwrap().len(), 4);
     assert_eq!(raw.get("/v1/txns?state=ABORTED").await.ok(200)["items"], json!([]));
     proxy
-}
-
-async fn survives(fault: Fault) {
-    for api in [Api::Named, Api::Engine] {
-        let proxy = run(api, only(fault)).await;
-        let injected = proxy.injected();
-        assert!(injected[&fault] >= 6, "{api:?}: {injected:?}");
-        for call in ["open", "begin", "commit", "ack"] {
-            assert!(proxy.seen(call) >= 1, "{api:?}: no {call} met {fault:?}");
-        }
-    }
-}
-
-macro_rules! survives {
-    ($($name:ident: $fault:ident,)*) => {
-        $(
-            #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-            async fn $name() {
-                survives(Fault::$fault).await;
-            }
-        )*
-    };
-}
-
-survives! {
-    requests_that_are_lost_are_sent_again: DropRequest,
-    answers_that_are_lost_are_asked_for_again: DropAnswer,
-    answers_that_arrive_after_the_next_transaction_has_begun_confuse_nobody: DelayAnswer,
-    requests_that_arrive_behind_their_own_repetition_change_nothing: LateRequest,
-    requests_that_arrive_twice_take_effect_once: DuplicateRequest,
-    half_an_answer_is_none: TruncateAnswer,
-    a_503_is_asked_again: Unavailable,
-    a_429_is_asked_again: TooMany,
-    a_200_with_a_page_for_people_is_no_answer: Html,
-    a_200_without_a_body_is_no_answer: EmptyBody,
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

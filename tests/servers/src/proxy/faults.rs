@@ -9,7 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::{Call, Fault, Hangup, HttpProxy, Policy, Request, Response, policy::kind_of};
+use super::{Call, Fault, HttpProxy, Policy, Request, Response, http::Hangup, policy::kind_of};
 use crate::launcher::Address;
 
 /// The longest delay of a request or a response. Callers in the tests time out much earlier.
@@ -38,11 +38,6 @@ impl FaultProxy {
     /// # Panics
     /// When it cannot listen.
     pub fn start(upstream: Address, policy: Policy) -> Self {
-        Self::start_with(upstream, policy, Hangup::Reset)
-    }
-
-    /// Like [`start`](Self::start), with a choice of how connections end.
-    pub fn start_with(upstream: Address, policy: Policy, hangup: Hangup) -> Self {
         let shared = Arc::new(Shared {
             upstream,
             policy: Mutex::new(policy),
@@ -51,7 +46,10 @@ impl FaultProxy {
             begun: Mutex::default(),
         });
         let serving = shared.clone();
-        Self { http: HttpProxy::start_raw(hangup, move |request, caller| serving.serve(request, caller)), shared }
+        Self {
+            http: HttpProxy::start_raw(Hangup::Reset, move |request, caller| serving.serve(request, caller)),
+            shared,
+        }
     }
 
     /// The address for callers.
@@ -84,13 +82,10 @@ impl Shared {
     /// An error ends the connection.
     fn serve(self: &Arc<Self>, request: &Request, mut caller: &TcpStream) -> io::Result<()> {
         let hang_up = || Err(ErrorKind::ConnectionAborted.into());
-        let page = || invented(200, "text/html", "<html><body>Please log in</body></html>");
-        let empty = || invented(200, "application/json", "");
         let response = match self.choose_fault(request) {
             Fault::Pass => self.forward(request)?,
             Fault::DropRequest => return hang_up(),
             Fault::DropAnswer => return self.forward(request).and(hang_up()),
-            Fault::Silence => return wait_for_hangup(caller, || false).and(hang_up()),
             Fault::DelayAnswer => {
                 let response = self.forward(request)?;
                 wait_for_hangup(caller, self.next_begin())?;
@@ -98,19 +93,15 @@ impl Shared {
             }
             Fault::LateRequest => return self.forward_late(request, caller).and(hang_up()),
             Fault::DuplicateRequest => self.forward(request).and_then(|_| self.forward(request))?,
-            fault @ (Fault::TruncateAnswer | Fault::TruncateMessage) => {
+            Fault::TruncateAnswer => {
                 let response = self.forward(request)?;
                 let bytes = response.encode(request);
-                let halved = if fault == Fault::TruncateAnswer { response.body.len() } else { bytes.len() };
-                return caller.write_all(&bytes[..bytes.len() - halved.div_ceil(2)]).and(hang_up());
+                return caller.write_all(&bytes[..bytes.len() - response.body.len().div_ceil(2)]).and(hang_up());
             }
-            Fault::BadGateway => Response::new(502, "text/plain", "bad gateway"),
             Fault::Unavailable => invented(503, "text/plain", "no healthy upstream"),
             Fault::TooMany => invented(429, "text/plain", "slow down"),
-            Fault::Html => page(),
-            Fault::HtmlAnswer => self.forward(request).map(|_| page())?,
-            Fault::EmptyBody => empty(),
-            Fault::EmptyAnswer => self.forward(request).map(|_| empty())?,
+            Fault::Html => invented(200, "text/html", "<html><body>Please log in</body></html>"),
+            Fault::EmptyBody => invented(200, "application/json", ""),
         };
         caller.write_all(&response.encode(request))
     }

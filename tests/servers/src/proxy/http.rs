@@ -12,7 +12,7 @@ use super::{Relay, Request, Response};
 
 /// How a proxy ends a connection instead of responding. Clients report the two as different errors.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Hangup {
+pub(super) enum Hangup {
     /// With a TCP FIN.
     Close,
     /// With a TCP RST.

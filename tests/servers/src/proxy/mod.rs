@@ -4,7 +4,7 @@
 //! |---|---|
 //! | [`Cutter`](crate::Cutter) | Cut or hold the bytes of any protocol |
 //! | [`HttpProxy`] | Edit or record HTTP requests and responses |
-//! | [`FaultProxy`] | Lose, repeat, delay or damage calls to a coordinator |
+//! | [`FaultProxy`] | Seeded faults for a coordinator process. For chosen faults, use `testkit::TestCoordinator` |
 //! | [`Meter`] | Add latency, and count round trips or requests |
 //! | [`Relay`] | Edit the frames of another protocol |
 
@@ -18,7 +18,7 @@ mod relay;
 pub(crate) use self::relay::Connection;
 pub use self::{
     faults::FaultProxy,
-    http::{Hangup, HttpProxy},
+    http::HttpProxy,
     message::{Headers, Request, Response},
     meter::{Meter, Piece},
     policy::{Call, Fault, Policy, only, pass, seeded},

@@ -27,16 +27,6 @@ pub enum Fault {
     Html,
     /// It is not forwarded; the answer is 200 without a body.
     EmptyBody,
-    /// It is not forwarded, and the connection stays open without a response.
-    Silence,
-    /// It is not forwarded; the response is 502.
-    BadGateway,
-    /// It is forwarded; half of the response, counting its headers, is passed on.
-    TruncateMessage,
-    /// It is forwarded; the response is replaced as for [`Html`](Self::Html).
-    HtmlAnswer,
-    /// It is forwarded; the response is replaced as for [`EmptyBody`](Self::EmptyBody).
-    EmptyAnswer,
 }
 
 impl Fault {

@@ -14,7 +14,7 @@ use std::{
 use ratified_servers::{
     launcher::Address,
     process::wait_for,
-    proxy::{Call, Fault, FaultProxy, Hangup, HttpProxy, Request, Response, only, pass, seeded},
+    proxy::{Call, Fault, FaultProxy, HttpProxy, Request, Response, only, pass, seeded},
 };
 
 const FIRST: &str = "/v1/clients/c/txns/1";
@@ -27,14 +27,14 @@ struct Setup {
 }
 
 impl Setup {
-    fn start(fault: Fault, hangup: Hangup) -> Self {
+    fn start(fault: Fault) -> Self {
         let count = Arc::new(AtomicU64::new(0));
         let counter = count.clone();
         let server = HttpProxy::start(move |request| {
             let number = counter.fetch_add(1, Ordering::SeqCst) + 1;
             Ok(Response::new(200, "text/plain", format!("{number}: {} {}", request.path, request.text())))
         });
-        let proxy = FaultProxy::start_with(Address::fixed(server.address()), only(fault), hangup);
+        let proxy = FaultProxy::start(Address::fixed(server.address()), only(fault));
         Self { proxy, count, _server: server }
     }
 
@@ -68,37 +68,23 @@ fn each_fault_is_what_it_says() {
         (Fault::DropAnswer, None, 1),
         (Fault::DuplicateRequest, Some((200, "2: /v1/clients/c/txns/1 body")), 2),
         (Fault::TruncateAnswer, None, 1),
-        (Fault::TruncateMessage, None, 1),
-        (Fault::BadGateway, Some((502, "bad gateway")), 0),
         (Fault::Unavailable, Some((503, "no healthy upstream")), 0),
         (Fault::TooMany, Some((429, "slow down")), 0),
         (Fault::Html, Some((200, page)), 0),
-        (Fault::HtmlAnswer, Some((200, page)), 1),
         (Fault::EmptyBody, Some((200, "")), 0),
-        (Fault::EmptyAnswer, Some((200, "")), 1),
     ] {
-        for (hangup, error) in [(Hangup::Close, ErrorKind::UnexpectedEof), (Hangup::Reset, ErrorKind::ConnectionReset)]
-        {
-            let setup = Setup::start(fault, hangup);
-            let expected = seen.map(|(status, body)| (status, body.to_owned())).ok_or(error);
-            assert_eq!(setup.begin(FIRST), expected, "{fault:?}");
-            assert_eq!(setup.forwarded(), forwarded, "{fault:?}");
-            assert_eq!(setup.proxy.injected().get(&fault), Some(&1));
-            assert_eq!(setup.proxy.seen("begin"), 1);
-        }
+        let setup = Setup::start(fault);
+        let expected = seen.map(|(status, body)| (status, body.to_owned())).ok_or(ErrorKind::ConnectionReset);
+        assert_eq!(setup.begin(FIRST), expected, "{fault:?}");
+        assert_eq!(setup.forwarded(), forwarded, "{fault:?}");
+        assert_eq!(setup.proxy.injected().get(&fault), Some(&1));
+        assert_eq!(setup.proxy.seen("begin"), 1);
     }
 }
 
 #[test]
-fn a_silenced_request_is_neither_forwarded_nor_answered() {
-    let setup = Setup::start(Fault::Silence, Hangup::Reset);
-    setup.give_up();
-    assert_eq!(setup.forwarded(), 0);
-}
-
-#[test]
 fn a_late_request_arrives_after_the_next_transaction_has_begun() {
-    let setup = Setup::start(Fault::LateRequest, Hangup::Reset);
+    let setup = Setup::start(Fault::LateRequest);
     setup.give_up();
     assert_eq!(setup.forwarded(), 0);
     let next = "/v1/clients/c/txns/2";
@@ -108,14 +94,14 @@ fn a_late_request_arrives_after_the_next_transaction_has_begun() {
 
 #[test]
 fn a_delayed_answer_is_held_although_its_request_was_forwarded() {
-    let setup = Setup::start(Fault::DelayAnswer, Hangup::Reset);
+    let setup = Setup::start(Fault::DelayAnswer);
     setup.give_up();
     wait_for("the request", || (setup.forwarded() == 1).then_some(()));
 }
 
 #[test]
 fn a_delayed_answer_arrives_when_the_next_transaction_has_begun() {
-    let setup = Setup::start(Fault::DelayAnswer, Hangup::Reset);
+    let setup = Setup::start(Fault::DelayAnswer);
     thread::scope(|scope| {
         let slow = scope.spawn(|| setup.begin(FIRST));
         wait_for("the first request", || (setup.forwarded() == 1).then_some(()));

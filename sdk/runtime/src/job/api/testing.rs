@@ -124,6 +124,7 @@ impl<R: Clone + Send + 'static> Run<R> {
             .stop_on_signals(false)
             .job;
         job.process.state_dir = None;
+        job.process.is_in_destination = false;
         job.process.service = None;
         job.settings.config.has_periodic_ticks = false;
         job

@@ -1,0 +1,95 @@
+//! A lost, damaged or restored pending directory or store, and payloads that cannot be stored.
+
+use std::{fs, process::Command};
+
+use ratified::{TxnError, embedded::backup::restore, protocol::AcceptRequest};
+
+use super::*;
+
+#[tokio::test]
+async fn a_lost_pending_directory_loses_no_commit() -> Test {
+    let (coordinator, client) = start().await;
+    drop(client.begin().await?.commit("a").await?);
+    fs::remove_dir_all(coordinator.pending_dir())?;
+    assert!(matches!(client.begin().await, Err(TxnError::Pending(_))));
+    assert_eq!(after_restart(&coordinator, client).await, ["committed a"]);
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_damaged_or_unusable_pending_directory_fences_nobody() -> Test {
+    let (coordinator, client) = start().await;
+    let damaged = tempfile::tempdir()?;
+    let file = damaged.path().join("orders.pending");
+    fs::write(&file, "not a pending file")?;
+    for dir in [damaged.path(), &file] {
+        let error = coordinator.client("orders").pending_dir(dir).open().await.unwrap_err();
+        assert!(matches!(error, TxnError::Pending(_)) && error.to_string().contains("orders.pending"), "{error}");
+    }
+    client.begin().await?.commit("a").await?.finish().await?;
+    Ok(())
+}
+
+#[tokio::test]
+async fn an_invalid_payload_commits_nothing() -> Test {
+    let (coordinator, client) = start().await;
+    let oversized = client.begin().await?.commit_bytes(vec![0; 65_537]).await;
+    assert!(matches!(oversized, Err(TxnError::PayloadTooLarge { bytes: 65_537, .. })));
+    assert!(matches!(client.begin().await?.commit(&f64::NAN).await, Err(TxnError::Payload(_))));
+    assert_eq!(recover(&client).await, ["aborted"; 2]);
+    assert_eq!(coordinator.count(Operation::Commit), 0);
+    Ok(())
+}
+
+#[tokio::test]
+async fn the_largest_payloads_are_recovered_whole() -> Test {
+    let (coordinator, client) = start().await;
+    let payload = "a".repeat(65_536 - 2);
+    for _ in 0..20 {
+        drop(client.begin().await?.commit(&payload).await?);
+    }
+    assert!(open(&coordinator).await.last_commit().unwrap().payload::<String>()? == payload);
+    assert!(after_restart(&coordinator, client).await == vec![format!("committed {payload}"); 20]);
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_store_that_returns_to_a_snapshot_is_noticed() -> Test {
+    let dir = tempfile::tempdir()?;
+    let shell = |script| assert!(Command::new("sh").args(["-c", script]).current_dir(&dir).status().unwrap().success());
+    let coordinator = TestCoordinator::start_with(|config| config.data_dir = dir.path().join("store")).await;
+    let txn = open(&coordinator).await.begin().await?;
+    // The coordinator may rename a file during the copy.
+    shell("until cp -a store snapshot; do rm -r snapshot; done");
+    drop(txn.commit("a").await?);
+    coordinator.stop().await;
+    shell("rm -r store && mv snapshot store");
+    coordinator.restart().await;
+    assert!(matches!(coordinator.client("orders").open().await, Err(TxnError::StoreLost { .. })));
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_commit_after_a_restored_backup_is_never_reported_as_aborted() -> Test {
+    let dir = tempfile::tempdir()?;
+    let (store, backup) = (dir.path().join("store"), dir.path().join("backup"));
+    let coordinator = TestCoordinator::start_with(|config| config.data_dir = store.clone()).await;
+    let txn = open(&coordinator).await.begin().await?;
+    coordinator.api().backup_to(&backup).await?;
+    let id = txn.commit("a").await?.id();
+    coordinator.stop().await;
+    fs::remove_dir_all(&store)?;
+    restore(&backup, &store)?;
+    coordinator.restart().await;
+    assert!(matches!(coordinator.client("orders").open().await, Err(TxnError::StoreLost { .. })));
+
+    coordinator.api().accept(&"orders".parse()?, &AcceptRequest::new("disk lost".to_owned().try_into()?)).await?;
+    for _ in 0..2 {
+        assert!(matches!(open(&coordinator).await.recover().await, Err(TxnError::OutcomeLost { .. })));
+    }
+    let client = open(&coordinator).await;
+    client.forget(id).await?;
+    drop(client.begin().await?.commit("b").await?);
+    assert_eq!(after_restart(&coordinator, client).await, ["committed b"]);
+    Ok(())
+}
