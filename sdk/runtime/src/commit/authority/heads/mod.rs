@@ -6,6 +6,7 @@
 
 mod fencing;
 mod log;
+mod other_sink;
 mod rules;
 mod takeover;
 
@@ -28,6 +29,7 @@ use self::{
 pub(crate) use self::{
     log::{HeadLog, Outcomes},
     rules::Condition,
+    other_sink::OtherSink,
     takeover::{Imported, lacks_state},
 };
 use super::{Authority, Opened, Owner};
