@@ -207,18 +207,6 @@ impl Capabilities {
         self
     }
 
-    /// Lists the keys of the [claims](crate::ClaimStore) that another kind of sink keeps for a client in the same database. A job
-    /// without a disk that last ran with that sink then stops, unless it has a
-    /// [`previous_sink`](crate::job::JobBuilder::previous_sink).
-    #[must_use]
-    pub fn other_records<F>(mut self, list: impl Fn(ClientName) -> F + Send + Sync + 'static) -> Self
-    where
-        F: Future<Output = Result<Vec<String>, SinkError>> + Send + 'static,
-    {
-        self.services.other_records.push(Arc::new(move |client| Box::pin(list(client))));
-        self
-    }
-
     /// Includes these warnings of the sink in the job's summary.
     #[must_use]
     pub fn notices(mut self, notices: Notices) -> Self {

@@ -48,7 +48,6 @@ pub(crate) struct Services {
     pub(crate) after_reset: Vec<ClientCall>,
     pub(crate) on_rename: Vec<Rename>,
     pub(crate) notices: Vec<Notices>,
-    pub(super) other_records: Vec<Describe>,
     pub(super) output_probes: Vec<Probe>,
     /// Like the output probes, for a directory. Jobs share directories, so its files do not hinder a first start.
     pub(crate) file_probes: Vec<Probe>,
@@ -79,7 +78,6 @@ impl Services {
             record_check: None,
             catch_ups: [self.catch_ups, other.catch_ups].concat(),
             on_rename: [self.on_rename, other.on_rename].concat(),
-            other_records: [self.other_records, other.other_records].concat(),
             notices: [self.notices, other.notices].concat(),
             after_reset: [self.after_reset, other.after_reset].concat(),
             output_probes: [self.output_probes, other.output_probes].concat(),
@@ -119,7 +117,6 @@ impl Services {
     pub(crate) fn take_probes(&mut self, output: &Self) {
         self.output_probes.clone_from(&output.output_probes);
         self.file_probes.clone_from(&output.file_probes);
-        self.other_records.clone_from(&output.other_records);
         self.contents.clone_from(&output.contents);
         self.record_check.clone_from(&output.record_check);
         self.lacks_output_probe = output.lacks_output_probe;
@@ -165,11 +162,11 @@ impl Services {
     }
 
     pub(crate) async fn recorded_choices(&self, client: &ClientName) -> Result<Vec<String>, SinkError> {
-        all_texts(&self.recorded_choices, client).await
-    }
-
-    pub(crate) async fn other_records(&self, client: &ClientName) -> Result<Vec<String>, SinkError> {
-        all_texts(&self.other_records, client).await
+        let mut choices = Vec::new();
+        for describe in &self.recorded_choices {
+            choices.extend(describe(client.clone()).await?);
+        }
+        Ok(choices)
     }
 
     /// The ids of all systems, unless one is unknown.
@@ -181,14 +178,6 @@ impl Services {
         }
         Ok(ids.into_iter().collect())
     }
-}
-
-async fn all_texts(calls: &[Describe], client: &ClientName) -> Result<Vec<String>, SinkError> {
-    let mut texts = Vec::new();
-    for call in calls {
-        texts.extend(call(client.clone()).await?);
-    }
-    Ok(texts)
 }
 
 async fn any(probes: &[Probe]) -> Result<bool, SinkError> {

@@ -19,7 +19,7 @@
 //!
 //! # MariaDB and MySQL
 //!
-//! With sqlx, use `SqlxSink` instead. With another driver, use InnoDB for the output and the markers. Binary columns make the comparisons exact:
+//! Use InnoDB for the output and the markers. Binary columns make the comparisons exact:
 //!
 //! ```sql
 //! CREATE TABLE IF NOT EXISTS ratified_markers (name VARBINARY(200) PRIMARY KEY, value MEDIUMBLOB NOT NULL) ENGINE = InnoDB;
@@ -109,11 +109,6 @@ impl Marker<'_> {
     pub fn position_in(value: &str) -> Option<String> {
         serde_json::from_str::<state::State>(value).ok()?.position()
     }
-
-    /// The keys of the job's records in a marker's value, for [`Capabilities::other_records`].
-    pub fn record_keys(value: &str) -> Vec<String> {
-        serde_json::from_str::<state::State>(value).map(|state| state.claim_keys()).unwrap_or_default()
-    }
 }
 
 /// A destination with atomic transactions. Wrap it in [`Direct`] to use it as a sink.
@@ -164,16 +159,6 @@ pub trait DirectSink: Send + Sync + 'static {
     /// # Errors
     /// [`SinkError::Retry`] is retried. Never return `None` for a failed read.
     async fn marker(&self, key: &str) -> Result<Option<String>, SinkError>;
-
-    /// Like [`write`](Self::write), inside a savepoint. A job calls this after a rejection, and then finds each rejected record
-    /// without repeating its transaction. The default calls `write`.
-    ///
-    /// # Errors
-    /// The inner error rejects a record, after a rollback of the whole batch to the savepoint. The outer error drops the
-    /// transaction.
-    async fn try_write(&self, transaction: &mut Self::Transaction, records: &[Self::Record]) -> Result<Result<(), SinkError>, SinkError> {
-        self.write(transaction, records).await.map(Ok)
-    }
 
     /// Sends buffered records and runs deferred checks, before the commit. A record that is rejected here can still become
     /// a dead letter; one that `commit` rejects stops the job. The default does nothing.

@@ -83,11 +83,6 @@ fn of_conflict(conflict: Conflict) -> Vec<Line> {
             Line::command("If that state is lost", "seek --to destination"),
             OTHER_JOB,
         ],
-        Conflict::OtherSink => vec![
-            Line::Plain("To continue exactly, pass that sink to .previous_sink(...) for one run"),
-            OTHER_JOB,
-            Line::command("Only to write all input again", "seek --to start"),
-        ],
         Conflict::NoState => vec![
             Line::Plain("If the job wrote that output, restore its state too. If it was renamed, change the name back"),
             Line::Commands(

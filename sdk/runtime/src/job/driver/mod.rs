@@ -45,7 +45,6 @@ mod read;
 mod timers;
 mod worker;
 mod write;
-mod write_limit;
 
 use std::sync::Arc;
 

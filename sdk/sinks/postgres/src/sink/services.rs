@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ratified_runtime::{Capabilities, ClientName, SinkError, direct::Marker};
+use ratified_runtime::{Capabilities, SinkError};
 use tokio_postgres::Row;
 
 use super::{
@@ -15,24 +15,9 @@ use crate::database::Failure;
 
 pub(super) fn add(capabilities: Capabilities, settings: Arc<Settings>) -> Capabilities {
     let for_state = settings.clone();
-    let for_records = settings.clone();
     capabilities
-        .other_records(move |client| records_of_sqlx(for_records.clone(), client))
         .state_store(move || PostgresStateStore::beside(for_state.clone()))
         .system_id(move || system_id(settings.clone()))
-}
-
-/// The record keys that a `SqlxSink` has for this client, if its marker table is in the search path and readable.
-async fn records_of_sqlx(settings: Arc<Settings>, client: ClientName) -> Result<Vec<String>, SinkError> {
-    const DOING: &str = "look for the marker of an sqlx sink";
-    const IS_READABLE: &str = "SELECT WHERE has_table_privilege(to_regclass('ratified_sqlx_markers'), 'SELECT')";
-    const MARKER: &str = "SELECT convert_from(value, 'UTF8') FROM ratified_sqlx_markers WHERE name = $1::text";
-    let Connected { session, .. } = connect(&settings, COMMITTER).await?;
-    if session.query_opt(DOING, IS_READABLE, &[]).await?.is_none() {
-        return Ok(Vec::new());
-    }
-    let Some(row) = session.query_opt(DOING, MARKER, &[&client.as_str()]).await? else { return Ok(Vec::new()) };
-    Ok(Marker::record_keys(row.try_get(0).map_err(|error| Failure::new(DOING, error))?))
 }
 
 /// A server that was restored from a backup of another has the same system identifier, but not the same start time.

@@ -6,7 +6,6 @@
 
 mod fencing;
 mod log;
-mod other_sink;
 mod rules;
 mod takeover;
 
@@ -29,7 +28,6 @@ use self::{
 pub(crate) use self::{
     log::{HeadLog, Outcomes},
     rules::Condition,
-    other_sink::OtherSink,
     takeover::{Imported, lacks_state},
 };
 use super::{Authority, Opened, Owner};

@@ -12,7 +12,7 @@ use super::{ClientStatus, Command, CommandOptions, CommandReport, SeekTarget, Sh
 use crate::{
     boxed::boxed,
     commit::{
-        Action, DynSinkBuilder, Inspection, Inspector, LACKS_CLAIMS, Liveness, OtherSink, Repair, RuntimeError, lacks_state,
+        Action, DynSinkBuilder, Inspection, Inspector, LACKS_CLAIMS, Liveness, Repair, RuntimeError, lacks_state,
     },
     connector::{
         erased::{DynSink, DynSource, Position, PositionDecoder},
@@ -184,13 +184,6 @@ impl Operator {
 
     /// Only a command that says where to continue may give state to a job that has output without it.
     async fn check_state(&mut self, part: &mut Part, command: &Command) -> Result<(), JobError> {
-        if !self.splits.has_coordinator() && part.source.is_some() {
-            let other = OtherSink::read(&self.splits.sinks.capabilities().services, &part.client).await?;
-            if let Err(error) = other.check(&part.client, part.found.item.as_ref().map(|item| item.epoch)) {
-                part.lacks_state = true;
-                return if matches!(command, Command::Seek(_) | Command::Reset) { Ok(()) } else { Err(error.into()) };
-            }
-        }
         let settings = &self.splits.context.options.settings;
         let may_repeat = part.source.as_ref().is_some_and(|source| !source.capabilities().states_its_start());
         if self.splits.has_coordinator() || settings.first_start || part.found.item.is_some() || !may_repeat {
