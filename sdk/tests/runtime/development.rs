@@ -4,7 +4,8 @@ use std::{fs, process::ExitCode};
 
 use clap::Parser;
 use ratified::{
-    EngineSinkBuilder, RuntimeError,
+    Committed, EngineSinkBuilder, Epoch, RuntimeError, SinkCommitter as _, SinkWriter as _, TwoPhaseSink as _,
+    TxnContext,
     job::{Command, CommandOptions, JobCommand, SeekTarget},
     prelude::*,
     sinks::file::FileSink,
@@ -43,6 +44,23 @@ async fn a_job_without_state_starts_over_in_a_new_directory_despite_its_dead_let
     assert!(!site.load([3]).await.unwrap().resumed);
     site.load([4]).await.unwrap();
     assert_eq!(site.rows("out"), [1, 2, 3, 4]);
+}
+
+#[tokio::test]
+async fn a_job_without_state_leaves_the_staged_dead_letters_of_another_copy() {
+    let site = Site::new();
+    site.load(["1", "x", "2"]).await.unwrap();
+    let letters = FileSink::<DeadLetter>::json(site.path("rejects")).build().unwrap();
+    let txn = TxnContext::new("load".parse().unwrap(), uuid::Uuid::now_v7().to_string().parse().unwrap(), Epoch::FIRST);
+    let mut writer = letters.writer().await.unwrap();
+    let mut handle = writer.begin(&txn).await.unwrap();
+    writer.write(&txn, &mut handle, site.letters()).await.unwrap();
+    writer.pre_commit(&txn, &mut handle).await.unwrap();
+
+    let error = site.job_with("other-state", "other-out", false).run().await.unwrap_err();
+    assert!(error.to_string().contains("unknown transactions"), "{error}");
+    assert_eq!(letters.committer().await.unwrap().commit(&txn, &handle).await.unwrap(), Committed::Now);
+    assert_eq!(site.letters().len(), 2);
 }
 
 #[tokio::test]

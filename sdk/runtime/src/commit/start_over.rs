@@ -85,10 +85,11 @@ impl DynSinkBuilder {
         if found.last.is_some() || found.pending > 0 || found.has_other_store || found.lacks_claims || is_running {
             return Ok(false);
         }
-        let main = inspector.of_main_sink();
-        if main.has_staged(client).await? {
+        // Staged dead letters count too: another copy may have decided them.
+        if inspector.has_staged(client).await? {
             return Ok(false);
         }
+        let main = inspector.of_main_sink();
         Ok(match (main.published(client).await?, self.rows().await) {
             (Ok(None), None | Some(Rows::None)) => true,
             // A recreated table may have been filled with a copy of the rows.
