@@ -60,22 +60,32 @@ impl KafkaCommitter {
                 None => notes.extend(claims.tombstones(key).await?),
             }
         }
-        let mut end = self.note_all(&owner, &notes).await?.map(|last| last + 1);
+        self.note_all(&owner, &notes).await?;
         for (key, _) in changes.iter().filter(|(_, value)| value.is_none()) {
             claims.removed(key);
         }
-        // The marker, the first change and the brokers' control record take one offset each.
-        let expected = offset.saturating_add(3).saturating_add_unsigned(notes.len() as u64);
+        // An open transaction holds the last stable offset at its marker. A lower offset belongs to another job's
+        // transaction, which may stay open for long. The commit is already durable, so this does not wait for that.
         let began = Instant::now();
-        while end < Some(expected) {
+        while self.last_stable_offset(owner.partition()).await? == offset {
             if began.elapsed() > GLANCE {
                 return Err(SinkError::determinate(format!("the Kafka brokers have not ended {}", txn.txn_id)));
             }
             tokio::time::sleep(POLL).await;
-            let (settings, owner) = (self.settings.clone(), owner.clone());
-            end = blocking(move || settings.claim_logs.of(&owner).end(&settings)).await?;
         }
         Ok(Committed::Already)
+    }
+
+    async fn last_stable_offset(&self, partition: i32) -> Result<i64, SinkError> {
+        let settings = self.settings.clone();
+        blocking(move || {
+            let (reader, topic) = (settings.readers.committed.for_queries()?, settings.markers());
+            match reader.end_within((&topic, partition), GLANCE) {
+                Some(end) => Ok(end),
+                None => reader.ends((&topic, partition)).map(|(_, end)| end),
+            }
+        })
+        .await
     }
 
     pub(super) async fn confirm(&self, txn: &TxnContext, marker: &DirectMarker) -> Result<Committed, SinkError> {

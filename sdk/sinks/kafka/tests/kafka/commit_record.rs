@@ -41,7 +41,7 @@ fn requests(pieces: Vec<Piece>) -> Vec<i16> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_commit_takes_at_most_eight_requests() {
+async fn a_commit_takes_at_most_nine_requests() {
     let site = Fixture::on(Cluster::start(), 1).await;
     let meter = site.cluster.server().meter(0);
     let sink = KafkaSink::json::<u64>(reach(&meter.address().to_string()), &site.output).build().unwrap();
@@ -59,7 +59,7 @@ async fn a_commit_takes_at_most_eight_requests() {
     counts.sort_unstable();
     println!("requests per commit: {counts:?}");
     // A busy broker adds retries, and the topics are checked once a second.
-    assert!(counts[0] <= 8, "{commits:?}");
+    assert!(counts[0] <= 9, "{commits:?}");
 }
 
 /// A client with a claim. Each fence of its sink is counted, and runs `at_fence` with the claims first.
@@ -118,4 +118,22 @@ async fn the_record_is_read_again_after_an_abort_and_a_replaced_owner_fences_nob
     owner.claims.store().delete(CLAIM).await.unwrap();
     assert_conflict(owner.write_and_abort().await);
     assert_eq!(owner.fences.load(Ordering::SeqCst), 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_records_of_a_neighbour_do_not_count_as_the_end_of_a_transaction() {
+    let cluster = Cluster::shared();
+    let Owner { topic, txn, .. } = Owner::new(&cluster, |_| {}).await;
+    let sink = cluster.sink(&topic).prefix(&topic).build().unwrap();
+    let committer = sink.committer().await.unwrap();
+    committer.claims(&txn.client)[0].store().put(CLAIM, b"").await.unwrap();
+    let mut writer = sink.direct_writer().await.unwrap().unwrap().writer;
+    let mut handle = writer.begin(&txn).await.unwrap();
+    writer.write(&txn, &mut handle, vec![KafkaRecord::new(topic.as_str(), "row")]).await.unwrap();
+    writer.pre_commit(&txn, &mut handle).await.unwrap();
+    for _ in 0..3 {
+        cluster.put(&format!("{topic}.markers"), sink.partition_of(&txn.client), "neighbour", "1");
+    }
+    let error = committer.commit(&txn, &handle).await.unwrap_err().to_string();
+    assert!(error.contains("have not ended"), "{error}");
 }
