@@ -24,6 +24,7 @@ mod kafka;
 mod latency;
 mod lists;
 mod log;
+mod plain_client;
 mod postgres;
 mod rejects;
 mod replay;
@@ -41,10 +42,11 @@ use ratified::{ApiOptions, ClientName, CoordinatorApi, Epoch, TxnId, protocol};
 use ratified_tests::{config::Config, process::Ratifyd};
 use uuid::Uuid;
 
-const PARTS: [&str; 22] = [
+const PARTS: [&str; 23] = [
     "single",
     "replay",
     "gathering",
+    "client",
     "postgres",
     "rejects",
     "latency",
@@ -104,6 +106,7 @@ async fn measure(arguments: Vec<String>) {
             "single" => single::measure(&ratifyd, round, rounds).await,
             "replay" => replay::measure(&ratifyd, round, rounds).await,
             "gathering" => gathering::measure(&ratifyd, round, rounds).await,
+            "client" => plain_client::measure(&ratifyd, round, rounds).await,
             "postgres" => postgres::measure(&ratifyd, round, rounds).await,
             "rejects" => rejects::measure(&ratifyd, rounds),
             "latency" => latency::measure(&ratifyd).await,
