@@ -8,7 +8,7 @@ mod relay;
 
 use std::{fmt, ops::Deref, path::PathBuf, time::Duration};
 
-use ratified_coordinator::{Config, Coordinator, Handle};
+use ratified_coordinator::{Config, Handle};
 use ratified_runtime::{ApiError, Client, ClientBuilder, ClientQuery, CoordinatorApi};
 use tempfile::TempDir;
 use tokio::{sync::Mutex, time::timeout};

@@ -133,7 +133,11 @@ impl CoordinatorProxy {
 impl Drop for CoordinatorProxy {
     fn drop(&mut self) {
         let unfired = self.relay.plan().unfired();
-        assert!(unfired.is_empty() || thread::panicking(), "planned faults did not fire: {}", unfired.join(", "));
+        assert!(
+            unfired.is_empty() || thread::panicking(),
+            "planned faults did not fire: {}. If the test has returned an error, replace `?` with `unwrap()` to see it",
+            unfired.join(", ")
+        );
     }
 }
 

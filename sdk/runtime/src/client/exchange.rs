@@ -362,6 +362,9 @@ fn judge(question: &Question<'_, Answer>, read: ReadAnswer, reply: &mut Reply) -
     }
     let problem = match problem {
         Some(problem) if problem.code.known().map_or(problem.status, Code::status) == reply.status => problem,
+        None if reply.store.is_some() && is_truncated(reply.body.text()) => {
+            return not_an_answer(reply, "the body is truncated");
+        }
         _ => return Verdict::InFront(not_the_coordinator(question.call, reply)),
     };
     if problem.txn.as_ref().is_some_and(|txn| !(question.is_subject)(txn)) {
@@ -369,6 +372,10 @@ fn judge(question: &Question<'_, Answer>, read: ReadAnswer, reply: &mut Reply) -
     }
     let refused = ApiError::Refused(Box::new(problem));
     if matches!(reply.status, 401 | 403) { Verdict::InFront(refused) } else { Verdict::Answered(Err(refused)) }
+}
+
+fn is_truncated(body: &[u8]) -> bool {
+    body.starts_with(b"{") && serde_json::from_slice::<serde::de::IgnoredAny>(body).is_err_and(|error| error.is_eof())
 }
 
 /// Statuses after which the same request may succeed: 5xx, and those by which a proxy says that it came at a bad time.
