@@ -64,6 +64,7 @@ async fn fenced_cannot_be_committed() -> Test {
     let second = coordinator.client("orders").pending_dir(coordinator.pending_dir().join("other")).open().await?;
     assert!(matches!(txn.commit("a").await, Err(TxnError::Fenced { .. })));
     assert!(matches!(client.begin().await, Err(TxnError::Fenced { .. })));
+    assert!(matches!(client.recover().await, Err(TxnError::Fenced { .. })));
     assert_eq!(recover(&second).await, ["aborted"]);
     Ok(())
 }

@@ -3,7 +3,7 @@
 use std::{
     collections::BTreeSet,
     path::{Path, PathBuf},
-    sync::Arc,
+    sync::{Arc, OnceLock},
 };
 
 use ratified_protocol::{ClientName, Code, OpenAnswer, TxnId};
@@ -29,6 +29,7 @@ pub(super) struct Journal {
     last_commit_entry: TxnId,
     noted_store: Mutex<Option<MetStore>>,
     restored: BTreeSet<TxnId>,
+    fenced: OnceLock<TxnError>,
 }
 
 impl Journal {
@@ -40,6 +41,7 @@ impl Journal {
             last_commit_entry: LAST_COMMIT_ENTRY.parse().map_err(TxnError::setup)?,
             noted_store: Mutex::default(),
             restored: BTreeSet::new(),
+            fenced: OnceLock::new(),
             log,
         })
     }
@@ -119,10 +121,15 @@ impl Journal {
             }
             (ApiError::Refused(problem), code) if code == Some(Code::Fenced) || problem.current_epoch.is_some() => {
                 let owner = problem.owner.clone().unwrap_or_else(|| "of an unknown process".to_owned());
-                TxnError::Fenced { client: self.client.clone(), owner }
+                self.fenced.get_or_init(|| TxnError::Fenced { client: self.client.clone(), owner }).clone()
             }
             _ => TxnError::Coordinator(error),
         }
+    }
+
+    /// Fails once any call has been fenced.
+    pub(super) fn check_not_fenced(&self) -> Result<(), TxnError> {
+        self.fenced.get().cloned().map_or(Ok(()), Err)
     }
 
     fn store_lost(&self, cause: Cause) -> TxnError {

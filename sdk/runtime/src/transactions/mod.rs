@@ -95,8 +95,9 @@ impl Client {
     /// It repeats a commit that this process has started, and aborts a transaction that was dropped while it was open.
     ///
     /// # Errors
-    /// [`TxnError::OutcomeLost`], or the coordinator is unavailable. All transactions stay pending.
+    /// [`TxnError::OutcomeLost`], an earlier call was fenced, or the coordinator is unavailable. All transactions stay pending.
     pub async fn recover(&self) -> Result<Vec<Recovered>, TxnError> {
+        self.0.journal.check_not_fenced()?;
         let mut recovered = Vec::new();
         for lease in self.0.lease_all() {
             recovered.extend(reported(recovery::resolve(lease)).await?);
