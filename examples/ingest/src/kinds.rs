@@ -95,7 +95,7 @@ fn without_wide_characters(start: &[u8]) -> Vec<u8> {
     let narrow = |text: &[u8]| text.iter().copied().filter(|byte| *byte != 0).collect();
     match start {
         [0xff, 0xfe, text @ ..] | [0xfe, 0xff, text @ ..] => narrow(text),
-        [1.., 0, 1.., 0, 1.., 0, ..] | [0, 1.., 0, 1.., 0, 1.., ..] => narrow(start),
+        [1..=255, 0, 1..=255, 0, 1..=255, 0, ..] | [0, 1..=255, 0, 1..=255, 0, 1..=255, ..] => narrow(start),
         _ => start.strip_prefix(b"\xef\xbb\xbf").unwrap_or(start).to_vec(),
     }
 }

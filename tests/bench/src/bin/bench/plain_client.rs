@@ -22,7 +22,7 @@ const PAYLOAD: (&str, u64) = ("staged/orders-2026-01-01-000042.parquet", 1_048_5
 
 enum Caller {
     Client(Client),
-    ByHand(Opened, Arc<dyn PendingLog>),
+    ByHand(Box<Opened>, Arc<dyn PendingLog>),
 }
 
 pub(crate) async fn measure(ratifyd: &Ratifyd, round: Duration, rounds: u64) -> Vec<Figure> {
@@ -30,7 +30,7 @@ pub(crate) async fn measure(ratifyd: &Ratifyd, round: Duration, rounds: u64) -> 
     let client = Client::named("client").coordinator(ratifyd.url()).pending_dir(dir.path()).open().await.unwrap();
     let opened = Opened::new(&CoordinatorApi::new(&ratifyd.url()).unwrap(), "by-hand".to_owned()).await;
     let log = FileStore::new(dir.path()).open(&opened.name).await.unwrap();
-    let (client, by_hand) = (Arc::new(Caller::Client(client)), Arc::new(Caller::ByHand(opened, log)));
+    let (client, by_hand) = (Arc::new(Caller::Client(client)), Arc::new(Caller::ByHand(Box::new(opened), log)));
 
     let mut figures = Vec::new();
     for tasks in [1, 64] {
