@@ -28,7 +28,7 @@ pub use crate::{
     direct::{Direct, Spool},
     job::{
         CustomSource, DeadLetter, DeadLetterBudget, DirectorySource, Job, JsonLinesSource, LineSource, MemorySource,
-        RetryPolicy, RunError, State,
+        PagedSource, RetryPolicy, RunError, State,
     },
     job_ext::{JobExt, JobSinkExt},
     sinks::file::FileSink,

@@ -2,7 +2,7 @@
 
 use std::{any::type_name, borrow::Cow};
 
-use ratified_runtime::value::from_json;
+use ratified_runtime::value::{JsonNumber, from_json};
 use serde::{
     Serialize, Serializer,
     ser::{
@@ -18,6 +18,8 @@ use super::{Problem, RAW_VALUE};
 pub(super) const OTHER_STRING: &str = "$other";
 /// The name of a Rust string in a newtype, whose own type says nothing about it.
 const PLAIN_STRING: &str = "$plain";
+/// The name of the digits of a `serde_json::Number` that no primitive type holds.
+const LONG_NUMBER: &str = "$number";
 /// The name of `Some(Value::Null)`, which is the JSON document `null` where the schema has one.
 pub(super) const JSON_NULL: &str = "$null";
 
@@ -39,6 +41,11 @@ pub(super) enum Tree {
 
 impl Tree {
     pub(super) fn of<T: Serialize + ?Sized>(value: &T) -> Result<Self, Problem> {
+        match JsonNumber::of(value) {
+            Some(JsonNumber::Long(digits)) => return Ok(Self::Named(LONG_NUMBER, Self::Text(digits).into())),
+            Some(number) => return number.serialize(Builder),
+            None => {}
+        }
         Ok(match value.serialize(Builder)? {
             text @ Self::Text(_) if !is_string(type_name::<T>()) => Self::Named(OTHER_STRING, text.into()),
             tree => tree,
@@ -74,7 +81,10 @@ impl Tree {
             Self::Bytes(bytes) => bytes.as_slice().into(),
             Self::List(items) => items.iter().map(Self::json).collect::<Result<_, _>>()?,
             Self::Fields(fields) => Value::Object(fields.iter().map(entry).collect::<Result<_, Problem>>()?),
-            Self::Named(_, inner) => inner.json()?,
+            Self::Named(name, inner) => match (*name, &**inner) {
+                (LONG_NUMBER, Self::Text(digits)) => from_json(digits).map_err(Problem::invalid)?,
+                _ => inner.json()?,
+            },
         })
     }
 

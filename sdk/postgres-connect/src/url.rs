@@ -25,7 +25,7 @@ const VARIABLES: [(&str, &str); 14] = [
     ("target_session_attrs", "PGTARGETSESSIONATTRS"),
 ];
 /// Hints for other drivers and their pools. None affects results or security here.
-const IGNORED: [&str; 12] = [
+const IGNORED: [&str; 13] = [
     "client_encoding",
     "connection_limit",
     "fallback_application_name",
@@ -35,6 +35,7 @@ const IGNORED: [&str; 12] = [
     "prepareThreshold",
     "sslcompression",
     "sslsni",
+    "statement-cache-capacity",
     "statement_cache_size",
     "supa",
     "uselibpqcompat",
@@ -66,6 +67,17 @@ impl Parameters {
             ("gssencmode", "disable" | "prefer") | ("sslaccept", "strict") | ("ssl", "false" | "0") => {}
             ("ssl", "true" | "1" | "require") => self.0.insert(0, ("sslmode".to_owned(), "verify-full".to_owned())),
             ("host", _) => value.split(',').for_each(|host| self.push(key, host)),
+            // The spellings of sqlx.
+            ("sslmode" | "ssl-mode", _) => self.push("sslmode", value.to_ascii_lowercase()),
+            ("ssl-root-cert" | "ssl-ca", _) => self.push("sslrootcert", value),
+            ("ssl-cert", _) => self.push("sslcert", value),
+            ("ssl-key", _) => self.push("sslkey", value),
+            ("options", _) if value.starts_with("-c+") => self.add_option(&value.replace('+', " ")),
+            ("options", _) => self.add_option(value),
+            _ if key.starts_with("options[") => {
+                let name = key.trim_start_matches("options[").trim_end_matches(']');
+                self.add_option(&format!("-c {name}={}", escape_option(value)));
+            }
             ("keepalives_count", _) => self.push("keepalives_retries", value),
             ("currentSchema" | "search_path", _) => self.push("schema", value),
             ("target_session_attrs", "primary") => self.push(key, "read-write"),
@@ -73,6 +85,11 @@ impl Parameters {
             ("target_session_attrs", "prefer-standby") => self.push(key, "any"),
             _ => self.push(key, value),
         }
+    }
+
+    fn add_option(&mut self, option: &str) {
+        let earlier = self.take("options").unwrap_or_default();
+        self.push("options", format!("{earlier} {option}").trim_start());
     }
 
     fn take_tls(&mut self) -> Result<TlsFiles, String> {
@@ -147,16 +164,29 @@ pub fn parse(text: &str, variable: impl Fn(&str) -> Option<String>) -> Result<Pa
     }
     // `public` is on the default path, and many poolers reject startup options.
     if let Some(schema) = parameters.take("schema").filter(|schema| schema != "public") {
-        let options = parameters.take("options").unwrap_or_default();
-        let schema = schema.replace('\\', r"\\").replace(char::is_whitespace, r"\ ");
-        parameters.push("options", format!("{options} -c search_path={schema}").trim_start());
+        parameters.add_option(&format!("-c search_path={}", escape_option(&schema)));
     }
     let (tls_files, password_file) = (parameters.take_tls()?, parameters.take("passfile"));
+    // The driver would give a host without a port the default one, and then find two.
+    let port = (given.get_hosts().len() == 1 && !parameters.has("host")).then(|| parameters.take("port")).flatten();
+    let address = port.map_or(address.to_owned(), |port| with_port(address, &port));
     let encode = |text| utf8_percent_encode(text, NON_ALPHANUMERIC);
     let query: Vec<_> = parameters.0.iter().map(|(key, value)| format!("{}={}", encode(key), encode(value))).collect();
     let config: Config = format!("postgresql://{address}?{}", query.join("&")).parse()?;
     let password_file = password_file.filter(|_| config.get_password().is_none_or(<[u8]>::is_empty)).map(Into::into);
     Ok(Parsed { config, tls_files, password_file })
+}
+
+fn escape_option(value: &str) -> String {
+    value.replace('\\', r"\\").replace(char::is_whitespace, r"\ ")
+}
+
+/// Replaces or adds the port in `user@host:port/database`.
+fn with_port(address: &str, port: &str) -> String {
+    let (credentials, rest) = address.split_at(address.find('@').map_or(0, |at| at + 1));
+    let (server, database) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+    let host = server.rsplit_once(':').filter(|(_, port)| !port.contains(']')).map_or(server, |(host, _)| host);
+    format!("{credentials}{host}:{}{database}", utf8_percent_encode(port, NON_ALPHANUMERIC))
 }
 
 /// Escapes each `@` of a user name or password. The driver would take what follows the first one for the host.
@@ -267,6 +297,27 @@ mod tests {
         ] {
             assert_eq!(config(text), format!("host=db port=5432 dbname=x {same}").parse().unwrap(), "{text}");
         }
+    }
+
+    #[test]
+    fn the_parameters_of_sqlx_are_translated() {
+        for (text, same) in [
+            ("db/x?ssl-mode=REQUIRE&statement-cache-capacity=0", "port=5432 sslmode=require"),
+            (
+                "db/x?options[search_path]=a%20b&options=-c+jit%3Doff",
+                r"port=5432 options='-c search_path=a\\ b -c jit=off'",
+            ),
+            ("db/x?port=7", "port=7"),
+            ("me:a:b@db:6/x?port=7", "port=7 user=me password=a:b"),
+        ] {
+            assert_eq!(
+                config(&format!("postgres://{text}")),
+                format!("host=db dbname=x {same}").parse().unwrap(),
+                "{text}"
+            );
+        }
+        let files = |query| parse(&format!("postgres://db?{query}"), |_| None).unwrap().tls_files;
+        assert_eq!(files("ssl-ca=a&ssl-cert=b&ssl-key=c"), files("sslrootcert=a&sslcert=b&sslkey=c"));
     }
 
     #[test]

@@ -32,6 +32,8 @@ struct Details {
 
 struct Summary(String);
 
+struct RetryAfter(Duration);
+
 /// A [`Cause`] inside a [`BoxError`].
 #[derive(Error)]
 #[error("{0}")]
@@ -83,6 +85,8 @@ impl Cause {
             error.downcast_ref().is_some_and(SinkError::is_lost)
                 || error.downcast_ref::<Boxed>().is_some_and(|boxed| boxed.0.is_lost())
         });
+        let attachments = chain.clone().find_map(|error| error.downcast_ref::<Boxed>()?.0.retry_after());
+        let attachments = Vec::from_iter(attachments.map(|wait| Arc::new(RetryAfter(wait)) as _));
         let scope = chain.find_map(|error| match error.downcast_ref::<Boxed>() {
             Some(boxed) => Some(boxed.0.0.scope),
             None => error.downcast_ref().map(SinkError::scope),
@@ -97,7 +101,7 @@ impl Cause {
             commits_first: false,
             remedy: None,
             position: None,
-            attachments: Vec::new(),
+            attachments,
         }))
     }
 
@@ -107,6 +111,20 @@ impl Cause {
         let mut cause = Self::new(error);
         Arc::make_mut(&mut cause.0).is_temporary = true;
         cause
+    }
+
+    /// A [temporary](Self::temporary) error with the time to wait, as from a `Retry-After` header. The wait is at least 50 ms
+    /// and at most a day.
+    ///
+    /// After this error of a source's `read`, a job waits and reads again, without a `seek` or a restart.
+    pub fn rate_limited(wait: Duration) -> Self {
+        let wait = wait.clamp(Duration::from_millis(50), Duration::from_secs(86_400));
+        Self::temporary(format!("rate limited for {wait:.1?}")).attach(RetryAfter(wait))
+    }
+
+    /// The time to wait, if the error is a [rate limit](Self::rate_limited).
+    pub fn retry_after(&self) -> Option<Duration> {
+        self.attached::<RetryAfter>().map(|after| after.0)
     }
 
     /// Wraps an error that is caused by the content of one input. Returned from a transform, it makes that input a dead

@@ -47,7 +47,12 @@ pub use ratified_protocol::{
 pub use client::transport;
 pub use client::{
     ApiOptions, AuditStart, Backup, BackupError, ClientQuery, CoordinatorApi, DryRun, EventQuery, ParticipantQuery,
-    StuckQuery, TxnQuery, credential::Credential, pending, retry::RetryDelays, tls::Tls, trace::Tracer,
+    StuckQuery, TxnQuery,
+    credential::Credential,
+    pending,
+    retry::RetryDelays,
+    tls::{Tls, install_tls_provider},
+    trace::Tracer,
 };
 pub use connector::{
     Capabilities, CheckpointHint, ClaimStore, Claims, CommitOrder, CommitRecord, Committed, Decider, MAX_VISIBLE,

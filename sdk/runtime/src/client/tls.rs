@@ -27,6 +27,15 @@ pub(crate) fn provider() -> CryptoProvider {
     ring::default_provider()
 }
 
+/// Makes ring the process's default provider for rustls, unless it has one. The SDK itself needs none.
+///
+/// The SDK enables rustls' feature `ring` and reqwest's feature `rustls-no-provider`. Call this at the start of `main` if another
+/// crate's `ClientConfig::builder()` or `reqwest::Client::new()` then panics for lack of a provider.
+pub fn install_tls_provider() {
+    // An error means that the program has chosen another provider.
+    let _ = provider().install_default();
+}
+
 /// TLS settings for coordinator connections. The default trusts the system's certificate authorities. All files are PEM
 /// and are reloaded while the job runs.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

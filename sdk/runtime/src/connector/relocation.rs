@@ -55,6 +55,9 @@ pub(crate) enum Replacement {
     Unknown,
 }
 
+/// Marks the error of the default [`Source::relocate`](super::Source::relocate).
+pub(super) struct Immovable;
+
 /// The name of the input that an error is about.
 pub(crate) struct InputName(pub(crate) String);
 

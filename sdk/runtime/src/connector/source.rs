@@ -7,7 +7,7 @@ use serde::{Serialize, de::DeserializeOwned};
 
 use super::{
     BlockFormat, BlockRead, DeadLetter, LagProbe, LineSample, OwnFiles, RecordSize, Relocate, Relocation, Replay,
-    SourceCapabilities,
+    SourceCapabilities, relocation::Immovable,
 };
 use crate::error::Cause;
 
@@ -113,6 +113,7 @@ impl PartitionRun {
 /// * An unparsable record is a value, such as an `Err`, so that the transform can route it.
 /// * After a [temporary](Cause::temporary) error, `Job::named` calls `seek` again, which must reconnect. Any other error
 ///   stops the job. `Job::new` returns both kinds to its caller.
+/// * After a [rate limit](Cause::rate_limited), a job waits and calls `read` again.
 ///
 /// ```
 /// use async_trait::async_trait;
@@ -249,7 +250,7 @@ pub trait Source: Send + 'static {
     /// (`None`) it seeks back and reads the input again.
     ///
     /// Implement this, together with [`advance`](Self::advance), if a second read can return records in another order,
-    /// as with interleaved partitions. The job then keeps copies until the checkpoint and never seeks during a run.
+    /// as with interleaved partitions, or other records. The job then keeps copies until the checkpoint and never seeks during a run.
     fn copy_record(&self, record: &Self::Record) -> Option<Self::Record> {
         let _ = record;
         None
@@ -324,7 +325,8 @@ pub trait Source: Send + 'static {
             Relocate::Start => Ok(committed.map(|_| Relocation::back(None, "repeats all input"))),
             Relocate::PastLoss | Relocate::PastFailure => Ok(None),
             _ => {
-                Err(Cause::new("this source can only seek to the start; implement Source::relocate for other targets"))
+                Err(Cause::new("this source can only seek to the start; implement Source::relocate for other targets")
+                    .attach(Immovable))
             }
         }
     }

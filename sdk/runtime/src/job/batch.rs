@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tokio::{sync::Mutex, time::Instant};
 
-use super::DeadLetter;
+use super::{DeadLetter, fingerprint::Fingerprints};
 use crate::connector::{
     LineSample, PartitionRun, SourceProgress,
     erased::{Batch, DynSource, Position},
@@ -57,6 +57,7 @@ pub(super) struct ReadInfo {
     /// The ascending indexes of the records that hold several rows.
     pub(super) batches: Vec<usize>,
     pub(super) copies: Batch,
+    pub(super) fingerprints: Fingerprints,
     /// Stand in for the copies of a source that can neither repeat nor copy its records.
     pub(super) letters: Vec<DeadLetter>,
     pub(super) runs: Vec<PartitionRun>,

@@ -1,6 +1,10 @@
 //! Records from a producer in the same process, which learns what is durable.
 
-use std::{collections::BTreeMap, fmt, time::Duration};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    fmt,
+    time::Duration,
+};
 
 use async_trait::async_trait;
 use serde::{Serialize, de::DeserializeOwned};
@@ -24,6 +28,8 @@ const READ_WAIT: Duration = Duration::from_millis(20);
 /// During an outage of the sink, a named job keeps its open checkpoint in memory, up to
 /// [`replay_buffer_bytes`](super::JobBuilder::replay_buffer_bytes). It reads no more, so `send` waits. That needs a sink with
 /// [`write_borrowed`](crate::SinkWriter::write_borrowed), which the built-in sinks have. With any other, the job ends.
+///
+/// If a step can fail temporarily, call [`ChannelSource::keep_copies`].
 ///
 /// ```
 /// # use ratified::{Cause, CoordinatorApi, JobSinkBuilder, job::{Job, channel}, sinks::file::FileSink};
@@ -59,7 +65,8 @@ where
     let (started, start) = watch::channel(None);
     let (acknowledged, durable) = watch::channel(None);
     let sender = ChannelSender { records, start, durable, last: None };
-    (sender, ChannelSource { waiting, started, acknowledged, position: None, read: 0, tracked: BTreeMap::new() })
+    let (position, read, tracked, copy, kept, repeated) = Default::default();
+    (sender, ChannelSource { waiting, started, acknowledged, position, read, tracked, copy, kept, repeated })
 }
 
 /// An error returned by a [`ChannelSender`].
@@ -185,6 +192,45 @@ pub struct ChannelSource<R, P> {
     read: u64,
     /// By their index among those.
     tracked: BTreeMap<u64, Tracked<P>>,
+    copy: Option<fn(&R) -> R>,
+    /// Copies of the records that were read and are not durable.
+    kept: VecDeque<(P, R)>,
+    /// The records to read before those in the channel.
+    repeated: VecDeque<Sent<P, R>>,
+}
+
+impl<R: Clone, P> ChannelSource<R, P> {
+    /// Keeps a clone of each record until it is durable, so that the job can retry a step that fails
+    /// [temporarily](Cause::temporary). A step consumes its record, so without a clone such a failure ends the job.
+    #[must_use]
+    pub fn keep_copies(mut self) -> Self {
+        self.copy = Some(R::clone);
+        self
+    }
+}
+
+impl<R, P: Ord + Clone> ChannelSource<R, P> {
+    /// Returns to a position that the job has committed.
+    fn rewind(&mut self, to: Option<P>) -> Result<(), Cause> {
+        let has_copies = self.copy.is_some() && *self.acknowledged.borrow() <= to && to <= self.position;
+        if to != self.position && !has_copies {
+            return Err(Cause::new(
+                "a channel source cannot rewind; restart the job and resend the records after resume_after(). To retry a \
+                 step that fails temporarily, call keep_copies() on the source",
+            ));
+        }
+        // The attempt that knew the dead letters of the committed records has ended, so their receipts are dropped.
+        let tracked = std::mem::take(&mut self.tracked).into_values();
+        let mut receipts = BTreeMap::from_iter(tracked.map(|tracked| (tracked.position, tracked.receipt)));
+        let committed = self.kept.partition_point(|(position, _)| Some(position) <= to.as_ref());
+        for (position, record) in self.kept.drain(committed..).rev() {
+            let receipt = receipts.remove(&position);
+            self.repeated.push_front((position, record, receipt));
+        }
+        self.position = to;
+        self.read = 0;
+        Ok(())
+    }
 }
 
 impl<R, P: fmt::Debug> fmt::Debug for ChannelSource<R, P> {
@@ -204,15 +250,7 @@ where
 
     async fn seek(&mut self, position: Option<&Option<P>>) -> Result<(), Cause> {
         if self.started.borrow().is_some() {
-            // After an outage, the job can continue if it has committed all that it has received.
-            if position.and_then(Option::as_ref) == self.position.as_ref() {
-                // The attempt that knew their dead letters has ended.
-                (self.read, self.tracked) = Default::default();
-                return Ok(());
-            }
-            return Err(Cause::new(
-                "a channel source cannot rewind; restart the job and resend the records after resume_after()",
-            ));
+            return self.rewind(position.cloned().flatten());
         }
         self.position = position.cloned().flatten();
         self.acknowledged.send_replace(self.position.clone());
@@ -221,15 +259,18 @@ where
     }
 
     async fn read(&mut self, max_records: usize) -> Result<Read<R>, Cause> {
-        let mut taken = Vec::new();
-        match tokio::time::timeout(READ_WAIT, self.waiting.recv_many(&mut taken, max_records)).await {
-            Err(_) => return Ok(Read::Idle),
-            Ok(0) => return Ok(Read::End),
-            Ok(_) => {}
+        let mut taken = Vec::from_iter(self.repeated.drain(..max_records.min(self.repeated.len())));
+        if taken.is_empty() {
+            match tokio::time::timeout(READ_WAIT, self.waiting.recv_many(&mut taken, max_records)).await {
+                Err(_) => return Ok(Read::Idle),
+                Ok(0) => return Ok(Read::End),
+                Ok(_) => {}
+            }
         }
         self.position = taken.last().map(|(position, ..)| position.clone());
         let mut records = Vec::with_capacity(taken.len());
         for (position, record, receipt) in taken {
+            self.kept.extend(self.copy.map(|copy| (position.clone(), copy(&record))));
             let tracked = receipt.map(|receipt| Tracked { position, delivery: Delivery::Written, receipt });
             self.tracked.extend(tracked.map(|tracked| (self.read, tracked)));
             self.read += 1;
@@ -242,6 +283,10 @@ where
         self.position.clone()
     }
 
+    fn copy_record(&self, record: &R) -> Option<R> {
+        self.copy.map(|copy| copy(record))
+    }
+
     fn capabilities(&self) -> SourceCapabilities {
         SourceCapabilities { is_read_once: true, ..SourceCapabilities::default() }
     }
@@ -252,6 +297,7 @@ where
 
     async fn acknowledge(&mut self, position: &Option<P>) -> Result<(), Cause> {
         self.acknowledged.send_replace(position.clone());
+        self.kept.drain(..self.kept.partition_point(|(kept, _)| Some(kept) <= position.as_ref()));
         while let Some(first) =
             self.tracked.first_entry().filter(|first| Some(&first.get().position) <= position.as_ref())
         {

@@ -1,5 +1,7 @@
 //! The errors of a job.
 
+use std::time::Duration;
+
 use ratified_protocol::Escaped;
 use thiserror::Error;
 
@@ -116,6 +118,11 @@ impl JobError {
             Self::Runtime(error) => error.is_temporary(),
             _ => false,
         }
+    }
+
+    /// The wait that a rate limit demands.
+    pub(super) fn retry_after(&self) -> Option<Duration> {
+        if let Self::Source(cause) | Self::Transform(cause) = self { cause.retry_after() } else { None }
     }
 }
 

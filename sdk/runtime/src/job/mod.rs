@@ -10,7 +10,9 @@ mod channel;
 mod config;
 mod driver;
 mod error;
+mod fingerprint;
 mod memory;
+mod paged;
 mod progress;
 mod readiness;
 mod rejects;
@@ -27,6 +29,7 @@ pub use self::{
     channel::{ChannelError, ChannelSender, ChannelSource, Delivery, Receipt, channel},
     error::JobError,
     memory::MemorySource,
+    paged::{Page, PagedPosition, PagedRecord, PagedSource},
     progress::{Ended, JobReport, Progress},
     readiness::Readiness,
     rejects::{DeadLetter, DeadLetterBudget, Rejection},

@@ -4,7 +4,7 @@ use ratified_protocol::{MAX_PAYLOAD_BYTES, Payload};
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::TxnError;
-use crate::{connector::author::json_line, error::Cause};
+use crate::{connector::author::json_line, error::Cause, value::from_own_json};
 
 /// Rejects NaN and infinities, which JSON would change.
 pub(super) fn encode<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, TxnError> {
@@ -15,7 +15,7 @@ pub(super) fn encode<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, TxnErr
 }
 
 pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, TxnError> {
-    serde_json::from_slice(bytes).map_err(|error| TxnError::Payload(Cause::new(error)))
+    from_own_json(bytes).map_err(|error| TxnError::Payload(Cause::new(error)))
 }
 
 pub(super) fn checked(bytes: Vec<u8>) -> Result<Payload, TxnError> {

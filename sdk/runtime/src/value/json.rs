@@ -9,7 +9,8 @@ use serde::de::{
 use serde_json::{Error, value::RawValue};
 
 use super::{
-    LongNumbers, is_decimal,
+    HAS_ARBITRARY_PRECISION, LongNumbers, is_decimal,
+    json_number::keeps_digits,
     number::{Digits, is_float},
     parse_float,
     scan::{LONG_RUN, any_long_word},
@@ -30,11 +31,19 @@ const MAX_DEPTH: u8 = 128;
 /// `serde_json::Value`.
 #[inline]
 pub fn from_json<'de, T: Deserialize<'de>>(text: &'de str) -> Result<T, Error> {
-    if !any_long_word(text, needs_care) {
+    if !HAS_ARBITRARY_PRECISION && !any_long_word(text, needs_care) {
         return serde_json::from_str(text);
     }
     serde_json::from_str::<IgnoredAny>(text)?;
     with_long_numbers(|numbers| T::deserialize(Json::new(text, numbers)))
+}
+
+/// Reads back what `serde_json` has written.
+pub(crate) fn from_own_json<'de, T: Deserialize<'de>>(json: &'de [u8]) -> Result<T, Error> {
+    match str::from_utf8(json) {
+        Ok(text) if HAS_ARBITRARY_PRECISION => from_json(text),
+        _ => serde_json::from_slice(json),
+    }
 }
 
 fn needs_care(word: &str) -> bool {
@@ -93,8 +102,12 @@ impl<'de, 'n> Json<'de, 'n> {
         if is_decimal::<V>() {
             return visit_text(visitor, self.text);
         }
-        if is_integer(self.text) || is_float(self.text) {
+        if (is_integer(self.text) && self.text != "-0") || keeps_digits::<V>() {
             return self.parser().deserialize_any(visitor);
+        }
+        // Under `arbitrary_precision`, `deserialize_any` would pass a float as a map.
+        if is_float(self.text) {
+            return self.parser().deserialize_f64(visitor);
         }
         if (&visitor as &dyn Expected).to_string() == "any valid JSON value" {
             return Err(Error::custom(format_args!(
@@ -103,7 +116,7 @@ impl<'de, 'n> Json<'de, 'n> {
                 self.text
             )));
         }
-        if self.numbers.next_is_text() { visitor.visit_str(self.text) } else { self.parser().deserialize_any(visitor) }
+        if self.numbers.next_is_text() { visitor.visit_str(self.text) } else { self.parser().deserialize_f64(visitor) }
     }
 }
 

@@ -8,6 +8,7 @@ mod attempts;
 pub mod document;
 mod fixed;
 mod json;
+mod json_number;
 mod number;
 mod plain;
 mod scan;
@@ -22,8 +23,13 @@ pub use self::{
     attempts::{LongNumbers, with_long_numbers},
     fixed::has_fixed_fields,
     json::{Json, from_json},
+    json_number::JsonNumber,
     number::{is_decimal, is_rounded_float, parse_float, visit_text},
     plain::{PlainDecimal, PlainTime},
     shape::Shape,
     shared_text::SharedText,
+};
+pub(crate) use self::{
+    json::from_own_json,
+    json_number::{HAS_ARBITRARY_PRECISION, NUMBER_TOKEN},
 };

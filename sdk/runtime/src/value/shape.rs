@@ -8,6 +8,8 @@ use serde::{
 };
 use serde_json::{Error, Value};
 
+use super::JsonNumber;
+
 /// The kinds of value that a field has had.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -36,7 +38,11 @@ pub enum Shape {
 impl Shape {
     /// The shape of one value.
     pub fn of<T: Serialize + ?Sized>(value: &T) -> Self {
-        value.serialize(Probe).unwrap_or(Self::Other)
+        match JsonNumber::of(value) {
+            Some(JsonNumber::Unsigned(_) | JsonNumber::Signed(_)) => Self::Integer,
+            Some(_) => Self::Float,
+            None => value.serialize(Probe).unwrap_or(Self::Other),
+        }
     }
 
     /// Widens this shape to cover `other`. If their kinds conflict, this one stays.

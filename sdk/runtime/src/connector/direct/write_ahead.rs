@@ -39,9 +39,15 @@ impl<R> Clone for WriteAhead<R> {
 fn encode<R: Serialize + DeserializeOwned>(record: &R, frame: &mut Vec<u8>) -> Result<(), SinkError> {
     let start = frame.len();
     json_line(record, frame).map_err(SinkError::invalid_record)?;
-    serde_json::from_slice::<R>(frame.get(start..).unwrap_or_default())
+    crate::value::from_own_json::<R>(frame.get(start..).unwrap_or_default())
         .map(drop)
         .map_err(|error| SinkError::invalid_record(format!("the record cannot be read back from its JSON: {error}")))
+}
+
+fn decode<R: DeserializeOwned>(frame: &[u8]) -> serde_json::Result<Vec<R>> {
+    // A `RawValue` may span lines.
+    let records = serde_json::Deserializer::from_slice(frame).into_iter::<&serde_json::value::RawValue>();
+    records.map(|record| crate::value::from_own_json(record?.get().as_bytes())).collect()
 }
 
 impl<R> WriteAhead<R> {
@@ -49,7 +55,7 @@ impl<R> WriteAhead<R> {
     where
         R: Serialize + DeserializeOwned,
     {
-        Self { spool, encode, decode: |frame| serde_json::Deserializer::from_slice(frame).into_iter().collect() }
+        Self { spool, encode, decode }
     }
 
     pub(super) fn begin(&self, txn: &TxnContext) -> Spooling<R> {

@@ -8,7 +8,7 @@ use super::{AnyBlockFormat, Batch, BatchSize, Erased, Position, PositionDecoder,
 use crate::{
     connector::{
         BlockRead, DeadLetter, LagProbe, LineSample, OwnFiles, PartitionRun, Read, Relocate, Relocation, Replay,
-        Source, SourceCapabilities, SourceProgress,
+        Source, SourceCapabilities, SourceProgress, relocation::Immovable,
     },
     error::Cause,
 };
@@ -76,6 +76,12 @@ pub(crate) trait DynSource: Send {
 }
 
 impl dyn DynSource + '_ {
+    /// Whether the source has the default `relocate`, which can only return to the start.
+    pub(crate) async fn lacks_relocate(&mut self) -> bool {
+        let moved = self.relocate(&Relocate::At(String::new()), None).await;
+        moved.is_err_and(|error| error.attached::<Immovable>().is_some())
+    }
+
     /// Gives the source the sample that was stored with a position.
     pub(crate) fn restore_sample(&mut self, stored: Option<&LineSample>) {
         if let Some(sample) = self.line_sample() {

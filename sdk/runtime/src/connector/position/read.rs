@@ -11,22 +11,24 @@ use serde::{
 };
 
 use super::tag::{self, CodecError};
+use crate::value::{HAS_ARBITRARY_PRECISION, JsonNumber, NUMBER_TOKEN};
 
 /// How deep values may lie in each other.
 const MAX_DEPTH: u32 = 100;
 
 /// The value that all of the bytes are.
 pub(super) fn whole<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
-    whole_with(bytes, PhantomData)
+    Reader::new(bytes).finish(PhantomData)
 }
 
+/// For comparisons: a number has the same form with and without serde_json's `arbitrary_precision`.
 pub(super) fn whole_with<'de, S: DeserializeSeed<'de>>(bytes: &'de [u8], seed: S) -> Result<S::Value, CodecError> {
-    Reader { bytes, depth: 0, rejects_renames: false }.finish(seed)
+    Reader { is_compared: true, ..Reader::new(bytes) }.finish(seed)
 }
 
 /// Like [`whole`], but fails if a struct both ignores a stored field and expects one that is not stored.
 pub(super) fn whole_without_renames<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
-    Reader { bytes, depth: 0, rejects_renames: true }.finish(PhantomData)
+    Reader { rejects_renames: true, ..Reader::new(bytes) }.finish(PhantomData)
 }
 
 fn error(what: impl Into<String>) -> CodecError {
@@ -37,9 +39,28 @@ struct Reader<'de> {
     bytes: &'de [u8],
     depth: u32,
     rejects_renames: bool,
+    is_compared: bool,
 }
 
 impl<'de> Reader<'de> {
+    const fn new(bytes: &'de [u8]) -> Self {
+        Self { bytes, depth: 0, rejects_renames: false, is_compared: false }
+    }
+
+    /// Takes the rest of a map if it is a number that was stored under `arbitrary_precision`, and serde_json cannot read that.
+    fn json_number(&mut self) -> Result<Option<JsonNumber>, CodecError> {
+        let key = self.bytes.strip_prefix(&[tag::TEXT, NUMBER_TOKEN.len() as u8]);
+        let value = key.and_then(|key| key.strip_prefix(NUMBER_TOKEN.as_bytes())?.strip_prefix(&[tag::TEXT]));
+        let Some(value) = value.filter(|_| self.is_compared || !HAS_ARBITRARY_PRECISION) else { return Ok(None) };
+        self.bytes = value;
+        match self.elements(|elements| elements.reader.text().map(JsonNumber::parse))? {
+            JsonNumber::Long(digits) if !self.is_compared => Err(error(format!(
+                "the number {digits:.100} needs serde_json's feature arbitrary_precision; enable it again"
+            ))),
+            number => Ok(Some(number)),
+        }
+    }
+
     fn finish<S: DeserializeSeed<'de>>(mut self, seed: S) -> Result<S::Value, CodecError> {
         let value = seed.deserialize(&mut self)?;
         if self.bytes.is_empty() { Ok(value) } else { Err(error("more bytes follow")) }
@@ -149,7 +170,10 @@ impl<'de> Deserializer<'de> for &mut Reader<'de> {
             tag::NONE => visitor.visit_none(),
             tag::SOME => self.within(|reader| visitor.visit_some(reader)),
             tag::SEQUENCE => self.elements(|elements| visitor.visit_seq(elements)),
-            tag::MAP => self.elements(|elements| visitor.visit_map(elements)),
+            tag::MAP => match self.json_number()? {
+                Some(number) => number.visit(visitor),
+                None => self.elements(|elements| visitor.visit_map(elements)),
+            },
             other => Err(error(format!("tag {other} is unknown"))),
         }
     }

@@ -38,7 +38,8 @@ pub(super) fn other_targets(fact: &str) -> String {
 
 pub(super) fn explain(error: &JobError, facts: &Facts) -> Message {
     let message = stop_of(error).map(|stop| of_stop(error, stop, facts)).or_else(|| with_commands(error));
-    message.unwrap_or_else(|| Message::new(plain(error), []))
+    let message = message.unwrap_or_else(|| Message::new(plain(error), []));
+    if facts.lacks_relocate { message.without_moves() } else { message }
 }
 
 fn of_stop(error: &JobError, stop: Stop, facts: &Facts) -> Message {
@@ -98,7 +99,8 @@ fn of_conflict(conflict: Conflict) -> Vec<Line> {
             Line::Plain("If the job wrote that output, restore its state too. If it was renamed, change the name back"),
             Line::Commands(
                 "If that state is lost, give the seek command the position of the first missing record".into(),
-            ),
+            )
+            .moving(),
             Line::command("If it is a new job", "seek --to start"),
             Line::Plain("A new job can also call .first_start(true) for one run"),
         ],
@@ -145,7 +147,7 @@ fn with_commands(error: &JobError) -> Option<Message> {
             let purpose = "To give the job another kind of source";
             let remedies = [
                 Line::command(purpose, "seek --to start"),
-                Line::command("To skip its present input", "seek --to end"),
+                Line::command("To skip its present input", "seek --to end").moving(),
             ];
             Message::new(error.to_string(), remedies.into_iter().chain([Line::DeleteAll]))
         }
@@ -162,7 +164,7 @@ fn of_source(text: String, cause: &Cause) -> Option<Message> {
     let remedy = match cause.remedy() {
         Some(remedy) => Line::Commands(remedy.to_owned()),
         None if cause.is_lost() => {
-            Line::command("No command gives exact output. To continue without the lost input", "accept")
+            Line::command("No command gives exact output. To continue without the lost input", "accept").moving()
         }
         None if cause.input().is_some() => Line::command("To pass this input", "skip"),
         None => return None,

@@ -9,7 +9,7 @@ use super::runner::Runner;
 use crate::{
     connector::TwoPhaseSink,
     error::Cause,
-    job::{ChannelSource, DeadLetter, JobError, MemorySource, Source},
+    job::{ChannelSource, DeadLetter, JobError, MemorySource, Source, fingerprint},
 };
 
 /// The role of a sink in its job.
@@ -87,6 +87,12 @@ pub trait JobSource: Send + Sized + 'static {
     /// The dead letter of a rejected record, with its original content.
     fn dead_letter(record: &RecordOf<Self>, reason: String) -> DeadLetter;
 
+    /// Recognizes a record when it is read again. `None` if the source verifies its input itself.
+    #[doc(hidden)]
+    fn fingerprint(record: &RecordOf<Self>) -> Option<u64> {
+        Some(fingerprint::of_text(&Self::dead_letter(record, String::new()).content))
+    }
+
     /// Runs the job, usually as `job.run(self).await`. A partitioned source calls [`Runner::run_split`] instead.
     ///
     /// # Errors
@@ -106,6 +112,9 @@ pub trait JobSource: Send + Sized + 'static {
 /// Adapts any [`Source`] to the builder. Dead letters contain its records in `Debug` format.
 ///
 /// The position of a letter is the one after its record, or after its batch.
+///
+/// For a dead letter or a retry, the job reads records again and compares their `Debug` text. If they can differ, as with a
+/// field for the time of reading, implement [`Source::copy_record`].
 #[derive(Debug, Clone)]
 pub struct CustomSource<S>(S);
 
@@ -118,7 +127,7 @@ impl<S: Source> CustomSource<S> {
 
 /// Implements [`JobSource`] for a source whose records are always readable.
 macro_rules! plain_records {
-    (<$($parameter:ident),*> $outer:ty => $source:ty $(, $field:tt)?) => {
+    (<$($parameter:ident),*> $outer:ty => $source:ty, $is_compared:literal $(, $field:tt)?) => {
         #[async_trait]
         impl<$($parameter),*> JobSource for $outer
         where
@@ -140,6 +149,10 @@ macro_rules! plain_records {
                 DeadLetter::new("", format!("{record:?}"), reason)
             }
 
+            fn fingerprint(record: &Self::Value) -> Option<u64> {
+                $is_compared.then(|| fingerprint::of_debug(record))
+            }
+
             async fn run(self, job: Runner<$source>) -> Result<(), JobError> {
                 job.run(self$(.$field)?).await
             }
@@ -147,6 +160,6 @@ macro_rules! plain_records {
     };
 }
 
-plain_records!(<S> CustomSource<S> => S, 0);
-plain_records!(<R> MemorySource<R> => MemorySource<R>);
-plain_records!(<R, P> ChannelSource<R, P> => ChannelSource<R, P>);
+plain_records!(<S> CustomSource<S> => S, true, 0);
+plain_records!(<R> MemorySource<R> => MemorySource<R>, false);
+plain_records!(<R, P> ChannelSource<R, P> => ChannelSource<R, P>, false);

@@ -23,7 +23,7 @@ use crate::{
     job::{JobError, state::CommittedState},
 };
 
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Verifying a large input can take long. The advice then rests on the facts found so far.
 const TIMEOUT: Duration = Duration::from_secs(60);
 

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use ratified_protocol::{ClientName, Escaped};
 
 const NEEDS_COMMANDS: &str = "Other remedies need the job's commands: call run_cli() instead of run()";
+const IMPLEMENT_RELOCATE: &str = "To continue from another position than the start, implement Source::relocate for this source, and run the job again";
 const USAGE: &str = "Append the command to the job's command line";
 
 /// What the user of a program can do.
@@ -25,6 +26,8 @@ pub(super) enum Line {
     Command(String, &'static str),
     /// A sentence about commands.
     Commands(String),
+    /// A remedy that needs `Source::relocate`.
+    Move(Box<Line>),
     /// A remedy at a shared coordinator.
     Shared(&'static str),
     /// For a program without commands.
@@ -36,6 +39,11 @@ impl Line {
         Self::Command(format!("{purpose},"), command)
     }
 
+    /// Marks a remedy that needs `Source::relocate`.
+    pub(super) fn moving(self) -> Self {
+        Self::Move(Box::new(self))
+    }
+
     /// The text for a program with commands.
     pub(super) fn text(&self, job: Option<&ClientName>) -> String {
         match (self, job) {
@@ -43,12 +51,13 @@ impl Line {
             (Self::Command(purpose, command), None) => format!("{purpose} use `{command}`"),
             (Self::Command(purpose, command), Some(job)) => format!("{purpose} use `{command} --job {job}`"),
             (Self::Commands(text), _) => text.clone(),
+            (Self::Move(line), _) => line.text(job),
             (Self::DeleteAll, _) => String::new(),
         }
     }
 
     fn names_commands(&self) -> bool {
-        matches!(self, Self::Command(..) | Self::Commands(_))
+        matches!(self, Self::Command(..) | Self::Commands(_) | Self::Move(_))
     }
 
     pub(super) fn shown(&self, usage: &Usage) -> Option<String> {
@@ -74,6 +83,19 @@ pub(super) struct Message {
 impl Message {
     pub(super) fn new(cause: impl Into<String>, remedies: impl IntoIterator<Item = Line>) -> Self {
         Self { cause: cause.into(), remedies: remedies.into_iter().collect() }
+    }
+
+    pub(super) fn needs_relocate(&self) -> bool {
+        self.remedies.iter().any(|line| matches!(line, Line::Move(_)))
+    }
+
+    /// For a source that can only return to its start.
+    pub(super) fn without_moves(mut self) -> Self {
+        if self.needs_relocate() {
+            self.remedies.retain(|line| !matches!(line, Line::Move(_)));
+            self.remedies.push(Line::Plain(IMPLEMENT_RELOCATE));
+        }
+        self
     }
 
     /// The cause may quote a record, so it is escaped.

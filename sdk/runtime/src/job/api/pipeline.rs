@@ -52,7 +52,9 @@ impl NamedJob {
 /// For a retry, the job reads the input again and passes it through the earlier steps. It also repeats the call for the input's
 /// other `flat_map` outputs. `parse` needs none of this, because it only borrows its input.
 ///
-/// * If the source cannot repeat an input, as with a `channel`, the job stops. Retry in `parse`, or inside the function.
+/// * After [`Cause::rate_limited`], the job starts no call until that time has passed.
+/// * If a second read returns other records, the job restarts from its last commit.
+/// * A `channel` must [keep copies](crate::job::ChannelSource::keep_copies). Otherwise the job stops.
 /// * If a `stateful` step itself fails temporarily, the job restarts from its last commit. If that recurs, it starts with small
 ///   checkpoints, so that it still makes progress.
 /// * If a `stateful` step precedes the failing one, the first failure restarts the job. From then on, the job copies the state

@@ -50,6 +50,8 @@ pub(super) struct Facts {
     pub(super) is_stateful: bool,
     /// The program says where to start, so the oldest input may not belong to the job.
     pub(super) has_stated_start: bool,
+    /// The source can only return to its start. It is checked only if a remedy depends on it.
+    pub(super) lacks_relocate: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -228,9 +230,11 @@ impl Advice {
             if self.has_stated_start && matches!(remedy, Remedy::Restart | Remedy::Reload) {
                 return Line::Commands(format!(
                     "{purpose},{first} give the seek command the position or time at which the job first started"
-                ));
+                ))
+                .moving();
             }
-            Line::Command(format!("{purpose},{first}"), command)
+            let line = Line::Command(format!("{purpose},{first}"), command);
+            if matches!(remedy, Remedy::Next | Remedy::End) { line.moving() } else { line }
         });
         caveat.chain(remedies).collect()
     }

@@ -3,11 +3,15 @@
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, atomic::AtomicBool};
 
 use ratified_protocol::ClientName;
-use tokio::{sync::OnceCell, time::Instant};
+use tokio::{
+    sync::OnceCell,
+    time::{Instant, timeout},
+};
 
 use super::{
+    advice::explain,
     commands::{Request, check_redriven, redrive_client},
-    diagnosis::stop_of,
+    diagnosis::{REQUEST_TIMEOUT, stop_of},
     launch::Context,
     message::{Line, Usage},
     named::{DynJobSource, DynSteps, SourceType},
@@ -72,7 +76,7 @@ pub(super) struct Splits {
     siblings: Siblings,
     pub(super) witness: OnceLock<Arc<Witness>>,
     /// The facts about the stop that was diagnosed last.
-    facts: Mutex<Option<(Stop, Facts)>>,
+    facts: Mutex<Option<(Option<Stop>, Facts)>>,
     redriven_check: Arc<OnceCell<()>>,
     progress_line: Option<Arc<ProgressLine>>,
 }
@@ -151,18 +155,21 @@ impl Splits {
         &self,
         error: JobError,
         client: &ClientName,
-        source: Option<&mut dyn DynSource>,
+        mut source: Option<&mut dyn DynSource>,
     ) -> JobError {
-        if let Some(stop) = stop_of(&error) {
-            let facts = boxed(self.diagnose(&error, client, source)).await;
-            *self.facts.lock().unwrap_or_else(PoisonError::into_inner) = Some((stop, facts));
+        let mut facts = boxed(self.diagnose(&error, client, source.as_deref_mut().map(|source| source as _))).await;
+        if let Some(source) = source.filter(|_| explain(&error, &facts).needs_relocate()) {
+            facts.lacks_relocate = timeout(REQUEST_TIMEOUT, source.lacks_relocate()).await.unwrap_or(false);
+        }
+        if stop_of(&error).is_some() || facts.lacks_relocate {
+            *self.facts.lock().unwrap_or_else(PoisonError::into_inner) = Some((stop_of(&error), facts));
         }
         error
     }
 
     async fn explain(&self, error: JobError) -> RunError {
         let known = self.facts.lock().unwrap_or_else(PoisonError::into_inner).take();
-        let facts = match known.filter(|(stop, _)| Some(*stop) == stop_of(&error)) {
+        let facts = match known.filter(|(stop, _)| *stop == stop_of(&error)) {
             Some((_, facts)) => facts,
             None => boxed(self.diagnose(&error, &self.name, None)).await,
         };

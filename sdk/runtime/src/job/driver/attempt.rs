@@ -6,7 +6,7 @@ use ratified_protocol::ClientName;
 use tokio::{sync::watch, time::Instant};
 
 use super::{
-    Driver, cadence::Cadence, checkpoint::Checkpointer, feed::Feed, history::History, outage::Reopener,
+    Driver, cadence::Cadence, checkpoint::Checkpointer, feed::Feed, history::History, outage::Reopener, pace::ReadSize,
     write_limit::WriteLimit,
 };
 use crate::{
@@ -47,6 +47,7 @@ pub(in crate::job) struct Attempt<'d> {
     /// Set if the sink has a write time. Each checkpoint is then collected whole.
     pub(super) write_limit: Option<WriteLimit>,
     pub(super) timers: Vec<Period>,
+    read_size: ReadSize,
     published: &'d watch::Sender<Option<Position>>,
     witness: Option<&'d Witness>,
     sink_work: Arc<SinkWork>,
@@ -60,7 +61,7 @@ pub(in crate::job) struct Attempt<'d> {
 impl<'d> Attempt<'d> {
     pub(super) async fn resume(driver: &'d mut Driver, mut runtime: DynJobSink) -> Result<Self, JobError> {
         let Driver { client, sink, reporter, stop, starts_slowly, config, retry, .. } = driver;
-        let Driver { source: shared, transformation, history, published, witness, .. } = driver;
+        let Driver { source: shared, transformation, history, published, witness, read_size, .. } = driver;
         let start = config.rehearsal().and_then(|rehearsal| rehearsal.start.as_deref());
         let stored = Checkpoint::of_commit(start.or(runtime.position()))?;
         let decode_position = shared.lock().await.position_decoder();
@@ -111,6 +112,7 @@ impl<'d> Attempt<'d> {
             max_inputs,
             write_limit: config.write_time().map(WriteLimit::new),
             timers,
+            read_size: read_size.clone(),
             published,
             witness: witness.as_deref(),
             stop: stop.clone(),
@@ -150,6 +152,10 @@ impl<'d> Attempt<'d> {
             && cause.is_temporary()
             && self.is_supervised
         {
+            if self.rejects.source.is_read_once && boxed(self.checkpoints.sink().flush_commits()).await.is_ok() {
+                // Only this attempt can tell a channel's senders what has become of its commits.
+                boxed(self.acknowledge()).await?;
+            }
             boxed(self.checkpoints.note_failing_input(cause)).await;
         }
         let ended = result?;
@@ -275,7 +281,9 @@ impl<'d> Attempt<'d> {
                 // Encoded blocks can be neither collected nor cut to another size.
                 let format =
                     self.checkpoints.sink().sink().block_format().filter(|_| self.config.reads_ahead && !self.collects);
-                Ok(closed.insert(Feed::start(&self.rejects, history, self.config, format, self.stop.clone())?))
+                let feed =
+                    Feed::start(&self.rejects, history, self.config, format, self.read_size.clone(), self.stop.clone());
+                Ok(closed.insert(feed?))
             }
         }
     }
@@ -293,6 +301,7 @@ impl<'d> Attempt<'d> {
     /// Returns to the last commit, to read a rejected checkpoint whose outputs were not kept or to change the size of records.
     async fn rewind(&mut self) -> Result<(), JobError> {
         self.close_feed().await;
+        self.read_size.reset();
         self.checkpoints.sink().discard().await?;
         self.rejects.rewind(self.checkpoints.open).await?;
         self.checkpoints.rewind().await?;

@@ -10,7 +10,7 @@ use tokio::{sync::OwnedMutexGuard, time::Instant};
 use super::{
     blocks::BlockReads,
     history::History,
-    pace::Pace,
+    pace::{Pace, ReadSize},
     read::Reader,
     worker::{Producer, Stage, Worker},
 };
@@ -94,14 +94,19 @@ impl Feed {
         history: Shared<History>,
         config: &JobConfig,
         block_format: Option<AnyBlockFormat>,
+        read_size: ReadSize,
         stop: StopHandle,
     ) -> Result<Self, JobError> {
         let (step, inputs, gate) = (rejects.traits.step, rejects.inputs.fork(), Shared::default());
-        let pace = Arc::new(Pace::new(config, step.concurrency, rejects.is_batched()));
+        let pace = Pace::new(config, step.concurrency, rejects.is_batched());
+        // The last read may have counted single rows instead of batches.
+        let pace = Arc::new(pace.starting_at(if rejects.source.splits_records { 0 } else { read_size.get() }));
         pace.set_needs_copies(rejects.needs_copies());
         pace.set_takes_blocks(rejects.takes_blocks());
         let mut reader = Reader::new(inputs.source.clone(), config.clone(), pace.clone(), stop.clone());
         reader.base = inputs.ordinal(0);
+        reader.read_size = read_size;
+        reader.takes_fingerprints = !rejects.source.is_read_once;
         reader.counts_partitions = rejects.traits.has_handler;
         reader.poll_interval = rejects.source.poll_interval;
         reader.blocks = block_format.map(BlockReads::new);

@@ -53,7 +53,7 @@ use ratified_protocol::ClientName;
 use tokio::sync::{Mutex, watch};
 
 pub(super) use self::attempt::Attempt;
-use self::history::History;
+use self::{history::History, pace::ReadSize};
 use super::{
     JobError, LagProbe, RetryPolicy, StopHandle,
     batch::{Shared, SharedSource},
@@ -74,6 +74,7 @@ pub(super) struct Driver {
     pub(super) stop: StopHandle,
     /// The next attempt starts with a checkpoint of one input, and doubles their size.
     pub(super) starts_slowly: bool,
+    pub(super) read_size: ReadSize,
     pub(super) earlier_destination: Option<EarlierDestination>,
     pub(super) witness: Option<Arc<Witness>>,
     /// Set for a named job that has no other splits.
@@ -110,6 +111,7 @@ impl Driver {
             reporter,
             stop,
             starts_slowly: false,
+            read_size: ReadSize::default(),
             earlier_destination: None,
             witness: None,
             is_whole_job: false,

@@ -1,7 +1,10 @@
 //! Chooses the size of each read, so that batches are bounded in bytes and in processing time.
 
 use std::{
-    sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
@@ -18,6 +21,28 @@ const CALLS_PER_SLOT: usize = 4;
 /// The batch size while the sink rejects records. The batch of each rejected input is read twice.
 const REJECTING_RECORDS: usize = 256;
 
+/// The size of a job's last read. It outlives an attempt, so that a source which fails often still reaches full reads.
+#[derive(Debug, Clone, Default)]
+pub(in crate::job) struct ReadSize(Arc<AtomicUsize>);
+
+impl ReadSize {
+    pub(super) fn get(&self) -> usize {
+        self.0.load(Relaxed)
+    }
+
+    pub(super) fn set(&self, records: usize) {
+        self.0.store(records, Relaxed);
+    }
+
+    pub(in crate::job) fn reset(&self) {
+        self.set(0);
+    }
+
+    pub(in crate::job) fn halve(&self) {
+        self.set(self.get() / 2);
+    }
+}
+
 /// Each stage stores how many inputs would have filled its last batch.
 #[derive(Debug)]
 pub(super) struct Pace {
@@ -26,6 +51,8 @@ pub(super) struct Pace {
     max_bytes: usize,
     /// The inputs that keep an async transform busy; 1 for any other.
     min_records: usize,
+    /// The size from which reads start to double.
+    first_read: usize,
     by_input_bytes: AtomicUsize,
     by_output_bytes: AtomicUsize,
     by_time: AtomicUsize,
@@ -49,6 +76,7 @@ impl Pace {
             max_records,
             max_bytes: if is_batched { BATCH_BYTES.max(cpu::threads() * BYTES_PER_CORE) } else { BATCH_BYTES },
             min_records,
+            first_read: 0,
             by_input_bytes,
             by_output_bytes,
             by_time,
@@ -57,6 +85,11 @@ impl Pace {
             needs_copies: true.into(),
             takes_blocks: false.into(),
         }
+    }
+
+    pub(super) const fn starting_at(mut self, records: usize) -> Self {
+        self.first_read = records;
+        self
     }
 
     pub(super) fn set_rejecting(&self, is_rejecting: bool) {
@@ -91,7 +124,8 @@ impl Pace {
         let by_bytes = self.by_input_bytes.load(Relaxed).min(self.by_output_bytes.load(Relaxed));
         let by_rejections = if self.is_rejecting.load(Relaxed) { REJECTING_RECORDS } else { usize::MAX };
         let by_time = self.by_time.load(Relaxed).min(self.by_sink.load(Relaxed));
-        let wanted = read.min(by_rejections).min(by_time).min(by_bytes).max(self.min_records);
+        let doubled = read.saturating_add(self.first_read);
+        let wanted = doubled.min(by_rejections).min(by_time).min(by_bytes).max(self.min_records);
         // The first reads add up to one full batch, which keeps checkpoints at round numbers.
         wanted.min(if read < self.max_records { self.max_records - read } else { self.max_records })
     }

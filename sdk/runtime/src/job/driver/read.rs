@@ -6,7 +6,7 @@ use tokio::time::Instant;
 
 use super::{
     blocks::{BATCHES_PER_READ, BlockReads},
-    pace::Pace,
+    pace::{Pace, ReadSize},
     worker::Producer,
 };
 use crate::{
@@ -16,6 +16,7 @@ use crate::{
         JobError, StopHandle,
         batch::{Mark, ReadInfo, SharedSource},
         config::JobConfig,
+        fingerprint::Fingerprints,
     },
 };
 
@@ -43,13 +44,17 @@ pub(super) struct Reader {
     records_read: usize,
     /// The inputs of the attempt before this reader's first.
     pub(super) base: u64,
+    pub(super) read_size: ReadSize,
     pub(super) counts_partitions: bool,
+    /// Whether the source may be read a second time.
+    pub(super) takes_fingerprints: bool,
     pub(super) poll_interval: Option<Duration>,
     /// Set if the sink has a block format.
     pub(super) blocks: Option<BlockReads>,
     has_ended: bool,
-    /// Set while reads find nothing.
+    /// Set while reads find nothing, or are rate limited.
     idle: Option<Idle>,
+    rate_limits: u64,
     /// The result that ended a combined batch.
     deferred: Option<Result<Option<Inputs>, JobError>>,
 }
@@ -63,11 +68,14 @@ impl Reader {
             stop,
             records_read: 0,
             base: 0,
+            read_size: ReadSize::default(),
             counts_partitions: false,
+            takes_fingerprints: false,
             poll_interval: None,
             blocks: None,
             has_ended: false,
             idle: None,
+            rate_limits: 0,
             deferred: None,
         }
     }
@@ -90,6 +98,15 @@ impl Reader {
         Idle { since, next_read: read_at + pause.min(LONGEST_PAUSE) }
     }
 
+    fn rate_limited(&mut self, now: Instant, wait: Duration) -> Idle {
+        self.rate_limits += 1;
+        metrics::counter!("ratified_sdk_retries_total", "call" => "source").increment(1);
+        if self.rate_limits.is_power_of_two() {
+            tracing::warn!(client = %self.config.client, times = self.rate_limits, "the source is rate limited; waiting {wait:.1?}");
+        }
+        Idle { since: now, next_read: now + wait }
+    }
+
     /// `None` if a stop has interrupted the read. Its records were never part of a checkpoint.
     async fn read_until_stopped(&mut self) -> Result<Option<Inputs>, JobError> {
         let stop = self.stop.clone();
@@ -107,6 +124,7 @@ impl Reader {
 
     async fn read(&mut self) -> Result<Inputs, JobError> {
         let requested = self.pace.next_read(self.records_read).min(self.max_read());
+        self.read_size.set(requested);
         let mut source = self.source.lock().await;
         let bytes_before = source.progress().bytes_read.unwrap_or(0);
         // A source that fails more often than checkpoints are due would otherwise never get anywhere.
@@ -117,6 +135,8 @@ impl Reader {
             Some(format) => source.read_blocks(self.block_records(requested), format).await,
             None => source.read(requested).await.map(|read| (read, None)),
         };
+        let rate_limit = read.as_ref().err().and_then(Cause::retry_after);
+        let read = if rate_limit.is_some() { Ok((DynRead::Records(Batch::default()), None)) } else { read };
         let (read, encoded) = read.map_err(keep_progress).map_err(JobError::Source)?;
         let (records, is_idle, is_last) = match read {
             DynRead::Records(records) => (records, false, false),
@@ -134,12 +154,11 @@ impl Reader {
             source.measure(&records)
         };
         let memory = memory.unwrap_or(0);
-        let copies = if self.pace.needs_copies() && !is_encoded {
-            source.copy_records(&records, 0..count)
-        } else {
-            Batch::default()
-        };
+        let is_needed_again = self.pace.needs_copies() && !is_encoded;
+        let copies = if is_needed_again { source.copy_records(&records, 0..count) } else { Batch::default() };
         drop(source);
+        let may_reread = is_needed_again && self.takes_fingerprints && copies.is_empty();
+        let fingerprints = Fingerprints::new(&records, self.config.fingerprint.filter(|_| may_reread));
         let counted =
             end.progress.bytes_read.and_then(|after| usize::try_from(after.saturating_sub(bytes_before)).ok());
         let bytes = counted.unwrap_or(memory);
@@ -149,7 +168,10 @@ impl Reader {
         self.pace.read(count, bytes.max(memory) + records.shallow_bytes());
         (self.records_read, self.has_ended) = (self.records_read.saturating_add(count), is_last);
         let read_at = Instant::now();
-        self.idle = is_idle.then(|| self.idle_at(read_at));
+        self.idle = match rate_limit {
+            Some(wait) => Some(self.rate_limited(read_at, wait)),
+            None => is_idle.then(|| self.idle_at(read_at)),
+        };
         let letters = Vec::new();
         let info = ReadInfo {
             read_at,
@@ -160,6 +182,7 @@ impl Reader {
             memory,
             batches,
             copies,
+            fingerprints,
             letters,
             runs,
             end,
@@ -191,6 +214,7 @@ impl Producer for Reader {
                 Ok(Some((more, more_records))) if more.count > 0 && more.end.is_boundary == info.end.is_boundary => {
                     info.batches.extend(more.batches.iter().map(|index| index + records.len()));
                     info.memory += more.memory;
+                    info.fingerprints.append(records.len(), &more.fingerprints);
                     records.append(more_records);
                     info.copies.append(more.copies);
                     info.runs.extend(more.runs);

@@ -2,7 +2,7 @@
 //! copies or by seeking back.
 //!
 //! A dead letter, a retry and an error message each need an input a second time. After seeking back, the job checks that the
-//! batch ends at the same position. A source that can neither seek nor copy gets its letters prepared in advance.
+//! batch has the same records and the same end. A source that can neither seek nor copy gets its letters prepared in advance.
 
 use std::{any::Any, ops::Range, sync::Arc, time::Duration};
 
@@ -17,6 +17,7 @@ use crate::{
     job::{
         api::reason,
         batch::{ReadInfo, SharedSource},
+        fingerprint::Fingerprints,
     },
 };
 
@@ -37,6 +38,7 @@ struct Span {
     /// The `max_records` of the first read.
     requested: usize,
     end: Position,
+    fingerprints: Fingerprints,
     /// A second read has ended at the same position.
     is_verified: bool,
 }
@@ -168,7 +170,8 @@ impl Inputs {
     pub(in crate::job) fn push(&mut self, read: &mut ReadInfo, keeps_copies: bool) {
         let first = self.count();
         let (inputs, end) = (first..first + read.count, read.end.position.clone());
-        self.batches.push(Span { inputs, requested: read.requested, end, is_verified: false });
+        let fingerprints = read.fingerprints.clone();
+        self.batches.push(Span { inputs, requested: read.requested, end, fingerprints, is_verified: false });
         let size = |letter: &DeadLetter| size_of::<DeadLetter>() + letter.position.len() + letter.content.len();
         self.copied_bytes += read.letters.iter().map(size).sum::<usize>();
         self.letters.append(&mut read.letters);
@@ -315,7 +318,8 @@ impl Inputs {
                 return Err(differs());
             }
         }
-        Ok((records, position))
+        let is_same = batch.fingerprints.matches(inputs.start - batch.inputs.start, &records);
+        if is_same { Ok((records, position)) } else { Err(differs()) }
     }
 
     async fn ends_as_before(&mut self, batch: &Span, records: &mut Batch, min_read: usize) -> Result<bool, Cause> {
@@ -341,5 +345,7 @@ fn within_batch(index: usize, count: usize, end: &str) -> String {
 }
 
 fn differs() -> Cause {
-    Cause::new("it returned different records from the same position")
+    Cause::new(
+        "it returned different records from the same position; implement Source::copy_record, or use PagedSource",
+    )
 }

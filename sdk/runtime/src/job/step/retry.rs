@@ -6,7 +6,7 @@
 //! If an earlier step is stateful, the whole batch is repeated from a snapshot of the state. The result counts only if it leads
 //! to the same state. Snapshots start after the first such retry, which costs one restart.
 
-use std::time::Duration;
+use std::{cmp::Reverse, time::Duration};
 
 use async_trait::async_trait;
 
@@ -17,6 +17,8 @@ const DELAYS: RetryDelays = RetryDelays { first: Duration::from_millis(10), long
 /// About five seconds. A longer outage ends the attempt, and is left to the supervisor.
 const MAX_RETRIES_WITHOUT_PROGRESS: u32 = 11;
 const MAX_CONSECUTIVE_FAILURES: u32 = 8;
+/// A stop waits for the batch, so a longer rate limit is left to the supervisor too.
+const MAX_RATE_LIMIT: Duration = Duration::from_secs(20);
 
 /// Ascending indexes in a batch, and those inputs. `None` if they cannot be obtained again.
 pub(super) type Refetched<I> = Option<(Vec<usize>, Vec<I>)>;
@@ -56,7 +58,7 @@ impl Breaker {
         match &result {
             Err(cause) if cause.is_temporary() => {
                 self.failures += 1;
-                if self.failures >= MAX_CONSECUTIVE_FAILURES {
+                if self.failures >= MAX_CONSECUTIVE_FAILURES || cause.retry_after().is_some() {
                     self.tripped_by = Some(cause.clone());
                 }
             }
@@ -74,7 +76,8 @@ pub(super) struct Backoff {
 impl Backoff {
     /// Waits before the next retry, or returns the failure if there were too many.
     pub(super) async fn wait(&mut self, retries: u32, failure: Failure) -> Result<(), Failure> {
-        if retries >= MAX_RETRIES_WITHOUT_PROGRESS {
+        let rate_limit = failure.cause.retry_after().unwrap_or_default();
+        if retries >= MAX_RETRIES_WITHOUT_PROGRESS || rate_limit > MAX_RATE_LIMIT {
             return Err(failure);
         }
         self.total += 1;
@@ -82,7 +85,7 @@ impl Backoff {
         if self.total.is_power_of_two() {
             tracing::warn!(retries = self.total, cause = %failure.cause, "a transform failed temporarily; retrying the failed calls");
         }
-        tokio::time::sleep(DELAYS.after(retries)).await;
+        tokio::time::sleep(DELAYS.after(retries).max(rate_limit)).await;
         Ok(())
     }
 }
@@ -104,9 +107,10 @@ impl<I: Send + 'static, O: Send + 'static, A: Apply<I, O>> Apply<I, O> for Retri
         let mut emitted = self.inner.apply(inputs, source).await?;
         let (mut fewest, mut retries) = (usize::MAX, 0);
         loop {
-            let mut temporary = emitted.failures.iter().filter(|(_, cause)| cause.is_temporary());
+            let temporary = emitted.failures.iter().filter(|(_, cause)| cause.is_temporary());
             let failed: Vec<_> = temporary.clone().map(|(input, _)| *input).collect();
-            let Some((input, cause)) = temporary.next().map(|(input, cause)| (*input, cause.clone())) else {
+            let longest_wait = temporary.min_by_key(|(_, cause)| Reverse(cause.retry_after()));
+            let Some((input, cause)) = longest_wait.map(|(input, cause)| (*input, cause.clone())) else {
                 return Ok(emitted);
             };
             retries = if failed.len() < fewest { 0 } else { retries + 1 };

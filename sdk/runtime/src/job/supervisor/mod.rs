@@ -29,6 +29,8 @@ use crate::{
 
 /// An attempt that has caught up after this time has made progress, even if it committed nothing.
 const STABLE_AFTER: Duration = Duration::from_secs(60);
+/// After this many restarts without progress, the size of the reads may be what fails.
+const RESTARTS_AT_FULL_SIZE: u32 = 3;
 const RELEASE_WAIT: Duration = Duration::from_secs(1);
 
 pub(super) struct Supervisor {
@@ -127,10 +129,16 @@ impl Supervisor {
                 let Some(delay) = self.policy.delay(restarts) else {
                     return Err(JobError::RestartsExhausted { restarts, last: Box::new(error) });
                 };
+                let delay = delay.max(error.retry_after().unwrap_or_default());
                 self.driver.reporter.restarting(client.as_str(), &error, delay);
                 // A step that cannot be retried by itself may fail too often for a whole checkpoint ever to commit.
                 self.driver.starts_slowly =
                     matches!(error, JobError::Transform(_)) && (restarts > 0 || self.driver.starts_slowly);
+                if matches!(error, JobError::Transform(_)) {
+                    self.driver.read_size.reset();
+                } else if restarts >= RESTARTS_AT_FULL_SIZE {
+                    self.driver.read_size.halve();
+                }
                 (restarts, outage) = (restarts + 1, Some(error));
                 delay
             } else {

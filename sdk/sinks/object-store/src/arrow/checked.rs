@@ -5,7 +5,7 @@ use std::{cell::Cell, fmt::Display};
 use arrow_schema::{DataType, Field, FieldRef, Schema};
 use ratified_runtime::{
     UnknownFields,
-    value::{PlainDecimal, is_rounded_float},
+    value::{JsonNumber, PlainDecimal, is_rounded_float},
 };
 use serde::{
     Serialize, Serializer,
@@ -104,7 +104,11 @@ impl<'a> Column<'a> {
 impl<T: Serialize + ?Sized> Serialize for Checked<'_, &T> {
     #[inline]
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        self.inner.serialize(self.column.check(serializer))
+        let serializer = self.column.check(serializer);
+        match JsonNumber::of(self.inner) {
+            Some(number) => number.serialize(serializer),
+            None => self.inner.serialize(serializer),
+        }
     }
 }
 

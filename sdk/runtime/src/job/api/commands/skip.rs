@@ -126,7 +126,16 @@ impl Operator {
             let is_new =
                 |input: &Arc<Blamed>| !permissions.inputs.iter().any(|known| known.is(input.ordinal, &input.letter));
             match blamed(&error).filter(is_new) {
-                Some(input) if !source.has_boundaries => permissions.inputs = vec![input],
+                Some(input) if !source.has_boundaries => {
+                    // A later input fails only if the run cannot end before it, as within one page.
+                    let passed = allowance.passed();
+                    permissions.inputs.retain(|known| {
+                        known.ordinal < input.ordinal
+                            && known.identity != Identity::Position
+                            && passed.iter().any(|letter| letter.position == known.letter.position)
+                    });
+                    permissions.inputs.push(input);
+                }
                 Some(input) if matches!(error, JobError::Transform(_)) && permissions.failures_from.is_none() => {
                     permissions.failures_from = Some(input.ordinal);
                     permissions.passes_temporary = error.is_temporary();

@@ -12,7 +12,7 @@ use std::{
 
 use ratified_runtime::{
     author::json_line,
-    value::{SharedText, document::is_json as holds_json, is_rounded_float},
+    value::{JsonNumber, SharedText, document::is_json as holds_json, is_rounded_float},
 };
 use serde::{
     Serialize, Serializer,
@@ -129,6 +129,9 @@ impl<'a> Cell<'a> {
 
     /// Writes the values that are converted as a whole.
     fn convert<T: Serialize + ?Sized>(&mut self, value: &T, found: &'static str) -> Result<(), Problem> {
+        if let Some(number) = JsonNumber::of(value).filter(|_| !matches!(self.kind(), Kind::Json | Kind::Bytes)) {
+            return number.serialize(self);
+        }
         let mut json = Vec::new();
         let is_json = json_line(value, &mut json);
         json.pop();

@@ -1,0 +1,99 @@
+//! The pages that are not committed yet, from which a restarted attempt reads.
+
+use std::collections::VecDeque;
+
+use super::{PagedPosition, PagedRecord};
+
+/// More than a checkpoint with dead letters has by default. After a restart within a larger one, its pages are fetched again.
+const MAX_BYTES: usize = 32 << 20;
+
+/// The new records of a page.
+pub(super) struct Fetched<R, C> {
+    pub(super) start: PagedPosition<C>,
+    pub(super) end: PagedPosition<C>,
+    pub(super) records: Vec<PagedRecord<R>>,
+    pub(super) bytes: usize,
+    pub(super) has_more: bool,
+}
+
+pub(super) struct Kept<R, C> {
+    pages: VecDeque<Fetched<R, C>>,
+    /// How many of them have been read.
+    read: usize,
+    bytes: usize,
+}
+
+impl<R, C: PartialEq> Kept<R, C> {
+    pub(super) const fn new() -> Self {
+        Self { pages: VecDeque::new(), read: 0, bytes: 0 }
+    }
+
+    pub(super) fn has_unread(&self) -> bool {
+        self.read < self.pages.len()
+    }
+
+    pub(super) fn next(&mut self) -> Option<&Fetched<R, C>> {
+        let page = self.pages.get(self.read)?;
+        self.read += 1;
+        Some(page)
+    }
+
+    pub(super) fn push(&mut self, page: Fetched<R, C>) {
+        self.bytes += page.memory();
+        while self.bytes > MAX_BYTES && self.read > 0 {
+            self.forget(1);
+        }
+        self.pages.push_back(page);
+    }
+
+    pub(super) fn seek(&mut self, position: &PagedPosition<C>) {
+        match self.pages.iter().position(|page| page.start == *position) {
+            Some(index) => self.read = index,
+            None => *self = Self::new(),
+        }
+    }
+
+    pub(super) fn acknowledge(&mut self, position: &PagedPosition<C>) {
+        if let Some(last) = self.pages.iter().take(self.read).position(|page| page.end == *position) {
+            self.forget(last + 1);
+        }
+    }
+
+    fn forget(&mut self, count: usize) {
+        self.bytes -= self.pages.drain(..count).map(|page| page.memory()).sum::<usize>();
+        self.read -= count;
+    }
+}
+
+impl<R, C> Fetched<R, C> {
+    fn memory(&self) -> usize {
+        size_of::<Self>() + self.bytes + self.records.len() * (size_of::<R>() + size_of::<PagedRecord<R>>())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pages_are_kept_until_they_are_acknowledged_or_too_large() {
+        let at = |cursor: u8| PagedPosition::at(Some(cursor));
+        let mut kept = Kept::<(), u8>::new();
+        for cursor in 0..10 {
+            kept.push(Fetched {
+                start: at(cursor),
+                end: at(cursor + 1),
+                records: Vec::new(),
+                bytes: 10 << 20,
+                has_more: true,
+            });
+            kept.next().unwrap();
+        }
+        assert_eq!(kept.pages.len(), 3);
+        kept.acknowledge(&at(8));
+        kept.seek(&at(8));
+        assert_eq!((kept.pages.len(), kept.next().map(|page| page.end.clone())), (2, Some(at(9))));
+        kept.seek(&at(7));
+        assert!(!kept.has_unread() && kept.bytes == 0);
+    }
+}
