@@ -48,8 +48,14 @@ spec:
             httpGet: {path: /healthz, port: metrics}
             timeoutSeconds: 10
             failureThreshold: 30
-      #     volumeMounts:
-      #       - {name: credentials, mountPath: /etc/ratified, readOnly: true}
-      # volumes:
-      #   - name: credentials
-      #     secret: {secretName: orders, defaultMode: 0444}
+          resources:
+            requests: {ephemeral-storage: 2Gi}
+          volumeMounts:
+            - {name: tmp, mountPath: /tmp}
+            # - {name: credentials, mountPath: /etc/ratified, readOnly: true}
+      volumes:
+        # A job that reads a bucket needs space for its largest object, and 320 MiB more.
+        - name: tmp
+          emptyDir: {sizeLimit: 2Gi}
+        # - name: credentials
+        #   secret: {secretName: orders, defaultMode: 0444}

@@ -17,7 +17,7 @@ pub(crate) fn is_parquet(file: &Path) -> bool {
     first_bytes(file) == Some(*b"PAR1") || Kind::of(&file.to_string_lossy()) == Some(Kind::Parquet)
 }
 
-/// Whether this is a `.json` file with one indented object, which has no records.
+/// Whether this is a `.json` file with indented objects, which may only describe the others.
 pub(crate) fn is_json_document(file: &Path) -> bool {
     file.extension().is_some_and(|extension| extension == "json")
         && matches!(first_bytes(file), Some([b'{', b'\r' | b'\n', ..]))

@@ -17,8 +17,6 @@ use crate::{
     plan::is_url,
 };
 
-const MAX_RECORD_BYTES: usize = 8 * 1024 * 1024;
-
 /// How long a file that is named by itself must be unchanged before a last line without a line end is a record.
 const NAMED_SETTLE_TIME: Duration = Duration::from_secs(1);
 
@@ -87,6 +85,18 @@ pub(crate) struct Input {
     /// Read quotes in CSV as ordinary characters [default: in a TSV file that is valid only that way]
     #[arg(long)]
     no_quoting: bool,
+    /// The character that escapes a quote inside a quoted CSV field. Spark writes '\'
+    #[arg(long, value_parser = escape, value_name = "CHAR")]
+    escape: Option<u8>,
+    /// Add folders such as day=2026-03-01 as columns. Parquet input always has them
+    #[arg(long)]
+    partition_columns: bool,
+    /// Add the path of each record's CSV or JSON file as this column
+    #[arg(long, value_name = "NAME")]
+    pub(crate) filename_column: Option<String>,
+    /// The size limit of a CSV row or a JSON document
+    #[arg(long, alias = "max-line-bytes", default_value_t = 8 << 20, value_name = "BYTES")]
+    pub(crate) max_record_bytes: usize,
     /// The number of lines above the CSV header [default: detected]
     #[arg(long)]
     skip_lines: Option<u64>,
@@ -154,6 +164,13 @@ fn delimiter(text: &str) -> Result<u8> {
     }
 }
 
+fn escape(text: &str) -> Result<u8> {
+    match text.as_bytes() {
+        [byte] if !b"\r\n".contains(byte) => Ok(*byte),
+        _ => bail!("use one ASCII character, as in --escape '\\'"),
+    }
+}
+
 fn renaming(text: &str) -> Result<(String, String)> {
     let (old, new) = text.rsplit_once('=').ok_or_else(|| anyhow!("use OLD=NEW"))?;
     Ok((old.to_owned(), new.to_owned()))
@@ -181,6 +198,9 @@ impl Input {
         let mut csv = CsvSource::new(&load.path).infer_header(true).skip_blank_rows(true).quoting(!self.no_quoting);
         csv = csv.infer_quoting(load.infers_quoting);
         csv = self.delimiter.into_iter().fold(csv, CsvSource::delimiter);
+        csv = self.escape.into_iter().fold(csv, CsvSource::escape);
+        csv =
+            self.filename_column.iter().fold(csv.partition_columns(self.partition_columns), CsvSource::filename_column);
         csv = self.skip_lines.into_iter().fold(csv, CsvSource::skip_lines);
         csv = self.max_record_lines.into_iter().fold(csv, CsvSource::max_record_lines);
         csv = self.encoding.into_iter().fold(csv, CsvSource::encoding);
@@ -193,12 +213,14 @@ impl Input {
         if self.no_header || !self.columns.is_empty() {
             csv = csv.column_names(&self.columns);
         }
-        csv.max_record_bytes(MAX_RECORD_BYTES).require_line_end(self.require_line_end)
+        csv.max_record_bytes(self.max_record_bytes).require_line_end(self.require_line_end)
     }
 
     fn json<T>(&self, path: &Path) -> JsonLinesSource<T> {
         let json = self.encoding.into_iter().fold(JsonLinesSource::new(path), JsonLinesSource::encoding);
-        json.max_line_bytes(MAX_RECORD_BYTES).require_line_end(self.require_line_end)
+        let json = self.filename_column.iter().fold(json, JsonLinesSource::filename_column);
+        let json = json.partition_columns(self.partition_columns);
+        json.max_line_bytes(self.max_record_bytes).require_line_end(self.require_line_end)
     }
 
     pub(crate) fn directory<T: Send + 'static>(&self, load: &Load, files: FileSource<T>) -> DirectorySource<T> {
@@ -246,10 +268,6 @@ impl Input {
         };
         let is_named = Kind::of(&first.path().to_string_lossy()) == Some(Kind::Json);
         match first.content().trim_ascii() {
-            b"{" => bail!(
-                "{} has JSON objects that span lines; convert them with `jq -c .`, or extract records, as with `jq -c '.items[]'`",
-                first.path().display()
-            ),
             [b'[', rest @ ..] => Ok(Some(is_named || matches!(rest.trim_ascii_start(), [] | [b'{' | b']', ..]))),
             start => Ok(Some(is_named || start.starts_with(b"{"))),
         }
@@ -283,10 +301,10 @@ pub(crate) fn explain(error: &anyhow::Error) -> String {
         }
         Some(JobError::TooManyRejected { rejected, records, cause, .. }) => {
             let problem = if rejected == records { "no record was readable" } else { "too few records were readable" };
-            return format!(
+            return with_flags(&format!(
                 "{problem}: {rejected} of {records} were rejected, most often with: {cause}\nFix the input and run the same \
                  command again, or set them aside with --no-reject-limit"
-            );
+            ));
         }
         Some(JobError::Source(cause)) => cause.as_error().downcast_ref(),
         _ => None,
@@ -297,7 +315,7 @@ pub(crate) fn explain(error: &anyhow::Error) -> String {
             format!("{error:#}\nflag: --require-line-end")
         }
         Some(FileSourceError::StrayQuote { .. }) => {
-            format!("{error:#}\nflags: --max-record-lines 1, --no-quoting")
+            format!("{error:#}\nflags: --escape '\\', --max-record-lines 1, --no-quoting")
         }
         Some(FileSourceError::Header { .. }) => {
             format!(
@@ -312,5 +330,17 @@ pub(crate) fn explain(error: &anyhow::Error) -> String {
         }
         _ => format!("{error:#}"),
     };
-    message.replace("set set_aside_bad_files(true)", "pass --set-aside-bad-files")
+    with_flags(&message)
+}
+
+pub(crate) fn with_flags(message: &str) -> String {
+    const FLAGS: [(&str, &str); 6] = [
+        ("set set_aside_bad_files(true)", "pass --set-aside-bad-files"),
+        ("set OnRewrite::Resume", "pass --on-rewrite resume"),
+        (r"set escape(b'\\')", r"pass --escape '\'"),
+        ("raise max_line_bytes", "raise --max-record-bytes"),
+        ("raise max_record_bytes", "raise --max-record-bytes"),
+        ("filename_column", "--filename-column"),
+    ];
+    FLAGS.iter().fold(message.to_owned(), |message, (call, flag)| message.replace(call, flag))
 }

@@ -52,8 +52,12 @@ fn extension(name: &str) -> Option<String> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Content {
     Records(Kind),
-    /// Neither says, as with a list of words or one indented JSON object.
+    /// Neither says, as with a list of words.
     Unclear,
+    /// Indented JSON. One object by itself may as well describe the other files.
+    Indented {
+        has_several: bool,
+    },
     /// The job that loads it reports the cause.
     Unreadable,
     Stray,
@@ -82,7 +86,12 @@ impl Content {
         let is_delimiter = |byte: &u8| (1..=count(second, byte)).contains(&count(first, byte));
         match (Kind::of(name), first.trim_ascii()) {
             _ if is_binary && extension(name).is_some() && Kind::declared_by(name).is_none() => Self::Stray,
-            (_, b"{") => Self::Unclear,
+            (_, b"{") => {
+                let objects = serde_json::Deserializer::from_slice(&text).into_iter::<serde::de::IgnoredAny>();
+                let has_second = |line: &[u8]| line.starts_with(b"{") || line.starts_with(b"}{");
+                let starts_another = has_second(second) || lines.any(has_second);
+                Self::Indented { has_several: starts_another || objects.take(2).count() == 2 }
+            }
             (Some(kind), _) => Self::Records(kind),
             (None, [b'{', ..]) => Self::Records(Kind::Json),
             (None, [b'[', rest @ ..]) if matches!(rest.trim_ascii_start(), [] | [b'{' | b']', ..]) => {

@@ -230,7 +230,9 @@ impl<'a> Planner<'a> {
         let is_skipped = |listed: &mut Listed| match listed.content {
             _ if self.owners.first_file.contains(&root.join(&listed.name)) => false,
             Content::Stray => true,
-            Content::Unclear => !takes_any_text || (has_text && listed.name.ends_with(".json")),
+            Content::Unclear | Content::Indented { .. } => {
+                !takes_any_text || (has_text && listed.name.ends_with(".json"))
+            }
             PARQUET => has_text && !cfg!(feature = "parquet"),
             Content::Records(_) | Content::Unreadable => false,
         };

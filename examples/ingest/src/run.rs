@@ -13,7 +13,7 @@ use ratified::{
 use crate::{
     Args,
     destination::Destination,
-    input::{Load, Scope},
+    input::{Load, Scope, with_flags},
     kinds::Kind,
     plan::is_url,
     report,
@@ -41,6 +41,8 @@ impl Run<'_> {
         for load in &loads {
             let is_readable = cfg!(feature = "parquet") || load.kind != Some(Kind::Parquet);
             ensure!(is_readable, "Parquet input needs a build with `--features parquet`");
+            let has_filename = load.kind == Some(Kind::Parquet) && self.args.input.filename_column.is_some();
+            ensure!(!has_filename, "--filename-column applies to CSV and JSON; load the Parquet files without it");
         }
         for load in &loads {
             let (code, _) = run(self, load).await?;
@@ -140,7 +142,7 @@ impl Run<'_> {
         let summary = job.with_commands().run().await;
         bar.finish_and_clear();
         let summary = summary?;
-        report(&summary.to_string().replace("set OnRewrite::Resume", "pass --on-rewrite resume"));
+        report(&with_flags(&summary.to_string()));
         if summary.dead_letters > 0 {
             let rejected = self.destination.path.join("_rejected");
             report(&format!("unreadable records, with line numbers and reasons: {}", rejected.display()));

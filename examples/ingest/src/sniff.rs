@@ -43,7 +43,11 @@ pub(crate) async fn classify(
     if !unknown.is_empty() {
         listed.extend(request(root, unknown).await?);
     }
-    for Listed { name, file, content } in &listed {
+    let has_indented_records = listed.iter().any(|one| one.content == Content::Indented { has_several: true });
+    for Listed { name, file, content } in &mut listed {
+        if let Content::Indented { .. } = content {
+            *content = if has_indented_records { Content::Records(Kind::Json) } else { Content::Unclear };
+        }
         if let Content::Records(kind) = content
             && is_url(file)
             && Content::by_name(name).is_none()

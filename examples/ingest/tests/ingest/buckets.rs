@@ -322,3 +322,58 @@ fn a_key_with_a_leading_slash_is_not_taken_for_its_plain_twin() {
     ingest("s3://data/*.csv out").unwrap();
     assert_eq!(ids(&dir), [0, 2]);
 }
+
+fn s3_error(code: &str) -> Option<io::Result<Response>> {
+    Some(Ok(Response::new(403, "application/xml", format!("<Error><Code>{code}</Code></Error>"))))
+}
+
+#[test]
+fn an_archived_or_denied_object_is_a_bad_file_unless_all_are_denied() {
+    let site = Site::new();
+    site.send("PUT", "in/2025/old.csv", rows(9..10));
+    site.send("PUT", "in/2026/new.csv", rows(0..2));
+    let input = "s3://data/in/*/*.csv out";
+    for (code, cause) in [("InvalidObjectState", "it is archived"), ("AccessDenied", "kms:Decrypt")] {
+        let proxy = site.proxy(move |request| s3_error(code).filter(|_| request.path.ends_with("old.csv")));
+        for way in ["skip --yes", "--set-aside-bad-files"] {
+            let dir = tempdir().unwrap();
+            let error = run(&mut command_at(&dir, proxy.address(), input)).unwrap_err();
+            assert!(error.contains(cause) && error.contains("`skip`"), "{error}");
+            assert_eq!(error.contains("check the credentials"), code == "AccessDenied", "{error}");
+            run(&mut command_at(&dir, proxy.address(), &format!("{input} {way}"))).unwrap();
+            run(&mut command_at(&dir, proxy.address(), input)).unwrap();
+            assert_eq!(ids(&dir), [0, 1]);
+        }
+    }
+    let proxy = site.proxy(|request| s3_error("AccessDenied").filter(|_| request.path.ends_with(".csv")));
+    let error = run(&mut command_at(&site.dir, proxy.address(), &format!("{input} --set-aside-bad-files")));
+    assert!(error.as_ref().is_err_and(|error| error.contains("no other object can be read")), "{error:?}");
+    site.ingest(input).unwrap();
+    assert_eq!(ids(&site.dir), [0, 1, 9]);
+}
+
+#[test]
+fn seek_downloads_nothing_and_a_large_document_loads_without_a_warning() {
+    let site = Site::new();
+    (0..120).for_each(|id| drop(site.send("PUT", &format!("in/{id}.json"), "{\"id\":\"1\"}")));
+    let downloads = Arc::new(AtomicUsize::new(0));
+    let counted = downloads.clone();
+    let proxy = site.proxy(move |request| {
+        counted.fetch_add(request.path.ends_with(".json").into(), Ordering::SeqCst);
+        None
+    });
+    let command = |rest: &str| command_at(&site.dir, proxy.address(), &format!("s3://data/in/*.json out {rest}"));
+    // The first command decides the format of each object.
+    run(&mut command("seek --to end --dry-run")).unwrap();
+    downloads.store(0, Ordering::SeqCst);
+    for target in ["end", "2200-01-01T00:00:00Z"] {
+        assert!(run(&mut command(&format!("seek --to {target} --yes"))).unwrap().contains("120"));
+    }
+    assert_eq!(downloads.load(Ordering::SeqCst), 0);
+
+    site.send("PUT", "in/trail.json", json!({"id": "7", "Records": vec!["event"; 100]}).to_string());
+    assert!(run(&mut command("--max-record-bytes 100")).unwrap_err().contains("raise --max-record-bytes"));
+    let done = command("--max-record-bytes 1000").output().unwrap();
+    assert!(!ratified_servers::program::text(&done).contains("line end"));
+    assert_eq!(ids(&site.dir), [7]);
+}

@@ -9,8 +9,10 @@ mod buckets;
 mod columnar;
 mod deliveries;
 mod inputs;
+mod json_numbers;
 mod parquet_input;
 mod partitions;
+mod producers;
 #[cfg(feature = "parquet")]
 mod second_day;
 mod takeover;
@@ -104,9 +106,9 @@ fn values_and_column_order_are_kept_and_bad_records_are_set_aside() {
 }
 
 /// Kills a run after its first commit. Returns `None` if it had published all rows by then.
-fn kill_halfway(rows: usize) -> Option<TempDir> {
-    let dir = input("in.csv", format!("n\n{}", (0..rows).map(|n| format!("{n}\n")).collect::<String>()));
-    let mut child = command(&dir, "in.csv out").spawn().unwrap();
+fn kill_halfway(rows: usize, header: &str, row: fn(usize) -> String) -> Option<TempDir> {
+    let dir = input("in", header.to_owned() + &(0..rows).map(row).collect::<String>());
+    let mut child = command(&dir, "in out").spawn().unwrap();
     while output(&dir).is_empty() && child.try_wait().unwrap().is_none() {
         thread::sleep(Duration::from_millis(5));
     }
@@ -116,13 +118,17 @@ fn kill_halfway(rows: usize) -> Option<TempDir> {
     (!status.success() && output(&dir).lines().count() < rows).then_some(dir)
 }
 
-#[test]
-fn a_killed_run_resumes() {
+fn assert_resumes(header: &str, row: fn(usize) -> String) {
     // The input must outlast the first checkpoint, so a faster machine needs more of it.
     let mut sizes = (0..8).map(|doublings| 130_000 << doublings);
-    let (dir, rows) = sizes.find_map(|rows| Some((kill_halfway(rows)?, rows))).expect("every run finished first");
-    assert!(ingest(&dir, "in.csv out").unwrap().contains("resumed"));
+    let (dir, rows) = sizes.find_map(|rows| Some((kill_halfway(rows, header, row)?, rows))).unwrap();
+    assert!(ingest(&dir, "in out").unwrap().contains("resumed"));
     assert!(output(&dir).lines().eq((0..rows).map(|n| format!("{{\"n\":\"{n}\"}}"))));
+}
+
+#[test]
+fn a_killed_run_resumes() {
+    assert_resumes("n\n", |n| format!("{n}\n"));
 }
 
 #[test]
@@ -167,7 +173,8 @@ fn late_files_and_completed_lines_are_added() {
 #[test]
 fn unusable_input_names_its_remedy() {
     for (text, args, remedy) in [
-        ("{\n\"items\": [{\"a\": 1}]\n}\n", "in out", "jq -c"),
+        ("{\"items\": [{\"a\": 1}]}\n", "in out --max-record-bytes 9", "raise --max-record-bytes"),
+        ("a,b\n1,\"27\\\" screen\"\n", "in out", r"--escape '\'"),
         ("[\n{\"a\": 1},\n{", "in out", "truncated"),
         ("", "- out", "save it to a file first"),
         ("a,b\n\"1,2\n3,4\n", "in out", "--max-record-lines 1"),

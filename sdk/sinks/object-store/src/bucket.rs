@@ -86,7 +86,9 @@ pub async fn s3_from_env(url: &str) -> Result<AmazonS3, Cause> {
         let is_provider =
             |name: &str| name.starts_with("AWS_CONTAINER_CREDENTIALS") || name == "AWS_WEB_IDENTITY_TOKEN_FILE";
         let why = format!(
-            "no AWS credentials were found; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or give the host a role: {error}"
+            "no AWS credentials were found; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or give the host a role. \
+             AWS_PROFILE is not read; export a profile with `aws configure export-credentials --format env`. For a public bucket, \
+             set AWS_SKIP_SIGNATURE=true: {error}"
         );
         let has_provider = env::vars_os().any(|(name, _)| is_provider(&name.to_string_lossy()));
         return Err(if has_provider { Cause::temporary(why) } else { Cause::new(why) });
@@ -171,6 +173,17 @@ impl Bucket for Store {
                 Err(_) if transfer.written > before && transfer.etag.is_some() => continue,
                 Err(error) => Err(read_error("read the object")(error)),
             };
+        }
+    }
+
+    /// `head` would succeed without the permission to decrypt.
+    async fn may_download(&self, key: &str) -> Result<bool, Cause> {
+        let Some(path) = path_of(key) else { return Ok(false) };
+        match self.connected().await?.store.get_range(&path, 0..1).await.map_err(read_error("read the object")) {
+            Ok(_) => Ok(true),
+            Err(error) if error.is_temporary() => Err(error),
+            // Only a permitted request learns that an object is archived.
+            Err(error) => Ok(error.is_invalid_record()),
         }
     }
 }

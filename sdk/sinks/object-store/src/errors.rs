@@ -7,32 +7,40 @@ use ratified_runtime::{Cause, ErrorScope, SinkError};
 
 const PERMISSIONS: &str =
     "check the credentials, and grant read, write, list, delete and abort permissions on the prefix";
-const REGION: &str = "correct the region or the endpoint";
+const REGION: &str = "correct the region or the endpoint; AWS_REGION must be the bucket's own region";
+const KMS: &str =
+    "check that the object's KMS key is enabled, and grant kms:Decrypt on it, and kms:GenerateDataKey to write";
+const ARCHIVED: &str = "it is archived, as in Glacier; restore it, or leave it out of the glob. Once it is set aside, only a copy under another key is read";
+const READ_PERMISSIONS: &str = "check the credentials, and grant s3:ListBucket and s3:GetObject, and kms:Decrypt for objects with a \
+    KMS key. A requester-pays bucket needs AWS_REQUEST_PAYER=true, and a public one may need AWS_SKIP_SIGNATURE=true. AWS_PROFILE \
+    is not read";
 const BULK_DELETE: &str =
     "if the store has no DeleteObjects, set aws_disable_bulk_delete or with_disable_bulk_delete(true)";
 const LOST_PARTS: &str =
     "the store has lost staged parts, unless the checksum settings have changed since they were staged";
 
 /// S3 error codes that no retry fixes, with their remedies.
-const PERMANENT_CODES: [(&[&str], &str); 6] = [
+const PERMANENT_CODES: [(&[&str], &str); 8] = [
     (&["NoSuchBucket", "InvalidBucketName"], "create the bucket or correct its name"),
     (
         &["InvalidAccessKeyId", "SignatureDoesNotMatch", "InvalidToken", "ExpiredToken"],
         "correct or renew the credentials",
     ),
+    (&["InvalidObjectState", "BlobArchived"], ARCHIVED),
+    (
+        &[
+            "KMS.NotFoundException",
+            "KMS.DisabledException",
+            "KMS.AccessDeniedException",
+            "KMS.KMSInvalidStateException",
+        ],
+        KMS,
+    ),
     (&["AccessDenied", "AllAccessDisabled", "AccountProblem"], PERMISSIONS),
     (&["AuthorizationHeaderMalformed", "PermanentRedirect", "IllegalLocationConstraintException"], REGION),
     (&["InvalidPart", "InvalidPartOrder", "EntityTooSmall"], LOST_PARTS),
     (
-        &[
-            "InvalidArgument",
-            "InvalidRequest",
-            "EntityTooLarge",
-            "MethodNotAllowed",
-            "NotImplemented",
-            "KMS.NotFoundException",
-            "KMS.DisabledException",
-        ],
+        &["InvalidArgument", "InvalidRequest", "EntityTooLarge", "MethodNotAllowed", "NotImplemented"],
         "check part_bytes and the client's encryption and checksum settings",
     ),
 ];
@@ -68,6 +76,9 @@ pub(super) fn remedy(error: &StoreError) -> Option<&'static str> {
     if text.contains("?delete") && ["NotImplemented", "MethodNotAllowed", "InvalidArgument"].iter().any(has_code) {
         return Some(BULK_DELETE);
     }
+    if has_code(&"AccessDenied") && text.contains("kms:") {
+        return Some(KMS);
+    }
     let by_code = PERMANENT_CODES.iter().find(|(codes, _)| codes.iter().any(has_code)).map(|(_, remedy)| *remedy);
     let by_text = PERMANENT_TEXTS.iter().find(|(part, _)| text.contains(part)).map(|(_, remedy)| *remedy);
     by_code.or(by_text).or_else(|| match error {
@@ -99,15 +110,19 @@ pub fn failed(action: &'static str, path: &impl ToString) -> impl FnOnce(StoreEr
 /// The error of a source, which needs fewer permissions than a sink.
 pub(super) fn read_error(action: &'static str) -> impl FnOnce(StoreError) -> Cause {
     move |error| match remedy(&error) {
-        Some(PERMISSIONS) => Cause::new(format!(
-            "cannot {action}; check the credentials, and grant s3:ListBucket and s3:GetObject: {error}"
-        )),
+        Some(PERMISSIONS) => denied(format!("cannot {action}; {READ_PERMISSIONS}: {error}")),
+        Some(KMS) => denied(format!("cannot {action}; {KMS}: {error}")),
+        Some(ARCHIVED) => Cause::invalid_record(format!("cannot {action}; {ARCHIVED}: {error}")),
         Some(remedy) => Cause::new(format!("cannot {action}; {remedy}: {error}")),
         None if error.to_string().contains("status code: 404") => {
             Cause::new(format!("cannot {action}; check the bucket's name: {error}"))
         }
         None => Cause::temporary(format!("cannot {action}: {error}")),
     }
+}
+
+fn denied(why: String) -> Cause {
+    Cause::new(io::Error::new(io::ErrorKind::PermissionDenied, why))
 }
 
 #[cfg(test)]
@@ -118,6 +133,20 @@ mod tests {
     fn a_store_without_bulk_delete_gets_the_name_of_the_option() {
         let source = "POST http://store/bucket?delete: status code: 400: <Error><Code>NotImplemented</Code></Error>";
         assert_eq!(remedy(&StoreError::Generic { store: "S3", source: source.into() }), Some(BULK_DELETE));
+    }
+
+    #[test]
+    fn a_source_names_the_true_cause() {
+        for (code, message, remedy) in [
+            ("InvalidObjectState", "", "it is archived"),
+            ("AccessDenied", "not authorized to perform: kms:Decrypt", "KMS key is enabled, and grant kms:Decrypt"),
+            ("AccessDenied", "", "AWS_REQUEST_PAYER=true"),
+            ("AuthorizationHeaderMalformed", "", "AWS_REGION"),
+        ] {
+            let source = format!("status code: 403: <Code>{code}</Code><Message>{message}</Message>").into();
+            let error = read_error("read")(StoreError::Generic { store: "S3", source });
+            assert!(error.to_string().contains(remedy) && !error.is_temporary(), "{error}");
+        }
     }
 
     #[test]

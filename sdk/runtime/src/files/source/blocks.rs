@@ -9,6 +9,7 @@ use super::{
     FileRecord, FileSourceError,
     facts::FileFacts,
     input::Input,
+    json_objects::Gathered,
     record::Origin,
     run::{Accepted, LineSpan},
     typed::Demand,
@@ -123,11 +124,13 @@ pub(super) struct Blocks {
     max_lines: usize,
     /// The offset of the line that was declined last.
     declined: Option<u64>,
+    /// The last record was a JSON object that is not a line of its own, so the next ones probably are too.
+    pub(super) has_objects: bool,
 }
 
 impl Default for Blocks {
     fn default() -> Self {
-        Self { max_lines: usize::MAX, declined: None }
+        Self { max_lines: usize::MAX, declined: None, has_objects: false }
     }
 }
 
@@ -155,12 +158,19 @@ impl Blocks {
         input.start_line()?;
         let file = input.facts().clone();
         let run = input.run()?;
-        let spans: Vec<_> =
-            run.spans(max_line_bytes).take(max_lines).take_while(|span| span.start < max_bytes).collect();
+        let first_line = run.first_line;
+        let mut objects = self.has_objects.then(|| Gathered::of(run.bytes, max_line_bytes, max_lines, max_bytes));
+        let (text, spans) = match &mut objects {
+            Some(objects) => (objects.text.as_slice(), std::mem::take(&mut objects.spans)),
+            None => {
+                let spans = run.spans(max_line_bytes).take(max_lines).take_while(|span| span.start < max_bytes);
+                (run.bytes, spans.collect())
+            }
+        };
         let Some(last) = spans.last() else { return Ok(false) };
         let lines_each = spans.len().div_ceil((last.next / MIN_PARALLEL_BYTES).clamp(1, max_blocks));
         let converted = cpu::map(spans.chunks(lines_each).enumerate().collect(), |(index, spans)| {
-            convert(&Block::new(&file, run.bytes, spans, run.first_line + (index * lines_each) as u64))
+            convert(&Block::new(&file, text, spans, first_line + (index * lines_each) as u64))
         });
         let mut lines = 0;
         for (mut records, accepted) in converted {
@@ -170,8 +180,12 @@ impl Blocks {
                 break;
             }
         }
-        let bytes = lines.checked_sub(1).and_then(|last| spans.get(last)).map_or(0, |span| span.next);
-        input.take_run(Accepted { bytes, lines });
+        let end = |last: usize| match &objects {
+            Some(objects) => objects.ends.get(last).copied(),
+            None => spans.get(last).map(|span| span.next),
+        };
+        input.take_run(Accepted { bytes: lines.checked_sub(1).and_then(end).unwrap_or(0), lines });
+        input.set_lines(first_line - 1 + lines as u64);
         if lines < spans.len() {
             self.declined = (lines > 0).then(|| input.position().offset);
             self.max_lines = (spans.len() / 2).max(2 * lines).max(1);

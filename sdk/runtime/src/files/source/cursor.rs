@@ -180,7 +180,7 @@ pub(super) fn fill<R: Reader + ?Sized, T>(
         }
         let input = reader.input();
         position = input.position();
-        if input.is_inside_line() && input.is_exhausted() {
+        if input.may_be_cut() {
             let (path, line) = (input.path().display(), position.lines);
             tracing::warn!(%path, line, "the last line has no line end and is taken as complete; set require_line_end for files that are still being written");
         }

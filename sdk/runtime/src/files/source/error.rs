@@ -100,6 +100,17 @@ pub enum FileSourceError {
         /// The limit in bytes.
         limit: usize,
     },
+    /// A JSON document exceeds the size limit, and is not one line among others.
+    #[error("{}: the JSON document in line {line} exceeds {limit} bytes; raise max_line_bytes, or check it for an unclosed brace or quote", path.display())]
+    #[non_exhaustive]
+    DocumentTooLong {
+        /// The file.
+        path: PathBuf,
+        /// The document's number, since each counts as a line.
+        line: u64,
+        /// The limit in bytes.
+        limit: usize,
+    },
     /// A CSV record exceeds the line limit.
     #[error("{}: the record that starts in line {line} exceeds {limit} lines; check it for an unclosed quote, or raise max_record_lines", path.display())]
     TooManyLines {
@@ -111,7 +122,7 @@ pub enum FileSourceError {
         limit: u64,
     },
     /// An unmatched quote would merge several CSV rows into one.
-    #[error("{}: the record that starts in line {line} has an unmatched quote; close or remove it. If no field contains line breaks, max_record_lines(1) reports such lines as bad rows", path.display())]
+    #[error("{}: the record that starts in line {line} has an unmatched quote; close or remove it. If quotes are written as \\\", set escape(b'\\\\'). If no field contains line breaks, max_record_lines(1) reports such lines as bad rows", path.display())]
     StrayQuote {
         /// The file.
         path: PathBuf,

@@ -15,6 +15,8 @@ const MAX_START_BYTES: usize = 64 * 1024;
 #[derive(Debug, Clone)]
 pub(super) struct FileFacts {
     pub(super) path: Arc<Path>,
+    /// If the content is a dead letter's, the file that it came from.
+    pub(super) letter_path: Option<Arc<Path>>,
     pub(super) header: Option<Arc<CsvHeader>>,
     /// The checksum of the file's start, once that is complete.
     start: Option<u32>,
@@ -50,7 +52,7 @@ impl CsvHeader {
 
 impl FileFacts {
     pub(super) fn new(path: &Path) -> Self {
-        Self { path: path.into(), header: None, start: None }
+        Self { path: path.into(), letter_path: None, header: None, start: None }
     }
 
     pub(super) fn format(&self) -> Option<Value> {

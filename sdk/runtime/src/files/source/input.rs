@@ -1,11 +1,8 @@
 //! Buffered bytes of a file, with the position of those consumed.
 
-use std::{
-    collections::BTreeSet,
-    fs::{self, File},
-    path::Path,
-    sync::Arc,
-};
+mod rows;
+
+use std::{collections::BTreeSet, fs, path::Path, sync::Arc};
 
 use memchr::{memchr, memchr2, memchr2_iter};
 
@@ -17,11 +14,11 @@ use super::{
     facts::{FileFacts, FileStart},
     format,
     json_array::Arrays,
+    json_objects,
     run::{Accepted, Run},
     scratch::Scratch,
     watched::{CHUNK_BYTES, PROGRESS_BYTES, Prefix, Stamp},
 };
-use crate::connector::RecordSize;
 
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 const MAX_EARLY_ENDS: usize = 16 * 1024;
@@ -49,6 +46,10 @@ pub(super) struct Taken {
     pub(super) text: Vec<u8>,
     pub(super) length: u64,
     pub(super) has_quote: bool,
+    /// It is a JSON object that shares its line or spans lines.
+    pub(super) is_object: bool,
+    /// It is JSON above the limit, and may hold many records.
+    pub(super) is_document: bool,
 }
 
 #[derive(Debug)]
@@ -72,6 +73,8 @@ pub(super) struct Input {
     text_start: u64,
     /// Offsets where a record ended at the end of the file, before its line end was complete. A replay must end it there too.
     early_ends: BTreeSet<u64>,
+    /// The offset of the last JSON object's end that stands for a line end.
+    object_end: Option<u64>,
     /// The memory of the rows that were taken from a binary file, which its offsets do not show.
     pub(super) decoded_bytes: u64,
 }
@@ -107,6 +110,7 @@ impl Input {
             ends: LineEnds::default(),
             text_start: 0,
             early_ends: BTreeSet::new(),
+            object_end: None,
             decoded_bytes: 0,
         };
         input.start_line()?;
@@ -147,6 +151,10 @@ impl Input {
         if self.taken != target {
             return Err(FileSourceError::Changed { path: self.path().to_owned(), at: *to });
         }
+        // Only the position knows how many JSON objects precede it.
+        if self.tail.objects.is_some() && !(self.ends.last == Some(b'\r') && self.ends.count == to.lines + 1) {
+            self.set_lines(to.lines);
+        }
         self.start_line().map(drop)
     }
 
@@ -179,6 +187,10 @@ impl Input {
 
     pub(super) fn facts(&self) -> &Arc<FileFacts> {
         &self.facts
+    }
+
+    pub(super) fn set_letter_path(&mut self, path: &Path) {
+        Arc::make_mut(&mut self.facts).letter_path = Some(path.into());
     }
 
     pub(super) fn set_header(&mut self, header: super::facts::CsvHeader) {
@@ -275,7 +287,8 @@ impl Input {
         const MAX_BYTES: usize = 1024;
         while self.ahead().len() < 2 * MAX_BYTES && self.more().ok()? {}
         let text = self.ahead().trim_ascii_start();
-        text.get(..memchr2(b'\n', b'\r', text).unwrap_or(usize::MAX).min(MAX_BYTES))
+        let object = self.tail.objects.and_then(|_| json_objects::first_length(text));
+        text.get(..object.or(memchr2(b'\n', b'\r', text)).unwrap_or(usize::MAX).min(MAX_BYTES))
     }
 
     /// Consumes the rest of a line of which a part was read. `None` if it is still incomplete.
@@ -335,6 +348,20 @@ impl Input {
     pub(super) fn position(&self) -> FilePosition {
         let lines = self.ends.count + u64::from(self.is_inside_line());
         FilePosition { offset: self.taken.length, lines, crc32: self.taken.crc32 }
+    }
+
+    /// Corrects the line count of the position.
+    pub(super) fn set_lines(&mut self, lines: u64) {
+        self.ends.count = lines.saturating_sub(u64::from(self.is_inside_line()));
+    }
+
+    pub(super) fn follows_object(&self) -> bool {
+        self.object_end == Some(self.taken.length)
+    }
+
+    /// Whether the last record was taken as complete although its writer may continue it.
+    pub(super) fn may_be_cut(&self) -> bool {
+        self.is_inside_line() && self.is_exhausted() && self.download.is_none() && !self.follows_object()
     }
 
     pub(super) fn is_inside_line(&self) -> bool {
@@ -408,6 +435,11 @@ impl Input {
         }
     }
 
+    pub(super) fn take_last_object(&mut self) {
+        self.take_rest();
+        self.object_end = (self.ends.last == Some(b'}')).then_some(self.taken.length);
+    }
+
     fn complete_crlf(&mut self) -> Result<(), FileSourceError> {
         if self.ends.last == Some(b'\r') && self.peek()? == Some(b'\n') {
             self.take(1);
@@ -430,6 +462,10 @@ impl Input {
                 self.take(BYTE_ORDER_MARK.len());
                 self.text_start = self.taken.length;
             }
+        }
+        if self.ends.last == Some(b'}') && self.tail.objects.is_some() && json_objects::precedes_object(self)? {
+            self.ends = LineEnds { count: self.ends.count + 1, last: Some(b'\n') };
+            self.object_end = Some(self.taken.length);
         }
         if self.is_inside_line() {
             match self.peek()? {
@@ -466,6 +502,13 @@ impl Input {
         if self.start_line()?.is_none() {
             return Ok(None);
         }
+        match self.tail.objects {
+            Some(limit) => json_objects::take(self, limit, kept),
+            None => self.take_plain_line(kept),
+        }
+    }
+
+    pub(super) fn take_plain_line(&mut self, kept: usize) -> Result<Option<Taken>, FileSourceError> {
         let (start, mut line) = (self.position(), Taken::default());
         loop {
             let end = memchr2(b'\n', b'\r', self.ahead());
@@ -488,36 +531,5 @@ impl Input {
         }
         self.take_rest();
         Ok(Some(line))
-    }
-}
-
-/// The methods for a binary file of rows.
-impl Input {
-    pub(super) fn complete_row_file(&self) -> Option<&File> {
-        if let Content::Rows(index) = &self.file { (!index.is_incomplete()).then_some(&index.file) } else { None }
-    }
-
-    pub(super) fn check_row_file(&self) -> Result<(), FileSourceError> {
-        match &self.file {
-            Content::Rows(index) if !index.is_intact().map_err(failed(self.path()))? => {
-                Err(FileSourceError::Changed { path: self.path().to_owned(), at: self.position() })
-            }
-            _ => Ok(()),
-        }
-    }
-
-    pub(super) fn unread_rows(&self) -> u64 {
-        let Content::Rows(index) = &self.file else { return 0 };
-        index.rows_before(self.limit.unwrap_or(u64::MAX)).saturating_sub(self.ends.count)
-    }
-
-    pub(super) fn take_rows(&mut self, size: RecordSize) -> Result<(), FileSourceError> {
-        let Content::Rows(index) = &self.file else { return Ok(()) };
-        let end = index.offset(self.ends.count + size.rows);
-        while self.taken.length < end && self.peek()?.is_some() {
-            self.take(usize::try_from(end - self.taken.length).unwrap_or(usize::MAX).min(self.ahead().len()));
-        }
-        self.decoded_bytes += size.bytes as u64;
-        Ok(())
     }
 }

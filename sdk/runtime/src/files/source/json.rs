@@ -7,7 +7,7 @@ use serde::de::DeserializeOwned;
 
 use super::{
     BatchFormat, FileSource, LineSource, TextEncoding, json_array::Arrays, json_batches::JsonBatches,
-    record::file_record_methods,
+    json_columns::JsonColumns, path_columns::PathColumns, record::file_record_methods,
 };
 use crate::{
     beginning::beginning,
@@ -21,6 +21,16 @@ const MAX_REASON_BYTES: usize = 1000;
 /// Reads a file with one JSON value per line, each as a `T`. Blank lines are skipped, and any other line that is not a `T`
 /// is an unreadable record. For `Job::new`, convert it to a [`FileSource`].
 ///
+/// # Objects without line ends
+/// Objects may also follow each other on one line, as Firehose writes them, or be indented over several. Each is a record, and
+/// counts as one line. Only valid JSON may span lines, so a broken line never takes the next one with it. An invalid object
+/// whose first line is a lone `{` ends with its indentation.
+///
+/// # Limits
+/// Values may be nested 127 levels deep. A line above [`max_line_bytes`](Self::max_line_bytes) is an unreadable record. A
+/// longer document that is the whole file, shares its line or spans lines is a
+/// [bad file](super::FileSourceError::DocumentTooLong), which loads once the limit is raised.
+///
 /// # Arrays
 /// If a file is one JSON array of objects, its elements are the records, and each counts as a line. The array is checked to its
 /// end before its first record, in constant memory. It may be replaced by a longer one with the same start.
@@ -33,13 +43,18 @@ const MAX_REASON_BYTES: usize = 1000;
 #[derive(Debug)]
 pub struct JsonLinesSource<T> {
     lines: LineSource,
+    columns: PathColumns,
     value: PhantomData<fn() -> T>,
 }
 
 impl<T> JsonLinesSource<T> {
     /// Creates the source. The file is opened when the job starts.
     pub fn new(path: impl Into<PathBuf>) -> Self {
-        Self { lines: LineSource::new(path).skip_blank_lines(true), value: PhantomData }
+        Self {
+            lines: LineSource::new(path).skip_blank_lines(true),
+            columns: PathColumns::default(),
+            value: PhantomData,
+        }
     }
 
     /// See [`LineSource::max_line_bytes`].
@@ -66,14 +81,34 @@ impl<T> JsonLinesSource<T> {
         Self { lines: self.lines.require_line_end(require), ..self }
     }
 
+    /// Adds each folder of a file's path that is named like `day=2026-03-01` as a field, unless the object has that field.
+    ///
+    /// The value is percent-decoded, and `__HIVE_DEFAULT_PARTITION__` is null. It is a string, unless the struct's field is a
+    /// number or a boolean.
+    #[must_use]
+    pub fn partition_columns(mut self, adds: bool) -> Self {
+        self.columns.has_partitions = adds;
+        self
+    }
+
+    /// Adds the file's path or URL as a field. An object that has this field is an unreadable record.
+    #[must_use]
+    pub fn filename_column(mut self, name: impl Into<String>) -> Self {
+        self.columns.filename = Some(name.into());
+        self
+    }
+
     /// Reads batches of a custom format. For Arrow batches, use `batches` from the prelude.
     pub fn batches_of(self, format: impl BatchFormat<Batch = T>) -> FileSource<T>
     where
         T: Clone + 'static,
     {
         let format = Arc::new(format);
-        let lines = self.lines.with_arrays(Arrays::Always);
-        lines.decoded(move |lines| Box::new(JsonBatches { lines, format: format.clone() })).of_batches()
+        let source = self.lines.of_json(Arrays::Always).decoded(move |mut lines| {
+            let columns = JsonColumns::new(self.columns.of(lines.input().facts()));
+            Box::new(JsonBatches { lines, columns, format: format.clone() })
+        });
+        source.of_batches()
     }
 }
 
@@ -100,7 +135,10 @@ fn at_path(path: &serde_path_to_error::Path, error: &serde_json::Error) -> Strin
 
 impl<T: DeserializeOwned + 'static> From<JsonLinesSource<T>> for FileSource<T> {
     fn from(source: JsonLinesSource<T>) -> Self {
-        source.lines.with_arrays(Arrays::of::<T>()).parsed(parse_json_line)
+        source.lines.of_json(Arrays::of::<T>()).decoded(move |mut lines| {
+            let columns = JsonColumns::new(source.columns.of(lines.input().facts())).for_type::<T>();
+            lines.parsed(move |line| parse_json_line(&columns.add_to(line)?))
+        })
     }
 }
 

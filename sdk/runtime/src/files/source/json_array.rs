@@ -131,6 +131,12 @@ fn is_array(text: impl Read) -> io::Result<bool> {
     Ok(true)
 }
 
+/// Appends an object without the spaces between its tokens. `false` if it is evidently invalid.
+pub(super) fn compact(object: &[u8], out: &mut Vec<u8>) -> bool {
+    let mut scanner = Scanner { depth: 1, ..Scanner::default() };
+    scanner.scan(object, out).is_ok() && scanner.depth == 1 && scanner.elements == 0
+}
+
 /// Reads the lines of an array.
 pub(super) struct Elements<R> {
     text: BufReader<R>,

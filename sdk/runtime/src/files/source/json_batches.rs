@@ -9,12 +9,14 @@ use super::{
     cursor::Reader,
     error::failed,
     input::Input,
+    json_columns::JsonColumns,
     line_source::TextLines,
     typed::{Decode, Demand},
 };
 
 pub(super) struct JsonBatches<F> {
     pub(super) lines: TextLines,
+    pub(super) columns: JsonColumns,
     pub(super) format: Arc<F>,
 }
 
@@ -30,9 +32,14 @@ impl<F: BatchFormat> Decode<F::Batch> for JsonBatches<F> {
         demand: Demand<'_, F::Batch>,
         out: &mut Vec<FileRecord<F::Batch>>,
     ) -> Result<(), FileSourceError> {
-        let format = &*self.format;
+        let (format, columns) = (&*self.format, &self.columns);
         let convert = |block: &Block<'_>| {
-            let lines: Vec<_> = block.lines().take_while(|line| !line.trim_ascii().is_empty()).collect();
+            let mut lines: Vec<_> = block.lines().take_while(|line| !line.trim_ascii().is_empty()).collect();
+            let extended: Vec<_>;
+            if !columns.is_empty() {
+                extended = lines.iter().copied().map_while(|line| columns.add_to(line).ok()).collect();
+                lines = extended.iter().map(|line| &**line).collect();
+            }
             let convert = |rows| format.convert_json(lines.get(rows).unwrap_or_default());
             convert_block(format, block, lines.len(), demand.is_batched, convert)
         };
@@ -41,7 +48,7 @@ impl<F: BatchFormat> Decode<F::Batch> for JsonBatches<F> {
         }
         let mut unusable = None;
         let record = self.lines.next_record(|line| {
-            format.convert_json(&[line]).map_err(|error| match error {
+            format.convert_json(&[&columns.add_to(line)?]).map_err(|error| match error {
                 BatchError::Row { reason, .. } => reason,
                 other => unusable.insert(other.to_string()).clone(),
             })

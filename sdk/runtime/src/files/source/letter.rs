@@ -49,6 +49,11 @@ pub(super) async fn parse<T: Send + 'static>(
     let header = letter.stored_details().and_then(|details| details.format).map(serde_json::from_value).transpose();
     let header =
         header.map_err(|_| Cause::invalid_record("the format in its reason is invalid; restore that field"))?;
+    let path = letter.position.rsplit_once(" line ").map_or(origin.path.clone(), |(path, _)| path.into());
+    let format: Format<T> = Arc::new(move |mut input| {
+        input.set_letter_path(&path);
+        format(input)
+    });
     let decode = move || decode(&format, &origin, header, &content);
     let decoded = tokio::task::spawn_blocking(decode).await.map_err(Cause::new)?;
     let records = decoded.map_err(Cause::invalid_record)?;
@@ -106,7 +111,7 @@ fn decode<T: Send + 'static>(
     file.write_all(&[&blank, content, b"\n"].concat()).map_err(failed(&path))?;
     let start = FilePosition { offset: blank.len() as u64, lines: blank.len() as u64, crc32: crc32fast::hash(&blank) };
     let header = decoder.input().facts().header.clone();
-    *decoder.input() = Input::open(&path, tail)?;
+    *decoder.input() = Input::open(&path, Tail { objects: decoder.input().tail.objects, ..tail })?;
     if let Some(header) = header {
         decoder.input().set_header(Arc::unwrap_or_clone(header));
     }

@@ -121,13 +121,10 @@ impl LineSource {
         &self.cursor.path
     }
 
-    pub(super) fn with_arrays(mut self, arrays: Arrays) -> Self {
+    pub(super) fn of_json(mut self, arrays: Arrays) -> Self {
         self.cursor.tail.arrays = arrays;
+        self.cursor.tail.objects = Some(self.max_line_bytes);
         self
-    }
-
-    pub(super) fn parsed<T: 'static>(self, parse: fn(&str) -> Result<T, String>) -> FileSource<T> {
-        self.decoded(move |lines| Box::new(ParsedLines { lines, parse }))
     }
 
     pub(super) fn decoded<T: 'static>(
@@ -135,10 +132,10 @@ impl LineSource {
         open: impl Fn(TextLines) -> Decoder<T> + Send + Sync + 'static,
     ) -> FileSource<T> {
         let Self { cursor, max_line_bytes, skip_blank_lines } = self;
-        let lines = move |input| TextLines {
-            reader: LineReader { input, max_line_bytes },
-            skip_blank_lines,
-            blocks: Blocks::default(),
+        let objects = cursor.tail.objects;
+        let lines = move |mut input: Input| {
+            input.tail.objects = objects;
+            TextLines { reader: LineReader { input, max_line_bytes }, skip_blank_lines, blocks: Blocks::default() }
         };
         FileSource::new(cursor.path, cursor.tail, Arc::new(move |input| Ok(open(lines(input)))))
     }
@@ -157,7 +154,9 @@ impl Source for LineSource {
     async fn read(&mut self, max_records: usize) -> Result<Read<Self::Record>, Cause> {
         let skip_blank = self.skip_blank_lines;
         self.cursor
-            .read(max_records, move |reader, _, out| next_text(reader, skip_blank).map(|line| out.extend(line)))
+            .read(max_records, move |reader, _, out| {
+                next_text(reader, skip_blank).map(|line| out.extend(line.map(|(line, _)| line)))
+            })
             .await
     }
 
@@ -170,7 +169,7 @@ impl Source for LineSource {
 
 impl From<LineSource> for FileSource<String> {
     fn from(source: LineSource) -> Self {
-        source.parsed(|line| Ok(line.to_owned()))
+        source.decoded(|lines| lines.parsed(|line| Ok(line.to_owned())))
     }
 }
 
@@ -198,6 +197,13 @@ impl TextLines {
         &mut self.reader.input
     }
 
+    pub(super) fn parsed<T: 'static>(
+        self,
+        parse: impl Fn(&str) -> Result<T, String> + Send + Sync + 'static,
+    ) -> Decoder<T> {
+        Box::new(ParsedLines { lines: self, parse })
+    }
+
     pub(super) fn read_blocks<T: Send>(
         &mut self,
         demand: Demand<'_, T>,
@@ -211,7 +217,9 @@ impl TextLines {
         &mut self,
         parse: impl FnOnce(&str) -> Result<T, String>,
     ) -> Result<Option<FileRecord<T>>, FileSourceError> {
-        let (line, input) = (next_text(&mut self.reader, self.skip_blank_lines)?, &self.reader.input);
+        let line = next_text(&mut self.reader, self.skip_blank_lines)?;
+        self.blocks.has_objects = line.as_ref().is_some_and(|(_, is_object)| *is_object);
+        let (line, input) = (line.map(|(line, _)| line), &self.reader.input);
         Ok(line.map(|line| match line {
             Ok(Line { number, text }) => FileRecord::single(parse(&text), input, number, text.as_bytes()),
             Err(bad) => FileRecord::single(Err(bad.fault.to_string()), input, bad.number, &bad.bytes),
@@ -219,23 +227,23 @@ impl TextLines {
     }
 }
 
-struct ParsedLines<T> {
+struct ParsedLines<P> {
     lines: TextLines,
-    parse: fn(&str) -> Result<T, String>,
+    parse: P,
 }
 
-impl<T: 'static> Reader for ParsedLines<T> {
+impl<P: Send + 'static> Reader for ParsedLines<P> {
     fn input(&mut self) -> &mut Input {
         self.lines.input()
     }
 }
 
-impl<T: 'static> Decode<T> for ParsedLines<T> {
+impl<T, P: Fn(&str) -> Result<T, String> + Send + Sync + 'static> Decode<T> for ParsedLines<P> {
     fn decode(&mut self, demand: Demand<'_, T>, out: &mut Vec<FileRecord<T>>) -> Result<(), FileSourceError>
     where
         T: Send,
     {
-        let parse = self.parse;
+        let parse = &self.parse;
         let convert = |block: &Block<'_>| {
             block.rows(demand.format, |line| (!line.trim_ascii().is_empty()).then(|| parse(line).ok())?)
         };
@@ -246,13 +254,22 @@ impl<T: 'static> Decode<T> for ParsedLines<T> {
     }
 }
 
-fn next_text(reader: &mut LineReader, skip_blank: bool) -> Result<Option<Result<Line, BadLine>>, FileSourceError> {
-    loop {
-        match reader.next_line()? {
-            Some(line) if skip_blank && line.is_whole && line.bytes.trim_ascii().is_empty() => {}
-            line => return Ok(line.map(|line| as_text(line, reader.max_line_bytes))),
+/// A line, and whether it is a JSON object that shares its line or spans lines.
+type NextText = (Result<Line, BadLine>, bool);
+
+fn next_text(reader: &mut LineReader, skip_blank: bool) -> Result<Option<NextText>, FileSourceError> {
+    let limit = reader.max_line_bytes;
+    while let Some(taken) = reader.input.take_line(limit)? {
+        if taken.is_document {
+            let (path, line) = (reader.input.path().to_owned(), reader.position().lines);
+            return Err(FileSourceError::DocumentTooLong { path, line, limit });
+        }
+        let (is_object, line) = (taken.is_object, reader.raw_line(taken));
+        if !(skip_blank && line.is_whole && line.bytes.trim_ascii().is_empty()) {
+            return Ok(Some((as_text(line, limit), is_object)));
         }
     }
+    Ok(None)
 }
 
 fn as_text(line: RawLine, limit: usize) -> Result<Line, BadLine> {

@@ -52,9 +52,12 @@ impl LineReader {
     /// # Errors
     /// The file is unreadable or has changed.
     pub fn next_line(&mut self) -> Result<Option<RawLine>, FileSourceError> {
-        let Some(Taken { text, length, .. }) = self.input.take_line(self.max_line_bytes)? else { return Ok(None) };
+        Ok(self.input.take_line(self.max_line_bytes)?.map(|taken| self.raw_line(taken)))
+    }
+
+    pub(super) fn raw_line(&self, Taken { text, length, .. }: Taken) -> RawLine {
         let is_whole = text.len() as u64 == length;
-        Ok(Some(RawLine { number: self.position().lines, bytes: text, length, is_whole }))
+        RawLine { number: self.position().lines, bytes: text, length, is_whole }
     }
 }
 

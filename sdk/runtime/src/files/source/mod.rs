@@ -20,10 +20,13 @@ mod input;
 mod json;
 mod json_array;
 mod json_batches;
+mod json_columns;
+mod json_objects;
 mod letter;
 mod line_source;
 mod lines;
 mod log;
+mod path_columns;
 mod position;
 mod record;
 mod relocate;
@@ -49,6 +52,7 @@ pub use self::{
     json::{JsonLinesSource, parse_json_line},
     line_source::{BadLine, Line, LineFault, LineSource},
     lines::{DEFAULT_MAX_LINE_BYTES, LineReader, RawLine},
+    path_columns::{FolderColumn, folder_columns},
     position::FilePosition,
     record::FileRecord,
     rows::{RowFile, RowLayout, RowSummary},

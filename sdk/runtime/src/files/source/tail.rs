@@ -20,6 +20,8 @@ pub(super) struct Tail {
     pub(super) is_revisited: bool,
     pub(super) encoding: Option<TextEncoding>,
     pub(super) arrays: Arrays,
+    /// Set for JSON, whose objects may share a line or span lines. It is the limit of an object's length.
+    pub(super) objects: Option<usize>,
     /// This line is a bad row by itself, even if it opens a quote.
     pub(super) passed_line: Option<u64>,
     /// Set for a binary file.

@@ -221,6 +221,7 @@ impl<T: 'static> FileSource<T> {
     #[must_use]
     pub fn or_json(mut self, json: Self) -> Self {
         let (csv, arrays) = (self.format, json.arrays);
+        self.cursor.tail.objects = json.cursor.tail.objects;
         self.format = Arc::new(move |input: Input| if input.is_json() { (json.format)(input) } else { csv(input) });
         (self.arrays, self.cursor.tail.arrays) = (arrays, arrays);
         self

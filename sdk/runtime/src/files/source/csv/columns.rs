@@ -63,6 +63,12 @@ impl<'a> Expected<'a> {
         self.settings.renamed.iter().find(|(from, _)| from.trim() == name.trim()).map_or(name, |(_, to)| to)
     }
 
+    /// Whether a file's column would be read as the same field as this name.
+    pub(super) fn is_same(&self, column: &str, name: &str) -> bool {
+        let (column, name) = (self.renamed(column), self.renamed(name));
+        column == name || self.spellings(column).any(|field| self.spellings(name).any(|other| other == field))
+    }
+
     pub(super) fn bind(&self, header: &[String]) -> Result<Vec<Column>, Mismatch> {
         let is_used = |name: &str| !self.settings.ignored.iter().any(|ignored| ignored.trim() == name.trim());
         let exact: BTreeSet<&str> = header.iter().filter(|name| is_used(name)).map(|name| self.renamed(name)).collect();

@@ -23,6 +23,8 @@ pub(super) struct Header {
     pub(super) line: u64,
     pub(super) end: FilePosition,
     pub(super) columns: Vec<Column>,
+    /// The values of the last columns, which come from the path.
+    pub(super) added: Vec<String>,
     /// Set up for the rows below.
     pub(super) records: Records,
 }
@@ -142,9 +144,12 @@ impl Search<'_> {
 
     /// Binds the declared names to the columns of the first rows.
     fn without_header(&mut self, configured: Option<u8>) -> Result<Option<Header>, FileSourceError> {
-        let fields = || self.shape.fields().to_vec();
-        let mut names =
-            if self.settings.column_names.is_empty() { fields() } else { self.settings.column_names.clone() };
+        let added = self.settings.path_columns.of(self.input.facts());
+        let is_in_file = |field: &&String| !added.iter().any(|column| self.expected.is_same(field, &column.name));
+        let mut names = self.settings.column_names.clone();
+        if names.is_empty() {
+            names.extend(self.shape.fields().iter().filter(is_in_file).cloned());
+        }
         let mut best = (b',', 0, 0);
         for delimiter in configured.map_or([b',', b'\t', b';', b'|'].to_vec(), |configured| vec![configured]) {
             let (width, rows) = infer::usual_width(&self.rows(delimiter, SAMPLE_ROWS)?);
@@ -350,7 +355,18 @@ impl Search<'_> {
     }
 
     fn accept(&mut self, row: &Candidate, delimiter: u8, trim: bool) -> Result<Option<Header>, FileSourceError> {
-        let columns = self.expected.bind(&row.cells);
+        let (mut names, mut added) = (row.cells.clone(), Vec::new());
+        for column in self.settings.path_columns.of(self.input.facts()) {
+            match row.cells.iter().any(|own| self.expected.is_same(own, &column.name)) {
+                true if column.is_partition => {}
+                true => return Err(unusable(self.input.path(), row.line, &column.conflict())),
+                false => {
+                    names.push(column.name);
+                    added.push(column.value.unwrap_or_default());
+                }
+            }
+        }
+        let columns = self.expected.bind(&names);
         let columns = columns.map_err(|found| mismatch(self.input.path(), row.line, row.cells.iter(), found))?;
         self.input.seek(&row.end)?;
         let trim = self.settings.trim.unwrap_or(trim);
@@ -361,8 +377,8 @@ impl Search<'_> {
         self.input.set_header(CsvHeader { columns: row.cells.clone(), delimiter, trim, plain_quotes });
         let limits = Limits { quoting: self.settings.limits.quoting && !plain_quotes, ..self.settings.limits };
         let mut records = Records::new(delimiter, trim, limits);
-        records.width = Some(columns.len());
-        Ok(Some(Header { line: row.line, end: row.end, columns, records }))
+        records.width = Some(row.cells.len());
+        Ok(Some(Header { line: row.line, end: row.end, columns, added, records }))
     }
 }
 

@@ -26,6 +26,7 @@ use self::{batches::BatchReader, reader::RowReader, record::Limits, shape::Shape
 use super::{
     BatchFormat, FilePosition, FileSource, TextEncoding,
     cursor::{Cursor, cursor_methods},
+    path_columns::PathColumns,
     record::file_record_methods,
 };
 use crate::{
@@ -145,6 +146,7 @@ struct Settings {
     required: Vec<String>,
     renamed: Vec<(String, String)>,
     ignored: Vec<String>,
+    path_columns: PathColumns,
 }
 
 impl<T> CsvSource<T> {
@@ -219,6 +221,30 @@ impl<T> CsvSource<T> {
     #[must_use]
     pub fn quoting(mut self, quoting: bool) -> Self {
         self.settings.limits.quoting = quoting;
+        self
+    }
+
+    /// Sets the character that escapes a quote or itself inside a quoted field. Spark writes `b'\\'`. Before anything else, and
+    /// outside quotes, it is an ordinary character. A doubled quote is still a quote.
+    #[must_use]
+    pub fn escape(mut self, escape: u8) -> Self {
+        self.settings.limits.escape = Some(escape).filter(|escape| *escape != b'"');
+        self
+    }
+
+    /// Adds each folder of a file's path that is named like `day=2026-03-01` as a last column, unless the file has that column.
+    ///
+    /// The value is percent-decoded, and `__HIVE_DEFAULT_PARTITION__` is an empty cell.
+    #[must_use]
+    pub fn partition_columns(mut self, adds: bool) -> Self {
+        self.settings.path_columns.has_partitions = adds;
+        self
+    }
+
+    /// Adds the file's path or URL as the last column. A file that has this column stops the source.
+    #[must_use]
+    pub fn filename_column(mut self, name: impl Into<String>) -> Self {
+        self.settings.path_columns.filename = Some(name.into());
         self
     }
 

@@ -26,6 +26,8 @@ use crate::{
     },
 };
 
+const ESCAPE: &str = r#"if quotes are written as \", as by Spark, set escape(b'\\')"#;
+
 #[derive(Debug)]
 pub(super) struct RowReader {
     input: Input,
@@ -55,15 +57,17 @@ impl<'a> PlainRows<'a> {
 
     /// Appends the cells of a row. After `false`, they are incomplete.
     #[inline]
-    pub(super) fn split<'l>(self, line: &'l str, cells: &mut Vec<Cow<'l, str>>) -> bool {
-        let start = cells.len();
-        self.header.records.splitter.split_line(line, cells).is_some()
-            && cells.len() - start == self.columns().len()
-            && !(self.settings.skip_blank_rows && cells.iter().skip(start).all(|cell| cell.trim_ascii().is_empty()))
+    pub(super) fn split(self, line: &'a str, cells: &mut Vec<Cow<'a, str>>) -> bool {
+        let (start, added) = (cells.len(), &self.header.added);
+        let is_row = self.header.records.splitter.split_line(line, cells).is_some()
+            && cells.len() - start + added.len() == self.columns().len()
+            && !(self.settings.skip_blank_rows && cells.iter().skip(start).all(|cell| cell.trim_ascii().is_empty()));
+        cells.extend(added.iter().map(Cow::from));
+        is_row
     }
 
     #[inline]
-    fn parse<'l, T: DeserializeOwned>(self, line: &'l str, cells: &mut Vec<Cow<'l, str>>) -> Option<T> {
+    fn parse<T: DeserializeOwned>(self, line: &'a str, cells: &mut Vec<Cow<'a, str>>) -> Option<T> {
         cells.clear();
         self.split(line, cells).then(|| values::deserialize(self.columns(), cells, self.settings.decimal_comma).ok())?
     }
@@ -102,6 +106,7 @@ impl<T: DeserializeOwned> Decode<T> for RowReader {
 
 impl RowReader {
     pub(super) fn open(mut input: Input, settings: Settings, shape: Shape) -> Result<Self, FileSourceError> {
+        input.tail.objects = None;
         let header = header::read(&mut input, &settings, &shape)?;
         Ok(Self { input, settings, shape, header, blocks: Blocks::default() })
     }
@@ -136,8 +141,12 @@ impl RowReader {
         convert: impl Fn(&[Column], &[Cow<'_, str>]) -> Result<T, RowError>,
     ) -> Result<Option<FileRecord<T>>, FileSourceError> {
         let Some(row) = self.next_row(convert)? else { return Ok(None) };
-        let (line, value) =
-            row.map_or_else(|bad| (bad.line, Err(bad.fault.to_string())), |row| (row.line, Ok(row.value)));
+        let may_need_escape = || self.header.as_ref().is_some_and(|header| header.records.may_need_escape());
+        let reason = |fault: RowFault| match fault {
+            RowFault::Fields { .. } | RowFault::OpenQuote { .. } if may_need_escape() => format!("{fault}; {ESCAPE}"),
+            _ => fault.to_string(),
+        };
+        let (line, value) = row.map_or_else(|bad| (bad.line, Err(reason(bad.fault))), |row| (row.line, Ok(row.value)));
         let raw = self.header.as_ref().map(|header| header.records.raw.as_slice()).unwrap_or_default();
         Ok(Some(FileRecord::single(value, &self.input, line, raw)))
     }
@@ -207,10 +216,14 @@ fn cells_of(header: &Header, framed: Framed) -> Result<Vec<Cow<'_, str>>, RowErr
         return Err(RowError::Row(fault));
     }
     if let Some((index, raw)) = framed.misquoted {
-        let why = "text follows the closing quote; write a quote inside a quoted field as \"\", or set quoting(false)";
-        return Err(RowError::Value(why.to_owned()).at(header.columns.get(index), &raw));
+        let remedy = match header.records.may_need_escape() {
+            true => ESCAPE,
+            false => "write a quote inside a quoted field as \"\", or set quoting(false)",
+        };
+        let why = format!("text follows the closing quote; {remedy}");
+        return Err(RowError::Value(why).at(header.columns.get(index), &raw));
     }
-    let (expected, found) = (header.columns.len(), header.records.fields.len());
+    let (expected, found) = (header.columns.len() - header.added.len(), header.records.fields.len());
     if expected != found {
         return Err(RowError::Row(RowFault::Fields { expected, found }));
     }
@@ -218,6 +231,7 @@ fn cells_of(header: &Header, framed: Framed) -> Result<Vec<Cow<'_, str>>, RowErr
     for (field, bytes) in header.records.fields.iter().enumerate() {
         cells.push(str::from_utf8(bytes).map_err(|_| RowError::Row(RowFault::NotUtf8 { field }))?.into());
     }
+    cells.extend(header.added.iter().map(Cow::from));
     Ok(cells)
 }
 

@@ -17,11 +17,12 @@ pub(super) struct Limits {
     pub(super) bytes: usize,
     pub(super) lines: u64,
     pub(super) quoting: bool,
+    pub(super) escape: Option<u8>,
 }
 
 impl Default for Limits {
     fn default() -> Self {
-        Self { bytes: DEFAULT_MAX_RECORD_BYTES, lines: DEFAULT_MAX_RECORD_LINES, quoting: true }
+        Self { bytes: DEFAULT_MAX_RECORD_BYTES, lines: DEFAULT_MAX_RECORD_LINES, quoting: true, escape: None }
     }
 }
 
@@ -49,7 +50,7 @@ pub(super) struct Records {
 impl Records {
     pub(super) fn new(delimiter: u8, trim: bool, limits: Limits) -> Self {
         Self {
-            splitter: Splitter::new(delimiter, trim, limits.quoting),
+            splitter: Splitter::new(delimiter, trim, limits.quoting, limits.escape),
             limits,
             width: None,
             fields: ByteRecord::new(),
@@ -59,6 +60,11 @@ impl Records {
 
     pub(super) fn is_blank(&self) -> bool {
         self.fields.as_slice().trim_ascii().is_empty()
+    }
+
+    /// Whether the last record has `\"`, although no escape character is set.
+    pub(super) fn may_need_escape(&self) -> bool {
+        self.limits.quoting && self.limits.escape.is_none() && memchr::memmem::find(&self.raw, b"\\\"").is_some()
     }
 
     /// Skips empty lines and consumes a record. `None` if no complete record is left.

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use csv::ByteRecord;
 use csv_core::{ReadFieldResult, Reader, ReaderBuilder};
-use memchr::memchr_iter;
+use memchr::{memchr_iter, memchr2};
 
 #[derive(Debug)]
 pub(super) struct Splitter {
@@ -12,6 +12,7 @@ pub(super) struct Splitter {
     pub(super) delimiter: u8,
     trim: bool,
     quoting: bool,
+    escape: Option<u8>,
     scratch: Vec<u8>,
 }
 
@@ -24,12 +25,13 @@ pub(super) struct Split {
 }
 
 impl Splitter {
-    pub(super) fn new(delimiter: u8, trim: bool, quoting: bool) -> Self {
+    pub(super) fn new(delimiter: u8, trim: bool, quoting: bool, escape: Option<u8>) -> Self {
         Self {
-            parser: Box::new(ReaderBuilder::new().delimiter(delimiter).quoting(quoting).build()),
+            parser: Box::new(ReaderBuilder::new().delimiter(delimiter).quoting(quoting).escape(escape).build()),
             delimiter,
             trim,
             quoting,
+            escape,
             scratch: Vec::new(),
         }
     }
@@ -44,7 +46,17 @@ impl Splitter {
         loop {
             let unpadded = if self.trim { rest.trim_start_matches(' ') } else { rest };
             let (cell, after) = match unpadded.strip_prefix('"').filter(|_| self.quoting) {
-                Some(quoted) => unquote(quoted)?,
+                Some(quoted) => match self.escape {
+                    None => unquote(quoted)?,
+                    Some(escape) => {
+                        let (value, length) = unescape(quoted.as_bytes(), escape)?;
+                        let cell = match value {
+                            Cow::Borrowed(value) => Cow::Borrowed(quoted.get(..value.len())?),
+                            Cow::Owned(value) => Cow::Owned(String::from_utf8(value).ok()?),
+                        };
+                        (cell, quoted.get(length..)?)
+                    }
+                },
                 None => {
                     let (cell, after) =
                         rest.split_at_checked(find_near(self.delimiter, rest.as_bytes()).unwrap_or(rest.len()))?;
@@ -81,19 +93,25 @@ impl Splitter {
             }
             let (result, read, written) = self.parser.read_field(rest, &mut self.scratch);
             let ReadFieldResult::Field { record_end } = result else { return None };
-            let (raw, mut value) = (rest.get(..read.checked_sub(1)?)?, self.scratch.get(..written)?);
+            let (raw, mut value) = (rest.get(..read.checked_sub(1)?)?, Cow::Borrowed(self.scratch.get(..written)?));
             rest = rest.get(read..)?;
-            if self.quoting && raw.starts_with(b"\"") {
-                match quoted_value(raw, value) {
+            if let Some(quoted) = raw.trim_ascii_end().strip_prefix(b"\"").filter(|_| self.quoting) {
+                let inner = match self.escape {
+                    None => quoted_value(raw, self.scratch.get(..written)?).map(Cow::Borrowed),
+                    Some(escape) => {
+                        unescape(quoted, escape).filter(|found| found.1 == quoted.len()).map(|found| found.0)
+                    }
+                };
+                match inner {
                     Some(inner) => value = inner,
                     None => {
                         _ = misquoted.get_or_insert_with(|| (record.len(), String::from_utf8_lossy(raw).into_owned()))
                     }
                 }
             } else if self.trim {
-                value = value.trim_ascii();
+                value = self.scratch.get(..written)?.trim_ascii().into();
             }
-            record.push_field(value);
+            record.push_field(&value);
             if record_end {
                 return Some(Split { length: bytes.len() - rest.len() - 1, misquoted });
             }
@@ -117,6 +135,27 @@ fn unquote(mut rest: &str) -> Option<(Cow<'_, str>, &str)> {
                 rest = more;
             }
         }
+    }
+}
+
+/// Takes the text after an opening quote, and returns the value and the length up to its closing quote. Unlike in `csv-core`,
+/// an escape character stays unless it precedes a quote or itself.
+fn unescape(text: &[u8], escape: u8) -> Option<(Cow<'_, [u8]>, usize)> {
+    let (mut value, mut rest) = (Vec::new(), text);
+    loop {
+        let (piece, after) = rest.split_at(memchr2(b'"', escape, rest)?);
+        let (kept, more) = match after {
+            [b'"', b'"', more @ ..] => (b'"', more),
+            [b'"', more @ ..] => {
+                let value = if value.is_empty() { piece.into() } else { [&value, piece].concat().into() };
+                return Some((value, text.len() - more.len()));
+            }
+            [_, next, more @ ..] if [b'"', escape].contains(next) => (*next, more),
+            _ => (escape, after.get(1..)?),
+        };
+        value.extend_from_slice(piece);
+        value.push(kept);
+        rest = more;
     }
 }
 
@@ -158,11 +197,13 @@ mod tests {
     #[test]
     fn a_line_that_is_split_in_place_has_the_cells_of_the_general_parser() {
         let mut accepted = 0;
-        for (trim, quoting) in [(false, false), (false, true), (true, false), (true, true)] {
-            let mut splitter = Splitter::new(b',', trim, quoting);
+        let plain =
+            [(false, false), (false, true), (true, false), (true, true)].map(|(trim, quoting)| (trim, quoting, None));
+        for (trim, quoting, escape) in plain.into_iter().chain([(false, true, Some(b'\\'))]) {
+            let (mut splitter, last) = (Splitter::new(b',', trim, quoting, escape), escape.map_or("\t", |_| "\\"));
             for number in 0..5_usize.pow(6) {
                 let line: String =
-                    (0..6).map(|digit| [",", "\"", " ", "é", "\t"][number / 5_usize.pow(digit) % 5]).collect();
+                    (0..6).map(|digit| [",", "\"", " ", "é", last][number / 5_usize.pow(digit) % 5]).collect();
                 let (mut cells, mut record) = (Vec::new(), ByteRecord::new());
                 if splitter.split_line(&line, &mut cells).is_some() {
                     let split = splitter.split(format!("{line}\n").as_bytes(), &mut record).unwrap();

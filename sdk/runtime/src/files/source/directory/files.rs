@@ -45,7 +45,7 @@ pub(super) struct Survey {
 impl<T: Send + 'static> Files<T> {
     pub(super) fn new(settings: Settings, format: Format<T>) -> Result<Self, FileSourceError> {
         let selection = Selection::of(&settings)?;
-        let objects = settings.bucket.clone().map(|client| Objects::new(client, &selection.root));
+        let objects = settings.bucket.clone().map(|client| Objects::new(client, &selection.root, settings.clone()));
         Ok(Self { selection, settings, format, objects })
     }
 
@@ -56,7 +56,7 @@ impl<T: Send + 'static> Files<T> {
     /// Lists the selected files and those that were read. With `is_wide`, also their neighbours.
     pub(super) fn survey(&self, finished: &Finished, is_wide: bool) -> Result<Survey, FileSourceError> {
         if let Some(objects) = &self.objects {
-            return Ok(objects.survey(&self.settings, finished)?.0);
+            return Ok(objects.survey(finished)?.0);
         }
         let (mut survey, mut seen) = (Survey::default(), HashSet::new());
         let is_wanted = |name: &str| is_wide || finished.get(name).is_some();
@@ -67,7 +67,7 @@ impl<T: Send + 'static> Files<T> {
             survey.total_bytes += if is_selected || known.is_some() { found.size } else { 0 };
             let is_settling = known.is_some_and(|known| known.stamp == incomplete(found.stamp) && found.is_fresh);
             survey.is_settling |= is_settling;
-            match known.filter(|known| is_settling || known.stamp == found.stamp) {
+            match known.filter(|known| is_settling || self.settings.is_unchanged(known, found.stamp)) {
                 Some(known) => survey.incomplete.extend((known.state == State::Incomplete).then_some(found.name)),
                 None => survey.changed.push(found),
             }
@@ -93,7 +93,7 @@ impl<T: Send + 'static> Files<T> {
     /// `None` if there is no such file.
     pub(super) fn stat(&self, name: &str) -> Result<Option<Found>, FileSourceError> {
         if let Some(objects) = &self.objects {
-            return objects.stat(&self.settings, name);
+            return objects.listed(name);
         }
         let (path, is_selected) = (self.path(name), self.selection.selects(name, false));
         match fs::metadata(&path) {
@@ -159,7 +159,7 @@ impl<T: Send + 'static> Files<T> {
 
     /// The end of a line that was taken as complete at this position, and has been continued since.
     pub(super) fn end_of_grown_line(&self, name: &str, at: &FilePosition) -> Option<FilePosition> {
-        let mut input = self.input(name, false).ok()?;
+        let mut input = (at.offset > 0).then(|| self.input(name, false).ok())??;
         matches!(input.seek(at), Err(FileSourceError::Grown { .. })).then(|| input.finish_line().ok())??
     }
 

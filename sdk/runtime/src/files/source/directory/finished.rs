@@ -199,6 +199,11 @@ pub(super) fn removed(identity: u32) -> u64 {
     u64::from(identity) << 32
 }
 
+/// The stamp of a file that needs another visit once the limit of a JSON document changes.
+pub(super) fn over_limit(stamp: u64, limit: usize) -> u64 {
+    stamp ^ u64::from(tag((limit as u64).to_le_bytes()))
+}
+
 /// The stamp of a file that needs another visit once it has settled.
 pub(super) fn incomplete(stamp: u64) -> u64 {
     stamp ^ u64::from(u32::MAX)

@@ -133,6 +133,11 @@ impl Settings {
         self.poll_interval.unwrap_or(POLL_INTERVAL)
     }
 
+    /// Whether a file that has this stamp now needs no visit.
+    fn is_unchanged(&self, known: &position::Entry, stamp: u64) -> bool {
+        known.stamp == stamp || self.tail.objects.is_some_and(|limit| known.stamp == finished::over_limit(stamp, limit))
+    }
+
     /// Reports that a name of which `lines` were loaded is read from its start, unless the program has asked for that.
     fn report_reread(&self, path: &Path, lines: u64) {
         if self.on_rewrite == OnRewrite::Detect && lines > 0 {
@@ -229,7 +234,9 @@ impl<T> DirectorySource<T> {
     /// record and continues with the next. The rest of that file is read once it changes. By default the job stops.
     ///
     /// The record has the path and the cause, and the file stays where it is. Once the file is changed or touched, the job
-    /// reads it from the line where it stopped.
+    /// reads it from the line where it stopped. A JSON document above the limit is also read once the limit is raised.
+    ///
+    /// In a bucket, an archived object is a bad file. So is a denied one, unless the others are denied too.
     #[must_use]
     pub fn set_aside_bad_files(mut self, sets_aside: bool) -> Self {
         self.settings.sets_aside = sets_aside;

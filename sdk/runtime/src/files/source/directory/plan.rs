@@ -68,8 +68,7 @@ impl Planner {
         finished: &Finished,
     ) -> Result<Plan, FileSourceError> {
         if let Some(objects) = &files.objects {
-            let (Survey { mut changed, incomplete, total_bytes, .. }, next) =
-                objects.survey(&files.settings, finished)?;
+            let (Survey { mut changed, incomplete, total_bytes, .. }, next) = objects.survey(finished)?;
             changed.sort_unstable_by(|one, other| other.name.cmp(&one.name));
             return Ok(Plan {
                 queue: changed,

@@ -9,12 +9,12 @@ use super::{
     Settings,
     bucket::Objects,
     files::Files,
-    finished::{Finished, Found, incomplete, removed},
+    finished::{Finished, Found, incomplete, over_limit, removed},
     index::Index,
     journal::{Journal, Step, Visit},
     opening::unread,
     plan::Planner,
-    position::{Current, DirectoryPosition, Entry, State, hash},
+    position::{Current, DirectoryPosition, Entry, State, Traits, hash},
     rewrite::OnRewrite,
 };
 use crate::{
@@ -238,6 +238,40 @@ impl<T: Send + 'static> DirectoryReader<T> {
         }
     }
 
+    pub(super) fn is_bucket(&self) -> bool {
+        self.files.objects.is_some()
+    }
+
+    /// Takes the objects with these modification times as read, without a download. Returns their number, and that of the
+    /// others.
+    pub(super) fn pass_listed(&mut self, is_passed: impl Fn(u64) -> bool) -> Result<(usize, usize), FileSourceError> {
+        let is_whole = |current: &Current| current.at.offset >= current.length;
+        let current = self.position.current.clone();
+        let mut passed = 0;
+        if let Some(Current { name, at, traits, .. }) = &current {
+            self.pass(Entry { name: hash(name), stamp: 0, end: *at, traits: *traits, state: State::Read })?;
+        }
+        let listed = self.files.survey(&self.finished, false)?.changed;
+        let others = listed.iter().filter(|object| !is_passed(object.traits.modified)).count();
+        for object in listed.iter().filter(|object| is_passed(object.traits.modified)) {
+            let (end, first) =
+                self.finished.last(&object.name).map(|old| (old.end, old.traits.first)).unwrap_or_default();
+            let traits = Traits { first, ..object.traits };
+            self.pass(Entry { name: hash(&object.name), stamp: object.stamp, end, traits, state: State::Read })?;
+            passed += usize::from(current.as_ref().is_none_or(|current| current.name != object.name));
+        }
+        self.position.current = None;
+        Ok((passed + usize::from(current.is_some_and(|current| !is_whole(&current))), others))
+    }
+
+    fn pass(&mut self, entry: Entry) -> Result<(), FileSourceError> {
+        self.finished.insert(entry);
+        self.index.add(&mut self.position.finished, entry)?;
+        self.position.visits += 1;
+        (self.journal, self.decoder) = (Journal::starting_at(self.position.visits), None);
+        Ok(())
+    }
+
     /// Whether the rest of the current file is gone.
     pub(super) fn has_lost_current(&mut self) -> bool {
         let current = self.position.current.clone();
@@ -253,14 +287,8 @@ impl<T: Send + 'static> DirectoryReader<T> {
         if let Some(present) = self.files.stat(&file.name)?.filter(|_| !is_lost && line_end.is_none()) {
             (stamp, traits) = (present.stamp, present.traits);
         }
-        let entry =
-            Entry { name: hash(&file.name), stamp, end: line_end.unwrap_or(file.at), traits, state: State::Read };
-        self.finished.insert(entry);
-        self.index.add(&mut self.position.finished, entry)?;
         self.position.current.take_if(|current| current.name == file.name);
-        self.position.visits += 1;
-        (self.journal, self.decoder) = (Journal::starting_at(self.position.visits), None);
-        Ok(())
+        self.pass(Entry { name: hash(&file.name), stamp, end: line_end.unwrap_or(file.at), traits, state: State::Read })
     }
 
     fn visit(&self) -> Option<&Visit> {
@@ -329,6 +357,12 @@ impl<T: Send + 'static> DirectoryReader<T> {
                 {
                     if std::mem::replace(&mut self.is_stepping, true) {
                         visit.fail(&error);
+                        // `ReadAgain` would repeat the records before the document.
+                        let may_resume =
+                            current.at.lines == 0 || self.files.settings.on_rewrite != OnRewrite::ReadAgain;
+                        if let (FileSourceError::DocumentTooLong { limit, .. }, true) = (&error, may_resume) {
+                            visit.stamp = over_limit(visit.stamp, *limit);
+                        }
                     }
                 }
                 _ => return Err(error),

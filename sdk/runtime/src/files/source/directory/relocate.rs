@@ -40,7 +40,7 @@ pub(super) fn relocate<T: Send + 'static>(
         Relocate::End => {
             let mut reader = open(from)?;
             let is_partial = reader.position.current.as_ref().is_some_and(|file| file.at.offset < file.length);
-            let files = usize::from(is_partial) + pass_all(&mut reader, |_| true)?.0;
+            let files = usize::from(is_partial && !reader.is_bucket()) + pass_all(&mut reader, |_| true)?.0;
             return Ok((files > 0)
                 .then(|| Relocation::forward(reader.position, format!("skips the unread records of {files} files"))));
         }
@@ -95,6 +95,9 @@ fn pass_all<T: Send + 'static>(
     reader: &mut DirectoryReader<T>,
     is_passed: impl Fn(u64) -> bool,
 ) -> Result<(usize, usize), FileSourceError> {
+    if reader.is_bucket() {
+        return reader.pass_listed(is_passed);
+    }
     let mut counts = Vec::new();
     for round in 0..3 {
         if round > 0 {
@@ -130,7 +133,12 @@ fn unread_bytes(settings: &Settings, position: &DirectoryPosition) -> Result<u64
     if let Some(client) = &settings.bucket {
         let unread = |object: &Found| match position.current.as_ref().filter(|current| current.name == object.name) {
             Some(current) => current.unread_share(object.size),
-            None if entries.get(&hash(&object.name)).is_some_and(|entry| entry.stamp == object.stamp) => 0,
+            None if entries
+                .get(&hash(&object.name))
+                .is_some_and(|entry| settings.is_unchanged(entry, object.stamp)) =>
+            {
+                0
+            }
             None => object.size,
         };
         return Ok(client.listing(settings, LISTING_GRACE)?.objects.iter().map(unread).sum());
@@ -141,7 +149,7 @@ fn unread_bytes(settings: &Settings, position: &DirectoryPosition) -> Result<u64
         |name, metadata, _, _| {
             let entry = entries.get(&hash(&name)).filter(|entry| entry.state != State::Gone);
             let current = position.current.as_ref().filter(|current| current.name == name);
-            if current.is_some() || entry.is_none_or(|entry| entry.stamp != finished::stamp(metadata)) {
+            if current.is_some() || entry.is_none_or(|entry| !settings.is_unchanged(entry, finished::stamp(metadata))) {
                 let read = current.map(|current| current.at).or(entry.map(|entry| entry.end)).unwrap_or_default();
                 // The offsets of a binary file count rows.
                 let read = match current.filter(|_| settings.tail.rows.is_some()) {

@@ -13,6 +13,9 @@ mod deliveries;
 #[cfg(feature = "csv")]
 mod dialects;
 mod directories;
+mod objects;
+#[cfg(feature = "csv")]
+mod paths;
 mod records;
 #[cfg(feature = "csv")]
 mod restarts;

@@ -18,7 +18,7 @@ fn orders(path: &std::path::Path) -> FileSource<Order> {
 
 #[tokio::test]
 async fn a_bad_json_line_has_its_content_position_and_field() {
-    let (_dir, path) = file("{\"id\": 1}\r\n\n \n{\"id\":300}\n{\"id\":2}{\"id\":3}\n");
+    let (_dir, path) = file("{\"id\": 1}\r\n\n \n{\"id\":300}\n{\"id\":2},{\"id\":3}\n");
     let (records, _) = read_all(&mut orders(&path), None, 9).await.unwrap();
     assert_eq!(records[0].content(), br#"{"id": 1}"#);
     let [Ok(Order { id: 1 }), Err(range), Err(two)] = &outcomes(records)[..] else { panic!("two are bad") };

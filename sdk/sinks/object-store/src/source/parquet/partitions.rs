@@ -3,22 +3,17 @@
 use std::path::Path;
 
 use arrow_schema::{DataType, Field};
+use ratified_runtime::job::{FolderColumn, folder_columns};
 
 use crate::arrow::Origin;
 
 /// The `name=value` directories of a path, as text columns with their values. `given` is the path or glob of the source.
 pub(super) fn columns(path: &Path, given: &Path) -> Vec<(Field, Option<String>)> {
-    let decode = |text| percent_encoding::percent_decode_str(text).decode_utf8_lossy().into_owned();
-    let mut columns = Vec::<(Field, _)>::new();
-    for dir in path.ancestors().skip(1) {
-        let Some((name, value)) = dir.file_name().and_then(|level| level.to_str()?.split_once('=')) else { continue };
+    let column = |FolderColumn { dir, name, value }| {
         let origin = if given.starts_with(dir) { Origin::ParentDirectory } else { Origin::Partition };
-        let field = origin.mark(Field::new(decode(name), DataType::Utf8, true));
-        if !name.is_empty() && columns.iter().all(|(deeper, _)| deeper.name() != field.name()) {
-            columns.insert(0, (field, (value != "__HIVE_DEFAULT_PARTITION__").then(|| decode(value))));
-        }
-    }
-    columns
+        (origin.mark(Field::new(name, DataType::Utf8, true)), value)
+    };
+    folder_columns(path).into_iter().map(column).collect()
 }
 
 /// The directory of a Delta Lake or Iceberg table that has this file. Blocks.

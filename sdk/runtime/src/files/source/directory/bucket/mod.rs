@@ -35,7 +35,15 @@ pub trait Bucket: Send + Sync + 'static {
     async fn find(&self, key: &str) -> Result<Option<BucketObject>, Cause>;
 
     /// Writes an object to an empty file. `None` if it is gone, has another ETag, or cannot be requested.
+    ///
+    /// Mark an object that only its own state makes unreadable, such as an archived one, with [`Cause::invalid_record`]. Report a
+    /// denial as an `io::Error` of the kind `PermissionDenied`.
     async fn download(&self, key: &str, etag: Option<&str>, file: &File) -> Result<Option<BucketObject>, Cause>;
+
+    /// Whether the client has the permissions to download this object.
+    async fn may_download(&self, _key: &str) -> Result<bool, Cause> {
+        Ok(false)
+    }
 }
 
 /// An object as a listing shows it.

@@ -10,10 +10,11 @@ use std::{
 
 use super::{
     Client,
-    client::failed,
+    client::{Request, failed},
     downloads::{Download, Downloads, Wanted},
     keys::{plain_name, split_url},
 };
+use crate::error::Cause;
 use crate::files::source::{
     FilePosition, FileSourceError,
     directory::{
@@ -33,6 +34,9 @@ use crate::files::source::{
 const UNAVAILABLE: &str = "the store lists this object, but it cannot be downloaded. Its key may start or end with a slash, or \
     have a control character or a `.` segment; move the object to a plain key with another file name";
 
+/// After a denial, so many other objects are tried before all count as denied.
+const MAX_PROBES: usize = 64;
+
 /// One reader's view of a bucket.
 pub(in super::super) struct Objects {
     client: Arc<Client>,
@@ -41,14 +45,15 @@ pub(in super::super) struct Objects {
     /// The folder that precedes the first wildcard, with a final slash.
     prefix: String,
     downloads: Mutex<Downloads>,
+    settings: Settings,
 }
 
 impl Objects {
-    pub(in super::super) fn new(client: Arc<Client>, folder_url: &Path) -> Self {
+    pub(in super::super) fn new(client: Arc<Client>, folder_url: &Path, settings: Settings) -> Self {
         let url = folder_url.to_string_lossy();
         let (root, folder) = split_url(&url);
         let downloads = Mutex::new(Downloads::new(client.bucket.clone()));
-        Self { client, root: root.into(), prefix: format!("{folder}/"), downloads }
+        Self { client, root: root.into(), prefix: format!("{folder}/"), downloads, settings }
     }
 
     /// The name that the glob and a filter see.
@@ -61,7 +66,30 @@ impl Objects {
     }
 
     fn download(&self, name: &str, etag: Option<&str>) -> Result<Option<Download>, FileSourceError> {
-        self.downloads().get(name, etag).map_err(failed(&self.root.join(name)))
+        let downloaded = self.downloads().get(name, etag);
+        let Err(cause) = downloaded else { return Ok(downloaded.unwrap_or_default()) };
+        let url = self.root.join(name);
+        let is_denied = cause.as_error().downcast_ref().map(io::Error::kind) == Some(io::ErrorKind::PermissionDenied);
+        if cause.is_invalid_record() || (is_denied && self.may_download_another(name)?) {
+            return Err(error::failed(&url)(io::Error::other(cause.to_string())));
+        }
+        let all =
+            is_denied.then(|| Cause::new(format!("no other object can be read either, so the job stops: {cause}")));
+        Err(failed(&url)(all.unwrap_or(cause)))
+    }
+
+    /// Tries objects from all parts of the listing, since a policy usually denies a whole folder.
+    fn may_download_another(&self, denied: &str) -> Result<bool, FileSourceError> {
+        let listing = self.client.listing(&self.settings, Duration::ZERO)?;
+        let others = listing.objects.iter().rev().filter(|object| object.name != denied);
+        for object in others.step_by(listing.objects.len().div_ceil(MAX_PROBES).max(1)) {
+            let (bucket, key) = (self.client.bucket.clone(), object.name.clone());
+            let request = Request::send(async move { bucket.may_download(&key).await });
+            if request.and_then(Request::wait).map_err(failed(&self.root.join(&object.name)))? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     fn download_or_later(&self, name: &str, etag: Option<&str>) -> Result<Option<Download>, FileSourceError> {
@@ -72,15 +100,11 @@ impl Objects {
     }
 
     /// A removed object needs no entry, because its key stays known. Also returns when to list again.
-    pub(in super::super) fn survey(
-        &self,
-        settings: &Settings,
-        finished: &Finished,
-    ) -> Result<(Survey, Instant), FileSourceError> {
-        let (listing, mut survey) = (self.client.listing(settings, Duration::ZERO)?, Survey::default());
+    pub(in super::super) fn survey(&self, finished: &Finished) -> Result<(Survey, Instant), FileSourceError> {
+        let (listing, mut survey) = (self.client.listing(&self.settings, Duration::ZERO)?, Survey::default());
         for object in &listing.objects {
             survey.total_bytes += object.size;
-            match finished.last(&object.name).filter(|known| known.stamp == object.stamp) {
+            match finished.last(&object.name).filter(|known| self.settings.is_unchanged(known, object.stamp)) {
                 Some(known) => {
                     survey.incomplete.extend((known.state == State::Incomplete).then(|| object.name.clone()))
                 }
@@ -90,25 +114,18 @@ impl Objects {
         Ok((survey, listing.expires))
     }
 
-    pub(in super::super) fn stat(&self, settings: &Settings, name: &str) -> Result<Option<Found>, FileSourceError> {
-        match self.download(name, None)? {
-            Some(download) => Ok(Some(download.found)),
-            None => self.listed(settings, name),
-        }
-    }
-
-    fn listed(&self, settings: &Settings, name: &str) -> Result<Option<Found>, FileSourceError> {
-        let listing = self.client.listing(settings, Duration::ZERO)?;
+    pub(in super::super) fn listed(&self, name: &str) -> Result<Option<Found>, FileSourceError> {
+        let listing = self.client.listing(&self.settings, Duration::ZERO)?;
         Ok(listing.objects.iter().find(|object| object.name == name).cloned())
     }
 
     /// `None` if the object was removed. One that stays listed although it cannot be downloaded is a bad file.
-    fn download_listed(&self, settings: &Settings, object: &Found) -> Result<Option<Download>, FileSourceError> {
+    fn download_listed(&self, object: &Found) -> Result<Option<Download>, FileSourceError> {
         if let Some(download) = self.download_or_later(&object.name, object.etag.as_deref())? {
             return Ok(Some(download));
         }
         self.client.forget_listing();
-        if self.listed(settings, &object.name)?.is_none_or(|listed| listed.stamp != object.stamp) {
+        if self.listed(&object.name)?.is_none_or(|listed| listed.stamp != object.stamp) {
             return Ok(None);
         }
         // It may have been uploaded again meanwhile.
@@ -146,7 +163,7 @@ impl Objects {
         listed: &Found,
         finished: &Finished,
     ) -> Result<Option<(Visit, Decoder<T>)>, FileSourceError> {
-        let Some(Download { found, .. }) = self.download_listed(&files.settings, listed)? else { return Ok(None) };
+        let Some(Download { found, .. }) = self.download_listed(listed)? else { return Ok(None) };
         let mut at = FilePosition::default();
         // The job may have read a directory that was synced from this folder. Only files have an inode.
         let relative = self.relative(&listed.name);
