@@ -291,7 +291,9 @@ impl Wanted {
                 names.find(|name| wanted.contains(name)).or((*source == Source::Datum).then_some(&field.name))
             }
             // A struct with flattened fields may still have it.
-            (Self::Unknown(visitor), Source::Removed) => {
+            (Self::Unknown(visitor), source)
+                if *source == Source::Removed || (field.is_transient && *source != Source::Datum) =>
+            {
                 (visitor.contains("__Visitor") || is_buffering(visitor)).then_some(&field.name)
             }
             (Self::Unknown(_), _) => Some(&field.name),

@@ -71,6 +71,16 @@ pub fn with_length(bytes: &[u8]) -> Vec<u8> {
     out
 }
 
+#[inline]
+pub(super) fn write_long(value: i64, out: &mut Vec<u8>) {
+    let mut zigzag = ((value << 1) ^ (value >> 63)).cast_unsigned();
+    while zigzag >= 0x80 {
+        out.push(zigzag as u8 | 0x80);
+        zigzag >>= 7;
+    }
+    out.push(zigzag as u8);
+}
+
 /// The datum of a field's default. That of a union belongs to the first type that can hold it.
 pub(super) fn default_datum(schema: &Schema, field: &Field) -> Option<Vec<u8>> {
     let default = field.default.as_ref()?;
@@ -95,12 +105,7 @@ struct Encoder<'a> {
 
 impl Encoder<'_> {
     fn long(&mut self, value: i64) {
-        let mut zigzag = ((value << 1) ^ (value >> 63)).cast_unsigned();
-        while zigzag >= 0x80 {
-            self.out.push(zigzag as u8 | 0x80);
-            zigzag >>= 7;
-        }
-        self.out.push(zigzag as u8);
+        write_long(value, self.out);
     }
 
     fn count(&mut self, count: usize) {

@@ -65,10 +65,16 @@ impl Schema {
             (node, Node::Union(branches)) => {
                 children.extend(self.branch_for(node, &branches).map(|branch| (own, branch)))
             }
-            (Node::Record(_, fields), Node::Record(_, added)) => {
-                for (pair, added) in pair(&added, fields).into_iter().zip(added) {
+            (Node::Record(name, fields), Node::Record(_, added)) => {
+                let has_column_default =
+                    |field: &Field| name.is_connect && field.default.as_ref().is_some_and(|default| !default.is_null());
+                let pairs = pair(&added, fields);
+                for (index, field) in fields.iter_mut().enumerate() {
+                    field.is_transient |= !pairs.contains(&Some(index)) && has_column_default(field);
+                }
+                for (pair, added) in pairs.into_iter().zip(added) {
                     let Some(field) = pair.and_then(|index| fields.get_mut(index)) else {
-                        fields.push(added);
+                        fields.push(Field { is_transient: has_column_default(&added), ..added });
                         continue;
                     };
                     children.push((field.node, added.node));

@@ -25,6 +25,9 @@
 //! first start. A field that is removed later gets its default. A struct also gets a removed field from the messages that
 //! have it.
 //!
+//! In a record of Kafka Connect, a default other than null is that of a column. If the column was added or dropped after the
+//! job's first start, a `Value` has the field only in the messages that have it, since the destination may lack it too.
+//!
 //! If the specification cannot resolve a field, the Rust type decides. For example, suppose that an old version lacks a
 //! field without a default. The Rust field must then be an `Option` or have `#[serde(default)]`.
 //!
@@ -59,7 +62,7 @@
 //! ## Debezium and Kafka Connect
 //!
 //! These types are recognized by their `connect.name`. Read into a `serde_json::Value`, they fit the PostgreSQL columns that
-//! they came from.
+//! they came from. [`ConnectJson`] reads them from Connect's JSON too.
 //!
 //! | Type | Read as |
 //! |---|---|
@@ -98,6 +101,7 @@
 //! accepts it there.
 
 mod attempts;
+mod connect;
 mod de;
 mod decimal;
 mod encode;
@@ -120,6 +124,7 @@ use serde::de::{Expected, Unexpected};
 
 pub use self::{
     attempts::{ReadOptions, read_datum, read_datum_with},
+    connect::{ConnectJson, ConnectProblem},
     encode::{to_datum, with_length},
     readers::{Adoption, Readers},
     schema::{NodeSet, Schema},

@@ -15,6 +15,8 @@ const MAX_SCALE: u64 = 1000;
 /// What Debezium writes for PostgreSQL's infinite timestamps, in any unit.
 const INFINITIES: [(i64, &str); 2] =
     [(9_223_372_036_825_200_000, "infinity"), (-9_223_372_036_832_400_000, "-infinity")];
+/// What Debezium 3.7 writes in microseconds.
+const MICRO_INFINITIES: [(i64, &str); 2] = [(i64::MAX, "infinity"), (i64::MIN, "-infinity")];
 const END_OF_DAY: &str = "24:00:00";
 
 /// Times have their number of units per second.
@@ -114,7 +116,8 @@ impl Logical {
                 (value.rem_euclid(count) * (NANOS / count)).try_into().ok()?,
             )
         };
-        if let Some((_, text)) = INFINITIES.into_iter().find(|(number, _)| *number == value && self.is_local()) {
+        let mut infinities = INFINITIES.into_iter().chain(MICRO_INFINITIES);
+        if let Some((_, text)) = infinities.find(|(number, _)| *number == value && self.is_local()) {
             return Some(text.to_owned());
         }
         Some(match self {

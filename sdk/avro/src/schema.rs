@@ -7,7 +7,7 @@ use serde_json::{Map, Value};
 use super::{Problem, logical::Logical};
 
 const DEBEZIUM_JSON: &str = "io.debezium.data.Json";
-const DEBEZIUM_DECIMAL: &str = "io.debezium.data.VariableScaleDecimal";
+pub(super) const DEBEZIUM_DECIMAL: &str = "io.debezium.data.VariableScaleDecimal";
 
 /// One bit for each of the first nodes of a schema.
 pub type NodeSet = u128;
@@ -78,6 +78,8 @@ pub(super) struct Name {
     pub(super) aliases: Vec<String>,
     /// The record is Debezium's form of a number without a fixed scale.
     pub(super) is_decimal: bool,
+    /// The record is a struct of Kafka Connect, such as a table's row.
+    pub(super) is_connect: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -97,6 +99,8 @@ pub(super) struct Field {
     pub(super) node: usize,
     pub(super) default: Option<Value>,
     pub(super) source: Source,
+    /// It is a column that only some versions have, so only a type that names it gets its default.
+    pub(super) is_transient: bool,
 }
 
 /// Where a field's value comes from.
@@ -299,7 +303,8 @@ impl Parser {
         let (namespace, short) = full.rsplit_once('.').unwrap_or(("", &full));
         let unqualified = |alias: String| alias.rsplit('.').next().unwrap_or_default().to_owned();
         let aliases = texts(object.get("aliases")).into_iter().map(unqualified).collect();
-        let name = Name { full: full.clone(), short: short.to_owned(), aliases, is_decimal: full == DEBEZIUM_DECIMAL };
+        let (is_decimal, is_connect) = (full == DEBEZIUM_DECIMAL, object.contains_key("connect.name"));
+        let name = Name { full: full.clone(), short: short.to_owned(), aliases, is_decimal, is_connect };
         // A record may refer to itself.
         let index = self.add(Node::Null);
         self.names.insert(full.clone(), index);
@@ -331,6 +336,7 @@ impl Parser {
             node: self.node(member(object, "type")?, namespace)?,
             default: object.get("default").cloned(),
             source: Source::Datum,
+            is_transient: false,
         })
     }
 }

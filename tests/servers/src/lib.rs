@@ -16,6 +16,7 @@ pub mod around;
 pub mod authority;
 pub mod clock;
 pub mod cutter;
+pub mod debezium;
 pub mod disk;
 pub mod etcd;
 pub mod http;

@@ -333,3 +333,13 @@ proptest! {
         prop_assert!(is_invalid(from_datum::<Chain>(&schema, &datum)));
     }
 }
+
+/// `scripts/campaign numbers` runs this with serde_json's `arbitrary_precision` too.
+#[test]
+fn json_numbers_are_written_and_read_as_numbers() {
+    let schema = r#"{"type": "record", "name": "R", "fields": [{"name": "a", "type": "long"}, {"name": "b", "type": "double"}]}"#;
+    let (schema, value) = (Schema::parse([schema]).unwrap(), serde_json::json!({"a": -3, "b": 0.1}));
+    let mut datum = Vec::new();
+    to_datum(&schema, &value, &mut datum).unwrap();
+    assert_eq!(read_datum::<serde_json::Value>(&schema, &datum).unwrap().0, value);
+}

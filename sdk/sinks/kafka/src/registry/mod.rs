@@ -1,6 +1,7 @@
 //! Values in the framing of a Confluent-compatible Schema Registry: a zero byte, a four-byte schema id and the payload.
 
 mod client;
+mod connect;
 mod read;
 mod schemas;
 mod write;

@@ -157,7 +157,7 @@ impl<T: 'static, S> KafkaTyped<T, S> {
 impl<T: 'static, S> KafkaTyped<KafkaEvent<T>, S> {
     /// Deserializes each key from Avro. Use an `Option` if some records have no key. Values then use this registry too.
     pub fn avro_key<K: DeserializeOwned + 'static>(self, registry: &SchemaRegistry) -> KafkaTyped<KafkaEvent<T, K>, S> {
-        self.with_key(registry, AVRO)
+        self.with_registry_key(registry, AVRO)
     }
 
     /// Like [`avro_key`](Self::avro_key), for JSON in the registry's framing.
@@ -165,22 +165,32 @@ impl<T: 'static, S> KafkaTyped<KafkaEvent<T>, S> {
         self,
         registry: &SchemaRegistry,
     ) -> KafkaTyped<KafkaEvent<T, K>, S> {
-        self.with_key(registry, JSON)
+        self.with_registry_key(registry, JSON)
     }
 
-    fn with_key<K: DeserializeOwned + 'static>(
+    fn with_registry_key<K: DeserializeOwned + 'static>(
         self,
         registry: &SchemaRegistry,
         language: &'static str,
     ) -> KafkaTyped<KafkaEvent<T, K>, S> {
+        let schemas = self.decoder.schemas.clone().reading(registry, Part::Key, language);
+        self.with_key(schemas, move |message, schemas| {
+            schemas.decode(language, message, Part::Key, false).map_err(|problem| of_part("key", problem))
+        })
+    }
+
+    pub(super) fn with_key<K: 'static>(
+        self,
+        schemas: Schemas,
+        key: impl Fn(&KafkaMessage, &Schemas) -> Result<K, Undecoded> + Send + Sync + 'static,
+    ) -> KafkaTyped<KafkaEvent<T, K>, S> {
         let event = self.decoder.decode.clone();
         let decode = move |message: &KafkaMessage, schemas: &Schemas, _| {
-            let key = schemas.decode(language, message, Part::Key, false).map_err(|problem| of_part("key", problem))?;
+            let key = key(message, schemas)?;
             let KafkaEvent { value, topic, partition, offset, timestamp_ms, headers, .. } =
                 event(message, schemas, false)?;
             Ok(KafkaEvent { value, key, topic, partition, offset, timestamp_ms, headers })
         };
-        let schemas = self.decoder.schemas.clone().reading(registry, Part::Key, language);
         KafkaTyped::new(self.source, schemas, Arc::new(decode))
     }
 }

@@ -151,6 +151,7 @@ pub(crate) struct Schemas {
     pub(super) registry: Option<SchemaRegistry>,
     /// The parts that are Avro.
     pub(super) parts: Vec<Part>,
+    has_connect_json: bool,
     /// The program's own reader schema for values.
     pub(super) reader: Option<Arc<Schema>>,
     /// The program's own choice for [`ReadOptions::values_as_written`].
@@ -164,6 +165,10 @@ pub(crate) struct Schemas {
 }
 
 impl Schemas {
+    pub(super) fn reading_connect_json(self) -> Self {
+        Self { has_connect_json: true, ..self }
+    }
+
     #[inline]
     pub(super) fn plan(&self, id: u32, topic: &Arc<str>, part: Part) -> Option<&Plan> {
         self.plans.get(&id)?.iter().find(|plan| plan.part == part && plan.topic == *topic).map(Arc::as_ref)
@@ -192,7 +197,10 @@ impl Schemas {
             Some(Values::Converted) | None => false,
         };
         let mut schemas = self.clone();
-        schemas.options.values_as_written = !self.parts.is_empty() && self.as_written.unwrap_or(as_before);
+        schemas.options.values_as_written = match self.parts.is_empty() {
+            true => self.has_connect_json && self.as_written == Some(true),
+            false => self.as_written.unwrap_or(as_before),
+        };
         schemas
     }
 
@@ -210,7 +218,8 @@ impl Schemas {
     /// Rejects the documents that the job's sink would change.
     pub(crate) async fn for_sink(&self, job: &OwnFiles) -> Result<Self, Cause> {
         let mut schemas = self.clone();
-        schemas.options.rejects_quoted_json = !self.parts.is_empty() && job.sink_takes_json_text().await?;
+        let has_documents = !self.parts.is_empty() || self.has_connect_json;
+        schemas.options.rejects_quoted_json = has_documents && job.sink_takes_json_text().await?;
         Ok(schemas)
     }
 

@@ -7,6 +7,7 @@ mod commit_record;
 mod continuity;
 mod contract;
 mod damage;
+mod debezium;
 mod direct;
 mod documents;
 mod exit;
