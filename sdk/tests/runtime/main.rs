@@ -39,6 +39,7 @@ mod library;
 mod network;
 mod operators;
 mod own_loop;
+mod paged;
 mod participant;
 mod pipeline;
 mod positions;

@@ -1,4 +1,4 @@
-//! Rows out of Kafka: many partitions against few, Avro against JSON, and a load into PostgreSQL against Flink.
+//! Rows out of Kafka: many partitions against few, Avro and Connect's JSON against JSON, and a load into PostgreSQL against Flink.
 
 use std::{cell::Cell, path::PathBuf, process::Command};
 
@@ -56,7 +56,7 @@ impl Bench {
 }
 
 fn main() -> Result<()> {
-    let options = Options::with_parts(&["partitions", "avro", "flink"]);
+    let options = Options::with_parts(&["partitions", "avro", "connect", "flink"]);
     let (rows, rounds, mut report) = (options.rows.unwrap_or(5_000_000), options.rounds, Report::default());
     ensure!(Kafka::install(), "cannot install Kafka; it needs Java and Maven");
     let bench = Bench {
@@ -87,6 +87,20 @@ fn main() -> Result<()> {
             [("JSON", &mut || bench.run("read", few, None)), ("Avro", &mut || bench.run("read", avro, Some(&url)))],
         )?;
         report.ratio("Avro against JSON", Ratio::of_speeds(&avro, &json), 1.0);
+    }
+    if options.runs("connect") {
+        // Each message has over 2 kB, most of it the schema.
+        let events = ("events", rows / 10);
+        bench.kafka.create_topic(events.0, 4, &[]);
+        bench.run("fill-connect", events, None)?;
+        let [plain, connect] = interleave(
+            rounds,
+            [
+                ("json::<Value>", &mut || bench.run("read-value", events, None)),
+                ("connect_json::<Value>", &mut || bench.run("read-connect", events, None)),
+            ],
+        )?;
+        report.ratio("Connect's decoder against a Value", Ratio::of_speeds(&connect, &plain), 1.0);
     }
     if options.runs("flink") {
         let classpath = java_classpath("flink-jdbc")?;

@@ -1,0 +1,284 @@
+//! APIs as sources: `PagedSource`, and custom sources whose pages change.
+
+use std::{
+    fs,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use async_trait::async_trait;
+use ratified::{
+    SinkError, TwoPhaseSink,
+    job::{
+        Command, CommandOptions, JobBuilder, JobSource, Page, Read, SeekTarget, Source, SourceCapabilities, channel,
+    },
+    prelude::*,
+    testkit::check_job,
+};
+use serde::{Deserialize, Serialize};
+
+use crate::support::{World, site::Site};
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+struct Item {
+    id: u64,
+}
+
+type Fault = Box<dyn FnMut(usize, &mut Vec<u64>) -> Result<(), Cause> + Send>;
+
+struct State {
+    ids: Vec<u64>,
+    /// The cursor of each request.
+    requests: Vec<usize>,
+    /// Runs before each response, with the cursor.
+    fault: Fault,
+}
+
+/// Has pages of ten. A cursor is an index.
+#[derive(Clone)]
+struct Api(Arc<Mutex<State>>);
+
+impl Api {
+    fn new(count: u64) -> Self {
+        Self(Arc::new(State { ids: (0..count).collect(), requests: Vec::new(), fault: Box::new(|_, _| Ok(())) }.into()))
+    }
+
+    fn fault(&self, fault: impl FnMut(usize, &mut Vec<u64>) -> Result<(), Cause> + Send + 'static) {
+        self.0.lock().unwrap().fault = Box::new(fault);
+    }
+
+    fn requests(&self) -> Vec<usize> {
+        self.0.lock().unwrap().requests.clone()
+    }
+
+    fn get(&self, cursor: usize, limit: usize) -> Result<Vec<Item>, Cause> {
+        let State { ids, requests, fault } = &mut *self.0.lock().unwrap();
+        requests.push(cursor);
+        fault(cursor, ids)?;
+        Ok(ids.iter().skip(cursor).take(limit).map(|id| Item { id: *id }).collect())
+    }
+
+    /// Only a full page has a next cursor.
+    fn source(&self) -> PagedSource<Item, usize> {
+        let api = self.clone();
+        PagedSource::new(move |cursor: Option<usize>| {
+            let cursor = cursor.unwrap_or(0);
+            let page = |items: Vec<Item>| {
+                let next = (items.len() == 10).then_some(cursor + 10);
+                Page::new(items, next)
+            };
+            std::future::ready(api.get(cursor, 10).map(page))
+        })
+    }
+}
+
+/// Rejects the ids from 1000 to 1999, and stops at larger ones.
+fn load<J: JobSource<Value = Item>>(
+    site: &Site,
+    source: J,
+) -> JobBuilder<impl JobSource + use<J>, impl TwoPhaseSink + use<J>> {
+    let check = |item: Item| match item.id {
+        0..1000 => Ok(item.id),
+        1000..2000 => Err(Cause::invalid_record("too large").into()),
+        _ => Err("far too large".into()),
+    };
+    let job = Job::named("api").source(source).try_map(check).sink(FileSink::json(site.path("out")));
+    job.dead_letters(FileSink::json(site.path("rejects"))).state_dir(site.path("state")).with_commands()
+}
+
+async fn execute(site: &Site, api: &Api, command: Command) {
+    load(site, api.source()).execute(command, CommandOptions::default()).await.unwrap();
+}
+
+#[tokio::test]
+async fn retries_and_dead_letters_fetch_no_page_again() {
+    for is_diskless in [false, true] {
+        let (world, api, failed) = (World::start().await, Api::new(45), Mutex::new(false));
+        let (sink, rejects) =
+            (ratified::testkit::MemorySink::new().direct_commit(true).store_claims(true), Site::new());
+        sink.fail_next(ratified::testkit::SinkMethod::Write, SinkError::indeterminate("connection reset"));
+        let step = move |item: Item| match item.id {
+            13 => Err(Cause::invalid_record("unlucky").into()),
+            22 if !std::mem::replace(&mut *failed.lock().unwrap(), true) => Err(Cause::temporary("busy").into()),
+            id => Ok(id),
+        };
+        let job = Job::named("api").source(api.source()).try_map(step).sink(sink.clone());
+        let job = job.dead_letters(FileSink::json(rejects.path("rejects")));
+        if is_diskless { job.state_in_destination() } else { job.coordinator_api(world.api()) }.run().await.unwrap();
+        assert_eq!(sink.visible(), Vec::from_iter((0..45).filter(|id| *id != 13)));
+        assert_eq!(api.requests(), [0, 10, 20, 30, 40]);
+        assert_eq!(Vec::from_iter(rejects.letters().into_iter().map(|letter| letter.content)), [r#"{"id":13}"#]);
+    }
+}
+
+#[tokio::test]
+async fn a_record_that_the_sink_rejects_is_found_without_a_request() {
+    let (world, api, rejects) = (World::start().await, Api::new(25), Site::new());
+    world.sink.reject("pre_commit", "21");
+    let job = Job::named("api").source(api.source()).map(|item| item.id.to_string()).sink(world.sink.clone());
+    job.dead_letters(FileSink::json(rejects.path("rejects"))).coordinator_api(world.api()).run().await.unwrap();
+    assert_eq!((world.sink.visible().len(), api.requests()), (24, vec![0, 10, 20]));
+    assert_eq!(rejects.letters()[0].position, "record 2 of the page at cursor 20");
+}
+
+#[tokio::test]
+async fn a_crash_at_any_step_of_a_commit_changes_nothing() {
+    let output = check_job(|sink| Job::named("api").source(Api::new(25).source()).map(|item| item.id).sink(sink));
+    assert_eq!(output.await.unwrap().records, Vec::from_iter(0..25));
+}
+
+#[tokio::test]
+async fn a_last_page_may_grow_and_its_letters_are_redriven() {
+    let (site, api) = (Site::new(), Api::new(12));
+    api.0.lock().unwrap().ids[11] = 1011;
+    load(&site, api.source()).run().await.unwrap();
+    api.0.lock().unwrap().ids.extend(12..23);
+    load(&site, api.source()).run().await.unwrap();
+    fs::write(site.path("fixed"), site.lines("rejects").concat().replace("1011", "11")).unwrap();
+    execute(&site, &api, Command::Redrive(site.path("fixed"))).await;
+    let mut rows = site.rows("out");
+    rows.sort_unstable();
+    assert_eq!(rows, Vec::from_iter(0..23));
+
+    api.0.lock().unwrap().ids[21] = 99;
+    api.0.lock().unwrap().ids.push(23);
+    let error = load(&site, api.source()).run().await.unwrap_err().to_string();
+    assert!(error.contains("no longer starts with the 3 records") && error.contains("`accept`"), "{error}");
+    execute(&site, &api, Command::Accept).await;
+    assert_eq!(load(&site, api.source()).run().await.unwrap().records_out, 1);
+}
+
+#[tokio::test]
+async fn a_rate_limit_repeats_only_its_request() {
+    let (site, api, mut calls) = (Site::new(), Api::new(35), 0);
+    api.fault(move |_, _| {
+        calls += 1;
+        if calls % 2 == 0 { Err(Cause::rate_limited(Duration::from_millis(20))) } else { Ok(()) }
+    });
+    let policy = RetryPolicy::default().max_restarts_without_progress(0);
+    load(&site, api.source()).retry_policy(policy).run().await.unwrap();
+    assert_eq!((site.rows("out"), api.requests()), (Vec::from_iter(0..35), vec![0, 10, 10, 20, 20, 30, 30]));
+}
+
+#[tokio::test]
+async fn an_expired_cursor_and_an_oversized_page_stop_the_job_with_their_remedies() {
+    let (site, api) = (Site::new(), Api::new(35));
+    let error = load(&site, api.source().max_page_bytes(50)).run().await.unwrap_err().to_string();
+    assert!(error.contains("the first page exceeds 50 bytes") && site.rows("out").is_empty(), "{error}");
+    api.fault(|cursor, _| if cursor == 10 { Err(Cause::lost("expired")) } else { Ok(()) });
+    let error = load(&site, api.source()).run().await.unwrap_err().to_string();
+    assert!(error.contains("`seek --to cursor:VALUE`") && !error.contains("`accept`"), "{error}");
+    execute(&site, &api, Command::Seek(SeekTarget::At("cursor:30".to_owned()))).await;
+    load(&site, api.source()).run().await.unwrap();
+    assert_eq!(site.rows("out"), Vec::from_iter((0..10).chain(30..35)));
+}
+
+#[tokio::test]
+async fn skip_passes_several_bad_records_of_one_page() {
+    let (site, api) = (Site::new(), Api::new(15));
+    api.0.lock().unwrap().ids.splice(3..5, [2003, 2004]);
+    for _ in 0..2 {
+        let Err(error) = load(&site, api.source()).run().await else { break };
+        assert!(error.to_string().contains("`skip`"), "{error}");
+        execute(&site, &api, Command::Skip).await;
+    }
+    load(&site, api.source()).run().await.unwrap();
+    assert_eq!((site.rows("out"), site.letters().len()), (Vec::from_iter((0..3).chain(5..15)), 2));
+}
+
+/// A source as users wrote it before `PagedSource`.
+struct Custom {
+    api: Api,
+    cursor: usize,
+}
+
+#[async_trait]
+impl Source for Custom {
+    type Record = Item;
+    type Position = usize;
+
+    async fn seek(&mut self, position: Option<&usize>) -> Result<(), Cause> {
+        self.cursor = position.copied().unwrap_or(0);
+        Ok(())
+    }
+
+    async fn read(&mut self, max_records: usize) -> Result<Read<Item>, Cause> {
+        let items = self.api.get(self.cursor, max_records.min(100))?;
+        self.cursor += items.len();
+        Ok(if items.is_empty() { Read::End } else { Read::Records(items) })
+    }
+
+    fn position(&self) -> usize {
+        self.cursor
+    }
+
+    fn capabilities(&self) -> SourceCapabilities {
+        SourceCapabilities::default().bounded(true)
+    }
+}
+
+fn custom(api: &Api) -> CustomSource<Custom> {
+    CustomSource::new(Custom { api: api.clone(), cursor: 0 })
+}
+
+#[tokio::test]
+async fn a_second_read_with_other_records_stops_the_job() {
+    let (site, api, mut furthest) = (Site::new(), Api::new(15), 0);
+    // When the job goes back, all records are in another order.
+    api.fault(move |cursor, ids| {
+        if cursor < furthest {
+            ids.reverse();
+        }
+        furthest = furthest.max(cursor + 1);
+        Ok(())
+    });
+    let has_failed = Mutex::new(false);
+    let step = move |item: Item| match item.id == 9 && !std::mem::replace(&mut *has_failed.lock().unwrap(), true) {
+        true => Err(Cause::invalid_record("unlucky").into()),
+        false => Ok(item.id),
+    };
+    let job = Job::named("api").source(custom(&api)).try_map(step).sink(FileSink::json(site.path("out")));
+    let error = job.dead_letters(FileSink::json(site.path("rejects"))).state_dir(site.path("state")).run().await;
+    assert!(error.as_ref().is_err_and(|error| error.to_string().contains("different records")), "{error:?}");
+    assert_eq!(site.letters(), []);
+}
+
+#[tokio::test]
+async fn the_read_size_survives_temporary_errors() {
+    let (site, api, mut calls) = (Site::new(), Api::new(1000), 0);
+    api.fault(move |_, _| {
+        calls += 1;
+        if calls % 3 == 0 { Err(Cause::temporary("HTTP 429")) } else { Ok(()) }
+    });
+    load(&site, custom(&api)).run().await.unwrap();
+    assert_eq!(site.rows("out"), Vec::from_iter(0..1000));
+    assert!(api.requests().len() <= 45, "{:?}", api.requests());
+}
+
+#[tokio::test]
+async fn advice_names_no_command_that_the_source_lacks() {
+    let (site, api) = (Site::new(), Api::new(5));
+    load(&site, custom(&api)).run().await.unwrap();
+    api.fault(|_, _| Err(Cause::lost("expired")));
+    let error = load(&site, custom(&api)).run().await.unwrap_err().to_string();
+    assert!(error.contains("implement Source::relocate") && !error.contains("`accept`"), "{error}");
+}
+
+#[tokio::test]
+async fn a_step_is_retried_for_a_channel_that_keeps_copies() {
+    let site = Site::new();
+    let (mut sender, source) = channel::<u64, u64>(100);
+    let failures = Mutex::new(0..3);
+    let step = move |id| match id == 7 && failures.lock().unwrap().next().is_some() {
+        true => Err(Cause::temporary("busy").into()),
+        false => Ok(id),
+    };
+    let job = Job::named("events").source(source.keep_copies()).try_map(step).sink(FileSink::json(site.path("out")));
+    let produce = async move {
+        for id in 0..20 {
+            sender.send(id, id).await.unwrap();
+        }
+    };
+    tokio::join!(job.state_dir(site.path("state")).run(), produce).0.unwrap();
+    assert_eq!(site.rows("out"), Vec::from_iter(0..20));
+}
