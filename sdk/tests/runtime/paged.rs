@@ -103,7 +103,7 @@ async fn retries_and_dead_letters_fetch_no_page_again() {
             id => Ok(id),
         };
         let job = Job::named("api").source(api.source()).try_map(step).sink(sink.clone());
-        let job = job.dead_letters(FileSink::json(rejects.path("rejects")));
+        let job = job.dead_letters(FileSink::json(rejects.path("rejects"))).durable_dir(rejects.path("rejects"));
         if is_diskless { job.state_in_destination() } else { job.coordinator_api(world.api()) }.run().await.unwrap();
         assert_eq!(sink.visible(), Vec::from_iter((0..45).filter(|id| *id != 13)));
         assert_eq!(api.requests(), [0, 10, 20, 30, 40]);

@@ -171,6 +171,10 @@ impl BatchFormat for ToColumns {
         columns.arrow.convert_json(&lines.iter().map(String::as_str).collect::<Vec<_>>())
     }
 
+    fn rejects_string(&self, field: &str) -> bool {
+        self.columns().is_ok_and(|columns| columns.arrow.rejects_string(field))
+    }
+
     fn memory_bytes(&self, batch: &RecordBatch) -> usize {
         ArrowFormat::new(batch.schema()).memory_bytes(batch)
     }

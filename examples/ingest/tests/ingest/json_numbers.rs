@@ -51,6 +51,7 @@ async fn numbers_reach_tables_files_and_state_unchanged() {
     let columns =
         [("id", DataType::Int64), ("ratio", DataType::Float64)].map(|(name, kind)| Field::new(name, kind, false));
     let schema = std::sync::Arc::new(Schema::new(columns.to_vec()));
+    fs::create_dir(path("lake")).unwrap();
     let sink = ObjectStoreSink::local(path("lake"), "rows".parse().unwrap(), Parquet::batches(schema.clone()));
     let job = Job::named("lake").source(JsonLinesSource::new(path("in")).batches(schema)).sink(sink.build().unwrap());
     job.state_dir(path("lake.state")).run().await.unwrap();

@@ -39,6 +39,12 @@ pub trait BatchFormat: Send + Sync + 'static {
         Err(BatchError::Unusable("this batch format does not read JSON Lines".to_owned()))
     }
 
+    /// Whether this field of a JSON object must be a number or a boolean. A folder's value is otherwise added as a string.
+    fn rejects_string(&self, field: &str) -> bool {
+        let _ = field;
+        false
+    }
+
     /// The memory that a batch occupies.
     fn memory_bytes(&self, batch: &Self::Batch) -> usize;
 }

@@ -83,8 +83,8 @@ impl<T> JsonLinesSource<T> {
 
     /// Adds each folder of a file's path that is named like `day=2026-03-01` as a field, unless the object has that field.
     ///
-    /// The value is percent-decoded, and `__HIVE_DEFAULT_PARTITION__` is null. It is a string, unless the struct's field is a
-    /// number or a boolean.
+    /// The value is percent-decoded, and `__HIVE_DEFAULT_PARTITION__` is null. It is a string, unless the struct's field or the
+    /// batch's column is a number or a boolean.
     #[must_use]
     pub fn partition_columns(mut self, adds: bool) -> Self {
         self.columns.has_partitions = adds;
@@ -105,7 +105,7 @@ impl<T> JsonLinesSource<T> {
     {
         let format = Arc::new(format);
         let source = self.lines.of_json(Arrays::Always).decoded(move |mut lines| {
-            let columns = JsonColumns::new(self.columns.of(lines.input().facts()));
+            let columns = self.columns.of(lines.input().facts());
             Box::new(JsonBatches { lines, columns, format: format.clone() })
         });
         source.of_batches()
@@ -136,7 +136,7 @@ fn at_path(path: &serde_path_to_error::Path, error: &serde_json::Error) -> Strin
 impl<T: DeserializeOwned + 'static> From<JsonLinesSource<T>> for FileSource<T> {
     fn from(source: JsonLinesSource<T>) -> Self {
         source.lines.of_json(Arrays::of::<T>()).decoded(move |mut lines| {
-            let columns = JsonColumns::new(source.columns.of(lines.input().facts())).for_type::<T>();
+            let columns = JsonColumns::for_type::<T>(&source.columns.of(lines.input().facts()));
             lines.parsed(move |line| parse_json_line(&columns.add_to(line)?))
         })
     }

@@ -11,12 +11,13 @@ use super::{
     input::Input,
     json_columns::JsonColumns,
     line_source::TextLines,
+    path_columns::AddedColumn,
     typed::{Decode, Demand},
 };
 
 pub(super) struct JsonBatches<F> {
     pub(super) lines: TextLines,
-    pub(super) columns: JsonColumns,
+    pub(super) columns: Vec<AddedColumn>,
     pub(super) format: Arc<F>,
 }
 
@@ -32,7 +33,8 @@ impl<F: BatchFormat> Decode<F::Batch> for JsonBatches<F> {
         demand: Demand<'_, F::Batch>,
         out: &mut Vec<FileRecord<F::Batch>>,
     ) -> Result<(), FileSourceError> {
-        let (format, columns) = (&*self.format, &self.columns);
+        let format = &*self.format;
+        let columns = JsonColumns::new(&self.columns, |name| format.rejects_string(name));
         let convert = |block: &Block<'_>| {
             let mut lines: Vec<_> = block.lines().take_while(|line| !line.trim_ascii().is_empty()).collect();
             let extended: Vec<_>;

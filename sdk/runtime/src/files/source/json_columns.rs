@@ -18,26 +18,25 @@ struct Member {
 }
 
 impl JsonColumns {
-    /// Each value is a string or null.
-    pub(super) fn new(columns: Vec<AddedColumn>) -> Self {
-        let member = |column: AddedColumn| Member {
-            key: Value::from(column.name.as_str()).to_string(),
-            value: Value::from(column.value.as_deref()).to_string(),
-            column,
+    /// Each value is a string or null, or else a number or a boolean if its field rejects strings.
+    pub(super) fn new(columns: &[AddedColumn], rejects_string: impl Fn(&str) -> bool) -> Self {
+        let member = |column: &AddedColumn| {
+            let bare = column.value.as_deref().and_then(bare).filter(|_| rejects_string(&column.name));
+            Member {
+                key: Value::from(column.name.as_str()).to_string(),
+                value: bare.unwrap_or_else(|| Value::from(column.value.as_deref()).to_string()),
+                column: column.clone(),
+            }
         };
-        Self(columns.into_iter().map(member).collect())
+        Self(columns.iter().map(member).collect())
     }
 
-    /// Writes a value as a number or a boolean if the field of `T` takes no string.
-    pub(super) fn for_type<T: DeserializeOwned>(mut self) -> Self {
-        for Member { column, key, value } in &mut self.0 {
-            let Some(bare) = column.value.as_deref().and_then(bare) else { continue };
-            let error = from_json::<T>(&format!("{{{key}:{value}}}")).err().map(|error| error.to_string());
-            if error.is_some_and(|error| error.starts_with("invalid type: string")) {
-                *value = bare;
-            }
-        }
-        self
+    /// A struct reports the wrong type of a field before it misses the others.
+    pub(super) fn for_type<T: DeserializeOwned>(columns: &[AddedColumn]) -> Self {
+        Self::new(columns, |name| {
+            let probe = from_json::<T>(&serde_json::json!({name: "1"}).to_string());
+            probe.is_err_and(|error| error.to_string().starts_with("invalid type: string"))
+        })
     }
 
     pub(super) fn is_empty(&self) -> bool {

@@ -198,7 +198,7 @@ mod tests {
     fn the_stored_form_is_stable() {
         let records = [json!({"b": [1, "x"], "a": 1.5, "c": null})];
         let position = PagedPosition::at(Some("c7".to_owned())).within(&records, 1, &Value::clone);
-        assert_eq!(json(&position), r#"{"version":1,"cursor":"c7","read":1,"digest":0}"#);
+        assert_eq!(json(&position), r#"{"version":1,"cursor":"c7","read":1,"digest":12699108600846781991}"#);
         assert_eq!(decode_position(&encode_position(&position).unwrap()), Ok(position));
     }
 }

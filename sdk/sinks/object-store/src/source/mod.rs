@@ -117,6 +117,11 @@ impl BatchFormat for ArrowFormat {
             .map_err(|error| BatchError::Unusable(error.to_string()))
     }
 
+    fn rejects_string(&self, field: &str) -> bool {
+        let kind = self.schema.field_with_name(field).map(Field::data_type);
+        kind.is_ok_and(|kind| kind.is_integer() || kind.is_floating() || *kind == DataType::Boolean)
+    }
+
     fn memory_bytes(&self, batch: &RecordBatch) -> usize {
         batch.get_array_memory_size() + ARRAY_OVERHEAD_BYTES * batch.num_columns()
     }

@@ -28,7 +28,11 @@ async fn read(name: &str, text: &str, source: impl Fn(PathBuf) -> FileSource<Sal
             Err(mut letter) => {
                 assert!(text.contains(&letter.content), "{letter:?}");
                 letter.content = letter.content.replace("900", "2");
-                let stored = serde_json::from_str(&serde_json::to_string(&letter).unwrap()).unwrap();
+                let stored = serde_json::from_str(
+                    &serde_json::to_string(&letter.stored("01920000-0000-7000-8000-000000000001".parse().unwrap()))
+                        .unwrap(),
+                )
+                .unwrap();
                 source.parse_letter(&stored).await.unwrap().into_value().unwrap()
             }
         });
