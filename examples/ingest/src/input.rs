@@ -95,7 +95,7 @@ pub(crate) struct Input {
     #[arg(long, value_name = "NAME")]
     pub(crate) filename_column: Option<String>,
     /// The size limit of a CSV row or a JSON document
-    #[arg(long, alias = "max-line-bytes", default_value_t = 8 << 20, value_name = "BYTES")]
+    #[arg(long, visible_alias = "max-line-bytes", default_value_t = 8 << 20, value_name = "BYTES")]
     pub(crate) max_record_bytes: usize,
     /// The number of lines above the CSV header [default: detected]
     #[arg(long)]

@@ -98,7 +98,7 @@ async fn main() -> anyhow::Result<ExitCode> {
     ratified::install_tls_provider();
     tracing_subscriber::fmt().with_writer(std::io::stderr).init();
     let args = Args::parse();
-    let pool = PgPool::connect(&args.database_url).await?;
+    let pool = PgPool::connect_lazy(&args.database_url)?;
     let job = job(&pool, Client::new(), args.payments_url).standby_timeout(Duration::from_secs(args.takeover_seconds));
     if !matches!(args.command, None | Some(JobCommand::Run)) {
         return Ok(job.run_command(args.command).await);

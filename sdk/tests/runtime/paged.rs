@@ -174,6 +174,24 @@ async fn an_expired_cursor_and_an_oversized_page_stop_the_job_with_their_remedie
 }
 
 #[tokio::test]
+async fn an_ignored_cursor_or_a_cycle_stops_the_job_before_a_duplicate() {
+    type Pages = fn(Option<u64>) -> (u64, u64);
+    let ignored: Pages = |_| (0, 1);
+    let cycle: Pages = |cursor| cursor.map_or((0, 1), |page| (page, page % 2 + 1));
+    for (pages, runs, remedy, rows) in [(ignored, 2, "passes the cursor", &[0][..]), (cycle, 1, "leads back", &[0, 1])]
+    {
+        let site = Site::new();
+        for _ in 0..runs {
+            let page = move |cursor| Page::new(vec![Item { id: pages(cursor).0 }], pages(cursor).1);
+            let source = PagedSource::new(move |cursor| std::future::ready(Ok(page(cursor))));
+            let error = load(&site, source).run().await.unwrap_err().to_string();
+            assert!(error.contains(remedy), "{error}");
+        }
+        assert_eq!(site.rows("out"), rows);
+    }
+}
+
+#[tokio::test]
 async fn skip_passes_several_bad_records_of_one_page() {
     let (site, api) = (Site::new(), Api::new(15));
     api.0.lock().unwrap().ids.splice(3..5, [2003, 2004]);

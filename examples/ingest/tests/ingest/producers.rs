@@ -82,5 +82,8 @@ fn a_document_that_was_set_aside_loads_once_the_limit_is_raised() {
     for (limit, report) in [(100, ": 0 records read"), (1000, "1 written"), (2000, ": 0 records read")] {
         assert!(ingest(&dir, &format!("{args} {limit}")).unwrap().contains(report), "{limit}");
     }
-    assert_eq!(rows(&dir), json!([{}, trail]));
+    put(&dir, "in/c.json", &format!("{{}}{trail}"));
+    ingest(&dir, "in out --max-record-bytes 100 --settle-time 0 skip --yes").unwrap();
+    ingest(&dir, "in out --settle-time 0").unwrap();
+    assert_eq!(rows(&dir), json!([{}, trail, {}, trail]));
 }

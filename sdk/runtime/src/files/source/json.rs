@@ -23,8 +23,8 @@ const MAX_REASON_BYTES: usize = 1000;
 ///
 /// # Objects without line ends
 /// Objects may also follow each other on one line, as Firehose writes them, or be indented over several. Each is a record, and
-/// counts as one line. Only valid JSON may span lines, so a broken line never takes the next one with it. An invalid object
-/// whose first line is a lone `{` ends with its indentation.
+/// counts as one line. A broken line takes no other with it, unless that is indented below it. Within a line, broken text ends
+/// at the first `}` that a valid object follows. The dead letter of a truncated object may therefore hold the next one too.
 ///
 /// # Limits
 /// Values may be nested 127 levels deep. A line above [`max_line_bytes`](Self::max_line_bytes) is an unreadable record. A

@@ -57,7 +57,11 @@ pub(super) async fn parse<T: Send + 'static>(
     let decode = move || decode(&format, &origin, header, &content);
     let decoded = tokio::task::spawn_blocking(decode).await.map_err(Cause::new)?;
     let records = decoded.map_err(Cause::invalid_record)?;
-    let count = if records.is_empty() { "no record" } else { "more than one record" };
+    let count = if records.is_empty() {
+        "no record"
+    } else {
+        "more than one record; keep one, and load the others from a new file"
+    };
     let [record] =
         <[_; 1]>::try_from(records).map_err(|_| Cause::invalid_record(format!("its content has {count}")))?;
     Ok(record)

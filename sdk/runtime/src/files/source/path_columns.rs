@@ -58,6 +58,6 @@ impl PathColumns {
 
 impl AddedColumn {
     pub(super) fn conflict(&self) -> String {
-        format!("it already has the column {:?}; give filename_column another name", self.name)
+        format!("the input already has the column {:?}; give filename_column another name", self.name)
     }
 }

@@ -5,7 +5,7 @@ mod page;
 mod record;
 mod relocate;
 
-use std::{fmt, sync::Arc, time::Duration};
+use std::{collections::VecDeque, fmt, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
@@ -26,6 +26,8 @@ const EXPIRED: &str =
     "To continue from another cursor, use `seek --to cursor:VALUE`. To read all records again, use `seek --to start`";
 /// So many empty pages in a row are more likely an API's end than a gap.
 const SUSPICIOUS_EMPTY_PAGES: u64 = 64;
+/// A cycle of up to so many pages is detected.
+const REMEMBERED_CURSORS: usize = 256;
 
 trait Record: Clone + Serialize + DeserializeOwned + Send + Sync + 'static {}
 impl<R: Clone + Serialize + DeserializeOwned + Send + Sync + 'static> Record for R {}
@@ -71,6 +73,8 @@ pub struct PagedSource<R, C = String> {
     kept: Kept<R, C>,
     /// The last page had nothing after it.
     is_at_end: bool,
+    /// The latest cursors that have led to records, since the last seek.
+    used_cursors: VecDeque<C>,
     empty_pages: u64,
     bytes_read: u64,
 }
@@ -91,6 +95,7 @@ impl<R: Serialize + 'static, C: PartialEq + 'static> PagedSource<R, C> {
             position: PagedPosition::at(None),
             kept: Kept::new(),
             is_at_end: false,
+            used_cursors: VecDeque::new(),
             empty_pages: 0,
             bytes_read: 0,
         }
@@ -173,6 +178,20 @@ impl<R: Record, C: Cursor> PagedSource<R, C> {
         Ok(Fetched { start, end: outcome.end, records, bytes, has_more: outcome.has_more })
     }
 
+    fn check_for_cycle(&mut self, page: &Fetched<R, C>) -> Result<(), Cause> {
+        let Some(next) = page.end.cursor().filter(|next| Some(*next) != page.start.cursor()) else { return Ok(()) };
+        if self.used_cursors.contains(next) {
+            return Err(Cause::new(format!(
+                "{} leads back to {}, whose records were read; return a cursor that only moves forward",
+                page.start.page(),
+                page.end.page()
+            )));
+        }
+        self.used_cursors.extend(page.start.cursor().filter(|_| !page.records.is_empty()).cloned());
+        self.used_cursors.drain(..self.used_cursors.len().saturating_sub(REMEMBERED_CURSORS));
+        Ok(())
+    }
+
     fn count_empty_pages(&mut self, page: &Fetched<R, C>) {
         self.empty_pages = if page.records.is_empty() && page.has_more { self.empty_pages + 1 } else { 0 };
         if self.empty_pages >= SUSPICIOUS_EMPTY_PAGES && self.empty_pages.is_power_of_two() {
@@ -204,6 +223,7 @@ where
         self.position = position.cloned().unwrap_or(PagedPosition::at(None));
         self.kept.seek(&self.position);
         self.is_at_end = false;
+        self.used_cursors.clear();
         Ok(())
     }
 
@@ -211,6 +231,7 @@ where
     async fn read(&mut self, _: usize) -> Result<Read<PagedRecord<R>>, Cause> {
         if !self.is_at_end && !self.kept.has_unread() {
             let page = self.fetch_next().await.map_err(Cause::after_commit)?;
+            self.check_for_cycle(&page).map_err(Cause::after_commit)?;
             self.count_empty_pages(&page);
             if page.end != page.start {
                 self.kept.push(page);

@@ -43,7 +43,7 @@ pub struct PagedPosition<C = String> {
     pub(super) cursor: Option<C>,
     /// The records that were read of the page at `cursor`, which had no next cursor then.
     pub(super) read: usize,
-    /// Identifies those records.
+    /// Identifies those records, or else the record before the cursor. It is 0 if that is unknown.
     digest: u64,
 }
 
@@ -90,9 +90,10 @@ impl<C: Serialize> PagedPosition<C> {
 impl<C: Serialize + Clone + PartialEq> PagedPosition<C> {
     /// The position after the first records of this position's page.
     pub(super) fn within<R>(&self, records: &[R], count: usize, identify: Identify<'_, R>) -> Self {
-        let (read, mut hasher) = (count.min(records.len()), SipHasher13::new());
-        records.iter().take(read).for_each(|record| hash(&identify(record), &mut hasher));
-        Self { read, digest: if read == 0 { 0 } else { hasher.finish() }, ..self.clone() }
+        match records.get(..count).unwrap_or(records) {
+            [] if self.read == 0 => self.clone(),
+            read => Self { read: read.len(), digest: digest(read, identify), ..self.clone() },
+        }
     }
 
     pub(super) fn after<R>(
@@ -108,23 +109,37 @@ impl<C: Serialize + Clone + PartialEq> PagedPosition<C> {
                 self.page(),
                 self.read
             );
-            let remedy = "If records were only edited, or their type has changed, use `accept` to continue after that many. \
-                          Otherwise use `seek --to cursor:VALUE`";
+            let remedy = "If records were only edited, or their type or id function has changed, use `accept` to continue after \
+                          that many. If one was removed or inserted, use `seek --to cursor:VALUE`";
             return Err(Cause::new(why).with_remedy(remedy));
+        }
+        let last = digest(page.records.rchunks(1).next().unwrap_or_default(), identify);
+        if page.next.is_some() && page.next == self.cursor && self.read == 0 && self.digest != 0 && last == self.digest
+        {
+            return Err(Cause::new(format!(
+                "{} ends with the same record and cursor as the page before it; check that the request passes the cursor",
+                self.page()
+            )));
         }
         let is_new = |next: &&C| Some(*next) != self.cursor.as_ref() && json(next) != "\"\"";
         match (page.next.as_ref().filter(is_new), page.has_more) {
             (Some(next), has_more) => {
                 let has_more = has_more.unwrap_or(!follows || !page.records.is_empty());
-                Ok(Outcome { end: Self::at(Some(next.clone())), has_more })
+                Ok(Outcome { end: Self { digest: last, ..Self::at(Some(next.clone())) }, has_more })
             }
             (None, Some(true)) => Err(Cause::new(format!(
-                "{} has more records, but no new cursor; return the cursor after it",
+                "{} has has_more(true), but no new cursor; return the cursor after it",
                 self.page()
             ))),
             (None, _) => Ok(Outcome { end: self.within(&page.records, usize::MAX, identify), has_more: false }),
         }
     }
+}
+
+fn digest<R>(records: &[R], identify: Identify<'_, R>) -> u64 {
+    let mut hasher = SipHasher13::new();
+    records.iter().for_each(|record| hash(&identify(record), &mut hasher));
+    if records.is_empty() { 0 } else { hasher.finish() }
 }
 
 fn json(cursor: &impl Serialize) -> String {

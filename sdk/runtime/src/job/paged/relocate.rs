@@ -3,7 +3,7 @@
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use super::{Cursor, Page, PagedPosition, PagedSource, Record};
+use super::{Cursor, EXPIRED, Page, PagedPosition, PagedSource, Record};
 use crate::{
     error::Cause,
     job::{Relocate, Relocation},
@@ -28,8 +28,13 @@ impl<R: Record, C: Cursor> PagedSource<R, C> {
             ),
             Relocate::End => (self.find_end(from.cursor.clone()).await?, "skips all present records"),
             Relocate::PastLoss => {
-                let page = self.fetch_after_waits(&from).await?;
-                (from.within(&page.records, from.read, &*self.identify), "takes the start of the changed page as read")
+                let page = self.fetch_after_waits(&from).await.map_err(|error| match error.is_lost() {
+                    true => Cause::new(format!("{error}. {EXPIRED}")),
+                    false => error,
+                })?;
+                let effect =
+                    "takes as many records of the changed page as read, which skips one for each that was removed";
+                (from.within(&page.records, from.read, &*self.identify), effect)
             }
             _ => {
                 return Err(Cause::new(

@@ -138,6 +138,16 @@ impl Settings {
         known.stamp == stamp || self.tail.objects.is_some_and(|limit| known.stamp == finished::over_limit(stamp, limit))
     }
 
+    /// The stamp of a file that is set aside after so many lines.
+    fn stamp_after(&self, error: &FileSourceError, stamp: u64, lines: u64) -> u64 {
+        // `ReadAgain` would repeat the records before the document.
+        let may_resume = lines == 0 || self.on_rewrite != OnRewrite::ReadAgain;
+        match error {
+            FileSourceError::DocumentTooLong { limit, .. } if may_resume => finished::over_limit(stamp, *limit),
+            _ => stamp,
+        }
+    }
+
     /// Reports that a name of which `lines` were loaded is read from its start, unless the program has asked for that.
     fn report_reread(&self, path: &Path, lines: u64) {
         if self.on_rewrite == OnRewrite::Detect && lines > 0 {

@@ -9,7 +9,7 @@ use super::{
     Settings,
     bucket::Objects,
     files::Files,
-    finished::{Finished, Found, incomplete, over_limit, removed},
+    finished::{Finished, Found, incomplete, removed},
     index::Index,
     journal::{Journal, Step, Visit},
     opening::unread,
@@ -280,12 +280,19 @@ impl<T: Send + 'static> DirectoryReader<T> {
 
     /// Takes a file as read in its present state. Once it changes, it is read again from `file.at`. A line that was
     /// continued after it had been read is passed instead.
-    pub(super) fn set_aside(&mut self, file: &Current, is_lost: bool) -> Result<(), FileSourceError> {
+    pub(super) fn set_aside(
+        &mut self,
+        file: &Current,
+        is_lost: bool,
+        error: Option<&FileSourceError>,
+    ) -> Result<(), FileSourceError> {
         self.apply_entries()?;
         let (mut stamp, mut traits) = (file.identity.map_or(0, removed), file.traits);
         let line_end = self.files.end_of_grown_line(&file.name, &file.at);
         if let Some(present) = self.files.stat(&file.name)?.filter(|_| !is_lost && line_end.is_none()) {
-            (stamp, traits) = (present.stamp, present.traits);
+            let settings = &self.files.settings;
+            stamp = error.map_or(present.stamp, |error| settings.stamp_after(error, present.stamp, file.at.lines));
+            traits = present.traits;
         }
         self.position.current.take_if(|current| current.name == file.name);
         self.pass(Entry { name: hash(&file.name), stamp, end: line_end.unwrap_or(file.at), traits, state: State::Read })
@@ -357,12 +364,7 @@ impl<T: Send + 'static> DirectoryReader<T> {
                 {
                     if std::mem::replace(&mut self.is_stepping, true) {
                         visit.fail(&error);
-                        // `ReadAgain` would repeat the records before the document.
-                        let may_resume =
-                            current.at.lines == 0 || self.files.settings.on_rewrite != OnRewrite::ReadAgain;
-                        if let (FileSourceError::DocumentTooLong { limit, .. }, true) = (&error, may_resume) {
-                            visit.stamp = over_limit(visit.stamp, *limit);
-                        }
+                        visit.stamp = self.files.settings.stamp_after(&error, visit.stamp, current.at.lines);
                     }
                 }
                 _ => return Err(error),

@@ -35,7 +35,7 @@ pub(super) fn relocate<T: Send + 'static>(
     let settings = Settings { sets_aside: false, ..settings.clone() };
     let open = |position| DirectoryReader::open(settings.clone(), format.clone(), position);
     let from = committed.clone().unwrap_or_default();
-    let (file, effect) = match request {
+    let (file, effect, error) = match request {
         Relocate::Start => return Ok(committed.map(|_| Relocation::back(None, "reads all files again"))),
         Relocate::End => {
             let mut reader = open(from)?;
@@ -55,7 +55,7 @@ pub(super) fn relocate<T: Send + 'static>(
         Relocate::PastLoss => {
             let is_lost = open(from.clone())?.has_lost_current();
             let Some(file) = from.current.as_ref().filter(|_| is_lost) else { return Ok(None) };
-            (file.clone(), format!("gives up the removed file {} after line {}", file.name, file.at.lines))
+            (file.clone(), format!("gives up the removed file {} after line {}", file.name, file.at.lines), None)
         }
         Relocate::PastFailure => {
             let Some((file, error)) = first_failure(open(from.clone())?)? else { return Ok(None) };
@@ -64,7 +64,7 @@ pub(super) fn relocate<T: Send + 'static>(
                 FileSourceError::Grown { .. } => format!("continues {name} after line {line}: {error}"),
                 _ => format!("sets {name} aside after line {line}, until it changes: {error}"),
             };
-            (file, effect)
+            (file, effect, Some(error))
         }
         Relocate::At(_) | Relocate::Next => return Ok(None),
     };
@@ -73,7 +73,7 @@ pub(super) fn relocate<T: Send + 'static>(
         // The file may have inherited its position from another name.
         reader.list_settled()?;
     }
-    reader.set_aside(&file, *request == Relocate::PastLoss)?;
+    reader.set_aside(&file, *request == Relocate::PastLoss, error.as_ref())?;
     Ok(Some(Relocation::forward(reader.position, effect)))
 }
 
@@ -107,7 +107,7 @@ fn pass_all<T: Send + 'static>(
             counts.push((reader.queue.len(), listed - reader.queue.len()));
         }
         while let Some((file, error)) = reader.pass_queue()? {
-            reader.set_aside(&file, matches!(error, FileSourceError::Removed { .. }))?;
+            reader.set_aside(&file, matches!(error, FileSourceError::Removed { .. }), None)?;
         }
     }
     Ok(counts.first().copied().unwrap_or_default())

@@ -1,6 +1,6 @@
 //! Finds the end of a JSON object that is not a line of its own. No I/O.
 
-use memchr::{memchr, memchr2, memchr3};
+use memchr::{memchr, memchr_iter, memchr2, memchr3};
 use serde::de::IgnoredAny;
 
 /// What a text starts with.
@@ -10,7 +10,7 @@ pub(super) enum Frame {
     Line,
     /// An object of this length that precedes another on its line, spans lines, or ends the text.
     Object(usize),
-    /// An indented object of this length that is invalid.
+    /// Invalid text of this length, which is not an ordinary line.
     Broken(usize),
     Incomplete,
 }
@@ -57,48 +57,81 @@ pub(super) fn frame(text: &[u8], is_whole: bool) -> Frame {
         _ => return Frame::Line,
     }
     let (first_line, _) = text.split_at(first_end.unwrap_or(text.len()));
-    if let Some(length) = Braces::default().end(first_line) {
-        return match After::of(text.split_at(length).1) {
-            After::Nothing if !is_whole => Frame::Incomplete,
-            After::Object | After::Nothing => Frame::Object(length),
-            After::LineEnd(_) | After::Other => Frame::Line,
-        };
-    }
-    if first_end.is_none() {
-        return unfinished;
-    }
-    // Only valid JSON may span lines, so that a broken line never takes the next one with it.
-    let mut values = serde_json::Deserializer::from_slice(text).into_iter::<IgnoredAny>();
-    match (values.next(), After::of(text.split_at(values.byte_offset()).1)) {
-        (Some(Ok(_)), After::Nothing) if !is_whole => Frame::Incomplete,
-        (Some(Ok(_)), After::Object | After::LineEnd(_) | After::Nothing) => Frame::Object(values.byte_offset()),
-        (Some(Err(error)), _) if error.is_eof() && !is_whole => Frame::Incomplete,
-        _ if first_line.trim_ascii() == b"{" => broken(text, first_line.len(), is_whole),
-        _ => Frame::Line,
+    match valid_object(text, is_whole) {
+        Some(Frame::Object(length))
+            if length <= first_line.len() && matches!(After::of(text.split_at(length).1), After::LineEnd(_)) =>
+        {
+            Frame::Line
+        }
+        Some(found) => found,
+        None => match (next_valid_object(text, first_line, is_whole), first_end) {
+            (Some(found), _) => found,
+            (None, Some(_)) => by_indentation(text, first_line, is_whole),
+            (None, None) => unfinished,
+        },
     }
 }
 
-/// Follows the indentation from the end of the first line, so that no nested object is taken for a record.
-fn broken(text: &[u8], first_end: usize, is_whole: bool) -> Frame {
-    let until = |end| if end == first_end { Frame::Line } else { Frame::Broken(end) };
-    let mut end = first_end;
-    loop {
-        let rest = text.split_at(end).1;
-        let start = end + rest.iter().take_while(|byte| matches!(byte, b'\r' | b'\n')).count();
-        let rest = text.split_at(start).1;
-        let length = match rest {
-            [b'}', after @ ..] if After::of(after) == After::Object => return Frame::Broken(start + 1),
-            _ if end == first_end && After::of(rest) == After::Object => return Frame::Line,
-            [] if is_whole => return until(end),
-            [] | [b' ' | b'\t' | b'}', ..] => line_end(rest).or(is_whole.then_some(rest.len())),
-            _ => return until(end),
-        };
-        let Some(length) = length else { return Frame::Incomplete };
-        end = start + length;
-        if rest.starts_with(b"}") {
-            return Frame::Broken(end);
-        }
+/// `None` if the text does not start with valid JSON that another object or a line end follows.
+fn valid_object(text: &[u8], is_whole: bool) -> Option<Frame> {
+    let mut values = serde_json::Deserializer::from_slice(text).into_iter::<IgnoredAny>();
+    match (values.next()?, After::of(text.split_at(values.byte_offset()).1)) {
+        (Ok(_), After::Other) => None,
+        (Ok(_), After::Nothing) if !is_whole => Some(Frame::Incomplete),
+        (Ok(_), _) => Some(Frame::Object(values.byte_offset())),
+        (Err(error), _) => (error.is_eof() && !is_whole).then_some(Frame::Incomplete),
     }
+}
+
+/// Ends invalid text at the first `}` that a valid object with a member follows. JSON cannot nest one there, and a string would
+/// escape its quotes.
+fn next_valid_object(text: &[u8], first_line: &[u8], is_whole: bool) -> Option<Frame> {
+    memchr_iter(b'}', first_line).find_map(|at| {
+        let rest = Some(text.split_at(at + 1).1).filter(|rest| After::of(rest) == After::Object)?;
+        match valid_object(rest, is_whole)? {
+            Frame::Object(length) => rest.split_at(length).0.contains(&b'"').then_some(Frame::Broken(at + 1)),
+            incomplete => Some(incomplete),
+        }
+    })
+}
+
+/// Follows the indentation below an invalid first line, so that no nested object is taken for a record.
+fn by_indentation(text: &[u8], first_line: &[u8], is_whole: bool) -> Frame {
+    if !matches!(first_line.trim_ascii_end().last(), Some(b'{' | b'[' | b',' | b':')) {
+        return Frame::Line;
+    }
+    let until = |end| if end == first_line.len() { Frame::Line } else { Frame::Broken(end) };
+    let mut end = first_line.len();
+    loop {
+        let start = end + text.split_at(end).1.iter().take_while(|byte| matches!(byte, b'\r' | b'\n')).count();
+        let indent = blanks(text.split_at(start).1);
+        let (start, rest) = (start + indent, text.split_at(start + indent).1);
+        let is_nested = indent > blanks(first_line);
+        match rest {
+            [] if is_whole => return until(end),
+            [] => return Frame::Incomplete,
+            _ if is_nested => {}
+            // The object has line ends, but no indentation.
+            [b'"', ..] if end == first_line.len() && first_line.trim_ascii() == b"{" => {
+                let unclosed = if is_whole { Frame::Line } else { Frame::Incomplete };
+                let Some(length) = Braces::default().end(text) else { return unclosed };
+                return with_rest_of_line(text, length, is_whole);
+            }
+            [b'}', ..] if end > first_line.len() => return with_rest_of_line(text, start + 1, is_whole),
+            [b']', ..] if end > first_line.len() => {}
+            _ => return until(end),
+        }
+        let Some(length) = line_end(rest).or(is_whole.then_some(rest.len())) else { return Frame::Incomplete };
+        end = start + length;
+    }
+}
+
+/// A broken object of this length also takes what follows on its last line, unless that is another object.
+fn with_rest_of_line(text: &[u8], length: usize, is_whole: bool) -> Frame {
+    let rest = text.split_at(length).1;
+    let more =
+        if After::of(rest) == After::Object { Some(0) } else { line_end(rest).or(is_whole.then_some(rest.len())) };
+    more.map_or(Frame::Incomplete, |more| Frame::Broken(length + more))
 }
 
 /// Whether the unfinished object at the end of a file spans lines, rather than being a broken line of JSON Lines.
@@ -171,7 +204,12 @@ mod tests {
         for marked in [
             r#"{"a":"}{\"}{"}|{"b":1}"#,
             r#" {"a":{"b":[{},{}]},"c":"\\"}| {"#,
-            "{\"a\":1,,}|{}",
+            r#"{"a":1,,}!{"b":1}"#,
+            r#"{"a":"cut{"b":1}!{"c":1}{"d":1}"#,
+            r#"{"a":"}{}{"#,
+            "{\"a\":NaN,\"b\":[\n  {\"c\":1}\n]}!\n{}",
+            "{\n\"a\": NaN,\n\"b\": [\n{\n\"c\": 1\n}\n]\n}!\n{}",
+            " {\"a\":1,\n {\"a\":2}\n",
             "{\r\n  \"a\": [\r\n{}, \"}\"]\r\n}|\r\n{",
             "{\n  \"a\": 1\n}|{\n",
             "{\"rows\":[\n{\"a\":1},\n{\"a\":2}\n]}|",
@@ -194,8 +232,9 @@ mod tests {
             for length in 0..=text.len() {
                 let found = frame(&text[..length], false);
                 assert!([Frame::Incomplete, frame(&text, true)].contains(&found), "{marked:?} {length}: {found:?}");
-                let joined = joined_length(&text[..length]).filter(|_| text[0] != b'[');
-                assert!(joined.is_none_or(|end| found == Frame::Object(end)) || marked.contains("},{"), "{marked:?}");
+                let is_valid = |end: &usize| serde_json::from_slice::<IgnoredAny>(&text[..*end]).is_ok();
+                let joined = joined_length(&text[..length]).filter(is_valid);
+                assert!(joined.is_none_or(|end| found == Frame::Object(end)), "{marked:?}");
             }
         }
     }
