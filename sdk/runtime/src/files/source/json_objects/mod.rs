@@ -52,6 +52,7 @@ fn last_frame(input: &Input) -> Result<Frame, FileSourceError> {
         Frame::Object(length) if length == text.len() && (input.follows_object() || line_end(text).is_some()) => {
             Frame::Object(length)
         }
+        found @ Frame::Broken(_) if line_end(text).is_none() => found,
         _ if !may_continue(text) => Frame::Line,
         found if input.accepts_open_line()? => found,
         _ => Frame::Incomplete,
