@@ -10,7 +10,7 @@ use super::{
 };
 
 impl Schema {
-    /// `None` if the newer version adds nothing.
+    /// `None` if the newer version adds nothing, and drops no column.
     pub(super) fn extended(&self, newer: &Self) -> Option<Self> {
         let offset = self.nodes.len();
         let mut merged = self.clone();
@@ -66,15 +66,13 @@ impl Schema {
                 children.extend(self.branch_for(node, &branches).map(|branch| (own, branch)))
             }
             (Node::Record(name, fields), Node::Record(_, added)) => {
-                let has_column_default =
-                    |field: &Field| name.is_connect && field.default.as_ref().is_some_and(|default| !default.is_null());
                 let pairs = pair(&added, fields);
                 for (index, field) in fields.iter_mut().enumerate() {
-                    field.is_transient |= !pairs.contains(&Some(index)) && has_column_default(field);
+                    field.is_transient |= name.is_connect && !pairs.contains(&Some(index));
                 }
                 for (pair, added) in pairs.into_iter().zip(added) {
                     let Some(field) = pair.and_then(|index| fields.get_mut(index)) else {
-                        fields.push(Field { is_transient: has_column_default(&added), ..added });
+                        fields.push(Field { is_transient: name.is_connect, ..added });
                         continue;
                     };
                     children.push((field.node, added.node));

@@ -25,8 +25,8 @@
 //! first start. A field that is removed later gets its default. A struct also gets a removed field from the messages that
 //! have it.
 //!
-//! In a record of Kafka Connect, a default other than null is that of a column. If the column was added or dropped after the
-//! job's first start, a `Value` has the field only in the messages that have it, since the destination may lack it too.
+//! A field of a Kafka Connect record is a column. If it was added or dropped after the job's first start, a `Value` has it
+//! only in the messages that have it, since the destination may lack it too.
 //!
 //! If the specification cannot resolve a field, the Rust type decides. For example, suppose that an old version lacks a
 //! field without a default. The Rust field must then be an `Option` or have `#[serde(default)]`.

@@ -22,7 +22,7 @@ pub enum Adoption {
     Unchanged,
     /// The version is the reader's schema for a new type of message.
     First,
-    /// The version has added fields, names or symbols to the schema with this id.
+    /// The version has added fields, names or symbols to the schema with this id, or has dropped a column.
     Extended(u64),
 }
 

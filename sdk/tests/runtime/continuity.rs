@@ -51,8 +51,12 @@ async fn of_copies_that_start_together_one_writes_each_row() {
         let results = futures_util::future::join_all(copies).await;
         let errors: Vec<_> = results.into_iter().filter_map(|result| result.unwrap().err()).collect();
         assert!(errors.len() >= 2 && errors.iter().all(|error| is_ahead(error) || error.is_fenced()), "{errors:?}");
-        if errors.len() == 3 {
-            site.job_with("a", "out", false).run().await.unwrap();
+        // A copy may commit before it is fenced, and then only that one can continue.
+        for state in ["a", "b", "c"].into_iter().filter(|_| errors.len() == 3) {
+            match site.job_with(state, "out", false).run().await {
+                Ok(_) => break,
+                Err(error) => assert!(is_ahead(&error), "{error}"),
+            }
         }
         assert_eq!(site.rows("out"), Vec::from_iter(1..=500));
     }

@@ -343,3 +343,20 @@ fn json_numbers_are_written_and_read_as_numbers() {
     to_datum(&schema, &value, &mut datum).unwrap();
     assert_eq!(read_datum::<serde_json::Value>(&schema, &datum).unwrap().0, value);
 }
+
+#[test]
+fn a_value_lacks_a_dropped_column_but_gets_the_default_of_any_other_field() {
+    for (is_connect, expected) in [(true, r#"{"a":1}"#), (false, r#"{"a":1,"b":null}"#)] {
+        let version = |fields: &str| {
+            let connect = if is_connect { r#""connect.name": "Row","# } else { "" };
+            let text = format!(
+                r#"{{"type": "record", "name": "Row", {connect} "fields": [{{"name": "a", "type": "int"}}{fields}]}}"#
+            );
+            Schema::parse([text.as_str()]).unwrap()
+        };
+        let (mut readers, dropped) = (crate::Readers::default(), version(""));
+        readers.adopt(1, &version(r#", {"name": "b", "type": ["null", "int"], "default": null}"#), true);
+        readers.adopt(2, &dropped, true);
+        assert_eq!(read_datum::<serde_json::Value>(&readers.resolve(&dropped), &[2]).unwrap().0.to_string(), expected);
+    }
+}

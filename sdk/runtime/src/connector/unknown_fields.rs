@@ -4,8 +4,7 @@
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum UnknownFields {
-    /// Stops the job before the checkpoint commits, and names the field. A null in a `serde_json::Value` is left out instead,
-    /// since nothing is lost. That is how a dropped column arrives.
+    /// Stops the job before the checkpoint commits, and names the field.
     #[default]
     Stop,
     /// Writes the record without the field.

@@ -1,7 +1,5 @@
 //! Matches the children of a struct, list or map to their columns.
 
-use std::any::type_name;
-
 use arrow_schema::{DataType, FieldRef};
 use ratified_runtime::{UnknownFields, value::Shape};
 use serde::{
@@ -166,11 +164,6 @@ impl<C: SerializeMap> SerializeMap for Nested<'_, C> {
 
     fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), C::Error> {
         if let Some(name) = self.unknown_key.take() {
-            let is_lenient = self.column.conversion.unknown_fields == Some(UnknownFields::Stop);
-            // The field of a flattened struct arrives here too, but a `Value` has only the fields of its input.
-            if is_lenient && type_name::<T>() == type_name::<Value>() && Shape::of(value) == Shape::Null {
-                return Ok(());
-            }
             return self.unknown(&name, value);
         }
         let column = self.next_column();

@@ -81,7 +81,6 @@ impl Fields {
         let name = String::from_utf8_lossy(name);
         let problem = match self.unknown_fields {
             UnknownFields::Ignore => return Ok(()),
-            UnknownFields::Stop if self.is_untyped && Shape::of(value) == Shape::Null => return Ok(()),
             UnknownFields::Add => {
                 return self.new_fields.note(&name, Shape::of(value), self.columns.len()).map_err(Problem::Mismatch);
             }
