@@ -124,7 +124,8 @@ impl Rig {
     }
 
     fn rule(&self, fault: Fault, death: Arc<Notify>) -> impl Fn(&mut BaseCommand) -> bool + use<> {
-        let broker = self.broker.clone();
+        // The proxy's threads outlive the test, and must not keep its broker running.
+        let broker = Arc::downgrade(&self.broker);
         let seen = Mutex::new(Seen::default());
         move |command| {
             let mut seen = seen.lock().unwrap();
@@ -141,7 +142,7 @@ impl Rig {
             seen.commits += 1;
             if (2..=2 + fault.repairs).contains(&seen.commits) {
                 for topic in added.iter().filter(|topic| fault.on.iter().any(|part| topic.contains(part))) {
-                    broker.drop_next_end(topic);
+                    broker.upgrade().unwrap().drop_next_end(topic);
                 }
             }
             if fault.kills && seen.commits == 2 + fault.repairs {
