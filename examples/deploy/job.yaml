@@ -49,13 +49,14 @@ spec:
             timeoutSeconds: 10
             failureThreshold: 30
           resources:
-            requests: {ephemeral-storage: 2Gi}
+            requests: {ephemeral-storage: 4Gi}
           volumeMounts:
             - {name: tmp, mountPath: /tmp}
             # - {name: credentials, mountPath: /etc/ratified, readOnly: true}
       volumes:
-        # A job that reads a bucket needs space for its largest object, and 320 MiB more.
+        # A bucket source needs space for its largest object, and 64 MiB more.
+        # A lake sink with many partitions needs up to 2 GiB per writer.
         - name: tmp
-          emptyDir: {sizeLimit: 2Gi}
+          emptyDir: {sizeLimit: 4Gi}
         # - name: credentials
         #   secret: {secretName: orders, defaultMode: 0444}

@@ -85,6 +85,9 @@ pub trait JobSource: Send + Sized + 'static {
     fn value_ref(record: &RecordOf<Self>) -> Option<&Self::Value>;
 
     /// The dead letter of a rejected record, with its original content.
+    ///
+    /// It must have no side effects. Unless the source implements [`Source::copy_record`], a job also calls it for valid
+    /// records, and compares the content if it reads them a second time.
     fn dead_letter(record: &RecordOf<Self>, reason: String) -> DeadLetter;
 
     /// Recognizes a record when it is read again. `None` if the source verifies its input itself.
