@@ -105,7 +105,8 @@ impl<'a> Expected<'a> {
         let mut seen = HashMap::new();
         for (number, column) in (1..).zip(columns) {
             let Some(field) = column.field.as_deref() else { continue };
-            let is_read = self.shape.has_field(field) || (*self.shape == Shape::Map && !field.is_empty());
+            let is_read =
+                self.shape.has_field(field) || (matches!(self.shape, Shape::Map | Shape::Any) && !field.is_empty());
             if is_read && let Some(first) = seen.insert(field, number) {
                 return Err(Mismatch::Ambiguous(format!(
                     "columns {first} and {number} both match {}; rename one, or set ignore_column",

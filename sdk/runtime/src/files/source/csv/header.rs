@@ -368,6 +368,10 @@ impl Search<'_> {
         }
         let columns = self.expected.bind(&names);
         let columns = columns.map_err(|found| mismatch(self.input.path(), row.line, row.cells.iter(), found))?;
+        if *self.shape == Shape::Cell && row.cells.len() > 1 {
+            let path = self.input.path().display();
+            tracing::warn!(%path, "the row type holds one value, so only the first column is read; use a struct, a tuple or a map");
+        }
         self.input.seek(&row.end)?;
         let trim = self.settings.trim.unwrap_or(trim);
         let plain_quotes = match &self.input.facts().header {

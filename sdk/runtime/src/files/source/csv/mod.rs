@@ -2,6 +2,7 @@
 
 mod batches;
 mod columns;
+mod guesses;
 mod header;
 mod infer;
 mod quotes;
@@ -117,12 +118,26 @@ pub enum RowFault {
 /// * Excel's `sep=` line sets the delimiter.
 /// * Delimiters and title rows are detected by the expected column names. Maps, tuples and structs with `#[serde(flatten)]` do
 ///   not expose theirs, so list them in [`require_columns`](Self::require_columns).
-/// * A flattened struct that mixes text and numbers stops the job at text that looks like a number.
 /// * Two stray quotes that together form a valid row cannot be detected, unless you set
 ///   [`max_record_lines`](Self::max_record_lines) to 1.
 /// * When the file is read as batches, a row with a line break in a field is a batch of its own.
 ///
 /// [`FileSource`](crate::job::FileSource) describes compression, growing files and rotation.
+///
+/// # Row types
+/// | Type | Reads | Without a header |
+/// |---|---|---|
+/// | A struct | Its columns by name | Its fields in order |
+/// | A map or `serde_json::Value` | All columns by name | The keys are `column_1`, `column_2` and so on |
+/// | An enum with `#[serde(tag)]` or `#[serde(untagged)]`, or a struct with `#[serde(flatten)]` | Its columns by exact name | Needs [`column_names`](Self::column_names) |
+/// | A `Vec` | All columns in order | The same |
+/// | A tuple | The first columns, as in the `csv` crate | The same |
+/// | A number, a string or a plain enum | The first column, as in the `csv` crate, with a warning if there are more | The same |
+/// | A newtype or an `Option` | Its inner type. A row of empty cells is `None` | As its inner type |
+///
+/// `Value`, enums and flattened structs do not state the types of their fields. They get `250` as a number and `true` as a
+/// boolean, but `007` and an empty cell as text. Only a type that rejects this gets `250` as text, or an empty cell as `None`.
+/// An `Option<String>` in such a type is therefore `Some("")`, and an untagged enum prefers a variant that accepts the number.
 #[derive(Debug)]
 pub struct CsvSource<T> {
     cursor: Cursor<RowReader>,

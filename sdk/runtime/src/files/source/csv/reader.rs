@@ -7,11 +7,11 @@ use serde::de::DeserializeOwned;
 
 use super::{
     BadRow, Row, RowFault, Settings,
-    columns::Column,
+    columns::{Column, Mismatch},
     header::{self, Header},
     record::Framed,
     shape::Shape,
-    values::{self, RowError},
+    values::{RowError, RowType},
 };
 use crate::{
     beginning::beginning,
@@ -67,9 +67,9 @@ impl<'a> PlainRows<'a> {
     }
 
     #[inline]
-    fn parse<T: DeserializeOwned>(self, line: &'a str, cells: &mut Vec<Cow<'a, str>>) -> Option<T> {
+    fn parse<T: DeserializeOwned>(self, row_type: RowType, line: &'a str, cells: &mut Vec<Cow<'a, str>>) -> Option<T> {
         cells.clear();
-        self.split(line, cells).then(|| values::deserialize(self.columns(), cells, self.settings.decimal_comma).ok())?
+        self.split(line, cells).then(|| row_type.deserialize(self.columns(), cells).ok())?
     }
 }
 
@@ -92,13 +92,13 @@ impl<T: DeserializeOwned> Decode<T> for RowReader {
     where
         T: Send,
     {
+        let row_type = RowType::new(&self.shape, self.decimal_comma());
         let is_read = self.read_blocks(demand, out, |plain, block| {
             let mut cells = Vec::with_capacity(plain.columns().len());
-            block.rows(demand.format, |line| plain.parse(line, &mut cells))
+            block.rows(demand.format, |line| plain.parse(row_type, line, &mut cells))
         })?;
         if !is_read {
-            let decimal_comma = self.decimal_comma();
-            out.extend(self.next_record(|columns, cells| values::deserialize(columns, cells, decimal_comma))?);
+            out.extend(self.next_record(|columns, cells| row_type.deserialize(columns, cells))?);
         }
         Ok(())
     }
@@ -158,13 +158,14 @@ impl RowReader {
         out: &mut Vec<Result<Row<T>, BadRow>>,
     ) -> Result<(), FileSourceError> {
         self.input.start_line()?;
+        let row_type = RowType::new(&self.shape, self.decimal_comma());
         let (start, mut accepted) = (self.input.position(), Accepted::default());
         if let Some(plain) = PlainRows::new(self.header.as_ref(), &self.settings, &self.input) {
             let (run, mut cells) = (self.input.run()?, Vec::with_capacity(plain.columns().len()));
             let mut prefix = Prefix { length: start.offset, crc32: start.crc32 };
             for (line, span) in (run.first_line..).zip(run.spans(self.settings.limits.bytes)).take(max) {
                 let text = run.bytes.get(span.start..span.end).and_then(|text| str::from_utf8(text).ok());
-                let Some(value) = text.and_then(|text| plain.parse(text, &mut cells)) else { break };
+                let Some(value) = text.and_then(|text| plain.parse(row_type, text, &mut cells)) else { break };
                 prefix.extend(run.bytes.get(span.start..span.next).unwrap_or_default());
                 let end = FilePosition { offset: prefix.length, lines: line, crc32: prefix.crc32 };
                 out.push(Ok(Row { line, value, end }));
@@ -172,8 +173,7 @@ impl RowReader {
             }
         }
         if self.input.take_run(accepted).is_empty() {
-            let decimal_comma = self.decimal_comma();
-            out.extend(self.next_row(|columns, cells| values::deserialize(columns, cells, decimal_comma))?);
+            out.extend(self.next_row(|columns, cells| row_type.deserialize(columns, cells))?);
         }
         Ok(())
     }
@@ -197,6 +197,12 @@ impl RowReader {
             let (line, length, end) = (framed.line, framed.length, self.input.position());
             let fault = match cells_of(header, framed).and_then(|cells| convert(&header.columns, &cells)) {
                 Ok(value) => return Ok(Some(Ok(Row { line, value, end }))),
+                Err(RowError::Header(Mismatch::Missing(field))) if self.settings.has_header == Some(false) => {
+                    let why = format!(
+                        "the file has no header, and the row type needs a column {field:?}; name all columns with column_names"
+                    );
+                    return Err(FileSourceError::Header { path: self.input.path().to_owned(), line: header.line, why });
+                }
                 Err(RowError::Header(mismatch)) => {
                     let names = header.columns.iter().map(|column| &column.name);
                     return Err(header::mismatch(self.input.path(), header.line, names, mismatch));

@@ -2,9 +2,11 @@
 
 use serde::{
     Deserializer,
-    de::{DeserializeOwned, Error as _, Visitor, value::Error},
+    de::{DeserializeOwned, DeserializeSeed, Error as _, MapAccess, Visitor, value::Error},
     forward_to_deserialize_any,
 };
+
+use crate::value::is_decimal;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Shape {
@@ -12,12 +14,17 @@ pub(super) enum Shape {
     Struct(Vec<String>),
     /// A map, or a struct with a flattened field.
     Map,
+    /// A type that decides by the value and accepts a map, such as a JSON value or a tagged or untagged enum.
+    Any,
+    /// A tuple or a sequence.
     Positional,
+    /// A single value, such as a number.
+    Cell,
 }
 
 impl Shape {
     pub(super) fn of<T: DeserializeOwned>() -> Self {
-        let mut shape = Self::Positional;
+        let mut shape = Self::Cell;
         // The probe always fails, after recording the request.
         let _ = T::deserialize(Probe(&mut shape));
         shape
@@ -34,34 +41,67 @@ impl Shape {
 
 struct Probe<'a>(&'a mut Shape);
 
+fn no_value<T>() -> Result<T, Error> {
+    Err(Error::custom("no value"))
+}
+
+macro_rules! expects {
+    ($shape:ident: $($method:ident($($argument:ty),*)),*) => {
+        $(fn $method<V: Visitor<'de>>(self, $(_: $argument,)* _: V) -> Result<V::Value, Error> {
+            *self.0 = Shape::$shape;
+            no_value()
+        })*
+    };
+}
+
 impl<'de> Deserializer<'de> for Probe<'_> {
     type Error = Error;
 
-    fn deserialize_any<V: Visitor<'de>>(self, _: V) -> Result<V::Value, Error> {
-        Err(Error::custom("no value"))
+    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        if is_decimal::<V>() { no_value() } else { visitor.visit_map(self) }
+    }
+
+    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        visitor.visit_some(self)
     }
 
     fn deserialize_struct<V: Visitor<'de>>(
         self,
         _: &'static str,
         fields: &'static [&'static str],
-        visitor: V,
+        _: V,
     ) -> Result<V::Value, Error> {
         *self.0 = Shape::Struct(fields.iter().map(|&field| field.to_owned()).collect());
-        self.deserialize_any(visitor)
+        no_value()
     }
 
-    fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+    fn deserialize_map<V: Visitor<'de>>(self, _: V) -> Result<V::Value, Error> {
         *self.0 = Shape::Map;
-        self.deserialize_any(visitor)
+        no_value()
     }
 
     fn deserialize_newtype_struct<V: Visitor<'de>>(self, _: &'static str, visitor: V) -> Result<V::Value, Error> {
         visitor.visit_newtype_struct(self)
     }
 
+    expects!(Positional: deserialize_seq(), deserialize_tuple(usize), deserialize_tuple_struct(&str, usize),
+        deserialize_ignored_any());
+    expects!(Cell: deserialize_str(), deserialize_string(), deserialize_enum(&str, &[&str]));
     forward_to_deserialize_any! {
-        bool i8 i16 i32 i64 i128 u8 u16 u32 u64 u128 f32 f64 char str string bytes byte_buf option unit unit_struct seq
-        tuple tuple_struct enum identifier ignored_any
+        bool i8 i16 i32 i64 i128 u8 u16 u32 u64 u128 f32 f64 char bytes byte_buf unit unit_struct identifier
+    }
+}
+
+/// Only a visitor that accepts a map requests a key.
+impl<'de> MapAccess<'de> for Probe<'_> {
+    type Error = Error;
+
+    fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, _: S) -> Result<Option<S::Value>, Error> {
+        *self.0 = Shape::Any;
+        no_value()
+    }
+
+    fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, _: S) -> Result<S::Value, Error> {
+        no_value()
     }
 }

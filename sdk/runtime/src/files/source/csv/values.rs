@@ -2,7 +2,7 @@
 //!
 //! Apart from hexadecimal integers and numbers that it would change, every row that the `csv` crate's deserializer accepts
 //! gives the same value here. That one cannot name the column of a custom error, distinguish a missing column from a bad value, or read
-//! a spreadsheet's `TRUE`.
+//! a spreadsheet's `TRUE`. It also takes the first cell for the whole row if the row type is an `Option` or accepts any value.
 
 use std::{borrow::Cow, cell::Cell, fmt, str::FromStr};
 
@@ -17,7 +17,9 @@ use thiserror::Error;
 
 use super::{
     RowFault,
-    columns::{Column, Mismatch, quote},
+    columns::{Column, Mismatch, list, quote},
+    guesses,
+    shape::Shape,
 };
 use crate::{
     beginning::beginning,
@@ -66,36 +68,61 @@ impl de::Error for RowError {
     }
 }
 
-#[inline]
-pub(super) fn deserialize<T: DeserializeOwned>(
-    columns: &[Column],
-    cells: &[Cow<'_, str>],
+/// How the rows of a source are deserialized.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct RowType {
+    scope: Scope,
     decimal_comma: bool,
-) -> Result<T, RowError> {
-    let is_present = |field: &String| columns.iter().any(|column| column.field.as_ref() == Some(field));
-    let has_inferred = Cell::new(false);
-    let attempt = |numbers: Option<&LongNumbers>| {
-        T::deserialize(&mut Cells {
-            columns,
-            cells,
-            next_key: 0,
-            next: 0,
-            decimal_comma,
-            numbers,
-            has_inferred: &has_inferred,
-        })
-    };
-    let result = match with_long_numbers(|numbers| attempt(Some(numbers))) {
-        Err(error) if has_inferred.get() => attempt(None).map_err(|_| mixed_types(error)),
-        result => result,
-    };
-    result.map_err(|error| match error {
-        // A hand-written `Deserialize` may report an empty cell this way.
-        RowError::Header(Mismatch::Missing(field)) if is_present(&field) => {
-            RowError::Value(format!("column {field:?} has no value"))
-        }
-        error => error,
-    })
+}
+
+/// What the next value is read from.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Scope {
+    Row,
+    Cell,
+}
+
+impl RowType {
+    pub(super) fn new(shape: &Shape, decimal_comma: bool) -> Self {
+        Self { scope: if *shape == Shape::Cell { Scope::Cell } else { Scope::Row }, decimal_comma }
+    }
+
+    #[inline]
+    pub(super) fn deserialize<T: DeserializeOwned>(
+        self,
+        columns: &[Column],
+        cells: &[Cow<'_, str>],
+    ) -> Result<T, RowError> {
+        let Self { scope, decimal_comma } = self;
+        let has_inferred = &Cell::new(false);
+        let attempt = |scope, numbers: Option<&LongNumbers>, corrected: &[usize]| {
+            T::deserialize(&mut Cells {
+                columns,
+                cells,
+                next_key: 0,
+                next: 0,
+                scope,
+                decimal_comma,
+                numbers,
+                corrected,
+                has_inferred,
+            })
+        };
+        let inferred =
+            |scope, corrected: &[usize]| with_long_numbers(|numbers| attempt(scope, Some(numbers), corrected));
+        let result = match inferred(scope, &[]) {
+            Err(error) if has_inferred.get() => {
+                let mut result = attempt(scope, None, &[]);
+                // An untagged enum of numbers and text can be the type of a single column.
+                if result.is_err() && cells.len() == 1 {
+                    result = inferred(Scope::Cell, &[]).or_else(|_| attempt(Scope::Cell, None, &[]));
+                }
+                result.or_else(|_| guesses::correct(cells, error, &|corrected| inferred(scope, corrected)))
+            }
+            result => result,
+        };
+        result.map_err(|error| explain(error, columns))
+    }
 }
 
 /// Reads one cell, as a type that states what it expects.
@@ -107,21 +134,39 @@ pub(super) fn deserialize_cell<T: DeserializeOwned>(cell: &[Cow<'_, str>], decim
         cells: cell,
         next_key: 0,
         next: 0,
+        scope: Scope::Cell,
         decimal_comma,
         numbers: None,
+        corrected: &[],
         has_inferred,
     })
 }
 
 #[cold]
-fn mixed_types(error: RowError) -> RowError {
+fn explain(error: RowError, columns: &[Column]) -> RowError {
+    let fields = || columns.iter().filter_map(|column| column.field.as_ref());
     match error {
+        // A hand-written `Deserialize` may report an empty cell this way.
+        RowError::Header(Mismatch::Missing(field)) if fields().any(|present| *present == field) => {
+            RowError::Value(format!("column {field:?} has no value"))
+        }
         // Every cell is a valid string, so the row is not at fault.
         RowError::Value(why) if why.starts_with("invalid type") && why.ends_with("expected a string") => {
             RowError::Header(Mismatch::Ambiguous(format!(
-                "a flattened struct cannot mix text and numbers ({why}); move its fields into the row type"
+                "a flattened struct or an enum has too many cells that could be text or numbers ({why}); use a plain struct as the row type"
             )))
         }
+        RowError::Value(why) if why.starts_with(guesses::NO_VARIANT) => RowError::Value(format!(
+            "{why}; a variant needs named fields that fit the columns {}. Correct the row, or set column_names or rename_column",
+            list(fields())
+        )),
+        RowError::Value(why) if why.starts_with("invalid type: unit variant") => RowError::Value(
+            "an enum variant with fields needs a column that names it; add #[serde(tag = \"COLUMN\")] to the enum"
+                .to_owned(),
+        ),
+        RowError::Value(why) if why.starts_with("unknown variant") => RowError::Value(format!(
+            "{why}; the variant is read from the first column, unless #[serde(tag)] or a field names another"
+        )),
         error => error,
     }
 }
@@ -138,14 +183,23 @@ struct Cells<'de> {
     cells: &'de [Cow<'de, str>],
     next_key: usize,
     next: usize,
+    scope: Scope,
     decimal_comma: bool,
     /// For a type that does not state what it expects, such as a flattened field or a JSON value. With `None`, such a
     /// type gets every cell as text.
     numbers: Option<&'de LongNumbers>,
+    /// The cells that such a type gets as text, or as null if they are empty.
+    corrected: &'de [usize],
     has_inferred: &'de Cell<bool>,
 }
 
 impl<'de> Cells<'de> {
+    #[inline]
+    fn by_cell(&mut self) -> &mut Self {
+        self.scope = Scope::Cell;
+        self
+    }
+
     #[inline]
     fn take(&mut self) -> Result<&'de str, RowError> {
         let cell = self.cells.get(self.next).ok_or_else(|| RowError::custom("the row has too few fields"))?;
@@ -247,11 +301,11 @@ impl<'de> Deserializer<'de> for &mut Cells<'de> {
         deserialize_unit() => visitor.visit_unit();
         deserialize_unit_struct(&str) => visitor.visit_unit();
         deserialize_newtype_struct(&str) => visitor.visit_newtype_struct(self);
-        deserialize_seq() => visitor.visit_seq(self);
-        deserialize_tuple(usize) => visitor.visit_seq(self);
-        deserialize_tuple_struct(&str, usize) => visitor.visit_seq(self);
-        deserialize_map() => visitor.visit_map(self);
-        deserialize_struct(&str, &[&str]) => visitor.visit_map(self);
+        deserialize_seq() => visitor.visit_seq(self.by_cell());
+        deserialize_tuple(usize) => visitor.visit_seq(self.by_cell());
+        deserialize_tuple_struct(&str, usize) => visitor.visit_seq(self.by_cell());
+        deserialize_map() => visitor.visit_map(self.by_cell());
+        deserialize_struct(&str, &[&str]) => visitor.visit_map(self.by_cell());
         deserialize_enum(&str, &[&str]) => visitor.visit_enum(BorrowedStrDeserializer::new(self.take()?));
         deserialize_ignored_any() => self.take().and_then(|_| visitor.visit_unit());
     }
@@ -267,7 +321,9 @@ impl<'de> Deserializer<'de> for &mut Cells<'de> {
     }
 
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, RowError> {
-        if self.cells.get(self.next).is_some_and(|cell| !cell.is_empty()) {
+        if self.cells.get(self.next).is_some_and(|cell| !cell.is_empty())
+            || (self.scope == Scope::Row && self.cells.iter().any(|cell| !cell.is_empty()))
+        {
             return visitor.visit_some(self);
         }
         self.next += 1;
@@ -278,8 +334,15 @@ impl<'de> Deserializer<'de> for &mut Cells<'de> {
         if is_decimal::<V>() {
             return self.decimal(visitor);
         }
-        let text = self.take()?;
         self.has_inferred.set(true);
+        if self.scope == Scope::Row {
+            return visitor.visit_map(self.by_cell());
+        }
+        let is_corrected = self.corrected.contains(&self.next);
+        let text = self.take()?;
+        if is_corrected {
+            return if text.is_empty() { visitor.visit_unit() } else { visitor.visit_str(text) };
+        }
         let Some(numbers) = self.numbers else { return visitor.visit_str(text) };
         if let Ok(flag) = text.parse() {
             return visitor.visit_bool(flag);

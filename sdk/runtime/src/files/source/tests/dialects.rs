@@ -198,7 +198,7 @@ async fn text_that_looks_like_a_number_stays_text_in_untyped_and_flattened_field
     }
     assert_eq!(flat::<BTreeMap<String, String>>("12,true").await.unwrap()["a"], "12");
     assert_eq!(flat("x,07").await, Ok(Mixed { a: "x".into(), b: 7 }));
-    assert!(flat::<Mixed>("12,7").await.unwrap_err().contains("move its fields"));
+    assert_eq!(flat("12,7").await, Ok(Mixed { a: "12".into(), b: 7 }));
 }
 
 #[tokio::test]

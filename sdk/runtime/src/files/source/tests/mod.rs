@@ -22,6 +22,8 @@ mod restarts;
 #[cfg(feature = "gzip")]
 mod rotation;
 #[cfg(feature = "csv")]
+mod row_types;
+#[cfg(feature = "csv")]
 mod rows;
 
 fn file(content: impl AsRef<[u8]>) -> (TempDir, PathBuf) {
