@@ -14,7 +14,7 @@ use super::{
     facts::{FileFacts, FileStart},
     format,
     json_array::Arrays,
-    json_objects,
+    json_objects::{self, EarlyFrames},
     run::{Accepted, Run},
     scratch::Scratch,
     watched::{CHUNK_BYTES, PROGRESS_BYTES, Prefix, Stamp},
@@ -73,6 +73,7 @@ pub(super) struct Input {
     text_start: u64,
     /// Offsets where a record ended at the end of the file, before its line end was complete. A replay must end it there too.
     early_ends: BTreeSet<u64>,
+    pub(super) early_frames: EarlyFrames,
     /// The offset of the last JSON object's end that stands for a line end.
     object_end: Option<u64>,
     /// The memory of the rows that were taken from a binary file, which its offsets do not show.
@@ -110,6 +111,7 @@ impl Input {
             ends: LineEnds::default(),
             text_start: 0,
             early_ends: BTreeSet::new(),
+            early_frames: EarlyFrames::default(),
             object_end: None,
             decoded_bytes: 0,
         };
@@ -319,6 +321,7 @@ impl Input {
 
     pub(super) fn forget_early_ends(&mut self) {
         self.early_ends.clear();
+        self.early_frames = EarlyFrames::default();
     }
 
     /// Buffers this many bytes if the file has them. A decoded file is not read ahead, because its damage must be reported

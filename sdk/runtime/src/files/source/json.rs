@@ -23,8 +23,20 @@ const MAX_REASON_BYTES: usize = 1000;
 ///
 /// # Objects without line ends
 /// Objects may also follow each other on one line, as Firehose writes them, or be indented over several. Each is a record, and
-/// counts as one line. A broken line takes no other with it, unless that is indented below it. Within a line, broken text ends
-/// at the first `}` that a valid object follows. The dead letter of a truncated object may therefore hold the next one too.
+/// counts as one line.
+///
+/// # Broken values
+/// A broken value is unreadable together with the values nested in it. Where its end is ambiguous, these rules apply:
+///
+/// * A torn line stands alone, unless the next line evidently continues it. Such a line is indented below it, starts with a
+///   key, or has a value that `,`, `]` or `}` follows.
+/// * An indented value ends at its closing bracket, or before the next value that is not indented below it.
+/// * In a value that spans lines without indentation, an object is nested wherever a JSON parser expects one, as after `[`.
+///   The dead letter of a value that is truncated there holds the next object too.
+/// * Within a line, broken text ends at the first `}` that a valid object follows, unless a `]` shows that object to be nested.
+///   The dead letter of an object that is truncated without a line end may therefore hold the next one too.
+/// * Outside broken text, a valid value that ends its line is a record, as it is for `jq`.
+/// * In a growing file, a complete record after broken text is read at once, without waiting for a later `]`.
 ///
 /// # Limits
 /// Values may be nested 127 levels deep. A line above [`max_line_bytes`](Self::max_line_bytes) is an unreadable record. A
@@ -40,6 +52,9 @@ const MAX_REASON_BYTES: usize = 1000;
 /// * Its first line is a whole array, and more lines follow.
 /// * `T` is a sequence, such as a `Vec` or a tuple.
 /// * `T` takes any JSON, as `serde_json::Value` does, and the source is one file with `follow` or `require_line_end`.
+///
+/// In those cases, and among other records, an array is one value, even if it spans lines. Otherwise a file with a comment or
+/// other text before its indented array is rejected before its first record.
 #[derive(Debug)]
 pub struct JsonLinesSource<T> {
     lines: LineSource,

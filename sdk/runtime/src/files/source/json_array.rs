@@ -65,13 +65,16 @@ impl Arrays {
 
     /// Whether this text is an array whose elements are the records.
     pub(super) fn splits<R: Read>(self, open: impl FnOnce() -> io::Result<R>) -> io::Result<bool> {
-        Ok(match self {
+        Ok(self.may_split() && is_array(open()?)? && self.wants_elements())
+    }
+
+    /// Whether the elements are the records, given that the file is an array.
+    pub(super) fn wants_elements(self) -> bool {
+        match self {
             Self::Never => false,
-            Self::Always => is_array(open()?)?,
-            Self::ByType { fit, is_preferred } => {
-                is_array(open()?)? && (fit() == Fit::Element || (is_preferred && fit() == Fit::Either))
-            }
-        })
+            Self::Always => true,
+            Self::ByType { fit, is_preferred } => fit() == Fit::Element || (is_preferred && fit() == Fit::Either),
+        }
     }
 }
 

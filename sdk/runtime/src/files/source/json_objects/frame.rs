@@ -1,14 +1,19 @@
 //! Finds the end of a JSON object that is not a line of its own. No I/O.
 
-use memchr::{memchr, memchr_iter, memchr2, memchr3};
-use serde::de::IgnoredAny;
+use memchr::{memchr, memchr2, memchr3};
+
+use super::{
+    broken,
+    text::{Incomplete, Text},
+};
 
 /// What a text starts with.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Frame {
     /// An ordinary line, which may be invalid.
     Line,
-    /// An object of this length that precedes another on its line, spans lines, or ends the text.
+    /// An object of this length that precedes another on its line, spans lines, or ends the text. Also an array that
+    /// spans lines.
     Object(usize),
     /// Invalid text of this length, which is not an ordinary line.
     Broken(usize),
@@ -39,7 +44,7 @@ impl After {
 }
 
 #[inline]
-fn blanks(text: &[u8]) -> usize {
+pub(super) fn blanks(text: &[u8]) -> usize {
     text.iter().take_while(|byte| matches!(byte, b' ' | b'\t')).count()
 }
 
@@ -48,99 +53,54 @@ pub(super) fn line_end(text: &[u8]) -> Option<usize> {
 }
 
 /// With `is_whole`, nothing follows the text, and the result is never `Incomplete`.
-pub(super) fn frame(text: &[u8], is_whole: bool) -> Frame {
-    let unfinished = if is_whole { Frame::Line } else { Frame::Incomplete };
-    let first_end = line_end(text);
-    match text.get(blanks(text)) {
-        Some(b'{') => {}
-        Some(b'[') | None if first_end.is_none() => return unfinished,
-        _ => return Frame::Line,
+pub(super) fn frame(bytes: &[u8], is_whole: bool) -> Frame {
+    try_frame(Text { bytes, is_whole }).unwrap_or(Frame::Incomplete)
+}
+
+fn try_frame(text: Text<'_>) -> Result<Frame, Incomplete> {
+    let first_end = line_end(text.bytes).unwrap_or(text.bytes.len());
+    let Some(first) = text.bytes.split_at(first_end).0.trim_ascii_start().first() else {
+        return text.line_end(0).map(|_| Frame::Line);
+    };
+    if let Some(length) = text.record_end(0)? {
+        let is_line = *first != b'{' || matches!(After::of(text.rest(length)), After::LineEnd(_));
+        return Ok(if is_line && length <= first_end { Frame::Line } else { Frame::Object(length) });
     }
-    let (first_line, _) = text.split_at(first_end.unwrap_or(text.len()));
-    match valid_object(text, is_whole) {
-        Some(Frame::Object(length))
-            if length <= first_line.len() && matches!(After::of(text.split_at(length).1), After::LineEnd(_)) =>
-        {
-            Frame::Line
+    let length = broken::extent(text)?.length;
+    Ok(if length == first_end { Frame::Line } else { Frame::Broken(length) })
+}
+
+/// Frames an incomplete text that has reached the size limit. `None` if its first value is too long, rather than the text
+/// that was examined after it.
+pub(super) fn frame_at_limit(bytes: &[u8]) -> Option<Frame> {
+    if After::of(bytes) == After::Object && (Text { bytes, is_whole: false }).value_end(0).is_err() {
+        return None;
+    }
+    let is_document = line_end(bytes).is_none() && matches!(bytes.trim_ascii_start(), [] | [b'{' | b'[', ..]);
+    match frame(bytes, true) {
+        Frame::Line if !is_document => Some(Frame::Line),
+        Frame::Broken(length) if !bytes.split_at(length).1.trim_ascii().is_empty() || !may_continue(bytes) => {
+            Some(Frame::Broken(length))
         }
-        Some(found) => found,
-        None => match (next_valid_object(text, first_line, is_whole), first_end) {
-            (Some(found), _) => found,
-            (None, Some(_)) => by_indentation(text, first_line, is_whole),
-            (None, None) => unfinished,
-        },
+        _ => None,
     }
 }
 
-/// `None` if the text does not start with valid JSON that another object or a line end follows.
-fn valid_object(text: &[u8], is_whole: bool) -> Option<Frame> {
-    let mut values = serde_json::Deserializer::from_slice(text).into_iter::<IgnoredAny>();
-    match (values.next()?, After::of(text.split_at(values.byte_offset()).1)) {
-        (Ok(_), After::Other) => None,
-        (Ok(_), After::Nothing) if !is_whole => Some(Frame::Incomplete),
-        (Ok(_), _) => Some(Frame::Object(values.byte_offset())),
-        (Err(error), _) => (error.is_eof() && !is_whole).then_some(Frame::Incomplete),
+/// Whether to wait for more of the first value in the rest of a growing file. A torn line never holds up a later record.
+pub(super) fn may_continue(bytes: &[u8]) -> bool {
+    let Ok(extent) = broken::extent(Text { bytes, is_whole: true }) else { return true };
+    let rest = bytes.split_at(extent.length).1;
+    let next = rest.trim_ascii_start();
+    if next.is_empty() {
+        return extent.is_open || rest.is_empty();
     }
-}
-
-/// Ends invalid text at the first `}` that a valid object with a member follows. JSON cannot nest one there, and a string would
-/// escape its quotes.
-fn next_valid_object(text: &[u8], first_line: &[u8], is_whole: bool) -> Option<Frame> {
-    memchr_iter(b'}', first_line).find_map(|at| {
-        let rest = Some(text.split_at(at + 1).1).filter(|rest| After::of(rest) == After::Object)?;
-        match valid_object(rest, is_whole)? {
-            Frame::Object(length) => rest.split_at(length).0.contains(&b'"').then_some(Frame::Broken(at + 1)),
-            incomplete => Some(incomplete),
-        }
-    })
-}
-
-/// Follows the indentation below an invalid first line, so that no nested object is taken for a record.
-fn by_indentation(text: &[u8], first_line: &[u8], is_whole: bool) -> Frame {
-    if !matches!(first_line.trim_ascii_end().last(), Some(b'{' | b'[' | b',' | b':')) {
-        return Frame::Line;
-    }
-    let until = |end| if end == first_line.len() { Frame::Line } else { Frame::Broken(end) };
-    let mut end = first_line.len();
-    loop {
-        let start = end + text.split_at(end).1.iter().take_while(|byte| matches!(byte, b'\r' | b'\n')).count();
-        let indent = blanks(text.split_at(start).1);
-        let (start, rest) = (start + indent, text.split_at(start + indent).1);
-        let is_nested = indent > blanks(first_line);
-        match rest {
-            [] if is_whole => return until(end),
-            [] => return Frame::Incomplete,
-            _ if is_nested => {}
-            // The object has line ends, but no indentation.
-            [b'"', ..] if end == first_line.len() && first_line.trim_ascii() == b"{" => {
-                let unclosed = if is_whole { Frame::Line } else { Frame::Incomplete };
-                let Some(length) = Braces::default().end(text) else { return unclosed };
-                return with_rest_of_line(text, length, is_whole);
-            }
-            [b'}', ..] if end > first_line.len() => return with_rest_of_line(text, start + 1, is_whole),
-            [b']', ..] if end > first_line.len() => {}
-            _ => return until(end),
-        }
-        let Some(length) = line_end(rest).or(is_whole.then_some(rest.len())) else { return Frame::Incomplete };
-        end = start + length;
-    }
-}
-
-/// A broken object of this length also takes what follows on its last line, unless that is another object.
-fn with_rest_of_line(text: &[u8], length: usize, is_whole: bool) -> Frame {
-    let rest = text.split_at(length).1;
-    let more =
-        if After::of(rest) == After::Object { Some(0) } else { line_end(rest).or(is_whole.then_some(rest.len())) };
-    more.map_or(Frame::Incomplete, |more| Frame::Broken(length + more))
-}
-
-/// Whether the unfinished object at the end of a file spans lines, rather than being a broken line of JSON Lines.
-pub(super) fn may_continue(text: &[u8]) -> bool {
-    let Some((first_line, rest)) = line_end(text).map(|end| text.split_at(end)) else { return false };
-    match rest.trim_ascii_start() {
-        [] => first_line.trim_ascii() == b"{",
-        [b'{', ..] => !rest.ends_with(b"\n"),
-        _ => true,
+    // Without indentation, only the text after a value shows that it is nested.
+    let may_be_nested = extent.is_open && !extent.is_indented;
+    let is_joined = After::of(rest) == After::Object;
+    match (Text { bytes: next, is_whole: false }).record_end(0) {
+        Ok(Some(_)) => false,
+        Err(Incomplete) if may_be_nested => true,
+        _ => !is_joined && line_end(next).is_none(),
     }
 }
 
@@ -155,14 +115,18 @@ pub(super) struct Braces {
 impl Braces {
     /// The length up to the brace that closes the first one.
     pub(super) fn end(&mut self, chunk: &[u8]) -> Option<usize> {
+        self.end_of::<b'{', b'}'>(chunk)
+    }
+
+    pub(super) fn end_of<const OPEN: u8, const CLOSE: u8>(&mut self, chunk: &[u8]) -> Option<usize> {
         for (at, byte) in chunk.iter().enumerate() {
             match byte {
                 _ if self.is_escaped => self.is_escaped = false,
                 b'\\' => self.is_escaped = self.is_in_string,
                 b'"' => self.is_in_string = !self.is_in_string,
-                b'{' if !self.is_in_string => self.depth += 1,
-                b'}' if !self.is_in_string && self.depth <= 1 => return Some(at + 1),
-                b'}' if !self.is_in_string => self.depth -= 1,
+                _ if *byte == OPEN && !self.is_in_string => self.depth += 1,
+                _ if *byte == CLOSE && !self.is_in_string && self.depth <= 1 => return Some(at + 1),
+                _ if *byte == CLOSE && !self.is_in_string => self.depth -= 1,
                 _ => {}
             }
         }
@@ -196,6 +160,8 @@ pub(super) fn joined_length(text: &[u8]) -> Option<usize> {
 
 #[cfg(test)]
 mod tests {
+    use serde::de::IgnoredAny;
+
     use super::*;
 
     /// `|` marks the end of an object, and `!` that of a broken one.

@@ -1,21 +1,59 @@
 //! Reads JSON objects that share a line or span lines. Each counts as one line, and positions stay offsets in the file.
 
+mod broken;
 mod frame;
+mod identity;
+mod preamble;
+#[cfg(test)]
+mod tests;
+mod text;
 
-use self::frame::{After, Braces, Frame, frame, joined_length, line_end, may_continue};
+use std::{collections::BTreeMap, io};
+
+use self::frame::{After, Braces, Frame, frame, frame_at_limit, joined_length, line_end, may_continue};
+pub(super) use self::identity::first_length;
 use super::{
     FileSourceError,
+    error::failed,
     input::{Input, Taken},
     json_array::compact,
     run::LineSpan,
+    watched::CHUNK_BYTES,
 };
+
+const MAX_EARLY_FRAMES: usize = 16 * 1024;
+
+/// Broken values that were framed without the text that arrived later, by their offsets. A replay must frame them alike.
+#[derive(Debug, Default)]
+pub(super) struct EarlyFrames(BTreeMap<u64, Frame>);
+
+impl EarlyFrames {
+    fn insert(&mut self, offset: u64, frame: Frame) {
+        self.0.insert(offset, frame);
+        if self.0.len() > MAX_EARLY_FRAMES {
+            self.0.pop_first();
+        }
+    }
+}
 
 /// Consumes an object or a line, and keeps at most `kept` bytes of it. `None` if no complete one is left.
 pub(super) fn take(input: &mut Input, limit: usize, kept: usize) -> Result<Option<Taken>, FileSourceError> {
+    if input.position().lines == 0 {
+        check_preamble(input)?;
+    }
     let found = loop {
+        match input.early_frames.0.get(&input.position().offset).copied() {
+            Some(Frame::Broken(length)) if input.ahead().len() <= length && input.more()? => continue,
+            Some(Frame::Broken(length)) if input.ahead().len() < length => {}
+            Some(found) => break found,
+            None => {}
+        }
         let text = input.ahead().get(..limit.saturating_add(1)).unwrap_or(input.ahead());
         match frame(text, false) {
             Frame::Incomplete if text.len() > limit => {
+                if let Some(found) = frame_at_limit(text) {
+                    break found;
+                }
                 let spans_lines = line_end(text.trim_ascii()).is_some();
                 return take_oversized(input, spans_lines, kept);
             }
@@ -45,34 +83,49 @@ pub(super) fn take(input: &mut Input, limit: usize, kept: usize) -> Result<Optio
     Ok(Some(Taken { text, length, is_object: true, ..Taken::default() }))
 }
 
+/// Rejects the file before its first dead letter, because committed text cannot be removed from it.
+fn check_preamble(input: &Input) -> Result<(), FileSourceError> {
+    let start = input.ahead().get(..CHUNK_BYTES).unwrap_or(input.ahead());
+    if preamble::precedes_array(start) && input.tail.arrays.wants_elements() {
+        let why = "a comment or other text precedes the JSON array; remove the text around the array, so that the file starts with `[`";
+        return Err(failed(input.path())(io::Error::new(io::ErrorKind::InvalidData, why)));
+    }
+    Ok(())
+}
+
 /// Frames the rest of the file. An object of a file that is not JSON Lines needs no line end to be complete.
-fn last_frame(input: &Input) -> Result<Frame, FileSourceError> {
+fn last_frame(input: &mut Input) -> Result<Frame, FileSourceError> {
     let text = input.ahead();
+    let has_line_end = line_end(text).is_some();
     Ok(match frame(text, true) {
-        Frame::Object(length) if length == text.len() && (input.follows_object() || line_end(text).is_some()) => {
+        Frame::Object(length) if length == text.len() && (input.follows_object() || has_line_end) => {
             Frame::Object(length)
         }
-        found @ Frame::Broken(_) if line_end(text).is_none() => found,
-        _ if !may_continue(text) => Frame::Line,
-        found if input.accepts_open_line()? => found,
-        _ => Frame::Incomplete,
+        Frame::Object(_) | Frame::Line if !has_line_end => Frame::Line,
+        _ if may_continue(text) && !input.accepts_open_line()? => Frame::Incomplete,
+        found @ Frame::Object(_) => found,
+        found => {
+            input.early_frames.insert(input.position().offset, found);
+            found
+        }
     })
 }
 
 /// Consumes an object or a line above the limit. Only one line among others is not a [document](Taken::is_document).
 fn take_oversized(input: &mut Input, spans_lines: bool, kept: usize) -> Result<Option<Taken>, FileSourceError> {
     let (start, follows_object, mut braces) = (input.position(), input.follows_object(), Braces::default());
+    let is_array = spans_lines && input.ahead().trim_ascii_start().starts_with(b"[");
     let is_closed = loop {
         let ahead = input.ahead();
         let line_end = line_end(ahead).filter(|_| !spans_lines);
         let (piece, _) = ahead.split_at(line_end.unwrap_or(ahead.len()));
-        let end = braces.end(piece);
+        let end = if is_array { braces.end_of::<b'[', b']'>(piece) } else { braces.end(piece) };
         input.take(end.unwrap_or(piece.len()));
         if end.is_some() || line_end.is_some() || !input.more()? {
             break end.is_some();
         }
     };
-    let is_joined = is_closed && precedes_object(input)?;
+    let is_joined = is_closed && !is_array && precedes_object(input)?;
     if is_joined || spans_lines {
         if !is_joined {
             input.finish_line()?;
@@ -91,15 +144,6 @@ fn take_oversized(input: &mut Input, spans_lines: bool, kept: usize) -> Result<O
 pub(super) fn precedes_object(input: &mut Input) -> Result<bool, FileSourceError> {
     while After::of(input.ahead()) == After::Nothing && input.more()? {}
     Ok(After::of(input.ahead()) == After::Object)
-}
-
-/// The start of a text that distinguishes its first record, if that is not simply its first line.
-pub(super) fn first_length(text: &[u8]) -> Option<usize> {
-    match frame(text, false) {
-        Frame::Object(length) | Frame::Broken(length) => Some(length),
-        Frame::Incomplete if may_continue(text) => Some(text.len()),
-        Frame::Incomplete | Frame::Line => None,
-    }
 }
 
 /// Buffered objects, each as one line.
