@@ -233,6 +233,56 @@ impl Source for Custom {
     fn capabilities(&self) -> SourceCapabilities {
         SourceCapabilities::default().bounded(true)
     }
+
+    fn record_id(&self, item: &Item) -> Option<String> {
+        Some(item.id.to_string())
+    }
+}
+
+/// Its records have a delivery tag, which differs in each read.
+struct Tagged {
+    next: u64,
+    deliveries: u64,
+    has_ids: bool,
+}
+
+#[async_trait]
+impl Source for Tagged {
+    type Record = (u64, u64);
+    type Position = u64;
+
+    async fn seek(&mut self, position: Option<&u64>) -> Result<(), Cause> {
+        self.next = position.copied().unwrap_or(0);
+        Ok(())
+    }
+
+    async fn read(&mut self, max_records: usize) -> Result<Read<(u64, u64)>, Cause> {
+        let records = Vec::from_iter((self.next..20).zip(self.deliveries..).take(max_records));
+        self.next += records.len() as u64;
+        self.deliveries += records.len() as u64;
+        Ok(if records.is_empty() { Read::End } else { Read::Records(records) })
+    }
+
+    fn position(&self) -> u64 {
+        self.next
+    }
+
+    fn record_id(&self, (id, _): &(u64, u64)) -> Option<String> {
+        self.has_ids.then(|| id.to_string())
+    }
+}
+
+#[tokio::test]
+async fn a_record_may_differ_in_a_second_read_except_in_its_id() {
+    for has_ids in [false, true] {
+        let site = Site::new();
+        let source = CustomSource::new(Tagged { next: 0, deliveries: 0, has_ids });
+        let step = |(id, _)| if id == 9 { Err(Cause::invalid_record("unlucky").into()) } else { Ok(id) };
+        let job = Job::named("api").source(source).try_map(step).sink(FileSink::json(site.path("out")));
+        job.dead_letters(FileSink::json(site.path("rejects"))).state_dir(site.path("state")).run().await.unwrap();
+        assert_eq!(site.rows("out"), Vec::from_iter((0..9).chain(10..20)));
+        assert_eq!(site.letters().len(), 1);
+    }
 }
 
 fn custom(api: &Api) -> CustomSource<Custom> {
@@ -240,7 +290,7 @@ fn custom(api: &Api) -> CustomSource<Custom> {
 }
 
 #[tokio::test]
-async fn a_second_read_with_other_records_stops_the_job() {
+async fn a_second_read_with_other_ids_stops_the_job() {
     let (site, api, mut furthest) = (Site::new(), Api::new(15), 0);
     // When the job goes back, all records are in another order.
     api.fault(move |cursor, ids| {

@@ -167,6 +167,7 @@ impl PartitionRun {
 /// | `partition_runs` | Apply the dead-letter budget to each topic |
 /// | `record_size`, `split_records` | Count and split a record that holds many rows |
 /// | `copy_record`, `advance` | Support dead letters if a second read can change the order |
+/// | `record_id` | Detect a second read that returns other records |
 #[async_trait]
 pub trait Source: Send + 'static {
     /// The record type.
@@ -252,6 +253,19 @@ pub trait Source: Send + 'static {
     /// Implement this, together with [`advance`](Self::advance), if a second read can return records in another order,
     /// as with interleaved partitions, or other records. The job then keeps copies until the checkpoint and never seeks during a run.
     fn copy_record(&self, record: &Self::Record) -> Option<Self::Record> {
+        let _ = record;
+        None
+    }
+
+    /// Identifies a record, for example by its primary key. Leave out anything that differs between two reads, such as
+    /// the time of the read or a delivery tag.
+    ///
+    /// When a job reads a batch again for a dead letter or a retry, it checks the number of records and the position
+    /// after them. With this method it also compares the ids, so it never takes one record for another. If they differ,
+    /// a retry restarts from the last commit, and a dead letter stops the job.
+    ///
+    /// A job that may need a second read calls this for every record. With the default, `None`, the record is not compared.
+    fn record_id(&self, record: &Self::Record) -> Option<String> {
         let _ = record;
         None
     }

@@ -4,7 +4,6 @@ use std::{sync::Arc, time::Duration};
 
 use super::{
     DeadLetterBudget, StateStore,
-    fingerprint::FingerprintOf,
     rejects::{Allowance, Rehearsal, Siblings},
 };
 use crate::connector::CheckpointHint;
@@ -49,8 +48,6 @@ pub(super) struct JobConfig {
     /// Set by the `skip` command. A source of batches then returns one row per record throughout.
     pub(super) allowance: Option<Arc<Allowance>>,
     pub(super) replay_buffer_bytes: usize,
-    /// `Some` in a named job.
-    pub(super) fingerprint: Option<FingerprintOf>,
     pub(super) budget: DeadLetterBudget,
     pub(super) siblings: Siblings,
     /// Stores a text for operators with each position.
@@ -82,7 +79,6 @@ impl JobConfig {
             reads_ahead: false,
             allowance: None,
             replay_buffer_bytes: 64 << 20,
-            fingerprint: None,
             budget: DeadLetterBudget::default(),
             siblings: Siblings::default(),
             describes_positions: false,

@@ -461,10 +461,6 @@ impl JobSource for TopicReader {
         letter_of(record, &reason)
     }
 
-    fn fingerprint(_: &Delivered) -> Option<u64> {
-        None
-    }
-
     async fn run(self, job: Runner<Self>) -> Result<(), JobError> {
         job.run(self).await
     }

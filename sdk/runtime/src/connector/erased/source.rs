@@ -49,6 +49,8 @@ pub(crate) trait DynSource: Send {
     fn at_boundary(&self) -> bool;
     /// Copies these records, up to the first that the source cannot copy.
     fn copy_records(&self, records: &Batch, range: Range<usize>) -> Batch;
+    /// The id of each record, up to the last that has one.
+    fn record_ids(&self, records: &Batch) -> Vec<Option<String>>;
     /// The position after these records, given the position before them.
     fn advance(&self, position: &Position, records: &Batch, range: Range<usize>) -> Option<Position>;
     fn progress(&self) -> SourceProgress;
@@ -142,6 +144,17 @@ impl<Src: Source> DynSource for Erased<Src> {
     fn copy_records(&self, records: &Batch, range: Range<usize>) -> Batch {
         let records = records.as_slice().get(range).unwrap_or_default();
         Batch::new(records.iter().map_while(|record| self.0.copy_record(record)).collect())
+    }
+
+    fn record_ids(&self, records: &Batch) -> Vec<Option<String>> {
+        let mut ids = Vec::new();
+        for (index, record) in records.as_slice().iter().enumerate() {
+            if let Some(id) = self.0.record_id(record) {
+                ids.resize(index, None);
+                ids.push(Some(id));
+            }
+        }
+        ids
     }
 
     fn advance(&self, position: &Position, records: &Batch, range: Range<usize>) -> Option<Position> {

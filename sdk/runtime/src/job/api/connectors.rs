@@ -9,7 +9,7 @@ use super::runner::Runner;
 use crate::{
     connector::TwoPhaseSink,
     error::Cause,
-    job::{ChannelSource, DeadLetter, JobError, MemorySource, Source, fingerprint},
+    job::{ChannelSource, DeadLetter, JobError, MemorySource, Source},
 };
 
 /// The role of a sink in its job.
@@ -85,15 +85,13 @@ pub trait JobSource: Send + Sized + 'static {
     fn value_ref(record: &RecordOf<Self>) -> Option<&Self::Value>;
 
     /// The dead letter of a rejected record, with its original content.
-    ///
-    /// It must have no side effects. Unless the source implements [`Source::copy_record`], a job also calls it for valid
-    /// records, and compares the content if it reads them a second time.
     fn dead_letter(record: &RecordOf<Self>, reason: String) -> DeadLetter;
 
-    /// Recognizes a record when it is read again. `None` if the source verifies its input itself.
+    /// A job never calls this.
     #[doc(hidden)]
-    fn fingerprint(record: &RecordOf<Self>) -> Option<u64> {
-        Some(fingerprint::of_text(&Self::dead_letter(record, String::new()).content))
+    #[deprecated(since = "0.7.0", note = "implement `Source::record_id`")]
+    fn fingerprint(_record: &RecordOf<Self>) -> Option<u64> {
+        None
     }
 
     /// Runs the job, usually as `job.run(self).await`. A partitioned source calls [`Runner::run_split`] instead.
@@ -116,8 +114,8 @@ pub trait JobSource: Send + Sized + 'static {
 ///
 /// The position of a letter is the one after its record, or after its batch.
 ///
-/// For a dead letter or a retry, the job reads records again and compares their `Debug` text. If they can differ, as with a
-/// field for the time of reading, implement [`Source::copy_record`].
+/// For a dead letter or a retry, the job reads records again. Implement [`Source::record_id`] to let it verify them, or
+/// [`Source::copy_record`] to avoid that second read.
 #[derive(Debug, Clone)]
 pub struct CustomSource<S>(S);
 
@@ -130,7 +128,7 @@ impl<S: Source> CustomSource<S> {
 
 /// Implements [`JobSource`] for a source whose records are always readable.
 macro_rules! plain_records {
-    (<$($parameter:ident),*> $outer:ty => $source:ty, $is_compared:literal $(, $field:tt)?) => {
+    (<$($parameter:ident),*> $outer:ty => $source:ty $(, $field:tt)?) => {
         #[async_trait]
         impl<$($parameter),*> JobSource for $outer
         where
@@ -152,10 +150,6 @@ macro_rules! plain_records {
                 DeadLetter::new("", format!("{record:?}"), reason)
             }
 
-            fn fingerprint(record: &Self::Value) -> Option<u64> {
-                $is_compared.then(|| fingerprint::of_debug(record))
-            }
-
             async fn run(self, job: Runner<$source>) -> Result<(), JobError> {
                 job.run(self$(.$field)?).await
             }
@@ -163,6 +157,6 @@ macro_rules! plain_records {
     };
 }
 
-plain_records!(<S> CustomSource<S> => S, true, 0);
-plain_records!(<R> MemorySource<R> => MemorySource<R>, false);
-plain_records!(<R, P> ChannelSource<R, P> => ChannelSource<R, P>, false);
+plain_records!(<S> CustomSource<S> => S, 0);
+plain_records!(<R> MemorySource<R> => MemorySource<R>);
+plain_records!(<R, P> ChannelSource<R, P> => ChannelSource<R, P>);

@@ -28,8 +28,8 @@ use crate::{
     },
     error::Cause,
     job::{
-        DeadLetter, JobError, JobReport, RetryPolicy, StateDirectory, StateStore, config::JobConfig,
-        fingerprint::FingerprintOf, rejects::JobSinks, step::DynStep,
+        DeadLetter, JobError, JobReport, RetryPolicy, StateDirectory, StateStore, config::JobConfig, rejects::JobSinks,
+        step::DynStep,
     },
 };
 
@@ -48,7 +48,6 @@ pub(super) trait DynJobSource: Send {
 pub(super) struct SourceType {
     /// See [`JobSource::dead_letter`].
     pub(super) dead_letter: fn(&dyn Any, String) -> DeadLetter,
-    fingerprint: FingerprintOf,
     pub(super) decode_position: PositionDecoder,
     /// Converts a report for [`Summary::last_attempt`].
     pub(super) typed_report: fn(JobReport<Position>) -> Arc<dyn Any + Send + Sync>,
@@ -64,7 +63,6 @@ impl<J: JobSource> DynJobSource for Erased<J> {
     fn source_type(&self) -> SourceType {
         SourceType {
             dead_letter: |record, reason| J::dead_letter(typed(record), reason),
-            fingerprint: |record| J::fingerprint(typed(record)),
             decode_position: Position::decoder::<J::Source>(),
             typed_report: |report| Arc::new(report.typed::<<J::Source as Source>::Position>()),
         }
@@ -105,7 +103,7 @@ impl DynJob {
             Ok((context.job, sinks))
         });
         let hint = configured.as_ref().map(|(_, sinks)| sinks.capabilities().checkpoint_hint).unwrap_or_default();
-        let config = JobConfig { fingerprint: Some(source.source_type().fingerprint), ..JobConfig::for_sink(hint) };
+        let config = JobConfig::for_sink(hint);
         let settings = Settings {
             config,
             retry: RetryPolicy::default(),

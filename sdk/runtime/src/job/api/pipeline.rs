@@ -53,7 +53,7 @@ impl NamedJob {
 /// other `flat_map` outputs. `parse` needs none of this, because it only borrows its input.
 ///
 /// * After [`Cause::rate_limited`], the job starts no call until that time has passed.
-/// * If a second read returns other records, the job restarts from its last commit.
+/// * If a second read ends elsewhere or has other [ids](crate::job::Source::record_id), the job restarts from its last commit.
 /// * A `channel` must [keep copies](crate::job::ChannelSource::keep_copies). Otherwise the job stops.
 /// * If a `stateful` step itself fails temporarily, the job restarts from its last commit. If that recurs, it starts with small
 ///   checkpoints, so that it still makes progress.

@@ -156,9 +156,10 @@ impl Reader {
         let memory = memory.unwrap_or(0);
         let is_needed_again = self.pace.needs_copies() && !is_encoded;
         let copies = if is_needed_again { source.copy_records(&records, 0..count) } else { Batch::default() };
-        drop(source);
         let may_reread = is_needed_again && self.takes_fingerprints && copies.is_empty();
-        let fingerprints = Fingerprints::new(&records, self.config.fingerprint.filter(|_| may_reread));
+        let fingerprints =
+            if may_reread { Fingerprints::new(&source.record_ids(&records)) } else { Fingerprints::default() };
+        drop(source);
         let counted =
             end.progress.bytes_read.and_then(|after| usize::try_from(after.saturating_sub(bytes_before)).ok());
         let bytes = counted.unwrap_or(memory);

@@ -2,7 +2,7 @@
 //! copies or by seeking back.
 //!
 //! A dead letter, a retry and an error message each need an input a second time. After seeking back, the job checks that the
-//! batch has the same records and the same end. A source that can neither seek nor copy gets its letters prepared in advance.
+//! batch has the same length, end and record ids. A source that can neither seek nor copy gets its letters prepared in advance.
 
 use std::{any::Any, ops::Range, sync::Arc, time::Duration};
 
@@ -318,8 +318,13 @@ impl Inputs {
                 return Err(differs());
             }
         }
-        let is_same = batch.fingerprints.matches(inputs.start - batch.inputs.start, &records);
-        if is_same { Ok((records, position)) } else { Err(differs()) }
+        if !batch.fingerprints.is_empty() {
+            let again = Fingerprints::new(&self.pause().await.record_ids(&records));
+            if !batch.fingerprints.matches(inputs.start - batch.inputs.start, records.len(), &again) {
+                return Err(differs());
+            }
+        }
+        Ok((records, position))
     }
 
     async fn ends_as_before(&mut self, batch: &Span, records: &mut Batch, min_read: usize) -> Result<bool, Cause> {

@@ -365,11 +365,6 @@ impl<R: fmt::Debug + Send + 'static> JobSource for PostgresSource<R> {
         DeadLetter::new("", format!("{record:?}"), reason)
     }
 
-    /// The cursor columns identify a row, and the others may be updated.
-    fn fingerprint(_: &R) -> Option<u64> {
-        None
-    }
-
     async fn run(self, job: Runner<Self>) -> Result<(), JobError> {
         job.run(self).await
     }

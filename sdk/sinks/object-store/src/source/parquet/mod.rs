@@ -385,10 +385,6 @@ impl JobSource for ParquetSource {
             .with_format(letter::format(record.batch().schema_ref()))
     }
 
-    fn fingerprint(_: &ParquetRecord) -> Option<u64> {
-        None
-    }
-
     async fn run(self, job: Runner<Self>) -> Result<(), JobError> {
         let source = Self { files: self.files.for_job(&job), ..self };
         job.run(source).await
