@@ -12,6 +12,7 @@ use rdkafka::{
 use thiserror::Error;
 
 use crate::{
+    departures::Departures,
     oauth::{OAuthToken, Tokens},
     sink::SharedClients,
 };
@@ -87,12 +88,16 @@ pub enum KafkaError {
 
 /// The addresses, credentials and client properties of a Kafka cluster. Cheap to clone. Sinks that use clones
 /// share some of their clients.
+///
+/// In a cluster of several brokers, a background thread requests the list of brokers every two seconds. When the cluster
+/// removes a broker, all clients stop waiting for it.
 #[derive(Clone)]
 pub struct Brokers {
     servers: Arc<str>,
     properties: Arc<BTreeMap<String, String>>,
     timeout: Duration,
     tokens: Option<Arc<Tokens>>,
+    departures: Arc<Departures>,
     /// Shared by the clones that have the same settings.
     pub(crate) sink_clients: Arc<SharedClients>,
 }
@@ -115,6 +120,7 @@ impl Brokers {
             properties: Arc::default(),
             timeout: DEFAULT_TIMEOUT,
             tokens: None,
+            departures: Arc::default(),
             sink_clients: Arc::default(),
         })
     }
@@ -224,6 +230,7 @@ impl Brokers {
         if let Some(tokens) = &self.tokens {
             tokens.subscribe(&created, client).map_err(|error| DriverError::ClientCreation(error.to_string()))?;
         }
+        self.departures.watch(&created, client).map_err(|error| DriverError::ClientCreation(error.to_string()))?;
         Ok(created)
     }
 
@@ -270,6 +277,12 @@ impl Brokers {
         servers.sort_unstable();
         servers.join(",")
     }
+}
+
+/// Makes librdkafka pass its debug log of one subject to the client's context, in addition to those of the user.
+pub(crate) fn enable_debug_log(config: &mut ClientConfig, subject: &str) {
+    let subjects = config.get("debug").map_or_else(|| subject.to_owned(), |others| format!("{others},{subject}"));
+    config.set("debug", subjects).set_log_level(RDKafkaLogLevel::Debug);
 }
 
 impl fmt::Debug for Brokers {

@@ -6,7 +6,7 @@ mod openssl;
 
 use std::{
     ffi::{CStr, CString},
-    ptr,
+    ptr, slice,
 };
 
 use rdkafka::{
@@ -19,7 +19,7 @@ use rdkafka::{
 };
 
 pub(crate) use self::{
-    admin::{delete_offsets, topic_id},
+    admin::{delete_offsets, fetch_brokers, topic_id},
     openssl::skip_openssl_cleanup,
 };
 use crate::oauth::OAuthToken;
@@ -50,6 +50,23 @@ pub(crate) fn cached_end<C: ClientContext>(client: &Client<C>, topic: &str, part
         bindings::rd_kafka_get_watermark_offsets(client.native_ptr(), topic.as_ptr(), partition, &mut low, &mut high)
     };
     (high >= 0).then_some(high)
+}
+
+/// The ids of the brokers in a client's metadata, in ascending order. Sends no request.
+pub(crate) fn known_brokers<C: ClientContext>(client: &Client<C>) -> Vec<i32> {
+    let mut count = 0;
+    // SAFETY: the client is alive while borrowed. An array that is not null has `count` ids, and is freed once.
+    let mut known = unsafe {
+        let ids = bindings::rd_kafka_brokers_learned_ids(client.native_ptr(), &mut count);
+        if ids.is_null() {
+            return Vec::new();
+        }
+        let known = slice::from_raw_parts(ids, count).to_vec();
+        bindings::rd_kafka_mem_free(client.native_ptr(), ids.cast());
+        known
+    };
+    known.sort_unstable();
+    known
 }
 
 pub(crate) type KeyValue<'a> = (Option<&'a [u8]>, Option<&'a [u8]>);

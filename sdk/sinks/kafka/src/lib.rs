@@ -43,8 +43,11 @@
 //!
 //! `docs/connectors/kafka.md` covers topic settings and ACLs.
 
+mod attempts;
 mod connection;
+mod departures;
 mod ends;
+mod eof;
 mod events;
 mod failure;
 mod ffi;

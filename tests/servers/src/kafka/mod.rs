@@ -1,6 +1,7 @@
 //! Kafka, from the jars that `scripts/test` fetches: one node, or a cluster, each a broker and a controller.
 
 mod judge;
+mod late_end;
 mod shared;
 mod topics;
 
@@ -17,6 +18,7 @@ use rustix::process::Signal;
 
 pub use self::{
     judge::Record,
+    late_end::LateEnd,
     topics::{Operation, Resource},
 };
 use crate::shared::Home;
@@ -363,7 +365,7 @@ fn properties(id: usize, node: &Node, controllers: &[u16], data: &Path) -> Strin
          sasl.enabled.mechanisms=PLAIN\nlistener.name.login.plain.sasl.jaas.config=\
          org.apache.kafka.common.security.plain.PlainLoginModule required user_{name}=\"{password}\";\n\
          controller.listener.names=CONTROLLER\ninter.broker.listener.name=CLIENT\n\
-         auto.create.topics.enable=false\n\
+         auto.create.topics.enable=false\nbroker.rack=zone{id}\n\
          default.replication.factor={replicas}\nmin.insync.replicas={in_sync}\n\
          offsets.topic.num.partitions=1\noffsets.topic.replication.factor={replicas}\n\
          transaction.state.log.num.partitions=1\ntransaction.state.log.replication.factor={replicas}\n\

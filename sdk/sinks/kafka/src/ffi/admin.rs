@@ -115,6 +115,31 @@ pub(crate) fn topic_id<C: ClientContext>(
     }
 }
 
+/// The ids of the live brokers, as `broker` knows them. The client then disconnects from all others.
+pub(crate) fn fetch_brokers<C: ClientContext>(
+    client: &Client<C>,
+    broker: i32,
+    timeout: Duration,
+) -> KafkaResult<Vec<i32>> {
+    // SAFETY: the client is alive while borrowed, and the id is freed once. The array has `count` nodes, and points into
+    // `response`.
+    unsafe {
+        // librdkafka copies the response's cluster id without checking that there is one. `fetch_cluster_id` would leak.
+        let cluster_id = rd::rd_kafka_clusterid(client.native_ptr(), 0);
+        if cluster_id.is_null() {
+            return Err(KafkaError::AdminOp(Code::UnsupportedFeature));
+        }
+        rd::rd_kafka_mem_free(client.native_ptr(), cluster_id.cast());
+        let response = request(client, Some(broker), timeout, |options, queue| {
+            rd::rd_kafka_DescribeCluster(client.native_ptr(), options, queue);
+        })?;
+        let result = rd::rd_kafka_event_DescribeCluster_result(response.0);
+        let mut count = 0;
+        let nodes = rd::rd_kafka_DescribeCluster_result_nodes(result, &mut count);
+        Ok((0..count).map(|index| rd::rd_kafka_Node_id(*nodes.add(index))).collect())
+    }
+}
+
 /// Deletes a group's offsets in these partitions.
 pub(crate) fn delete_offsets<C: ClientContext>(
     client: &Client<C>,

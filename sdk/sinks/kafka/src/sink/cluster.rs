@@ -10,7 +10,7 @@ use ratified_runtime::{SinkError, author::blocking};
 use rdkafka::{
     Offset, TopicPartitionList,
     admin::{AdminClient, AdminOptions, NewTopic, OwnedResourceSpecifier, ResourceSpecifier, TopicReplication},
-    error::{KafkaError as DriverError, RDKafkaErrorCode as Code},
+    error::{KafkaError as DriverError, KafkaResult, RDKafkaErrorCode as Code},
 };
 
 use super::{
@@ -21,9 +21,12 @@ use super::{
     topics::{self, Plan, Target},
 };
 use crate::{
+    attempts::{Attempts, PAUSE},
     connection::Brokers,
+    ends::metadata_of,
     events::{Events, close},
     failure::{Meaning, harmless, meaning},
+    ffi,
 };
 
 /// How many replicas the sink's own topics have, if there are as many brokers.
@@ -45,8 +48,6 @@ pub(super) struct Layout {
 #[derive(Debug, Clone, Copy)]
 struct Found {
     partitions: i32,
-    /// One of the brokers.
-    broker: i32,
 }
 
 /// What [`open`] does about a missing marker or staging topic.
@@ -66,11 +67,10 @@ pub(super) async fn open(settings: &Settings, plain: Arc<Plain>, own: OwnTopics)
     // A job that commits directly may have no ACL for the staging topic.
     let stages_in_topic = settings.staging.as_ref().map_or(own == OwnTopics::CreateAll, |set| *set == Staging::Topic);
     let mut staging = if stages_in_topic { admin.look(&settings.staging_topic()).await? } else { None };
-    let (mut partitions, mut broker) = (BTreeMap::new(), 0);
+    let mut partitions = BTreeMap::new();
     for topic in &settings.topics {
         let found = admin.look_for_a_while(topic).await?.ok_or_else(|| missing(topic))?;
         partitions.insert(topic.as_str(), found.partitions);
-        broker = found.broker;
     }
     if own != OwnTopics::CheckOnly && markers.is_none() {
         markers = Some(admin.own_topic(&settings.markers(), Plan::markers).await?);
@@ -81,7 +81,7 @@ pub(super) async fn open(settings: &Settings, plain: Arc<Plain>, own: OwnTopics)
     }
     let existing = [markers.map(|_| settings.markers()), staging.map(|_| settings.staging_topic())];
     let names: Vec<_> = existing.into_iter().flatten().chain(settings.topics.iter().cloned()).collect();
-    let mut told = admin.settings(&names, broker).await?;
+    let mut told = admin.settings(&names).await?;
 
     let (mut of, mut kept_once) = (|topic: &str| settings_of(&mut told.topics, topic), Vec::new());
     if let Some(found) = markers {
@@ -195,6 +195,29 @@ impl Admin {
         AdminOptions::new().request_timeout(Some(self.timeout)).operation_timeout(Some(self.timeout))
     }
 
+    /// Sends a request that is safe to repeat. It first goes to the broker that the client chooses, and then to each broker
+    /// in turn. `request` also gets a broker's id.
+    async fn at_any_broker<T, F: Future<Output = KafkaResult<T>>>(
+        &self,
+        client: &AdminClient<Events>,
+        request: impl Fn(AdminOptions, i32) -> F,
+    ) -> KafkaResult<T> {
+        let attempts = Attempts::new(self.timeout);
+        let mut failures = 0;
+        loop {
+            let broker = ffi::known_brokers(client.inner()).into_iter().cycle().nth(failures);
+            let mut options = self.options().request_timeout(Some(attempts.next_timeout()));
+            if failures > 0 {
+                options = options.broker_id(broker);
+            }
+            match request(options, broker.unwrap_or_default()).await {
+                Err(error) if attempts.may_retry(&error) => failures += 1,
+                result => return result,
+            }
+            tokio::time::sleep(PAUSE).await;
+        }
+    }
+
     /// Waits for the first answer, whatever it says of this topic.
     async fn reach(&self, brokers: Brokers, topic: String, plain: Arc<Plain>) -> Result<(), SinkError> {
         let client = self.client()?;
@@ -271,7 +294,9 @@ impl Admin {
     async fn create(&self, topic: &str, plan: &Plan, validate_only: bool) -> Result<Option<Code>, SinkError> {
         let new = NewTopic::new(topic, plan.partitions, TopicReplication::Fixed(plan.replicas));
         let new = plan.settings.iter().fold(new, |new, (key, value)| new.set(key, value));
-        let made = self.client()?.create_topics([&new], &self.options().validate_only(validate_only)).await;
+        let client = self.client()?;
+        let create = |options: AdminOptions, _| client.create_topics([&new], &options.validate_only(validate_only));
+        let made = self.at_any_broker(&client, create).await;
         let failed = |error| harmless(&format!("create Kafka topic {topic}"), &error);
         match made.map_err(failed)?.into_iter().find_map(Result::err).map(|(_, code)| code) {
             None | Some(Code::TopicAlreadyExists) => Ok(None),
@@ -301,15 +326,15 @@ impl Admin {
         let (client, timeout, topic) = (self.client()?, self.timeout, topic.to_owned());
         blocking(move || {
             let doing = format!("describe Kafka topic {topic}");
-            let metadata = client.inner().fetch_metadata(Some(&topic), timeout);
+            let metadata = metadata_of(client.inner(), &topic, timeout);
             let metadata = metadata.map_err(|error| harmless(&doing, &error))?;
-            let (Some(found), Some(broker)) = (metadata.topics().first(), metadata.brokers().first()) else {
+            let Some(found) = metadata.topics().first() else {
                 return Err(SinkError::determinate(format!("cannot {doing}: the response is empty")));
             };
             match found.error().map(Code::from) {
                 None => {
                     let partitions = i32::try_from(found.partitions().len()).unwrap_or(i32::MAX);
-                    Ok(Some(Found { partitions, broker: broker.id() }))
+                    Ok(Some(Found { partitions }))
                 }
                 Some(code) if meaning(code) == Meaning::Missing => Ok(None),
                 Some(code) => Err(harmless(&doing, &DriverError::AdminOp(code))),
@@ -319,20 +344,21 @@ impl Admin {
     }
 
     /// The settings of these topics, and what a broker says of itself. Those of a topic that was just made may take a while.
-    async fn settings(&self, names: &[String], broker: i32) -> Result<Told, SinkError> {
+    async fn settings(&self, names: &[String]) -> Result<Told, SinkError> {
         let end = tokio::time::Instant::now() + PROPAGATION;
         let mut topics = self.topic_settings(names).await?;
         while topics.values().any(BTreeMap::is_empty) && tokio::time::Instant::now() < end {
             tokio::time::sleep(LOOK_AGAIN).await;
             topics = self.topic_settings(names).await?;
         }
-        Ok(Told { topics, longest: self.longest_transaction(broker).await? })
+        Ok(Told { topics, longest: self.longest_transaction().await? })
     }
 
     async fn topic_settings(&self, names: &[String]) -> Result<BTreeMap<String, topics::Settings>, SinkError> {
         let topics: Vec<_> = names.iter().map(|name| ResourceSpecifier::Topic(name)).collect();
         let doing = format!("read the settings of Kafka topics {}", names.join(", "));
-        let read = self.client()?.describe_configs(&topics, &self.options()).await;
+        let client = self.client()?;
+        let read = self.at_any_broker(&client, |options, _| client.describe_configs(&topics, &options)).await;
         let mut told = BTreeMap::new();
         for resource in read.map_err(|error| harmless(&doing, &error))? {
             let resource = resource.map_err(|code| harmless(&doing, &DriverError::AdminOp(code)))?;
@@ -344,9 +370,13 @@ impl Admin {
         Ok(told)
     }
 
-    async fn longest_transaction(&self, broker: i32) -> Result<Option<Duration>, SinkError> {
+    async fn longest_transaction(&self) -> Result<Option<Duration>, SinkError> {
         let client = self.client()?;
-        let brokers = client.describe_configs(&[ResourceSpecifier::Broker(broker)], &self.options()).await;
+        let client = &client;
+        let describe = |options, broker| async move {
+            client.describe_configs(&[ResourceSpecifier::Broker(broker)], &options).await
+        };
+        let brokers = self.at_any_broker(client, describe).await;
         let limit = brokers
             .ok()
             .into_iter()

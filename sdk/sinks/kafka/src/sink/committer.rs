@@ -365,7 +365,11 @@ impl KafkaCommitter {
             Ok(Reached::HiddenMarker(offset)) => {
                 link = self.write_receipt(link, offset).await.map_err(indeterminate)?
             }
-            Err(stop) => return Ok((link, Err(stop))),
+            Err(stop) => {
+                // From now on, it counts as a transaction whose rows may be open in the output.
+                self.settings.noted.ended(&link.owner, txn.txn_id);
+                return Ok((link, Err(stop)));
+            }
         }
         self.settings.noted.ended(&link.owner, txn.txn_id);
         self.settings.step(KafkaStep::Shown);

@@ -1,6 +1,14 @@
 //! The offsets at which the brokers have stored the rows of a Kafka transaction, from their delivery reports.
 
-use std::{collections::BTreeMap, ops::Range};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+};
+
+/// A topic and a partition number.
+pub(super) type Partition = (String, i32);
+/// For each partition, the offsets from a transaction's first row to its last.
+pub(super) type Spans = BTreeMap<Partition, Range<i64>>;
 
 /// Consecutive reports for one partition. They come batch by batch, so most rows extend the last run.
 #[derive(Debug)]
@@ -11,29 +19,45 @@ struct Run {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Offsets(Vec<Run>);
+pub(super) struct Offsets {
+    runs: Vec<Run>,
+    /// The partitions that have rows at unknown offsets.
+    unplaced: BTreeSet<Partition>,
+}
 
 impl Offsets {
-    /// A batch that the broker had already is reported with a negative offset, and left out.
+    /// A batch that the broker had already is reported with a negative offset.
     pub(super) fn add(&mut self, topic: &str, partition: i32, offset: i64) {
-        match self.0.last_mut() {
-            _ if offset < 0 => {}
+        match self.runs.last_mut() {
+            _ if offset < 0 => _ = self.unplaced.insert((topic.to_owned(), partition)),
             Some(run) if run.partition == partition && run.offsets.end <= offset && run.topic == topic => {
                 run.offsets.end = offset + 1;
             }
-            _ => self.0.push(Run { topic: topic.to_owned(), partition, offsets: offset..offset + 1 }),
+            _ => self.runs.push(Run { topic: topic.to_owned(), partition, offsets: offset..offset + 1 }),
         }
     }
 
     /// The topic, partition and first offset of each run.
     pub(super) fn starts(&self) -> impl Iterator<Item = (&str, i32, i64)> {
-        self.0.iter().map(|run| (run.topic.as_str(), run.partition, run.offsets.start))
+        self.runs.iter().map(|run| (run.topic.as_str(), run.partition, run.offsets.start))
+    }
+
+    /// A partition without any known offset gets the highest one, so that its rows never count as the oldest open ones.
+    pub(super) fn spans(&self) -> Spans {
+        let mut spans = Spans::new();
+        for Run { topic, partition, offsets } in &self.runs {
+            spans.entry((topic.clone(), *partition)).or_insert_with(|| offsets.clone()).end = offsets.end;
+        }
+        for partition in &self.unplaced {
+            spans.entry(partition.clone()).or_insert(i64::MAX..i64::MAX);
+        }
+        spans
     }
 
     /// By topic, the partition and the offsets of each run, in the order of their delivery.
     pub(super) fn by_topic(self) -> BTreeMap<String, Vec<(i32, Range<i64>)>> {
         let mut topics = BTreeMap::<_, Vec<_>>::new();
-        for Run { topic, partition, offsets } in self.0 {
+        for Run { topic, partition, offsets } in self.runs {
             topics.entry(topic).or_default().push((partition, offsets));
         }
         topics
@@ -43,6 +67,15 @@ impl Offsets {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn spans_cover_every_partition_that_has_a_row() {
+        let mut offsets = Offsets::default();
+        for (partition, offset) in [(0, 5), (1, -1001), (2, 0), (0, 9)] {
+            offsets.add("t", partition, offset);
+        }
+        assert_eq!(Vec::from_iter(offsets.spans().into_values()), [5..10, i64::MAX..i64::MAX, 0..1]);
+    }
 
     #[test]
     fn a_run_ends_with_its_partition_or_when_offsets_go_back() {

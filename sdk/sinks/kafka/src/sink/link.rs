@@ -169,9 +169,12 @@ impl Link {
         }
         settings.pace.note(handle.bytes, took);
         settings.step(KafkaStep::End);
-        producer.end().map_err(|error| Stop::Perhaps(told(&error)))?;
         let until = Until::Committed { txn_id: txn.txn_id, offset: producer.take_marker_offset() };
-        (self.reader, self.producer) = (Some(reader), Some(producer));
+        producer.end(&self.owner).map_err(|error| Stop::Perhaps(told(&error)))?;
+        self.reader = Some(reader);
+        if !producer.needs_new_epoch() {
+            self.producer = Some(producer);
+        }
         // The brokers answer before they show anything, and one that dies in between may never do it.
         self.read_markers(settings, until, patience(settings)).map_err(|error| Stop::Perhaps(error.to_string()))
     }

@@ -143,10 +143,11 @@ impl MarkerLog {
     pub(super) fn read_rest(&mut self, settings: &Settings, reader: &Reader) -> Result<(), Stop> {
         let (markers, from) = (settings.markers(), self.known.read_to());
         let partition = (markers.as_str(), self.owner.partition());
-        if from == 0 || reader.ends(partition)?.1 <= from {
+        let end = if from == 0 { 0 } else { reader.ends(partition)?.1 };
+        if end <= from {
             return Ok(());
         }
-        reader.read_range(partition, from..i64::MAX, |message| Ok(take(&mut self.known, &self.owner, message)?))
+        reader.read_past(partition, end, from..i64::MAX, |message| Ok(take(&mut self.known, &self.owner, message)?))
     }
 
     fn read_committed(

@@ -10,15 +10,18 @@ mod delivered;
 mod direct;
 mod expiry;
 mod handle;
+mod incidents;
 mod json;
 #[cfg(feature = "avro")]
 pub(crate) mod keys;
+mod leftovers;
 mod limits;
 mod link;
 mod marker_log;
 mod markers;
 mod names;
 mod outputs;
+mod owners;
 mod partition;
 mod plain;
 mod proof;
@@ -26,6 +29,7 @@ mod publish;
 mod reader;
 mod readers;
 mod record;
+mod repair;
 mod routing;
 mod scan_clock;
 mod session;
@@ -108,6 +112,17 @@ const PRODUCER_THREADS: usize = 5;
 ///
 /// The check covers up to 1,000 partitions. It misses a truncated partition that other producers have already refilled.
 /// Topics of dead letters are not checked.
+///
+/// # Missed aborts
+///
+/// Kafka can miss a transaction's abort in a partition, when that has no leader or the transaction coordinator moves. The
+/// producer's next commit there would publish the old rows too.
+///
+/// After a start or an abort, the sink therefore checks each partition the first time that it writes to it. If an earlier
+/// transaction stays open there for a second, the sink aborts its rows once and writes them again. That ends its own old
+/// rows, and does not affect another producer's. Consumers of uncommitted data see the batch twice.
+///
+/// For this, a direct commit keeps a copy of its first 8 MiB until every partition has been checked.
 ///
 /// # Markers
 ///

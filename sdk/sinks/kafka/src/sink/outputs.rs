@@ -9,7 +9,10 @@ use std::{
 use ratified_runtime::SinkError;
 use serde::{Deserialize, Serialize};
 
-use super::{delivered::Offsets, reader::Reader};
+use super::{
+    delivered::{Offsets, Partition},
+    reader::Reader,
+};
 
 /// Bounds the size of a commit marker.
 const MAX_PARTITIONS: usize = 1000;
@@ -22,6 +25,9 @@ pub(super) struct Outputs(BTreeMap<String, Output>);
 struct Output {
     id: Option<String>,
     ends: BTreeMap<i32, i64>,
+    /// Where the last commit to each partition starts. If Kafka misses that commit, the last stable offset stays there.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    starts: BTreeMap<i32, i64>,
 }
 
 impl Outputs {
@@ -38,6 +44,12 @@ impl Outputs {
         rows.starts().all(|(topic, ..)| continued.contains(topic) || !self.0.contains_key(topic))
     }
 
+    /// The start and the end of the last committed rows in a partition. Markers before 0.7.0 have no start.
+    pub(super) fn last_rows(&self, (topic, partition): &Partition) -> Option<(Option<i64>, i64)> {
+        let output = self.0.get(topic)?;
+        Some((output.starts.get(partition).copied(), *output.ends.get(partition)?))
+    }
+
     /// Adds rows that the brokers have acknowledged. Blocks if a topic is new.
     ///
     /// The inner error is for rows that were stored below an earlier end. That end is kept, so `verify` fails too.
@@ -46,7 +58,7 @@ impl Outputs {
         for (topic, runs) in rows.by_topic() {
             // If the topic was recreated since it was verified, the old id makes the next check fail.
             if !self.0.contains_key(&topic) {
-                self.0.insert(topic.clone(), Output { id: reader.topic_id(&topic)?, ends: BTreeMap::new() });
+                self.0.insert(topic.clone(), Output { id: reader.topic_id(&topic)?, ..Output::default() });
             }
             checked = checked.and(self.add(&topic, runs));
         }
@@ -57,14 +69,21 @@ impl Outputs {
         let mut count: usize = self.0.values().map(|output| output.ends.len()).sum();
         let output = self.0.entry(topic.to_owned()).or_default();
         let mut checked = Ok(());
+        let mut seen = BTreeSet::new();
         for (partition, offsets) in runs {
+            let is_first = seen.insert(partition);
             if let Some(end) = output.ends.get_mut(&partition) {
+                // Without a control record in between, the earlier rows are part of the same Kafka transaction.
+                if is_first && offsets.start > *end {
+                    output.starts.insert(partition, offsets.start);
+                }
                 if offsets.start < *end {
                     checked = checked.and(Err(truncated(topic, partition, offsets.start, *end)));
                 }
                 *end = offsets.end.max(*end);
             } else if count < MAX_PARTITIONS {
                 output.ends.insert(partition, offsets.end);
+                output.starts.insert(partition, offsets.start);
                 count += 1;
             }
         }
@@ -129,11 +148,24 @@ mod tests {
     }
 
     #[test]
+    fn the_start_is_that_of_the_last_kafka_transaction() {
+        let mut outputs: Outputs = serde_json::from_str(r#"{"t":{"id":null,"ends":{"0":5}}}"#).unwrap();
+        let partition = ("t".to_owned(), 0);
+        assert_eq!(outputs.last_rows(&partition), Some((None, 5)));
+        outputs.add("t", vec![(0, 6..8), (0, 10..12)]).unwrap();
+        outputs.add("t", vec![(0, 12..13)]).unwrap();
+        assert_eq!(outputs.last_rows(&partition), Some((Some(6), 13)));
+    }
+
+    #[test]
     fn ends_accumulate_up_to_the_limit_and_never_decrease() {
         let mut outputs = Outputs::default();
         outputs.add("t", vec![(0, 0..5), (1, 2..7)]).unwrap();
         assert!(outputs.add("t", vec![(1, 5..6), (2, 0..1)]).unwrap_err().is_lost());
-        assert_eq!(serde_json::to_string(&outputs).unwrap(), r#"{"t":{"id":null,"ends":{"0":5,"1":7,"2":1}}}"#);
+        assert_eq!(
+            serde_json::to_string(&outputs).unwrap(),
+            r#"{"t":{"id":null,"ends":{"0":5,"1":7,"2":1},"starts":{"0":0,"1":2,"2":0}}}"#
+        );
         assert_eq!(outputs.0["t"].truncation(&[(0, 5), (1, 9), (2, 1)].into()), None);
         assert_eq!(outputs.0["t"].truncation(&[(0, 5), (1, 6), (2, 1)].into()), Some((1, 6, 7)));
         outputs.add("u", (0..2000).map(|partition| (partition, 0..1)).collect()).unwrap();

@@ -16,7 +16,7 @@ use super::{
     outputs::Outputs,
     reader::{Reader, Stop},
     record::{Damaged, Row, now_ms},
-    spool,
+    repair, spool,
     transactional::{Transactional, is_purged},
 };
 use crate::{
@@ -88,11 +88,16 @@ impl<'a> Publication<'a> {
     ) -> Result<(), Stop> {
         let (partition, note) = (owner.partition(), owner.note(self.txn.txn_id));
         let (mut marker, pruned) = known.marker_with(self.txn.txn_id);
-        producer.begin(!matches!(self.targets[..], [(_, 1)])).map_err(|error| self.failed(producer, error))?;
-        self.send_rows(producer, &note)?;
+        // Only an earlier attempt to publish can have left rows, or a job's direct commit.
+        let is_first_attempt = |txn_id: &_| self.settings.noted.contains(owner, *txn_id);
+        let is_checked = earlier.is_some() || !known.open_ids().iter().chain([&self.txn.txn_id]).all(is_first_attempt);
+        if is_checked {
+            self.send_checked_rows(producer, &note, known.outputs())?;
+        } else {
+            self.send_rows(producer, &note)?;
+        }
         marker.outputs = earlier.cloned().unwrap_or_default();
         if earlier.is_some() {
-            producer.flush().map_err(|error| self.failed(producer, error))?;
             let reader = self.settings.readers.uncommitted.for_queries()?;
             // The commit is decided. The job's next check reports a loss.
             let _ = marker.outputs.record(&reader, producer.take_row_offsets())?;
@@ -102,10 +107,27 @@ impl<'a> Publication<'a> {
         let mut tombstones = pruned.into_iter().map(|id| owner.abort_record(id)).chain([note]);
         let sent = producer.send_marker(partition, owner.as_str(), Some(&marker));
         let sent = sent.and_then(|()| tombstones.try_for_each(|key| producer.send_marker(partition, &key, None)));
-        sent.and_then(|()| producer.flush()).map_err(|error| self.failed(producer, error))
+        sent.and_then(|()| producer.flush()).map_err(|error| self.failed(producer, error))?;
+        producer.check_coordinator().map_err(|error| Stop::Perhaps(error.to_string()))
     }
 
+    /// Sends and flushes the rows, until no partition can have open rows of an aborted transaction.
+    fn send_checked_rows(&mut self, producer: &mut Transactional, key: &str, committed: &Outputs) -> Result<(), Stop> {
+        for _ in 0..repair::MAX_CHECKS {
+            self.send_rows(producer, key)?;
+            producer.flush().map_err(|error| self.failed(producer, error))?;
+            if !repair::abort_if_needed(producer, self.settings, committed, repair::GRACE)? {
+                return Ok(());
+            }
+        }
+        Err(repair::unrepaired().into())
+    }
+
+    /// Begins the Kafka transaction, and queues all rows.
     fn send_rows(&mut self, producer: &mut Transactional, key: &str) -> Result<(), Stop> {
+        producer.begin(!matches!(self.targets[..], [(_, 1)])).map_err(|error| self.failed(producer, error))?;
+        self.sent = 0;
+        self.checksum.reset();
         let (reader, handle) = (self.reader, self.handle);
         match &handle.staged {
             None => {}

@@ -16,9 +16,11 @@ use rdkafka::{
 };
 
 use crate::{
+    attempts::with_fresh_metadata,
     connection::Brokers,
     ends::{ends_of, list_offsets, partitions_of},
-    events::{Events, close},
+    eof::LastEof,
+    events::close,
     failure::{Meaning, harmless, meaning_of, told},
     ffi,
 };
@@ -62,12 +64,13 @@ impl From<SinkError> for Stop {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum AtEnd {
     Wait,
-    Return,
+    /// Returns once the broker has reached this offset, which the leader has listed.
+    ReturnFrom(i64),
 }
 
 /// A consumer without a group, of what is committed.
 pub(super) struct Reader {
-    consumer: Option<Arc<BaseConsumer<Events>>>,
+    consumer: Option<Arc<BaseConsumer<LastEof>>>,
     timeout: Duration,
 }
 
@@ -90,6 +93,8 @@ impl Reader {
     fn with_isolation(brokers: &Brokers, isolation: &str) -> Result<Self, SinkError> {
         let mut config = brokers.config();
         config
+            // A follower learns of commits later than the leader.
+            .remove("client.rack")
             // librdkafka assigns partitions only to a member of a group; nothing is ever stored under this name.
             .set("group.id", "ratified")
             .set("enable.auto.commit", "false")
@@ -104,12 +109,12 @@ impl Reader {
             .set("fetch.error.backoff.ms", "100")
             .set("queued.max.messages.kbytes", "2048");
         let consumer = brokers
-            .connect(&config, Events, BaseConsumer::client)
+            .connect(&config, LastEof::default(), BaseConsumer::client)
             .map_err(|error| harmless("create a Kafka consumer", &error))?;
         Ok(Self { consumer: Some(consumer), timeout: brokers.call_timeout() })
     }
 
-    fn consumer(&self) -> Result<&BaseConsumer<Events>, SinkError> {
+    fn consumer(&self) -> Result<&BaseConsumer<LastEof>, SinkError> {
         self.consumer.as_deref().ok_or_else(|| SinkError::determinate("the reader is closed"))
     }
 
@@ -152,12 +157,14 @@ impl Reader {
 
     /// `None` on brokers without topic ids. A missing topic is a temporary error.
     pub(super) fn topic_id(&self, topic: &str) -> Result<Option<String>, SinkError> {
-        let (consumer, failed) = (self.consumer()?, |error| harmless(&format!("describe Kafka topic {topic}"), &error));
-        let metadata = consumer.fetch_metadata(Some(topic), self.timeout).map_err(failed)?;
-        // A leader has current metadata, and is running.
-        let mut leaders = metadata.topics().iter().flat_map(|topic| topic.partitions()).map(|found| found.leader());
-        let leader = leaders.find(|leader| *leader >= 0);
-        ffi::topic_id(consumer.client(), topic, leader, self.timeout).map_err(failed)
+        let client = self.consumer()?.client();
+        let id = with_fresh_metadata(client, topic, self.timeout, |attempt| {
+            let metadata = client.fetch_metadata(Some(topic), attempt)?;
+            // A leader has current metadata, and is running.
+            let mut leaders = metadata.topics().iter().flat_map(|topic| topic.partitions()).map(|found| found.leader());
+            ffi::topic_id(client, topic, leaders.find(|leader| *leader >= 0), attempt)
+        });
+        id.map_err(|error| harmless(&format!("describe Kafka topic {topic}"), &error))
     }
 
     /// The topic's id, or the cluster's on brokers without topic ids.
@@ -172,13 +179,24 @@ impl Reader {
         &self,
         partition: (&str, i32),
         offsets: Range<i64>,
+        each: impl FnMut(&BorrowedMessage<'_>) -> Result<(), Stop>,
+    ) -> Result<(), Stop> {
+        self.read_past(partition, offsets.end, offsets, each)
+    }
+
+    /// Like [`read_range`](Self::read_range), but also ends with the partition, once that has reached `listed_end`.
+    pub(super) fn read_past(
+        &self,
+        partition: (&str, i32),
+        listed_end: i64,
+        offsets: Range<i64>,
         mut each: impl FnMut(&BorrowedMessage<'_>) -> Result<(), Stop>,
     ) -> Result<(), Stop> {
         if offsets.is_empty() {
             return Ok(());
         }
         let mut reported_at = Instant::now();
-        self.read_until(partition, offsets.start, self.timeout, AtEnd::Return, |message| {
+        self.read_until(partition, offsets.start, self.timeout, AtEnd::ReturnFrom(listed_end), |message| {
             each(message)?;
             if reported_at.elapsed() >= PROGRESS_PERIOD {
                 reported_at = Instant::now();
@@ -248,8 +266,11 @@ impl Reader {
                         }
                     }
                 }
-                Some(Err(DriverError::PartitionEOF(ended))) if ended == partition && at_end == AtEnd::Return => {
-                    return Ok(());
+                Some(Err(DriverError::PartitionEOF(ended))) if ended == partition => {
+                    let reached = consumer.context().offset(consumer, partition);
+                    if matches!(at_end, AtEnd::ReturnFrom(end) if reached >= end) {
+                        return Ok(());
+                    }
                 }
                 // Of what was read before.
                 Some(Ok(_) | Err(DriverError::PartitionEOF(_))) | None => {}

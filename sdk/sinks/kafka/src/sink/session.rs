@@ -7,7 +7,7 @@ use std::{
     collections::BTreeMap,
     mem,
     ops::Range,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
+    sync::Arc,
     thread,
     time::{Duration, Instant},
 };
@@ -19,8 +19,8 @@ use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
 use super::{
     KafkaCommitter,
     claims::{self, MarkerClaims},
+    cluster::Layout,
     config::{KafkaStep, Settings},
-    expiry::Expiries,
     limits::Shape,
     link::Link,
     markers::Owner,
@@ -28,43 +28,13 @@ use super::{
     proof::Marker,
     reader::Reader,
     record::KafkaRecord,
+    repair::{self, RowCopy},
     transactional::Transactional,
 };
 use crate::failure::{code_of, describe, passing};
 
 /// A commit checks the topics if the last check is older than this, or if its own offsets do not prove them intact.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
-
-/// What a sink remembers of its owners across writers and restarts of a job.
-#[derive(Default)]
-pub(super) struct Owners(Mutex<BTreeMap<Owner, Remembered>>);
-
-#[derive(Default)]
-struct Remembered {
-    /// The link that has fenced last.
-    link: Weak<AsyncMutex<Link>>,
-    expiries: Expiries,
-}
-
-impl Owners {
-    fn all(&self) -> MutexGuard<'_, BTreeMap<Owner, Remembered>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    pub(super) fn has_fenced(&self, link: &OwnedMutexGuard<Link>) {
-        let mut all = self.all();
-        all.retain(|_, one| one.link.strong_count() > 0 || one.expiries != Expiries::default());
-        all.entry(link.owner.clone()).or_default().link = Arc::downgrade(OwnedMutexGuard::mutex(link));
-    }
-
-    fn link(&self, owner: &Owner) -> Option<Arc<AsyncMutex<Link>>> {
-        self.all().get(owner)?.link.upgrade()
-    }
-
-    pub(super) fn expiries<T>(&self, owner: &Owner, with: impl FnOnce(&mut Expiries) -> T) -> T {
-        with(&mut self.all().entry(owner.clone()).or_default().expiries)
-    }
-}
 
 /// The part of a session that outlives its writer. A search for dead letters uses many writers.
 pub(super) struct Chain {
@@ -93,6 +63,8 @@ pub(super) struct Route {
 struct Open {
     began: Instant,
     marker: Option<Marker>,
+    /// All its rows, while a partition may need a repair.
+    copy: Option<RowCopy>,
 }
 
 /// Only opening is asynchronous; the other calls block. Dropping a session rolls its transaction back.
@@ -106,8 +78,7 @@ pub(super) struct Session {
     reader: Arc<Reader>,
     /// The abort records that the next commit makes obsolete.
     pruned: Vec<TxnId>,
-    /// The brokers' limit for a transaction timeout.
-    longest: Duration,
+    layout: Arc<Layout>,
     is_spread: bool,
     open: Option<Open>,
     has_failed: bool,
@@ -155,12 +126,12 @@ impl Session {
                 owner: link.owner.clone(),
                 pruned: link.log.known.surplus_aborts(),
                 link: OwnedMutexGuard::mutex(&link).clone(),
-                longest: layout.longest,
                 is_spread: !matches!(&layout.targets[..], [only] if only.known().partitions == 1),
                 chain: Some(chain),
                 open: None,
                 has_failed: false,
                 settings,
+                layout,
                 lease,
                 reader,
             })
@@ -187,7 +158,41 @@ impl Session {
     pub(super) fn send(&mut self, records: &[KafkaRecord], routes: &[Route]) -> Result<(), SinkError> {
         self.settings.step(KafkaStep::Stage);
         let sent = self.try_send(records, routes);
-        sent.map_err(|error| self.failure(error))
+        sent.map_err(|error| self.failure(error))?;
+        let Some(copy) = self.open.as_mut().and_then(|open| open.copy.as_mut()) else { return Ok(()) };
+        let copied = records.iter().zip(routes).try_for_each(|(record, route)| {
+            route.partitions.clone().try_for_each(|partition| copy.push(record, route.target, partition))
+        });
+        let is_full = copy.bytes() >= repair::MAX_COPY_BYTES;
+        copied.map_err(|error| self.failure(error))?;
+        if is_full && !self.settings.owners.needs_whole_copy(&self.owner) {
+            self.flush_and_repair().inspect_err(|_| self.has_failed = true)?;
+        }
+        Ok(())
+    }
+
+    /// Waits for the rows, until none of their partitions can have open rows of an aborted transaction. Drops the copy.
+    fn flush_and_repair(&mut self) -> Result<(), SinkError> {
+        let copy = self.open.as_mut().and_then(|open| open.copy.take());
+        // Without a copy, a repair fails the transaction, so another producer gets as much time as possible.
+        let grace = if copy.is_some() { repair::GRACE } else { Duration::MAX };
+        for _ in 0..repair::MAX_CHECKS {
+            let flushed = self.begin().and_then(|chain| chain.producer.flush());
+            flushed.map_err(|error| self.failure(error))?;
+            let (chain, open) = self.chain.as_mut().zip(self.open.as_mut()).ok_or_else(closed)?;
+            if !repair::abort_if_needed(&mut chain.producer, &self.settings, &chain.marker.outputs, grace)? {
+                return Ok(());
+            }
+            let Some(copy) = &copy else {
+                self.settings.owners.set_needs_whole_copy(&self.owner);
+                break;
+            };
+            open.began = Instant::now();
+            let begun = chain.producer.begin(self.is_spread);
+            let sent = begun.and_then(|()| copy.send(&mut chain.producer, &self.settings.topics));
+            sent.map_err(|error| self.failure(error))?;
+        }
+        Err(repair::unrepaired())
     }
 
     fn try_send(&mut self, records: &[KafkaRecord], routes: &[Route]) -> Result<(), DriverError> {
@@ -217,8 +222,7 @@ impl Session {
     }
 
     fn try_add_marker(&mut self, txn: &TxnContext) -> Result<i64, SinkError> {
-        let flushed = self.begin().and_then(|chain| chain.producer.flush());
-        flushed.map_err(|error| self.failure(error))?;
+        self.flush_and_repair()?;
         let (chain, open) = self.chain.as_mut().zip(self.open.as_mut()).ok_or_else(closed)?;
         // Without a record, the job checks the destination itself.
         let is_checking = txn.record.is_some();
@@ -241,6 +245,7 @@ impl Session {
         let offset = sent.map_err(|error| self.failure(error))?;
         let offset = offset.ok_or_else(|| SinkError::indeterminate("Kafka did not report the offset of a marker"))?;
         let chain = self.chain.as_mut().ok_or_else(closed)?;
+        chain.producer.check_coordinator()?;
         if offset < mem::replace(&mut chain.markers_end, offset) && is_checking {
             return Err(markers_lost(&self.settings));
         }
@@ -263,12 +268,14 @@ impl Session {
         let marker = self.open.as_mut().and_then(|open| open.marker.take());
         let (chain, marker) = self.chain.as_mut().zip(marker).ok_or_else(closed)?;
         self.settings.step(KafkaStep::End);
-        if let Err(error) = chain.producer.end() {
+        if let Err(error) = chain.producer.end(&self.owner) {
             self.has_failed = true;
             return Err(self.unless_expired(passing("commit the Kafka transaction", &error)));
         }
         chain.marker = marker;
         chain.markers_end += 1;
+        // The next transaction then opens a new session.
+        self.has_failed = chain.producer.needs_new_epoch();
         let (age, configured) = (self.age(), self.settings.transaction_timeout);
         self.open = None;
         self.settings.owners.expiries(&self.owner, |expiries| expiries.committed(age, configured));
@@ -280,8 +287,10 @@ impl Session {
         if self.open.is_none() {
             self.settings.step(KafkaStep::Show);
             chain.producer.begin(self.is_spread)?;
+            let partitions: usize = self.layout.targets.iter().map(|target| target.known().partitions as usize).sum();
+            let copy = (chain.producer.leftovers.clear_partitions() < partitions).then(RowCopy::default);
+            self.open = Some(Open { began: Instant::now(), marker: None, copy });
         }
-        self.open.get_or_insert_with(|| Open { began: Instant::now(), marker: None });
         Ok(chain)
     }
 
@@ -307,7 +316,7 @@ impl Session {
             return error;
         }
         let fact = format!("a Kafka transaction was open for {age:.1?}, longer than its timeout of {timeout:.1?}");
-        if self.settings.owners.expiries(&self.owner, |expiries| expiries.expired(age, timeout, self.longest)) {
+        if self.settings.owners.expiries(&self.owner, |expiries| expiries.expired(age, timeout, self.layout.longest)) {
             return SinkError::indeterminate(format!("{fact}: {error}"));
         }
         SinkError::capacity(format!(
@@ -318,7 +327,7 @@ impl Session {
 
 impl Drop for Session {
     fn drop(&mut self) {
-        let Some(chain) = self.chain.take() else { return };
+        let Some(mut chain) = self.chain.take() else { return };
         let is_open = self.open.is_some();
         // `abort` waits for this lock. If it cannot be taken, `abort` ends the transaction by fencing.
         let link = self.link.clone().try_lock_owned().ok();

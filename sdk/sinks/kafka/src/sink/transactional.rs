@@ -2,7 +2,10 @@
 
 use std::{
     mem,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     thread,
     time::{Duration, Instant},
 };
@@ -17,12 +20,15 @@ use rdkafka::{
 };
 
 use super::{
-    delivered::Offsets,
+    delivered::{Offsets, Spans},
+    incidents::Incidents,
+    leftovers::Leftovers,
     limits::Shape,
+    markers::Owner,
     record::{KafkaRecord, Row},
 };
 use crate::{
-    connection::Brokers,
+    connection::{Brokers, enable_debug_log},
     ends::{connect_early, partitions_of},
     events::{Events, close},
     failure::{code_of, passing, told},
@@ -45,9 +51,13 @@ const GIVING_UP: Duration = Duration::from_secs(5);
 const STEP_OF_GIVING_UP: Duration = Duration::from_millis(50);
 
 /// Collects delivery reports.
+#[derive(Default)]
 struct Reports {
     markers: Arc<str>,
     delivered: Mutex<Delivered>,
+    incidents: Mutex<Incidents>,
+    /// Whether the last poll has handled a log line.
+    has_logged: AtomicBool,
 }
 
 #[derive(Default)]
@@ -59,6 +69,10 @@ struct Delivered {
 }
 
 impl Reports {
+    fn incidents(&self) -> MutexGuard<'_, Incidents> {
+        self.incidents.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn delivered(&self) -> MutexGuard<'_, Delivered> {
         self.delivered.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -66,6 +80,8 @@ impl Reports {
 
 impl ClientContext for Reports {
     fn log(&self, level: RDKafkaLogLevel, what: &str, message: &str) {
+        self.has_logged.store(true, Relaxed);
+        self.incidents().read(what, message);
         Events.log(level, what, message);
     }
 
@@ -103,10 +119,25 @@ pub(super) fn is_purged(error: &DriverError) -> bool {
     matches!(code_of(error), Some(Code::PurgeQueue | Code::PurgeInflight | Code::InvalidDifferentRecord))
 }
 
+/// Handles the queued log lines, and one other event.
+fn poll_report(producer: &BaseProducer<Reports>) {
+    producer.poll(Duration::ZERO);
+    while producer.context().has_logged.swap(false, Relaxed) {
+        producer.poll(Duration::ZERO);
+    }
+}
+
+/// Handles all events that are queued now. The count includes them.
+fn poll_all(producer: &BaseProducer<Reports>) {
+    for _ in 0..producer.in_flight_count() {
+        producer.poll(Duration::ZERO);
+    }
+}
+
 /// Handles one delivery report, or waits briefly if there is none. A `poll` with a short timeout would spin.
 fn await_reports(producer: &BaseProducer<Reports>, sends_partial_batches: bool) {
     let before = producer.in_flight_count();
-    producer.poll(Duration::ZERO);
+    poll_report(producer);
     match producer.in_flight_count() == before {
         true if sends_partial_batches => ffi::send_lingering(producer),
         true => thread::sleep(POLL / 2),
@@ -122,6 +153,7 @@ pub(super) struct Transactional {
     sent: u32,
     /// Whether rows go to several partitions, so that the queue can fill before any batch does.
     is_spread: bool,
+    pub(super) leftovers: Leftovers,
 }
 
 impl Drop for Transactional {
@@ -145,10 +177,18 @@ impl Transactional {
             .set("message.max.bytes", shape.record_bytes.to_string())
             .set("batch.size", shape.batch_bytes.to_string())
             .set("queue.buffering.max.kbytes", (QUEUE_KIB + shape.record_bytes / 1024).to_string());
+        enable_debug_log(&mut config, "eos");
         let failed = |error| passing(&format!("initialize the Kafka transactional id {id}"), &error);
-        let reports = Reports { markers: markers.into(), delivered: Mutex::default() };
+        let reports = Reports { markers: markers.into(), ..Reports::default() };
         let producer = brokers.connect(&config, reports, BaseProducer::client).map_err(failed)?;
-        let opened = Self { producer: Some(producer), shape, timeout, sent: 0, is_spread: false };
+        let opened = Self {
+            producer: Some(producer),
+            shape,
+            timeout,
+            sent: 0,
+            is_spread: false,
+            leftovers: Leftovers::default(),
+        };
         let client = opened.producer()?.client();
         connect_early(client, &client.context().markers);
         opened.producer()?.init_transactions(timeout).map_err(failed)?;
@@ -165,8 +205,36 @@ impl Transactional {
 
     pub(super) fn begin(&mut self, is_spread: bool) -> Result<(), DriverError> {
         self.is_spread = is_spread;
-        *self.open_producer()?.context().delivered() = Delivered::default();
-        self.open_producer()?.begin_transaction()
+        let producer = self.open_producer()?;
+        poll_all(producer);
+        *producer.context().delivered() = Delivered::default();
+        producer.context().incidents().coordinator_moves = 0;
+        producer.begin_transaction()
+    }
+
+    /// Whether the producer must be replaced before the next transaction. See [`Incidents`].
+    pub(super) fn needs_new_epoch(&self) -> bool {
+        self.producer.as_ref().is_none_or(|producer| producer.context().incidents().needs_new_epoch)
+    }
+
+    fn coordinator_moves(&self) -> u32 {
+        self.producer.as_ref().map_or(0, |producer| producer.context().incidents().coordinator_moves)
+    }
+
+    /// Fails if a commit might miss some rows. A new coordinator can admit a partition by an unreplicated record, which its
+    /// own successor then lacks.
+    pub(super) fn check_coordinator(&self) -> Result<(), SinkError> {
+        if self.coordinator_moves() < 2 {
+            return Ok(());
+        }
+        Err(SinkError::indeterminate(
+            "Kafka's transaction coordinator has moved twice during one transaction, which must be written again",
+        ))
+    }
+
+    /// Where the transaction's rows are, after a flush.
+    pub(super) fn written(&self) -> Spans {
+        self.producer.as_ref().map(|producer| producer.context().delivered().rows.spans()).unwrap_or_default()
     }
 
     /// The root cause of a failure, and its topic if known. Once a transaction has failed, later calls only report that.
@@ -238,7 +306,7 @@ impl Transactional {
     /// Sends rows that have neither headers nor a timestamp, at a fraction of the cost of `send_row`.
     pub(super) fn send_batch(&self, to: (&str, i32), mut rows: &[KeyValue<'_>]) -> Result<(), DriverError> {
         let (producer, began) = (self.open_producer()?, Instant::now());
-        producer.poll(Duration::ZERO);
+        poll_report(producer);
         loop {
             self.check()?;
             rows = rows.get(ffi::produce_batch(producer, to, rows)?..).unwrap_or_default();
@@ -264,7 +332,7 @@ impl Transactional {
         self.sent = self.sent.wrapping_add(1);
         let producer = self.open_producer()?;
         if self.sent.is_multiple_of(POLL_EVERY) {
-            producer.poll(Duration::ZERO);
+            poll_report(producer);
         }
         let began = Instant::now();
         loop {
@@ -303,12 +371,48 @@ impl Transactional {
     }
 
     /// Commits the transaction. After any failure nobody knows whether it is committed.
-    pub(super) fn end(&self) -> Result<(), DriverError> {
-        self.open_producer()?.commit_transaction(self.timeout)
+    pub(super) fn end(&mut self, owner: &Owner) -> Result<(), DriverError> {
+        self.commit()?;
+        if self.coordinator_moves() > 0
+            && let Err(error) = self.commit_barrier(owner)
+        {
+            tracing::debug!(error = told(&error), "cannot commit a barrier; replacing the producer");
+            self.roll_back();
+            self.open_producer()?.context().incidents().needs_new_epoch = true;
+        }
+        Ok(())
     }
 
-    /// Aborts the transaction, so that it blocks no consumer. Returns `false` if that is left to the next producer.
-    pub(super) fn roll_back(&self) -> bool {
+    fn commit(&self) -> Result<(), DriverError> {
+        let producer = self.open_producer()?;
+        producer.commit_transaction(self.timeout)?;
+        poll_all(producer);
+        Ok(())
+    }
+
+    /// A coordinator that has moved can miss the marker's partition. Another commit there ends the marker too.
+    fn commit_barrier(&mut self, owner: &Owner) -> Result<(), DriverError> {
+        self.begin(false)?;
+        self.send_marker(owner.partition(), &owner.barrier(), None)?;
+        self.flush()?;
+        self.commit()
+    }
+
+    /// Like [`roll_back`](Self::roll_back), for a flushed transaction that is written again.
+    pub(super) fn abort_for_repair(&mut self) -> bool {
+        let mut leftovers = mem::take(&mut self.leftovers);
+        leftovers.aborted(self.written());
+        let is_aborted = self.roll_back();
+        // Otherwise this abort proves no more than any other.
+        if self.coordinator_moves() == 0 {
+            self.leftovers = leftovers;
+        }
+        is_aborted
+    }
+
+    /// Aborts the transaction, so that it blocks no consumer. Returns `false` if the producer must be replaced.
+    pub(super) fn roll_back(&mut self) -> bool {
+        self.leftovers = Leftovers::default();
         let Ok(producer) = self.open_producer() else { return false };
         let began = Instant::now();
         // Each call goes on with the last one; in between, the reports of what is not sent any more must be taken.
@@ -320,6 +424,7 @@ impl Transactional {
             }
             producer.poll(POLL);
         }
-        producer.in_flight_count() == 0
+        poll_all(producer);
+        producer.in_flight_count() == 0 && !self.needs_new_epoch()
     }
 }

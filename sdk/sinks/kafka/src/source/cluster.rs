@@ -26,8 +26,10 @@ use super::{
     position::{Ends, Look, Origin, Split},
 };
 use crate::{
-    connection::Brokers,
+    attempts::with_fresh_metadata,
+    connection::{Brokers, enable_debug_log},
     ends::{checked_offsets, ends_of, list_offsets, offsets_of, partitions_of},
+    eof::LastEof,
     events::{Events, close},
     failure::{Meaning, code_of, describe, meaning_of, told},
     ffi,
@@ -47,6 +49,7 @@ type Consumer = BaseConsumer<Watch>;
 
 /// What librdkafka says by itself. It knows a topic's id, and that it has changed, but tells it only in its log; when a topic was made
 /// anew, it reads on at the old offsets.
+#[derive(Default)]
 struct Watch {
     topic: Arc<str>,
     ids: Mutex<Ids>,
@@ -55,6 +58,7 @@ struct Watch {
     /// Requests to the group only time out in this case.
     is_group_denied: AtomicBool,
     has_logged: AtomicBool,
+    eof: LastEof,
 }
 
 #[derive(Debug, Default)]
@@ -102,7 +106,7 @@ impl ClientContext for Watch {
     fn error(&self, error: DriverError, reason: &str) {
         self.is_group_denied.fetch_or(code_of(&error) == Some(Code::GroupAuthorizationFailed), Ordering::Relaxed);
         self.refusal.hear(&error, reason);
-        Events.error(error, reason);
+        self.eof.error(error, reason);
     }
 }
 
@@ -155,10 +159,8 @@ impl Cluster {
     pub(crate) async fn connect(settings: &Settings, topic: &Arc<str>) -> Result<Self, Cause> {
         let Settings { brokers, group, split, .. } = settings;
         let mut config = consumer_config(brokers, group);
-        let debug = config.get("debug").map_or_else(|| "topic".to_owned(), |debug| format!("{debug},topic"));
-        config.set("debug", debug).set_log_level(RDKafkaLogLevel::Debug);
-        let (ids, untold, refusal, is_group_denied, has_logged) = Default::default();
-        let watch = Watch { topic: topic.clone(), ids, untold, refusal, is_group_denied, has_logged };
+        enable_debug_log(&mut config, "topic");
+        let watch = Watch { topic: topic.clone(), ..Watch::default() };
         let consumer = brokers.connect(&config, watch, Consumer::client);
         let consumer = consumer.map_err(|error| cannot("create a Kafka consumer", &error))?;
         let assigned = settings.assigned_in(topic).collect();
@@ -329,7 +331,9 @@ impl Cluster {
         let list = self.list(look.ends.keys().map(|partition| (*partition, timestamp_ms)))?;
         let (consumer, topic, timeout) = (self.consumer()?.clone(), self.topic.clone(), self.timeout);
         off_thread(move || {
-            let found = consumer.offsets_for_times(list, timeout).and_then(|found| checked_offsets(&found));
+            let found = with_fresh_metadata(consumer.client(), &topic, timeout, |attempt| {
+                checked_offsets(&consumer.offsets_for_times(list.clone(), attempt)?)
+            });
             found.map_err(|error| cannot(&format!("look up a timestamp in {topic}"), &error))
         })
         .await
@@ -395,6 +399,12 @@ impl Cluster {
                 return Ok(polled);
             }
         }
+    }
+
+    /// The offset of the end-of-partition event that [`poll`](Self::poll) has just returned.
+    pub(super) fn eof_offset(&self, partition: i32) -> Result<i64, Cause> {
+        let consumer = self.consumer()?;
+        Ok(consumer.context().eof.offset(consumer, partition))
     }
 
     /// Where it stands in the partitions that it reads, behind the ends of transactions, too.

@@ -20,7 +20,8 @@ use super::{
 };
 use crate::{
     ends::{ends_of, partitions_of},
-    events::{Events, close},
+    eof::LastEof,
+    events::close,
     failure::{Meaning, meaning_of},
     ffi,
 };
@@ -76,7 +77,7 @@ async fn with_probe<T: Send + 'static>(
 
 /// All calls block.
 pub(super) struct Probe {
-    consumer: Arc<BaseConsumer<Events>>,
+    consumer: Arc<BaseConsumer<LastEof>>,
     topic: Arc<str>,
     timeout: Duration,
 }
@@ -85,7 +86,9 @@ impl Probe {
     pub(super) fn connect(settings: &Settings, topic: &Arc<str>) -> Result<Self, Cause> {
         let mut config = consumer_config(&settings.brokers, &settings.group);
         config.set("fetch.wait.max.ms", "10").set("queued.min.messages", "1");
-        let consumer = settings.brokers.connect(&config, Events, BaseConsumer::client);
+        // A follower may not have the record yet.
+        config.remove("client.rack");
+        let consumer = settings.brokers.connect(&config, LastEof::default(), BaseConsumer::client);
         let consumer = consumer.map_err(|error| cannot("create a Kafka consumer", &error))?;
         Ok(Self { consumer, topic: topic.clone(), timeout: settings.brokers.call_timeout() })
     }
@@ -149,13 +152,22 @@ impl Probe {
 
     fn next_record(&self) -> KafkaResult<Option<(KafkaMessage, i32)>> {
         let began = Instant::now();
+        let mut listed_end = None;
         while began.elapsed() < self.timeout {
             match self.consumer.poll(POLL) {
                 Some(Ok(message)) => {
                     let record = KafkaMessage::read(&message, &self.topic, &mut Arena::default());
                     return Ok(Some((record, ffi::leader_epoch(&message))));
                 }
-                Some(Err(DriverError::PartitionEOF(_))) => return Ok(None),
+                Some(Err(DriverError::PartitionEOF(partition))) => {
+                    let reached = self.consumer.context().offset(&self.consumer, partition);
+                    if listed_end.is_none() {
+                        listed_end = Some(ends_of(self.consumer.client(), (&self.topic, partition), self.timeout)?.1);
+                    }
+                    if Some(reached) >= listed_end {
+                        return Ok(None);
+                    }
+                }
                 Some(Err(error)) if matches!(meaning_of(&error), Meaning::Gone | Meaning::Permanent(_)) => {
                     return Err(error);
                 }

@@ -76,16 +76,22 @@ impl Progress {
         self.position.anchors.insert(partition, anchor);
     }
 
-    /// There is no more in a partition for now.
-    pub(super) fn at_end(&mut self, partition: i32) {
-        // Between its last record and the end that was seen there are only ends of transactions.
-        if let Some(end) = self.ends.as_mut().and_then(|ends| ends.remove(&partition)) {
+    /// The broker has no records from this offset on. Returns the offset that it must still reach, if it lags.
+    pub(super) fn at_end(&mut self, partition: i32, offset: i64) -> Option<i64> {
+        let listed_end = self.ends.as_ref().and_then(|ends| ends.get(&partition)).copied();
+        let turn_end = self.again.front().filter(|run| run.partition == partition).map(|run| run.end);
+        if let Some((ends, end)) = self.ends.as_mut().zip(listed_end)
+            && offset >= end
+        {
+            // Only aborted records and the ends of transactions lie between the last record and this end.
+            ends.remove(&partition);
             self.raise(partition, end);
         }
-        // What is missing of its turn was removed by compaction.
-        if self.alone == Some(partition) {
+        if turn_end.is_some_and(|end| offset >= end) {
+            // Compaction has removed the rest of its turn.
             self.again.pop_front();
         }
+        listed_end.max(turn_end).filter(|end| offset < *end)
     }
 
     /// Whether other partitions are [wanted](Self::wanted) now than before.
@@ -187,8 +193,10 @@ mod tests {
         assert!(!progress.take(2, 0), "it was empty");
         assert!(progress.take(0, 2) && !progress.take(0, 3), "its end was at 3");
         assert!(progress.take(1, 1) && !progress.is_over());
+        assert_eq!(progress.at_end(1, 3), Some(4), "a follower lags");
+        assert_eq!((progress.is_over(), progress.position().offset(1)), (false, Some(2)));
         // What stands before its end is the end of a transaction.
-        progress.at_end(1);
+        assert_eq!(progress.at_end(1, 4), None);
         assert!(progress.is_over());
         progress.pass([(0, 9), (1, 9)]);
         assert_eq!(stands(&progress), [(0, 3), (1, 4), (2, 0)]);
@@ -207,8 +215,9 @@ mod tests {
         progress.pass([(1, 9)]);
         assert!(progress.take(0, 0) && progress.turns());
         assert_eq!(progress.wanted(), [(1, 2)]);
+        assert_eq!((progress.at_end(1, 2), progress.turns()), (Some(3), false), "a follower lags");
         // The record is not there any more.
-        progress.at_end(1);
+        progress.at_end(1, 3);
         assert!(progress.turns());
         assert_eq!(progress.wanted(), [(0, 1), (1, 2)]);
         assert!(!progress.turns());

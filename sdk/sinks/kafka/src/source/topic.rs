@@ -68,6 +68,8 @@ struct Open {
     unread: Rarely,
     /// Partitions that have delivered a record since they were assigned. librdkafka checks only those for truncation.
     started: BTreeSet<i32>,
+    /// Partitions whose broker has reported an end before the expected offset, with that offset and the time.
+    lagging: BTreeMap<i32, (i64, Instant)>,
 }
 
 /// Looks at the topic while it is read.
@@ -141,7 +143,13 @@ impl TopicReader {
         self.progress.seek(position, settings.is_bounded.then_some(&look));
         cluster.assign(&self.progress.wanted())?;
         let looks = Looks { next: Instant::now() + settings.discovery, running: None, was_missing: false };
-        self.open = Some(Open { cluster, looks, unread: Rarely::default(), started: BTreeSet::new() });
+        self.open = Some(Open {
+            cluster,
+            looks,
+            unread: Rarely::default(),
+            started: BTreeSet::new(),
+            lagging: BTreeMap::new(),
+        });
         Ok(())
     }
 
@@ -169,7 +177,25 @@ impl TopicReader {
             self.ends.extend(partitions.filter_map(|(partition, _)| Some((partition, cluster.cached_end(partition)?))));
             self.ends_at = Instant::now();
         }
+        if records.is_empty() {
+            self.check_lagging()?;
+        }
         Ok(records)
+    }
+
+    /// A follower may be stuck, or the leader may have lost its tail. Either needs a new seek.
+    fn check_lagging(&mut self) -> Result<(), Cause> {
+        let timeout = self.settings.brokers.call_timeout();
+        let mut lagging = self.open.iter().flat_map(|open| &open.lagging);
+        let Some((&partition, &(expected, _))) = lagging.find(|(_, (_, since))| since.elapsed() > timeout) else {
+            return Ok(());
+        };
+        self.open = None;
+        Err(Cause::temporary(format!(
+            "the broker that serves {} [{partition}] has not reached offset {expected} within {timeout:?}; check that its \
+             replicas are in sync",
+            self.topic
+        )))
     }
 
     pub(super) fn is_over(&self) -> bool {
@@ -324,12 +350,13 @@ impl TopicReader {
     async fn take(&mut self, max_records: usize) -> Result<Vec<KafkaMessage>, Cause> {
         let (mut batch, mut unchecked) = (Batch::default(), KafkaPosition::default());
         while !batch.is_over(max_records) {
-            let Some(Open { cluster, started, .. }) = &mut self.open else {
+            let Some(Open { cluster, started, lagging, .. }) = &mut self.open else {
                 return Err(Cause::new("the source is not open; call seek first"));
             };
             let failure = match cluster.poll()? {
                 Some(Ok(message)) => {
                     let (partition, epoch) = (message.partition(), ffi::leader_epoch(&message));
+                    lagging.remove(&partition);
                     let next = self.progress.position().offset(partition).unwrap_or_default();
                     let is_first = self.progress.take(partition, message.offset())
                         && batch.push(KafkaMessage::read(&message, &self.topic, &mut self.arena), epoch);
@@ -344,7 +371,10 @@ impl TopicReader {
                     None
                 }
                 Some(Err(DriverError::PartitionEOF(partition))) => {
-                    self.progress.at_end(partition);
+                    match self.progress.at_end(partition, cluster.eof_offset(partition)?) {
+                        Some(expected) => lagging.insert(partition, (expected, Instant::now())),
+                        None => lagging.remove(&partition),
+                    };
                     None
                 }
                 Some(Err(error)) => Some(error),
@@ -354,6 +384,7 @@ impl TopicReader {
                 }
             };
             if self.progress.turns() {
+                lagging.clear();
                 started.clear();
                 cluster.assign(&self.progress.wanted())?;
             }

@@ -55,11 +55,16 @@ fn freeze<J: JobSource>(job: Numbers<J>, at: Point) -> impl FnOnce() {
     }
 }
 
-async fn writer_of(sink: &KafkaSink) -> KafkaWriter {
+pub(crate) async fn writer_of(sink: &KafkaSink) -> KafkaWriter {
     sink.direct_writer().await.unwrap().unwrap().writer
 }
 
-async fn prepare(writer: &mut KafkaWriter, txn: &TxnContext, topic: &str, value: &'static str) -> KafkaHandle {
+pub(crate) async fn prepare(
+    writer: &mut KafkaWriter,
+    txn: &TxnContext,
+    topic: &str,
+    value: &'static str,
+) -> KafkaHandle {
     let mut handle = writer.begin(txn).await.unwrap();
     writer.write(txn, &mut handle, vec![KafkaRecord::new(topic, value)]).await.unwrap();
     writer.pre_commit(txn, &mut handle).await.unwrap();

@@ -16,7 +16,7 @@ use ratified_kafka::{Brokers, KafkaCommitter, KafkaHandle, KafkaRecord, KafkaSin
 use ratified_servers::{Kafka, process::wait_for};
 use rdkafka::{
     ClientConfig, Message as _, Offset, TopicPartitionList,
-    admin::{AdminClient, AdminOptions, AlterConfig, NewPartitions, ResourceSpecifier},
+    admin::{AdminClient, AdminOptions, AlterConfig, NewPartitions, NewTopic, ResourceSpecifier, TopicReplication},
     client::DefaultClientContext,
     consumer::{BaseConsumer, Consumer as _},
     error::{KafkaError, RDKafkaErrorCode},
@@ -29,7 +29,7 @@ pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 /// The sink sends rows of so many bytes before `pre_commit`.
 pub(crate) const MORE_THAN_A_PIECE: usize = 256 * 1024;
 
-/// One broker.
+/// One broker, unless a test starts more.
 pub(crate) struct Cluster {
     server: RwLock<Kafka>,
     pub(crate) brokers: String,
@@ -41,7 +41,7 @@ impl Cluster {
         Self::of(Kafka::start())
     }
 
-    fn of(server: Kafka) -> Arc<Self> {
+    pub(crate) fn of(server: Kafka) -> Arc<Self> {
         let brokers = server.brokers();
         Arc::new(Self { server: RwLock::new(server), brokers })
     }
@@ -66,6 +66,15 @@ impl Cluster {
         let topic = format!("{name}-{}-{}", std::process::id(), COUNT.fetch_add(1, Ordering::SeqCst));
         self.server().create_topic(&topic, partitions, settings);
         topic
+    }
+
+    /// Creates a topic whose only partition is on these nodes. The first one leads it.
+    pub(crate) async fn topic_on(&self, topic: &str, nodes: &[i32]) {
+        let assignment = [nodes];
+        let new = NewTopic::new(topic, 1, TopicReplication::Variable(&assignment)).set("min.insync.replicas", "1");
+        self.admin().create_topics([&new], &waiting()).await.unwrap().remove(0).unwrap();
+        // The brokers apply metadata in order.
+        self.topic("after-creation", 1, &[]);
     }
 
     /// Brokers that are soon found again.
@@ -153,7 +162,7 @@ fn waiting() -> AdminOptions {
     AdminOptions::new().request_timeout(Some(PATIENCE)).operation_timeout(Some(PATIENCE))
 }
 
-fn config(brokers: &str) -> ClientConfig {
+pub(crate) fn config(brokers: &str) -> ClientConfig {
     let mut config = ClientConfig::new();
     config.set("bootstrap.servers", brokers).set("allow.auto.create.topics", "false");
     config

@@ -1,0 +1,51 @@
+//! The state of direct commits that outlives a session.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
+};
+
+use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
+
+use super::{expiry::Expiries, link::Link, markers::Owner};
+
+/// What a sink remembers of its owners across writers and restarts of a job.
+#[derive(Default)]
+pub(super) struct Owners(Mutex<BTreeMap<Owner, Remembered>>);
+
+#[derive(Default)]
+struct Remembered {
+    /// The link that has fenced last.
+    link: Weak<AsyncMutex<Link>>,
+    expiries: Expiries,
+    /// A repair has failed because its transaction was larger than the copy. Later ones are copied whole.
+    needs_whole_copy: bool,
+}
+
+impl Owners {
+    fn all(&self) -> MutexGuard<'_, BTreeMap<Owner, Remembered>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn has_fenced(&self, link: &OwnedMutexGuard<Link>) {
+        let mut all = self.all();
+        all.retain(|_, one| one.link.strong_count() > 0 || one.needs_whole_copy || one.expiries != Expiries::default());
+        all.entry(link.owner.clone()).or_default().link = Arc::downgrade(OwnedMutexGuard::mutex(link));
+    }
+
+    pub(super) fn link(&self, owner: &Owner) -> Option<Arc<AsyncMutex<Link>>> {
+        self.all().get(owner)?.link.upgrade()
+    }
+
+    pub(super) fn needs_whole_copy(&self, owner: &Owner) -> bool {
+        self.all().get(owner).is_some_and(|one| one.needs_whole_copy)
+    }
+
+    pub(super) fn set_needs_whole_copy(&self, owner: &Owner) {
+        self.all().entry(owner.clone()).or_default().needs_whole_copy = true;
+    }
+
+    pub(super) fn expiries<T>(&self, owner: &Owner, with: impl FnOnce(&mut Expiries) -> T) -> T {
+        with(&mut self.all().entry(owner.clone()).or_default().expiries)
+    }
+}

@@ -1,0 +1,67 @@
+//! Clusters of several brokers: a follower that lags, and a broker that freezes.
+
+use ratified::job::{Job, Read, Source as _};
+use ratified_kafka::{Brokers, KafkaSink, KafkaSource, MAX_TIMEOUT};
+use ratified_servers::Kafka;
+
+use crate::{
+    commands::Running,
+    site::{Cluster, Judge},
+};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_load_from_a_follower_ends_only_at_the_leaders_end() {
+    // The follower learns the high watermark with its next fetch response.
+    let settings = [
+        "replica.selector.class=org.apache.kafka.common.replica.RackAwareReplicaSelector",
+        "replica.fetch.wait.max.ms=3000",
+    ];
+    let cluster = Cluster::of(Kafka::start_with(2, &settings));
+    cluster.topic_on("live", &[0, 1]).await;
+    let brokers = cluster.reached().set("client.rack", "zone1").unwrap();
+    let mut position = None;
+    for offset in 0..2 {
+        cluster.put("live", 0, "key", "value");
+        let mut source = KafkaSource::new(brokers.clone(), "live", "load").unwrap().until_end();
+        source.seek(position.as_ref()).await.unwrap();
+        let mut offsets = Vec::new();
+        loop {
+            match source.read(10).await.unwrap() {
+                Read::Records(records) => offsets.extend(records.iter().map(|record| record.offset)),
+                Read::Idle => tokio::time::sleep(std::time::Duration::from_millis(10)).await,
+                Read::End => break,
+            }
+        }
+        assert_eq!(offsets, [offset]);
+        position = Some(source.position());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn jobs_continue_and_start_while_a_broker_stays_frozen() {
+    let cluster = Cluster::of(Kafka::cluster(3));
+    for topic in ["in", "running", "starting"] {
+        cluster.topic_on(topic, &[0, 1, 2]).await;
+    }
+    let start = |name: &str| {
+        // No request times out during the test.
+        let brokers = Brokers::new(&cluster.brokers).unwrap().timeout(MAX_TIMEOUT).unwrap();
+        let brokers = brokers.set("socket.timeout.ms", "300000").unwrap();
+        let source = KafkaSource::new(brokers.clone(), "in", name).unwrap().json::<u64>();
+        let job = Job::named(name).source(source).sink(KafkaSink::json(brokers, name));
+        Running::start(job.state_in_destination().stop_on_signals(false))
+    };
+    cluster.put("in", 0, "key", "1");
+    let running = start("running");
+    running.until("the first record", || !cluster.visible("running").is_empty()).await;
+
+    cluster.server().pause(0);
+    let starting = start("starting");
+    cluster.put("in", 0, "key", "2");
+    let judge = Judge::new(&cluster.server().address(1).to_string());
+    for (job, topic) in [(running, "running"), (starting, "starting")] {
+        job.until("the second record", || judge.read(topic).len() >= 2).await;
+        job.stop().await;
+        assert_eq!(judge.read(topic), ["1", "2"]);
+    }
+}
