@@ -31,6 +31,8 @@ pub(crate) struct Admin {
     is_optional: AtomicBool,
     has_responded: AtomicBool,
     has_failed: AtomicBool,
+    /// From then on, a 404 for a topic's policies is an outage, and not a wrong URL.
+    has_found_topic: AtomicBool,
 }
 
 #[derive(Debug)]
@@ -123,6 +125,7 @@ impl Admin {
             is_optional: AtomicBool::new(false),
             has_responded: AtomicBool::new(false),
             has_failed: AtomicBool::new(false),
+            has_found_topic: AtomicBool::new(false),
         }
     }
 
@@ -271,11 +274,20 @@ impl Admin {
     pub(crate) async fn expiry(&self, topic: &Topic) -> Result<Option<Expiry>> {
         let path = topic.whole().path();
         let policy = async |name| self.call(Method::GET, &format!("{path}/{name}?applied=true")).await;
-        match (policy("messageTTL").await?, policy("backlogQuotaMap").await?) {
-            (Response::Found(ttl), Response::Found(quotas)) => Ok(Some(Expiry::of(&ttl, &quotas))),
-            (Response::Missing, _) | (_, Response::Missing) => Err(self.missing(topic)),
-            _ => Ok(None),
-        }
+        let expiry = match (policy("messageTTL").await?, policy("backlogQuotaMap").await?) {
+            (Response::Found(ttl), Response::Found(quotas)) => Some(Expiry::of(&ttl, &quotas)),
+            (Response::Missing, _) | (_, Response::Missing) => {
+                let error = self.missing(topic);
+                return Err(if self.has_found_topic.load(Relaxed) {
+                    Error::Unavailable(error.to_string())
+                } else {
+                    error
+                });
+            }
+            _ => None,
+        };
+        self.has_found_topic.fetch_or(!self.is_absent(), Relaxed);
+        Ok(expiry)
     }
 
     /// `None` without the permission to read them.

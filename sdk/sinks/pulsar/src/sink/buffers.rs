@@ -94,7 +94,7 @@ impl Buffers {
         self.has_had_access.load(Relaxed)
     }
 
-    /// `None` if the partition does not exist, or the API is not accessible.
+    /// `None` if the partition does not exist, or the API has never been accessible.
     async fn buffer(&self, partition: &Topic) -> Result<Option<Buffer>> {
         let admin = &self.client.admin;
         let path = format!("transactionBufferStats/{}?lowWaterMarks=true", partition.encoded());
@@ -108,6 +108,9 @@ impl Buffers {
                     if is_ready { Ok(Some(buffer)) } else { Err(loading(partition)) }
                 }
                 Response::Missing if self.load(partition).await? => Err(loading(partition)),
+                Response::Missing if self.has_had_access() => {
+                    stored::check_deleted(&self.client, partition).await.map(|()| None)
+                }
                 Response::Forbidden if self.has_had_access() => {
                     admin.probe().await;
                     Err(denied(partition))

@@ -59,7 +59,7 @@ impl Repair {
             let stop = |why: &str| stop(&format!("{dropped}, and {why}"), attempt, Some(&marker));
             let origin = match &sent {
                 Some((_, batches)) => Origin::Memory(batches.clone()),
-                None => match session.client.admin.entry(&partition, span.first).await? {
+                None => match stored::entry(&session.client, &partition, span.first).await? {
                     Response::Found(_) => Origin::Broker,
                     _ if settings.accepted.contains(&txn) => Origin::Remainder,
                     // No subscription reads past an open transaction, so retention would have deleted committed rows too.

@@ -3,7 +3,7 @@
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use chrono::DateTime;
-use magnetar_proto::pb::MessageMetadata;
+use magnetar_proto::pb::{MessageMetadata, ServerError};
 use reqwest::header::HeaderMap;
 use serde::{Deserialize, Deserializer, de::Error as _};
 
@@ -13,7 +13,7 @@ use crate::{
     error::{Error, Result},
     message::EntryId,
     topic::Topic,
-    wire::{Client, TxnId, batch},
+    wire::{Client, Producer, TxnId, batch},
 };
 
 pub(super) fn entry_id<'de, D: Deserializer<'de>>(deserializer: D) -> Result<EntryId, D::Error> {
@@ -52,11 +52,41 @@ impl Log {
     }
 }
 
+fn wrongly_missing(client: &Client, name: impl std::fmt::Display) -> Error {
+    Error::Unavailable(format!(
+        "the admin API at {} returned 404 for {name}, which exists; check the admin URL and any proxy in front of it",
+        client.pulsar.admin
+    ))
+}
+
+/// Checks a 404 for a partition over the binary protocol. A proxy that has lost its route returns that status too.
+pub(super) async fn check_deleted(client: &Client, partition: &Topic) -> Result<()> {
+    if client.partition_count(partition).await?.is_none() {
+        return Ok(());
+    }
+    // A topic's metadata also counts a deleted partition. A producer either fails on that, or recreates it for the retry.
+    match Producer::open(client, partition, None).await {
+        Err(error) if error.is(ServerError::TopicNotFound) => Ok(()),
+        _ => Err(wrongly_missing(client, partition)),
+    }
+}
+
+/// Reads an entry. It is missing only if its partition no longer lists it.
+pub(super) async fn entry(client: &Client, partition: &Topic, id: EntryId) -> Result<Response<(HeaderMap, Bytes)>> {
+    let response = client.admin.entry(partition, id).await?;
+    if matches!(response, Response::Missing) && !ids(client, partition, id, id).await?.is_empty() {
+        return Err(wrongly_missing(client, format!("entry {id} of {partition}")));
+    }
+    Ok(response)
+}
+
 /// The entries in this range that a partition still has.
 pub(super) async fn ids(client: &Client, partition: &Topic, first: EntryId, last: EntryId) -> Result<Vec<EntryId>> {
-    let stats = client.admin.statistics(partition, "internalStats").await?.unwrap_or_default();
-    let log: Option<Log> = serde_json::from_value(stats).map_err(Error::protocol)?;
-    Ok(log.map(|log| log.ids(first, last)).unwrap_or_default())
+    let Some(stats) = client.admin.statistics(partition, "internalStats").await? else { return Ok(Vec::new()) };
+    match serde_json::from_value::<Option<Log>>(stats).map_err(Error::protocol)? {
+        Some(log) => Ok(log.ids(first, last)),
+        None => check_deleted(client, partition).await.map(|()| Vec::new()),
+    }
 }
 
 pub(super) struct Stored {
@@ -67,7 +97,7 @@ pub(super) struct Stored {
 impl Stored {
     /// `None` if the entry is unreadable, or is not a message of this transaction.
     pub(super) async fn read(client: &Client, partition: &Topic, id: EntryId, txn: TxnId) -> Result<Option<Self>> {
-        let Response::Found((headers, payload)) = client.admin.entry(partition, id).await? else { return Ok(None) };
+        let Response::Found((headers, payload)) = entry(client, partition, id).await? else { return Ok(None) };
         let entry = Self { headers, payload };
         let is_own = entry.number("txnid-most-bits") == Some(txn.coordinator)
             && entry.number("txnid-least-bits") == Some(txn.number)

@@ -218,6 +218,58 @@ fn a_restart_without_the_admin_api_does_not_skip_the_confirmation() {
     rig.assert_rows_from(0);
 }
 
+/// After the dropped commit, the admin API returns 404 for the next `count` requests whose path has this part.
+fn survives_wrong_404s(fault: Fault, part: &'static str, count: u32) {
+    let mut rig = Rig::new(&shared(), JOB);
+    let admin = rig.broker.admin_url().replace("http://", "").parse().unwrap();
+    let broker = Arc::downgrade(&rig.broker);
+    let name = format!("{}-", rig.topic.rsplit('/').next().unwrap());
+    let requests = Arc::new(AtomicU32::new(0));
+    let counted = requests.clone();
+    let proxy = HttpProxy::start(move |request| {
+        let has_dropped = || broker.upgrade().is_some_and(|broker| broker.dropped_ends(&name) > 0);
+        if request.path.contains(part) && has_dropped() && counted.fetch_add(1, SeqCst) < count {
+            return Ok(Response::new(404, "text/plain", "no route"));
+        }
+        request.send(admin)
+    });
+    rig.admin_url = proxy.url();
+    rig.survives(fault);
+    assert!(requests.load(SeqCst) > count);
+}
+
+#[test]
+fn a_wrong_404_confirms_no_commit() {
+    survives_wrong_404s(Fault { on: PARTITION, ..Fault::default() }, "/admin/", 6);
+}
+
+#[test]
+fn a_wrong_404_for_an_entry_loses_no_row() {
+    survives_wrong_404s(kill_after(PARTITION), "/entry/", 2);
+}
+
+#[test]
+fn a_wrong_404_for_the_ledgers_hides_no_commit() {
+    survives_wrong_404s(kill_after(MARKER), "/internalStats", 2);
+}
+
+#[test]
+fn a_true_404_does_not_block_the_confirmation() {
+    for deleted in ["-partition-0?force=true", "/partitions?force=true"] {
+        let rig = Rig::new(&shared(), JOB);
+        rig.run(kill_after(&[])).unwrap();
+        let runtime = Runtime::new().unwrap();
+        let sink = PulsarSink::<u64>::json(&connect(&rig.broker), &rig.topic).unwrap();
+        // A sink checks only once that its topic exists.
+        runtime.block_on(sink.marker("other")).unwrap();
+        rig.broker.topic_admin("DELETE", &rig.topic, deleted, "");
+        wait_for("a marker or a permanent error", || {
+            let marker = runtime.block_on(sink.marker("writer"));
+            (!matches!(marker, Err(ratified::SinkError::Retry { .. }))).then_some(())
+        });
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_sink_runs_without_the_admin_api_but_waits_if_it_loses_access() {
     let broker = Broker::shared();

@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 use tempfile::{TempDir, tempdir};
 use tokio::{runtime::Runtime, sync::Notify};
 
-use crate::{Broker, proxy::proxied};
+use crate::{Broker, proxy::relay};
 
 const CHECKPOINT: u64 = 40;
 const ROWS: u64 = 3 * CHECKPOINT;
@@ -62,6 +62,7 @@ struct Seen {
 pub(super) struct Rig {
     pub(super) broker: Arc<Broker>,
     pub(super) topic: String,
+    pub(super) admin_url: String,
     pub(super) token: Option<String>,
     pub(super) marker_namespace: Option<String>,
     pub(super) accepted: Option<String>,
@@ -82,6 +83,7 @@ impl Rig {
         Self {
             broker: broker.clone(),
             topic,
+            admin_url: broker.admin_url(),
             token: None,
             marker_namespace: None,
             accepted: None,
@@ -108,7 +110,8 @@ impl Rig {
     /// Runs to the end of the input, or to the kill. A killed writer loses its connections, tasks and memory.
     pub(super) fn run(&self, fault: Fault) -> Result<(), BoxError> {
         let death = Arc::new(Notify::new());
-        let mut pulsar = proxied(&self.broker, self.rule(fault, death.clone()));
+        let proxy = relay(&self.broker, self.rule(fault, death.clone()));
+        let mut pulsar = Pulsar::new(&format!("pulsar://{proxy}"), &self.admin_url)?;
         if let Some(token) = &self.token {
             pulsar = pulsar.credential(Credential::token(token));
         }
