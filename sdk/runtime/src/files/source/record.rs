@@ -173,10 +173,6 @@ macro_rules! file_record_methods {
         fn dead_letter(record: &$crate::job::FileRecord<Self::Value>, reason: String) -> $crate::job::DeadLetter {
             record.dead_letter(reason)
         }
-
-        fn fingerprint(_: &$crate::job::FileRecord<Self::Value>) -> Option<u64> {
-            None
-        }
     };
 }
 pub(super) use file_record_methods;
