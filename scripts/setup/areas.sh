@@ -91,7 +91,7 @@ select_area() {
     simulation) PACKAGES=(ratified-simulation ratified-network ratified-fuzz-targets) ;;
     compat)
       PACKAGES=(ratified-compat ratified-programs)
-      PROGRAMS=(ratified-coordinator ingest) FEATURES=(ingest/parquet) NEEDS=(native etcd servers kafka iceberg pulsar)
+      PROGRAMS=(ratified-coordinator ingest) FEATURES=(ingest/parquet ingest/s3) NEEDS=(native etcd servers kafka iceberg pulsar)
       ;;
     examples)
       PACKAGES=(quickstart mini-flink orders outbox sqlite-sink timely-sink kafka-to-lake)

@@ -83,11 +83,25 @@ const FC7AFD28: &[(Backend, &str, &[&str])] = &[
     (Backend::Iceberg, "named-diskless-iceberg-state", &["acked"]),
     (Backend::Parquet, "named-parquet", &["decided"]),
 ];
+/// The jobs of 38e495b8. Only `ingest` uses its S3 server.
+const OF_38E495B8: &[(Backend, &str, &[&str])] = &[
+    (Backend::Local, "named-joined", &["decided"]),
+    (Backend::Local, "named-paged", &["decided"]),
+    (Backend::Local, "named-diskless-standby", &["decided"]),
+    (Backend::Postgres, "named-direct-sqlx", AROUND_COMMIT),
+    (Backend::Postgres, "named-direct-sqlx-escaped", &["finished"]),
+    (Backend::Postgres, "named-diskless-direct-sqlx-state", &["committed"]),
+    (Backend::Pulsar, "named-direct-pulsar", &["committed"]),
+];
 
 /// The case and step of each job that runs on a backend.
 pub(crate) fn jobs(release: Release, backend: Backend) -> Vec<(&'static str, &'static str)> {
     let cases: Vec<_> = if release >= Release::Fifth {
-        let listed = if release == Release::Fifth { F88EB99 } else { FC7AFD28 };
+        let listed = match release {
+            Release::Fifth => F88EB99,
+            Release::Sixth => FC7AFD28,
+            _ => OF_38E495B8,
+        };
         listed.iter().filter(|(own, ..)| *own == backend).map(|(_, case, steps)| (*case, steps.to_vec())).collect()
     } else {
         cases(release, backend).into_iter().map(|case| (case, steps(release, case))).collect()

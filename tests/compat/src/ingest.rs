@@ -9,7 +9,13 @@ use std::{
 
 use serde_json::Value;
 
-use crate::{Programs, job::files, process::run, python};
+use crate::{
+    Programs,
+    job::{files, lines},
+    process::run,
+    python,
+    s3::S3,
+};
 
 const COLUMNS: [&str; 5] = ["id", "zip", "price", "day", "note"];
 const FIRST_ROWS: &str = "id,zip,price,day,note\n1,01234,1.50,2026-01-01,a\n2,99999,20.25,2026-01-02,b\n";
@@ -74,11 +80,50 @@ pub(crate) fn resume_inputs(programs: &Programs, dir: &Path) {
     write_input(dir, "named/b.csv", 4);
     write_input(dir, "folder/b.csv", 5);
     load_inputs(programs, dir, &["folder", "named", "first.csv"]);
+    assert_eq!(sorted_rows(dir), Vec::from_iter((1..=5).map(|id| format!(r#"{{"id":"{id}","note":"x"}}"#))));
+}
 
+fn sorted_rows(dir: &Path) -> Vec<String> {
     let mut output = files(&dir.join("inputs/out"));
     output.retain(|path| path.extension().is_some_and(|extension| extension == "jsonl"));
     let text: String = output.iter().map(|path| fs::read_to_string(path).unwrap()).collect();
-    let mut rows: Vec<_> = text.lines().collect();
+    let mut rows = lines(&text);
     rows.sort_unstable();
-    assert_eq!(rows, Vec::from_iter((1..=5).map(|id| format!(r#"{{"id":"{id}","note":"x"}}"#))));
+    rows
+}
+
+fn load_undeclared(programs: &Programs, working_dir: &Path, server: &S3) {
+    let mut command = Command::new(programs.job.with_file_name("ingest"));
+    command.env_clear().envs([("AWS_ENDPOINT", &server.url), ("AWS_METADATA_ENDPOINT", &server.url)]);
+    command.envs([("AWS_ACCESS_KEY_ID", "tester"), ("AWS_SECRET_ACCESS_KEY", "secret")]);
+    run(command.args(["s3://lake/export/", "../words", "../../out"]).current_dir(working_dir));
+}
+
+/// Loads an object and a word list, whose names declare no format.
+pub(crate) fn start_undeclared(programs: &Programs, dir: &Path, server: &S3) {
+    write_input(dir, "export/a", 1);
+    server.move_in(&dir.join("inputs"), "export");
+    let words = dir.join("inputs/before/words");
+    fs::create_dir_all(&words).unwrap();
+    fs::write(words.join("a"), "word\ntea\n").unwrap();
+    load_undeclared(programs, &words, server);
+}
+
+/// Only `given` identifies the moved folder. Beside a CSV file, only `takes_any_text` admits the second word list.
+pub(crate) fn resume_undeclared(programs: &Programs, dir: &Path, server: &S3) {
+    write_input(dir, "export/b", 2);
+    server.move_in(&dir.join("inputs"), "export");
+    fs::rename(dir.join("inputs/before"), dir.join("inputs/after")).unwrap();
+    let words = dir.join("inputs/after/words");
+    fs::write(words.join("b"), "word\nmilk\n").unwrap();
+    fs::write(words.join("c.csv"), "word\nrice\n").unwrap();
+    load_undeclared(programs, &words, server);
+    let expected = [
+        r#"{"id":"1","note":"x"}"#,
+        r#"{"id":"2","note":"x"}"#,
+        r#"{"word":"milk"}"#,
+        r#"{"word":"rice"}"#,
+        r#"{"word":"tea"}"#,
+    ];
+    assert_eq!(sorted_rows(dir), expected);
 }

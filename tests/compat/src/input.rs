@@ -45,6 +45,12 @@ pub(crate) fn write_arrays(dir: &Path) {
     }
 }
 
+/// Writes the rows as JSON objects that share one line.
+pub(crate) fn write_joined(dir: &Path) {
+    let objects: String = rows(dir).iter().map(|row| json!({"line": row}).to_string()).collect();
+    fs::write(dir.join("joined.json"), objects + "\n").unwrap();
+}
+
 pub(crate) fn last_in_inbox(dir: &Path) -> PathBuf {
     files(&dir.join("inbox")).pop().unwrap()
 }

@@ -5,12 +5,12 @@ use std::{fs, os::unix::process::ExitStatusExt as _, path::Path, process::Comman
 use ratified_tests::process::copy_dir;
 
 use crate::{
-    Api, Backend, Programs, Release, Scenario, avro, cases, cdc, etcd, ingest, input,
+    Api, Backend, Programs, Release, Scenario, avro, cases, cdc, client, etcd, ingest, input,
     job::{self, Job},
     postgres,
     process::{Coordinator, Process, ratifyd, run},
     pulsar, python,
-    scenario::{TRANSACTIONS, unfinished},
+    scenario::{TRANSACTIONS, expect_stop, unfinished},
     server::Server,
 };
 
@@ -28,7 +28,12 @@ impl Scenario {
                     ratifyd(&programs.ratifyd, "move", Path::new("data"), &postgres::store_settings(server));
                 run(moving.arg("--to-postgres").current_dir(dir));
             }
-            Server::Postgres(server) => postgres::create_tables(server, &input::rows(dir)),
+            Server::Postgres(server) => {
+                postgres::create_tables(server, &input::rows(dir));
+                for job in self.jobs().iter().filter(|job| job.uses_sqlx()) {
+                    postgres::create_letter_table(server, &job.identifier());
+                }
+            }
             Server::Kafka(server) => {
                 for topic in ["input", "output"] {
                     server.create_topic(topic, 1, &[("retention.ms", "-1")]);
@@ -65,6 +70,8 @@ impl Scenario {
                 }
             }
             Server::S3(server) if self.has_kind("bucket") => server.move_in(dir, "inbox"),
+            Server::S3(server) if self.release == Release::Seventh => ingest::start_undeclared(programs, dir, server),
+            Server::None if self.release == Release::Seventh => client::start(programs, &dir.join("client")).await,
             Server::None | Server::S3(_) | Server::Nats(_) | Server::Iceberg(_) => {}
         }
     }
@@ -125,7 +132,7 @@ impl Scenario {
             if ["redrive", "replayed"].contains(&job.kind()) {
                 continue;
             }
-            let letters = job.dead_letters(&input::rows(self.dir.path()));
+            let letters = job.dead_letters(&self.server, &input::rows(self.dir.path()));
             assert!(output.len() + letters.len() < 2 * self.batch(), "{name} has applied its decided commit");
             assert!(!job.is_named() || !job.files("rejects/.staged").is_empty(), "{name} has staged no dead letter");
             assert!(job.kind() != "large-state" || !job.files("state").is_empty(), "{name} has no state snapshot");
@@ -163,6 +170,7 @@ impl Scenario {
 async fn complete(job: &Job, command: impl Fn() -> Command) {
     match job.kind() {
         "gap" => drop(run(command().env("COMMAND", "accept"))),
+        "direct-sqlx-escaped" => expect_stop(command().env("FIRST_START", "1"), "DELETE FROM").await,
         // The destination returns to the first commit.
         "restored" | "earlier-state" => {
             expect_kill(job, command().env("FIRST_START", "1").env("KILL_AT", "acked").env("KILL_SKIP", "0")).await;

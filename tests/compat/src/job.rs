@@ -43,6 +43,10 @@ impl Job {
         ["changes", "documents-state", "gap", "migration", "mirror"].contains(&self.kind())
     }
 
+    pub(crate) fn uses_sqlx(&self) -> bool {
+        self.kind().starts_with("direct-sqlx")
+    }
+
     pub(crate) fn is_diskless(&self) -> bool {
         self.case.starts_with("named-diskless-")
     }
@@ -100,10 +104,15 @@ impl Job {
     }
 
     /// The input rows that the published dead letters hold. Each source has its own format for them.
-    pub(crate) fn dead_letters(&self, input: &[String]) -> Vec<String> {
+    pub(crate) fn dead_letters(&self, server: &Server, input: &[String]) -> Vec<String> {
         let content = |line| serde_json::from_str::<Value>(line).unwrap()["content"].as_str().unwrap().to_owned();
-        let contents = match self.kind() {
-            "direct-sqlite" => python::sqlite(&self.dir.join("out.db"), "SELECT content FROM rejects ORDER BY rowid"),
+        let contents = match (self.kind(), server) {
+            (_, Server::Postgres(server)) if self.uses_sqlx() => {
+                lines(&server.sql(&format!("SELECT content FROM {} ORDER BY id", self.identifier())))
+            }
+            ("direct-sqlite", _) => {
+                python::sqlite(&self.dir.join("out.db"), "SELECT content FROM rejects ORDER BY rowid")
+            }
             _ => self.published_text("rejects").lines().map(content).collect(),
         };
         let row_of = |content: &String| {
@@ -138,6 +147,9 @@ impl Job {
         let name = &self.name;
         let mut staged = match server {
             Server::S3(server) => server.keys(&format!("{name}/_ratified/{name}")).await,
+            Server::Postgres(server) if self.uses_sqlx() => {
+                lines(&server.sql("SELECT name FROM ratified_sqlx_state WHERE name LIKE 'spool.%'"))
+            }
             // The jobs of a coordinator on PostgreSQL write files, so the database has no control tables.
             Server::Postgres(_) if ["engine", "files"].contains(&self.kind()) => Vec::new(),
             Server::Postgres(server) => lines(&server.sql(&format!(
@@ -171,7 +183,14 @@ pub(crate) async fn outputs(jobs: impl Iterator<Item = &Job>, server: &Server, p
                     .env("SERVER", server.address())))
             }
             (
-                "prepared" | "ledger" | "direct-postgres" | "pruned" | "table-state",
+                "prepared"
+                | "ledger"
+                | "direct-postgres"
+                | "pruned"
+                | "table-state"
+                | "direct-sqlx"
+                | "direct-sqlx-escaped"
+                | "direct-sqlx-state",
                 Server::Postgres(server) | Server::Cdc(server),
             ) => lines(&server.sql(&format!("SELECT line FROM output WHERE job = '{name}' ORDER BY id"))),
             ("direct-deletes", Server::Cdc(server)) => lines(&server.sql("SELECT line FROM versioned")),

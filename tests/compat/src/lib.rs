@@ -10,6 +10,7 @@
 mod avro;
 mod cases;
 mod cdc;
+mod client;
 mod etcd;
 mod iceberg;
 mod ingest;
@@ -46,11 +47,14 @@ pub enum Release {
     Fifth,
     /// Commit fc7afd28, version 0.5.0.
     Sixth,
+    /// Commit 38e495b8, version 0.6.0.
+    Seventh,
 }
 
 impl Release {
     /// Every earlier release, oldest first.
-    pub const ALL: [Self; 6] = [Self::First, Self::Second, Self::Third, Self::Fourth, Self::Fifth, Self::Sixth];
+    pub const ALL: [Self; 7] =
+        [Self::First, Self::Second, Self::Third, Self::Fourth, Self::Fifth, Self::Sixth, Self::Seventh];
 
     /// The release's commit.
     pub fn commit(self) -> &'static str {
@@ -61,6 +65,7 @@ impl Release {
             Self::Fourth => "e223ad2",
             Self::Fifth => "f88eb99",
             Self::Sixth => "fc7afd28",
+            Self::Seventh => "38e495b8",
         }
     }
 
@@ -79,6 +84,7 @@ impl Release {
             }
             Self::Fifth => &[Local, Postgres, PostgresStore, S3, Kafka, Cdc, Delta, Pulsar, Sqlite, Parquet, Commands],
             Self::Sixth => &[Local, Postgres, S3, Kafka, Iceberg, Parquet],
+            Self::Seventh => &[Local, Postgres, S3, Pulsar],
         }
     }
 

@@ -23,6 +23,10 @@ pub(crate) fn create_tables(server: &Postgres, rows: &[String]) {
     ));
 }
 
+pub(crate) fn create_letter_table(server: &Postgres, name: &str) {
+    server.sql(&format!("CREATE TABLE {name} (id bigserial, position text, content text, reason text)"));
+}
+
 /// Returns a psql script that recreates the database. `pg_dump` cannot see prepared transactions, so each one is
 /// committed to learn its rows, and the script prepares those rows again.
 pub(crate) fn dump(server: &Postgres) -> String {

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::{
-    Api, Backend, Programs, Release, avro, cases, cdc, etcd, ingest, input,
+    Api, Backend, Programs, Release, avro, cases, cdc, client, etcd, ingest, input,
     job::{self, Job},
     process::{Coordinator, Process, ratifyd, run},
     pulsar, records,
@@ -35,6 +35,9 @@ impl Scenario {
         }
         if scenario.has_kind("array") {
             input::write_arrays(dir);
+        }
+        if scenario.has_kind("joined") {
+            input::write_joined(dir);
         }
         // Records from before a restart or a move are in tables or map cells; later ones are in the journal or log.
         let first = Coordinator::start(&programs.ratifyd, &dir.join("data"), &[]).await;
@@ -69,6 +72,14 @@ impl Scenario {
         let dir = TempDir::new().unwrap();
         run(Command::new("tar").args(["--no-same-owner", "-xf"]).arg(release.fixture(backend)).current_dir(&dir));
         Self { release, backend, server: Server::restore(backend, &dir.path().join("server")).await, dir }
+    }
+
+    /// Whether the fixture's file at `path`, or a file below it, contains `text`.
+    pub fn holds(&self, path: &str, text: &str) -> bool {
+        let mut grep = Command::new("grep");
+        let status = grep.args(["-rqaF", text, path]).current_dir(&self.dir).status().unwrap();
+        assert!(matches!(status.code(), Some(0 | 1)), "cannot search {path}");
+        status.success()
     }
 
     /// Upgrades the coordinator and runs every job to the end. Returns the number of jobs.
@@ -110,6 +121,11 @@ impl Scenario {
                 ingest::resume_inputs(programs, dir);
             }
         }
+        match (self.release, &self.server) {
+            (Release::Seventh, Server::S3(server)) => ingest::resume_undeclared(programs, dir, server),
+            (Release::Seventh, Server::None) => client::resume(programs, &dir.join("client")).await,
+            _ => {}
+        }
         if self.has_backup() {
             records::compare_backup(&programs.ratifyd, dir).await;
         }
@@ -149,6 +165,10 @@ impl Scenario {
                 expect_stop(&mut command(), "was restored to an earlier commit").await;
                 fs::rename(&aside, &file).unwrap();
             }
+            ("direct-sqlx-escaped", Server::Postgres(server)) => {
+                expect_stop(&mut command(), "DELETE FROM").await;
+                server.sql("DELETE FROM ratified_sqlx_markers WHERE name LIKE 'escaped/%'");
+            }
             ("direct-target", _) => expect_stop(command().env("TARGET_ID", "another"), "recreated").await,
             (_, Server::Pulsar(server)) if pulsar::reads_avro(job) => pulsar::produce_avro(server, 2, &[]),
             // The job reaches this number only with the counts in its stored position.
@@ -177,7 +197,7 @@ impl Scenario {
     pub(crate) fn check_output(&self, job: &Job, mut output: Vec<String>) {
         let name = &job.name;
         let (mut rows, rejected) = input::expected(self.dir.path(), job);
-        let mut letters = job.dead_letters(&input::rows(self.dir.path()));
+        let mut letters = job.dead_letters(&self.server, &input::rows(self.dir.path()));
         if !job.is_ordered() {
             output.sort();
             rows.sort();

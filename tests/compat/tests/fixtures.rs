@@ -106,6 +106,18 @@ mod local {
     async fn ingest_keeps_the_inputs_of_fc7afd28() {
         assert_eq!(resume(Release::Sixth, Backend::Parquet).await, 1);
     }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn positions_heartbeats_and_clients_of_38e495b8_resume() {
+        let scenario = Scenario::load(Release::Seventh, Backend::Local).await;
+        let has_heartbeat = || scenario.holds("named-diskless-standby-decided/out/.claims", r#""beat":"#);
+        assert!(has_heartbeat());
+        assert!(scenario.holds("data", "joined.json line 10"));
+        assert!(scenario.holds("data", "record 4 of the page at cursor 5"));
+        assert!(scenario.holds("client/pending/refunds.pending", "restored"));
+        assert_eq!(scenario.resume(&current(), Api::Original).await, 3);
+        assert!(!has_heartbeat());
+    }
 }
 
 mod postgres {
@@ -170,6 +182,22 @@ mod postgres {
     async fn jobs_of_fc7afd28_remember_deletes_as_they_chose() {
         assert_eq!(resume(Release::Sixth, Backend::Postgres).await, 2);
     }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn sqlx_jobs_of_38e495b8_finish_exactly_once() {
+        let scenario = Scenario::load(Release::Seventh, Backend::Postgres).await;
+        for row in [
+            "markers VALUES ('named-",
+            "markers VALUES ('letters/",
+            "markers VALUES ('table/",
+            "markers VALUES ('escaped/",
+            "state VALUES ('spool.",
+            "state VALUES ('named-",
+        ] {
+            assert!(scenario.holds("server", &format!("ratified_sqlx_{row}")), "{row}");
+        }
+        assert_eq!(scenario.resume(&current(), Api::Original).await, 4);
+    }
 }
 
 mod s3 {
@@ -208,6 +236,15 @@ mod s3 {
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
     async fn a_bucket_source_of_fc7afd28_finishes_exactly_once() {
         assert_eq!(resume(Release::Sixth, Backend::S3).await, 1);
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn ingest_keeps_the_inputs_of_38e495b8() {
+        let scenario = Scenario::load(Release::Seventh, Backend::S3).await;
+        for field in [r#""given": "../words""#, r#""objects":"#, r#""takes_any_text": true"#] {
+            assert!(scenario.holds("inputs/out/_ingest-inputs", field), "{field}");
+        }
+        scenario.resume(&current(), Api::Original).await;
     }
 }
 
@@ -256,6 +293,13 @@ mod pulsar {
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
     async fn killed_jobs_of_f88eb99_finish_exactly_once() {
         assert_eq!(resume(Release::Fifth, Backend::Pulsar).await, 11);
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn a_commit_with_a_manifest_of_38e495b8_finishes_exactly_once() {
+        let scenario = Scenario::load(Release::Seventh, Backend::Pulsar).await;
+        assert!(scenario.holds("server", "manifest-1"));
+        assert_eq!(scenario.resume(&current(), Api::Original).await, 1);
     }
 }
 

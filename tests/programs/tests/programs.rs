@@ -89,6 +89,22 @@ fn the_bucket_plain_quotes_and_receipts_of_fc7afd28_work() {
     assert_eq!(rows, expected);
 }
 
+#[test]
+fn a_client_of_38e495b8_recovers_each_outcome() {
+    let output = run_embedded(env!("CARGO_BIN_EXE_features-38e495b8"), &["client"], &tempdir().unwrap(), &[]);
+    assert_eq!(output, "committed 1\nprepared 2\naborted\nlast 2\n");
+}
+
+#[test]
+fn a_standby_of_38e495b8_continues_a_paged_source() {
+    let dir = tempdir().unwrap();
+    run_embedded(env!("CARGO_BIN_EXE_features-38e495b8"), &["standby"], &dir, &[]);
+    let output = String::from_utf8(files(&dir, "out").concat()).unwrap();
+    let mut numbers: Vec<u64> = output.lines().map(|line| line.parse().unwrap()).collect();
+    numbers.sort_unstable();
+    assert_eq!(numbers, Vec::from_iter(0..10));
+}
+
 mod pulsar {
     use ratified_servers::Pulsar;
     use serde_json::json;
@@ -256,6 +272,26 @@ mod postgres {
         job(&["--job", "orders", "seek", "--to", "start", "--yes"]);
         job(&[]);
         assert_eq!(server.sql("SELECT * FROM orders"), "1|a|5\n1|a|5");
+    }
+
+    #[test]
+    fn the_readme_job_and_the_sqlx_handler_of_38e495b8_apply_each_row_once() {
+        let dir = tempdir().unwrap();
+        let server = Postgres::start();
+        server.sql(
+            "CREATE TABLE orders (id bigint, customer text, cents bigint);
+             CREATE TABLE balances AS SELECT 'a' AS customer, 0::bigint AS cents;
+             CREATE TABLE rejects (position text, content text, reason text)",
+        );
+        fs::write(dir.path().join("orders.csv"), "id,customer,cents\n1,a,5\n2,b,many\n").unwrap();
+        fs::write(dir.path().join("payments.csv"), "customer,cents\na,5\nb,1\na,6\n").unwrap();
+        let variables = [("DATABASE_URL", &*server.url())];
+        for _ in 0..2 {
+            run_embedded(env!("CARGO_BIN_EXE_readme-38e495b8"), &[], &dir, &variables);
+            run_embedded(env!("CARGO_BIN_EXE_features-38e495b8"), &["sqlx"], &dir, &variables);
+        }
+        assert_eq!(server.sql("SELECT * FROM orders"), "1|a|5");
+        assert_eq!(server.sql("SELECT * FROM balances; SELECT content FROM rejects"), "a|11\nb,1");
     }
 
     #[test]

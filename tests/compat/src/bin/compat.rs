@@ -28,7 +28,7 @@ fn current() -> io::Result<Programs> {
 }
 
 async fn take_over(dir: &Path, commits: &[String], new: &Programs) {
-    for release in [Release::Fourth, Release::Fifth, Release::Sixth] {
+    for release in [Release::Fourth, Release::Fifth, Release::Sixth, Release::Seventh] {
         let commit = release.commit();
         if !commits.is_empty() && !commits.iter().any(|named| named == commit) {
             continue;

@@ -2,6 +2,8 @@
 //!
 //! Only a job's first start makes its choices, so a resumed job depends on the recorded ones.
 
+mod since_38e495b8;
+
 use ratified::{job::StateDirectory, prelude::*};
 use ratified_kafka::SchemaRegistry;
 use serde_json::Value;
@@ -38,7 +40,7 @@ pub(super) async fn run(case: &str) {
         "forgotten-deletes" => delete_and_upsert(false).await,
         "fill-documents" => fill_avro(b"\x02\x04{}").await,
         "as-written" => read_as_written().await,
-        other => panic!("unknown case named-{other}"),
+        other => since_38e495b8::run(other).await,
     }
 }
 
