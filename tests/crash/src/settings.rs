@@ -32,8 +32,10 @@ impl Settings {
     pub const VARIABLE: &str = "TEST_DRILL";
     /// The start of the summary's last line if the output is exact.
     pub const EXACT: &str = "exactly once";
-    /// The start of that line otherwise.
+    /// The start of that line if it is not.
     pub const NOT_EXACT: &str = "NOT exactly once";
+    /// The start of that line if no wrong row was found, but a job exited or paused for too long.
+    pub const NOT_AVAILABLE: &str = "NOT available";
 
     /// The file that the scenario writes once it has a verdict.
     pub fn summary(&self) -> PathBuf {

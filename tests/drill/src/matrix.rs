@@ -17,27 +17,46 @@ use crate::{
 
 const WORKSPACE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../Cargo.toml");
 
-/// A test of the matrix.
+/// One or more tests of the matrix.
 pub struct Scenario {
-    /// The features of `ratified-crash` that it needs.
+    /// The features of `ratified-crash` that they need.
     pub features: String,
-    /// Its path below the module `drills`.
-    pub test: String,
+    /// Their paths below the module `drills`. They run in this order, until one fails.
+    pub tests: Vec<String>,
 }
 
 impl Scenario {
     /// The test of a relay, which always writes to PostgreSQL too.
     pub fn relay(feature: &str, test: &str) -> Self {
-        Self { features: format!("postgres,{feature}"), test: test.to_owned() }
+        Self { features: format!("postgres,{feature}"), tests: vec![test.to_owned()] }
     }
 
     fn run(self, settings: &Settings) -> Result<Summary, DrillError> {
+        let file = settings.summary();
+        let mut texts = Vec::new();
+        let mut is_exact = true;
+        for test in &self.tests {
+            // A test that does not finish must not inherit the previous verdict.
+            fs::write(&file, "").map_err(DrillError::of_file(&file))?;
+            let summary = self.run_test(test, settings)?;
+            texts.push(summary.text);
+            if !summary.is_exact {
+                is_exact = false;
+                break;
+            }
+        }
+        let text = texts.join("\n\n");
+        fs::write(&file, &text).map_err(DrillError::of_file(&file))?;
+        Ok(Summary { text, is_exact })
+    }
+
+    fn run_test(&self, test: &str, settings: &Settings) -> Result<Summary, DrillError> {
         let mut cargo = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
         cargo.args(["test", "--locked", "--manifest-path", WORKSPACE, "--package=ratified-crash", "--test=matrix"]);
         cargo
             .arg(format!("--features=drills,{}", self.features))
             .args((!cfg!(debug_assertions)).then_some("--release"));
-        cargo.args(["--", "--include-ignored", "--nocapture", "--exact", &format!("drills::{}", self.test)]);
+        cargo.args(["--", "--include-ignored", "--nocapture", "--exact", &format!("drills::{test}")]);
         cargo.env(Settings::VARIABLE, serde_json::to_string(settings).map_err(of_subject)?);
         // `cargo run` sets these, and build scripts that watch them would run again.
         for (name, _) in env::vars_os() {
@@ -48,9 +67,10 @@ impl Scenario {
         let status =
             cargo.stdout(io::stderr()).status().map_err(|source| DrillError::Process { name: "cargo", source })?;
         let text = fs::read_to_string(settings.summary()).unwrap_or_default();
-        let verdict = if status.success() { Settings::EXACT } else { Settings::NOT_EXACT };
-        if !text.lines().last().is_some_and(|line| line.starts_with(verdict)) {
-            return Err(of_subject(format!("the scenario {} did not finish; see the output above", self.test)));
+        let verdicts: &[&str] =
+            if status.success() { &[Settings::EXACT] } else { &[Settings::NOT_EXACT, Settings::NOT_AVAILABLE] };
+        if !text.lines().last().is_some_and(|line| verdicts.iter().any(|verdict| line.starts_with(verdict))) {
+            return Err(of_subject(format!("the scenario {test} did not finish; see the output above")));
         }
         Ok(Summary { text, is_exact: status.success() })
     }
@@ -134,7 +154,7 @@ pub async fn lake(format: &'static str) -> ExitCode {
         settings.per_txn = cli.checkpoint_records;
         settings.spark = cli.spark;
         let store = if cli.s3 { "s3" } else { "local" };
-        Ok(Scenario { features: format.to_owned(), test: format!("lake::{format}::slow_{store}") })
+        Ok(Scenario { features: format.to_owned(), tests: vec![format!("lake::{format}::slow_{store}")] })
     })
     .await
 }

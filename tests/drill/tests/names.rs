@@ -12,9 +12,14 @@ fn slow_the_exit_code_needs_both_the_verdict_and_the_result_of_the_test() {
     fs::write(&cargo, "#!/bin/sh\necho \"$* $TEST_DRILL\"\necho \"$VERDICT\" >run/summary.txt\nexit \"$CODE\"\n")
         .unwrap();
     fs::set_permissions(&cargo, fs::Permissions::from_mode(0o755)).unwrap();
-    for (verdict, of_cargo, expected) in
-        [("exactly once", 0, 0), ("NOT exactly once", 101, 1), ("", 101, 3), ("", 0, 3), ("exactly once", 101, 3)]
-    {
+    for (verdict, of_cargo, expected) in [
+        ("exactly once", 0, 0),
+        ("NOT exactly once", 101, 1),
+        ("NOT available", 101, 1),
+        ("", 101, 3),
+        ("", 0, 3),
+        ("exactly once", 101, 3),
+    ] {
         let mut program = Command::new(env!("CARGO_BIN_EXE_drill-relay"));
         program.args(["--dir=run", "--kills=4", "--nats-server", "--input=old.csv"]).current_dir(dir.path());
         let output =

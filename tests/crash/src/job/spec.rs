@@ -141,6 +141,13 @@ pub enum Variant {
         /// The URL of the database with the table and the dead letters.
         database: String,
     },
+    /// Copies the Kafka topic [`INPUT`] to [`OUT`] with default settings, until it gets SIGTERM.
+    Live {
+        /// Whether the source is a `KafkaGroup`.
+        is_group: bool,
+        /// The value of `client.rack`.
+        rack: Option<String>,
+    },
     /// Captures pgbench's tables into a mirror and a change log.
     Capture {
         /// Whether the job stops after some commits, rather than when it has caught up.

@@ -15,7 +15,7 @@ struct Cli {
 async fn main() -> std::process::ExitCode {
     matrix::start("cdc", |cli: Cli, settings| {
         settings.inputs = cli.rate;
-        Ok(Scenario { features: "postgres".to_owned(), test: "capture::slow_pgbench".to_owned() })
+        Ok(Scenario { features: "postgres".to_owned(), tests: vec!["capture::slow_pgbench".to_owned()] })
     })
     .await
 }

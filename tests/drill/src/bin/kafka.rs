@@ -17,7 +17,8 @@ struct Cli {
     #[arg(long, value_name = "HOST:PORT")]
     brokers: Option<String>,
     /// Start three brokers (3 replicas, min.insync.replicas=2) and force leader changes by killing, stopping or pausing
-    /// them.
+    /// them. Then run eight jobs through as many restarts, elections, reassignments, freezes and kills as --kills says,
+    /// and compare their pauses with those of a plain transactional producer.
     #[arg(long, conflicts_with = "brokers")]
     three_brokers: bool,
     /// Messages per pass. The default is 20000 with --three-brokers.
@@ -36,8 +37,12 @@ async fn main() -> std::process::ExitCode {
         settings.inputs = cli.purchases;
         settings.per_txn = cli.checkpoint_records;
         settings.brokers = cli.brokers;
-        let test = if cli.three_brokers { "kafka::slow_three_brokers" } else { "kafka::slow_one_broker" };
-        Ok(Scenario::relay("kafka", test))
+        if !cli.three_brokers {
+            return Ok(Scenario::relay("kafka", "kafka::slow_one_broker"));
+        }
+        let mut scenario = Scenario::relay("kafka", "kafka::slow_three_brokers");
+        scenario.tests.push("maintenance::slow_three_brokers".to_owned());
+        Ok(scenario)
     })
     .await
 }

@@ -2,6 +2,7 @@
 
 mod judge;
 mod late_end;
+mod leaders;
 mod shared;
 mod topics;
 

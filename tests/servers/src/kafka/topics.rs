@@ -9,7 +9,7 @@ const CREATE_ACLS: i16 = 30;
 const CREATE_TOPICS: i16 = 19;
 /// The oldest that Kafka 4 understands.
 const VERSION: i16 = 2;
-const TIMEOUT_MS: i32 = 30_000;
+pub(super) const TIMEOUT_MS: i32 = 30_000;
 
 /// Makes a topic, or says why not.
 pub(super) fn create(
@@ -59,7 +59,7 @@ pub(super) fn allow(node: SocketAddr, user: &str, resource: Resource, prefix: &s
     assert_eq!(answer[12..14], [0, 0], "{}", String::from_utf8_lossy(&answer));
 }
 
-fn header(api: i16, version: i16) -> Vec<u8> {
+pub(super) fn header(api: i16, version: i16) -> Vec<u8> {
     let mut bytes = [api.to_be_bytes(), version.to_be_bytes()].concat();
     bytes.extend(0_i32.to_be_bytes()); // the request's number
     text(&mut bytes, "ratified-servers");
@@ -88,7 +88,7 @@ fn text(bytes: &mut Vec<u8>, text: &str) {
     bytes.extend(text.as_bytes());
 }
 
-fn ask(node: SocketAddr, request: &[u8]) -> io::Result<Vec<u8>> {
+pub(super) fn ask(node: SocketAddr, request: &[u8]) -> io::Result<Vec<u8>> {
     let mut stream = TcpStream::connect(node)?;
     stream.write_all(&u32::try_from(request.len()).unwrap().to_be_bytes())?;
     stream.write_all(request)?;

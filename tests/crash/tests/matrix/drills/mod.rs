@@ -1,6 +1,6 @@
 //! Long scenarios with several servers and further faults. The `drill-*` programs run these tests with their own settings.
 //!
-//! A scenario has at least two passes, each with a new job. Every other job embeds its coordinator. A test that is ignored
+//! A [`Drill`] has at least two passes, each with a new job. Every other job embeds its coordinator. A test that is ignored
 //! has its own campaign in `scripts/campaign`.
 #![cfg_attr(not(feature = "connectors"), allow(unused, reason = "the other connectors use the rest"))]
 
@@ -10,6 +10,8 @@ mod capture;
 mod kafka;
 #[cfg(any(feature = "delta", feature = "iceberg"))]
 mod lake;
+#[cfg(feature = "kafka")]
+mod maintenance;
 #[cfg(feature = "postgres")]
 mod relay;
 
@@ -173,10 +175,15 @@ fn run_passes(drill: impl Drill, settings: &Settings, schedules: &[Vec<Order>]) 
     passes.failure.map_or(Ok(passes.events), Err)
 }
 
+/// The settings of the `drill-*` program that runs this test, if one does.
+fn given_settings() -> Option<Settings> {
+    env::var(Settings::VARIABLE).ok().map(|json| serde_json::from_str(&json).unwrap())
+}
+
 /// Runs a scenario with the settings of a `drill-*` program, or else with these.
 fn run<D: Drill>(defaults: Settings, start: impl FnOnce(&Settings) -> D, required: &[&str]) -> Checked {
     let dir = TempDir::new().unwrap();
-    let given = env::var(Settings::VARIABLE).ok().map(|json| serde_json::from_str(&json).unwrap());
+    let given = given_settings();
     let is_default = given.is_none();
     let settings = given.unwrap_or_else(|| Settings {
         dir: dir.path().to_owned(),

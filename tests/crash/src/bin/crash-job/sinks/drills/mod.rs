@@ -5,6 +5,8 @@
 mod capture;
 #[cfg(any(feature = "delta", feature = "iceberg"))]
 mod lake;
+#[cfg(feature = "kafka")]
+mod live;
 #[cfg(feature = "postgres")]
 mod relay;
 
@@ -18,6 +20,10 @@ pub(super) async fn run(job: &Workload, variant: &Variant) -> Result<(), BoxErro
         #[cfg(feature = "postgres")]
         (Variant::Capture { follows }, Connector::Mirror { source, target }) => {
             capture::run(job, source, target, *follows).await
+        }
+        #[cfg(feature = "kafka")]
+        (Variant::Live { is_group, rack }, Connector::Kafka { brokers, mode }) => {
+            live::run(&job.spec, brokers, *mode, *is_group, rack.as_deref()).await
         }
         #[cfg(feature = "delta")]
         (Variant::Lake { table, properties, seed }, Connector::Delta) => {
