@@ -128,6 +128,17 @@ impl Inspector {
         Ok(!lists.is_empty() && lists.iter().all(|records| records.txns().next().is_none()))
     }
 
+    /// The client's newest commit record, and a process that may be running it. This needs no state of the client.
+    pub(crate) async fn traces(&self, client: &ClientName) -> Result<(Option<TxnId>, Option<String>), RuntimeError> {
+        let claim = WriterClaim::reader(&self.session, client);
+        let attempt = || async {
+            let lists = claim.records.list().await?;
+            let holder = self.holder(&claim, None, &lists).await?;
+            Ok((lists.iter().flat_map(Records::txns).max(), holder.map(|(_, owner)| owner)))
+        };
+        self.session.retry_claims(self.limit(), attempt).await
+    }
+
     /// A process that runs the client on this host, and whose claim was copied here from another destination.
     pub(super) async fn owner_of_original(&self, client: &ClientName) -> Result<Option<String>, RuntimeError> {
         let records = RecordStore::new(&self.session, client);
@@ -243,7 +254,7 @@ impl Inspector {
         gone.map_or(Ok(()), |txn| Err(Loss::Unpublishable.error(lost(&format!("commit {txn}")))))
     }
 
-    pub(super) async fn has_staged(&self, client: &ClientName) -> Result<bool, RuntimeError> {
+    pub(crate) async fn has_staged(&self, client: &ClientName) -> Result<bool, RuntimeError> {
         Ok(!self.session.list_staged(self.limit(), client).await?.is_empty())
     }
 
@@ -274,6 +285,12 @@ impl Inspector {
             Ok(published)
         };
         self.session.retry_claims(self.limit_for(client).await, attempt).await
+    }
+
+    /// Also `true` for another address of the same destination. The stored name may be shortened or missing.
+    pub(crate) fn is_of_other_destination(&self, commit: &Published) -> bool {
+        let lineage = Lineage::after(commit.write.txn, &commit.payload).unwrap_or_default();
+        !self.place.starts_with(&lineage.destination)
     }
 
     /// A job that kept its state in the destination has also recorded where it moved without output.

@@ -43,7 +43,7 @@ pub use named_sink::NamedSink;
 pub(super) use outcome::reason;
 pub use outcome::{RunError, Summary};
 pub use pipeline::{NamedJob, Pipeline};
-pub use positions::{SplitPositions, StoredPosition};
+pub use positions::{PublishedPosition, SplitPositions, StoredPosition};
 pub use runner::{Runner, Split};
 #[cfg(feature = "testkit")]
 #[doc(hidden)]

@@ -11,7 +11,10 @@ use super::{runner::Split, splits::Splits};
 use crate::{
     boxed::boxed,
     commit::{Action, DynSinkBuilder, Inspection, Inspector, Ownership, Revision, RuntimeError, reposition},
-    connector::position::{Checkpoint, RecentRejections},
+    connector::{
+        Rows,
+        position::{Checkpoint, RecentRejections},
+    },
     job::{JobError, StopHandle, decode_position, encode_position, state::CommittedState},
 };
 
@@ -32,6 +35,19 @@ pub struct StoredPosition<P> {
     pub(super) has_resumed: bool,
     recent: RecentRejections,
     state: Vec<u8>,
+}
+
+/// Where a client's output ends, according to the commit records in the destination.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct PublishedPosition<P> {
+    /// The position of its last commit with output. `None` if it has none, its record is unreadable, or this is another
+    /// destination that is still empty.
+    pub position: Option<P>,
+    /// A process that has not released its claim. It may have crashed, or may commit again.
+    pub claimed_by: Option<String>,
+    /// Why the output may not end exactly at the position.
+    pub problem: Option<String>,
 }
 
 /// Reads and replaces the positions of a job's splits. It connects to the sink when needed, until it is dropped.
@@ -64,6 +80,26 @@ impl SplitPositions {
             recent: stored.as_ref().map(|stored| stored.recent).unwrap_or_default(),
             state: stored.map(|stored| stored.state.to_vec()).unwrap_or_default(),
         })
+    }
+
+    /// Reads a position from the destination alone, so the client may have used another coordinator or none. It fences
+    /// nothing. A client without records costs one listing of its claims.
+    ///
+    /// # Errors
+    /// The sink failed, or the position is not a `P`.
+    pub async fn published<P: DeserializeOwned>(&self, client: &ClientName) -> Result<PublishedPosition<P>, JobError> {
+        let PublishedPosition { position, claimed_by, problem } = self.0.published(client).await?;
+        let stored = Checkpoint::of_commit(position.as_deref())?;
+        let position = stored.map(|stored| decode_position(stored.position)).transpose()?;
+        Ok(PublishedPosition { position, claimed_by, problem })
+    }
+
+    /// Whether the job's state has any commit of this client, even that of a `reset`. It also works without a coordinator.
+    ///
+    /// # Errors
+    /// The coordinator or the sink failed.
+    pub async fn has_committed(&self, client: &ClientName) -> Result<bool, JobError> {
+        self.0.has_committed(client).await
     }
 
     /// Fences the client's owner in the coordinator and the sink, and finishes its transactions. Returns the final position.
@@ -144,10 +180,47 @@ impl JobStore {
         boxed(async move { Ok(Inspection::of(self.builder.authority.require_coordinator()?, client).await?) })
     }
 
+    async fn inspector(&self) -> Result<&Inspector, RuntimeError> {
+        self.inspector.get_or_try_init(|| Inspector::new(&self.builder)).await
+    }
+
+    fn has_committed<'a>(&'a self, client: &'a ClientName) -> BoxFuture<'a, Result<bool, JobError>> {
+        boxed(async move { Ok(self.inspector().await?.glance(client).await?.last.is_some()) })
+    }
+
+    fn published<'a>(&'a self, client: &'a ClientName) -> BoxFuture<'a, Result<PublishedPosition<Vec<u8>>, JobError>> {
+        boxed(async move {
+            let inspector = self.inspector().await?;
+            let (newest, claimed_by) = inspector.traces(client).await?;
+            let mut found = PublishedPosition { position: None, claimed_by, problem: None };
+            if newest.is_none() {
+                return Ok(found);
+            }
+            let last = match inspector.of_main_sink().published(client).await? {
+                Ok(last) => last,
+                Err(why) => return Ok(PublishedPosition { problem: Some(why), ..found }),
+            };
+            let is_finished = last.as_ref().is_some_and(|last| last.is_done && Some(last.write.txn) >= newest);
+            if let Some(last) = last {
+                // Records outlive a recreated table, and the tables or topics of one system share them.
+                let may_be_elsewhere = last.loss.is_some() || inspector.is_of_other_destination(&last);
+                if may_be_elsewhere && self.builder.rows().await == Some(Rows::None) {
+                    return Ok(found);
+                }
+                found.position = Some(last.position);
+                found.problem = last.loss;
+            }
+            if !is_finished || inspector.has_staged(client).await? {
+                found.problem = Some("it has an unfinished transaction".to_owned());
+            }
+            Ok(found)
+        })
+    }
+
     /// Skips the comparison for a client that has never had output.
     fn inspect<'a>(&'a self, client: &'a ClientName) -> BoxFuture<'a, Result<Inspection, JobError>> {
         boxed(async move {
-            let inspector = self.inspector.get_or_try_init(|| Inspector::new(&self.builder)).await?;
+            let inspector = self.inspector().await?;
             let mut found = self.read(client).await?;
             if found.lineage.previous.is_some() || !inspector.lacks_records(client).await? {
                 found = inspector.inspect(client).await?;

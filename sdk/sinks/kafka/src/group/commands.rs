@@ -17,11 +17,13 @@ use super::{
     plan::{PLAN_SUFFIX, Plan, Plans, client_name},
     records::Partitions,
     roster::{CommitTime, Roster, group_of},
+    traces::{GroupOutput, read_client},
+    worker,
 };
 use crate::{
     KafkaPosition, KafkaSource,
     source::{
-        Settings,
+        COMMITTED, Settings,
         cluster::Cluster,
         offsets::{Partition, parse_offsets},
     },
@@ -111,7 +113,7 @@ pub(super) async fn operate_group<S: Source<Position = KafkaPosition>>(
 /// Runs a command on a `KafkaSource`, and on the partitions of a group that has used its name.
 pub(crate) async fn operate_source<S: Source<Position = KafkaPosition>>(
     job: Runner<S>,
-    source: KafkaSource,
+    mut source: KafkaSource,
     wrap: Wrap<S>,
 ) -> Result<(), JobError> {
     let (api, name, command) = (job.coordinator(), job.name(), job.command().cloned().unwrap_or(Command::Status));
@@ -120,6 +122,7 @@ pub(crate) async fn operate_source<S: Source<Position = KafkaPosition>>(
     }
     let settings = source.settings.clone();
     if !job.has_coordinator() {
+        source.handover.shared = Arc::new(inherit_output(&job, &settings, &command).await?);
         let is_applied = job.operate(vec![(wrap(source), Split::new(name.clone(), StopHandle::default()))]).await?;
         if is_applied && matches!(command, Command::Seek(_)) {
             release_offsets(&settings).await;
@@ -137,6 +140,8 @@ pub(crate) async fn operate_source<S: Source<Position = KafkaPosition>>(
         let is_newer = |topic: &&Arc<str>| roster.plan_commit(topic) > own;
         let topics: Vec<_> = settings.topics.iter().filter(is_newer).cloned().collect();
         shared.plans = pin::stored(api, &roster, &topics).await?;
+    } else if own.is_none() {
+        shared = inherit_output(&job, &settings, &command).await?;
     }
     let mut parts = Parts::new(wrap, shared);
     if is_pending {
@@ -157,8 +162,38 @@ pub(crate) async fn operate_source<S: Source<Position = KafkaPosition>>(
     Ok(())
 }
 
+/// Gives a `KafkaSource` that has never committed the positions of a group that only the destination knows.
+async fn inherit_output<S>(job: &Runner<S>, settings: &Settings, command: &Command) -> Result<Shared, JobError> {
+    let group = group_of(job.name());
+    let mut shared = Shared { group: group.to_owned(), ..Shared::default() };
+    // The others do not depend on the present position.
+    let is_relative =
+        matches!(command, Command::Seek(SeekTarget::At(_) | SeekTarget::Destination) | Command::Accept | Command::Skip);
+    let positions = job.positions(worker::owner());
+    if !is_relative || positions.has_committed(job.name()).await? {
+        return Ok(shared);
+    }
+    // A job that has lost its state returns to its own output, which has followed the group's.
+    if read_client(&positions, job.name().as_str()).await?.is_some_and(|own| own.position.is_some()) {
+        return Ok(shared);
+    }
+    let output = GroupOutput::read(&positions, group, settings, usize::MAX).await?;
+    if !output.exists() {
+        return Ok(shared);
+    }
+    let is_explicit = matches!(command, Command::Seek(SeekTarget::At(text)) if text != COMMITTED);
+    if !is_explicit {
+        check_takeover(job, command, || newer_group(group))?;
+        reject_members(&as_group(settings, group)).await?;
+        output.check_final(group, settings.start).map_err(JobError::Command)?;
+    }
+    shared.is_pending = true;
+    shared.positions = output.into_positions().into();
+    Ok(shared)
+}
+
 /// Stops a `KafkaSource` whose position is older than that of a group with its name.
-pub(crate) async fn check_source(api: &CoordinatorApi, name: &ClientName, settings: &Settings) -> Result<(), Cause> {
+pub(super) async fn check_source(api: &CoordinatorApi, name: &ClientName, settings: &Settings) -> Result<(), Cause> {
     let roster = match Roster::load(api, group_of(name)).await {
         Ok(roster) => roster,
         // A token that may not list these clients has not run the group either.
@@ -179,7 +214,7 @@ pub(super) fn newer_source(client: &ClientName) -> String {
     )
 }
 
-fn newer_group(group: &str) -> String {
+pub(super) fn newer_group(group: &str) -> String {
     format!(
         "{group} has run as a KafkaGroup, and this KafkaSource's position does not include its output. To continue after \
          it, stop all its copies and use {TAKE_OVER}. To start over, use `reset`"

@@ -13,6 +13,7 @@ mod records;
 mod roster;
 mod slots;
 mod store;
+mod traces;
 mod turns;
 mod unit;
 mod worker;
@@ -26,11 +27,7 @@ use ratified_runtime::{
 };
 use serde::de::DeserializeOwned;
 
-pub(crate) use self::{
-    commands::{check_source, operate_source},
-    handover::Handover,
-    member::GroupOffsets,
-};
+pub(crate) use self::{commands::operate_source, handover::Handover, member::GroupOffsets, traces::GroupCheck};
 use self::{identity::Identity, roster::Roster, slots::Slots, unit::Instance};
 use crate::{
     Brokers, JsonMessage, KafkaError, KafkaJson, KafkaMessage, KafkaPosition, KafkaSource, StartAt,
@@ -101,6 +98,11 @@ pub(crate) type Wrap<S> = Arc<dyn Fn(KafkaSource) -> S + Send + Sync>;
 /// A `KafkaSource` job named `billing`, or `billing.N` for a split, has other clients than a group job named `billing`. Each
 /// stops at startup if the other has committed more recently, until `seek --to committed` carries the position over. A
 /// `KafkaSource` makes this check only in a job built with `Job::named`.
+///
+/// If the two share no coordinator, only a first start is checked, against the commit records in the destination. A source
+/// reads those of its topics' first 64 partitions, and its `seek --to committed` reads all. It must have the group's topics.
+/// It continues after the group's last output, so a later `seek` of the group has no effect. A partition without a commit
+/// begins at its oldest record, and needs an explicit offset if the source has another start.
 ///
 /// # Commands
 ///

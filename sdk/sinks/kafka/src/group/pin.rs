@@ -14,6 +14,7 @@ use super::{
     plan::{PLAN_SUFFIX, Plan, Plans, client_name},
     roster::Roster,
     store::{self, PositionStore},
+    traces::reject_source,
 };
 use crate::{
     KafkaPosition, MAX_SPLIT_PARTITIONS,
@@ -139,6 +140,9 @@ async fn create(
     clients: &BTreeSet<ClientName>,
     absent: Absent,
 ) -> Result<(), JobError> {
+    if clients.is_empty() && roster.is_new(&settings.topics) {
+        reject_source(store, settings).await?;
+    }
     let (mut predecessors, mut plans) = (Vec::new(), Vec::new());
     for client in clients {
         predecessors.push(open_predecessor(api, settings, client).await?);

@@ -36,6 +36,12 @@ fn by_partition<'a>(positions: impl Iterator<Item = &'a KafkaPosition>) -> BTree
     all
 }
 
+/// The newest position of each partition that these positions account for.
+pub(super) fn newest_positions(positions: &[KafkaPosition]) -> BTreeMap<Partition, KafkaPosition> {
+    let all = by_partition(positions.iter()).into_iter();
+    all.filter_map(|(partition, mut records)| Some((partition, records.pop()?.position))).collect()
+}
+
 /// The last offset that the destination has. `Ok(None)` if `committed` stays, and `Ok(Some(None))` if it has none.
 ///
 /// `doubtful` are the offsets that diverged clients have committed.

@@ -83,6 +83,13 @@ impl Roster {
         })
     }
 
+    /// Whether the name has never committed here, as either kind.
+    pub(super) fn is_new(&self, topics: &[Arc<str>]) -> bool {
+        self.newest_plan().is_none()
+            && self.sources(topics).next().is_none()
+            && self.partitions(topics).next().is_none()
+    }
+
     pub(crate) fn has_positions(&self, topics: &[Arc<str>]) -> bool {
         self.partitions(topics).any(|(_, _, last)| last.has_position())
     }

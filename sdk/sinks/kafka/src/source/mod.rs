@@ -35,7 +35,7 @@ use std::{
 
 use async_trait::async_trait;
 use ratified_runtime::{
-    Cause, ClientName, CoordinatorApi,
+    Cause,
     author::Notices,
     job::{
         DeadLetter, JobError, JobSource, LagProbe, PartitionRun, Read, Relocate, Relocation, Replay, Runner, Source,
@@ -44,7 +44,6 @@ use ratified_runtime::{
 };
 use serde::de::DeserializeOwned;
 
-pub(crate) use self::joined::join;
 use self::{
     cluster::Cluster,
     lag::{LastTimestamp, SharedOffsets},
@@ -56,6 +55,7 @@ use self::{
     tombstones::Retentions,
     topic::TopicReader,
 };
+pub(crate) use self::{joined::join, relocate::COMMITTED};
 pub use self::{
     json::{JsonMessage, KafkaJson},
     message::KafkaMessage,
@@ -65,7 +65,7 @@ pub use self::{
 };
 use crate::{
     connection::{Brokers, KafkaError},
-    group::{GroupOffsets, Handover, check_source, operate_source},
+    group::{GroupCheck, GroupOffsets, Handover, operate_source},
     sink::is_topic,
 };
 
@@ -104,8 +104,11 @@ const SMALL_BUFFERS: [(&str, &str); 3] =
 ///
 /// # Several workers
 ///
-/// Use a [`KafkaGroup`](crate::KafkaGroup). To assign partitions yourself, divide the topic into a fixed number of
-/// [splits](Self::split), and run each as a job with its own client name.
+/// For replicas without a coordinator, give the job `state_in_destination()` and `standby(true)`. One replica then reads all
+/// partitions, and the others wait.
+///
+/// To share the work, use a [`KafkaGroup`](crate::KafkaGroup). To assign partitions yourself, divide the topic into a fixed
+/// number of [splits](Self::split), and run each as a job with its own client name.
 ///
 /// ```no_run
 /// # use ratified_kafka::{Brokers, KafkaError, KafkaSource};
@@ -166,8 +169,8 @@ pub struct KafkaSource {
     turn: usize,
     was_idle: bool,
     last_timestamp: LastTimestamp,
-    /// The job whose name is checked for a `KafkaGroup` at the first seek, and its coordinator.
-    unchecked_job: Option<(Option<CoordinatorApi>, ClientName)>,
+    /// The job whose name is checked for a `KafkaGroup` at the first seek.
+    unchecked_job: Option<GroupCheck>,
     pub(crate) handover: Handover,
     originals: Originals,
     /// That of the position which a group's source has resumed from.
@@ -414,10 +417,10 @@ impl KafkaSource {
     }
 
     /// Prepares the source for a job of the builder.
-    fn for_job<S>(mut self, job: &Runner<S>) -> Self {
+    fn for_job<S: 'static>(mut self, job: &Runner<S>) -> Self {
         self.settings.repeats_order = false;
         self.settings.notices = job.notices();
-        self.unchecked_job = Some((job.has_coordinator().then(|| job.coordinator().clone()), job.name().clone()));
+        self.unchecked_job = Some(GroupCheck::new(job));
         self
     }
 
@@ -433,11 +436,10 @@ impl Source for KafkaSource {
 
     async fn seek(&mut self, position: Option<&KafkaPosition>) -> Result<(), Cause> {
         let mut may_follow_group = false;
-        if let Some((api, name)) = &self.unchecked_job {
-            if let Some(api) = api {
-                check_source(api, name, &self.settings).await?;
-            }
-            may_follow_group = name.as_str() == &*self.settings.group && self.settings.start != Start::GroupOffsets;
+        if let Some(unchecked) = &self.unchecked_job {
+            unchecked.check(&self.settings, position).await?;
+            may_follow_group =
+                unchecked.job.as_str() == &*self.settings.group && self.settings.start != Start::GroupOffsets;
         }
         if position.is_some_and(|stored| !stored.is_alone()) && self.settings.split != Split::SHARED {
             return Err(Cause::new(

@@ -17,7 +17,7 @@ use super::{
 };
 
 /// The target that keeps the newest position committed under the job's name.
-const COMMITTED: &str = "committed";
+pub(crate) const COMMITTED: &str = "committed";
 
 enum Target {
     /// In every partition.

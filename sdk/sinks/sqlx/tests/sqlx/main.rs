@@ -25,5 +25,6 @@ mod bank;
 mod contract;
 mod errors;
 mod kafka;
+mod replacing;
 mod sharing;
 mod switch;

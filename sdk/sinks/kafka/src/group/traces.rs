@@ -1,0 +1,242 @@
+//! Finds a job's earlier output in the destination's commit records, if the job's own state knows nothing of it.
+//!
+//! A `KafkaSource` and a `KafkaGroup` of one name have different clients. If they share no coordinator, the group's offsets
+//! are the only other link between them, and those expire.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use ratified_runtime::{
+    Cause, ClientName, CoordinatorApi,
+    job::{JobError, PublishedPosition, Runner, SplitPositions},
+};
+
+use super::{
+    commands::{check_source, newer_group},
+    handover::TAKE_OVER,
+    invalid,
+    plan::client_name,
+    records::newest_positions,
+    roster::group_of,
+    worker,
+};
+use crate::{
+    KafkaPosition,
+    source::{
+        Settings,
+        cluster::Cluster,
+        offsets::{Partition, seek_command},
+        position::Look,
+        start::Start,
+    },
+};
+
+/// A first start reads the records of this many partitions. The lowest ones lead the others, so they have the commits.
+const FIRST_START_CLIENTS: usize = 64;
+
+/// Checks that a `KafkaSource` does not ignore the output of a group with its job's name.
+#[derive(Clone)]
+pub(crate) struct GroupCheck {
+    pub(crate) job: ClientName,
+    coordinator: Option<CoordinatorApi>,
+    /// A function, so that a waiting standby keeps no connection for this.
+    positions: Arc<dyn Fn() -> SplitPositions + Send + Sync>,
+}
+
+impl GroupCheck {
+    pub(crate) fn new<S: 'static>(job: &Runner<S>) -> Self {
+        let runner = job.clone();
+        Self {
+            job: job.name().clone(),
+            coordinator: job.has_coordinator().then(|| job.coordinator().clone()),
+            positions: Arc::new(move || runner.positions(worker::owner())),
+        }
+    }
+
+    pub(crate) async fn check(&self, settings: &Settings, position: Option<&KafkaPosition>) -> Result<(), Cause> {
+        if let Some(api) = &self.coordinator {
+            check_source(api, &self.job, settings).await?;
+        }
+        if position.is_some() {
+            return Ok(());
+        }
+        match self.ignores_output(settings).await {
+            Ok(false) => Ok(()),
+            Ok(true) => Err(Cause::new(newer_group(group_of(&self.job)))),
+            Err(JobError::Source(cause)) => Err(cause),
+            Err(error) if error.is_temporary() => Err(Cause::temporary(error)),
+            Err(error) => Err(Cause::new(error)),
+        }
+    }
+
+    async fn ignores_output(&self, settings: &Settings) -> Result<bool, JobError> {
+        let positions = (self.positions)();
+        let output = GroupOutput::read(&positions, group_of(&self.job), settings, FIRST_START_CLIENTS).await?;
+        if !output.exists() || (settings.start == Start::GroupOffsets && output.precedes_start()) {
+            return Ok(false);
+        }
+        // A commit without a position is the operator's decision to start over.
+        Ok(!positions.has_committed(&self.job).await?)
+    }
+}
+
+/// The commits of a group in the destination, for the partitions that a source reads.
+#[derive(Default)]
+pub(super) struct GroupOutput {
+    /// With the offsets at which the source would start by itself.
+    topics: BTreeMap<Arc<str>, Look>,
+    ends: BTreeMap<Partition, KafkaPosition>,
+    /// Why the output may not end there.
+    problem: Option<String>,
+    /// A copy that has not stopped gracefully.
+    claimed_by: Option<String>,
+}
+
+impl GroupOutput {
+    pub(super) async fn read(
+        positions: &SplitPositions,
+        group: &str,
+        settings: &Settings,
+        max_clients: usize,
+    ) -> Result<Self, JobError> {
+        let mut output = Self::default();
+        let mut partitions = Vec::new();
+        for topic in &settings.topics {
+            let (cluster, mut look) = Cluster::open(settings, topic).await.map_err(JobError::Source)?;
+            look.first = settings.start.offsets(&cluster, &look).await.map_err(JobError::Source)?;
+            look.pin_all();
+            // A partition of another split may have led those of this one.
+            partitions.extend((0..look.count.unwrap_or(0)).map(|number| (number, topic)));
+            output.topics.insert(topic.clone(), look);
+        }
+        partitions.sort_unstable();
+        let mut published = Vec::new();
+        for (number, topic) in partitions.into_iter().take(max_clients) {
+            let client = client_name(group, topic, number);
+            let Some(found) = read_client(positions, &client).await? else {
+                if !published.is_empty() {
+                    output.problem = Some(format!("the commits of {client} are unreadable"));
+                }
+                break;
+            };
+            published.extend(found.position);
+            output.problem = output.problem.or(found.problem.map(|why| format!("{client}: {why}")));
+            output.claimed_by = output.claimed_by.or(found.claimed_by);
+        }
+        output.ends = newest_positions(&published);
+        output.ends.retain(|(topic, number), end| {
+            let look = output.topics.get(topic);
+            settings.split.contains(*number) && look.is_some_and(|look| end.origin.is_same_log(&look.origin))
+        });
+        Ok(output)
+    }
+
+    pub(super) fn exists(&self) -> bool {
+        !self.ends.is_empty() || self.problem.is_some()
+    }
+
+    /// Each partition with the source's own start, and the end of its output.
+    fn offsets(&self) -> impl Iterator<Item = (&str, i32, i64, Option<i64>)> {
+        self.topics.iter().flat_map(move |(topic, look)| {
+            look.first.iter().map(move |(number, first)| {
+                let end = self.ends.get(&(topic.clone(), *number)).and_then(|end| end.offset(*number));
+                (&**topic, *number, *first, end)
+            })
+        })
+    }
+
+    fn precedes_start(&self) -> bool {
+        self.problem.is_none() && self.offsets().all(|(_, _, first, end)| end <= Some(first))
+    }
+
+    /// Fails unless a source that continues at [`ends`](Self::ends) is exact.
+    pub(super) fn check_final(&self, group: &str, start: Start) -> Result<(), String> {
+        let seek =
+            seek_command(self.offsets().map(|(topic, number, first, end)| (topic, number, end.unwrap_or(first))));
+        let finish = format!("Run the KafkaGroup job {group} again, stop it gracefully, and repeat {TAKE_OVER}");
+        if let Some(problem) = &self.problem {
+            return Err(format!("cannot tell where the group's output ends ({problem}). {finish}"));
+        }
+        // Only the group's coordinator knows where it started in a partition without output.
+        let is_unknown = |first: i64, end: Option<i64>| end.is_none() && first > 0 && start != Start::Earliest;
+        let unknown = self.offsets().filter(|(_, _, first, end)| is_unknown(*first, *end));
+        let unknown: Vec<_> = unknown.map(|(topic, number, ..)| format!("{topic}:{number}")).collect();
+        if !unknown.is_empty() {
+            return Err(format!(
+                "the destination has no offset of the group {group} for {}. Stop all its copies, put the first offset to \
+                 read there into {seek}, and use that command",
+                unknown.join(", ")
+            ));
+        }
+        // Without that coordinator, nothing fences a frozen copy.
+        match &self.claimed_by {
+            Some(owner) => Err(format!(
+                "the copy {owner:?} has not stopped gracefully, and may commit again. If all copies have ended, use {seek}. \
+                 Otherwise stop them first"
+            )),
+            None => Ok(()),
+        }
+    }
+
+    /// The positions that a source continues. A partition without output begins at the source's own start.
+    pub(super) fn into_positions(mut self) -> Vec<KafkaPosition> {
+        for (topic, look) in &self.topics {
+            let start = look.start();
+            for number in look.first.keys() {
+                self.ends.entry((topic.clone(), *number)).or_insert_with(|| start.only(*number));
+            }
+        }
+        self.ends.into_values().collect()
+    }
+}
+
+/// Stops the first start of a group if the destination has output of a `KafkaSource` with its name.
+pub(super) async fn reject_source(positions: &SplitPositions, settings: &Settings) -> Result<(), JobError> {
+    let group = &settings.group;
+    let Some(PublishedPosition { position: Some(end), problem, claimed_by, .. }) =
+        read_client(positions, group).await?
+    else {
+        return Ok(());
+    };
+    let mut offsets = Vec::new();
+    let mut is_continued = settings.start == Start::GroupOffsets;
+    for topic in &settings.topics {
+        let Some(end) = end.topic(topic) else { continue };
+        let (cluster, look) = Cluster::open(settings, topic).await.map_err(JobError::Source)?;
+        if end.origin.is_same_log(&look.origin) {
+            let first = settings.start.offsets(&cluster, &look).await.map_err(JobError::Source)?;
+            is_continued &= end.offsets().all(|(number, next)| first.get(&number).copied().unwrap_or(0) >= next);
+            offsets.extend(end.offsets().map(|(number, next)| (&**topic, number, next)));
+        }
+    }
+    if offsets.is_empty() || is_continued {
+        return Ok(());
+    }
+    // A group that has output of its own has lost its store, and has already passed these offsets.
+    if GroupOutput::read(positions, group, settings, FIRST_START_CLIENTS).await?.exists() {
+        return Ok(());
+    }
+    let remedy = if problem.is_some() || claimed_by.is_some() {
+        "stop that job gracefully, and start this one again to get its final offsets".to_owned()
+    } else {
+        format!("use {}", seek_command(offsets))
+    };
+    Err(invalid(format!(
+        "{group} has run without a consumer group, and this coordinator has no record of its output. To continue after it, \
+         {remedy}. To read everything, use `seek --to start`"
+    )))
+}
+
+/// `None` if this job cannot have used the client: its name is too long, or its records are forbidden or of another source.
+pub(super) async fn read_client(
+    positions: &SplitPositions,
+    client: &str,
+) -> Result<Option<PublishedPosition<KafkaPosition>>, JobError> {
+    let Ok(client) = client.parse() else { return Ok(None) };
+    match positions.published(&client).await {
+        Err(error) if !error.is_temporary() => {
+            tracing::warn!(%error, "cannot check whether the destination has output of {client}");
+            Ok(None)
+        }
+        found => found.map(Some),
+    }
+}
