@@ -244,6 +244,10 @@ impl Brokers {
         self.timeout
     }
 
+    pub(crate) fn may_read_followers(&self) -> bool {
+        self.properties.get("client.rack").is_some_and(|rack| !rack.is_empty())
+    }
+
     /// Adds the properties that the user has not set.
     pub(crate) fn with_defaults(&self, defaults: &[(&str, &str)]) -> Self {
         let mut brokers = Self { sink_clients: Arc::default(), ..self.clone() };

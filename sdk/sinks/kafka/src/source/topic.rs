@@ -333,6 +333,12 @@ impl TopicReader {
                     KafkaPosition::begin(Some(self.progress.position()), &look).map_err(Cause::new)?,
                     None,
                 )?;
+                if self.settings.brokers.may_read_followers() {
+                    // A reassigned replica starts empty. The next seek checks the leader for a truncation.
+                    return Err(Cause::temporary(format!(
+                        "a replica of Kafka topic {topic} lacks an offset that its leader has: {why}"
+                    )));
+                }
                 Err(loss(&format!("Kafka topic {topic} was truncated while the job read it: {why}"), None))
             }
             Meaning::Missing => {

@@ -3,6 +3,10 @@
 use ratified::job::{Job, Read, Source as _};
 use ratified_kafka::{Brokers, KafkaSink, KafkaSource, MAX_TIMEOUT};
 use ratified_servers::Kafka;
+use rdkafka::{
+    mocking::MockCluster,
+    types::{RDKafkaApiKey, RDKafkaRespErr},
+};
 
 use crate::{
     commands::Running,
@@ -34,6 +38,30 @@ async fn a_load_from_a_follower_ends_only_at_the_leaders_end() {
         }
         assert_eq!(offsets, [offset]);
         position = Some(source.position());
+    }
+}
+
+/// A real replica is empty only for a moment of a reassignment, so the error is injected.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_offset_out_of_range_proves_a_truncation_only_without_followers() {
+    for (rack, is_temporary) in [("zone1", true), ("", false)] {
+        let cluster = MockCluster::new(1).unwrap();
+        cluster.create_topic("live", 1, 1).unwrap();
+        cluster.request_errors(RDKafkaApiKey::Fetch, &[RDKafkaRespErr::RD_KAFKA_RESP_ERR_OFFSET_OUT_OF_RANGE]);
+        let brokers = Brokers::new(&cluster.bootstrap_servers()).unwrap().set("client.rack", rack).unwrap();
+        let mut source = KafkaSource::new(brokers, "live", "job").unwrap();
+        source.seek(None).await.unwrap();
+        let reads = async {
+            loop {
+                match source.read(10).await {
+                    Ok(_) => tokio::time::sleep(std::time::Duration::from_millis(10)).await,
+                    Err(error) => return error,
+                }
+            }
+        };
+        let error = tokio::time::timeout(std::time::Duration::from_secs(60), reads).await.unwrap();
+        assert_eq!(error.is_temporary(), is_temporary, "{error}");
+        assert_eq!(error.to_string().contains("truncated"), !is_temporary, "{error}");
     }
 }
 
