@@ -4,8 +4,9 @@ use ratified::job::{Job, Read, Source as _};
 use ratified_kafka::{Brokers, KafkaSink, KafkaSource, MAX_TIMEOUT};
 use ratified_servers::Kafka;
 use rdkafka::{
+    ClientConfig,
     mocking::MockCluster,
-    types::{RDKafkaApiKey, RDKafkaRespErr},
+    producer::{BaseProducer, BaseRecord, Producer as _},
 };
 
 use crate::{
@@ -41,13 +42,19 @@ async fn a_load_from_a_follower_ends_only_at_the_leaders_end() {
     }
 }
 
-/// A real replica is empty only for a moment of a reassignment, so the error is injected.
+/// A real replica lacks the offset only for a moment of a reassignment, so this uses librdkafka's mock.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_offset_out_of_range_proves_a_truncation_only_without_followers() {
+async fn an_offset_out_of_range_proves_a_truncation_only_without_a_rack() {
     for (rack, is_temporary) in [("zone1", true), ("", false)] {
-        let cluster = MockCluster::new(1).unwrap();
-        cluster.create_topic("live", 1, 1).unwrap();
-        cluster.request_errors(RDKafkaApiKey::Fetch, &[RDKafkaRespErr::RD_KAFKA_RESP_ERR_OFFSET_OUT_OF_RANGE]);
+        let cluster = MockCluster::new(2).unwrap();
+        cluster.create_topic("live", 1, 2).unwrap();
+        cluster.partition_leader("live", 0, Some(1)).unwrap();
+        let producer: BaseProducer =
+            ClientConfig::new().set("bootstrap.servers", cluster.bootstrap_servers()).create().unwrap();
+        producer.send(BaseRecord::to("live").key("key").payload("value")).unwrap();
+        producer.flush(std::time::Duration::from_secs(60)).unwrap();
+        cluster.partition_follower("live", 0, 2).unwrap();
+        cluster.follower_watermarks("live", 0, Some(1), None).unwrap();
         let brokers = Brokers::new(&cluster.bootstrap_servers()).unwrap().set("client.rack", rack).unwrap();
         let mut source = KafkaSource::new(brokers, "live", "job").unwrap();
         source.seek(None).await.unwrap();
