@@ -55,7 +55,7 @@ impl Clock for SimClock {
     }
 }
 
-fn frontend() -> Frontend {
+pub(crate) fn frontend() -> Frontend {
     let mut config = Config::local("not-used");
     config.server_names = vec!["coordinator".parse().expect("a DNS name")];
     Frontend::new(&config).expect("no rights are kept")
@@ -72,6 +72,11 @@ pub async fn run(world: World) {
     let listener = turmoil::net::TcpListener::bind("0.0.0.0:7117").await.expect("a free port");
     tokio::spawn(serve(listener, frontend.router()));
     world.linger(200).await;
+    run_behind(frontend, world).await;
+}
+
+/// Loads the store, and handles the requests that reach the frontend's router.
+pub(crate) async fn run_behind(frontend: Frontend, world: World) {
     let clock = Arc::new(SimClock { world: world.clone(), started_ms: world.now_ms(), offset_ms: AtomicU64::new(0) });
     let mut disk = Disk(world.clone());
     let nonce = LoadNonce::new(Uuid::from_u128(world.now_ms().into()));

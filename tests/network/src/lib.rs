@@ -9,6 +9,8 @@
 //! Most seeds run the self-checkpointing job under `Job::named`, with unreadable and rejected records: see [`letters`].
 //!
 //! `cargo run -p ratified-network -- --seeds 300`; one seed again with its trace: `--trace 17`.
+//!
+//! [`job`] is a second simulation, of whole jobs and their commands.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,
@@ -24,6 +26,7 @@ pub mod coordinator;
 pub mod disk;
 pub mod engine_job;
 pub mod entropy;
+pub mod job;
 pub mod ledger;
 pub mod letters;
 pub mod mistake;

@@ -1,0 +1,126 @@
+//! Runs seeds of the job simulation, each in a process of its own.
+
+use std::{
+    collections::BTreeMap,
+    process::{Command, ExitCode},
+    sync::{
+        atomic::{AtomicUsize, Ordering},
+        mpsc,
+    },
+    thread,
+    time::Instant,
+};
+
+use clap::Parser;
+use ratified_network::job::{self, Outcome, choices};
+
+/// One seed in this many runs twice, to check that it replays exactly.
+const REPLAY_PERIOD: u64 = 25;
+const PROGRESS_PERIOD: usize = 5000;
+/// A seed that never waits also stops the simulated clock, so this limit is in seconds of CPU time.
+const CPU_LIMIT_SECONDS: u32 = 60;
+
+/// Runs whole jobs through random faults and commands, and compares their output with a model.
+#[derive(Parser)]
+struct Args {
+    /// The number of seeds. Together they must cover every valid pair of choices
+    #[arg(long, default_value_t = 1000)]
+    seeds: u64,
+    /// The first seed
+    #[arg(long, default_value_t = 0)]
+    base: u64,
+    /// Run only these seeds
+    #[arg(long, value_delimiter = ',')]
+    only: Vec<u64>,
+    /// Stop after this many seeds have failed
+    #[arg(long, default_value_t = 10)]
+    max_failures: usize,
+    /// Replay this seed, and print each event, write and warning
+    #[arg(long)]
+    trace: Option<u64>,
+    /// Run this seed, and print its outcome as JSON
+    #[arg(long, hide = true)]
+    child: Option<u64>,
+}
+
+fn main() -> ExitCode {
+    let args = Args::parse();
+    let has_passed = if let Some(seed) = args.trace {
+        run_here(seed, true).violation.is_none()
+    } else if let Some(seed) = args.child {
+        println!("{}", serde_json::to_string(&run_here(seed, false)).expect("JSON"));
+        true
+    } else {
+        campaign(&args)
+    };
+    if has_passed { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+/// The main thread may already have drawn the keys of its hash maps.
+fn run_here(seed: u64, is_verbose: bool) -> Outcome {
+    let thread = thread::Builder::new().stack_size(16 << 20).spawn(move || job::run(seed, is_verbose));
+    thread.expect("a thread").join().expect("no panic")
+}
+
+fn run_in_child(seed: u64) -> Outcome {
+    let script = format!("ulimit -t {CPU_LIMIT_SECONDS} && exec \"$0\" --child {seed}");
+    let program = std::env::current_exe().expect("this program");
+    let output = Command::new("sh").args(["-c", &script]).arg(program).output().expect("a child process");
+    serde_json::from_slice(&output.stdout).unwrap_or_else(|_| {
+        let violation = format!("it ended with {}: {}", output.status, String::from_utf8_lossy(&output.stderr));
+        Outcome { violation: Some(violation), ..Outcome::default() }
+    })
+}
+
+fn check(seed: u64) -> Outcome {
+    let mut outcome = run_in_child(seed);
+    if outcome.violation.is_none() && seed.is_multiple_of(REPLAY_PERIOD) && run_in_child(seed) != outcome {
+        outcome.violation = Some("two runs differ".to_owned());
+    }
+    outcome
+}
+
+fn campaign(args: &Args) -> bool {
+    let seeds = if args.only.is_empty() { (args.base..args.base + args.seeds).collect() } else { args.only.clone() };
+    let next = AtomicUsize::new(0);
+    let take_seed = || seeds.get(next.fetch_add(1, Ordering::Relaxed)).copied();
+    thread::scope(|threads| {
+        let (sender, outcomes) = mpsc::channel();
+        for sender in vec![sender; thread::available_parallelism().map_or(1, usize::from)] {
+            threads.spawn(move || std::iter::from_fn(take_seed).all(|seed| sender.send((seed, check(seed))).is_ok()));
+        }
+        report(args, outcomes)
+    })
+}
+
+fn report(args: &Args, outcomes: mpsc::Receiver<(u64, Outcome)>) -> bool {
+    let started = Instant::now();
+    let mut pairs: BTreeMap<_, u64> = choices::valid_pairs().into_iter().map(|pair| (pair, 0)).collect();
+    let mut finished = 0_usize;
+    let mut failures = 0;
+    for (seed, outcome) in outcomes {
+        finished += 1;
+        for pair in choices::pairs(&outcome.covered) {
+            *pairs.get_mut(&pair).expect("a valid pair") += 1;
+        }
+        if let Some(violation) = outcome.violation {
+            failures += 1;
+            println!("seed {seed} failed: {violation}\n{}", outcome.events.join("\n"));
+            println!("Replay it with: cargo run -p ratified-network --bin job-simulation -- --trace {seed}\n");
+        }
+        if failures >= args.max_failures {
+            break;
+        }
+        if finished.is_multiple_of(PROGRESS_PERIOD) {
+            println!("{finished} seeds so far, {failures} failed");
+        }
+    }
+    println!("{finished} seeds in {:.0?}, {failures} failed", started.elapsed());
+    if failures > 0 || !args.only.is_empty() {
+        return failures == 0;
+    }
+    let fewest = pairs.values().copied().min().unwrap_or(0);
+    let rarest: Vec<_> = pairs.iter().filter(|(_, count)| **count == fewest).map(|(pair, _)| pair).collect();
+    println!("of {} valid pairs, the rarest occurred in {fewest} seeds: {rarest:?}", pairs.len());
+    fewest > 0
+}

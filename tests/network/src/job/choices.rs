@@ -1,0 +1,156 @@
+//! The choices of a seed, and the pairs of them that can occur together.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+use self::Choice::*;
+use crate::entropy::Dice;
+
+/// A property of a simulated job, or a kind of event.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[allow(missing_docs, reason = "ROWS and EVENTS group the values, and most need no explanation")]
+pub enum Choice {
+    Coordinator,
+    StateInDestination,
+
+    Staged,
+    /// A staged sink without `write_borrowed`.
+    Consuming,
+    Direct,
+    Savepoints,
+    WriteAhead,
+
+    Appends,
+    Overwrites,
+    Adds,
+
+    Replayable,
+    Paged,
+    Boundaries,
+    Channel,
+
+    RecordCopies,
+    NoRecordCopies,
+
+    InputEnds,
+    InputContinues,
+
+    NoSteps,
+    FlatMap,
+    Stateful,
+    /// A state that needs the state store.
+    LargeState,
+    Timer,
+    /// A step that fails temporarily.
+    Flaky,
+    StatefulThenFlaky,
+
+    NoRejections,
+    RareRejections,
+    LateSlowRejections,
+    /// The sink limits the size of a transaction.
+    CapacityLimit,
+    BrokenSink,
+
+    DeadLetters,
+    NoDeadLetters,
+
+    DefaultSizes,
+    TinySizes,
+
+    OneCopy,
+    RollingDeploy,
+    Standbys,
+
+    Deploy,
+    /// A deploy of a version that cannot read the stored state.
+    BadDeploy,
+    Kill,
+    Freeze,
+    LostResponse,
+    LateResponse,
+    Outage,
+    /// The database loses its last writes.
+    Failover,
+    Status,
+    Seek,
+    Skip,
+    Redrive,
+    Reset,
+}
+
+/// A seed has one value of each row.
+pub const ROWS: &[&[Choice]] = &[
+    &[Coordinator, StateInDestination],
+    &[Replayable, Paged, Boundaries, Channel],
+    &[RecordCopies, NoRecordCopies],
+    &[InputEnds, InputContinues],
+    &[Staged, Consuming, Direct, Savepoints, WriteAhead],
+    &[Appends, Overwrites, Adds],
+    &[NoSteps, FlatMap, Stateful, LargeState, Timer, Flaky, StatefulThenFlaky],
+    &[NoRejections, RareRejections, LateSlowRejections, CapacityLimit, BrokenSink],
+    &[DeadLetters, NoDeadLetters],
+    &[DefaultSizes, TinySizes],
+    &[OneCopy, RollingDeploy, Standbys],
+];
+
+/// A seed turns about half of these off, so that the frequent ones do not hide the others.
+pub const EVENTS: &[Choice] = &[
+    Deploy,
+    BadDeploy,
+    Kill,
+    Freeze,
+    LostResponse,
+    LateResponse,
+    Outage,
+    Failover,
+    Status,
+    Seek,
+    Skip,
+    Redrive,
+    Reset,
+];
+
+/// The pairs that do not exist, or that the SDK documents as unsupported.
+const CONFLICTS: &[(Choice, &[Choice])] = &[
+    // A paged source always copies its records, and one that follows its API has no end.
+    (Paged, &[NoRecordCopies, InputEnds]),
+    // These need to read an input again, or to end a checkpoint at any input.
+    (Consuming, &[Channel]),
+    (CapacityLimit, &[Paged, Boundaries, Channel]),
+    (BadDeploy, &[OneCopy, NoSteps, FlatMap, Flaky]),
+    (Redrive, &[NoDeadLetters]),
+];
+
+fn are_in_conflict(one: Choice, other: Choice) -> bool {
+    let lists = |first, second| CONFLICTS.iter().any(|(choice, others)| *choice == first && others.contains(&second));
+    lists(one, other) || lists(other, one)
+}
+
+pub(super) fn draw(dice: &mut Dice) -> BTreeSet<Choice> {
+    let mut chosen = BTreeSet::new();
+    let fits = |chosen: &BTreeSet<Choice>, next: Choice| !chosen.iter().any(|choice| are_in_conflict(*choice, next));
+    for row in ROWS {
+        let valid: Vec<_> = row.iter().copied().filter(|value| fits(&chosen, *value)).collect();
+        chosen.insert(dice.pick(&valid));
+    }
+    for event in EVENTS {
+        if dice.one_in(2) && fits(&chosen, *event) {
+            chosen.insert(*event);
+        }
+    }
+    chosen
+}
+
+/// Every pair of these values, the lesser first.
+pub fn pairs(values: &BTreeSet<Choice>) -> impl Iterator<Item = (Choice, Choice)> {
+    values.iter().flat_map(|first| values.range(first..).skip(1).map(|second| (*first, *second)))
+}
+
+/// The pairs that a campaign must cover.
+pub fn valid_pairs() -> Vec<(Choice, Choice)> {
+    let all = ROWS.iter().copied().flatten().chain(EVENTS).copied().collect();
+    let share_row = |one, other| ROWS.iter().any(|row| row.contains(&one) && row.contains(&other));
+    pairs(&all).filter(|&(one, other)| !share_row(one, other) && !are_in_conflict(one, other)).collect()
+}

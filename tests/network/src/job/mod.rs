@@ -1,0 +1,68 @@
+//! A simulation of whole jobs: the real `Job::named` and its commands, on a source and a database in memory.
+//!
+//! 1. A seed chooses one value from each row of [`choices::ROWS`], and some kinds of event.
+//! 2. `schedule.rs` produces input and random events, while `fleet.rs` restarts the copies that exit.
+//! 3. `stops.rs` must predict each exit. `operator.rs` then runs the command that the error advises.
+//! 4. After the last event, the job must catch up in bounded time, and its output must equal that of `model.rs`.
+//!
+//! `cargo run -p ratified-network --bin job-simulation -- --seeds 500` runs seeds, and `--trace SEED` replays one.
+
+pub mod choices;
+mod database;
+mod direct_sink;
+mod executor;
+mod fleet;
+mod input;
+mod link;
+mod model;
+mod operator;
+mod program;
+mod schedule;
+mod simulation;
+mod sources;
+mod staged_sink;
+mod stops;
+mod table;
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+use self::{choices::Choice, simulation::Simulation};
+use crate::{clock::set_thread_time, entropy::seed_thread};
+
+/// The result of one seed.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Outcome {
+    /// The seed's choices, and the kinds of event that occurred.
+    pub covered: BTreeSet<Choice>,
+    /// The events, exits and commands, each with its time.
+    pub events: Vec<String>,
+    /// The hash of all events and requests.
+    pub hash: u64,
+    /// The first broken rule.
+    pub violation: Option<String>,
+}
+
+/// Runs one seed. It is repeatable only as the first thing that a process does, because Tokio seeds each runtime from a
+/// process-wide counter.
+pub fn run(seed: u64, is_verbose: bool) -> Outcome {
+    seed_thread(seed);
+    let (sim, frontend) = Simulation::new(seed, is_verbose);
+    set_thread_time(0);
+    executor::run(sim.world.clone(), async {
+        if let Some(frontend) = frontend {
+            tokio::spawn(crate::coordinator::run_behind(frontend, sim.world.clone()));
+        }
+        if let Err(violation) = schedule::run(&sim).await {
+            sim.world.violate(violation);
+        }
+        let state = sim.state();
+        Outcome {
+            covered: state.covered.clone(),
+            events: state.events.clone(),
+            hash: sim.world.trace().0,
+            violation: sim.world.violation(),
+        }
+    })
+}

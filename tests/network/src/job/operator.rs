@@ -1,0 +1,195 @@
+//! An operator who follows the runbook: stop the job, run the command, and repeat it if it is interrupted.
+
+use std::{future::pending, io::Write as _, time::Duration};
+
+use ratified_runtime::job::{Command, CommandOptions, CommandReport, RunError, SeekTarget};
+use tokio::time::timeout;
+
+use super::{
+    choices::Choice,
+    fleet::Fleet,
+    input::{Origin, Record, TRANSACTION_INPUTS, first_number, letter_subject},
+    link::Link,
+    program::{self, STATE_VERSION},
+    simulation::{Checked, Sim},
+};
+
+/// After this many attempts, a command runs without faults and must succeed.
+const DISTURBED_ATTEMPTS: u32 = 2;
+const COMMAND_LIMIT: Duration = Duration::from_secs(120);
+const RETURN: Command = Command::Seek(SeekTarget::Destination);
+
+/// `None` if the command was killed.
+async fn attempt(
+    sim: &Sim,
+    command: &Command,
+    options: CommandOptions,
+) -> Checked<Option<Result<CommandReport, RunError>>> {
+    let link = Link::new(sim, "command");
+    link.life().is_skipping = *command == Command::Skip;
+    let execution = program::build(&link, STATE_VERSION).execute(command.clone(), options);
+    let kill = async { if sim.strikes(Choice::Kill, 3) { sim.after_requests(120).await } else { pending().await } };
+    let result = tokio::select! {
+        biased;
+        () = kill => None,
+        result = timeout(COMMAND_LIMIT, execution) => Some(result.map_err(|_| format!("{command:?} hangs"))?),
+    };
+    link.life().is_dead = true;
+    let mut text = match &result {
+        None => format!("{} {command:?} is killed", link.name),
+        Some(Ok(report)) => format!("{} {command:?}: {}", link.name, report.to_string().trim_end()),
+        Some(Err(error)) => format!("{} {command:?} fails: {error}", link.name),
+    };
+    if let Command::Redrive(path) = command {
+        // The path differs between two runs of a seed.
+        text = text.replace(&*path.to_string_lossy(), "FILE");
+    }
+    sim.log(text);
+    Ok(result)
+}
+
+/// Returns the result of the first attempt that succeeds, or of one that nothing disturbs.
+async fn execute(
+    fleet: &mut Fleet,
+    command: &Command,
+    options: CommandOptions,
+) -> Checked<Result<CommandReport, RunError>> {
+    let sim = &fleet.sim.clone();
+    for _ in 0..DISTURBED_ATTEMPTS {
+        if let Some(Ok(report)) = attempt(sim, command, options.clone()).await?
+            && report.undelivered == 0
+        {
+            return Ok(Ok(report));
+        }
+    }
+    fleet.stop_all().await?;
+    let was_calm = sim.calm_down().await;
+    let result = attempt(sim, command, options).await?.expect("no kill");
+    sim.state().is_calm = was_calm;
+    Ok(result)
+}
+
+async fn apply(fleet: &mut Fleet, command: &Command) -> Checked {
+    let result = execute(fleet, command, CommandOptions::default()).await?;
+    result.map(drop).map_err(|error| format!("{command:?} fails: {error}"))
+}
+
+async fn stop_job(fleet: &mut Fleet) -> Checked {
+    if fleet.sim.strikes(Choice::Kill, 3) {
+        fleet.sim.log("all copies are killed");
+        fleet.copies.clear();
+    }
+    fleet.stop_all().await?;
+    fleet.sim.state().is_sink_broken = false;
+    Ok(())
+}
+
+/// Stops the job, and repairs a failover's loss, which another command would accept.
+async fn prepare(fleet: &mut Fleet) -> Checked {
+    stop_job(fleet).await?;
+    if fleet.sim.state().may_have_diverged {
+        apply(fleet, &RETURN).await?;
+        fleet.sim.state().may_have_diverged = false;
+    }
+    Ok(())
+}
+
+/// Runs a command that has no argument.
+pub(super) async fn run(fleet: &mut Fleet, command: Command) -> Checked {
+    if command == Command::Accept {
+        stop_job(fleet).await?;
+    } else {
+        prepare(fleet).await?;
+    }
+    match command {
+        RETURN => Ok(()),
+        Command::Reset | Command::Seek(SeekTarget::Start) => {
+            apply(fleet, &command).await?;
+            start_pass(&fleet.sim, None)
+        }
+        _ => apply(fleet, &command).await,
+    }
+}
+
+pub(super) async fn seek(fleet: &mut Fleet) -> Checked {
+    let sim = &fleet.sim.clone();
+    if sim.has(Choice::Channel) || sim.one_in(4) {
+        return run(fleet, Command::Seek(SeekTarget::Start)).await;
+    }
+    prepare(fleet).await?;
+    let end = sim.input.borrow().count;
+    let target = end.saturating_sub(sim.world.roll(sim.pick(&[1, 15, 50])));
+    let target = target - target % TRANSACTION_INPUTS;
+    let command = Command::Seek(SeekTarget::At(format!("cursor:{target}")));
+    let options = CommandOptions::default();
+    match execute(fleet, &command, options).await? {
+        Ok(report) if report.is_applied => {}
+        // The job is already there, but its last commits may be unpublished.
+        Ok(_) => apply(fleet, &Command::Accept).await?,
+        Err(error) => {
+            let may_repeat = target < end && sim.state().model.is_stateful();
+            if may_repeat && error.to_string().contains("use `seek --to start`") {
+                return Ok(());
+            }
+            return Err(format!("{command:?} fails: {error}"));
+        }
+    }
+    start_pass(sim, Some(target))
+}
+
+fn start_pass(sim: &Sim, target: Option<u64>) -> Checked {
+    let state = &mut *sim.state();
+    state.model.start_pass(&state.database, target)?;
+    state.acknowledged = 0;
+    // A restore undoes a move that no output has followed, and the operator would have to repeat it.
+    state.database.replicate_through_next_row();
+    if sim.one_in(2) {
+        // The reason for the move was that the bad records have been corrected.
+        state.model.defects.first_id = sim.input.borrow().count;
+    }
+    Ok(())
+}
+
+pub(super) async fn redrive(fleet: &mut Fleet) -> Checked {
+    let sim = &fleet.sim.clone();
+    // The command takes the job from an owner that has a standby.
+    if !sim.has(Choice::Standbys) || sim.state().may_have_diverged || sim.state().is_sink_broken {
+        prepare(fleet).await?;
+    }
+    let letters = sim.state().database.letters.clone();
+    let rows_before = sim.state().database.rows.len();
+    let mut file = tempfile::NamedTempFile::with_prefix(format!("letters-{:010}", std::process::id())).expect("a file");
+    for mut letter in letters.clone() {
+        let corrected = Record { origin: Origin::Redrive, ..Record::input(letter_subject(&letter.content).0) };
+        letter.content = serde_json::to_string(&corrected).expect("JSON");
+        writeln!(file, "{}", serde_json::to_string(&letter).expect("JSON")).expect("disk space");
+    }
+    let options = CommandOptions::default().overwrite(sim.has(Choice::Overwrites));
+    let result = execute(fleet, &Command::Redrive(file.path().to_owned()), options).await?;
+    let state = sim.state();
+    match result.map_err(|error| error.to_string()) {
+        Ok(_) if state.model.is_stateful() => Err("redrive has bypassed the state".to_owned()),
+        Ok(_) => state.model.check_redrive(&state.database, letters.len(), rows_before),
+        Err(error) if state.model.is_stateful() && error.contains("a stateful transform") => Ok(()),
+        Err(error) if sim.has(Choice::Channel) && error.contains("cannot read its dead letters back") => Ok(()),
+        Err(error) => Err(format!("redrive fails: {error}")),
+    }
+}
+
+/// `status` runs beside the job. It must not show a position that the source has already seen passed.
+pub(super) async fn status(fleet: &mut Fleet) -> Checked {
+    let sim = &fleet.sim.clone();
+    let acknowledged = sim.state().acknowledged;
+    let report = execute(fleet, &Command::Status, CommandOptions::default()).await?;
+    let report = report.map_err(|error| format!("status fails: {error}"))?;
+    if sim.state().lost_writes_at.is_some() {
+        return Ok(());
+    }
+    let job = &report.clients[0];
+    let position = job.position.as_deref().and_then(first_number).unwrap_or(0);
+    let has_problem = job.problem.as_ref().is_some_and(|problem| !problem.contains("keeps failing temporarily"));
+    if position < acknowledged || has_problem {
+        return Err(format!("status is wrong about a healthy job at {acknowledged}: {job}"));
+    }
+    Ok(())
+}

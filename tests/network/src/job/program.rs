@@ -1,0 +1,173 @@
+//! The user's program: a job that is built from a seed's choices, with public calls only.
+
+use std::{sync::Arc, time::Duration};
+
+use futures_util::future::BoxFuture;
+use ratified_runtime::{
+    ApiOptions, BoxError, Cause, CoordinatorApi, TwoPhaseSink,
+    job::{
+        Command, CommandOptions, CommandReport, CustomSource, DeadLetter, Job, JobBuilder, JobSource, Pipeline,
+        Readiness, RunError, State, StopHandle, Summary, Tick,
+    },
+    protocol::ShortText,
+};
+use serde::{Deserialize, Serialize};
+
+use super::{
+    choices::Choice,
+    direct_sink::direct,
+    input::{Defect, Origin, Record},
+    link::{Link, Server},
+    sources::{self, Log},
+    staged_sink::Staged,
+    table::state_store,
+};
+
+const STANDBY_TIMEOUT: Duration = Duration::from_secs(6);
+const TIMER_PERIOD: Duration = Duration::from_secs(2);
+const LARGE_STATE_BYTES: usize = 17_000;
+pub(super) const STATE_VERSION: u32 = 1;
+
+/// A `JobBuilder` without its types.
+pub(super) trait Program {
+    fn handles(&self) -> (StopHandle, Readiness);
+    fn run(self: Box<Self>) -> BoxFuture<'static, Result<Summary, RunError>>;
+    fn execute(
+        self: Box<Self>,
+        command: Command,
+        options: CommandOptions,
+    ) -> BoxFuture<'static, Result<CommandReport, RunError>>;
+}
+
+impl<J: JobSource, S: TwoPhaseSink> Program for JobBuilder<J, S> {
+    fn handles(&self) -> (StopHandle, Readiness) {
+        (self.stop_handle(), self.readiness())
+    }
+
+    fn run(self: Box<Self>) -> BoxFuture<'static, Result<Summary, RunError>> {
+        Box::pin(JobBuilder::run(*self))
+    }
+
+    fn execute(
+        self: Box<Self>,
+        command: Command,
+        options: CommandOptions,
+    ) -> BoxFuture<'static, Result<CommandReport, RunError>> {
+        Box::pin(JobBuilder::execute(*self, command, options))
+    }
+}
+
+pub(super) fn build(link: &Link, state_version: u32) -> Box<dyn Program> {
+    let state = State::version(state_version);
+    if link.sim.has(Choice::Paged) {
+        add_steps(link, sources::paged(link), state)
+    } else if link.sim.has(Choice::Channel) {
+        add_steps(link, sources::channel(link), state)
+    } else {
+        add_steps(link, CustomSource::new(Log::new(link)), state)
+    }
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct Totals {
+    sum: u64,
+    last_id: u64,
+    since_tick: u64,
+    padding: String,
+}
+
+fn add_steps<J: JobSource<Value = Record>>(link: &Link, source: J, state: State<Totals>) -> Box<dyn Program> {
+    let sim = &link.sim;
+    let job = Job::named("job").source(source);
+    if sim.has(Choice::NoSteps) {
+        return add_sinks(link, job);
+    }
+    let parser = link.clone();
+    let mut job = job.parse(move |record| validate(&parser, *record, Defect::Parse));
+    let padding = if sim.has(Choice::LargeState) { LARGE_STATE_BYTES } else { 0 };
+    let add = move |totals: &mut Totals, record: Record, emit: &mut Vec<Record>| {
+        totals.sum += record.id + 1;
+        totals.last_id = record.id;
+        totals.since_tick += 1;
+        totals.padding = "x".repeat(padding);
+        emit.push(Record { value: totals.sum, ..record });
+        Ok(())
+    };
+    if sim.has(Choice::FlatMap) {
+        job = job.flat_map(|record| (0..(record.id + 1) % 4).map(move |value| Record { value, ..record }));
+    } else if sim.has(Choice::Timer) {
+        job = job.stateful_with_timer(state, add, TIMER_PERIOD, on_timer);
+    } else if !sim.has(Choice::Flaky) {
+        job = job.stateful(state, add);
+    }
+    if sim.has(Choice::Flaky) || sim.has(Choice::StatefulThenFlaky) {
+        let caller = link.clone();
+        job = job.map_async(2, move |record| look_up(caller.clone(), record));
+    }
+    add_sinks(link, job)
+}
+
+fn validate(link: &Link, record: Record, defect: Defect) -> Result<Record, BoxError> {
+    if link.sim.defect(record) == Some(defect) {
+        link.note_bad_record(record);
+        return Err(Cause::invalid_record("bad record in a step").into());
+    }
+    Ok(record)
+}
+
+async fn look_up(link: Link, record: Record) -> Result<Record, BoxError> {
+    let sim = &link.sim;
+    // `skip` passes an input that keeps failing, so the runbook rules it out during an outage.
+    if !link.life().is_skipping {
+        link.request(Server::Lookup, async {}).await?;
+        if !sim.state().is_calm && sim.one_in(25) {
+            link.life().met_fault = true;
+            return Err(Cause::temporary("the lookup has failed").into());
+        }
+    }
+    validate(&link, record, Defect::Step)
+}
+
+fn on_timer(totals: &mut Totals, _: Tick, emit: &mut Vec<Record>) -> Result<(), BoxError> {
+    if totals.since_tick > 0 {
+        emit.push(Record { id: totals.last_id, origin: Origin::Timer, value: totals.since_tick });
+        totals.since_tick = 0;
+    }
+    Ok(())
+}
+
+fn add_sinks<J: JobSource, const IS_SOURCE: bool>(
+    link: &Link,
+    job: Pipeline<J, Record, IS_SOURCE>,
+) -> Box<dyn Program> {
+    if link.sim.has(Choice::Staged) || link.sim.has(Choice::Consuming) {
+        configure(link, job.sink(Staged::new(link)), Staged::new(link))
+    } else {
+        configure(link, job.sink(direct(link).trial(link.sim.has(Choice::WriteAhead))), direct(link))
+    }
+}
+
+fn configure<J: JobSource, S: TwoPhaseSink>(
+    link: &Link,
+    mut job: JobBuilder<J, S>,
+    letters: impl TwoPhaseSink<Record = DeadLetter>,
+) -> Box<dyn Program> {
+    let sim = &link.sim;
+    if sim.has(Choice::DeadLetters) {
+        job = job.dead_letters(letters);
+    }
+    if sim.has(Choice::Coordinator) {
+        let api = CoordinatorApi::with_transport("http://coordinator", ApiOptions::default(), Arc::new(link.clone()));
+        job = job.coordinator_api(api.expect("a URL")).state_store(state_store(link));
+    } else {
+        job = job.state_in_destination();
+    }
+    if sim.has(Choice::TinySizes) {
+        job = job.checkpoint_records(5).batch_records(2).replay_buffer_bytes(600);
+    }
+    let owner = ShortText::try_from(link.name.clone()).expect("a short name");
+    let commits_directly = !sim.has(Choice::WriteAhead);
+    job = job.sink_options(move |options| options.owner(owner).direct_commit(commits_directly));
+    job = job.standby(sim.has(Choice::Standbys)).standby_timeout(STANDBY_TIMEOUT);
+    Box::new(job.stop_on_signals(false).with_commands())
+}

@@ -1,0 +1,200 @@
+//! One seed's input and events, and the checks after the last of them.
+
+use ratified_runtime::job::Command;
+
+use super::{
+    choices::{Choice, EVENTS},
+    fleet::{Fleet, POLL_MS, Process},
+    input::TRANSACTION_INPUTS,
+    link::Server,
+    operator,
+    program::STATE_VERSION,
+    simulation::{Checked, Sim, sleep_ms},
+};
+
+/// The job must catch up within this time after the last event, or after the last command that a stop has advised.
+const CATCH_UP_MS: u64 = 120_000;
+const MAX_FINAL_COMMANDS: u32 = 40;
+
+pub(super) async fn run(sim: &Sim) -> Checked {
+    // These two strike single requests instead.
+    let is_scheduled =
+        |event: &Choice| sim.has(*event) && ![Choice::LostResponse, Choice::LateResponse].contains(event);
+    let mut events: Vec<_> = EVENTS.iter().copied().chain([Choice::BrokenSink]).filter(is_scheduled).collect();
+    if sim.has(Choice::RollingDeploy) || events.is_empty() {
+        events.push(Choice::Deploy);
+    }
+    let mut fleet = Fleet::new(sim);
+    fleet.start_missing_copies();
+    for _ in 0..3 + sim.world.roll(7) {
+        // Some events follow each other at once, and others meet a job that has resumed.
+        if !sim.one_in(3) {
+            run_until_output(&mut fleet).await?;
+        }
+        produce(sim, sim.pick(&[1, 3, 8, 30]));
+        sim.after_requests(40).await;
+        supervise(&mut fleet).await?;
+        inject(&mut fleet, sim.pick(&events)).await?;
+        fleet.start_missing_copies();
+    }
+    finish(&mut fleet).await
+}
+
+fn produce(sim: &Sim, count: u64) {
+    sim.input.send_modify(|input| input.count += count);
+}
+
+/// Resolves the stops and restarts the copies. Returns whether that needed a command.
+async fn supervise(fleet: &mut Fleet) -> Checked<bool> {
+    let advised = fleet.reap().await?;
+    let needs_command = advised.is_some();
+    if let Some(command) = advised {
+        operator::run(fleet, command).await?;
+    }
+    fleet.start_missing_copies();
+    Ok(needs_command)
+}
+
+/// Returns `false` if no row is written for ten seconds.
+async fn run_until_output(fleet: &mut Fleet) -> Checked<bool> {
+    let rows = fleet.sim.state().database.rows.len();
+    produce(&fleet.sim, TRANSACTION_INPUTS);
+    for _ in 0..10_000 / POLL_MS {
+        sleep_ms(POLL_MS).await;
+        supervise(fleet).await?;
+        if fleet.sim.state().database.rows.len() > rows {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+async fn inject(fleet: &mut Fleet, event: Choice) -> Checked {
+    let sim = &fleet.sim.clone();
+    sim.log(format!("{event:?}, after {} inputs", sim.input.borrow().count));
+    match event {
+        Choice::BadDeploy => return bad_deploy(fleet).await,
+        Choice::Deploy if sim.has(Choice::OneCopy) => fleet.stop_all().await?,
+        Choice::Deploy => {
+            fleet.start_copy();
+            sim.after_requests(60).await;
+            if sim.has(Choice::Standbys) || sim.one_in(2) {
+                sim.log(format!("{} is asked to stop", fleet.copies[0].link.name));
+                fleet.copies[0].stop.stop();
+            }
+        }
+        Choice::Kill => sim.log(format!("{} is killed", fleet.copies.remove(fleet.victim()).link.name)),
+        Choice::Freeze => freeze(fleet),
+        Choice::Outage => {
+            let server =
+                sim.pick(&[Server::Database, Server::Database, Server::Coordinator, Server::Source, Server::Lookup]);
+            let until = sim.world.now_ms() + sim.pick(&[50, 500, 2000, 9000]);
+            sim.log(format!("{server:?} is down until {until}"));
+            sim.state().down_until.insert(server, until);
+        }
+        Choice::Failover => fail_over(sim),
+        Choice::BrokenSink => sim.state().is_sink_broken = true,
+        Choice::Status => operator::status(fleet).await?,
+        Choice::Seek => operator::seek(fleet).await?,
+        Choice::Skip => operator::run(fleet, Command::Skip).await?,
+        Choice::Redrive => operator::redrive(fleet).await?,
+        Choice::Reset => operator::run(fleet, Command::Reset).await?,
+        other => panic!("{other:?} is not an event"),
+    }
+    sim.state().covered.insert(event);
+    Ok(())
+}
+
+fn freeze(fleet: &mut Fleet) {
+    let sim = &fleet.sim;
+    let link = &fleet.copies[fleet.victim()].link;
+    let until = sim.world.now_ms() + sim.pick(&[100, 400, 2000, 9000]);
+    sim.log(format!("{} is frozen until {until}", link.name));
+    link.life().frozen_until_ms = until;
+    link.life().met_fault = true;
+    if sim.has(Choice::RollingDeploy) {
+        fleet.start_copy();
+    }
+}
+
+fn fail_over(sim: &Sim) {
+    let max_writes = 1 + sim.world.roll(sim.pick(&[3, 10, 30]));
+    let lost = sim.state().database.fail_over(max_writes as usize);
+    sim.log(format!("the database loses {lost} writes"));
+    if lost > 0 {
+        let mut state = sim.state();
+        state.lost_writes_at = Some(sim.world.now_ms());
+        state.may_have_diverged = sim.has(Choice::Coordinator);
+    }
+}
+
+/// Beside a working owner, a copy that cannot read the state must exit before it is ready or has written anything.
+async fn bad_deploy(fleet: &mut Fleet) -> Checked {
+    let sim = &fleet.sim.clone();
+    sim.calm_down().await;
+    // The first output may be that of a copy which is about to lose the job.
+    let has_output = run_until_output(fleet).await? && run_until_output(fleet).await?;
+    let writer = sim.state().writer.clone();
+    let is_steady = fleet.copies.iter().all(|copy| copy.readiness.is_ready() && !copy.stop.is_stopped());
+    if has_output
+        && is_steady
+        && let Some(owner) = fleet.copies.iter().find(|copy| copy.link.name == writer)
+    {
+        sim.state().covered.insert(Choice::BadDeploy);
+        let copy = Process::start(sim, STATE_VERSION + 1);
+        let has_passed = || copy.readiness.is_ready() || sim.state().last_writes.contains_key(&copy.link.name);
+        let is_owner_failing = || owner.link.life().met_bad_record || owner.link.life().met_broken_sink;
+        while !copy.task.is_finished() && !has_passed() {
+            if sim.world.now_ms() > copy.link.started_ms + CATCH_UP_MS {
+                return Err(format!("{} hangs in its deploy check", copy.link.name));
+            }
+            produce(sim, 1);
+            sim.world.linger(300).await;
+        }
+        if has_passed() && !is_owner_failing() {
+            return Err(format!("{} cannot read the state, but has passed the deploy check", copy.link.name));
+        }
+    }
+    sim.state().is_calm = false;
+    Ok(())
+}
+
+async fn finish(fleet: &mut Fleet) -> Checked {
+    let sim = &fleet.sim.clone();
+    sim.log("the faults end");
+    sim.calm_down().await;
+    // The rows of these inputs show the final state.
+    let end = (sim.input.borrow().count + 5).next_multiple_of(TRANSACTION_INPUTS);
+    sim.input.send_modify(|input| {
+        input.count = end;
+        input.has_ended = sim.has(Choice::InputEnds);
+    });
+    let mut deadline = sim.world.now_ms() + CATCH_UP_MS;
+    let mut commands = 0;
+    while let Err(difference) = check_caught_up(fleet, end) {
+        if fleet.has_finished || sim.world.now_ms() > deadline || commands > MAX_FINAL_COMMANDS {
+            return Err(difference);
+        }
+        sleep_ms(4 * POLL_MS).await;
+        if supervise(fleet).await? {
+            commands += 1;
+            deadline = sim.world.now_ms() + CATCH_UP_MS;
+        }
+    }
+    // A copy that is still frozen must add nothing when it wakes.
+    fleet.stop_all().await?;
+    check_caught_up(fleet, end)
+}
+
+fn check_caught_up(fleet: &Fleet, end: u64) -> Checked {
+    let state = fleet.sim.state();
+    state.model.check_complete(&state.database, end)?;
+    if fleet.sim.has(Choice::InputEnds) && !fleet.has_finished {
+        return Err("the job does not exit at the end of its input".to_owned());
+    }
+    // A paged source does not pass acknowledgements to its API.
+    if state.acknowledged < end && !fleet.sim.has(Choice::Paged) {
+        return Err(format!("only {} of {end} inputs are acknowledged", state.acknowledged));
+    }
+    Ok(())
+}

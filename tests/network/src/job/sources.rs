@@ -1,0 +1,168 @@
+//! The input as a log, as a paged API and as a channel. Each position is the number of inputs before it.
+
+use std::{cmp::Ordering, time::Duration};
+
+use async_trait::async_trait;
+use ratified_runtime::{
+    Cause,
+    job::{
+        self, ChannelError, ChannelSender, ChannelSource, DeadLetter, Page, PagedSource, Read, Relocate, Relocation,
+        Replay, Source, SourceCapabilities, SourceProgress,
+    },
+};
+
+use super::{
+    choices::Choice,
+    input::{Record, TRANSACTION_INPUTS, first_number},
+    link::{Link, Server},
+    simulation::Input,
+};
+
+const PAGE_RECORDS: u64 = 5;
+const MAX_READ: u64 = 16;
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+async fn fetch(link: &Link) -> Result<Input, Cause> {
+    link.request(Server::Source, async { *link.sim.input.borrow() }).await
+}
+
+pub(super) struct Log {
+    link: Link,
+    next: u64,
+}
+
+impl Log {
+    pub(super) fn new(link: &Link) -> Self {
+        Self { link: link.clone(), next: 0 }
+    }
+
+    fn is_boundary(&self, position: u64) -> bool {
+        !self.link.sim.has(Choice::Boundaries) || position.is_multiple_of(TRANSACTION_INPUTS)
+    }
+}
+
+#[async_trait]
+impl Source for Log {
+    type Record = Record;
+    type Position = u64;
+
+    fn capabilities(&self) -> SourceCapabilities {
+        let has_boundaries = self.link.sim.has(Choice::Boundaries);
+        SourceCapabilities::default()
+            .can_rewind(!has_boundaries)
+            .has_boundaries(has_boundaries)
+            .poll_interval(POLL_INTERVAL)
+    }
+
+    async fn seek(&mut self, position: Option<&u64>) -> Result<(), Cause> {
+        self.next = position.copied().unwrap_or(0);
+        Ok(())
+    }
+
+    async fn read(&mut self, max_records: usize) -> Result<Read<Record>, Cause> {
+        let input = fetch(&self.link).await?;
+        if self.next >= input.count {
+            return Ok(if input.has_ended { Read::End } else { Read::Idle });
+        }
+        let first = self.next;
+        let end = input.count.min(first + MAX_READ.min(max_records as u64));
+        // A batch that contains a boundary must end at one.
+        self.next = (first + 1..=end).rfind(|position| self.is_boundary(*position)).unwrap_or(end);
+        Ok(Read::Records((first..self.next).map(Record::input).collect()))
+    }
+
+    fn position(&self) -> u64 {
+        self.next
+    }
+
+    fn at_boundary(&self) -> bool {
+        self.is_boundary(self.next)
+    }
+
+    fn progress(&self) -> SourceProgress {
+        SourceProgress::default().lag_records(self.link.sim.input.borrow().count.saturating_sub(self.next))
+    }
+
+    fn copy_record(&self, record: &Record) -> Option<Record> {
+        self.link.sim.has(Choice::RecordCopies).then_some(*record)
+    }
+
+    fn advance(&self, _: &u64, record: &Record) -> Option<u64> {
+        Some(record.id + 1)
+    }
+
+    async fn acknowledge(&mut self, position: &u64) -> Result<(), Cause> {
+        if !self.is_boundary(*position) {
+            self.link.sim.world.violate(format!("the commit at {position} splits a transaction of the source"));
+        }
+        self.link.sim.acknowledge(*position, self.link.started_ms);
+        Ok(())
+    }
+
+    async fn relocate(
+        &mut self,
+        request: &Relocate,
+        committed: Option<&u64>,
+    ) -> Result<Option<Relocation<u64>>, Cause> {
+        let target = match request {
+            Relocate::Start => return Ok(committed.map(|_| Relocation::back(None, "repeats all input"))),
+            Relocate::At(text) => first_number(text).expect("a position"),
+            _ => return Ok(None),
+        };
+        Ok(match target.cmp(committed.unwrap_or(&0)) {
+            Ordering::Less => Some(Relocation::back(target, "repeats input")),
+            Ordering::Equal => None,
+            Ordering::Greater => Some(Relocation::forward(target, "skips input")),
+        })
+    }
+
+    async fn can_replay(&mut self, _: Option<&u64>, _: &u64) -> Result<Replay, Cause> {
+        Ok(Replay::Complete)
+    }
+
+    async fn parse_letter(&mut self, letter: &DeadLetter) -> Result<Record, Cause> {
+        serde_json::from_str(&letter.content).map_err(Cause::invalid_record)
+    }
+}
+
+pub(super) fn paged(link: &Link) -> PagedSource<Record, u64> {
+    let link = link.clone();
+    let source = PagedSource::new(move |cursor: Option<u64>| {
+        let link = link.clone();
+        async move {
+            let first = cursor.unwrap_or(0);
+            let end = fetch(&link).await?.count.min(first + PAGE_RECORDS);
+            // Some APIs have no cursor after their last page, which then grows.
+            let has_cursor = end == first + PAGE_RECORDS || (end > first && first.is_multiple_of(2));
+            Ok(Page::new((first..end).map(Record::input).collect(), has_cursor.then_some(end)))
+        }
+    });
+    source.follow(true).poll_interval(POLL_INTERVAL)
+}
+
+/// Starts the producer too. It ends with the job.
+pub(super) fn channel(link: &Link) -> ChannelSource<Record, u64> {
+    let (sender, source) = job::channel(MAX_READ as usize);
+    let mut durable = sender.durable();
+    tokio::spawn(produce(link.clone(), sender));
+    let observer = link.clone();
+    tokio::spawn(async move {
+        while durable.changed().await.is_ok() {
+            observer.sim.acknowledge(durable.borrow().unwrap_or(0), observer.started_ms);
+        }
+    });
+    if link.sim.has(Choice::RecordCopies) { source.keep_copies() } else { source }
+}
+
+async fn produce(link: Link, mut sender: ChannelSender<Record, u64>) -> Result<(), ChannelError> {
+    let mut changes = link.sim.input.subscribe();
+    let mut id = sender.resume_after().await?.unwrap_or(0);
+    loop {
+        let input = *changes.wait_for(|input| id < input.count || input.has_ended).await.expect("the input");
+        if id >= input.count {
+            return Ok(());
+        }
+        sender.send(id + 1, Record::input(id)).await?;
+        id += 1;
+    }
+}

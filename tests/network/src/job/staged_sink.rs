@@ -1,0 +1,147 @@
+//! A table as a two-phase sink that stages each transaction in an object. Like a bucket, it cannot fence.
+
+use async_trait::async_trait;
+use ratified_runtime::{
+    Capabilities, ClaimStore, Claims, ClientName, Committed, MAX_VISIBLE, Place, SinkCommitter, SinkError, SinkWriter,
+    TwoPhaseSink, TxnContext, TxnId,
+};
+
+use super::{
+    choices::Choice,
+    database::{Database, Write},
+    link::{Link, Objects},
+    table::{Row, Table},
+};
+
+/// Also serves as its own writer and committer.
+#[derive(Clone)]
+pub(super) struct Staged<R> {
+    table: Table<R>,
+    buffer: Vec<R>,
+}
+
+impl<R: Row> Staged<R> {
+    pub(super) fn new(link: &Link) -> Self {
+        Self { table: Table::new(link), buffer: Vec::new() }
+    }
+
+    fn prefix(kind: &str, client: &ClientName) -> String {
+        format!("{}/{kind}/{client}/", R::TABLE)
+    }
+
+    fn name(kind: &str, txn: &TxnContext) -> String {
+        format!("{}{}", Self::prefix(kind, &txn.client), txn.txn_id)
+    }
+
+    async fn list(&self, kind: &str, client: &ClientName) -> Result<Vec<TxnId>, SinkError> {
+        let names = self.table.link.read(|database| database.list(&Self::prefix(kind, client))).await?;
+        Ok(names.iter().map(|name| name.parse().expect("an id")).collect())
+    }
+
+    fn publish(database: &mut Database, txn: &TxnContext) -> Result<Committed, SinkError> {
+        let staged = Self::name("staged", txn);
+        let visible = Self::name("visible", txn);
+        if database.get(&visible).is_some() {
+            return Ok(Committed::Already);
+        }
+        let json = database.get(&staged).ok_or_else(|| SinkError::lost("the staged rows are lost"))?;
+        let rows = serde_json::from_slice(&json).expect("rows");
+        database.apply(Write { objects: vec![(staged, None), (visible, Some(Vec::new()))], ..R::insert(rows) });
+        Ok(Committed::Now)
+    }
+}
+
+#[async_trait]
+impl<R: Row> TwoPhaseSink for Staged<R> {
+    type Record = R;
+    type Handle = ();
+    type Writer = Self;
+    type Committer = Self;
+
+    fn capabilities(&self) -> Capabilities {
+        self.table.declared().place(Place::named(R::TABLE))
+    }
+
+    async fn writer(&self) -> Result<Self, SinkError> {
+        Ok(self.clone())
+    }
+
+    async fn committer(&self) -> Result<Self, SinkError> {
+        Ok(self.clone())
+    }
+}
+
+#[async_trait]
+impl<R: Row> SinkWriter for Staged<R> {
+    type Record = R;
+    type Handle = ();
+
+    async fn begin(&mut self, _: &TxnContext) -> Result<(), SinkError> {
+        self.buffer.clear();
+        Ok(())
+    }
+
+    async fn write(&mut self, _: &TxnContext, (): &mut (), rows: Vec<R>) -> Result<(), SinkError> {
+        self.table.check_write(self.buffer.len(), &rows).await?;
+        self.buffer.extend(rows);
+        Ok(())
+    }
+
+    async fn write_borrowed(&mut self, txn: &TxnContext, handle: &mut (), rows: &mut Vec<R>) -> Result<(), SinkError> {
+        let rows = if self.table.link.sim.has(Choice::Consuming) { std::mem::take(rows) } else { rows.clone() };
+        self.write(txn, handle, rows).await
+    }
+
+    async fn pre_commit(&mut self, txn: &TxnContext, (): &mut ()) -> Result<(), SinkError> {
+        self.table.check_flush(&self.buffer).await?;
+        let json = serde_json::to_vec(&self.buffer).expect("rows");
+        self.table.link.set(Self::name("staged", txn), Some(json)).await
+    }
+}
+
+#[async_trait]
+impl<R: Row> SinkCommitter for Staged<R> {
+    type Handle = ();
+
+    async fn commit(&self, txn: &TxnContext, (): &()) -> Result<Committed, SinkError> {
+        let label = format!("publish {}", Self::name("staged", txn));
+        self.table.link.write(&label, |database| Self::publish(database, txn)).await?
+    }
+
+    async fn abort(&self, txn: &TxnContext, _: Option<&()>) -> Result<(), SinkError> {
+        self.table.link.set(Self::name("staged", txn), None).await
+    }
+
+    async fn list_staged(&self, client: &ClientName) -> Result<Vec<TxnId>, SinkError> {
+        self.list("staged", client).await
+    }
+
+    async fn list_visible(&self, client: &ClientName) -> Result<Option<Vec<TxnId>>, SinkError> {
+        let mut ids = self.list("visible", client).await?;
+        Ok(Some(ids.split_off(ids.len().saturating_sub(MAX_VISIBLE))))
+    }
+
+    fn claims(&self, client: &ClientName) -> Vec<Claims> {
+        let store = Objects { link: self.table.link.clone(), prefix: Self::prefix("claims", client) };
+        vec![Claims::new(Place::named(R::TABLE), store)]
+    }
+}
+
+#[async_trait]
+impl ClaimStore for Objects {
+    async fn list(&self) -> Result<Vec<String>, SinkError> {
+        self.link.read(|database| database.list(&self.prefix)).await
+    }
+
+    async fn get(&self, key: &str) -> Result<Option<Vec<u8>>, SinkError> {
+        self.link.read(|database| database.get(&self.name(key))).await
+    }
+
+    async fn put(&self, key: &str, value: &[u8]) -> Result<(), SinkError> {
+        self.link.set(self.name(key), Some(value.to_vec())).await
+    }
+
+    async fn delete(&self, key: &str) -> Result<(), SinkError> {
+        self.link.set(self.name(key), None).await
+    }
+}

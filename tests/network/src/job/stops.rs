@@ -1,0 +1,80 @@
+//! Predicts the errors with which a job may stop. Any other stop fails the seed.
+
+use ratified_runtime::{
+    RuntimeError,
+    job::{Command, JobError, RunError, SeekTarget},
+};
+
+use super::{choices::Choice, link::Link, simulation::Checked};
+
+/// What the operator does about a stop.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Remedy {
+    Restart,
+    RepairSink,
+    Run(Command),
+}
+
+pub(super) fn predict(link: &Link, error: &RunError, was_asked_to_stop: bool) -> Checked<Remedy> {
+    let sim = &link.sim;
+    let life = link.life().clone();
+    let state = sim.state();
+    let text = error.to_string();
+    let unexpected = || format!("unexpected stop of {}: {text}", link.name);
+    let cause = error.job_error().ok_or_else(unexpected)?;
+    let saw_failover = state.lost_writes_at >= Some(link.started_ms);
+
+    // Guarantee 5. A standby waits again instead, unless its source cannot return to another position.
+    let is_fenced = matches!(cause, JobError::Runtime(RuntimeError::Fenced { .. } | RuntimeError::Contended { .. }));
+    let has_rival = state.last_writes.iter().any(|(name, at)| *name != link.name && *at >= link.started_ms);
+    let may_exit = !sim.has(Choice::Standbys) || sim.has(Choice::Channel);
+    if is_fenced && may_exit && (has_rival || saw_failover) {
+        return Ok(Remedy::Restart);
+    }
+
+    // Guarantee 10. With its state in the destination, the job resumes without a command.
+    if text.contains("the destination has lost output") {
+        if state.may_have_diverged {
+            return advised(&text).map(Remedy::Run).ok_or_else(unexpected);
+        }
+        if saw_failover {
+            return Ok(Remedy::Restart);
+        }
+    }
+
+    if life.met_broken_sink && text.contains("the table is broken") {
+        return Ok(Remedy::RepairSink);
+    }
+
+    // A job never splits a transaction of its source to divert a record.
+    let cannot_divert =
+        sim.has(Choice::NoDeadLetters) || (sim.has(Choice::Boundaries) && text.contains("bad record at"));
+    if life.met_bad_record && cannot_divert && text.contains("bad record") {
+        return advised(&text).map(Remedy::Run).ok_or_else(unexpected);
+    }
+
+    // A stop request ends the retries, and the next run finishes the work.
+    let is_unfinished = cause.is_temporary() || matches!(cause, JobError::StopIncomplete { .. });
+    if was_asked_to_stop && is_unfinished && (life.met_fault || has_rival || state.database.failovers > 0) {
+        return Ok(Remedy::Restart);
+    }
+
+    // A step consumes its input, which a channel without copies cannot repeat.
+    let is_flaky = sim.has(Choice::Flaky) || sim.has(Choice::StatefulThenFlaky);
+    if is_flaky && life.met_fault && sim.has(Choice::NoRecordCopies) && text.contains("call keep_copies()") {
+        return Ok(Remedy::Restart);
+    }
+    Err(unexpected())
+}
+
+/// The first command in a message.
+fn advised(message: &str) -> Option<Command> {
+    match message.split("use `").nth(1)?.split('`').next()? {
+        "skip" => Some(Command::Skip),
+        "accept" => Some(Command::Accept),
+        "reset" => Some(Command::Reset),
+        "seek --to destination" => Some(Command::Seek(SeekTarget::Destination)),
+        "seek --to start" => Some(Command::Seek(SeekTarget::Start)),
+        _ => None,
+    }
+}

@@ -1,0 +1,133 @@
+//! What both kinds of sink share: the tables of rows and of dead letters, their constraints and their capabilities.
+
+use std::{marker::PhantomData, time::Duration};
+
+use ratified_runtime::{Capabilities, SinkError, job::DeadLetter};
+use serde::{Serialize, de::DeserializeOwned};
+
+use super::{
+    choices::Choice,
+    database::Write,
+    input::{Defect, Record},
+    link::{Link, Objects},
+    simulation::sleep_ms,
+};
+
+const MAX_TRANSACTION_ROWS: usize = 7;
+const WRITE_TIME: Duration = Duration::from_millis(100);
+const SLOW_REJECTION_MS: u64 = 80;
+
+pub(super) trait Row: Clone + Serialize + DeserializeOwned + Send + Sync + 'static {
+    const TABLE: &str;
+
+    fn insert(rows: Vec<Self>) -> Write;
+
+    /// `None` for a dead letter, which is always accepted.
+    fn record(&self) -> Option<Record>;
+}
+
+impl Row for Record {
+    const TABLE: &str = "output";
+
+    fn insert(rows: Vec<Self>) -> Write {
+        Write { rows, ..Write::default() }
+    }
+
+    fn record(&self) -> Option<Record> {
+        Some(*self)
+    }
+}
+
+impl Row for DeadLetter {
+    const TABLE: &str = "letters";
+
+    fn insert(letters: Vec<Self>) -> Write {
+        Write { letters, ..Write::default() }
+    }
+
+    fn record(&self) -> Option<Record> {
+        None
+    }
+}
+
+#[derive(Clone)]
+pub(super) struct Table<R> {
+    pub(super) link: Link,
+    rows: PhantomData<R>,
+}
+
+impl<R: Row> Table<R> {
+    pub(super) fn new(link: &Link) -> Self {
+        Self { link: link.clone(), rows: PhantomData }
+    }
+
+    /// Checks a batch for a transaction that already has `earlier` rows.
+    pub(super) async fn check_write(&self, earlier: usize, rows: &[R]) -> Result<(), SinkError> {
+        let sim = &self.link.sim;
+        self.link.read(|_| ()).await?;
+        if R::TABLE != Record::TABLE {
+            return Ok(());
+        }
+        if sim.state().is_sink_broken {
+            self.link.life().met_broken_sink = true;
+            return Err(SinkError::unusable("the table is broken"));
+        }
+        if sim.has(Choice::CapacityLimit) && earlier + rows.len() > MAX_TRANSACTION_ROWS {
+            return Err(SinkError::capacity("the transaction is too large"));
+        }
+        let Some(index) = self.find(rows, Defect::Write).await else { return Ok(()) };
+        let error = SinkError::invalid_record("bad record at write");
+        Err(if sim.one_in(2) { error.at_record(index) } else { error })
+    }
+
+    pub(super) async fn check_flush(&self, rows: &[R]) -> Result<(), SinkError> {
+        match self.find(rows, Defect::Flush).await {
+            Some(_) => Err(SinkError::rejected("bad record at flush")),
+            None => Ok(()),
+        }
+    }
+
+    async fn find(&self, rows: &[R], defect: Defect) -> Option<usize> {
+        let sim = &self.link.sim;
+        // Only the second output of a `flat_map` is bad, and it must take the first with it.
+        let is_bad =
+            |record: Record| sim.defect(record) == Some(defect) && (!sim.has(Choice::FlatMap) || record.value == 1);
+        let index = rows.iter().position(|row| row.record().is_some_and(is_bad))?;
+        self.link.note_bad_record(rows[index].record()?);
+        if sim.has(Choice::LateSlowRejections) {
+            sleep_ms(SLOW_REJECTION_MS).await;
+        }
+        Some(index)
+    }
+
+    pub(super) fn declared(&self) -> Capabilities {
+        let sim = &self.link.sim;
+        let mut capabilities = Capabilities::default().target(R::TABLE);
+        capabilities.checkpoint_hint.is_prompt = true;
+        if R::TABLE != Record::TABLE {
+            return capabilities;
+        }
+        capabilities.checkpoint_hint.write_time = sim.has(Choice::Savepoints).then_some(WRITE_TIME);
+        let link = self.link.clone();
+        capabilities = capabilities
+            .state_store(move || state_store(&link))
+            .record_content(|record: &Record| serde_json::to_vec(record).ok());
+        let link = self.link.clone();
+        let has_rows = move || {
+            let link = link.clone();
+            async move { link.read(|database| !database.rows.is_empty()).await }
+        };
+        if sim.has(Choice::Appends) {
+            capabilities.has_output(has_rows).overwrites(|| async { Ok(false) })
+        } else if sim.has(Choice::Overwrites) {
+            capabilities.ordered(true).has_keyed_output(has_rows).overwrites(|| async { Ok(true) })
+        } else {
+            // A handler that adds to balances cannot tell its output from the service's own rows.
+            capabilities.ordered(true)
+        }
+    }
+}
+
+pub(super) fn state_store(link: &Link) -> Objects {
+    Objects { link: link.clone(), prefix: "state/".to_owned() }
+}
