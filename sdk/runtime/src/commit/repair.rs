@@ -9,8 +9,8 @@
 //!
 //! A client without state repairs itself if its destination is new; see [`super::start_over`].
 //!
-//! `job/api/diagnosis.rs` collects the facts about a stop: how the destination's last commit compares with the job's, whether
-//! it has rows, and whether the source can repeat its input. The pure function in `job/api/remedy.rs` chooses the remedies from
+//! `job/advice/diagnosis.rs` collects the facts about a stop: how the destination's last commit compares with the job's, whether
+//! it has rows, and whether the source can repeat its input. The pure function in `job/advice/remedy.rs` chooses the remedies from
 //! them.
 //!
 //! `skip` runs the ordinary driver twice. The first run aborts every checkpoint, and its error names the input. The second run

@@ -4,45 +4,64 @@
 //!
 //! Start with [`Job::named`]. [`Pipeline`] has the transforms, and [`JobBuilder`] has the options.
 
-mod api;
+mod advice;
 mod batch;
-mod channel;
-mod config;
+mod builder;
+mod checks;
+mod commands;
+mod definition;
 mod driver;
 mod error;
 mod fingerprint;
-mod memory;
-mod paged;
 mod progress;
-mod readiness;
+mod rejection;
 mod rejects;
+mod retry_policy;
+mod run;
+mod sources;
 mod stall;
 mod state;
 mod step;
 mod stop;
-mod supervisor;
-mod witness;
 
-use self::rejects::Blamed;
+#[cfg(feature = "testkit")]
+#[doc(hidden)]
+pub use self::builder::testing::{JobOutput, check_job_with};
+#[cfg(feature = "cli")]
+pub use self::commands::{ChangeFlags, JobCommand};
+use self::rejection::Blamed;
+#[doc(hidden)]
+pub use self::run::launch::{EmbeddedLauncher, Service};
 pub use self::{
-    api::*,
-    channel::{ChannelError, ChannelSender, ChannelSource, Delivery, Receipt, channel},
+    builder::{
+        CustomSource, IntoSink, Job, JobBuilder, JobSource, Jobs, NamedJob, NamedSink, Pipeline, RecordOf, Runner,
+        SinkContext,
+    },
+    commands::{ClientStatus, Command, CommandOptions, CommandReport, SeekTarget, SharedPositions, SplitRecords},
+    definition::split::Split,
     error::JobError,
-    memory::MemorySource,
-    paged::{Page, PagedPosition, PagedRecord, PagedSource},
     progress::{Ended, JobReport, Progress},
-    readiness::Readiness,
-    rejects::{DeadLetter, DeadLetterBudget, Rejection},
-    state::{JobBackup, JobBackupReport, State, StateDirectory, StateStore},
+    rejection::Rejection,
+    rejects::DeadLetterBudget,
+    retry_policy::RetryPolicy,
+    run::{
+        outcome::{RunError, Summary},
+        positions::{PublishedPosition, SplitPositions, StoredPosition},
+        readiness::Readiness,
+    },
+    sources::{
+        ChannelError, ChannelSender, ChannelSource, Delivery, MemorySource, Page, PagedPosition, PagedRecord,
+        PagedSource, Receipt, channel,
+    },
+    state::{JobBackup, JobBackupReport, State, StateDirectory},
     step::{Step, Tick, Transform},
     stop::StopHandle,
-    supervisor::RetryPolicy,
 };
 pub use crate::{
     commit::{Action, EarlierDestination},
     connector::{
-        LagProbe, LineSample, OwnFiles, PartitionRun, Read, Relocate, Relocation, Replay, Source, SourceCapabilities,
-        SourceProgress,
+        DeadLetter, LagProbe, LineSample, OwnFiles, PartitionRun, Read, Relocate, Relocation, Replay, Source,
+        SourceCapabilities, SourceProgress, StateStore,
         position::{PositionError, decode_position, encode_position},
     },
 };

@@ -4,7 +4,7 @@ use std::{ops::Add, sync::Arc, time::Duration};
 
 use tokio::{sync::Notify, time::Instant};
 
-use super::{JobError, SourceProgress, rejects::FailedAfter, stall::SinkWork};
+use super::{JobError, SourceProgress, rejection::FailedAfter, stall::SinkWork};
 use crate::{
     commit::{
         DynJobSink, OpenReport, RuntimeError,

@@ -6,8 +6,15 @@ use ratified_protocol::ClientName;
 use tokio::{sync::watch, time::Instant};
 
 use super::{
-    Driver, cadence::Cadence, checkpoint::Checkpointer, feed::Feed, history::History, outage::Reopener, pace::ReadSize,
-    write_limit::WriteLimit,
+    Driver,
+    checkpointer::Checkpointer,
+    config::JobConfig,
+    feed::Feed,
+    history::History,
+    outage::Reopener,
+    pace::ReadSize,
+    policy::{cadence::Cadence, write_limit::WriteLimit},
+    witness::Witness,
 };
 use crate::{
     boxed::boxed,
@@ -20,13 +27,11 @@ use crate::{
     job::{
         Ended, JobError, JobReport, SourceCapabilities, StopHandle,
         batch::Mark,
-        config::JobConfig,
         progress::Totals,
         rejects::{Checkpoints, Inputs, Rejects, Transformation},
         stall::SinkWork,
         state::{Clock, CommittedState},
         step::Period,
-        witness::Witness,
     },
 };
 

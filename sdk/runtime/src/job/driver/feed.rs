@@ -9,6 +9,7 @@ use tokio::{sync::OwnedMutexGuard, time::Instant};
 
 use super::{
     blocks::BlockReads,
+    config::JobConfig,
     history::History,
     pace::{Pace, ReadSize},
     read::Reader,
@@ -19,7 +20,6 @@ use crate::{
     job::{
         JobError, StopHandle,
         batch::{ReadInfo, Shared},
-        config::JobConfig,
         rejects::{Inputs, Rejects, Transformation},
         step::EmittedBatch,
     },

@@ -34,38 +34,38 @@
 
 mod attempt;
 mod blocks;
-mod cadence;
-mod checkpoint;
+mod checkpointer;
+pub(super) mod config;
 mod feed;
 mod history;
 mod lag;
 mod outage;
 mod pace;
+mod policy;
 mod read;
 mod timers;
+pub(super) mod witness;
 mod worker;
 mod write;
-mod write_limit;
 
 use std::sync::Arc;
 
 use ratified_protocol::ClientName;
 use tokio::sync::{Mutex, watch};
 
-pub(super) use self::attempt::Attempt;
-use self::{history::History, pace::ReadSize};
+use self::{config::JobConfig, history::History, pace::ReadSize, witness::Witness};
 use super::{
     JobError, LagProbe, RetryPolicy, StopHandle,
     batch::{Shared, SharedSource},
-    config::JobConfig,
     progress::Reporter,
     rejects::Transformation,
-    witness::Witness,
 };
 use crate::{
     commit::{DynSinkBuilder, EarlierDestination, OwnedTask},
     connector::erased::{DynSource, Position},
 };
+
+pub(super) use self::attempt::Attempt;
 
 pub(super) struct Driver {
     pub(super) client: ClientName,

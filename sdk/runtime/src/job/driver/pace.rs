@@ -8,7 +8,8 @@ use std::{
     time::Duration,
 };
 
-use crate::{connector::author::cpu, job::config::JobConfig};
+use super::config::JobConfig;
+use crate::connector::author::cpu;
 
 const BATCH_BYTES: usize = 1 << 20;
 /// A source of multi-row records converts one of them per core.

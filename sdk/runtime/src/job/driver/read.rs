@@ -6,6 +6,7 @@ use tokio::time::Instant;
 
 use super::{
     blocks::{BATCHES_PER_READ, BlockReads},
+    config::JobConfig,
     pace::{Pace, ReadSize},
     worker::Producer,
 };
@@ -15,7 +16,6 @@ use crate::{
     job::{
         JobError, StopHandle,
         batch::{Mark, ReadInfo, SharedSource},
-        config::JobConfig,
         fingerprint::Fingerprints,
     },
 };

@@ -6,9 +6,11 @@ use tokio::time::Instant;
 
 use super::{
     Attempt,
-    cadence::{Arrival, MAX_COLLECTED_BYTES, Open},
     feed::Feed,
-    write_limit::WriteLimit,
+    policy::{
+        cadence::{Arrival, MAX_COLLECTED_BYTES, Open},
+        write_limit::WriteLimit,
+    },
 };
 use crate::{
     boxed::boxed,

@@ -9,7 +9,10 @@ use std::{
 use tokio::time::Instant;
 
 use super::DeadLetter;
-use crate::{error::Cause, job::batch::Mark};
+use crate::job::{
+    batch::Mark,
+    rejection::{Blamed, TIMER},
+};
 
 /// How long a source must be idle to count as caught up: without lag, with an unknown or small lag, and with a large one.
 const IDLE_TIMES: [Duration; 3] = [Duration::from_millis(100), Duration::from_secs(3), Duration::from_secs(10)];
@@ -17,72 +20,6 @@ const LARGE_LAG_BYTES: u64 = 1 << 20;
 /// A job stops within one checkpoint of its last commit, which may have been several times as large as a first one.
 const REHEARSED_CHECKPOINTS: u64 = 6;
 const MIN_REHEARSED_INPUTS: u64 = 10_000;
-
-/// The input that an error is about.
-#[derive(Debug, Clone)]
-pub(crate) struct Blamed {
-    pub(in crate::job) letter: DeadLetter,
-    /// The inputs between the last commit and this one, or a lower bound.
-    pub(in crate::job) ordinal: u64,
-    pub(in crate::job) identity: Identity,
-    /// The failure was that of its dead letter.
-    pub(in crate::job) is_letter_rejected: bool,
-    /// The failure was that of an output of a stateful transform. The input must still reach the state.
-    pub(in crate::job) is_output: bool,
-}
-
-/// The ordinal of a timer's call.
-pub(in crate::job) const TIMER: u64 = u64::MAX;
-
-/// How an input is recognized when it is read again.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::job) enum Identity {
-    /// Partitions may be interleaved differently, so a position is preferred to an ordinal.
-    PositionAndContent,
-    /// The source could not return the record.
-    Position,
-    Ordinal,
-}
-
-impl Cause {
-    /// Names the one input on which [`read`](crate::job::Source::read) fails. The `skip` command then passes it with
-    /// [`pass_unreadable`](crate::job::Source::pass_unreadable).
-    #[must_use]
-    pub fn at_input(self, letter: DeadLetter) -> Self {
-        self.blaming(Some(Arc::new(Blamed::unreadable(letter))))
-    }
-
-    pub(crate) fn blaming(self, input: Option<Arc<Blamed>>) -> Self {
-        match input {
-            Some(input) => self.attach(input),
-            None => self.detach::<Arc<Blamed>>(),
-        }
-    }
-
-    /// The input that `skip` can pass.
-    pub(crate) fn input(&self) -> Option<&Arc<Blamed>> {
-        self.attached()
-    }
-}
-
-impl Blamed {
-    pub(crate) fn unreadable(letter: DeadLetter) -> Self {
-        Self { letter, ordinal: 0, identity: Identity::Position, is_letter_rejected: false, is_output: false }
-    }
-
-    pub(in crate::job) fn timer(letter: DeadLetter) -> Self {
-        Self { letter, ordinal: TIMER, identity: Identity::Ordinal, is_letter_rejected: false, is_output: true }
-    }
-
-    pub(in crate::job) fn is(&self, ordinal: u64, letter: &DeadLetter) -> bool {
-        let own = &self.letter;
-        match self.identity {
-            Identity::PositionAndContent => (&own.position, &own.content) == (&letter.position, &letter.content),
-            Identity::Position => own.position == letter.position,
-            Identity::Ordinal => self.ordinal == ordinal && own.content == letter.content,
-        }
-    }
-}
 
 #[derive(Debug, Clone, Default)]
 pub(in crate::job) struct Permissions {

@@ -6,7 +6,7 @@
 use std::{collections::VecDeque, mem};
 
 use super::outputs::{Group, Groups, Outputs};
-use crate::{connector::erased::Batch, job::config::JobConfig};
+use crate::{connector::erased::Batch, job::driver::config::JobConfig};
 
 /// How the outputs of a rejected checkpoint are obtained again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use ratified_protocol::Escaped;
 use tokio::time::Instant;
 
-use crate::{commit::RuntimeError, job::config::JobConfig};
+use crate::{commit::RuntimeError, job::driver::config::JobConfig};
 
 const WARNING_PERIOD: Duration = Duration::from_secs(10);
 const MAX_CAUSES: usize = 1000;

@@ -8,16 +8,16 @@ use std::{any::Any, ops::Range, sync::Arc, time::Duration};
 
 use tokio::{sync::OwnedMutexGuard, time::Instant};
 
-use super::{Blamed, DeadLetter, Identity, Rejection};
+use super::DeadLetter;
 use crate::{
     boxed::boxed,
     commit::RuntimeError,
     connector::erased::{Batch, DynRead, DynSource, Position},
     error::Cause,
     job::{
-        api::reason,
         batch::{ReadInfo, SharedSource},
         fingerprint::Fingerprints,
+        rejection::{Blamed, Identity, Rejection, reason},
     },
 };
 

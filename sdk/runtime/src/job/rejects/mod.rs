@@ -23,16 +23,6 @@ use std::{
     ops::Range,
 };
 
-pub(crate) use self::allowance::Blamed;
-pub(super) use self::{
-    allowance::{Allowance, Identity, Permissions, Rehearsal},
-    inputs::Inputs,
-    items::{FindLetters, rejected_inputs},
-    siblings::Siblings,
-    sink::{JobSinks, Unreadable},
-    transformation::{FailedAfter, Firing, Transformation},
-};
-pub use self::{budget::DeadLetterBudget, transformation::Rejection};
 use self::{
     budget::{Load, Tally, Verdict},
     buffer::{ReplayBuffer, Retention},
@@ -46,20 +36,29 @@ use self::{
 use super::{
     Ended, JobError, SourceCapabilities,
     batch::{Mark, ReadInfo, Shared},
-    config::JobConfig,
+    driver::config::JobConfig,
     progress::Totals,
     state::Saved,
     step::EmittedBatch,
 };
-pub use crate::connector::DeadLetter;
 use crate::{
     commit::{DynJobSink, RuntimeError},
     connector::{
-        PartitionRun,
+        DeadLetter, PartitionRun,
         erased::{Batch, DynSink, Position},
         position::RecentRejections,
     },
     error::ErrorScope,
+};
+
+pub use self::budget::DeadLetterBudget;
+pub(super) use self::{
+    allowance::{Allowance, Permissions, Rehearsal},
+    inputs::Inputs,
+    items::{FindLetters, rejected_inputs},
+    siblings::Siblings,
+    sink::{JobSinks, Unreadable},
+    transformation::{Firing, Transformation},
 };
 
 /// A checkpoint of this many inputs is large enough to judge a rejection.

@@ -5,8 +5,7 @@ use std::{ops::Range, sync::Arc, time::SystemTime};
 use async_trait::async_trait;
 
 use super::{
-    Allowance, Blamed, DeadLetter, Identity, Inputs,
-    allowance::TIMER,
+    Allowance, DeadLetter, Inputs,
     inputs::LetterOf,
     items::{FindLetters, ItemType},
 };
@@ -16,26 +15,13 @@ use crate::{
     error::Cause,
     job::{
         JobError, Tick,
+        rejection::{Blamed, FailedAfter, Identity, Rejection, TIMER},
         step::{DynStep, EmittedBatch, Failure, Properties, RefetchBatch, resume_panic},
     },
 };
 
 /// Maps a batch of one rejected input to the outputs that replace it.
 type Handler = Box<dyn FnMut(Batch, &Rejection) -> Result<Batch, Cause> + Send>;
-
-/// Why the sink or the transform rejected an input, and where that input is.
-#[derive(Debug, Clone)]
-#[non_exhaustive]
-pub struct Rejection {
-    /// The source position after the input, in `Debug` format.
-    pub behind: String,
-    /// The same position, as the source [describes](crate::job::Source::describe) it.
-    pub position: String,
-    /// The sink's error, or [`RuntimeError::InvalidRecord`] for a rejection by the transform.
-    pub error: RuntimeError,
-    /// `Some` in a named job.
-    pub(crate) input: Option<Arc<Blamed>>,
-}
 
 pub(in crate::job) struct Transformation {
     pub(in crate::job) step: DynStep,
@@ -67,9 +53,6 @@ pub(in crate::job) struct Firing {
     /// For its dead letters.
     pub(in crate::job) position: String,
 }
-
-/// The inputs that an attempt has read before the one on which a step has failed.
-pub(in crate::job) struct FailedAfter(pub(in crate::job) u64);
 
 impl Transformation {
     pub(in crate::job) fn new(step: DynStep) -> Self {

@@ -11,6 +11,11 @@ use std::{collections::BTreeMap, fmt, sync::Arc};
 use async_trait::async_trait;
 use serde::{Serialize, de::DeserializeOwned};
 
+use crate::connector::{
+    StateStore,
+    position::{Appended, decode_part, decode_value, encode_value, find_loss},
+};
+
 pub use self::{
     backup::{JobBackup, JobBackupReport},
     directory::StateDirectory,
@@ -19,8 +24,6 @@ pub(super) use self::{
     committed::{CommittedState, MAX_INLINE_LIMIT, Saved},
     format::{Clock, is_same, is_snapshot, prefix, restore, snapshot},
 };
-pub use crate::connector::StateStore;
-use crate::connector::position::{Appended, decode_part, decode_value, encode_value, find_loss};
 
 const DEFAULT_MAX_BYTES: usize = 64 << 20;
 const LARGEST_MAX_BYTES: usize = 1 << 30;

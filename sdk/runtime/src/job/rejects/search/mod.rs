@@ -38,7 +38,7 @@ use crate::{
         position::RecentRejections,
     },
     error::ErrorScope,
-    job::{JobError, api::reason, batch::Mark, progress::Totals},
+    job::{JobError, batch::Mark, progress::Totals, rejection::reason},
 };
 
 /// The inputs that are known to pass are committed after this many bisections...

@@ -13,8 +13,8 @@ use crate::{
     error::{ErrorScope, SinkError},
     job::{
         DeadLetter, JobError, Rejection,
-        api::reason,
-        rejects::{Checkpoints, allowance::TIMER, measure},
+        rejection::{TIMER, reason},
+        rejects::{Checkpoints, measure},
     },
 };
 

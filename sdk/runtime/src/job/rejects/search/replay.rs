@@ -9,7 +9,7 @@ use crate::{
     error::{Cause, SinkError},
     job::{
         Blamed, DeadLetter, JobError, Rejection,
-        api::reason,
+        rejection::reason,
         rejects::{Checkpoints, Firing, outputs::Group},
         step::EmittedBatch,
     },

@@ -1,0 +1,237 @@
+//! Collects the facts on which the remedy for a stop depends. It changes nothing.
+
+use std::time::Duration;
+
+use ratified_protocol::{ClientName, Code, describe_position};
+use tokio::time::timeout;
+
+use super::remedy::{Facts, LastCommit, Stop};
+use crate::{
+    beginning::beginning,
+    boxed::boxed,
+    commit::{Conflict, Inspection, Inspector, Loss, Published, RuntimeError},
+    connector::{
+        Replay, Rows,
+        erased::{DynSource, Position},
+        position::Checkpoint,
+    },
+    error::ApiError,
+    job::{JobError, definition::clients::redrive_client, run::splits::Splits, state::CommittedState},
+};
+
+pub(in crate::job) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// Verifying a large input can take long. The advice then rests on the facts found so far.
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+#[derive(Debug, Clone, Copy)]
+pub(in crate::job) enum Check {
+    /// Does not disturb a running copy.
+    Passive,
+    Thorough,
+}
+
+pub(in crate::job) fn stop_of(error: &JobError) -> Option<Stop> {
+    match error {
+        JobError::Source(cause) => cause.replacement().map(Stop::ChangedInput),
+        JobError::Runtime(RuntimeError::SinkAhead { .. } | RuntimeError::NotRegistered { .. }) => {
+            Some(Stop::UnknownOutput)
+        }
+        JobError::Runtime(RuntimeError::Coordinator(cause)) => {
+            let is_restored =
+                matches!(cause, ApiError::StoreChanged { .. }) || cause.code() == Some(Code::StoreRestored);
+            is_restored.then_some(Stop::UnknownOutput)
+        }
+        JobError::Runtime(error) if Conflict::of(error) == Some(Conflict::Renamed) => Some(Stop::Renamed),
+        JobError::Runtime(error) => error.is_loss().then_some(Stop::LostOutput),
+        _ => None,
+    }
+}
+
+pub(in crate::job) fn loss_of(error: &JobError) -> Option<Loss> {
+    if let JobError::Runtime(error) = error { Loss::of(error) } else { None }
+}
+
+/// What an error says by itself.
+pub(in crate::job) fn evident(error: &JobError) -> Facts {
+    let last_commit = match loss_of(error) {
+        Some(Loss::DestinationBehind | Loss::Unpublishable) => LastCommit::Earlier,
+        Some(Loss::PartlyPublished) => LastCommit::Same,
+        Some(Loss::OutputMissing) | None => LastCommit::Unchecked,
+    };
+    Facts { last_commit, ..Facts::default() }
+}
+
+/// A client's last commit in the destination, or why that is unknown. `has_records`: whether the destination has
+/// records of any of the job's clients.
+pub(in crate::job) async fn published(
+    inspector: &Inspector,
+    client: &ClientName,
+    found: &Inspection,
+    has_records: bool,
+) -> Result<Result<Option<Published>, String>, JobError> {
+    // Dead letters may be elsewhere, and then survive a restore of the output.
+    Ok(match inspector.of_main_sink().published(client).await? {
+        // The rows may have been restored without the records.
+        Ok(None) if !has_records && found.has_published => Err("it has no record of any commit".to_owned()),
+        published => published,
+    })
+}
+
+pub(in crate::job) fn position_in(
+    source: &dyn DynSource,
+    checkpoint: Option<&[u8]>,
+) -> Result<Option<Position>, JobError> {
+    Ok(Checkpoint::of_commit(checkpoint)?.map(|stored| source.position_decoder()(stored.position)).transpose()?)
+}
+
+/// The position of the last commit, as its source described it.
+pub(in crate::job) fn described(found: &Inspection) -> Option<String> {
+    describe_position(found.last.as_ref()?.payload.as_ref()?.as_bytes())
+}
+
+/// A stored description is shortened after about 256 bytes.
+pub(in crate::job) fn is_same_text(stored: &str, present: &str) -> bool {
+    const COMPARED_BYTES: usize = 240;
+    beginning(stored, COMPARED_BYTES) == beginning(present, COMPARED_BYTES)
+}
+
+/// Whether the source still has the committed input between two positions.
+pub(in crate::job) async fn replay(
+    source: &mut dyn DynSource,
+    from: Option<&Position>,
+    to: Option<&Position>,
+) -> Replay {
+    let Some(to) = to else { return Replay::Unknown };
+    source.can_replay(from, to).await.unwrap_or_default()
+}
+
+impl Splits {
+    /// `source` is `None` for a partition, whose output may belong to other clients.
+    pub(in crate::job) async fn diagnose(
+        &self,
+        error: &JobError,
+        client: &ClientName,
+        source: Option<&mut dyn DynSource>,
+    ) -> Facts {
+        let mut facts = evident(error);
+        let Some(stop) = stop_of(error) else { return facts };
+        facts.needs_reset = source.as_ref().is_some_and(|source| source.capabilities().has_boundaries);
+        facts.has_stated_start = source.as_ref().is_some_and(|source| source.capabilities().states_its_start());
+        facts.is_stateful = self.transformation().step.properties.is_stateful;
+        let collect = async {
+            let rows = self.sink_builder(None).rows().await;
+            (facts.rows, facts.may_be_empty) = (rows.unwrap_or_default(), rows.is_none());
+            match (stop, source) {
+                (Stop::ChangedInput(_), Some(source)) => facts.earlier_input = self.other_input(client, source).await?,
+                (Stop::ChangedInput(_) | Stop::Renamed, _) => {}
+                (_, source) => Box::pin(self.compare(error, client, source, &mut facts)).await?,
+            }
+            Ok::<_, JobError>(())
+        };
+        if let Ok(Err(error)) = timeout(TIMEOUT, collect).await {
+            tracing::debug!(%error, "cannot check all facts for the remedy");
+        }
+        facts
+    }
+
+    pub(in crate::job) async fn rows(&self) -> Rows {
+        self.sink_builder(None).rows().await.unwrap_or_default()
+    }
+
+    /// The committed position as it was described then, if the source describes it differently now.
+    async fn other_input(&self, client: &ClientName, source: &mut dyn DynSource) -> Result<Option<String>, JobError> {
+        let mut builder = self.sink_builder(None);
+        builder.settings.open_deadline = REQUEST_TIMEOUT;
+        let found = boxed(Inspector::new(&builder)).await?.glance(client).await?;
+        let present = position_in(source, found.position.as_deref())?.map(|position| source.describe(&position));
+        Ok(described(&found).filter(|stored| present.is_some_and(|present| !is_same_text(stored, &present))))
+    }
+
+    async fn compare(
+        &self,
+        error: &JobError,
+        client: &ClientName,
+        source: Option<&mut dyn DynSource>,
+        facts: &mut Facts,
+    ) -> Result<(), JobError> {
+        let mut builder = self.sink_builder(None);
+        builder.settings.open_deadline = REQUEST_TIMEOUT;
+        let inspector = boxed(Inspector::new(&builder)).await?;
+        let found = inspector.inspect(client).await?;
+        let published = published(&inspector, client, &found, found.newest_record.is_some()).await?;
+        let own = found.lineage.previous.as_ref().map(|write| write.txn);
+        let is_later = matches!(&published, Ok(Some(last)) if Some(last.write.txn) > own && stop_of(error) == Some(Stop::UnknownOutput));
+        let published = if is_later { published } else { Published::verified(published) };
+        let is_unverified = matches!(&published, Ok(Some(last)) if last.loss.is_some());
+        let last_commit = match published.as_ref().map(|last| last.as_ref().map(|last| last.write.txn)) {
+            _ if facts.last_commit == LastCommit::Same => LastCommit::Same,
+            Err(_) => LastCommit::Unrecorded,
+            Ok(_) if is_unverified => LastCommit::Unverified,
+            // Redriven rows are missing, or the job's state has gone back with the destination.
+            Ok(_) if loss_of(error) == Some(Loss::DestinationBehind) => LastCommit::Earlier,
+            Ok(txn) if txn.is_some() && (txn == own || txn == found.undecided) => LastCommit::Same,
+            Ok(txn) if txn > own => LastCommit::Later,
+            Ok(_) => LastCommit::Earlier,
+        };
+        let Some(source) = source else {
+            facts.last_commit =
+                if last_commit == LastCommit::Same || is_unverified { last_commit } else { facts.last_commit };
+            return Ok(());
+        };
+        facts.last_commit = last_commit;
+        let published = published.ok().flatten();
+        let from = position_in(source, published.as_ref().map(|last| &last.position[..]))?;
+        let mut to = position_in(source, found.position.as_deref())?;
+        let mut notes = found.lineage.notes.clone();
+        if let Some(last) = published.filter(|_| last_commit == LastCommit::Later || is_unverified) {
+            notes = last.notes();
+            to.clone_from(&from);
+            source.restore_sample(notes.sample.as_ref());
+            let checked = self.check_resumable(client, source, &last, Check::Passive).await;
+            if checked.is_err_and(|error| !error.is_temporary()) {
+                facts.last_commit = LastCommit::Unrecorded;
+            }
+        }
+        source.restore_sample(notes.sample.as_ref());
+        let to = self.reached_before_restore(source, &found).await?.or(to);
+        if facts.last_commit == LastCommit::Earlier {
+            facts.since_commit = replay(source, from.as_ref(), to.as_ref()).await;
+        }
+        let since_start = replay(source, None, to.as_ref()).await;
+        let mut has_other_input = found.lineage.has_other_input() || notes.has_other_input == Some(true);
+        // Redriven letters were edited.
+        if let Some(redrive) = redrive_client(&self.name) {
+            has_other_input |= inspector.glance(&redrive).await.is_ok_and(|found| found.has_output());
+        }
+        let is_doubtful = since_start == Replay::Complete && has_other_input && !facts.needs_reset;
+        facts.since_start = if is_doubtful { Replay::Unknown } else { since_start };
+        Ok(())
+    }
+
+    /// Fails if the job cannot continue after a commit of the destination. Otherwise returns the error of the source
+    /// that will then stop it, and that has a remedy of its own.
+    pub(in crate::job) async fn check_resumable(
+        &self,
+        client: &ClientName,
+        source: &mut dyn DynSource,
+        commit: &Published,
+        check: Check,
+    ) -> Result<Option<JobError>, JobError> {
+        let Some(stored) = Checkpoint::of_commit(Some(&commit.position))? else { return Ok(None) };
+        let store = self.settings.config.state_store.clone();
+        CommittedState::load(client.to_string(), store, Some(stored.state)).await.map_err(JobError::State)?;
+        let position = source.position_decoder()(stored.position)?;
+        let has_boundaries = source.capabilities().has_boundaries;
+        let checked = match check {
+            Check::Passive => source.check_position(Some(&position)).await,
+            Check::Thorough => source.seek(Some(&position)).await,
+        };
+        match checked {
+            Ok(()) => Ok(None),
+            Err(error) if error.replacement().is_some() || (error.is_lost() && !has_boundaries) => {
+                Ok(Some(JobError::Source(error)))
+            }
+            Err(error) => Err(JobError::Source(error)),
+        }
+    }
+}

@@ -1,0 +1,231 @@
+//! A named job without its types: what [`JobBuilder`](super::JobBuilder) configures and runs.
+
+use std::{
+    path::PathBuf,
+    sync::{Arc, Mutex, PoisonError},
+};
+
+use futures_util::future::BoxFuture;
+use ratified_protocol::ClientName;
+
+use super::{
+    connectors::{JobSource, SinkContext},
+    runner::{DynRunner, Runner},
+};
+use crate::{
+    commit::Timing,
+    connector::{
+        Source,
+        composite::{Composite, CompositeBuilder},
+        erased::{DynSink, Position, typed},
+    },
+    error::Cause,
+    job::{
+        DeadLetter, JobError, RetryPolicy, StateDirectory, StateStore,
+        checks::diskless::{check_directories, check_standby, check_state},
+        commands::{Command, CommandOptions, CommandReport, Request},
+        definition::{
+            DynSteps, SourceType,
+            settings::{Settings, Usage},
+        },
+        driver::config::JobConfig,
+        rejects::JobSinks,
+        run::{
+            launch::{Context, Process},
+            outcome::{RunError, Summary},
+            splits::Splits,
+        },
+    },
+};
+
+/// See [`JobSource`].
+pub(in crate::job) trait DynJobSource: Send {
+    fn source_type(&self) -> SourceType;
+    fn run(self: Box<Self>, job: DynRunner) -> BoxFuture<'static, Result<(), JobError>>;
+    fn operate(self: Box<Self>, job: DynRunner) -> BoxFuture<'static, Result<(), JobError>>;
+}
+
+struct Erased<J>(J);
+
+pub(super) fn erase_job_source(source: impl JobSource) -> Box<dyn DynJobSource> {
+    Box::new(Erased(source))
+}
+
+impl<J: JobSource> DynJobSource for Erased<J> {
+    fn source_type(&self) -> SourceType {
+        SourceType {
+            dead_letter: |record, reason| J::dead_letter(typed(record), reason),
+            decode_position: Position::decoder::<J::Source>(),
+            typed_report: |report| Arc::new(report.typed::<<J::Source as Source>::Position>()),
+        }
+    }
+
+    fn run(self: Box<Self>, job: DynRunner) -> BoxFuture<'static, Result<(), JobError>> {
+        self.0.run(Runner::new(job))
+    }
+
+    fn operate(self: Box<Self>, job: DynRunner) -> BoxFuture<'static, Result<(), JobError>> {
+        self.0.operate(Runner::new(job))
+    }
+}
+
+pub(super) struct DynJob {
+    source: Box<dyn DynJobSource>,
+    steps: DynSteps,
+    /// The name and the sinks, or the first configuration error.
+    configured: Result<(ClientName, JobSinks), RunError>,
+    previous_sink: Option<JobSinks>,
+    pub(super) settings: Settings,
+    pub(super) process: Process,
+}
+
+type CreateSink<'a, T> = Box<dyn FnOnce(&SinkContext) -> Result<T, Cause> + 'a>;
+
+impl DynJob {
+    pub(super) fn new(
+        name: &str,
+        source: Box<dyn DynJobSource>,
+        steps: DynSteps,
+        sink: CreateSink<'_, JobSinks>,
+    ) -> Self {
+        let parsed = name.parse().map_err(|error| RunError::setup(format!("invalid job name {name:?}: {error}")));
+        let configured = parsed.and_then(|name| {
+            let context = SinkContext::new(name, false);
+            let sinks = sink(&context).map_err(|cause| RunError::setup(format!("invalid sink: {cause}")))?;
+            Ok((context.job, sinks))
+        });
+        let hint = configured.as_ref().map(|(_, sinks)| sinks.capabilities().checkpoint_hint).unwrap_or_default();
+        let config = JobConfig::for_sink(hint);
+        let settings = Settings {
+            config,
+            retry: RetryPolicy::default(),
+            on_progress: None,
+            shows_progress: false,
+            earlier_store: None,
+            usage: Usage::default(),
+            requires_position: false,
+            is_standby: false,
+            standby_timing: Timing::DEFAULT,
+        };
+        Self { source, steps, configured, previous_sink: None, settings, process: Process::default() }
+    }
+
+    /// `sink` creates a composite whose only member is the dead-letter sink.
+    pub(super) fn with_dead_letters(mut self, sink: CreateSink<'_, CompositeBuilder<DeadLetter>>) -> Self {
+        let invalid = |cause: Cause| RunError::setup(format!("invalid dead-letter sink: {cause}"));
+        self.configured = self.configured.and_then(|(name, sinks)| {
+            let context = SinkContext::new(name, true);
+            let letters: Composite<_> =
+                sink(&context).and_then(|sink| sink.build().map_err(Cause::new)).map_err(invalid)?;
+            let sinks = sinks.with_letters(letters, &context.job).map_err(invalid)?;
+            Ok((context.job, sinks))
+        });
+        self
+    }
+
+    pub(super) fn with_previous_sink(mut self, sink: CreateSink<'_, JobSinks>) -> Self {
+        if let Ok((name, _)) = &self.configured {
+            match sink(&SinkContext::new(name.clone(), false)) {
+                Ok(sink) => self.previous_sink = Some(sink),
+                Err(cause) => self.configured = Err(RunError::setup(format!("invalid previous sink: {cause}"))),
+            }
+        }
+        self
+    }
+
+    /// `None` if the configuration is invalid.
+    #[cfg(feature = "cli")]
+    pub(super) fn name(&self) -> Option<ClientName> {
+        self.configured.as_ref().ok().map(|(name, _)| name.clone())
+    }
+
+    /// Fails if the configuration is invalid.
+    pub(super) fn with_name(self) -> Result<(ClientName, Self), RunError> {
+        let (name, sinks) = self.configured?;
+        Ok((name.clone(), Self { configured: Ok((name, sinks)), ..self }))
+    }
+
+    pub(super) fn run(self) -> BoxFuture<'static, Result<Summary, RunError>> {
+        Box::pin(self.launch(None))
+    }
+
+    pub(super) fn execute(
+        mut self,
+        command: Command,
+        options: CommandOptions,
+    ) -> BoxFuture<'static, Result<CommandReport, RunError>> {
+        // A running job has the metrics port, and Ctrl-C must end a prompt.
+        self.process.service = None;
+        self.process.ignores_signals = true;
+        self.process.idles_when_fenced = false;
+        if command == Command::Status {
+            self.process.attach();
+        }
+        let request = Arc::new(Request { command, options, report: Mutex::default() });
+        Box::pin(async move {
+            self.launch(Some(request.clone())).await?;
+            Ok(std::mem::take(&mut *request.report.lock().unwrap_or_else(PoisonError::into_inner)))
+        })
+    }
+
+    /// Runs the job, or the command of `request` instead.
+    async fn launch(self, request: Option<Arc<Request>>) -> Result<Summary, RunError> {
+        let Self { source, steps, configured, previous_sink, mut settings, process } = self;
+        let (name, sinks) = configured?;
+        let of_sinks = sinks.capabilities();
+        of_sinks.services.join_job(&name);
+        if let Some(previous) = &previous_sink {
+            previous.capabilities().services.join_job(&name);
+        }
+        if of_sinks.checkpoint_hint.is_per_input {
+            settings.config.commit_each_input();
+        }
+        if let Some(hint) = sinks.letter_hint() {
+            settings.config.set_letter_hint(hint);
+        }
+        let usage = Usage {
+            has_commands: process.has_commands || request.is_some(),
+            job: settings.usage.job.take(),
+            state_dir: process
+                .state_dir
+                .clone()
+                .filter(|_| process.coordinator.is_none() && !process.is_in_destination),
+        };
+        settings.usage = usage.clone();
+        settings.config.letter_destination = sinks.letter_destination();
+        let in_state_dir = |dir: &PathBuf| -> Arc<dyn StateStore> { Arc::new(StateDirectory::new(dir.join("state"))) };
+        let configured_store = settings.config.state_store.clone();
+        settings.config.state_store = configured_store.clone().or(process.state_dir.as_ref().map(in_state_dir));
+        settings.config.keeps_spare_snapshots = configured_store.is_some() || !process.is_in_destination;
+        if settings.is_standby && !process.is_in_destination {
+            check_standby(&process, &sinks.capabilities(), configured_store.as_ref()).map_err(RunError::setup)?;
+        }
+        if process.is_in_destination {
+            let capabilities = sinks.capabilities();
+            check_directories(&capabilities, configured_store.as_ref(), &process.durable_dirs)
+                .map_err(RunError::setup)?;
+            if configured_store.is_none() {
+                let beside_output = capabilities.services.state_store.map(|create| create());
+                settings.earlier_store = std::mem::replace(&mut settings.config.state_store, beside_output);
+            }
+            let limit = steps().states().iter().map(|state| state.max_bytes()).sum();
+            check_state(limit, settings.config.state_store.is_some()).map_err(RunError::setup)?;
+        }
+        let job = move |mut context: Context| -> BoxFuture<'static, _> {
+            let options = &mut context.options;
+            let has_coordinator =
+                options.authority.coordinator().is_some() || options.settings.earlier_authority.is_some();
+            if let Some(previous) = previous_sink.filter(|_| !has_coordinator && request.is_none()) {
+                let store = previous.capabilities().services.state_store.filter(|_| configured_store.is_none());
+                settings.earlier_store = store.map(|create| create());
+                options.settings.earlier_sink = Some(Arc::new(previous.with_letters_of(&sinks)));
+            }
+            let splits = Splits::new(name, source.source_type(), steps, sinks, settings, context);
+            match request {
+                Some(request) => Box::pin(splits.operate(source, request)),
+                None => Box::pin(splits.run(source)),
+            }
+        };
+        process.run(Box::new(job)).await.map_err(|error| error.with_usage(&usage))
+    }
+}

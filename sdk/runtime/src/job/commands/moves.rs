@@ -1,0 +1,398 @@
+//! `seek`, `accept` and `reset`: commits without output that give a job another position.
+
+use ratified_protocol::TxnId;
+
+use super::{
+    Command, SeekTarget,
+    delivered::Memory,
+    operator::{Operator, Part},
+    shared::{Gaps, has_diverged, write_back},
+};
+use crate::{
+    commit::{Inspector, Notes, Published, Repair, RuntimeError},
+    connector::{
+        Replay, Rows,
+        erased::{DynSink as _, Position},
+        position::{Checkpoint, RecentRejections},
+    },
+    job::{
+        JobError, Relocate, Relocation,
+        advice::{
+            self,
+            diagnosis::{published, replay},
+        },
+        checks::required_position::RESET,
+        state::CommittedState,
+    },
+};
+
+const OVERLAP: &str = "the file is not new: it has records that were already written. To continue after those, use `accept`. Only if it is a new \
+     delivery, to write all its records, use `seek --to start`";
+pub(super) const IN_DOUBT: &str =
+    "a dead letter that may have been redriven before is sent only with `redrive --again`";
+
+/// The change to one client.
+pub(super) struct Move {
+    /// The new checkpoint; empty for the start.
+    position: Vec<u8>,
+    pub(super) effect: String,
+    pub(super) repair: Option<Repair>,
+    /// Whether committed input is read again although the destination may have its output.
+    repeats: bool,
+    /// `Some` if the input of the commits after this one is read again, which outdates their dead letters.
+    pub(super) replays_after: Option<Option<TxnId>>,
+    /// Whether the old position accounts for input that may be gone. The new one need not.
+    forgets_input: bool,
+    /// The notes of the job under its other name.
+    pub(super) notes: Option<Box<Notes>>,
+}
+
+impl Move {
+    pub(super) fn new(position: Vec<u8>, effect: impl Into<String>, repair: Option<Repair>) -> Self {
+        let effect = effect.into();
+        Self { position, effect, repair, repeats: false, replays_after: None, forgets_input: false, notes: None }
+    }
+}
+
+pub(super) fn repair(part: &Part, discards_pending: bool, adopts: Option<Published>) -> Option<Repair> {
+    Some(Repair::of(&part.found, discards_pending, adopts))
+}
+
+impl Operator {
+    pub(super) async fn relocate(
+        &mut self,
+        inspector: &Inspector,
+        mut parts: Vec<Part>,
+        command: &Command,
+    ) -> Result<(), JobError> {
+        let mut moves: Vec<Option<Move>> = Vec::new();
+        let has_records = parts.iter().any(|part| part.found.newest_record.is_some());
+        let gaps = match command {
+            Command::Seek(SeekTarget::Destination) => Some(Gaps::Filled),
+            Command::Accept if parts.iter().any(Part::is_behind) => Some(Gaps::Kept),
+            _ => None,
+        };
+        let shared = match gaps {
+            Some(gaps) => self.plan_shared_return(inspector, &mut parts, has_records, gaps).await?,
+            None => None,
+        };
+        let (is_shared_return, mut shared) = (shared.is_some(), shared.into_iter().flatten());
+        for part in &mut parts {
+            self.prepare_move(inspector, part, command).await?;
+            let takes_over = matches!(command, Command::Accept | Command::Seek(SeekTarget::Destination));
+            let planned = match command {
+                _ if let Some(other) = part.other_name.take_if(|_| takes_over) => {
+                    self.plan_rename(inspector, part, other).await?
+                }
+                _ if let Some(other) = part.other_sink.take_if(|_| takes_over) => {
+                    Some(self.plan_other_sink(part, &other).await?)
+                }
+                _ if is_shared_return && part.source.is_some() => shared.next().flatten(),
+                Command::Seek(SeekTarget::Destination) => self.plan_return(inspector, part, has_records).await?,
+                Command::Reset => Some(plan_reset(part).await),
+                _ if part.source.is_none() && part.found.other_job.is_none() => {
+                    plan_doubt(part, moves.iter().flatten().any(|planned| planned.repeats))?
+                }
+                Command::Seek(target) => self.plan_seek(part, target).await?,
+                _ => self.plan_accept(inspector, part).await?,
+            };
+            let planned = self.plan_after_restore(part, planned).await?;
+            self.report.changes.extend(planned.iter().map(|planned| format!("{}: {}", part.client, planned.effect)));
+            moves.push(planned);
+        }
+        if self.report.changes.is_empty() {
+            if let Some(part) =
+                parts.iter().find(|part| part.lacks_state && *command == Command::Seek(SeekTarget::Destination))
+            {
+                let why = format!("the destination has no commit of {}, so give seek a position", part.client);
+                return Err(JobError::Command(why));
+            }
+            let why = if *command == Command::Accept { "nothing is lost" } else { "the job is already there" };
+            self.report.notes.push(why.to_owned());
+        }
+        if !self.confirm(inspector, &mut parts).await? {
+            return Ok(());
+        }
+        // The letters go first: once the job has moved, a repeated command no longer sees a replay.
+        let mut planned: Vec<_> = parts.into_iter().zip(moves).collect();
+        // A repeated command needs the leads' positions, or for a shared return a part that still differs.
+        let is_last = |part: &Part| (is_shared_return && has_diverged(part), part.is_lead);
+        planned.sort_by_key(|(part, _)| (part.source.is_some(), is_last(part)));
+        for (mut part, planned) in planned {
+            let Some(planned) = planned.or_else(|| write_back(&part)) else { continue };
+            self.apply(&mut part, planned, *command == Command::Reset).await?;
+        }
+        Ok(())
+    }
+
+    async fn prepare_move(
+        &mut self,
+        inspector: &Inspector,
+        part: &mut Part,
+        command: &Command,
+    ) -> Result<(), JobError> {
+        match command {
+            // A scheduler runs this command, so it must resolve no other stop.
+            Command::Seek(SeekTarget::Next) => {
+                self.check_problem(part).await?;
+                let Some(source) = part.source.as_deref_mut() else { return Ok(()) };
+                self.splits.check_restore(source, &part.client).await
+            }
+            Command::Reset | Command::Seek(SeekTarget::Start) if part.is_behind() => {
+                let Ok(Some(last)) = published(inspector, &part.client, &part.found, true).await? else {
+                    return Ok(());
+                };
+                part.reached = part.decode(Some(&last.position)).ok().flatten();
+                let notes = last.notes();
+                part.source.iter_mut().for_each(|source| source.restore_sample(notes.sample.as_ref()));
+                part.found.lineage.notes.adopt(notes);
+                Ok(())
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Any commit after a restore confirms it.
+    async fn plan_after_restore(&mut self, part: &mut Part, planned: Option<Move>) -> Result<Option<Move>, JobError> {
+        let Some(source) = part.source.as_deref_mut() else { return Ok(planned) };
+        let Some(input) = self.splits.gone_since_restore(source, &part.found).await? else { return Ok(planned) };
+        let mut planned =
+            planned.unwrap_or_else(|| Move::new(unchanged(part), "continues after the restored commit", None));
+        planned.effect += &format!("; the source no longer has {input}, whose output the restore may have removed");
+        Ok(Some(planned))
+    }
+
+    pub(super) async fn apply(&mut self, part: &mut Part, planned: Move, is_reset: bool) -> Result<(), JobError> {
+        let builder = self.conditional(part, &planned.effect, planned.repair).await?;
+        let mut sink = builder.open(part.client.clone()).await?;
+        if let Some(from) = planned.notes.as_ref().and_then(|notes| notes.earlier_names.first()) {
+            for copy in self.splits.sinks.capabilities().services.on_rename {
+                if let Err(error) = copy(from.clone(), part.client.clone()).await {
+                    sink.close().await?;
+                    return Err(RuntimeError::Sink { call: "sink.on_rename", error }.into());
+                }
+            }
+        }
+        // While the position is stored, a repeated command can still recognize what belongs to the job.
+        let committed = part.position().ok().flatten();
+        if let Some(source) = part.source.as_mut().filter(|_| is_reset)
+            && let Err(error) = source.release(committed.as_ref()).await
+        {
+            sink.close().await?;
+            return Err(JobError::Source(error));
+        }
+        let notes = sink.notes();
+        planned.notes.into_iter().for_each(|other| notes.adopt(*other));
+        notes.failing_input = None;
+        notes.sample = part.source.as_mut().and_then(|source| source.line_sample().cloned());
+        notes.has_other_input = notes.has_other_input.max(Some(planned.forgets_input));
+        let newest = part.found.last_txn().max(part.found.newest_record).max(part.found.newest_visible);
+        planned.replays_after.zip(newest).into_iter().for_each(|(after, through)| notes.replay(after, through));
+        let mut result = sink.commit_action(&planned.position).await;
+        if is_reset && result.is_ok() {
+            result = sink.forget().await;
+            if let Ok(state) = self.load_state(part, Some(&[])).await {
+                state.clean_up(sink.next_sequence()).await;
+            }
+        }
+        result.and(sink.close().await)?;
+        for call in self.splits.sinks.capabilities().services.after_reset.into_iter().filter(|_| is_reset) {
+            call(part.client.clone()).await.map_err(|error| RuntimeError::Sink { call: "reset", error })?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn load_state<'a>(
+        &self,
+        part: &Part,
+        stored: Option<&'a [u8]>,
+    ) -> impl Future<Output = Result<CommittedState, JobError>> + use<'a> {
+        let loading =
+            CommittedState::load(part.client.to_string(), self.splits.settings.config.state_store.clone(), stored);
+        async move { loading.await.map_err(JobError::State) }
+    }
+
+    pub(super) async fn plan_seek(&mut self, part: &mut Part, target: &SeekTarget) -> Result<Option<Move>, JobError> {
+        let request = match target {
+            SeekTarget::End => Relocate::End,
+            SeekTarget::Time(time) => Relocate::Time(*time),
+            SeekTarget::At(text) => Relocate::At(text.clone()),
+            SeekTarget::Next => Relocate::Next,
+            SeekTarget::Start | SeekTarget::Destination => Relocate::Start,
+        };
+        // Another kind of source may have stored the position. Any move may then repeat input.
+        let (committed, is_start) = (part.position().ok(), request == Relocate::Start);
+        let mut relocation = match &mut part.source {
+            Some(source) => {
+                source.relocate(&request, committed.as_ref().and_then(Option::as_ref)).await.map_err(refused)?
+            }
+            None => None,
+        };
+        let is_stopped = part.found.problem.is_some() || part.lacks_state || part.other_name.is_some();
+        if is_start && relocation.is_none() && (committed.is_none() || is_stopped) {
+            relocation = Some(Relocation::back(None, "starts from the beginning"));
+        }
+        if relocation.is_none() && part.lacks_state && self.splits.settings.requires_position {
+            // The target is the start, as is the end of an empty input. It must be stored all the same.
+            relocation = Some(Relocation::back(None, "starts from the beginning"));
+        }
+        if committed.is_none() {
+            relocation.iter_mut().for_each(|relocation| relocation.repeats = true);
+        }
+        let is_overlap = request == Relocate::Next && relocation.as_ref().is_some_and(|relocation| relocation.repeats);
+        if is_overlap && self.splits.rows().await != Rows::Keyed {
+            return Err(JobError::Command(OVERLAP.to_owned()));
+        }
+        let repeats = relocation.as_ref().is_some_and(|relocation| relocation.repeats);
+        let planned = self.plan_move(part, "seek", relocation, is_start).await?;
+        let mut planned = resolving(part, planned, is_start);
+        if let Some(planned) = planned.as_mut().filter(|_| repeats)
+            && self.splits.rows().await == Rows::Appended
+        {
+            planned.effect += "; output that the destination still has is written a second time";
+        }
+        Ok(planned)
+    }
+
+    async fn plan_accept(&mut self, inspector: &Inspector, part: &mut Part) -> Result<Option<Move>, JobError> {
+        if part.found.other_job.is_some() {
+            let effect = "accept: keeps the position, and writes later output to this job's tables or topics";
+            return Ok(resolving(part, Some(Move::new(unchanged(part), effect, None)), false));
+        }
+        if part.is_behind()
+            && let Some(planned) = self.plan_catch_up(inspector, part).await?
+        {
+            return Ok(Some(planned));
+        }
+        // A job meets the destination first, so no error has named a loss of input yet.
+        let asks_source = part.source.is_some() && part.found.problem.is_none();
+        let committed = if asks_source { part.position()? } else { None };
+        let relocation = match part.source.as_mut().filter(|_| asks_source) {
+            Some(source) => source.relocate(&Relocate::PastLoss, committed.as_ref()).await.map_err(refused)?,
+            None => None,
+        };
+        let planned = self.plan_move(part, "accept", relocation, false).await?;
+        let planned = resolving(part, planned, false);
+        // A commit that has lost only a part of its data shows that when it is published.
+        let effect = format!("accept: publishes {} pending commits, without any data that is lost", part.found.pending);
+        let finishing = || Move::new(unchanged(part), effect, repair(part, false, None));
+        Ok(planned.or_else(|| (part.found.pending > 0).then(finishing)))
+    }
+
+    /// Encodes a source's move, together with the state that belongs to the new position.
+    pub(super) async fn plan_move(
+        &mut self,
+        part: &mut Part,
+        command: &str,
+        relocation: Option<Relocation<Position>>,
+        starts_over: bool,
+    ) -> Result<Option<Move>, JobError> {
+        let Some(Relocation { position, mut effect, repeats }) = relocation else { return Ok(None) };
+        if repeats || starts_over {
+            effect += &gone_before(part, position.as_ref().filter(|_| !starts_over)).await;
+        }
+        let replays_after = repeats.then_some(None);
+        let forgets_input = part.client == self.splits.name && !gone_before(part, None).await.is_empty();
+        let mut step = self.splits.transformation().step;
+        let is_stateful = step.properties.is_stateful && part.source.is_some();
+        let Some((position, source)) = position.zip(part.source.as_ref()) else {
+            let cleared = if is_stateful { "; clears the transform's state" } else { "" };
+            // A position may now mean another input.
+            let planned = Move::new(Vec::new(), format!("{command}: {effect}{cleared}"), None);
+            return Ok(Some(Move { repeats: repeats || starts_over, replays_after, forgets_input, ..planned }));
+        };
+        let description = source.describe(&position);
+        let kept = part.checkpoint().ok().flatten().filter(|_| !starts_over).map(|stored| stored.state.to_vec());
+        if is_stateful && repeats && kept.is_some() {
+            return Err(JobError::Command(format!(
+                "this {effect}, but the transform's state already includes that input; use `seek --to start`, which also \
+                 clears the state"
+            )));
+        }
+        let state = match kept {
+            None if is_stateful => {
+                effect += "; the transform's state starts empty";
+                let empty = self.load_state(part, None).await?;
+                empty.save(step.states(), (0, 0)).await.map_err(JobError::State)?.encode()
+            }
+            kept => kept.unwrap_or_default(),
+        };
+        let checkpoint =
+            Checkpoint { position: &position.encode()?, recent: RecentRejections::default(), state: &state };
+        let effect = format!("{command}: {effect}; continues after {description}");
+        Ok(Some(Move {
+            repeats,
+            replays_after,
+            forgets_input,
+            ..Move::new(checkpoint.encode(&description), effect, None)
+        }))
+    }
+}
+
+/// For a preview: the committed input after `from` that cannot be read again.
+pub(super) async fn gone_before(part: &mut Part, from: Option<&Position>) -> String {
+    let committed = part.reached.clone().map_or_else(|| part.position(), |reached| Ok(Some(reached)));
+    let has_input = !matches!(committed, Ok(None)) || part.is_behind();
+    let has_other_input = from.is_none() && part.found.lineage.has_other_input();
+    let Some(source) = part.source.as_deref_mut().filter(|_| has_input) else { return String::new() };
+    match replay(source, from, committed.ok().flatten().as_ref()).await {
+        Replay::Complete if has_other_input => "; the destination may have rows that the input lacks".to_owned(),
+        Replay::Complete => String::new(),
+        Replay::Gone(input) => format!("; the source no longer has {input}"),
+        Replay::Unknown => "; any input that the source has discarded is not read again".to_owned(),
+    }
+}
+
+async fn plan_reset(part: &mut Part) -> Move {
+    let effect = format!(
+        "{RESET} removes the position, state, claims, markers and slots. The output stays, and the next run writes all input again"
+    );
+    let gone = gone_before(part, None).await;
+    let planned = Move::new(Vec::new(), format!("{effect}{gone}"), repair(part, false, None));
+    Move { replays_after: part.source.as_ref().map(|_| None), forgets_input: !gone.is_empty(), ..planned }
+}
+
+fn unchanged(part: &Part) -> Vec<u8> {
+    part.encoded().unwrap_or_default().to_vec()
+}
+
+/// Makes a move also resolve the difference between the job and its destination, if there is one.
+pub(super) fn resolving(part: &Part, planned: Option<Move>, starts_over: bool) -> Option<Move> {
+    let Some(problem) = &part.found.problem else {
+        if !part.found.has_other_store {
+            // Pending commits may have lost their data, and a new start does not need them.
+            let repair = repair(part, true, None).filter(|_| starts_over && part.found.pending > 0);
+            return planned.map(|planned| Move { repair: planned.repair.or(repair), ..planned });
+        }
+        let effect = "accepts the restored or replaced coordinator, which agrees with the destination".to_owned();
+        let planned = planned.unwrap_or_else(|| Move::new(unchanged(part), effect, None));
+        return Some(Move { repair: repair(part, false, None), ..planned });
+    };
+    let consequence = match problem {
+        _ if starts_over => "",
+        RuntimeError::SinkAhead { .. } => "; they stay as they are",
+        _ => "; the lost output is not written again",
+    };
+    let planned = planned.unwrap_or_else(|| Move::new(unchanged(part), "accept", None));
+    let effect = format!("{}: {}{consequence}", planned.effect, advice::fact(problem));
+    Some(Move { effect, repair: repair(part, starts_over, None), ..planned })
+}
+
+/// The move of `redrive`'s client, when it can no longer tell which letters the destination has.
+pub(super) fn plan_doubt(part: &Part, is_replay: bool) -> Result<Option<Move>, JobError> {
+    let (stored, problem) = (part.checkpoint()?, part.found.problem.as_ref());
+    if problem.is_none() && !(is_replay && stored.is_some()) {
+        return Ok(resolving(part, None, false));
+    }
+    let mut memory = Memory::of(stored.as_ref())?;
+    memory.replays = memory.replays.saturating_add(1);
+    memory.has_gaps |= matches!(problem, Some(RuntimeError::SinkAhead { .. }));
+    let position = memory.checkpoint(stored.map_or(&[][..], |stored| stored.state), "dead letters in doubt")?;
+    let is_repair = problem.is_some() || part.found.has_other_store;
+    Ok(Some(Move::new(position, IN_DOUBT, repair(part, false, None).filter(|_| is_repair))))
+}
+
+/// A changed input has a remedy of its own.
+pub(super) fn refused(why: crate::error::Cause) -> JobError {
+    if why.replacement().is_some() { JobError::Source(why) } else { JobError::Command(why.to_string()) }
+}

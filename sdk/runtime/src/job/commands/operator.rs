@@ -1,0 +1,469 @@
+//! The steps that all commands share: inspect, refuse a running job, preview, confirm, and open on condition.
+
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
+
+use ratified_protocol::{ClientName, Escaped};
+
+use super::{ClientStatus, Command, CommandOptions, CommandReport, SeekTarget, SharedPositions};
+use crate::{
+    boxed::boxed,
+    commit::{
+        Action, DynSinkBuilder, Inspection, Inspector, LACKS_CLAIMS, Liveness, Repair, RuntimeError, lacks_state,
+    },
+    connector::{
+        erased::{DynSink, DynSource, Position, PositionDecoder},
+        position::Checkpoint,
+    },
+    job::{
+        JobError, SourceProgress, Split,
+        advice::{self, diagnosis::described},
+        checks::{
+            renames::OtherName,
+            required_position::{has_position, no_position},
+        },
+        definition::clients::redrive_client,
+        run::splits::Splits,
+    },
+};
+
+/// `status` is needed most while the destination is down.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A command and its result.
+pub(in crate::job) struct Request {
+    pub(in crate::job) command: Command,
+    pub(in crate::job) options: CommandOptions,
+    pub(in crate::job) report: Mutex<CommandReport>,
+}
+
+/// One client of the job.
+pub(super) struct Part {
+    pub(super) client: ClientName,
+    pub(super) split: Option<Split>,
+    /// `None` for the client of `redrive`.
+    pub(super) source: Option<Box<dyn DynSource>>,
+    pub(super) found: Inspection,
+    /// The part's own checkpoint, if the stored one is shared with other parts.
+    pub(super) resolved: Option<Vec<u8>>,
+    /// Whether the stored checkpoint holds the positions of other parts.
+    pub(super) is_lead: bool,
+    /// The job keeps its state in the destination, which has output and no state.
+    pub(super) lacks_state: bool,
+    /// The state directory has the job's latest position under this other name.
+    pub(super) other_name: Option<OtherName>,
+    /// The part's state in another kind of sink, with which it has run since.
+    pub(super) other_sink: Option<Inspection>,
+    /// The position of the destination's last commit, if only the destination knows it.
+    pub(super) reached: Option<Position>,
+    decode_position: PositionDecoder,
+}
+
+impl Part {
+    fn new(
+        client: ClientName,
+        split: Option<Split>,
+        source: Option<Box<dyn DynSource>>,
+        decode_position: PositionDecoder,
+    ) -> Self {
+        Self {
+            client,
+            split,
+            source,
+            found: Inspection::default(),
+            resolved: None,
+            is_lead: false,
+            lacks_state: false,
+            other_name: None,
+            other_sink: None,
+            reached: None,
+            decode_position,
+        }
+    }
+
+    pub(super) fn encoded(&self) -> Option<&[u8]> {
+        self.resolved.as_deref().or(self.found.position.as_deref())
+    }
+
+    /// Whether the destination has output that the part's state lacks.
+    pub(super) fn is_behind(&self) -> bool {
+        matches!(self.found.problem, Some(RuntimeError::SinkAhead { .. }))
+    }
+
+    pub(super) fn checkpoint(&self) -> Result<Option<Checkpoint<'_>>, JobError> {
+        Ok(Checkpoint::of_commit(self.encoded())?)
+    }
+
+    pub(super) fn position(&self) -> Result<Option<Position>, JobError> {
+        self.decode(self.encoded())
+    }
+
+    /// The source's position in a commit's checkpoint.
+    pub(super) fn decode(&self, checkpoint: Option<&[u8]>) -> Result<Option<Position>, JobError> {
+        Ok(Checkpoint::of_commit(checkpoint)?.map(|stored| (self.decode_position)(stored.position)).transpose()?)
+    }
+}
+
+pub(in crate::job) struct Operator {
+    pub(super) splits: Arc<Splits>,
+    pub(super) request: Arc<Request>,
+    pub(super) report: CommandReport,
+    pub(super) shared: Option<Arc<dyn SharedPositions<Position>>>,
+    /// The command runs beside a copy that has a standby.
+    pub(super) displaces_owner: bool,
+}
+
+impl Operator {
+    /// Runs the command on all these sources together. Returns whether it changed something.
+    pub(in crate::job) async fn operate(
+        splits: Arc<Splits>,
+        request: Arc<Request>,
+        sources: Vec<(Box<dyn DynSource>, Option<Split>)>,
+        shared: Option<Arc<dyn SharedPositions<Position>>>,
+    ) -> Result<bool, JobError> {
+        let name = splits.name.clone();
+        let decode_position = splits.source_type.decode_position;
+        let mut parts = Vec::new();
+        for (mut source, split) in sources {
+            source.exclude(&splits.own_files());
+            let client = split.as_ref().map_or(&name, |split| &split.client).clone();
+            parts.push(Part::new(client, split, Some(source), decode_position));
+        }
+        if let Some(client) = redrive_client(&name) {
+            let split = Some(Split::new(client.clone(), Default::default()));
+            parts.push(Part::new(client, split, None, decode_position));
+        }
+        let mut this =
+            Self { splits, request: request.clone(), report: CommandReport::default(), shared, displaces_owner: false };
+        match &request.command {
+            Command::Status => this.status(parts).await?,
+            command => {
+                let heartbeat = this.hold_replicas(command).await?;
+                let changed = this.change(command, parts).await;
+                if let Some(heartbeat) = heartbeat {
+                    heartbeat.release().await;
+                }
+                changed?;
+            }
+        }
+        let is_applied = this.report.is_applied;
+        request.report.lock().unwrap_or_else(PoisonError::into_inner).merge(this.report);
+        Ok(is_applied)
+    }
+
+    async fn change(&mut self, command: &Command, mut parts: Vec<Part>) -> Result<(), JobError> {
+        let inspector = boxed(Inspector::for_command(&self.splits.sink_builder(None))).await?;
+        for part in &mut parts {
+            part.found = inspector.inspect(&part.client).await?;
+            let is_move = *command == Command::Accept && self.request.options.is_forced;
+            if let Some(reason) = part.found.other_job.clone().filter(|_| !is_move) {
+                return Err(JobError::Command(format!("nothing was changed: {}", advice::other_targets(&reason))));
+            }
+            if part.found.other_job.is_some() {
+                self.splits.sink_builder(None).check_start(&part.client).await?;
+            }
+            if self.displaces(part) {
+                // The owner's commits move between the reads of an inspection. Taking the job checks it again.
+                part.found.problem = None;
+            } else {
+                self.refuse_running(&part.client, &part.found)?;
+                self.settle(&inspector, part).await?;
+            }
+            let builder = self.splits.sink_builder(part.split.as_ref());
+            part.found.has_other_store |= builder.authority.was_replaced(&builder, &part.client).await?;
+            self.check_name(part, command).await?;
+            if let Some(source) = &mut part.source {
+                source.restore_sample(part.found.lineage.notes.sample.as_ref());
+            }
+            self.check_other_sink(part, command).await?;
+            self.check_state(part, command).await?;
+        }
+        self.check_required_position(&mut parts, command)?;
+        if let Command::Redrive(path) = command {
+            return Box::pin(self.redrive(&inspector, parts, path)).await;
+        }
+        let has_state = |part: &Part| part.found.item.is_some() || part.other_sink.is_some();
+        parts.retain(|part| part.source.is_some() || has_state(part) || part.found.problem.is_some());
+        self.resolve_shared(&mut parts)
+            .or_else(|error| if *command == Command::Reset { Ok(()) } else { Err(error) })?;
+        match command {
+            Command::Skip => Box::pin(self.skip(&inspector, parts)).await,
+            _ => Box::pin(self.relocate(&inspector, parts, command)).await,
+        }
+    }
+
+    fn lacks_required_position(&self, parts: &[Part]) -> bool {
+        let mut own = parts.iter().filter(|part| part.source.is_some());
+        self.splits.settings.requires_position && !own.any(|part| has_position(&part.found))
+    }
+
+    /// Only a command that says where to continue may give a job its required position.
+    fn check_required_position(&self, parts: &mut [Part], command: &Command) -> Result<(), JobError> {
+        if !self.lacks_required_position(parts) {
+            return Ok(());
+        }
+        for part in parts.iter_mut().filter(|part| part.source.is_some()) {
+            part.lacks_state = true;
+        }
+        let is_elsewhere = |part: &Part| part.other_name.is_some() || part.other_sink.is_some() || part.is_behind();
+        match command {
+            Command::Accept if parts.iter().any(is_elsewhere) => Ok(()),
+            Command::Accept | Command::Skip | Command::Redrive(_) | Command::Seek(SeekTarget::Next) => {
+                Err(no_position(&self.splits.name).into())
+            }
+            Command::Seek(_) | Command::Reset | Command::Status => Ok(()),
+        }
+    }
+
+    /// Only a command that says where to continue may give state to a renamed job.
+    async fn check_name(&mut self, part: &mut Part, command: &Command) -> Result<(), JobError> {
+        let Some(source) = part.source.as_deref_mut().filter(|_| part.client == self.splits.name) else {
+            return Ok(());
+        };
+        part.other_name = boxed(self.splits.other_name(source)).await?;
+        match (&part.other_name, command) {
+            (Some(other), Command::Skip | Command::Redrive(_) | Command::Seek(SeekTarget::Next)) => {
+                Err(other.error(&part.client).into())
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Only a command that says where to continue may give state to a job that has output without it.
+    async fn check_state(&mut self, part: &mut Part, command: &Command) -> Result<(), JobError> {
+        let settings = &self.splits.context.options.settings;
+        let may_repeat = part.source.as_ref().is_some_and(|source| !source.capabilities().states_its_start());
+        let is_known = part.found.item.is_some() || part.lacks_state;
+        if self.splits.has_coordinator() || settings.first_start || is_known || !may_repeat {
+            return Ok(());
+        }
+        let capabilities = self.splits.sinks.capabilities();
+        let has_output = capabilities.services.has_output().await;
+        part.lacks_state = has_output.map_err(|error| RuntimeError::Sink { call: "sink.has_output", error })?;
+        if part.lacks_state && part.found.problem.is_none() && !matches!(command, Command::Seek(_) | Command::Reset) {
+            return Err(lacks_state(&part.client, &capabilities.described().join(", ")).into());
+        }
+        Ok(())
+    }
+
+    /// Fails with the error that would stop the part's job, if there is one.
+    pub(super) async fn check_problem(&mut self, part: &mut Part) -> Result<(), JobError> {
+        let Some(problem) = part.found.problem.clone() else { return Ok(()) };
+        let source = part.source.as_deref_mut().filter(|_| part.client == self.splits.name);
+        Err(self.splits.examine(problem.into(), &part.client, source.map(|source| source as _)).await)
+    }
+
+    /// Settles a direct commit that a crash left undecided, as the job's next start would. The preview needs its outcome.
+    async fn settle(&mut self, inspector: &Inspector, part: &mut Part) -> Result<(), JobError> {
+        let Some(txn) = part.found.undecided else { return Ok(()) };
+        if self.request.options.is_dry_run {
+            self.report
+                .notes
+                .push(format!("{txn} is undecided; the position moves if the destination has committed it"));
+            return Ok(());
+        }
+        // An `open` that records a commit fails, because the client has changed. The command meets any other error again.
+        let failure = match self.conditional(part, "settle", None).await?.open(part.client.clone()).await {
+            Ok(opened) => opened.close().await.err(),
+            Err(error) => Some(error),
+        };
+        part.found = inspector.inspect(&part.client).await?;
+        if let Some(error) = failure.filter(|_| part.found.undecided.is_some()) {
+            self.report.notes.push(format!(
+                "{txn} is still undecided: {}. If this command cannot settle it, its input is read again and may be \
+                 duplicated",
+                advice::fact(&error)
+            ));
+        }
+        Ok(())
+    }
+
+    pub(super) fn refuse_running(&self, client: &ClientName, found: &Inspection) -> Result<(), JobError> {
+        match &found.holder {
+            Some((Liveness::Running, owner)) => {
+                Err(JobError::Command(format!("{client} is running as {}; stop it first", Escaped(owner))))
+            }
+            Some((_, owner)) if !self.request.options.is_forced => Err(JobError::Command(format!(
+                "{client} may be running as {}; stop it first. If that process has crashed, add --force",
+                Escaped(owner)
+            ))),
+            _ => Ok(()),
+        }
+    }
+
+    /// Shows the preview. Returns `true` if it is confirmed, and no part has changed since it was inspected.
+    pub(super) async fn confirm(&mut self, inspector: &Inspector, parts: &mut [Part]) -> Result<bool, JobError> {
+        let options = &self.request.options;
+        if self.report.changes.is_empty() || options.is_dry_run {
+            return Ok(false);
+        }
+        if let Some(confirm) = options.confirm.clone() {
+            let preview = self.report.clone();
+            if !tokio::task::spawn_blocking(move || confirm(&preview)).await.unwrap_or(false) {
+                return Ok(false);
+            }
+        }
+        let commits = |found: &Inspection| (found.last.as_ref().map(|last| last.txn_id), found.newest_record);
+        for part in &mut *parts {
+            let now = inspector.inspect(&part.client).await?;
+            self.refuse_running(&part.client, &now)?;
+            if commits(&now) != commits(&part.found) {
+                return Err(changed(&part.client));
+            }
+            part.found.item = now.item;
+        }
+        self.fence_leads(parts).await?;
+        self.report.is_applied = true;
+        Ok(true)
+    }
+
+    /// Options that open a part only if it is as it was inspected, and record this effect with its next commit.
+    pub(super) async fn conditional(
+        &mut self,
+        part: &mut Part,
+        effect: &str,
+        repair: Option<Repair>,
+    ) -> Result<DynSinkBuilder, JobError> {
+        let mut builder = self.splits.sink_builder(part.split.as_ref());
+        boxed(builder.require_unchanged(&part.client, &mut part.found, repair)).await?;
+        let settings = &mut builder.settings;
+        settings.action = Some(Action::now(settings.owner.to_string(), effect, &self.request.options.reason));
+        settings.generation = None;
+        Ok(builder)
+    }
+
+    async fn status(&mut self, mut parts: Vec<Part>) -> Result<(), JobError> {
+        let mut builder = self.splits.sink_builder(None);
+        builder.settings.open_deadline = STATUS_TIMEOUT;
+        let mut inspector = boxed(Inspector::new(&builder)).await;
+        for part in &mut parts {
+            let inspected = match &inspector {
+                Ok(inspector) => inspector.inspect(&part.client).await,
+                Err(error) => Err(error.clone()),
+            };
+            part.found = match (inspected, builder.authority.coordinator()) {
+                (Err(error @ RuntimeError::Sink { .. }), Some(coordinator)) => {
+                    inspector = Err(error);
+                    let coordinator = coordinator.until(tokio::time::Instant::now() + STATUS_TIMEOUT);
+                    boxed(Inspection::of(&coordinator, &part.client)).await?
+                }
+                (inspected, _) => inspected?,
+            };
+        }
+        if self.lacks_required_position(&parts)
+            && let Some(first) = parts.first_mut()
+        {
+            first.found.problem.get_or_insert_with(|| no_position(&self.splits.name));
+        }
+        if parts.iter().any(|part| part.found.lacks_claims) {
+            self.report.notes.push(LACKS_CLAIMS.to_owned());
+        }
+        self.report
+            .notes
+            .extend(parts.iter().find_map(|part| part.found.other_job.as_deref().map(advice::other_targets)));
+        let unresolved = self.resolve_shared(&mut parts).err();
+        self.report.notes.extend(unresolved.map(|error| error.to_string()));
+        parts.retain(|part| part.source.is_some() || part.found.item.is_some());
+        self.note_choices(&mut parts, inspector.is_ok()).await;
+        let active = if inspector.is_ok() { self.active_copies().await } else { None };
+        for part in parts {
+            let mut status = self.status_of(inspector.as_ref().ok(), part).await;
+            if status.client == self.splits.name {
+                status.active.clone_from(&active);
+            }
+            self.report.clients.push(status);
+        }
+        self.report.notes.extend(inspector.err().map(|error| format!("cannot check the destination: {error}")));
+        Ok(())
+    }
+
+    /// Reports the behaviour that the source and the sink keep from earlier runs.
+    async fn note_choices(&mut self, parts: &mut [Part], is_sink_reachable: bool) {
+        let mut choices = BTreeSet::new();
+        for part in parts {
+            if let (Ok(Some(position)), Some(source)) = (part.position(), &mut part.source) {
+                choices.extend(source.restore_choices(Some(&position)));
+            }
+        }
+        if is_sink_reachable {
+            match self.splits.sinks.capabilities().services.recorded_choices(&self.splits.name).await {
+                Ok(of_sink) => choices.extend(of_sink),
+                Err(error) => self.report.notes.push(format!("cannot read the sink's recorded options: {error}")),
+            }
+        }
+        self.report.notes.extend(choices);
+    }
+
+    async fn problem_of(&mut self, inspector: Option<&Inspector>, part: &mut Part) -> Option<String> {
+        let Part { client, found, source, .. } = part;
+        let mut source = source.as_deref_mut().filter(|_| *client == self.splits.name);
+        // While the job runs, its commits move between the reads of an inspection.
+        let mut problem = found.problem.clone().filter(|_| !found.is_held_by_owner());
+        if let Some(inspector) = inspector.filter(|_| problem.is_some() && source.is_some())
+            && !self.splits.settings.requires_position
+        {
+            let builder = self.splits.sink_builder(None);
+            let starts_over = boxed(builder.starts_over(inspector, client, found)).await;
+            problem.take_if(|_| starts_over.unwrap_or(false));
+        }
+        if inspector.is_some()
+            && source.is_some()
+            && let Ok(Some(other)) = self.other_sink(client).await
+        {
+            problem = other.check(client, found.item.as_ref().map(|item| item.epoch)).err().or(problem);
+        }
+        if let Some(source) = source.as_deref_mut().filter(|_| inspector.is_some())
+            && let Ok(Some(other)) = boxed(self.splits.other_name(source)).await
+        {
+            problem = Some(other.error(client));
+        }
+        let Some(problem) = problem else {
+            let input = found.lineage.notes.failing_input.as_ref()?;
+            return Some(format!("{input}. If only this input is at fault, stop the job and use `skip`"));
+        };
+        let has_ids = matches!(problem, RuntimeError::SinkAhead { .. }) || problem.is_loss();
+        let details = if has_ids { format!(". Details: {}", advice::fact(&problem)) } else { String::new() };
+        let problem = JobError::from(problem);
+        let facts = boxed(self.splits.diagnose(&problem, client, source.map(|source| source as _))).await;
+        Some(advice::explain(&problem, &facts).on_one_line() + &details)
+    }
+
+    async fn status_of(&mut self, inspector: Option<&Inspector>, mut part: Part) -> ClientStatus {
+        let problem = self.problem_of(inspector, &mut part).await;
+        let (position, Part { client, source, found, .. }) = (part.position().ok(), part);
+        let present =
+            source.as_ref().zip(position.as_ref().and_then(Option::as_ref)).map(|(source, at)| source.describe(at));
+        let mut lag = SourceProgress::default();
+        if let Some((probe, position)) = source.and_then(|source| source.lag_probe()).zip(position) {
+            match tokio::time::timeout(STATUS_TIMEOUT, probe.lag(position.as_ref())).await {
+                Ok(Ok(measured)) => lag = measured,
+                Ok(Err(error)) => self.report.notes.push(format!("cannot measure the lag of {client}: {error}")),
+                Err(_) => {
+                    self.report.notes.push(format!("cannot measure the lag of {client}: the source does not respond"))
+                }
+            }
+        }
+        ClientStatus {
+            client,
+            position: present.or_else(|| described(&found)),
+            lag,
+            last_commit: found.last.map(|last| (last.txn_id, last.end_time)),
+            pending: found.pending,
+            owner: found.item.and_then(|item| Some((item.owner?, item.epoch))),
+            active: None,
+            claimed_by: found.holder.map(|(_, owner)| owner),
+            destination: Some(found.lineage.destination).filter(|destination| !destination.is_empty()),
+            problem,
+            actions: found.lineage.actions,
+        }
+    }
+}
+
+pub(super) fn changed(client: &ClientName) -> JobError {
+    JobError::Command(format!(
+        "{client} has committed since the preview, so nothing was changed; run the command again"
+    ))
+}

@@ -1,0 +1,73 @@
+//! `accept` for a renamed job: it takes over the position and the state that it had under its other name.
+
+use super::{
+    moves::{Move, resolving},
+    operator::{Operator, Part},
+};
+use crate::{
+    boxed::boxed,
+    commit::{Action, Inspector},
+    connector::position::Checkpoint,
+    job::{
+        JobError, advice::diagnosis::described, checks::renames::OtherName, definition::clients::redrive_client,
+        state::CommittedState,
+    },
+};
+
+const MAX_EARLIER_NAMES: usize = 5;
+
+impl Operator {
+    pub(super) async fn plan_rename(
+        &mut self,
+        inspector: &Inspector,
+        part: &mut Part,
+        OtherName { client, mut found }: OtherName,
+    ) -> Result<Option<Move>, JobError> {
+        // The position depends on the outcome of pending commits.
+        if found.pending > 0 && !self.request.options.is_dry_run {
+            let mut builder = self.splits.sink_builder(None);
+            builder.settings.action = Some(Action::now(builder.settings.owner.to_string(), "settle", ""));
+            boxed(builder.require_unchanged(&client, &mut found, None)).await?;
+            builder.open(client.clone()).await?.close().await?;
+            found = inspector.glance(&client).await?;
+        }
+        let description = described(&found).unwrap_or_default();
+        let position = match Checkpoint::of_commit(found.position.as_deref())? {
+            Some(stored) => {
+                let state = self.copy_state(part, client.as_str(), stored.state).await?;
+                Checkpoint { state: &state, ..stored }.encode(&description)
+            }
+            None => Vec::new(),
+        };
+        let effect = format!("accept: takes over from {client}, and continues after {description}");
+        let mut planned = Move::new(position, effect, None);
+
+        let mut notes = found.lineage.notes.clone();
+        part.source.iter_mut().for_each(|source| source.restore_sample(notes.sample.as_ref()));
+        // The new name does not know which dead letters were redriven.
+        if let Some((redrive, newest)) = redrive_client(&client).zip(found.last_txn())
+            && inspector.glance(&redrive).await?.has_output()
+        {
+            notes.replay(None, newest);
+            notes.has_other_input = Some(true);
+        }
+        notes.earlier_names.insert(0, client);
+        notes.earlier_names.truncate(MAX_EARLIER_NAMES);
+        planned.notes = Some(Box::new(notes));
+        Ok(resolving(part, Some(planned), false))
+    }
+
+    /// A large snapshot is stored under its client's name.
+    async fn copy_state(&self, part: &mut Part, from: &str, stored: &[u8]) -> Result<Vec<u8>, JobError> {
+        let mut step = self.splits.transformation().step;
+        if !step.properties.is_stateful || self.request.options.is_dry_run {
+            return Ok(stored.to_vec());
+        }
+        let store = self.splits.settings.config.state_store.clone();
+        let mut earlier = CommittedState::load(from.to_owned(), store, Some(stored)).await.map_err(JobError::State)?;
+        earlier.restore(step.states()).await.map_err(JobError::State)?;
+        let mut own = self.load_state(part, None).await?;
+        own.clock = earlier.clock;
+        Ok(own.save(step.states(), (0, 0)).await.map_err(JobError::State)?.encode())
+    }
+}

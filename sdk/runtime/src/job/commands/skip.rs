@@ -1,0 +1,267 @@
+//! `skip`: runs the ordinary driver without committing to find what stops the job, and then again to pass it.
+
+use std::sync::Arc;
+
+use tokio::sync::Mutex;
+
+use super::{
+    moves::{Move, refused},
+    operator::{Operator, Part, changed},
+};
+use crate::{
+    beginning::beginning,
+    boxed::boxed,
+    commit::{Inspector, RuntimeError},
+    error::{Cause, ErrorScope, SinkError},
+    job::{
+        Blamed, DeadLetter, JobError, Relocate, StopHandle,
+        driver::Driver,
+        progress::{Reporter, Totals},
+        rejection::Identity,
+        rejects::{Allowance, Permissions, Rehearsal},
+    },
+};
+
+const SHOWN_BYTES: usize = 200;
+const SHOWN_OTHERS: usize = 20;
+/// Each rehearsal finds one more input: an earlier one, or another of the same source transaction.
+const MAX_REHEARSALS: usize = 100;
+
+enum Skip {
+    Inputs(Permissions, String),
+    File(Move),
+}
+
+impl Skip {
+    fn effect(&self) -> &str {
+        match self {
+            Self::Inputs(_, effect) | Self::File(Move { effect, .. }) => effect,
+        }
+    }
+}
+
+/// The outcome of one run of the driver.
+struct Run {
+    result: Result<(), JobError>,
+    allowance: Arc<Allowance>,
+    committed: Totals,
+}
+
+impl Operator {
+    pub(super) async fn skip(&mut self, inspector: &Inspector, mut parts: Vec<Part>) -> Result<(), JobError> {
+        parts.retain(|part| part.source.is_some());
+        let mut skips = Vec::new();
+        for part in &mut parts {
+            self.check_problem(part).await?;
+            let skip = match self.plan_skip(inspector, part).await {
+                Err(JobError::Source(error)) if !error.is_temporary() && !error.is_lost() => {
+                    Some(Skip::File(self.plan_aside(part).await?.ok_or(JobError::Source(error))?))
+                }
+                planned => planned?,
+            };
+            self.report.changes.extend(skip.iter().map(|skip| format!("{}: {}", part.client, skip.effect())));
+            skips.push(skip);
+        }
+        if self.report.changes.is_empty() {
+            self.report.notes.push("no input near the last commit stops the job".to_owned());
+        }
+        if !self.confirm(inspector, &mut parts).await? {
+            return Ok(());
+        }
+        self.dissolve(inspector, &mut parts).await?;
+        for (part, skip) in parts.iter_mut().zip(skips) {
+            match skip {
+                Some(Skip::File(planned)) => self.apply(part, planned, false).await?,
+                Some(Skip::Inputs(permissions, effect)) => self.pass(part, permissions, &effect).await?,
+                None => {}
+            }
+        }
+        Ok(())
+    }
+
+    async fn plan_aside(&mut self, part: &mut Part) -> Result<Option<Move>, JobError> {
+        let committed = part.position()?;
+        let Some(source) = &mut part.source else { return Ok(None) };
+        let relocation = source.relocate(&Relocate::PastFailure, committed.as_ref()).await.map_err(refused)?;
+        self.plan_move(part, "skip", relocation, false).await
+    }
+
+    async fn plan_skip(&mut self, inspector: &Inspector, part: &mut Part) -> Result<Option<Skip>, JobError> {
+        let source = part.source.as_ref().map(|source| source.capabilities()).unwrap_or_default();
+        let mut permissions = Permissions::default();
+        if source.is_read_once {
+            permissions.failures_from = Some(0);
+            let effect = format!("skip: runs the job, and the first input that stops it {}", self.fate());
+            return Ok(Some(Skip::Inputs(permissions, effect)));
+        }
+        if let Some(txn) = part.found.undecided {
+            return Err(JobError::Command(format!(
+                "{txn} is undecided, so the next input is unknown; run the job first"
+            )));
+        }
+        let mut ignores_boundaries = false;
+        for _ in 0..MAX_REHEARSALS {
+            let Run { result, allowance, .. } =
+                self.rehearse(inspector, part, &permissions, ignores_boundaries).await?;
+            let was_searching = std::mem::take(&mut ignores_boundaries);
+            let error = match result {
+                Ok(()) if was_searching => return Err(did_not_recur()),
+                Ok(()) => {
+                    return Ok(self.effect_of(&allowance.passed()).map(|effect| Skip::Inputs(permissions, effect)));
+                }
+                // The record that it refers to may be in a checkpoint that the rehearsal has aborted.
+                Err(error)
+                    if scope_of(&error) == Some(ErrorScope::Reference) && allowance.has_aborted_checkpoints() =>
+                {
+                    return Ok(None);
+                }
+                Err(JobError::TooManyRejected { rejected, records, cause, position }) => {
+                    let effect = format!(
+                        "skip: makes {rejected} of {records} inputs dead letters, up to {position}, and those that follow \
+                         until the job is within its budget again. Most common cause: {cause}"
+                    );
+                    return Ok(Some(Skip::Inputs(Permissions { exceeds_budget: true, ..permissions }, effect)));
+                }
+                Err(error) => error,
+            };
+            let is_new =
+                |input: &Arc<Blamed>| !permissions.inputs.iter().any(|known| known.is(input.ordinal, &input.letter));
+            match blamed(&error).filter(is_new) {
+                Some(input) if !source.has_boundaries => {
+                    // A later input fails only if the run cannot end before it, as within one page.
+                    let passed = allowance.passed();
+                    permissions.inputs.retain(|known| {
+                        known.ordinal < input.ordinal
+                            && known.identity != Identity::Position
+                            && passed.iter().any(|letter| letter.position == known.letter.position)
+                    });
+                    permissions.inputs.push(input);
+                }
+                Some(input) if matches!(error, JobError::Transform(_)) && permissions.failures_from.is_none() => {
+                    permissions.failures_from = Some(input.ordinal);
+                    permissions.passes_temporary = error.is_temporary();
+                }
+                Some(input) => permissions.inputs.push(input),
+                None if source.has_boundaries && !was_searching && scope_of(&error).is_some() => {
+                    ignores_boundaries = true
+                }
+                None => return Err(error),
+            }
+        }
+        Err(JobError::Command(format!(
+            "over {} inputs fail together; filter them in the transform",
+            MAX_REHEARSALS / 2
+        )))
+    }
+
+    fn fate(&self) -> &'static str {
+        if self.splits.sinks.has_letters() {
+            "becomes a dead letter"
+        } else {
+            "is dropped, as the job has no dead-letter sink"
+        }
+    }
+
+    fn effect_of(&self, passed: &[DeadLetter]) -> Option<String> {
+        let (DeadLetter { position, content, reason, .. }, others) = passed.split_first()?;
+        let mut effect =
+            format!("skip: {position} {}: {reason}. Its content is {:?}", self.fate(), beginning(content, SHOWN_BYTES));
+        if let Some(last) = others.last() {
+            effect += &format!(". So do {} more, up to {}", others.len(), last.position);
+            // Without a dead-letter sink, this is their only trace.
+            for other in others.iter().take(SHOWN_OTHERS).filter(|_| !self.splits.sinks.has_letters()) {
+                effect += &format!("; {:?}", beginning(&other.content, SHOWN_BYTES));
+            }
+        }
+        Some(effect)
+    }
+
+    /// A rehearsal fences the client and finishes its pending commits, so the part is inspected again.
+    async fn rehearse(
+        &mut self,
+        inspector: &Inspector,
+        part: &mut Part,
+        permissions: &Permissions,
+        ignores_boundaries: bool,
+    ) -> Result<Run, JobError> {
+        let rehearsal = Rehearsal { start: part.resolved.clone(), ignores_boundaries };
+        let run = self.run(part, Allowance::new(permissions.clone(), Some(rehearsal)), "").await?;
+        let found = inspector.inspect(&part.client).await?;
+        if found.last_txn() != part.found.last_txn() {
+            return Err(changed(&part.client));
+        }
+        part.found = found;
+        Ok(run)
+    }
+
+    async fn pass(&mut self, part: &mut Part, permissions: Permissions, effect: &str) -> Result<(), JobError> {
+        let was_previewed = !part.source.as_ref().is_some_and(|source| source.capabilities().is_read_once);
+        let exceeds_budget = permissions.exceeds_budget;
+        let Run { result, allowance, committed } = self.run(part, Allowance::new(permissions, None), effect).await?;
+        let passed = allowance.passed();
+        match result {
+            // The search has committed the rejected input's replacement, and given up the inputs after it.
+            Err(JobError::Rejected(rejection))
+                if rejection.input.as_ref().is_some_and(|input| passed.contains(&input.letter)) => {}
+            result => result?,
+        }
+        let note = match self.effect_of(&passed) {
+            _ if exceeds_budget => format!("{} inputs became dead letters", committed.rejected),
+            Some(_) if was_previewed => return Ok(()),
+            Some(effect) => effect,
+            None if was_previewed => return Err(did_not_recur()),
+            None => format!("no input stopped the job; {} were loaded", committed.records_in),
+        };
+        self.report.notes.push(format!("{}: {note}", part.client));
+        Ok(())
+    }
+
+    /// Lends the part's source to a driver.
+    async fn run(&mut self, part: &mut Part, allowance: Allowance, effect: &str) -> Result<Run, JobError> {
+        let builder = self.conditional(part, effect, None).await?;
+        let missing = || JobError::Source(Cause::new("the source is still in use"));
+        let mut source = part.source.take().ok_or_else(missing)?;
+        let unreadable = allowance.permissions.inputs.iter().filter(|input| input.identity == Identity::Position);
+        unreadable.for_each(|input| source.pass_unreadable(&input.letter));
+        let allowance = Arc::new(allowance);
+        let mut config = self.splits.settings.config.clone();
+        config.reads_ahead = false;
+        config.allowance = Some(allowance.clone());
+        let mut transformation = self.splits.transformation();
+        transformation.allowance = Some(allowance.clone());
+        let client = part.client.clone();
+        let mut driver =
+            Driver::new(client, source, transformation, builder, config, Reporter::default(), StopHandle::default());
+        let result = boxed(async { driver.open().await?.run().await.map(drop) }).await;
+        let committed = driver.reporter.committed;
+        let source = driver.source();
+        drop(driver);
+        part.source = Some(Arc::into_inner(source).map(Mutex::into_inner).ok_or_else(missing)?);
+        Ok(Run { result, allowance, committed })
+    }
+}
+
+fn did_not_recur() -> JobError {
+    JobError::Source(Cause::new("the failing input did not appear again, so nothing was skipped"))
+}
+
+fn scope_of(error: &JobError) -> Option<ErrorScope> {
+    match error {
+        JobError::Rejected(rejection) => rejection.error.staging_scope(),
+        JobError::Runtime(error) => error.staging_scope(),
+        _ => None,
+    }
+}
+
+fn blamed(error: &JobError) -> Option<Arc<Blamed>> {
+    match error {
+        // The step has been retried for several seconds.
+        JobError::Transform(cause) | JobError::Timer(cause) => cause.input().cloned(),
+        _ if error.is_temporary() => None,
+        JobError::Rejected(rejection) => rejection.input.clone(),
+        JobError::Source(cause) | JobError::Runtime(RuntimeError::Sink { error: SinkError::Rejected(cause), .. }) => {
+            cause.input().cloned()
+        }
+        _ => None,
+    }
+}

@@ -1,0 +1,45 @@
+//! A named job's settings.
+
+use std::{
+    path::PathBuf,
+    sync::{Arc, Mutex},
+};
+
+use ratified_protocol::ClientName;
+
+use crate::{
+    commit::Timing,
+    job::{Progress, RetryPolicy, StateStore, driver::config::JobConfig},
+};
+
+type ProgressObserver = Arc<Mutex<dyn FnMut(&Progress) + Send>>;
+
+pub(in crate::job) struct Settings {
+    pub(in crate::job) config: JobConfig,
+    pub(in crate::job) retry: RetryPolicy,
+    pub(in crate::job) on_progress: Option<ProgressObserver>,
+    /// Shows progress on a terminal, unless the program observes it itself.
+    pub(in crate::job) shows_progress: bool,
+    /// The snapshots in the state directory of a job that now keeps them in its destination.
+    pub(in crate::job) earlier_store: Option<Arc<dyn StateStore>>,
+    pub(in crate::job) usage: Usage,
+    pub(in crate::job) requires_position: bool,
+    pub(in crate::job) is_standby: bool,
+    pub(in crate::job) standby_timing: Timing,
+}
+
+impl Settings {
+    pub(in crate::job) fn standby(&self) -> Option<Timing> {
+        self.is_standby.then_some(self.standby_timing)
+    }
+}
+
+/// What the user of a program can do.
+#[derive(Debug, Clone, Default)]
+pub(in crate::job) struct Usage {
+    pub(in crate::job) has_commands: bool,
+    /// The job's name, if its commands need it.
+    pub(in crate::job) job: Option<ClientName>,
+    /// The directory that holds all the job's state, if there is one.
+    pub(in crate::job) state_dir: Option<PathBuf>,
+}

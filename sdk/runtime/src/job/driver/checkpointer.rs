@@ -1,0 +1,291 @@
+//! Commits the output, the position and the state together, or returns all three to the last commit.
+
+use std::{collections::VecDeque, time::Duration};
+
+use ratified_protocol::TxnId;
+
+use super::{config::JobConfig, history::History, outage::Reopener};
+use crate::{
+    beginning::beginning,
+    boxed::boxed,
+    commit::{DynJobSink, RuntimeError},
+    connector::{erased::Position, position::Checkpoint},
+    error::Cause,
+    job::{
+        Ended, JobError, JobReport, SourceProgress,
+        batch::{Mark, Shared},
+        progress::{Reporter, Totals},
+        rejects::{Allowance, Checkpoints, Commit, Transformation},
+        state::{self, CommittedState, Saved},
+    },
+};
+
+/// The sink may be down too, and the restart must not wait for it.
+const NOTE_TIMEOUT: Duration = Duration::from_secs(5);
+const MAX_NOTE_BYTES: usize = 500;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Connection {
+    Open,
+    /// A failed commit has already waited out its outage.
+    Reopened,
+    Closed,
+}
+
+pub(super) struct Checkpointer<'d> {
+    runtime: DynJobSink,
+    pub(super) state: CommittedState,
+    /// `None` for a transform without state, which may be busy with a later batch.
+    stateful: Option<Shared<Transformation>>,
+    pub(super) history: Shared<History>,
+    reporter: &'d mut Reporter,
+    /// The counts since the last commit.
+    pub(super) open: Totals,
+    committed: Totals,
+    /// A commit without an id is known to be visible.
+    unacknowledged: VecDeque<(Option<TxnId>, Position)>,
+    /// Set if the source cannot repeat its input.
+    pub(super) reopener: Option<Reopener>,
+    connection: Connection,
+    /// Set in a rehearsal, which aborts every checkpoint.
+    rehearsing: Option<&'d Allowance>,
+    /// The state after the last aborted checkpoint.
+    rehearsed_state: Option<Vec<u8>>,
+}
+
+impl Checkpoints for Checkpointer<'_> {
+    fn sink(&mut self) -> &mut DynJobSink {
+        &mut self.runtime
+    }
+
+    async fn commit(&mut self, commit: Commit) -> Result<(), JobError> {
+        let Commit { position, description, mut totals, recent, saved } = commit;
+        if let Some(allowance) = self.rehearsing {
+            allowance.note_aborted_checkpoint();
+            return self.abort_rehearsed(totals.records_in).await;
+        }
+        let (encoded, next) = (position.encode()?, self.runtime.next_sequence());
+        if let Some(clock) = &mut self.state.clock {
+            clock.has_ended &= totals.records_in == 0;
+        }
+        let mut saved = if saved.is_some() { saved } else { self.save_state().await? };
+        if let Some(saved) = &mut saved {
+            saved.clock = self.state.clock;
+        }
+        let state = saved.as_ref().map(Saved::encode).unwrap_or_default();
+        totals.commits = u64::from(self.runtime.has_staged());
+        self.history.lock().await.committing(next.1, totals.records_in as usize);
+        self.runtime.notes().failing_input.take_if(|_| totals.records_in > 0);
+        let checkpoint = Checkpoint { position: &encoded, recent, state: &state }.encode(&description);
+        let committed = match self.runtime.commit(&checkpoint).await {
+            Ok(txn_id) => txn_id.map(Some),
+            Err(error) => self.settle(error.into(), next.1).await.map(|()| Some(None))?,
+        };
+        self.reopener.iter_mut().for_each(|reopener| reopener.restarts = 0);
+        self.history.lock().await.committed();
+        self.unacknowledged.extend(committed.map(|txn_id| (txn_id, position)));
+        self.open.records_in -= totals.records_in;
+        self.committed = self.committed + totals;
+        self.reporter.commit(totals);
+        if totals.records_in > 0 {
+            self.reporter.checkpoints += 1;
+            self.reporter.end_outage();
+        }
+        if let Some(saved) = saved {
+            if committed.is_some() {
+                self.state.track(&saved, totals.commits > 0, self.runtime.unfinished());
+            }
+            self.state.committed(saved, self.runtime.next_sequence()).await;
+        }
+        Ok(())
+    }
+
+    async fn wait_out(&mut self, error: JobError) -> Result<(), JobError> {
+        let Some(reopener) = self.reopener.as_mut().filter(|reopener| reopener.handles(&error)) else {
+            return Err(error);
+        };
+        if std::mem::replace(&mut self.connection, Connection::Closed) != Connection::Reopened {
+            boxed(reopener.reopen(&mut self.runtime, error, self.reporter)).await?;
+        }
+        self.connection = Connection::Open;
+        self.unacknowledged.iter_mut().for_each(|(txn_id, _)| *txn_id = None);
+        Ok(())
+    }
+
+    async fn restore_state(&mut self) -> Result<(), JobError> {
+        let Some(transformation) = &self.stateful else { return Ok(()) };
+        let mut transformation = transformation.lock().await;
+        let states = transformation.step.states();
+        let restored = match &self.rehearsed_state {
+            Some(snapshot) => state::restore(states, snapshot).map_err(Cause::new),
+            None => self.state.restore(states).await,
+        };
+        restored.map_err(JobError::State)
+    }
+}
+
+impl<'d> Checkpointer<'d> {
+    pub(super) fn new(
+        runtime: DynJobSink,
+        state: CommittedState,
+        stateful: Option<Shared<Transformation>>,
+        history: Shared<History>,
+        reporter: &'d mut Reporter,
+        config: &'d JobConfig,
+    ) -> Self {
+        Self {
+            runtime,
+            state,
+            stateful,
+            history,
+            reporter,
+            open: Totals::default(),
+            committed: Totals::default(),
+            unacknowledged: VecDeque::new(),
+            reopener: None,
+            connection: Connection::Open,
+            rehearsing: config.allowance.as_deref().filter(|allowance| allowance.rehearsal.is_some()),
+            rehearsed_state: None,
+        }
+    }
+
+    /// Takes the snapshot for the next commit, and stores it if it is large.
+    async fn save_state(&mut self) -> Result<Option<Saved>, JobError> {
+        let Some(transformation) = self.stateful.as_ref().filter(|_| self.rehearsing.is_none()) else {
+            return Ok(None);
+        };
+        let mut transformation = transformation.lock().await;
+        let next = self.runtime.next_sequence();
+        self.state.save(transformation.step.states(), next).await.map(Some).map_err(JobError::State)
+    }
+
+    /// Saves the state now if the sink is about to begin a transaction. That would otherwise stay open meanwhile, and
+    /// the store may need a second connection to the same database.
+    pub(super) async fn save_state_first(&mut self) -> Result<Option<Saved>, JobError> {
+        let is_first = self.stateful.is_some() && !self.runtime.is_open() && self.runtime.is_direct();
+        if is_first { self.save_state().await } else { Ok(None) }
+    }
+
+    /// Succeeds if the commit with this number has taken effect despite its error.
+    async fn settle(&mut self, error: JobError, number: u64) -> Result<(), JobError> {
+        self.wait_out(error.clone()).await?;
+        if self.runtime.next_sequence().1 > number {
+            return Ok(());
+        }
+        self.connection = Connection::Reopened;
+        Err(error)
+    }
+
+    /// Records for `status` that the job is blocked at an input. This is a commit of the unchanged position.
+    pub(super) async fn note_failing_input(&mut self, cause: &Cause) {
+        let Some(position) = cause.position() else { return };
+        let note = format!("a step keeps failing temporarily at {position}: {cause}");
+        let note = Some(beginning(&note, MAX_NOTE_BYTES).to_owned());
+        if std::mem::replace(&mut self.runtime.notes().failing_input, note.clone()) == note {
+            return;
+        }
+        let unchanged = self.runtime.position().unwrap_or_default().to_vec();
+        let record = async {
+            self.runtime.discard().await?;
+            self.runtime.commit_action(&unchanged).await
+        };
+        if !matches!(tokio::time::timeout(NOTE_TIMEOUT, record).await, Ok(Ok(()))) {
+            tracing::debug!("cannot record the failing input");
+        }
+    }
+
+    /// Continues as if these inputs had been committed.
+    async fn abort_rehearsed(&mut self, inputs: u64) -> Result<(), JobError> {
+        self.runtime.discard().await?;
+        if let Some(transformation) = &self.stateful {
+            let snapshot = state::snapshot(transformation.lock().await.step.states()).await;
+            self.rehearsed_state = Some(snapshot.map_err(|why| JobError::State(Cause::new(why)))?);
+        }
+        let mut history = self.history.lock().await;
+        history.committing(0, inputs as usize);
+        history.committed();
+        self.open.records_in -= inputs;
+        Ok(())
+    }
+
+    pub(super) async fn rewind(&mut self) -> Result<(), JobError> {
+        let next = self.runtime.next_sequence().1;
+        self.history.lock().await.resume(next);
+        self.open = Totals::default();
+        self.restore_state().await
+    }
+
+    /// The newest commit whose output has become visible since the last call.
+    pub(super) fn take_visible(&mut self) -> Option<(Option<TxnId>, Position)> {
+        let finished = self.runtime.finished();
+        let visible = self.unacknowledged.partition_point(|(txn_id, _)| *txn_id <= finished);
+        self.unacknowledged.drain(..visible).next_back()
+    }
+
+    pub(super) fn report(&mut self, mark: &Mark) {
+        if mark.is_idle && self.open.records_in == 0 {
+            self.reporter.caught_up();
+        }
+        self.reporter.report(self.open, mark.progress, self.state.bytes(), false);
+    }
+
+    /// Aborts the open checkpoint after an error.
+    pub(super) async fn abandon(mut self, error: JobError) -> JobError {
+        if self.connection == Connection::Closed {
+            return error;
+        }
+        // A successor's rows conflict with these, and its cleanup removes this job's snapshot.
+        let may_be_displaced =
+            matches!(error, JobError::Rejected(_) | JobError::TooManyRejected { .. } | JobError::State(_));
+        let displaced = if may_be_displaced { self.runtime.displacement().await } else { None };
+        let error = match displaced.map_or(error, JobError::Runtime) {
+            JobError::Runtime(error) => self.runtime.fail(error).await.into(),
+            JobError::Rejected(rejection) => {
+                self.runtime.fail(rejection.error.clone()).await;
+                JobError::Rejected(rejection)
+            }
+            other => other,
+        };
+        if let Err(unflushed @ RuntimeError::Unflushed { .. }) = self.runtime.close().await {
+            tracing::warn!(%unflushed, "uncommitted records were discarded; the next run reads them again");
+        }
+        error
+    }
+
+    /// Ends an overdue stop. The next run finishes the decided commits and reads the rest again.
+    pub(super) async fn break_off(self) -> JobError {
+        let (unfinished, records) = (self.runtime.unfinished(), self.open.records_in);
+        if let Err(error @ RuntimeError::Unflushed { .. }) = self.runtime.close_at_once().await {
+            tracing::warn!(%error, "stopped before all records were committed");
+        }
+        JobError::StopIncomplete { unfinished, records }
+    }
+
+    pub(super) async fn finish(
+        mut self,
+        resumed_from: Option<Position>,
+        position: Position,
+        progress: SourceProgress,
+        ended: Ended,
+    ) -> Result<JobReport<Position>, JobError> {
+        let opened = self.runtime.report().clone();
+        let replays = opened.already_committed + self.runtime.already_committed();
+        self.state.published(self.runtime.next_sequence()).await;
+        self.runtime.close().await?;
+        self.reporter.report(Totals::default(), progress, self.state.bytes(), true);
+        let Totals { records_in, records_out, rejected, commits, .. } = self.committed;
+        let waiting_files = progress.waiting_files.unwrap_or(0);
+        Ok(JobReport {
+            resumed_from,
+            position,
+            records_in,
+            records_out,
+            rejected,
+            commits,
+            replays,
+            opened,
+            waiting_files,
+            ended,
+        })
+    }
+}

@@ -1,0 +1,4 @@
+//! When a checkpoint is due.
+
+pub(super) mod cadence;
+pub(super) mod write_limit;

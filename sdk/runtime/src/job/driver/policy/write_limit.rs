@@ -1,0 +1,60 @@
+//! Sizes checkpoints so that writing one takes the time that its sink asks for.
+
+use std::time::Duration;
+
+const FIRST_RECORDS: u64 = 128;
+const MIN_RECORDS: u64 = 16;
+const MAX_GROWTH: u64 = 16;
+/// A checkpoint ends after a whole read, so it exceeds its limit by at most this part.
+const READS_PER_CHECKPOINT: u64 = 4;
+/// Writing takes at least this many times as long as the rest of a commit, or a distant server would get ever smaller ones.
+const COST_FACTOR: u32 = 2;
+
+#[derive(Debug, Clone, Copy)]
+pub(in crate::job::driver) struct WriteLimit {
+    time: Duration,
+    pub(in crate::job::driver) records: u64,
+}
+
+impl WriteLimit {
+    pub(in crate::job::driver) const fn new(time: Duration) -> Self {
+        Self { time, records: FIRST_RECORDS }
+    }
+
+    pub(in crate::job::driver) fn max_read(self) -> usize {
+        usize::try_from(self.records / READS_PER_CHECKPOINT).unwrap_or(usize::MAX)
+    }
+
+    /// `cost` is the time that a commit takes without writing its records.
+    pub(in crate::job::driver) fn measured(&mut self, records: u64, writing: Duration, cost: Duration) {
+        if records == 0 {
+            return;
+        }
+        let time = self.time.max(cost.saturating_mul(COST_FACTOR));
+        let fitting = u128::from(records) * time.as_micros() / writing.as_micros().max(1);
+        let most = self.records.max(records.saturating_mul(MAX_GROWTH));
+        self.records = u64::try_from(fitting).unwrap_or(u64::MAX).clamp(MIN_RECORDS, most);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_limit_follows_the_speed_and_grows_in_steps() {
+        let ms = Duration::from_millis;
+        let mut limit = WriteLimit::new(ms(500));
+        for (records, writing, cost, expected) in [
+            (128, 1, 1, 2048),
+            (2048, 256, 1, 4000),
+            (0, 0, 1, 4000),
+            (4000, 2000, 1, 1000),
+            (1000, 500, 500, 2000),
+            (1, 9000, 1, 16),
+        ] {
+            limit.measured(records, ms(writing), ms(cost));
+            assert_eq!(limit.records, expected);
+        }
+    }
+}

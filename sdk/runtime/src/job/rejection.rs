@@ -1,0 +1,102 @@
+//! Names the input that an error is about.
+
+use std::sync::Arc;
+
+use crate::{
+    commit::RuntimeError,
+    connector::DeadLetter,
+    error::{Cause, SinkError},
+};
+
+/// Why the sink or the transform rejected an input, and where that input is.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct Rejection {
+    /// The source position after the input, in `Debug` format.
+    pub behind: String,
+    /// The same position, as the source [describes](crate::job::Source::describe) it.
+    pub position: String,
+    /// The sink's error, or [`RuntimeError::InvalidRecord`] for a rejection by the transform.
+    pub error: RuntimeError,
+    /// `Some` in a named job.
+    pub(crate) input: Option<Arc<Blamed>>,
+}
+
+/// The inputs that an attempt has read before the one on which a step has failed.
+pub(super) struct FailedAfter(pub(super) u64);
+
+/// The input that an error is about.
+#[derive(Debug, Clone)]
+pub(crate) struct Blamed {
+    pub(super) letter: DeadLetter,
+    /// The inputs between the last commit and this one, or a lower bound.
+    pub(super) ordinal: u64,
+    pub(super) identity: Identity,
+    /// The failure was that of its dead letter.
+    pub(super) is_letter_rejected: bool,
+    /// The failure was that of an output of a stateful transform. The input must still reach the state.
+    pub(super) is_output: bool,
+}
+
+/// The ordinal of a timer's call.
+pub(super) const TIMER: u64 = u64::MAX;
+
+/// How an input is recognized when it is read again.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Identity {
+    /// Partitions may be interleaved differently, so a position is preferred to an ordinal.
+    PositionAndContent,
+    /// The source could not return the record.
+    Position,
+    Ordinal,
+}
+
+impl Cause {
+    /// Names the one input on which [`read`](crate::job::Source::read) fails. The `skip` command then passes it with
+    /// [`pass_unreadable`](crate::job::Source::pass_unreadable).
+    #[must_use]
+    pub fn at_input(self, letter: DeadLetter) -> Self {
+        self.blaming(Some(Arc::new(Blamed::unreadable(letter))))
+    }
+
+    pub(crate) fn blaming(self, input: Option<Arc<Blamed>>) -> Self {
+        match input {
+            Some(input) => self.attach(input),
+            None => self.detach::<Arc<Blamed>>(),
+        }
+    }
+
+    /// The input that `skip` can pass.
+    pub(crate) fn input(&self) -> Option<&Arc<Blamed>> {
+        self.attached()
+    }
+}
+
+impl Blamed {
+    pub(crate) fn unreadable(letter: DeadLetter) -> Self {
+        Self { letter, ordinal: 0, identity: Identity::Position, is_letter_rejected: false, is_output: false }
+    }
+
+    pub(super) fn timer(letter: DeadLetter) -> Self {
+        Self { letter, ordinal: TIMER, identity: Identity::Ordinal, is_letter_rejected: false, is_output: true }
+    }
+
+    pub(super) fn is(&self, ordinal: u64, letter: &DeadLetter) -> bool {
+        let own = &self.letter;
+        match self.identity {
+            Identity::PositionAndContent => (&own.position, &own.content) == (&letter.position, &letter.content),
+            Identity::Position => own.position == letter.position,
+            Identity::Ordinal => self.ordinal == ordinal && own.content == letter.content,
+        }
+    }
+}
+
+/// The sink's or the transform's own message, without the name of the call.
+pub(super) fn reason(error: &RuntimeError) -> String {
+    match error {
+        RuntimeError::Sink { error: SinkError::Rejected(cause), .. } | RuntimeError::InvalidRecord(cause) => {
+            cause.to_string()
+        }
+        other => other.to_string(),
+    }
+}

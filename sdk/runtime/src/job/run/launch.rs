@@ -1,0 +1,164 @@
+//! The process around a job: its coordinator, signals, warnings and metrics server.
+
+use std::{
+    fs::{self, File, TryLockError},
+    path::PathBuf,
+    sync::Arc,
+};
+
+use futures_util::future::{BoxFuture, OptionFuture};
+
+use super::{
+    outcome::{RunError, Summary},
+    signals,
+};
+use crate::{
+    client::{
+        ApiOptions, CoordinatorApi,
+        credential::Credential,
+        pending::{FileStore, MemoryStore},
+    },
+    commit::{Authority, Coordinator, HeadRecords, Settings},
+    connector::author::check_local,
+    error::Cause,
+    job::{Readiness, StopHandle},
+    sink::{EmbeddedCoordinator, JobSinkBuilder},
+    warnings::reported,
+};
+
+/// Runs beside a job. Its error ends the job.
+pub type Service = BoxFuture<'static, Result<(), Cause>>;
+
+/// Starts a coordinator in a state directory. The returned service shuts it down once the handle is stopped.
+pub type EmbeddedLauncher = fn(PathBuf, StopHandle) -> BoxFuture<'static, Result<(CoordinatorApi, Service), Cause>>;
+
+type SinkOption = Box<dyn FnOnce(JobSinkBuilder<()>) -> JobSinkBuilder<()> + Send>;
+type StartJob = Box<dyn FnOnce(Context) -> BoxFuture<'static, Result<Summary, RunError>> + Send>;
+
+#[derive(Default)]
+pub(in crate::job) struct Process {
+    pub(in crate::job) coordinator: Option<Result<CoordinatorApi, RunError>>,
+    pub(in crate::job) state_dir: Option<PathBuf>,
+    pub(in crate::job) launcher: Option<EmbeddedLauncher>,
+    pub(in crate::job) is_in_destination: bool,
+    pub(in crate::job) durable_dirs: Vec<PathBuf>,
+    pub(in crate::job) service: Option<Service>,
+    pub(in crate::job) sink_options: Vec<SinkOption>,
+    pub(in crate::job) ignores_signals: bool,
+    pub(in crate::job) idles_when_fenced: bool,
+    pub(in crate::job) has_commands: bool,
+    pub(in crate::job) stop: StopHandle,
+    pub(in crate::job) readiness: Readiness,
+}
+
+pub(in crate::job) struct Context {
+    pub(in crate::job) options: JobSinkBuilder<()>,
+    pub(in crate::job) is_embedded: bool,
+    pub(in crate::job) state_dir: Option<PathBuf>,
+    pub(in crate::job) durable_dirs: Vec<PathBuf>,
+    pub(in crate::job) stop: StopHandle,
+    pub(in crate::job) readiness: Readiness,
+}
+
+impl Process {
+    /// Uses the coordinator of a job that is running in the state directory, if there is one.
+    pub(in crate::job) fn attach(&mut self) {
+        let Some(dir) = self.state_dir.as_ref().filter(|_| self.coordinator.is_none()) else { return };
+        let is_locked =
+            File::open(dir.join("lock")).is_ok_and(|lock| matches!(lock.try_lock(), Err(TryLockError::WouldBlock)));
+        if let Some(url) = fs::read_to_string(dir.join("url")).ok().filter(|_| is_locked) {
+            let options = ApiOptions::default().credential(Credential::token_file(dir.join("token")));
+            self.coordinator = Some(CoordinatorApi::with_options(&url, options).map_err(RunError::setup));
+        }
+    }
+
+    pub(in crate::job) async fn run(mut self, job: StartJob) -> Result<Summary, RunError> {
+        let signals = (!self.ignores_signals).then(|| signals::register(self.stop.clone())).transpose();
+        let registration = signals.map_err(|error| RunError::setup(format!("cannot handle signals: {error}")))?;
+        let service = OptionFuture::from(self.service.take());
+        let summary = tokio::select! {
+            // The metrics recorder must be installed before the job registers its metrics.
+            biased;
+            Some(Err(cause)) = service => Err(RunError::setup(cause)),
+            result = reported(self.with_coordinator(job)) => result,
+        }?;
+        // A script that removes the input after an exit code of 0 would lose the rest of it.
+        if summary.has_unread_input && registration.is_some_and(|registration| registration.was_signalled()) {
+            return Err(RunError::interruption(summary));
+        }
+        Ok(summary)
+    }
+
+    /// Chooses the authority, and starts the embedded coordinator if that is needed. Returns the options of the sink.
+    pub(in crate::job) async fn start(
+        &mut self,
+    ) -> Result<(JobSinkBuilder<()>, Option<EmbeddedCoordinator>), RunError> {
+        let is_local = self.state_dir.as_deref().map_or(Ok(()), check_local);
+        is_local.map_err(|error| RunError::setup(format!("cannot use the state directory: {error}")))?;
+        if self.is_in_destination && self.coordinator.is_none() {
+            self.state_dir.take_if(|dir| !dir.join("coordinator").exists());
+        }
+        let (api, embedded) = match self.coordinator.take() {
+            Some(shared) => (Some(shared?), None),
+            None if self.is_in_destination && self.state_dir.is_none() => (None, None),
+            None => self.launch().await.map(|(api, embedded)| (Some(api), Some(embedded)))?,
+        };
+        let delays = api.as_ref().map(CoordinatorApi::delays).unwrap_or_default();
+        let mut settings = Settings { delays, commits_directly: true, ..Settings::default() };
+        let coordinator = api.map(|api| -> Arc<dyn Authority> { Arc::new(Coordinator::new(api, embedded.is_some())) });
+        let authority = match coordinator {
+            Some(coordinator) if !self.is_in_destination => coordinator,
+            earlier => {
+                settings.earlier_authority = earlier;
+                Arc::new(HeadRecords::new())
+            }
+        };
+        let pending = Arc::new(MemoryStore::new());
+        let mut options =
+            JobSinkBuilder { sink: Arc::new(()), authority, pending, settings, driver: Default::default() };
+        if let Some(dir) = &self.state_dir {
+            options = options.pending(FileStore::new(dir.join("pending")));
+        }
+        Ok((self.sink_options.drain(..).fold(options, |options, change| change(options)), embedded))
+    }
+
+    pub(in crate::job) async fn launch(&mut self) -> Result<(CoordinatorApi, EmbeddedCoordinator), RunError> {
+        let Some((launch, dir)) = self.launcher.zip(self.state_dir.clone()) else {
+            return Err(RunError::setup(
+                "the job has no coordinator; call .coordinator(url), or enable the feature `embedded` of ratified and \
+                 call .state_dir(path). A job without a disk can call .state_in_destination() instead",
+            ));
+        };
+        let done = StopHandle::default();
+        let (coordinator, service) = launch(dir, done.clone()).await.map_err(RunError::setup)?;
+        Ok((coordinator, EmbeddedCoordinator::new(service, move || done.stop())))
+    }
+
+    async fn with_coordinator(mut self, job: StartJob) -> Result<Summary, RunError> {
+        let (options, embedded) = self.start().await?;
+        let Some(embedded) = embedded else { return self.run_job(job, options, false).await };
+        let result = tokio::select! {
+            result = self.run_job(job, options, true) => result,
+            cause = embedded.failed() => return Err(RunError::setup(cause)),
+        };
+        let closed = embedded.shut_down().await.map_err(RunError::setup);
+        result.and_then(|summary| closed.map(|()| summary))
+    }
+
+    async fn run_job(self, job: StartJob, options: JobSinkBuilder<()>, is_embedded: bool) -> Result<Summary, RunError> {
+        let Self { state_dir, durable_dirs, stop, readiness, idles_when_fenced, .. } = self;
+        let running = readiness.clear_on_drop();
+        let result =
+            job(Context { options, is_embedded, state_dir, durable_dirs, stop: stop.clone(), readiness }).await;
+        drop(running);
+        if let Some(error) = result.as_ref().err().filter(|error| idles_when_fenced && error.is_fenced()) {
+            tracing::warn!(%error, "this instance is fenced and stays idle until it is stopped");
+            stop.stopped().await;
+        }
+        result
+    }
+}
+
+pub(in crate::job) fn connect(urls: &str) -> Result<CoordinatorApi, RunError> {
+    CoordinatorApi::from_environment(urls).map_err(RunError::setup)
+}

@@ -1,0 +1,17 @@
+//! The life of a job's process.
+//!
+//! 1. `launch.rs` handles signals, and starts the embedded coordinator and the metrics server.
+//! 2. `splits.rs` runs the job, or each of its partitions. A replica first waits for its turn in `standby.rs`.
+//! 3. `supervisor.rs` starts another attempt of the driver after each temporary failure.
+//! 4. `outcome.rs` has the summary or the error that `main` prints.
+
+pub(super) mod launch;
+pub(super) mod outcome;
+pub(super) mod positions;
+mod progress_line;
+pub(super) mod readiness;
+mod signals;
+pub(super) mod splits;
+mod standby;
+mod supervisor;
+pub(super) mod switch;

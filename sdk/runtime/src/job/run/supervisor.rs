@@ -1,0 +1,181 @@
+//! Runs a driver, and reopens it after temporary failures.
+
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use futures_util::future::BoxFuture;
+use ratified_protocol::Epoch;
+use tokio::time::{Instant, timeout};
+
+use crate::{
+    boxed::boxed,
+    client::retry::jittered,
+    commit::{EarlierDestination, Ownership, RuntimeError},
+    connector::erased::Position,
+    job::{
+        JobError, JobReport, Readiness, RetryPolicy,
+        driver::{Attempt, Driver},
+        progress::{Totals, restarts_counter},
+    },
+};
+
+/// An attempt that has caught up after this time has made progress, even if it committed nothing.
+const STABLE_AFTER: Duration = Duration::from_secs(60);
+/// After this many restarts without progress, the size of the reads may be what fails.
+const RESTARTS_AT_FULL_SIZE: u32 = 3;
+const RELEASE_WAIT: Duration = Duration::from_secs(1);
+
+pub(super) struct Supervisor {
+    pub(in crate::job) driver: Driver,
+    policy: RetryPolicy,
+    /// `None` if fencing ends the job.
+    reclaim_after: Option<Duration>,
+    /// The split continues from a position that it has read, and its source handles fencing.
+    is_continuing: bool,
+    ownership: Arc<Ownership>,
+    /// Shared by all splits. Until one has opened, an unreachable server is more likely a wrong address than an outage.
+    has_opened: Arc<AtomicBool>,
+    pub(in crate::job) readiness: Readiness,
+    pub(in crate::job) start_check: Option<StartCheck>,
+}
+
+/// Runs between each `open` and the first read. Its argument says whether an outage came before.
+pub(super) type StartCheck = Box<dyn Fn(bool) -> BoxFuture<'static, Result<(), JobError>> + Send + Sync>;
+
+impl Supervisor {
+    pub(in crate::job) fn new(
+        mut driver: Driver,
+        policy: RetryPolicy,
+        reclaim_after: Option<Duration>,
+        has_opened: Arc<AtomicBool>,
+        epoch: Option<Epoch>,
+    ) -> Self {
+        let ownership = Arc::new(Ownership::new(driver.sink.settings.owner.clone(), has_opened.clone(), epoch));
+        driver.sink.settings.opener = Some(ownership.clone());
+        let is_continuing = epoch.is_some();
+        driver.retry = Some(policy);
+        let (readiness, start_check) = Default::default();
+        Self { driver, policy, reclaim_after, is_continuing, ownership, has_opened, readiness, start_check }
+    }
+
+    /// The committed counts of all attempts.
+    pub(super) fn totals(&self) -> Totals {
+        self.driver.reporter.committed
+    }
+
+    pub(super) fn earlier_destination(&self) -> Option<EarlierDestination> {
+        self.driver.earlier_destination.clone()
+    }
+
+    /// Returns the report of the last attempt, or `None` if a stop left it nothing to report.
+    pub(in crate::job) async fn run(&mut self) -> Result<Option<JobReport<Position>>, JobError> {
+        let Driver { client, sink, reporter, .. } = &self.driver;
+        let (client, sink, work) = (client.clone(), sink.clone(), reporter.sink_work.clone());
+        let servers = || {
+            let mut servers = sink.sink.capabilities().described();
+            if sink.authority.coordinator().is_some() && !sink.authority.is_exclusive() {
+                servers.push("the coordinator".to_owned());
+            }
+            servers.join(", ")
+        };
+        tokio::select! {
+            biased;
+            result = self.run_attempts() => result,
+            never = work.watch(client.as_str(), servers) => match never {},
+        }
+    }
+
+    /// Makes a fenced job hold nothing, and its next run take the client over.
+    pub(super) fn stand_down(&mut self) {
+        self.ownership.release();
+        self.driver.stand_down();
+    }
+
+    async fn run_attempts(&mut self) -> Result<Option<JobReport<Position>>, JobError> {
+        let (client, stop) = (self.driver.client.clone(), self.driver.stop.clone());
+        // An alert on an increase needs the series to exist before its first event.
+        restarts_counter(client.as_str()).increment(0);
+        // `outage` is the failure that the next `open` recovers from. Commits may be unpublished until it has.
+        let (mut restarts, mut outage) = (0, None);
+        loop {
+            let (started, commits) = (Instant::now(), self.driver.reporter.checkpoints);
+            let result = tokio::select! {
+                biased;
+                () = stop.stopped() => return outage.map_or(Ok(None), Err),
+                opened = boxed(self.open()) => opened,
+            };
+            let error = match async { result?.run().await }.await {
+                Ok(report) => return Ok(Some(report)),
+                Err(JobError::StopIncomplete { unfinished: 0, records: 0 }) => return Ok(None),
+                Err(error) => error,
+            };
+            // A read that was cancelled may still hold the source for a moment.
+            if let Ok(mut source) = timeout(RELEASE_WAIT, self.driver.source().lock_owned()).await {
+                source.disconnect();
+            }
+            let delay = if error.is_temporary() && self.has_opened.load(Relaxed) && !stop.is_stopped() {
+                let reporter = &self.driver.reporter;
+                if reporter.checkpoints > commits || reporter.caught_up_at >= Some(started + STABLE_AFTER) {
+                    restarts = 0;
+                }
+                let Some(delay) = self.policy.delay(restarts) else {
+                    return Err(JobError::RestartsExhausted { restarts, last: Box::new(error) });
+                };
+                let delay = delay.max(error.retry_after().unwrap_or_default());
+                self.driver.reporter.restarting(client.as_str(), &error, delay);
+                // A step that cannot be retried by itself may fail too often for a whole checkpoint ever to commit.
+                self.driver.starts_slowly =
+                    matches!(error, JobError::Transform(_)) && (restarts > 0 || self.driver.starts_slowly);
+                if matches!(error, JobError::Transform(_)) {
+                    self.driver.read_size.reset();
+                } else if restarts >= RESTARTS_AT_FULL_SIZE {
+                    self.driver.read_size.halve();
+                }
+                (restarts, outage) = (restarts + 1, Some(error));
+                delay
+            } else {
+                outage = None;
+                self.reclaim(error).await?
+            };
+            let _ = timeout(delay, stop.stopped()).await;
+        }
+    }
+
+    async fn open(&mut self) -> Result<Attempt<'_>, JobError> {
+        let follows_outage = self.driver.reporter.restarts > 0;
+        let attempt = self.driver.open().await?;
+        if let Some(check) = &self.start_check
+            && let Err(error) = check(follows_outage).await
+        {
+            return Err(attempt.abandon(error).await);
+        }
+        self.readiness.set();
+        Ok(attempt)
+    }
+
+    /// Returns the delay before a fenced split takes its client back, or the error that ends the job.
+    async fn reclaim(&mut self, error: JobError) -> Result<Duration, JobError> {
+        // A successor can cause other errors, for example by deleting state. As fencing, they keep a process manager from
+        // restarting this process.
+        let may_hide_fencing = self.reclaim_after.is_some()
+            || self.is_continuing
+            || matches!(error, JobError::Source(_) | JobError::State(_) | JobError::Runtime(RuntimeError::Sink { .. }));
+        let (sink, client) = (&self.driver.sink, &self.driver.client);
+        let fenced = if may_hide_fencing { self.ownership.find_successor(sink, client).await } else { None };
+        let error = fenced.map_or(error, JobError::Runtime);
+        match (&error, self.reclaim_after) {
+            (JobError::Runtime(RuntimeError::Fenced { .. } | RuntimeError::Contended { .. }), Some(delay)) => {
+                tracing::warn!(%client, %error, "another worker opened this partition; reopening it unless it is revoked");
+                self.ownership.release();
+                self.driver.forget_history();
+                Ok(jittered(delay / 2) / 2 + delay / 2)
+            }
+            _ => Err(error),
+        }
+    }
+}

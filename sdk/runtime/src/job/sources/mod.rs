@@ -1,0 +1,11 @@
+//! The ready-made sources that need no files.
+
+mod channel;
+mod memory;
+mod paged;
+
+pub use self::{
+    channel::{ChannelError, ChannelSender, ChannelSource, Delivery, Receipt, channel},
+    memory::MemorySource,
+    paged::{Page, PagedPosition, PagedRecord, PagedSource},
+};

@@ -1,0 +1,290 @@
+//! A paged API as the source of a job.
+
+mod kept;
+mod page;
+mod record;
+mod relocate;
+
+use std::{collections::VecDeque, fmt, sync::Arc, time::Duration};
+
+use async_trait::async_trait;
+use futures_util::future::BoxFuture;
+use serde::{Serialize, de::DeserializeOwned};
+use serde_json::Value;
+
+use self::kept::{Fetched, Kept};
+use crate::{
+    error::Cause,
+    job::{DeadLetter, Read, Relocate, Relocation, Source, SourceCapabilities, SourceProgress},
+};
+
+pub use self::{
+    page::{Page, PagedPosition},
+    record::PagedRecord,
+};
+
+const EXPIRED: &str =
+    "To continue from another cursor, use `seek --to cursor:VALUE`. To read all records again, use `seek --to start`";
+/// So many empty pages in a row are more likely an API's end than a gap.
+const SUSPICIOUS_EMPTY_PAGES: u64 = 64;
+/// A cycle of up to so many pages is detected.
+const REMEMBERED_CURSORS: usize = 256;
+
+trait Record: Clone + Serialize + DeserializeOwned + Send + Sync + 'static {}
+impl<R: Clone + Serialize + DeserializeOwned + Send + Sync + 'static> Record for R {}
+
+trait Cursor: Record + PartialEq + fmt::Debug {}
+impl<C: Record + PartialEq + fmt::Debug> Cursor for C {}
+
+type Fetch<R, C> = Box<dyn Fn(Option<C>) -> BoxFuture<'static, Result<Page<R, C>, Cause>> + Send + Sync>;
+
+/// Reads a paged API through one async function, which maps a cursor to a [`Page`]. `None` is the first page. A cursor is a
+/// `String` or any other serde type.
+///
+/// ```
+/// use ratified::{Cause, job::{Page, PagedSource}};
+///
+/// # async fn payments_after(id: u64) -> std::io::Result<Vec<u64>> { Ok(Vec::new()) }
+/// let source = PagedSource::new(|after: Option<u64>| async move {
+///     let ids = payments_after(after.unwrap_or(0)).await.map_err(Cause::temporary)?;
+///     let last = ids.last().copied();
+///     Ok(Page::new(ids, last))
+/// });
+/// ```
+///
+/// A cursor must lead to exactly the records after the page that returned it, also after a restart. A page is fetched once,
+/// and kept until it is committed. Checkpoints end only between pages. Dead letters hold their record as JSON.
+///
+/// | The function returns | The job |
+/// |---|---|
+/// | [`Cause::rate_limited`] | Waits that long, and repeats the call |
+/// | [`Cause::temporary`] | Commits what it has read, and repeats the call with backoff |
+/// | [`Cause::lost`], for an expired cursor | Stops. `seek --to cursor:VALUE` sets another |
+/// | Any other error | Stops |
+///
+/// The source keeps up to 32 MiB of uncommitted pages. If a job restarts within a larger checkpoint, it fetches them again.
+pub struct PagedSource<R, C = String> {
+    fetch: Fetch<R, C>,
+    identify: Box<dyn Fn(&R) -> Value + Send + Sync>,
+    follows: bool,
+    poll_interval: Duration,
+    timeout: Duration,
+    max_page_bytes: usize,
+    position: PagedPosition<C>,
+    kept: Kept<R, C>,
+    /// The last page had nothing after it.
+    is_at_end: bool,
+    /// The latest cursors that have led to records, since the last seek.
+    used_cursors: VecDeque<C>,
+    empty_pages: u64,
+    bytes_read: u64,
+}
+
+impl<R: Serialize + 'static, C: PartialEq + 'static> PagedSource<R, C> {
+    /// Creates a source that ends at the last page.
+    pub fn new<F>(fetch: impl Fn(Option<C>) -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = Result<Page<R, C>, Cause>> + Send + 'static,
+    {
+        Self {
+            fetch: Box::new(move |cursor| Box::pin(fetch(cursor))),
+            identify: Box::new(|record| serde_json::to_value(record).unwrap_or_default()),
+            follows: false,
+            poll_interval: Duration::from_secs(5),
+            timeout: Duration::from_secs(60),
+            max_page_bytes: 16 << 20,
+            position: PagedPosition::at(None),
+            kept: Kept::new(),
+            is_at_end: false,
+            used_cursors: VecDeque::new(),
+            empty_pages: 0,
+            bytes_read: 0,
+        }
+    }
+
+    /// Polls for more records after the last page, instead of ending.
+    #[must_use]
+    pub const fn follow(mut self, follow: bool) -> Self {
+        self.follows = follow;
+        self
+    }
+
+    /// Sets the pause of a following source after the last page. Default: 5 seconds.
+    #[must_use]
+    pub const fn poll_interval(mut self, interval: Duration) -> Self {
+        self.poll_interval = interval;
+        self
+    }
+
+    /// Sets the time after which a call is cancelled and counts as a temporary error. Default: 60 seconds.
+    #[must_use]
+    pub const fn timeout(mut self, timeout: Duration) -> Self {
+        self.timeout = timeout;
+        self
+    }
+
+    /// Sets the limit for a page's records as JSON. A larger page stops the job. Default: 16 MiB.
+    #[must_use]
+    pub const fn max_page_bytes(mut self, bytes: usize) -> Self {
+        self.max_page_bytes = bytes;
+        self
+    }
+
+    /// Identifies the records of a last page that has no next cursor. By default, the source compares whole records when it
+    /// fetches that page again, so an edited record stops the job.
+    #[must_use]
+    pub fn id<I: Serialize>(mut self, id: impl Fn(&R) -> I + Send + Sync + 'static) -> Self {
+        self.identify = Box::new(move |record| serde_json::to_value(id(record)).unwrap_or_default());
+        self
+    }
+}
+
+#[allow(private_bounds, reason = "the traits only abbreviate bounds, and these methods are private")]
+impl<R: Record, C: Cursor> PagedSource<R, C> {
+    async fn fetch(&self, at: &PagedPosition<C>) -> Result<Page<R, C>, Cause> {
+        let Ok(fetched) = tokio::time::timeout(self.timeout, (self.fetch)(at.cursor.clone())).await else {
+            let why = format!(
+                "{} has not arrived after {:?}; if the API is that slow, raise timeout",
+                at.page(),
+                self.timeout
+            );
+            return Err(Cause::temporary(why));
+        };
+        fetched.map_err(|error| match error {
+            error if error.is_temporary() => error,
+            error if error.is_lost() => {
+                Cause::lost(format!("cannot fetch {}: {error}", at.page())).with_remedy(EXPIRED)
+            }
+            error => Cause::new(format!("cannot fetch {}: {error}", at.page())),
+        })
+    }
+
+    async fn fetch_next(&self) -> Result<Fetched<R, C>, Cause> {
+        let (start, name) = (self.position.clone(), Arc::<str>::from(self.position.page()));
+        let page = self.fetch(&start).await?;
+        let bytes = record::json_bytes(&page.records, self.max_page_bytes)?.ok_or_else(|| {
+            Cause::new(format!(
+                "{name} exceeds {} bytes; request smaller pages, or raise max_page_bytes",
+                self.max_page_bytes
+            ))
+        })?;
+        let outcome = start.after(&page, self.follows, &*self.identify)?;
+        let records = page.records.into_iter().enumerate().skip(start.read);
+        let records = Vec::from_iter(records.map(|(index, value)| PagedRecord {
+            value: Arc::new(value),
+            page: name.clone(),
+            index,
+        }));
+        let bytes = if records.is_empty() { 0 } else { bytes };
+        Ok(Fetched { start, end: outcome.end, records, bytes, has_more: outcome.has_more })
+    }
+
+    fn check_for_cycle(&mut self, page: &Fetched<R, C>) -> Result<(), Cause> {
+        let Some(next) = page.end.cursor().filter(|next| Some(*next) != page.start.cursor()) else { return Ok(()) };
+        if self.used_cursors.contains(next) {
+            return Err(Cause::new(format!(
+                "{} leads back to {}, whose records were read; return a cursor that only moves forward",
+                page.start.page(),
+                page.end.page()
+            )));
+        }
+        self.used_cursors.extend(page.start.cursor().filter(|_| !page.records.is_empty()).cloned());
+        self.used_cursors.drain(..self.used_cursors.len().saturating_sub(REMEMBERED_CURSORS));
+        Ok(())
+    }
+
+    fn count_empty_pages(&mut self, page: &Fetched<R, C>) {
+        self.empty_pages = if page.records.is_empty() && page.has_more { self.empty_pages + 1 } else { 0 };
+        if self.empty_pages >= SUSPICIOUS_EMPTY_PAGES && self.empty_pages.is_power_of_two() {
+            let pages = self.empty_pages;
+            tracing::warn!(
+                pages,
+                "the API keeps returning empty pages with new cursors; at its end, set Page::has_more(false)"
+            );
+        }
+    }
+}
+
+impl<R, C: fmt::Debug> fmt::Debug for PagedSource<R, C> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("PagedSource").field("position", &self.position).finish_non_exhaustive()
+    }
+}
+
+#[async_trait]
+impl<R, C> Source for PagedSource<R, C>
+where
+    R: Clone + Serialize + DeserializeOwned + Send + Sync + 'static,
+    C: Clone + Serialize + DeserializeOwned + PartialEq + fmt::Debug + Send + Sync + 'static,
+{
+    type Record = PagedRecord<R>;
+    type Position = PagedPosition<C>;
+
+    async fn seek(&mut self, position: Option<&PagedPosition<C>>) -> Result<(), Cause> {
+        self.position = position.cloned().unwrap_or(PagedPosition::at(None));
+        self.kept.seek(&self.position);
+        self.is_at_end = false;
+        self.used_cursors.clear();
+        Ok(())
+    }
+
+    /// Returns a whole page, whatever its size.
+    async fn read(&mut self, _: usize) -> Result<Read<PagedRecord<R>>, Cause> {
+        if !self.is_at_end && !self.kept.has_unread() {
+            let page = self.fetch_next().await.map_err(Cause::after_commit)?;
+            self.check_for_cycle(&page).map_err(Cause::after_commit)?;
+            self.count_empty_pages(&page);
+            if page.end != page.start {
+                self.kept.push(page);
+            }
+        }
+        if !self.is_at_end
+            && let Some(page) = self.kept.next()
+        {
+            self.position = page.end.clone();
+            self.is_at_end = !page.has_more;
+            self.bytes_read += page.bytes as u64;
+            return Ok(Read::Records(page.records.clone()));
+        }
+        self.is_at_end = !self.follows;
+        Ok(if self.follows { Read::Idle } else { Read::End })
+    }
+
+    fn position(&self) -> PagedPosition<C> {
+        self.position.clone()
+    }
+
+    fn capabilities(&self) -> SourceCapabilities {
+        let capabilities = SourceCapabilities::default().bounded(!self.follows);
+        if self.follows { capabilities.poll_interval(self.poll_interval) } else { capabilities }
+    }
+
+    fn copy_record(&self, record: &PagedRecord<R>) -> Option<PagedRecord<R>> {
+        Some(record.clone())
+    }
+
+    fn progress(&self) -> SourceProgress {
+        SourceProgress::default().bytes_read(self.bytes_read)
+    }
+
+    fn describe(&self, position: &PagedPosition<C>) -> String {
+        position.to_string()
+    }
+
+    async fn acknowledge(&mut self, position: &PagedPosition<C>) -> Result<(), Cause> {
+        self.kept.acknowledge(position);
+        Ok(())
+    }
+
+    async fn relocate(
+        &mut self,
+        request: &Relocate,
+        committed: Option<&PagedPosition<C>>,
+    ) -> Result<Option<Relocation<PagedPosition<C>>>, Cause> {
+        self.plan_move(request, committed).await
+    }
+
+    async fn parse_letter(&mut self, letter: &DeadLetter) -> Result<PagedRecord<R>, Cause> {
+        PagedRecord::of_letter(letter)
+    }
+}
