@@ -11,12 +11,16 @@ use crate::{
     boxed::boxed,
     commit::{Conflict, Inspection, Inspector, Loss, Published, RuntimeError},
     connector::{
-        Replay, Rows,
+        Replay,
         erased::{DynSource, Position},
         position::Checkpoint,
     },
     error::ApiError,
-    job::{JobError, definition::clients::redrive_client, run::splits::Splits, state::CommittedState},
+    job::{
+        JobError,
+        definition::{Definition, clients::redrive_client},
+        state::CommittedState,
+    },
 };
 
 pub(in crate::job) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -105,133 +109,143 @@ pub(in crate::job) async fn replay(
     source.can_replay(from, to).await.unwrap_or_default()
 }
 
-impl Splits {
-    /// `source` is `None` for a partition, whose output may belong to other clients.
-    pub(in crate::job) async fn diagnose(
-        &self,
-        error: &JobError,
-        client: &ClientName,
-        source: Option<&mut dyn DynSource>,
-    ) -> Facts {
-        let mut facts = evident(error);
-        let Some(stop) = stop_of(error) else { return facts };
-        facts.needs_reset = source.as_ref().is_some_and(|source| source.capabilities().has_boundaries);
-        facts.has_stated_start = source.as_ref().is_some_and(|source| source.capabilities().states_its_start());
-        facts.is_stateful = self.transformation().step.properties.is_stateful;
-        let collect = async {
-            let rows = self.sink_builder(None).rows().await;
-            (facts.rows, facts.may_be_empty) = (rows.unwrap_or_default(), rows.is_none());
-            match (stop, source) {
-                (Stop::ChangedInput(_), Some(source)) => facts.earlier_input = self.other_input(client, source).await?,
-                (Stop::ChangedInput(_) | Stop::Renamed, _) => {}
-                (_, source) => Box::pin(self.compare(error, client, source, &mut facts)).await?,
-            }
-            Ok::<_, JobError>(())
-        };
-        if let Ok(Err(error)) = timeout(TIMEOUT, collect).await {
-            tracing::debug!(%error, "cannot check all facts for the remedy");
+/// `source` is `None` for a partition, whose output may belong to other clients.
+pub(in crate::job) async fn diagnose(
+    job: &Definition,
+    error: &JobError,
+    client: &ClientName,
+    source: Option<&mut dyn DynSource>,
+) -> Facts {
+    let mut facts = evident(error);
+    let Some(stop) = stop_of(error) else { return facts };
+    facts.needs_reset = source.as_ref().is_some_and(|source| source.capabilities().has_boundaries);
+    facts.has_stated_start = source.as_ref().is_some_and(|source| source.capabilities().states_its_start());
+    facts.is_stateful = job.transformation().step.properties.is_stateful;
+    let collect = async {
+        let rows = job.sink_builder(None).rows().await;
+        (facts.rows, facts.may_be_empty) = (rows.unwrap_or_default(), rows.is_none());
+        match (stop, source) {
+            (Stop::ChangedInput(_), Some(source)) => facts.earlier_input = other_input(job, client, source).await?,
+            (Stop::ChangedInput(_) | Stop::Renamed, _) => {}
+            (_, source) => Box::pin(compare(job, error, client, source, &mut facts)).await?,
         }
-        facts
+        Ok::<_, JobError>(())
+    };
+    if let Ok(Err(error)) = timeout(TIMEOUT, collect).await {
+        tracing::debug!(%error, "cannot check all facts for the remedy");
     }
+    facts
+}
 
-    pub(in crate::job) async fn rows(&self) -> Rows {
-        self.sink_builder(None).rows().await.unwrap_or_default()
-    }
+/// The committed position as it was described then, if the source describes it differently now.
+async fn other_input(
+    job: &Definition,
+    client: &ClientName,
+    source: &mut dyn DynSource,
+) -> Result<Option<String>, JobError> {
+    let mut builder = job.sink_builder(None);
+    builder.settings.open_deadline = REQUEST_TIMEOUT;
+    let found = boxed(Inspector::new(&builder)).await?.glance(client).await?;
+    let present = position_in(source, found.position.as_deref())?.map(|position| source.describe(&position));
+    Ok(described(&found).filter(|stored| present.is_some_and(|present| !is_same_text(stored, &present))))
+}
 
-    /// The committed position as it was described then, if the source describes it differently now.
-    async fn other_input(&self, client: &ClientName, source: &mut dyn DynSource) -> Result<Option<String>, JobError> {
-        let mut builder = self.sink_builder(None);
-        builder.settings.open_deadline = REQUEST_TIMEOUT;
-        let found = boxed(Inspector::new(&builder)).await?.glance(client).await?;
-        let present = position_in(source, found.position.as_deref())?.map(|position| source.describe(&position));
-        Ok(described(&found).filter(|stored| present.is_some_and(|present| !is_same_text(stored, &present))))
-    }
-
-    async fn compare(
-        &self,
-        error: &JobError,
-        client: &ClientName,
-        source: Option<&mut dyn DynSource>,
-        facts: &mut Facts,
-    ) -> Result<(), JobError> {
-        let mut builder = self.sink_builder(None);
-        builder.settings.open_deadline = REQUEST_TIMEOUT;
-        let inspector = boxed(Inspector::new(&builder)).await?;
-        let found = inspector.inspect(client).await?;
-        let published = published(&inspector, client, &found, found.newest_record.is_some()).await?;
-        let own = found.lineage.previous.as_ref().map(|write| write.txn);
-        let is_later = matches!(&published, Ok(Some(last)) if Some(last.write.txn) > own && stop_of(error) == Some(Stop::UnknownOutput));
-        let published = if is_later { published } else { Published::verified(published) };
-        let is_unverified = matches!(&published, Ok(Some(last)) if last.loss.is_some());
-        let last_commit = match published.as_ref().map(|last| last.as_ref().map(|last| last.write.txn)) {
-            _ if facts.last_commit == LastCommit::Same => LastCommit::Same,
-            Err(_) => LastCommit::Unrecorded,
-            Ok(_) if is_unverified => LastCommit::Unverified,
-            // Redriven rows are missing, or the job's state has gone back with the destination.
-            Ok(_) if loss_of(error) == Some(Loss::DestinationBehind) => LastCommit::Earlier,
-            Ok(txn) if txn.is_some() && (txn == own || txn == found.undecided) => LastCommit::Same,
-            Ok(txn) if txn > own => LastCommit::Later,
-            Ok(_) => LastCommit::Earlier,
-        };
-        let Some(source) = source else {
-            facts.last_commit =
-                if last_commit == LastCommit::Same || is_unverified { last_commit } else { facts.last_commit };
-            return Ok(());
-        };
-        facts.last_commit = last_commit;
-        let published = published.ok().flatten();
-        let from = position_in(source, published.as_ref().map(|last| &last.position[..]))?;
-        let mut to = position_in(source, found.position.as_deref())?;
-        let mut notes = found.lineage.notes.clone();
-        if let Some(last) = published.filter(|_| last_commit == LastCommit::Later || is_unverified) {
-            notes = last.notes();
-            to.clone_from(&from);
-            source.restore_sample(notes.sample.as_ref());
-            let checked = self.check_resumable(client, source, &last, Check::Passive).await;
-            if checked.is_err_and(|error| !error.is_temporary()) {
-                facts.last_commit = LastCommit::Unrecorded;
-            }
-        }
+async fn compare(
+    job: &Definition,
+    error: &JobError,
+    client: &ClientName,
+    source: Option<&mut dyn DynSource>,
+    facts: &mut Facts,
+) -> Result<(), JobError> {
+    let mut builder = job.sink_builder(None);
+    builder.settings.open_deadline = REQUEST_TIMEOUT;
+    let inspector = boxed(Inspector::new(&builder)).await?;
+    let found = inspector.inspect(client).await?;
+    let published = published(&inspector, client, &found, found.newest_record.is_some()).await?;
+    let own = found.lineage.previous.as_ref().map(|write| write.txn);
+    let is_later = matches!(&published, Ok(Some(last)) if Some(last.write.txn) > own && stop_of(error) == Some(Stop::UnknownOutput));
+    let published = if is_later { published } else { Published::verified(published) };
+    let is_unverified = matches!(&published, Ok(Some(last)) if last.loss.is_some());
+    let last_commit = match published.as_ref().map(|last| last.as_ref().map(|last| last.write.txn)) {
+        _ if facts.last_commit == LastCommit::Same => LastCommit::Same,
+        Err(_) => LastCommit::Unrecorded,
+        Ok(_) if is_unverified => LastCommit::Unverified,
+        // Redriven rows are missing, or the job's state has gone back with the destination.
+        Ok(_) if loss_of(error) == Some(Loss::DestinationBehind) => LastCommit::Earlier,
+        Ok(txn) if txn.is_some() && (txn == own || txn == found.undecided) => LastCommit::Same,
+        Ok(txn) if txn > own => LastCommit::Later,
+        Ok(_) => LastCommit::Earlier,
+    };
+    let Some(source) = source else {
+        facts.last_commit =
+            if last_commit == LastCommit::Same || is_unverified { last_commit } else { facts.last_commit };
+        return Ok(());
+    };
+    facts.last_commit = last_commit;
+    let published = published.ok().flatten();
+    let from = position_in(source, published.as_ref().map(|last| &last.position[..]))?;
+    let mut to = position_in(source, found.position.as_deref())?;
+    let mut notes = found.lineage.notes.clone();
+    if let Some(last) = published.filter(|_| last_commit == LastCommit::Later || is_unverified) {
+        notes = last.notes();
+        to.clone_from(&from);
         source.restore_sample(notes.sample.as_ref());
-        let to = self.reached_before_restore(source, &found).await?.or(to);
-        if facts.last_commit == LastCommit::Earlier {
-            facts.since_commit = replay(source, from.as_ref(), to.as_ref()).await;
+        let checked = check_resumable(job, client, source, &last, Check::Passive).await;
+        if checked.is_err_and(|error| !error.is_temporary()) {
+            facts.last_commit = LastCommit::Unrecorded;
         }
-        let since_start = replay(source, None, to.as_ref()).await;
-        let mut has_other_input = found.lineage.has_other_input() || notes.has_other_input == Some(true);
-        // Redriven letters were edited.
-        if let Some(redrive) = redrive_client(&self.name) {
-            has_other_input |= inspector.glance(&redrive).await.is_ok_and(|found| found.has_output());
-        }
-        let is_doubtful = since_start == Replay::Complete && has_other_input && !facts.needs_reset;
-        facts.since_start = if is_doubtful { Replay::Unknown } else { since_start };
-        Ok(())
     }
+    source.restore_sample(notes.sample.as_ref());
+    let to = reached_before_restore(job, source, &found).await?.or(to);
+    if facts.last_commit == LastCommit::Earlier {
+        facts.since_commit = replay(source, from.as_ref(), to.as_ref()).await;
+    }
+    let since_start = replay(source, None, to.as_ref()).await;
+    let mut has_other_input = found.lineage.has_other_input() || notes.has_other_input == Some(true);
+    // Redriven letters were edited.
+    if let Some(redrive) = redrive_client(&job.name) {
+        has_other_input |= inspector.glance(&redrive).await.is_ok_and(|found| found.has_output());
+    }
+    let is_doubtful = since_start == Replay::Complete && has_other_input && !facts.needs_reset;
+    facts.since_start = if is_doubtful { Replay::Unknown } else { since_start };
+    Ok(())
+}
 
-    /// Fails if the job cannot continue after a commit of the destination. Otherwise returns the error of the source
-    /// that will then stop it, and that has a remedy of its own.
-    pub(in crate::job) async fn check_resumable(
-        &self,
-        client: &ClientName,
-        source: &mut dyn DynSource,
-        commit: &Published,
-        check: Check,
-    ) -> Result<Option<JobError>, JobError> {
-        let Some(stored) = Checkpoint::of_commit(Some(&commit.position))? else { return Ok(None) };
-        let store = self.settings.config.state_store.clone();
-        CommittedState::load(client.to_string(), store, Some(stored.state)).await.map_err(JobError::State)?;
-        let position = source.position_decoder()(stored.position)?;
-        let has_boundaries = source.capabilities().has_boundaries;
-        let checked = match check {
-            Check::Passive => source.check_position(Some(&position)).await,
-            Check::Thorough => source.seek(Some(&position)).await,
-        };
-        match checked {
-            Ok(()) => Ok(None),
-            Err(error) if error.replacement().is_some() || (error.is_lost() && !has_boundaries) => {
-                Ok(Some(JobError::Source(error)))
-            }
-            Err(error) => Err(JobError::Source(error)),
+/// Fails if the job cannot continue after a commit of the destination. Otherwise returns the error of the source
+/// that will then stop it, and that has a remedy of its own.
+pub(in crate::job) async fn check_resumable(
+    job: &Definition,
+    client: &ClientName,
+    source: &mut dyn DynSource,
+    commit: &Published,
+    check: Check,
+) -> Result<Option<JobError>, JobError> {
+    let Some(stored) = Checkpoint::of_commit(Some(&commit.position))? else { return Ok(None) };
+    let store = job.settings.config.state_store.clone();
+    CommittedState::load(client.to_string(), store, Some(stored.state)).await.map_err(JobError::State)?;
+    let position = source.position_decoder()(stored.position)?;
+    let has_boundaries = source.capabilities().has_boundaries;
+    let checked = match check {
+        Check::Passive => source.check_position(Some(&position)).await,
+        Check::Thorough => source.seek(Some(&position)).await,
+    };
+    match checked {
+        Ok(()) => Ok(None),
+        Err(error) if error.replacement().is_some() || (error.is_lost() && !has_boundaries) => {
+            Ok(Some(JobError::Source(error)))
         }
+        Err(error) => Err(JobError::Source(error)),
     }
+}
+
+/// The position of a commit that the destination had, and no longer has.
+pub(in crate::job) async fn reached_before_restore(
+    job: &Definition,
+    source: &mut dyn DynSource,
+    found: &Inspection,
+) -> Result<Option<Position>, JobError> {
+    let Some(witness) = job.witness.get() else { return Ok(None) };
+    let newest = witness.newest(&found.lineage.notes).await.map_err(JobError::State)?;
+    let lost = newest.filter(|reached| Some(reached.txn) > found.last_txn().max(found.undecided));
+    Ok(lost.and_then(|reached| source.position_decoder()(&reached.position).ok()))
 }

@@ -7,10 +7,10 @@ mod connectors;
 mod inline;
 mod job_builder;
 mod jobs;
-pub(super) mod named;
+mod named;
 mod named_sink;
 mod pipeline;
-pub(super) mod runner;
+mod runner;
 mod single_run;
 #[cfg(feature = "testkit")]
 pub(super) mod testing;

@@ -2,7 +2,7 @@
 
 use std::{
     path::PathBuf,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex, OnceLock, PoisonError},
 };
 
 use futures_util::future::BoxFuture;
@@ -25,7 +25,7 @@ use crate::{
         checks::diskless::{check_directories, check_standby, check_state},
         commands::{Command, CommandOptions, CommandReport, Request},
         definition::{
-            DynSteps, SourceType,
+            Definition, DynSteps, SourceType,
             settings::{Settings, Usage},
         },
         driver::config::JobConfig,
@@ -34,12 +34,13 @@ use crate::{
             launch::{Context, Process},
             outcome::{RunError, Summary},
             splits::Splits,
+            switch::postpone_switch,
         },
     },
 };
 
 /// See [`JobSource`].
-pub(in crate::job) trait DynJobSource: Send {
+pub(super) trait DynJobSource: Send {
     fn source_type(&self) -> SourceType;
     fn run(self: Box<Self>, job: DynRunner) -> BoxFuture<'static, Result<(), JobError>>;
     fn operate(self: Box<Self>, job: DynRunner) -> BoxFuture<'static, Result<(), JobError>>;
@@ -198,7 +199,13 @@ impl DynJob {
         settings.config.state_store = configured_store.clone().or(process.state_dir.as_ref().map(in_state_dir));
         settings.config.keeps_spare_snapshots = configured_store.is_some() || !process.is_in_destination;
         if settings.is_standby && !process.is_in_destination {
-            check_standby(&process, &sinks.capabilities(), configured_store.as_ref()).map_err(RunError::setup)?;
+            check_standby(
+                process.state_dir.as_deref(),
+                &process.durable_dirs,
+                &sinks.capabilities(),
+                configured_store.as_ref(),
+            )
+            .map_err(RunError::setup)?;
         }
         if process.is_in_destination {
             let capabilities = sinks.capabilities();
@@ -220,12 +227,43 @@ impl DynJob {
                 settings.earlier_store = store.map(|create| create());
                 options.settings.earlier_sink = Some(Arc::new(previous.with_letters_of(&sinks)));
             }
-            let splits = Splits::new(name, source.source_type(), steps, sinks, settings, context);
-            match request {
-                Some(request) => Box::pin(splits.operate(source, request)),
-                None => Box::pin(splits.run(source)),
-            }
+            let Context { options, is_embedded, state_dir, durable_dirs, stop, readiness } = context;
+            let mut job = Definition {
+                name,
+                source_type: source.source_type(),
+                steps,
+                sinks: Arc::new(sinks),
+                settings,
+                options,
+                state_dir,
+                durable_dirs,
+                witness: OnceLock::new(),
+            };
+            Box::pin(async move {
+                if request.is_some() {
+                    postpone_switch(&mut job).await?;
+                }
+                run_source(source, Arc::new(Splits::new(job, stop, readiness)), request, is_embedded).await
+            })
         };
         process.run(Box::new(job)).await.map_err(|error| error.with_usage(&usage))
+    }
+}
+
+/// A command leaves its result in the request.
+async fn run_source(
+    source: Box<dyn DynJobSource>,
+    splits: Arc<Splits>,
+    request: Option<Arc<Request>>,
+    is_embedded: bool,
+) -> Result<Summary, RunError> {
+    let is_command = request.is_some();
+    let runner = DynRunner::new(splits.clone(), request, is_embedded);
+    if !is_command {
+        return splits.run(async { source.run(runner).await }).await;
+    }
+    match source.operate(runner).await {
+        Ok(()) => Ok(Summary::new(splits.job.name.clone())),
+        Err(error) => Err(splits.explain(error).await),
     }
 }

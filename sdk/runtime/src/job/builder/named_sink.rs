@@ -148,7 +148,8 @@ fn open(
             check_directories(&capabilities, None, &process.durable_dirs).map_err(RuntimeError::Setup)?;
         }
         if standby.is_some() {
-            check_standby(&process, &capabilities, None).map_err(RuntimeError::Setup)?;
+            check_standby(process.state_dir.as_deref(), &process.durable_dirs, &capabilities, None)
+                .map_err(RuntimeError::Setup)?;
         }
         let (options, embedded) = process.start().await.map_err(|error| RuntimeError::Setup(Cause::new(error)))?;
         let JobSinkBuilder { authority, pending, mut settings, .. } = options;

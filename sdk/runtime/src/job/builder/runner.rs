@@ -46,12 +46,12 @@ impl<Src: Source> Runner<Src> {
 impl<Src> Runner<Src> {
     /// The job's name.
     pub fn name(&self) -> &ClientName {
-        &self.inner.splits.name
+        &self.inner.splits.job.name
     }
 
     /// The job's coordinator. All calls fail unless the job [has one](Self::has_coordinator).
     pub fn coordinator(&self) -> &CoordinatorApi {
-        let options = &self.inner.splits.context.options;
+        let options = &self.inner.splits.job.options;
         match options.settings.earlier_authority.as_ref().unwrap_or(&options.authority).coordinator() {
             Some(coordinator) => coordinator,
             None => self.inner.no_coordinator.get_or_init(CoordinatorApi::without_urls),
@@ -60,12 +60,12 @@ impl<Src> Runner<Src> {
 
     /// `false` if the job [keeps its state in the destination](super::JobBuilder::state_in_destination).
     pub fn has_coordinator(&self) -> bool {
-        self.inner.splits.has_coordinator()
+        self.inner.splits.job.has_coordinator()
     }
 
     /// Whether other copies of the job cannot share its coordinator: it runs in this process, or there is none.
     pub fn is_embedded(&self) -> bool {
-        self.inner.splits.context.is_embedded || !self.has_coordinator()
+        self.inner.is_embedded || !self.has_coordinator()
     }
 
     /// Runs the sinks' [start checks](crate::Capabilities::start_check). A source that takes partitions from other
@@ -97,12 +97,12 @@ impl<Src> Runner<Src> {
 
     /// See [`Capabilities::threads_per_client`](crate::Capabilities::threads_per_client).
     pub fn threads_per_split(&self) -> usize {
-        self.inner.splits.sinks.capabilities().threads_per_client
+        self.inner.splits.job.sinks.capabilities().threads_per_client
     }
 
     /// The job's state directory, if it has one.
     pub fn state_dir(&self) -> Option<&Path> {
-        self.inner.splits.context.state_dir.as_deref()
+        self.inner.splits.job.state_dir.as_deref()
     }
 
     /// Makes a job without a disk note its commits, for a source that cannot notice missing input. It uses the first of
@@ -112,14 +112,14 @@ impl<Src> Runner<Src> {
             return;
         }
         let splits = &self.inner.splits;
-        let own = splits.own_files();
+        let own = splits.job.own_files();
         let Some(dir) =
             dirs.into_iter().reduce(|first, next| if own.would_be_in_output(&first) { next } else { first })
         else {
             return;
         };
-        let store = splits.settings.config.state_store.clone();
-        splits.witness.get_or_init(|| Arc::new(Witness::new(dir, state::prefix(self.name().as_str()), store)));
+        let store = splits.job.settings.config.state_store.clone();
+        splits.job.witness.get_or_init(|| Arc::new(Witness::new(dir, state::prefix(self.name().as_str()), store)));
     }
 
     /// Takes the source's warnings for the job's summary.
@@ -129,7 +129,7 @@ impl<Src> Runner<Src> {
 
     /// The handle that stops the whole job.
     pub fn stop_handle(&self) -> StopHandle {
-        self.inner.splits.context.stop.clone()
+        self.inner.splits.stop.clone()
     }
 
     /// Where the job's output goes; see [`Capabilities::destinations`](crate::Capabilities::destinations).
@@ -151,12 +151,12 @@ impl<Src> Runner<Src> {
     /// the job must stop instead.
     pub fn retry_delay(&self, error: &JobError, failures: u32) -> Option<Duration> {
         let splits = &self.inner.splits;
-        splits.settings.retry.delay(failures).filter(|_| error.is_temporary() && splits.has_opened.load(Relaxed))
+        splits.job.settings.retry.delay(failures).filter(|_| error.is_temporary() && splits.has_opened.load(Relaxed))
     }
 
     /// Reports the job as [ready](crate::job::Readiness) although it may run no split, as a spare member of a group does.
     pub fn report_ready(&self) {
-        self.inner.splits.context.readiness.set();
+        self.inner.splits.readiness.set();
     }
 
     /// The command that is carried out instead of a run.
@@ -211,32 +211,33 @@ impl<Src> Runner<Src> {
 
 /// A [`Runner`] without its source type.
 #[derive(Clone)]
-pub(in crate::job) struct DynRunner {
+pub(super) struct DynRunner {
     splits: Arc<Splits>,
     /// The command that replaces the run.
     request: Option<Arc<Request>>,
     destination: String,
     is_stateful: bool,
+    is_embedded: bool,
     no_coordinator: OnceLock<CoordinatorApi>,
 }
 
 impl DynRunner {
-    pub(in crate::job) fn new(splits: Arc<Splits>, request: Option<Arc<Request>>) -> Self {
-        let destination = splits.sinks.capabilities().described().join(", ");
-        let is_stateful = splits.transformation().step.properties.is_stateful;
-        Self { splits, request, destination, is_stateful, no_coordinator: OnceLock::new() }
+    pub(super) fn new(splits: Arc<Splits>, request: Option<Arc<Request>>, is_embedded: bool) -> Self {
+        let destination = splits.job.sinks.capabilities().described().join(", ");
+        let is_stateful = splits.job.transformation().step.properties.is_stateful;
+        Self { splits, request, destination, is_stateful, is_embedded, no_coordinator: OnceLock::new() }
     }
 
     fn check_sinks(&self) -> BoxFuture<'_, Result<(), JobError>> {
-        Box::pin(async move { Ok(self.splits.sink_builder(None).check_start(&self.splits.name).await?) })
+        Box::pin(async move { Ok(self.splits.job.sink_builder(None).check_start(&self.splits.job.name).await?) })
     }
 
     fn destination_id(&self) -> BoxFuture<'_, Result<Option<String>, JobError>> {
-        Box::pin(async move { Ok(self.splits.sink_builder(None).destination_id().await?) })
+        Box::pin(async move { Ok(self.splits.job.sink_builder(None).destination_id().await?) })
     }
 
     fn target_ids(&self) -> BoxFuture<'_, Result<Vec<String>, JobError>> {
-        Box::pin(async move { Ok(self.splits.sink_builder(None).target_ids().await?) })
+        Box::pin(async move { Ok(self.splits.job.sink_builder(None).target_ids().await?) })
     }
 
     fn operate(
@@ -246,7 +247,7 @@ impl DynRunner {
     ) -> BoxFuture<'_, Result<bool, JobError>> {
         Box::pin(async move {
             let request = self.request.clone().ok_or_else(|| JobError::Command("no command was given".to_owned()))?;
-            Operator::operate(self.splits.clone(), request, sources, shared).await
+            Operator::operate(self.splits.job.clone(), self.splits.advisor.clone(), request, sources, shared).await
         })
     }
 
@@ -260,7 +261,7 @@ impl DynRunner {
             if let Some(split_stop) = split_stop {
                 tokio::select! {
                     result = &mut running => return result,
-                    () = self.splits.context.stop.stopped() => split_stop.stop(),
+                    () = self.splits.stop.stopped() => split_stop.stop(),
                 }
             }
             running.await

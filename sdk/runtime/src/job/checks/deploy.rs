@@ -13,7 +13,7 @@ use crate::{
         position::Checkpoint,
     },
     error::{Cause, SinkError},
-    job::{JobError, StateStore, run::splits::Splits, state::CommittedState, step::NoRefetch},
+    job::{JobError, StateStore, definition::Definition, state::CommittedState, step::NoRefetch},
 };
 
 /// The running copy can delete the snapshot or the input of a commit that was just read.
@@ -21,121 +21,95 @@ const MAX_READINGS: usize = 5;
 const PAUSE: Duration = Duration::from_millis(200);
 const SAMPLE_RECORDS: usize = 64;
 
-impl Splits {
-    /// Everything that precedes a client's first `open`. A partition is assigned by its source, which checks for itself.
-    pub(in crate::job) async fn prepare(
-        &self,
-        source: &mut dyn DynSource,
-        client: &ClientName,
-        builder: DynSinkBuilder,
-    ) -> Result<(), JobError> {
-        let earlier = self.check_beside_owner(source, client, &builder).await?;
-        if *client == self.name
-            && let Some(other) = boxed(self.other_name(source)).await?
-        {
-            return Err(other.error(client).into());
-        }
-        if earlier.is_none() {
-            self.check_restore(source, client).await?;
-        }
-        match earlier {
-            Some(earlier) => self.switch(client, builder, earlier).await,
-            None => Ok(()),
-        }
+/// The checks that do not disturb a running copy. Returns the result of [`DynSinkBuilder::before_switch`].
+pub(in crate::job) async fn check_beside_owner(
+    job: &Definition,
+    source: &mut dyn DynSource,
+    client: &ClientName,
+    builder: &DynSinkBuilder,
+) -> Result<Option<DynSinkBuilder>, JobError> {
+    let earlier = boxed(builder.before_switch(client)).await?;
+    if *client == job.name && !builder.authority.is_exclusive() {
+        let store = if earlier.is_some() { job.store_before_switch() } else { job.settings.config.state_store.clone() };
+        check_takeover(job, source, earlier.as_ref().unwrap_or(builder), store).await?;
     }
+    Ok(earlier)
+}
 
-    /// The checks that do not disturb a running copy. Returns the result of [`DynSinkBuilder::before_switch`].
-    pub(in crate::job) async fn check_beside_owner(
-        &self,
-        source: &mut dyn DynSource,
-        client: &ClientName,
-        builder: &DynSinkBuilder,
-    ) -> Result<Option<DynSinkBuilder>, JobError> {
-        let earlier = boxed(builder.before_switch(client)).await?;
-        if *client == self.name && !builder.authority.is_exclusive() {
-            let store =
-                if earlier.is_some() { self.store_before_switch() } else { self.settings.config.state_store.clone() };
-            self.check_takeover(source, earlier.as_ref().unwrap_or(builder), store).await?;
-        }
-        Ok(earlier)
-    }
-
-    async fn check_takeover(
-        &self,
-        source: &mut dyn DynSource,
-        builder: &DynSinkBuilder,
-        store: Option<Arc<dyn StateStore>>,
-    ) -> Result<(), JobError> {
-        let Some(inspector) = boxed(builder.check_before_takeover(&self.name)).await? else { return Ok(()) };
-        let mut found = inspector.glance(&self.name).await?;
-        let mut readings = 0;
-        loop {
-            let error = match self.check_resume(source, &found, store.clone()).await {
-                Ok(Some(position)) => return boxed(self.check_record_type(source, &position)).await,
-                Ok(None) => return Ok(()),
-                Err(error) => error,
-            };
-            readings += 1;
-            sleep(PAUSE).await;
-            let now = inspector.inspect(&self.name).await?;
-            let last = |found: &Inspection| found.last.as_ref().map(|last| last.txn_id);
-            let has_moved = last(&now) != last(&found);
-            // No copy is repairing this, and only `open` can tell the true position.
-            if !has_moved && (now.problem.is_some() || now.has_other_store) {
-                return Ok(());
-            }
-            // Only `open` can settle an undecided commit, so it is enough that the job can continue after that.
-            let mut may_pass = has_moved || error.is_temporary();
-            if let Some(next) = now.if_committed()?.filter(|_| !has_moved) {
-                match self.check_resume(source, &next, store.clone()).await {
-                    Ok(_) => return Ok(()),
-                    Err(other) => may_pass |= other.is_temporary(),
-                }
-            }
-            if readings == MAX_READINGS || !may_pass {
-                return Err(error);
-            }
-            found = now;
-        }
-    }
-
-    /// Returns the position.
-    pub(in crate::job) async fn check_resume(
-        &self,
-        source: &mut dyn DynSource,
-        found: &Inspection,
-        store: Option<Arc<dyn StateStore>>,
-    ) -> Result<Option<Position>, JobError> {
-        let stored = Checkpoint::of_commit(found.position.as_deref())?;
-        let position = stored.as_ref().map(|stored| source.position_decoder()(stored.position)).transpose()?;
-        let state = CommittedState::load(self.name.to_string(), store, stored.map(|stored| stored.state));
-        let mut state = state.await.map_err(JobError::State)?;
-        state.restore(self.transformation().step.states()).await.map_err(JobError::State)?;
-        source.restore_sample(found.lineage.notes.sample.as_ref());
-        source.check_position(position.as_ref()).await.map_err(JobError::Source)?;
-        Ok(position)
-    }
-
-    /// Only a value shows the fields of its type, so this transforms some committed input again and discards the output. Any
-    /// step that is not declared pure may have side effects, so its job goes without that.
-    async fn check_record_type(&self, source: &mut dyn DynSource, committed: &Position) -> Result<(), JobError> {
-        let mut step = self.transformation().step;
-        let check = self.sinks.capabilities().services.record_check.filter(|_| step.properties.is_pure());
-        let unfit = |cause: Cause| {
-            let why = format!(
-                "{cause}. This copy has not taken over. If only later input will fit it, stop the running one first"
-            );
-            JobError::from(RuntimeError::Setup(Cause::new(why)))
+async fn check_takeover(
+    job: &Definition,
+    source: &mut dyn DynSource,
+    builder: &DynSinkBuilder,
+    store: Option<Arc<dyn StateStore>>,
+) -> Result<(), JobError> {
+    let Some(inspector) = boxed(builder.check_before_takeover(&job.name)).await? else { return Ok(()) };
+    let mut found = inspector.glance(&job.name).await?;
+    let mut readings = 0;
+    loop {
+        let error = match check_resume(job, source, &found, store.clone()).await {
+            Ok(Some(position)) => return boxed(check_record_type(job, source, &position)).await,
+            Ok(None) => return Ok(()),
+            Err(error) => error,
         };
-        let inputs =
-            source.preview(committed, if check.is_some() { SAMPLE_RECORDS } else { 0 }).await.map_err(unfit)?;
-        let Some(check) = check.filter(|_| !inputs.is_empty()) else { return Ok(()) };
-        let Ok(emitted) = step.apply(inputs, &mut NoRefetch).await else { return Ok(()) };
-        let Some(checking) = check(self.name.clone(), self.sinks.items.outputs(emitted.records)) else { return Ok(()) };
-        match checking.await {
-            Err(error @ SinkError::Rejected(_)) => Err(RuntimeError::Sink { call: "sink.start_check", error }.into()),
-            // `open` waits for an outage to end.
-            _ => Ok(()),
+        readings += 1;
+        sleep(PAUSE).await;
+        let now = inspector.inspect(&job.name).await?;
+        let last = |found: &Inspection| found.last.as_ref().map(|last| last.txn_id);
+        let has_moved = last(&now) != last(&found);
+        // No copy is repairing this, and only `open` can tell the true position.
+        if !has_moved && (now.problem.is_some() || now.has_other_store) {
+            return Ok(());
         }
+        // Only `open` can settle an undecided commit, so it is enough that the job can continue after that.
+        let mut may_pass = has_moved || error.is_temporary();
+        if let Some(next) = now.if_committed()?.filter(|_| !has_moved) {
+            match check_resume(job, source, &next, store.clone()).await {
+                Ok(_) => return Ok(()),
+                Err(other) => may_pass |= other.is_temporary(),
+            }
+        }
+        if readings == MAX_READINGS || !may_pass {
+            return Err(error);
+        }
+        found = now;
+    }
+}
+
+/// Returns the position.
+pub(in crate::job) async fn check_resume(
+    job: &Definition,
+    source: &mut dyn DynSource,
+    found: &Inspection,
+    store: Option<Arc<dyn StateStore>>,
+) -> Result<Option<Position>, JobError> {
+    let stored = Checkpoint::of_commit(found.position.as_deref())?;
+    let position = stored.as_ref().map(|stored| source.position_decoder()(stored.position)).transpose()?;
+    let state = CommittedState::load(job.name.to_string(), store, stored.map(|stored| stored.state));
+    let mut state = state.await.map_err(JobError::State)?;
+    state.restore(job.transformation().step.states()).await.map_err(JobError::State)?;
+    source.restore_sample(found.lineage.notes.sample.as_ref());
+    source.check_position(position.as_ref()).await.map_err(JobError::Source)?;
+    Ok(position)
+}
+
+/// Only a value shows the fields of its type, so this transforms some committed input again and discards the output. Any
+/// step that is not declared pure may have side effects, so its job goes without that.
+async fn check_record_type(job: &Definition, source: &mut dyn DynSource, committed: &Position) -> Result<(), JobError> {
+    let mut step = job.transformation().step;
+    let check = job.sinks.capabilities().services.record_check.filter(|_| step.properties.is_pure());
+    let unfit = |cause: Cause| {
+        let why = format!(
+            "{cause}. This copy has not taken over. If only later input will fit it, stop the running one first"
+        );
+        JobError::from(RuntimeError::Setup(Cause::new(why)))
+    };
+    let inputs = source.preview(committed, if check.is_some() { SAMPLE_RECORDS } else { 0 }).await.map_err(unfit)?;
+    let Some(check) = check.filter(|_| !inputs.is_empty()) else { return Ok(()) };
+    let Ok(emitted) = step.apply(inputs, &mut NoRefetch).await else { return Ok(()) };
+    let Some(checking) = check(job.name.clone(), job.sinks.items.outputs(emitted.records)) else { return Ok(()) };
+    match checking.await {
+        Err(error @ SinkError::Rejected(_)) => Err(RuntimeError::Sink { call: "sink.start_check", error }.into()),
+        // `open` waits for an outage to end.
+        _ => Ok(()),
     }
 }

@@ -8,7 +8,7 @@ use std::{
 use crate::{
     connector::{Capabilities, Place, is_durable},
     error::Cause,
-    job::{StateStore, run::launch::Process, state::MAX_INLINE_LIMIT},
+    job::{StateStore, state::MAX_INLINE_LIMIT},
 };
 
 /// Fails if a restart on another host would lose a part of the job.
@@ -22,17 +22,18 @@ pub(in crate::job) fn check_directories(
 
 /// Fails if the replicas of a job with a coordinator would not share all its state.
 pub(in crate::job) fn check_standby(
-    process: &Process,
+    state_dir: Option<&Path>,
+    durable: &[PathBuf],
     sink: &Capabilities,
     store: Option<&Arc<dyn StateStore>>,
 ) -> Result<(), Cause> {
-    if process.state_dir.is_some() {
+    if state_dir.is_some() {
         return Err(Cause::new(
             "a standby cannot use a state_dir, which is private to one copy. Use .state_in_destination(), or .coordinator(url) \
              without a directory",
         ));
     }
-    check_shared("the job has a standby", sink, store, &process.durable_dirs)
+    check_shared("the job has a standby", sink, store, durable)
 }
 
 fn check_shared(

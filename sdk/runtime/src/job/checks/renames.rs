@@ -16,7 +16,7 @@ use crate::{
     job::{
         JobError,
         advice::diagnosis::{described, is_same_text, position_in},
-        run::splits::Splits,
+        definition::Definition,
     },
 };
 
@@ -39,45 +39,46 @@ impl OtherName {
     }
 }
 
-impl Splits {
-    pub(in crate::job) async fn other_name(&self, source: &mut dyn DynSource) -> Result<Option<OtherName>, JobError> {
-        let builder = self.sink_builder(None);
-        let is_searched = builder.authority.is_exclusive() && !builder.settings.first_start;
-        let Some(coordinator) = builder.authority.coordinator().filter(|_| is_searched) else { return Ok(None) };
-        // `open` explains a restored store.
-        let Ok((own, others)) = boxed(later_clients(coordinator.with_own_store(), &self.name)).await else {
-            return Ok(None);
+pub(in crate::job) async fn other_name(
+    job: &Definition,
+    source: &mut dyn DynSource,
+) -> Result<Option<OtherName>, JobError> {
+    let builder = job.sink_builder(None);
+    let is_searched = builder.authority.is_exclusive() && !builder.settings.first_start;
+    let Some(coordinator) = builder.authority.coordinator().filter(|_| is_searched) else { return Ok(None) };
+    // `open` explains a restored store.
+    let Ok((own, others)) = boxed(later_clients(coordinator.with_own_store(), &job.name)).await else {
+        return Ok(None);
+    };
+    for other in others {
+        let is_same_job = match own.last {
+            Some(_) => other.found.lineage.notes.earlier_names.contains(&job.name),
+            None => is_same_load(job, &other.found, source).await,
         };
-        for other in others {
-            let is_same_job = match own.last {
-                Some(_) => other.found.lineage.notes.earlier_names.contains(&self.name),
-                None => self.is_same_load(&other.found, source).await,
-            };
-            if is_same_job {
-                let inspector = boxed(Inspector::new(&builder)).await?;
-                let found = inspector.inspect(&other.client).await?;
-                let is_lost = found.problem.as_ref().is_some_and(RuntimeError::is_loss);
-                let is_new = is_lost && own.last.is_none() && self.rows().await == Rows::None;
-                return Ok((!is_new).then_some(OtherName { found, ..other }));
-            }
+        if is_same_job {
+            let inspector = boxed(Inspector::new(&builder)).await?;
+            let found = inspector.inspect(&other.client).await?;
+            let is_lost = found.problem.as_ref().is_some_and(RuntimeError::is_loss);
+            let is_new = is_lost && own.last.is_none() && job.rows().await == Rows::None;
+            return Ok((!is_new).then_some(OtherName { found, ..other }));
         }
-        Ok(None)
     }
+    Ok(None)
+}
 
-    /// Whether a client has written records of this source to this destination.
-    async fn is_same_load(&self, other: &Inspection, source: &mut dyn DynSource) -> bool {
-        let destination = self.sinks.capabilities().described().join(", ");
-        let is_same_destination = other.lineage.destination == beginning(&destination, MAX_DESTINATION_BYTES);
-        let Ok(Some(position)) = position_in(source, other.position.as_deref()) else { return false };
-        let is_same_name = described(other).is_some_and(|stored| is_same_text(&stored, &source.describe(&position)));
-        if destination.is_empty() || !is_same_destination || !is_same_name || !other.has_output() {
-            return false;
-        }
-        source.restore_sample(other.lineage.notes.sample.as_ref());
-        let checked = source.check_position(Some(&position)).await;
-        source.restore_sample(None);
-        checked.err().is_none_or(|error| error.replacement() == Some(Replacement::Overlapping))
+/// Whether a client has written records of this source to this destination.
+async fn is_same_load(job: &Definition, other: &Inspection, source: &mut dyn DynSource) -> bool {
+    let destination = job.sinks.capabilities().described().join(", ");
+    let is_same_destination = other.lineage.destination == beginning(&destination, MAX_DESTINATION_BYTES);
+    let Ok(Some(position)) = position_in(source, other.position.as_deref()) else { return false };
+    let is_same_name = described(other).is_some_and(|stored| is_same_text(&stored, &source.describe(&position)));
+    if destination.is_empty() || !is_same_destination || !is_same_name || !other.has_output() {
+        return false;
     }
+    source.restore_sample(other.lineage.notes.sample.as_ref());
+    let checked = source.check_position(Some(&position)).await;
+    source.restore_sample(None);
+    checked.err().is_none_or(|error| error.replacement() == Some(Replacement::Overlapping))
 }
 
 /// This client, and those that have committed after it, the latest first.

@@ -7,7 +7,7 @@ use crate::{
     client::ClientQuery,
     commit::{Conflict, DynSinkBuilder, Inspection, Inspector, OtherSink, RuntimeError},
     connector::erased::DynSink as _,
-    job::{definition::clients::is_partition_of, run::splits::Splits},
+    job::definition::{Definition, clients::is_partition_of},
 };
 
 /// `seek --to start` gives a job a position, and `reset` removes it.
@@ -19,48 +19,46 @@ pub(in crate::job) fn no_position(job: &ClientName) -> RuntimeError {
     Conflict::NoPosition.error(job, format!("job {job} has no stored position, and require_position is set"))
 }
 
-impl Splits {
-    pub(in crate::job) async fn check_required_position(&self) -> Result<(), RuntimeError> {
-        if !self.settings.requires_position {
-            return Ok(());
-        }
-        let builder = self.sink_builder(None);
-        // Until a switch is complete, the earlier coordinator or sink has the position.
-        let builder = boxed(builder.before_switch(&self.name)).await?.unwrap_or(builder);
-        let inspector = boxed(Inspector::new(&builder)).await?;
-        let found = inspector.glance(&self.name).await?;
-        if has_position(&found) {
-            return Ok(());
-        }
-        // One partition is enough, because a topic can gain others.
-        for partition in self.partitions(&builder).await? {
-            if has_position(&inspector.glance(&partition).await?) {
-                return Ok(());
-            }
-        }
-        if !self.has_coordinator() {
-            // That error has the exact remedy.
-            let other = OtherSink::read(&self.sinks.capabilities().services, &self.name).await?;
-            other.check(&self.name, found.item.map(|item| item.epoch))?;
-        }
-        // So has that of a lost state directory, whose position is still in the destination.
-        let problem = inspector.inspect(&self.name).await?.problem;
-        Err(problem.unwrap_or_else(|| no_position(&self.name)))
+pub(in crate::job) async fn check_required_position(job: &Definition) -> Result<(), RuntimeError> {
+    if !job.settings.requires_position {
+        return Ok(());
     }
+    let builder = job.sink_builder(None);
+    // Until a switch is complete, the earlier coordinator or sink has the position.
+    let builder = boxed(builder.before_switch(&job.name)).await?.unwrap_or(builder);
+    let inspector = boxed(Inspector::new(&builder)).await?;
+    let found = inspector.glance(&job.name).await?;
+    if has_position(&found) {
+        return Ok(());
+    }
+    // One partition is enough, because a topic can gain others.
+    for partition in partitions(job, &builder).await? {
+        if has_position(&inspector.glance(&partition).await?) {
+            return Ok(());
+        }
+    }
+    if !job.has_coordinator() {
+        // That error has the exact remedy.
+        let other = OtherSink::read(&job.sinks.capabilities().services, &job.name).await?;
+        other.check(&job.name, found.item.map(|item| item.epoch))?;
+    }
+    // So has that of a lost state directory, whose position is still in the destination.
+    let problem = inspector.inspect(&job.name).await?.problem;
+    Err(problem.unwrap_or_else(|| no_position(&job.name)))
+}
 
-    async fn partitions(&self, builder: &DynSinkBuilder) -> Result<Vec<ClientName>, RuntimeError> {
-        let Some(api) = builder.authority.coordinator() else { return Ok(Vec::new()) };
-        let api = api.within(builder.settings.open_limit());
-        let mut query = ClientQuery { prefix: Some(format!("{}.", self.name)), ..ClientQuery::default() };
-        let mut partitions = Vec::new();
-        loop {
-            let page = api.clients(&query).await?;
-            let clients = page.items.into_iter().map(|item| item.client_name);
-            partitions.extend(clients.filter(|client| is_partition_of(&self.name, client)));
-            query.page_token = page.next_page_token;
-            if query.page_token.is_none() {
-                return Ok(partitions);
-            }
+async fn partitions(job: &Definition, builder: &DynSinkBuilder) -> Result<Vec<ClientName>, RuntimeError> {
+    let Some(api) = builder.authority.coordinator() else { return Ok(Vec::new()) };
+    let api = api.within(builder.settings.open_limit());
+    let mut query = ClientQuery { prefix: Some(format!("{}.", job.name)), ..ClientQuery::default() };
+    let mut partitions = Vec::new();
+    loop {
+        let page = api.clients(&query).await?;
+        let clients = page.items.into_iter().map(|item| item.client_name);
+        partitions.extend(clients.filter(|client| is_partition_of(&job.name, client)));
+        query.page_token = page.next_page_token;
+        if query.page_token.is_none() {
+            return Ok(partitions);
         }
     }
 }

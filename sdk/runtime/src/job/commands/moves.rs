@@ -21,7 +21,10 @@ use crate::{
             self,
             diagnosis::{published, replay},
         },
-        checks::required_position::RESET,
+        checks::{
+            required_position::RESET,
+            restores::{check_restore, gone_since_restore},
+        },
         state::CommittedState,
     },
 };
@@ -136,7 +139,7 @@ impl Operator {
             Command::Seek(SeekTarget::Next) => {
                 self.check_problem(part).await?;
                 let Some(source) = part.source.as_deref_mut() else { return Ok(()) };
-                self.splits.check_restore(source, &part.client).await
+                check_restore(&self.job, source, &part.client).await
             }
             Command::Reset | Command::Seek(SeekTarget::Start) if part.is_behind() => {
                 let Ok(Some(last)) = published(inspector, &part.client, &part.found, true).await? else {
@@ -155,7 +158,7 @@ impl Operator {
     /// Any commit after a restore confirms it.
     async fn plan_after_restore(&mut self, part: &mut Part, planned: Option<Move>) -> Result<Option<Move>, JobError> {
         let Some(source) = part.source.as_deref_mut() else { return Ok(planned) };
-        let Some(input) = self.splits.gone_since_restore(source, &part.found).await? else { return Ok(planned) };
+        let Some(input) = gone_since_restore(&self.job, source, &part.found).await? else { return Ok(planned) };
         let mut planned =
             planned.unwrap_or_else(|| Move::new(unchanged(part), "continues after the restored commit", None));
         planned.effect += &format!("; the source no longer has {input}, whose output the restore may have removed");
@@ -166,7 +169,7 @@ impl Operator {
         let builder = self.conditional(part, &planned.effect, planned.repair).await?;
         let mut sink = builder.open(part.client.clone()).await?;
         if let Some(from) = planned.notes.as_ref().and_then(|notes| notes.earlier_names.first()) {
-            for copy in self.splits.sinks.capabilities().services.on_rename {
+            for copy in self.job.sinks.capabilities().services.on_rename {
                 if let Err(error) = copy(from.clone(), part.client.clone()).await {
                     sink.close().await?;
                     return Err(RuntimeError::Sink { call: "sink.on_rename", error }.into());
@@ -196,7 +199,7 @@ impl Operator {
             }
         }
         result.and(sink.close().await)?;
-        for call in self.splits.sinks.capabilities().services.after_reset.into_iter().filter(|_| is_reset) {
+        for call in self.job.sinks.capabilities().services.after_reset.into_iter().filter(|_| is_reset) {
             call(part.client.clone()).await.map_err(|error| RuntimeError::Sink { call: "reset", error })?;
         }
         Ok(())
@@ -208,7 +211,7 @@ impl Operator {
         stored: Option<&'a [u8]>,
     ) -> impl Future<Output = Result<CommittedState, JobError>> + use<'a> {
         let loading =
-            CommittedState::load(part.client.to_string(), self.splits.settings.config.state_store.clone(), stored);
+            CommittedState::load(part.client.to_string(), self.job.settings.config.state_store.clone(), stored);
         async move { loading.await.map_err(JobError::State) }
     }
 
@@ -232,7 +235,7 @@ impl Operator {
         if is_start && relocation.is_none() && (committed.is_none() || is_stopped) {
             relocation = Some(Relocation::back(None, "starts from the beginning"));
         }
-        if relocation.is_none() && part.lacks_state && self.splits.settings.requires_position {
+        if relocation.is_none() && part.lacks_state && self.job.settings.requires_position {
             // The target is the start, as is the end of an empty input. It must be stored all the same.
             relocation = Some(Relocation::back(None, "starts from the beginning"));
         }
@@ -240,14 +243,14 @@ impl Operator {
             relocation.iter_mut().for_each(|relocation| relocation.repeats = true);
         }
         let is_overlap = request == Relocate::Next && relocation.as_ref().is_some_and(|relocation| relocation.repeats);
-        if is_overlap && self.splits.rows().await != Rows::Keyed {
+        if is_overlap && self.job.rows().await != Rows::Keyed {
             return Err(JobError::Command(OVERLAP.to_owned()));
         }
         let repeats = relocation.as_ref().is_some_and(|relocation| relocation.repeats);
         let planned = self.plan_move(part, "seek", relocation, is_start).await?;
         let mut planned = resolving(part, planned, is_start);
         if let Some(planned) = planned.as_mut().filter(|_| repeats)
-            && self.splits.rows().await == Rows::Appended
+            && self.job.rows().await == Rows::Appended
         {
             planned.effect += "; output that the destination still has is written a second time";
         }
@@ -292,8 +295,8 @@ impl Operator {
             effect += &gone_before(part, position.as_ref().filter(|_| !starts_over)).await;
         }
         let replays_after = repeats.then_some(None);
-        let forgets_input = part.client == self.splits.name && !gone_before(part, None).await.is_empty();
-        let mut step = self.splits.transformation().step;
+        let forgets_input = part.client == self.job.name && !gone_before(part, None).await.is_empty();
+        let mut step = self.job.transformation().step;
         let is_stateful = step.properties.is_stateful && part.source.is_some();
         let Some((position, source)) = position.zip(part.source.as_ref()) else {
             let cleared = if is_stateful { "; clears the transform's state" } else { "" };

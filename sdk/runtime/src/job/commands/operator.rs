@@ -20,13 +20,15 @@ use crate::{
     },
     job::{
         JobError, SourceProgress, Split,
-        advice::{self, diagnosis::described},
+        advice::{
+            self, Advisor,
+            diagnosis::{described, diagnose},
+        },
         checks::{
-            renames::OtherName,
+            renames::{OtherName, other_name},
             required_position::{has_position, no_position},
         },
-        definition::clients::redrive_client,
-        run::splits::Splits,
+        definition::{Definition, clients::redrive_client},
     },
 };
 
@@ -108,7 +110,8 @@ impl Part {
 }
 
 pub(in crate::job) struct Operator {
-    pub(super) splits: Arc<Splits>,
+    pub(super) job: Arc<Definition>,
+    advisor: Arc<Advisor>,
     pub(super) request: Arc<Request>,
     pub(super) report: CommandReport,
     pub(super) shared: Option<Arc<dyn SharedPositions<Position>>>,
@@ -119,16 +122,17 @@ pub(in crate::job) struct Operator {
 impl Operator {
     /// Runs the command on all these sources together. Returns whether it changed something.
     pub(in crate::job) async fn operate(
-        splits: Arc<Splits>,
+        job: Arc<Definition>,
+        advisor: Arc<Advisor>,
         request: Arc<Request>,
         sources: Vec<(Box<dyn DynSource>, Option<Split>)>,
         shared: Option<Arc<dyn SharedPositions<Position>>>,
     ) -> Result<bool, JobError> {
-        let name = splits.name.clone();
-        let decode_position = splits.source_type.decode_position;
+        let name = job.name.clone();
+        let decode_position = job.source_type.decode_position;
         let mut parts = Vec::new();
         for (mut source, split) in sources {
-            source.exclude(&splits.own_files());
+            source.exclude(&job.own_files());
             let client = split.as_ref().map_or(&name, |split| &split.client).clone();
             parts.push(Part::new(client, split, Some(source), decode_position));
         }
@@ -136,8 +140,14 @@ impl Operator {
             let split = Some(Split::new(client.clone(), Default::default()));
             parts.push(Part::new(client, split, None, decode_position));
         }
-        let mut this =
-            Self { splits, request: request.clone(), report: CommandReport::default(), shared, displaces_owner: false };
+        let mut this = Self {
+            job,
+            advisor,
+            request: request.clone(),
+            report: CommandReport::default(),
+            shared,
+            displaces_owner: false,
+        };
         match &request.command {
             Command::Status => this.status(parts).await?,
             command => {
@@ -155,7 +165,7 @@ impl Operator {
     }
 
     async fn change(&mut self, command: &Command, mut parts: Vec<Part>) -> Result<(), JobError> {
-        let inspector = boxed(Inspector::for_command(&self.splits.sink_builder(None))).await?;
+        let inspector = boxed(Inspector::for_command(&self.job.sink_builder(None))).await?;
         for part in &mut parts {
             part.found = inspector.inspect(&part.client).await?;
             let is_move = *command == Command::Accept && self.request.options.is_forced;
@@ -163,7 +173,7 @@ impl Operator {
                 return Err(JobError::Command(format!("nothing was changed: {}", advice::other_targets(&reason))));
             }
             if part.found.other_job.is_some() {
-                self.splits.sink_builder(None).check_start(&part.client).await?;
+                self.job.sink_builder(None).check_start(&part.client).await?;
             }
             if self.displaces(part) {
                 // The owner's commits move between the reads of an inspection. Taking the job checks it again.
@@ -172,7 +182,7 @@ impl Operator {
                 self.refuse_running(&part.client, &part.found)?;
                 self.settle(&inspector, part).await?;
             }
-            let builder = self.splits.sink_builder(part.split.as_ref());
+            let builder = self.job.sink_builder(part.split.as_ref());
             part.found.has_other_store |= builder.authority.was_replaced(&builder, &part.client).await?;
             self.check_name(part, command).await?;
             if let Some(source) = &mut part.source {
@@ -197,7 +207,7 @@ impl Operator {
 
     fn lacks_required_position(&self, parts: &[Part]) -> bool {
         let mut own = parts.iter().filter(|part| part.source.is_some());
-        self.splits.settings.requires_position && !own.any(|part| has_position(&part.found))
+        self.job.settings.requires_position && !own.any(|part| has_position(&part.found))
     }
 
     /// Only a command that says where to continue may give a job its required position.
@@ -212,7 +222,7 @@ impl Operator {
         match command {
             Command::Accept if parts.iter().any(is_elsewhere) => Ok(()),
             Command::Accept | Command::Skip | Command::Redrive(_) | Command::Seek(SeekTarget::Next) => {
-                Err(no_position(&self.splits.name).into())
+                Err(no_position(&self.job.name).into())
             }
             Command::Seek(_) | Command::Reset | Command::Status => Ok(()),
         }
@@ -220,10 +230,10 @@ impl Operator {
 
     /// Only a command that says where to continue may give state to a renamed job.
     async fn check_name(&mut self, part: &mut Part, command: &Command) -> Result<(), JobError> {
-        let Some(source) = part.source.as_deref_mut().filter(|_| part.client == self.splits.name) else {
+        let Some(source) = part.source.as_deref_mut().filter(|_| part.client == self.job.name) else {
             return Ok(());
         };
-        part.other_name = boxed(self.splits.other_name(source)).await?;
+        part.other_name = boxed(other_name(&self.job, source)).await?;
         match (&part.other_name, command) {
             (Some(other), Command::Skip | Command::Redrive(_) | Command::Seek(SeekTarget::Next)) => {
                 Err(other.error(&part.client).into())
@@ -234,13 +244,13 @@ impl Operator {
 
     /// Only a command that says where to continue may give state to a job that has output without it.
     async fn check_state(&mut self, part: &mut Part, command: &Command) -> Result<(), JobError> {
-        let settings = &self.splits.context.options.settings;
+        let settings = &self.job.options.settings;
         let may_repeat = part.source.as_ref().is_some_and(|source| !source.capabilities().states_its_start());
         let is_known = part.found.item.is_some() || part.lacks_state;
-        if self.splits.has_coordinator() || settings.first_start || is_known || !may_repeat {
+        if self.job.has_coordinator() || settings.first_start || is_known || !may_repeat {
             return Ok(());
         }
-        let capabilities = self.splits.sinks.capabilities();
+        let capabilities = self.job.sinks.capabilities();
         let has_output = capabilities.services.has_output().await;
         part.lacks_state = has_output.map_err(|error| RuntimeError::Sink { call: "sink.has_output", error })?;
         if part.lacks_state && part.found.problem.is_none() && !matches!(command, Command::Seek(_) | Command::Reset) {
@@ -252,8 +262,8 @@ impl Operator {
     /// Fails with the error that would stop the part's job, if there is one.
     pub(super) async fn check_problem(&mut self, part: &mut Part) -> Result<(), JobError> {
         let Some(problem) = part.found.problem.clone() else { return Ok(()) };
-        let source = part.source.as_deref_mut().filter(|_| part.client == self.splits.name);
-        Err(self.splits.examine(problem.into(), &part.client, source.map(|source| source as _)).await)
+        let source = part.source.as_deref_mut().filter(|_| part.client == self.job.name);
+        Err(self.advisor.examine(problem.into(), &part.client, source.map(|source| source as _)).await)
     }
 
     /// Settles a direct commit that a crash left undecided, as the job's next start would. The preview needs its outcome.
@@ -327,7 +337,7 @@ impl Operator {
         effect: &str,
         repair: Option<Repair>,
     ) -> Result<DynSinkBuilder, JobError> {
-        let mut builder = self.splits.sink_builder(part.split.as_ref());
+        let mut builder = self.job.sink_builder(part.split.as_ref());
         boxed(builder.require_unchanged(&part.client, &mut part.found, repair)).await?;
         let settings = &mut builder.settings;
         settings.action = Some(Action::now(settings.owner.to_string(), effect, &self.request.options.reason));
@@ -336,7 +346,7 @@ impl Operator {
     }
 
     async fn status(&mut self, mut parts: Vec<Part>) -> Result<(), JobError> {
-        let mut builder = self.splits.sink_builder(None);
+        let mut builder = self.job.sink_builder(None);
         builder.settings.open_deadline = STATUS_TIMEOUT;
         let mut inspector = boxed(Inspector::new(&builder)).await;
         for part in &mut parts {
@@ -356,7 +366,7 @@ impl Operator {
         if self.lacks_required_position(&parts)
             && let Some(first) = parts.first_mut()
         {
-            first.found.problem.get_or_insert_with(|| no_position(&self.splits.name));
+            first.found.problem.get_or_insert_with(|| no_position(&self.job.name));
         }
         if parts.iter().any(|part| part.found.lacks_claims) {
             self.report.notes.push(LACKS_CLAIMS.to_owned());
@@ -371,7 +381,7 @@ impl Operator {
         let active = if inspector.is_ok() { self.active_copies().await } else { None };
         for part in parts {
             let mut status = self.status_of(inspector.as_ref().ok(), part).await;
-            if status.client == self.splits.name {
+            if status.client == self.job.name {
                 status.active.clone_from(&active);
             }
             self.report.clients.push(status);
@@ -389,7 +399,7 @@ impl Operator {
             }
         }
         if is_sink_reachable {
-            match self.splits.sinks.capabilities().services.recorded_choices(&self.splits.name).await {
+            match self.job.sinks.capabilities().services.recorded_choices(&self.job.name).await {
                 Ok(of_sink) => choices.extend(of_sink),
                 Err(error) => self.report.notes.push(format!("cannot read the sink's recorded options: {error}")),
             }
@@ -399,13 +409,13 @@ impl Operator {
 
     async fn problem_of(&mut self, inspector: Option<&Inspector>, part: &mut Part) -> Option<String> {
         let Part { client, found, source, .. } = part;
-        let mut source = source.as_deref_mut().filter(|_| *client == self.splits.name);
+        let mut source = source.as_deref_mut().filter(|_| *client == self.job.name);
         // While the job runs, its commits move between the reads of an inspection.
         let mut problem = found.problem.clone().filter(|_| !found.is_held_by_owner());
         if let Some(inspector) = inspector.filter(|_| problem.is_some() && source.is_some())
-            && !self.splits.settings.requires_position
+            && !self.job.settings.requires_position
         {
-            let builder = self.splits.sink_builder(None);
+            let builder = self.job.sink_builder(None);
             let starts_over = boxed(builder.starts_over(inspector, client, found)).await;
             problem.take_if(|_| starts_over.unwrap_or(false));
         }
@@ -416,7 +426,7 @@ impl Operator {
             problem = other.check(client, found.item.as_ref().map(|item| item.epoch)).err().or(problem);
         }
         if let Some(source) = source.as_deref_mut().filter(|_| inspector.is_some())
-            && let Ok(Some(other)) = boxed(self.splits.other_name(source)).await
+            && let Ok(Some(other)) = boxed(other_name(&self.job, source)).await
         {
             problem = Some(other.error(client));
         }
@@ -427,7 +437,7 @@ impl Operator {
         let has_ids = matches!(problem, RuntimeError::SinkAhead { .. }) || problem.is_loss();
         let details = if has_ids { format!(". Details: {}", advice::fact(&problem)) } else { String::new() };
         let problem = JobError::from(problem);
-        let facts = boxed(self.splits.diagnose(&problem, client, source.map(|source| source as _))).await;
+        let facts = boxed(diagnose(&self.job, &problem, client, source.map(|source| source as _))).await;
         Some(advice::explain(&problem, &facts).on_one_line() + &details)
     }
 

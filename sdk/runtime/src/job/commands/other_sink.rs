@@ -10,7 +10,7 @@ use super::{
 use crate::{
     commit::{Inspection, OtherSink},
     connector::{erased::DynSink as _, position::Checkpoint},
-    job::{JobError, advice::diagnosis::described},
+    job::{JobError, advice::diagnosis::described, checks::deploy::check_resume},
 };
 
 const USE_PREVIOUS_SINK: &str = "pass that sink to .previous_sink(...) for one run";
@@ -18,10 +18,10 @@ const USE_PREVIOUS_SINK: &str = "pass that sink to .previous_sink(...) for one r
 impl Operator {
     /// `None` for a job with a coordinator, whose position does not depend on its sink.
     pub(super) async fn other_sink(&mut self, client: &ClientName) -> Result<Option<OtherSink>, JobError> {
-        if self.splits.has_coordinator() {
+        if self.job.has_coordinator() {
             return Ok(None);
         }
-        let services = self.splits.sinks.capabilities().services;
+        let services = self.job.sinks.capabilities().services;
         Ok(Some(OtherSink::read(&services, client).await?))
     }
 
@@ -51,9 +51,9 @@ impl Operator {
             let why = format!("the other sink's last commit is unfinished; {USE_PREVIOUS_SINK}");
             return Err(JobError::Command(why));
         }
-        let store = self.splits.settings.config.state_store.clone();
+        let store = self.job.settings.config.state_store.clone();
         let checked = match part.source.as_deref_mut() {
-            Some(source) => self.splits.check_resume(source, other, store).await.map(drop),
+            Some(source) => check_resume(&self.job, source, other, store).await.map(drop),
             None => {
                 let stored = Checkpoint::of_commit(other.position.as_deref())?;
                 self.load_state(part, stored.map(|stored| stored.state)).await.map(drop)

@@ -51,7 +51,7 @@ impl Operator {
         mut parts: Vec<Part>,
         path: &Path,
     ) -> Result<(), JobError> {
-        let step = self.splits.transformation().step;
+        let step = self.job.transformation().step;
         if step.properties.is_stateful {
             let why = "a stateful transform would see the dead letters out of order; add them to the input instead. The \
                 state already has the input of a rejected output, so write such a row to the destination yourself";
@@ -61,13 +61,13 @@ impl Operator {
             self.check_problem(part).await?;
         }
         let notes: Vec<_> = parts.iter().map(|part| part.found.lineage.notes.clone()).collect();
-        let mut names = vec![self.splits.name.clone()];
+        let mut names = vec![self.job.name.clone()];
         names.extend(parts.iter().map(|part| part.client.clone()));
         names.extend(notes.iter().flat_map(|notes| notes.earlier_names.clone()));
         let committed =
             parts.iter().filter(|part| part.source.is_some()).find_map(|part| part.position().ok().flatten());
         let source = parts.first_mut().and_then(|part| part.source.take());
-        let (Some(mut source), Some(mut own)) = (source, parts.pop().filter(|part| part.client != self.splits.name))
+        let (Some(mut source), Some(mut own)) = (source, parts.pop().filter(|part| part.client != self.job.name))
         else {
             return Err(JobError::Command(
                 "the job has no partition, or its name is too long to append `.redrive`".to_owned(),
@@ -80,7 +80,7 @@ impl Operator {
             (self.load_state(&own, stored.as_deref()).await?, StateCell::new(State::version(1).allow_missing()));
         state.restore(vec![&mut delivered]).await.map_err(JobError::State)?;
         let sorted = self.read_sorted(path, &names).await?;
-        let sharing = sorted.describe(&self.splits.name);
+        let sharing = sorted.describe(&self.job.name);
         let letters = self.select(sorted.own, memory, &delivered.value, &notes);
         let effect = match letters.first() {
             Some(first) => match source.parse_letter(first).await {
@@ -97,7 +97,7 @@ impl Operator {
                 return Ok(());
             }
         };
-        self.report.changes.push(format!("{}: {effect}", self.splits.name));
+        self.report.changes.push(format!("{}: {effect}", self.job.name));
         self.report.changes.extend(sharing);
         if !self.confirm(inspector, std::slice::from_mut(&mut own)).await? {
             return Ok(());
@@ -106,10 +106,10 @@ impl Operator {
             self.displace_owner(&effect).await?;
         }
         let sink = self.conditional(&mut own, &effect, None).await?.open(own.client).await?;
-        let find_letters = self.splits.sinks.items.find_letters;
+        let find_letters = self.job.sinks.items.find_letters;
         let mut delivery =
             Delivery { source, step, find_letters, sink, state, delivered, memory, failed: BTreeMap::new() };
-        let batch = if self.splits.settings.config.is_per_input { 1 } else { BATCH };
+        let batch = if self.job.settings.config.is_per_input { 1 } else { BATCH };
         let result = delivery.send_all(&letters, batch).await;
         let closed = delivery.sink.close().await;
         result.and(closed.map_err(JobError::from))?;
@@ -124,14 +124,14 @@ impl Operator {
         let letters = read.map_err(|error| JobError::Command(format!("cannot read {}: {error}", path.display())))?;
         let unnamed = letters.iter().filter(|letter| letter.job.is_none());
         let commits: BTreeSet<_> = unnamed.filter_map(Exported::commit).collect();
-        let owners = self.splits.sinks.capabilities().services.commit_owners(&Vec::from_iter(commits)).await;
+        let owners = self.job.sinks.capabilities().services.commit_owners(&Vec::from_iter(commits)).await;
         let owners = owners.map_err(|error| RuntimeError::Sink { call: "sink.commit_owners", error })?;
         Ok(Sorted::new(letters, &owners, names))
     }
 
     /// Requires consent if a letter can replace newer input. Returns what the preview says about that.
     async fn check_overwrites(&mut self) -> Result<&'static str, JobError> {
-        let capabilities = self.splits.sinks.capabilities();
+        let capabilities = self.job.sinks.capabilities();
         let overwrites = capabilities
             .services
             .overwrites()

@@ -25,7 +25,7 @@ impl Operator {
     ) -> Result<Option<Move>, JobError> {
         // The position depends on the outcome of pending commits.
         if found.pending > 0 && !self.request.options.is_dry_run {
-            let mut builder = self.splits.sink_builder(None);
+            let mut builder = self.job.sink_builder(None);
             builder.settings.action = Some(Action::now(builder.settings.owner.to_string(), "settle", ""));
             boxed(builder.require_unchanged(&client, &mut found, None)).await?;
             builder.open(client.clone()).await?.close().await?;
@@ -59,11 +59,11 @@ impl Operator {
 
     /// A large snapshot is stored under its client's name.
     async fn copy_state(&self, part: &mut Part, from: &str, stored: &[u8]) -> Result<Vec<u8>, JobError> {
-        let mut step = self.splits.transformation().step;
+        let mut step = self.job.transformation().step;
         if !step.properties.is_stateful || self.request.options.is_dry_run {
             return Ok(stored.to_vec());
         }
-        let store = self.splits.settings.config.state_store.clone();
+        let store = self.job.settings.config.state_store.clone();
         let mut earlier = CommittedState::load(from.to_owned(), store, Some(stored)).await.map_err(JobError::State)?;
         earlier.restore(step.states()).await.map_err(JobError::State)?;
         let mut own = self.load_state(part, None).await?;

@@ -13,8 +13,8 @@ use crate::{
 impl Operator {
     /// `None` unless the job has a standby.
     async fn replicas(&mut self) -> Result<Option<Replicas>, RuntimeError> {
-        let Some(timing) = self.splits.settings.standby() else { return Ok(None) };
-        let mut replicas = boxed(Replicas::connect(self.splits.sink_builder(None), &self.splits.name, timing)).await?;
+        let Some(timing) = self.job.settings.standby() else { return Ok(None) };
+        let mut replicas = boxed(Replicas::connect(self.job.sink_builder(None), &self.job.name, timing)).await?;
         boxed(replicas.read_first()).await?;
         Ok(Some(replicas))
     }
@@ -28,14 +28,14 @@ impl Operator {
 
     /// Whether the command takes this part from its running owner, instead of refusing to run.
     pub(super) fn displaces(&self, part: &Part) -> bool {
-        self.displaces_owner && part.client == self.splits.name
+        self.displaces_owner && part.client == self.job.name
     }
 
     /// Fences the owner and finishes its commits. It then waits like any other replica.
     pub(super) async fn displace_owner(&mut self, effect: &str) -> Result<(), JobError> {
-        let mut builder = self.splits.sink_builder(None);
+        let mut builder = self.job.sink_builder(None);
         builder.settings.action = Some(Action::now(builder.settings.owner.to_string(), effect, ""));
-        Ok(builder.open(self.splits.name.clone()).await?.close().await?)
+        Ok(builder.open(self.job.name.clone()).await?.close().await?)
     }
 
     /// For `status`: the processes with a heartbeat.

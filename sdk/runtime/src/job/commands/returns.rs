@@ -15,7 +15,7 @@ use crate::{
     job::{
         JobError,
         advice::{
-            diagnosis::{Check, published},
+            diagnosis::{Check, check_resumable, diagnose, published},
             remedy::{Facts, LastCommit, Stop, choose},
         },
     },
@@ -81,7 +81,7 @@ impl Operator {
         let gone = if is_backward { gone_before(part, from.as_ref()).await } else { String::new() };
         if let Some(source) = part.source.as_deref_mut() {
             source.restore_sample(last.notes().sample.as_ref());
-            let checked = self.splits.check_resumable(&part.client, source, &last, Check::Thorough).await;
+            let checked = check_resumable(&self.job, &part.client, source, &last, Check::Thorough).await;
             let why = match checked {
                 Ok(stop) => {
                     self.report
@@ -131,10 +131,10 @@ impl Operator {
     /// The error for a part that cannot continue after the destination's last commit, with the remedies that remain.
     pub(super) async fn cannot_return(&mut self, part: &mut Part, why: &str) -> JobError {
         let stop = if part.is_behind() { Stop::UnknownOutput } else { Stop::LostOutput };
-        let source = part.source.as_deref_mut().filter(|_| part.client == self.splits.name);
+        let source = part.source.as_deref_mut().filter(|_| part.client == self.job.name);
         let facts = match part.found.problem.clone() {
             Some(problem) => {
-                boxed(self.splits.diagnose(&problem.into(), &part.client, source.map(|source| source as _))).await
+                boxed(diagnose(&self.job, &problem.into(), &part.client, source.map(|source| source as _))).await
             }
             None => Facts::default(),
         };

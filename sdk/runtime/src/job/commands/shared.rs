@@ -150,7 +150,7 @@ impl Operator {
     /// Keeps a frozen owner from committing for other parts once those have their own positions again.
     pub(super) async fn fence_leads(&mut self, parts: &mut [Part]) -> Result<(), JobError> {
         for part in parts.iter_mut().filter(|part| part.is_lead && !part.found.has_other_store) {
-            let builder = self.splits.sink_builder(part.split.as_ref());
+            let builder = self.job.sink_builder(part.split.as_ref());
             let opened = Unchanged::since(&part.found).fence(&builder, &part.client).await?;
             let mut prepared = opened.unfinished.iter().filter(|txn| txn.state == Told::Known(TxnState::Prepared));
             if prepared.any(|txn| Some(txn.txn_id) != part.found.undecided) {
@@ -241,7 +241,7 @@ impl Operator {
         let description =
             position.as_ref().map_or_else(|| "its start".to_owned(), |position| source.describe(position));
         let own = part.decode(published.as_ref().map(|commit| &commit.position[..]))?;
-        if self.splits.transformation().step.properties.is_stateful
+        if self.job.transformation().step.properties.is_stateful
             && own.map(|own| source.describe(&own)) != position.as_ref().map(|_| description.clone())
         {
             return Ok(Err("it has no transform state for its last output".to_owned()));

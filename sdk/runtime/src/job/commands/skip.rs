@@ -155,7 +155,7 @@ impl Operator {
     }
 
     fn fate(&self) -> &'static str {
-        if self.splits.sinks.has_letters() {
+        if self.job.sinks.has_letters() {
             "becomes a dead letter"
         } else {
             "is dropped, as the job has no dead-letter sink"
@@ -169,7 +169,7 @@ impl Operator {
         if let Some(last) = others.last() {
             effect += &format!(". So do {} more, up to {}", others.len(), last.position);
             // Without a dead-letter sink, this is their only trace.
-            for other in others.iter().take(SHOWN_OTHERS).filter(|_| !self.splits.sinks.has_letters()) {
+            for other in others.iter().take(SHOWN_OTHERS).filter(|_| !self.job.sinks.has_letters()) {
                 effect += &format!("; {:?}", beginning(&other.content, SHOWN_BYTES));
             }
         }
@@ -224,10 +224,10 @@ impl Operator {
         let unreadable = allowance.permissions.inputs.iter().filter(|input| input.identity == Identity::Position);
         unreadable.for_each(|input| source.pass_unreadable(&input.letter));
         let allowance = Arc::new(allowance);
-        let mut config = self.splits.settings.config.clone();
+        let mut config = self.job.settings.config.clone();
         config.reads_ahead = false;
         config.allowance = Some(allowance.clone());
-        let mut transformation = self.splits.transformation();
+        let mut transformation = self.job.transformation();
         transformation.allowance = Some(allowance.clone());
         let client = part.client.clone();
         let mut driver =

@@ -4,10 +4,31 @@ pub(super) mod clients;
 pub(super) mod settings;
 pub(super) mod split;
 
-use std::{any::Any, sync::Arc};
+use std::{
+    any::Any,
+    path::PathBuf,
+    sync::{Arc, OnceLock},
+};
 
-use super::{DeadLetter, JobReport, step::DynStep};
-use crate::connector::erased::{Position, PositionDecoder};
+use ratified_protocol::ClientName;
+
+use self::{clients::redrive_client, settings::Settings, split::Split};
+use super::{
+    DeadLetter, JobReport, OwnFiles, StateStore,
+    driver::witness::Witness,
+    rejects::{JobSinks, Transformation},
+    state,
+    step::DynStep,
+};
+use crate::{
+    client::pending::MemoryStore,
+    commit::DynSinkBuilder,
+    connector::{
+        IndexStorage, Rows,
+        erased::{DynSink as _, Position, PositionDecoder},
+    },
+    sink::JobSinkBuilder,
+};
 
 /// Creates the transform, once per split.
 pub(super) type DynSteps = Box<dyn Fn() -> DynStep + Send + Sync>;
@@ -20,4 +41,69 @@ pub(super) struct SourceType {
     pub(super) decode_position: PositionDecoder,
     /// Converts a report for `Summary::last_attempt`.
     pub(super) typed_report: fn(JobReport<Position>) -> Arc<dyn Any + Send + Sync>,
+}
+
+/// What the builder produces. Checks, advice and commands need nothing else of a job.
+pub(super) struct Definition {
+    pub(super) name: ClientName,
+    pub(super) source_type: SourceType,
+    pub(super) steps: DynSteps,
+    pub(super) sinks: Arc<JobSinks>,
+    pub(super) settings: Settings,
+    /// The authority, the pending store and the deadlines.
+    pub(super) options: JobSinkBuilder<()>,
+    pub(super) state_dir: Option<PathBuf>,
+    pub(super) durable_dirs: Vec<PathBuf>,
+    /// Set by a source that cannot notice missing input.
+    pub(super) witness: OnceLock<Arc<Witness>>,
+}
+
+impl Definition {
+    /// `false` if the job keeps its state in the destination.
+    pub(super) fn has_coordinator(&self) -> bool {
+        self.options.authority.coordinator().is_some()
+    }
+
+    pub(super) fn own_files(&self) -> OwnFiles {
+        let clients: Vec<_> = redrive_client(&self.name).into_iter().chain([self.name.clone()]).collect();
+        let capabilities = self.sinks.capabilities();
+        let mut own = OwnFiles::new(&clients, &capabilities, self.state_dir.as_deref());
+        let storage = |store| IndexStorage {
+            store,
+            prefix: state::prefix(self.name.as_str()),
+            durable_dirs: self.durable_dirs.clone(),
+        };
+        if !self.has_coordinator() {
+            own.index = Some(storage(self.settings.config.state_store.clone()));
+        } else {
+            let configured = self.settings.config.state_store.clone().filter(|store| store.local_directory().is_none());
+            own.earlier_index = Some(storage(configured.or(capabilities.services.state_store.map(|create| create()))));
+        }
+        own
+    }
+
+    pub(super) fn sink_builder(&self, split: Option<&Split>) -> DynSinkBuilder {
+        let JobSinkBuilder { authority, mut pending, mut settings, .. } = self.options.clone();
+        if let Some(split) = split {
+            // A partition moves between processes, so it must hold no file lock.
+            pending = Arc::new(MemoryStore::new());
+            settings.first_start |= split.first_start;
+            settings.generation = split.generation.or(settings.generation);
+            settings.owner = split.owner.clone().unwrap_or(settings.owner);
+        }
+        DynSinkBuilder { sink: self.sinks.clone(), authority, pending, settings }
+    }
+
+    pub(super) fn transformation(&self) -> Transformation {
+        Transformation::named((self.steps)(), self.source_type.dead_letter, self.sinks.items, self.sinks.has_letters())
+    }
+
+    pub(super) async fn rows(&self) -> Rows {
+        self.sink_builder(None).rows().await.unwrap_or_default()
+    }
+
+    /// The store that has the snapshots until the job has moved its state into the destination.
+    pub(super) fn store_before_switch(&self) -> Option<Arc<dyn StateStore>> {
+        self.settings.earlier_store.clone().or(self.settings.config.state_store.clone())
+    }
 }

@@ -8,6 +8,7 @@
 pub(super) mod launch;
 pub(super) mod outcome;
 pub(super) mod positions;
+mod prepare;
 mod progress_line;
 pub(super) mod readiness;
 mod signals;

@@ -172,7 +172,8 @@ pub(in crate::job) struct JobStore {
 
 impl JobStore {
     pub(in crate::job) fn new(splits: Arc<Splits>, owner: ShortText) -> Self {
-        let builder = splits.sink_builder(Some(&Split::new(splits.name.clone(), StopHandle::default()).owner(owner)));
+        let builder =
+            splits.job.sink_builder(Some(&Split::new(splits.job.name.clone(), StopHandle::default()).owner(owner)));
         Self { splits, builder, inspector: OnceCell::new() }
     }
 
@@ -253,10 +254,10 @@ impl JobStore {
     ) -> BoxFuture<'a, Result<Revision, JobError>> {
         boxed(async move {
             if !state.is_empty() {
-                let store = self.splits.settings.config.state_store.clone();
+                let store = self.splits.job.settings.config.state_store.clone();
                 let mut state =
                     CommittedState::load(client.to_string(), store, Some(state)).await.map_err(JobError::State)?;
-                state.restore(self.splits.transformation().step.states()).await.map_err(JobError::State)?;
+                state.restore(self.splits.job.transformation().step.states()).await.map_err(JobError::State)?;
             }
             Ok(reposition(&self.builder, client, expected, checkpoint).await?)
         })

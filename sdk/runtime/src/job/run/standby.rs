@@ -5,13 +5,20 @@ use std::sync::atomic::Ordering::Relaxed;
 use ratified_protocol::{Escaped, TxnId};
 use tokio::time::sleep;
 
-use super::{splits::Splits, supervisor::Supervisor};
+use super::{prepare::prepare, splits::Splits, supervisor::Supervisor};
 use crate::{
     boxed::boxed,
     client::retry::jittered,
     commit::{Heartbeat, Inspection, Inspector, Replicas, RuntimeError, Timing},
     connector::erased::{DynSink as _, DynSource, Position},
-    job::{JobError, JobReport, checks::required_position::is_reset, progress::active_gauge},
+    job::{
+        JobError, JobReport,
+        checks::{
+            deploy::check_beside_owner,
+            required_position::{check_required_position, is_reset},
+        },
+        progress::active_gauge,
+    },
 };
 
 /// What a waiting copy has logged last.
@@ -39,20 +46,20 @@ impl<'a> Standby<'a> {
 
     /// Waits for the job to be free, and prepares its `open`.
     pub(in crate::job) async fn take(&mut self, source: &mut dyn DynSource) -> Result<(), JobError> {
-        let Splits { name, has_opened, .. } = self.splits;
+        let name = &self.splits.job.name;
         active_gauge(name.as_str()).set(0);
         if self.started.is_none() {
             self.start(source).await?;
             // The addresses have worked, so this copy waits out any later outage.
-            has_opened.store(true, Relaxed);
+            self.splits.has_opened.store(true, Relaxed);
         }
         loop {
             match boxed(self.try_take(source)).await {
                 Ok(true) => break,
-                Ok(false) => self.splits.context.readiness.set(),
+                Ok(false) => self.splits.readiness.set(),
                 Err(error) if error.is_temporary() => {
                     if self.enter(Situation::Unreachable) {
-                        let destination = self.splits.sinks.capabilities().described().join(", ");
+                        let destination = self.splits.job.sinks.capabilities().described().join(", ");
                         tracing::warn!(job = %name, ?destination, %error, "this standby cannot check the job; retrying");
                     }
                 }
@@ -70,11 +77,11 @@ impl<'a> Standby<'a> {
 
     /// A copy that could not take over must fail now, while the others still run.
     async fn start(&mut self, source: &mut dyn DynSource) -> Result<(), JobError> {
-        let (splits, builder) = (self.splits, self.splits.sink_builder(None));
-        let mut replicas = boxed(Replicas::connect(builder.clone(), &splits.name, self.timing)).await?;
+        let (splits, builder) = (self.splits, self.splits.job.sink_builder(None));
+        let mut replicas = boxed(Replicas::connect(builder.clone(), &splits.job.name, self.timing)).await?;
         boxed(replicas.read_first()).await?;
         if !replicas.is_free() {
-            boxed(splits.check_beside_owner(source, &splits.name, &builder)).await?;
+            boxed(check_beside_owner(&splits.job, source, &splits.job.name, &builder)).await?;
         }
         self.started = Some((replicas, self.glance().await?.last_txn()));
         Ok(())
@@ -88,7 +95,7 @@ impl<'a> Standby<'a> {
             let owners = replicas.active();
             let active = if owners.is_empty() { "another copy".to_owned() } else { owners.join(", ") };
             if self.enter(Situation::Waiting(owners)) {
-                tracing::warn!(job = %splits.name, active = %Escaped(&active), "this copy waits as a standby");
+                tracing::warn!(job = %splits.job.name, active = %Escaped(&active), "this copy waits as a standby");
             }
             return Ok(false);
         }
@@ -103,8 +110,8 @@ impl<'a> Standby<'a> {
             return Ok(false);
         }
         // The position may have been lost while this copy waited.
-        boxed(splits.check_required_position()).await?;
-        boxed(splits.prepare(source, &splits.name, splits.sink_builder(None))).await.map(|()| true)
+        boxed(check_required_position(&splits.job)).await?;
+        boxed(prepare(&splits.job, source, &splits.job.name, splits.job.sink_builder(None))).await.map(|()| true)
     }
 
     /// Whether the last commit is a `reset` since this copy started. Only a new start may load the input again.
@@ -112,13 +119,13 @@ impl<'a> Standby<'a> {
         let found = self.glance().await?;
         let was_reset = is_reset(&found) && self.started.as_ref().is_some_and(|(_, last)| *last != found.last_txn());
         if was_reset && self.enter(Situation::Reset) {
-            tracing::warn!(job = %self.splits.name, "the job was reset, so this standby does not take over; restart it to load the input again");
+            tracing::warn!(job = %self.splits.job.name, "the job was reset, so this standby does not take over; restart it to load the input again");
         }
         Ok(was_reset)
     }
 
     fn glance(&self) -> impl Future<Output = Result<Inspection, RuntimeError>> + use<'a> {
-        let (builder, name) = (self.splits.sink_builder(None), &self.splits.name);
+        let (builder, name) = (self.splits.job.sink_builder(None), &self.splits.job.name);
         boxed(async move { Inspector::new(&builder).await?.glance(name).await })
     }
 
@@ -140,7 +147,7 @@ impl<'a> Standby<'a> {
         loop {
             match boxed(supervisor.run()).await {
                 Err(JobError::Runtime(RuntimeError::Fenced { .. } | RuntimeError::Contended { .. })) if can_return => {
-                    tracing::warn!(job = %self.splits.name, "another process has taken the job; this copy becomes a standby");
+                    tracing::warn!(job = %self.splits.job.name, "another process has taken the job; this copy becomes a standby");
                 }
                 result => return result,
             }

@@ -1,0 +1,37 @@
+//! What precedes a client's first `open`.
+
+use ratified_protocol::ClientName;
+
+use super::switch::switch;
+use crate::{
+    boxed::boxed,
+    commit::DynSinkBuilder,
+    connector::erased::DynSource,
+    job::{
+        JobError,
+        checks::{deploy::check_beside_owner, renames::other_name, restores::check_restore},
+        definition::Definition,
+    },
+};
+
+/// A partition is assigned by its source, which checks for itself.
+pub(super) async fn prepare(
+    job: &Definition,
+    source: &mut dyn DynSource,
+    client: &ClientName,
+    builder: DynSinkBuilder,
+) -> Result<(), JobError> {
+    let earlier = check_beside_owner(job, source, client, &builder).await?;
+    if *client == job.name
+        && let Some(other) = boxed(other_name(job, source)).await?
+    {
+        return Err(other.error(client).into());
+    }
+    if earlier.is_none() {
+        check_restore(job, source, client).await?;
+    }
+    match earlier {
+        Some(earlier) => switch(job, client, builder, earlier).await,
+        None => Ok(()),
+    }
+}
