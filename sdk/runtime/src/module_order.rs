@@ -1,6 +1,7 @@
 //! Checks that the crate's modules depend one way.
 
 use std::{
+    collections::BTreeMap,
     fs,
     path::{Path, PathBuf},
 };
@@ -26,6 +27,10 @@ const ORDER: &[&str] = &[
     // Public names and paths of earlier releases.
     "deprecated", "runtime",
 ];
+
+/// The same for the folders of `job`. Its single files come before all of them.
+const JOB_ORDER: &[&str] =
+    &["state", "step", "sources", "rejects", "driver", "definition", "advice", "checks", "run", "commands", "builder"];
 
 /// A macro, which Rust exports at the crate's root.
 const ROOT_MACRO: &str = "deprecated_flags";
@@ -90,6 +95,49 @@ fn each_module_uses_only_earlier_ones() {
         // A name that is not listed is a re-export at the root, which would hide its module.
         used.retain(|module| rank(module).is_none_or(|other| other > own));
         wrong.extend(used.iter().map(|module| format!("{relative} uses {module}")));
+    }
+    assert!(wrong.is_empty(), "{wrong:#?}");
+}
+
+/// The module of each name that `job/mod.rs` imports from its own modules.
+fn job_exports(code: &str) -> BTreeMap<&str, &str> {
+    let mut exports = BTreeMap::new();
+    for statement in code.split("use self::").skip(1) {
+        let tree = statement.split(';').next().unwrap().trim_start_matches('{');
+        let mut module = None;
+        let mut depth = 0;
+        for part in tree.split_inclusive([',', '{', '}', ':']) {
+            let word = first_word(part);
+            if !word.is_empty() {
+                exports.insert(word, *module.get_or_insert(word));
+            }
+            depth += i32::from(part.ends_with('{')) - i32::from(part.ends_with('}'));
+            if depth == 0 && part.ends_with(',') {
+                module = None;
+            }
+        }
+    }
+    exports
+}
+
+#[test]
+fn each_folder_of_job_uses_only_earlier_ones() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/job");
+    let rank = |module: &str| JOB_ORDER.iter().position(|listed| *listed == module);
+    let root_code = code(&root.join("mod.rs"));
+    let exports = job_exports(&root_code);
+    assert_eq!(["JobBuilder", "RunError", "JobCommand"].map(|name| exports[name]), ["builder", "run", "commands"]);
+    let mut wrong = Vec::new();
+    for path in sources(&root) {
+        let relative = path.strip_prefix(&root).unwrap().to_str().unwrap();
+        let own = rank(first_word(relative));
+        assert!(own.is_some() || !relative.contains('/'), "add the folder of {relative} to JOB_ORDER");
+        // A visibility such as `pub(in crate::job::driver)` names the file's own folder, so it passes.
+        let code = code(&path);
+        let depth = relative.trim_end_matches("/mod.rs").split('/').count();
+        let used = [used_modules(&code, "job::"), used_modules(&code, &"super::".repeat(depth))].concat();
+        let upward = used.into_iter().filter(|name| rank(exports.get(name).unwrap_or(name)) > own);
+        wrong.extend(upward.map(|name| format!("{relative} uses {name}")));
     }
     assert!(wrong.is_empty(), "{wrong:#?}");
 }

@@ -19,6 +19,7 @@ use crate::{
     job::{
         JobError,
         definition::{Definition, clients::redrive_client},
+        repeat::Repeatability,
         state::CommittedState,
     },
 };
@@ -118,7 +119,7 @@ pub(in crate::job) async fn diagnose(
 ) -> Facts {
     let mut facts = evident(error);
     let Some(stop) = stop_of(error) else { return facts };
-    facts.needs_reset = source.as_ref().is_some_and(|source| source.capabilities().has_boundaries);
+    facts.needs_reset = source.as_ref().is_some_and(|source| !Repeatability::of(source.capabilities()).in_parts());
     facts.has_stated_start = source.as_ref().is_some_and(|source| source.capabilities().states_its_start());
     facts.is_stateful = job.transformation().step.properties.is_stateful;
     let collect = async {
@@ -224,14 +225,14 @@ pub(in crate::job) async fn check_resumable(
     let store = job.settings.config.state_store.clone();
     CommittedState::load(client.to_string(), store, Some(stored.state)).await.map_err(JobError::State)?;
     let position = source.position_decoder()(stored.position)?;
-    let has_boundaries = source.capabilities().has_boundaries;
+    let can_repeat = Repeatability::of(source.capabilities());
     let checked = match check {
         Check::Passive => source.check_position(Some(&position)).await,
         Check::Thorough => source.seek(Some(&position)).await,
     };
     match checked {
         Ok(()) => Ok(None),
-        Err(error) if error.replacement().is_some() || (error.is_lost() && !has_boundaries) => {
+        Err(error) if error.replacement().is_some() || (error.is_lost() && can_repeat.in_parts()) => {
             Ok(Some(JobError::Source(error)))
         }
         Err(error) => Err(JobError::Source(error)),

@@ -19,6 +19,7 @@ use crate::{
         driver::{Driver, config::JobConfig},
         progress::Reporter,
         rejects::Transformation,
+        repeat::Repeatability,
         step::DynStep,
     },
     sink::JobSinkBuilder,
@@ -210,7 +211,7 @@ impl SingleRun {
     async fn run(self) -> Result<JobReport<Position>, JobError> {
         let Self { client, mut source, transformation, sink, config, reporter, stop } = self;
         source.exclude(&OwnFiles::new(std::slice::from_ref(&client), &sink.sink.capabilities(), None));
-        if transformation.handler.is_some() && source.capabilities().has_boundaries {
+        if transformation.handler.is_some() && !Repeatability::of(source.capabilities()).in_parts() {
             return Err(JobError::HandlerWithBoundaries);
         }
         let close_deadline = sink.settings.close_deadline;

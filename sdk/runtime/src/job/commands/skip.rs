@@ -19,6 +19,7 @@ use crate::{
         progress::{Reporter, Totals},
         rejection::Identity,
         rejects::{Allowance, Permissions, Rehearsal},
+        repeat::Repeatability,
     },
 };
 
@@ -87,9 +88,9 @@ impl Operator {
     }
 
     async fn plan_skip(&mut self, inspector: &Inspector, part: &mut Part) -> Result<Option<Skip>, JobError> {
-        let source = part.source.as_ref().map(|source| source.capabilities()).unwrap_or_default();
+        let can_repeat = repeatability(part);
         let mut permissions = Permissions::default();
-        if source.is_read_once {
+        if !can_repeat.after_restart() {
             permissions.failures_from = Some(0);
             let effect = format!("skip: runs the job, and the first input that stops it {}", self.fate());
             return Ok(Some(Skip::Inputs(permissions, effect)));
@@ -127,7 +128,7 @@ impl Operator {
             let is_new =
                 |input: &Arc<Blamed>| !permissions.inputs.iter().any(|known| known.is(input.ordinal, &input.letter));
             match blamed(&error).filter(is_new) {
-                Some(input) if !source.has_boundaries => {
+                Some(input) if can_repeat.in_parts() => {
                     // A later input fails only if the run cannot end before it, as within one page.
                     let passed = allowance.passed();
                     permissions.inputs.retain(|known| {
@@ -142,7 +143,7 @@ impl Operator {
                     permissions.passes_temporary = error.is_temporary();
                 }
                 Some(input) => permissions.inputs.push(input),
-                None if source.has_boundaries && !was_searching && scope_of(&error).is_some() => {
+                None if !can_repeat.in_parts() && !was_searching && scope_of(&error).is_some() => {
                     ignores_boundaries = true
                 }
                 None => return Err(error),
@@ -195,7 +196,7 @@ impl Operator {
     }
 
     async fn pass(&mut self, part: &mut Part, permissions: Permissions, effect: &str) -> Result<(), JobError> {
-        let was_previewed = !part.source.as_ref().is_some_and(|source| source.capabilities().is_read_once);
+        let was_previewed = repeatability(part).after_restart();
         let exceeds_budget = permissions.exceeds_budget;
         let Run { result, allowance, committed } = self.run(part, Allowance::new(permissions, None), effect).await?;
         let passed = allowance.passed();
@@ -239,6 +240,10 @@ impl Operator {
         part.source = Some(Arc::into_inner(source).map(Mutex::into_inner).ok_or_else(missing)?);
         Ok(Run { result, allowance, committed })
     }
+}
+
+fn repeatability(part: &Part) -> Repeatability {
+    Repeatability::of(part.source.as_ref().map(|source| source.capabilities()).unwrap_or_default())
 }
 
 fn did_not_recur() -> JobError {

@@ -37,7 +37,7 @@ pub(super) struct Checkpointer<'d> {
     pub(super) state: CommittedState,
     /// `None` for a transform without state, which may be busy with a later batch.
     stateful: Option<Shared<Transformation>>,
-    pub(super) history: Shared<History>,
+    history: Shared<History>,
     reporter: &'d mut Reporter,
     /// The counts since the last commit.
     pub(super) open: Totals,
@@ -60,11 +60,13 @@ impl Checkpoints for Checkpointer<'_> {
 
     async fn commit(&mut self, commit: Commit) -> Result<(), JobError> {
         let Commit { position, description, mut totals, recent, saved } = commit;
+        // A preview must change nothing.
         if let Some(allowance) = self.rehearsing {
             allowance.note_aborted_checkpoint();
             return self.abort_rehearsed(totals.records_in).await;
         }
-        let (encoded, next) = (position.encode()?, self.runtime.next_sequence());
+        let encoded = position.encode()?;
+        let (_, number) = self.runtime.next_sequence();
         if let Some(clock) = &mut self.state.clock {
             clock.has_ended &= totals.records_in == 0;
         }
@@ -74,16 +76,28 @@ impl Checkpoints for Checkpointer<'_> {
         }
         let state = saved.as_ref().map(Saved::encode).unwrap_or_default();
         totals.commits = u64::from(self.runtime.has_staged());
-        self.history.lock().await.committing(next.1, totals.records_in as usize);
-        self.runtime.notes().failing_input.take_if(|_| totals.records_in > 0);
+        self.history.lock().await.committing(number, totals.records_in as usize);
+        if totals.records_in > 0 {
+            self.runtime.notes().failing_input = None;
+        }
         let checkpoint = Checkpoint { position: &encoded, recent, state: &state }.encode(&description);
-        let committed = match self.runtime.commit(&checkpoint).await {
-            Ok(txn_id) => txn_id.map(Some),
-            Err(error) => self.settle(error.into(), next.1).await.map(|()| Some(None))?,
+        let is_decided = match self.runtime.commit(&checkpoint).await {
+            Ok(Some(txn_id)) => {
+                self.unacknowledged.push_back((Some(txn_id), position));
+                true
+            }
+            // Neither the output nor the position has changed.
+            Ok(None) => false,
+            Err(error) => {
+                self.settle(error.into(), number).await?;
+                self.unacknowledged.push_back((None, position));
+                true
+            }
         };
-        self.reopener.iter_mut().for_each(|reopener| reopener.restarts = 0);
+        if let Some(reopener) = &mut self.reopener {
+            reopener.restarts = 0;
+        }
         self.history.lock().await.committed();
-        self.unacknowledged.extend(committed.map(|txn_id| (txn_id, position)));
         self.open.records_in -= totals.records_in;
         self.committed = self.committed + totals;
         self.reporter.commit(totals);
@@ -92,7 +106,7 @@ impl Checkpoints for Checkpointer<'_> {
             self.reporter.end_outage();
         }
         if let Some(saved) = saved {
-            if committed.is_some() {
+            if is_decided {
                 self.state.track(&saved, totals.commits > 0, self.runtime.unfinished());
             }
             self.state.committed(saved, self.runtime.next_sequence()).await;
@@ -102,17 +116,22 @@ impl Checkpoints for Checkpointer<'_> {
 
     async fn wait_out(&mut self, error: JobError) -> Result<(), JobError> {
         let Some(reopener) = self.reopener.as_mut().filter(|reopener| reopener.handles(&error)) else {
+            // The supervisor decides whether to start another attempt.
             return Err(error);
         };
         if std::mem::replace(&mut self.connection, Connection::Closed) != Connection::Reopened {
             boxed(reopener.reopen(&mut self.runtime, error, self.reporter)).await?;
         }
         self.connection = Connection::Open;
-        self.unacknowledged.iter_mut().for_each(|(txn_id, _)| *txn_id = None);
+        // Opening has published every commit.
+        for (txn_id, _) in &mut self.unacknowledged {
+            *txn_id = None;
+        }
         Ok(())
     }
 
     async fn restore_state(&mut self) -> Result<(), JobError> {
+        // A transform without state may be busy with a later batch, so it is not locked.
         let Some(transformation) = &self.stateful else { return Ok(()) };
         let mut transformation = transformation.lock().await;
         let states = transformation.step.states();
@@ -151,8 +170,10 @@ impl<'d> Checkpointer<'d> {
 
     /// Takes the snapshot for the next commit, and stores it if it is large.
     async fn save_state(&mut self) -> Result<Option<Saved>, JobError> {
-        let Some(transformation) = self.stateful.as_ref().filter(|_| self.rehearsing.is_none()) else {
-            return Ok(None);
+        let transformation = match &self.stateful {
+            Some(transformation) if self.rehearsing.is_none() => transformation,
+            // A rehearsal must not write to the state store.
+            _ => return Ok(None),
         };
         let mut transformation = transformation.lock().await;
         let next = self.runtime.next_sequence();
@@ -169,6 +190,7 @@ impl<'d> Checkpointer<'d> {
     /// Succeeds if the commit with this number has taken effect despite its error.
     async fn settle(&mut self, error: JobError, number: u64) -> Result<(), JobError> {
         self.wait_out(error.clone()).await?;
+        // The reopened sink continues after that commit.
         if self.runtime.next_sequence().1 > number {
             return Ok(());
         }
@@ -178,9 +200,11 @@ impl<'d> Checkpointer<'d> {
 
     /// Records for `status` that the job is blocked at an input. This is a commit of the unchanged position.
     pub(super) async fn note_failing_input(&mut self, cause: &Cause) {
+        // A failed timer has no input to name.
         let Some(position) = cause.position() else { return };
         let note = format!("a step keeps failing temporarily at {position}: {cause}");
         let note = Some(beginning(&note, MAX_NOTE_BYTES).to_owned());
+        // An earlier attempt has recorded it.
         if std::mem::replace(&mut self.runtime.notes().failing_input, note.clone()) == note {
             return;
         }
@@ -231,6 +255,7 @@ impl<'d> Checkpointer<'d> {
 
     /// Aborts the open checkpoint after an error.
     pub(super) async fn abandon(mut self, error: JobError) -> JobError {
+        // A failed reopening has left nothing to abort.
         if self.connection == Connection::Closed {
             return error;
         }
@@ -254,7 +279,8 @@ impl<'d> Checkpointer<'d> {
 
     /// Ends an overdue stop. The next run finishes the decided commits and reads the rest again.
     pub(super) async fn break_off(self) -> JobError {
-        let (unfinished, records) = (self.runtime.unfinished(), self.open.records_in);
+        let unfinished = self.runtime.unfinished();
+        let records = self.open.records_in;
         if let Err(error @ RuntimeError::Unflushed { .. }) = self.runtime.close_at_once().await {
             tracing::warn!(%error, "stopped before all records were committed");
         }

@@ -3,20 +3,14 @@
 use std::{sync::Arc, time::Duration};
 
 use crate::{
-    connector::CheckpointHint,
+    connector::{CheckpointHint, SourceCapabilities},
     job::{
         DeadLetterBudget, StateStore,
-        rejects::{Allowance, Rehearsal, Siblings},
+        rejects::{Allowance, Rehearsal, RejectsConfig, Siblings},
     },
 };
 
 const MIB: u64 = 1 << 20;
-/// The sink idles during each checkpoint, but a large one takes long to repeat after a rejection. So automatic
-/// checkpoints grow by this factor once as many in a row had no rejection.
-const GROWTH: u32 = 5;
-/// Every checkpoint stores the whole state. Its input is at least this many times as large, so that the work stays
-/// proportional to the input.
-const INPUT_PER_STATE: u64 = 8;
 const MIN_PAUSE: Duration = Duration::from_micros(100);
 const PROMPT_PAUSE: Duration = Duration::from_millis(10);
 const MAX_PAUSE: Duration = Duration::from_millis(50);
@@ -38,8 +32,8 @@ pub(in crate::job) struct JobConfig {
     /// Neither the sink nor the user chose a size. Checkpoints then start under twice the replay buffer, so that
     /// rejections at most double the number of commits.
     pub(in crate::job) sizes_checkpoints: bool,
-    /// The program has set no size, so checkpoints may grow with the state.
-    pub(in crate::job) follows_state: bool,
+    /// The program has set no size, so the job may choose one.
+    pub(in crate::job) has_default_sizes: bool,
     /// See [`CheckpointHint::write_time`].
     pub(in crate::job) sink_write_time: Option<Duration>,
     /// See [`CheckpointHint::is_per_input`].
@@ -76,7 +70,7 @@ impl JobConfig {
             is_prompt: false,
             letter_interval: Duration::ZERO,
             sizes_checkpoints: false,
-            follows_state: false,
+            has_default_sizes: false,
             sink_write_time: None,
             is_per_input: false,
             batch_records: 512,
@@ -102,7 +96,7 @@ impl JobConfig {
             checkpoint_interval: hint.interval.unwrap_or(basic.checkpoint_interval),
             is_prompt: hint.is_prompt,
             sizes_checkpoints: hint.bytes.is_none(),
-            follows_state: true,
+            has_default_sizes: true,
             sink_write_time: hint.write_time,
             batch_records: 2048,
             reads_ahead: true,
@@ -117,8 +111,9 @@ impl JobConfig {
     }
 
     pub(in crate::job) fn set_checkpoint_records(&mut self, count: u64) {
-        (self.checkpoint_records, self.sizes_checkpoints) = (count.max(1), false);
-        self.follows_state = false;
+        self.checkpoint_records = count.max(1);
+        self.sizes_checkpoints = false;
+        self.has_default_sizes = false;
     }
 
     /// Overrides the program's sizes.
@@ -129,8 +124,9 @@ impl JobConfig {
     }
 
     pub(in crate::job) fn set_checkpoint_bytes(&mut self, bytes: u64) {
-        (self.checkpoint_bytes, self.sizes_checkpoints) = (bytes.max(1), false);
-        self.follows_state = false;
+        self.checkpoint_bytes = bytes.max(1);
+        self.sizes_checkpoints = false;
+        self.has_default_sizes = false;
     }
 
     pub(in crate::job) fn set_checkpoint_interval(&mut self, interval: Duration) {
@@ -151,26 +147,30 @@ impl JobConfig {
         self.idle_pause.unwrap_or_else(|| shortest.max(idle / 10).clamp(MIN_PAUSE, MAX_PAUSE))
     }
 
-    /// Whether the program has left the size of checkpoints to the job.
-    pub(in crate::job) fn has_default_sizes(&self) -> bool {
-        self.follows_state
-    }
-
     /// The time for which the job sizes its checkpoints, unless the program has set a size.
     pub(in crate::job) fn write_time(&self) -> Option<Duration> {
-        self.sink_write_time.filter(|_| self.has_default_sizes())
+        if self.has_default_sizes { self.sink_write_time } else { None }
     }
 
-    /// Whether a checkpoint is too small for its snapshot, whatever the default sizes say.
-    pub(in crate::job) fn is_small_for_state(&self, bytes: u64, state_bytes: u64) -> bool {
-        self.follows_state && state_bytes >= MIB && bytes / INPUT_PER_STATE < state_bytes
+    /// Whether a rehearsal may cut the source's transactions to find a rejected record.
+    pub(super) fn ignores_boundaries(&self) -> bool {
+        self.rehearsal().is_some_and(|rehearsal| rehearsal.ignores_boundaries)
     }
 
-    /// Whether a checkpoint is large enough. `replay_bytes` is 0 for a job without dead letters.
-    pub(in crate::job) fn is_reached(&self, rows: u64, replay_bytes: usize, clean_checkpoints: u32) -> bool {
-        let scale = if self.sizes_checkpoints && clean_checkpoints >= GROWTH { GROWTH } else { 1 };
-        rows / u64::from(scale) >= self.checkpoint_records
-            || (self.sizes_checkpoints && replay_bytes / scale as usize / 5 * 3 > self.replay_buffer_bytes)
+    pub(super) fn for_rejects(&self, source: SourceCapabilities) -> RejectsConfig {
+        RejectsConfig {
+            client: self.client.clone(),
+            letter_destination: self.letter_destination.clone(),
+            allowance: self.allowance.clone(),
+            budget: self.budget,
+            siblings: self.siblings.clone(),
+            replay_buffer_bytes: self.replay_buffer_bytes,
+            write_time: self.write_time(),
+            is_per_input: self.is_per_input,
+            describes_positions: self.describes_positions,
+            is_bounded: source.is_bounded,
+            splits_records: source.splits_records,
+        }
     }
 }
 
@@ -187,27 +187,5 @@ mod tests {
         config.set_checkpoint_interval(Duration::from_millis(1));
         assert_eq!(pauses(&config), [0, 20, 50]);
         assert_eq!(pauses(&JobConfig::basic()), [50; 3]);
-    }
-
-    #[test]
-    fn checkpoints_grow_with_a_large_state_unless_the_program_sets_their_size() {
-        let small = |config: &JobConfig| {
-            [(0, MIB - 1), (799 * MIB, 100 * MIB), (800 * MIB, 100 * MIB)]
-                .map(|(bytes, state)| config.is_small_for_state(bytes, state))
-        };
-        let mut config = JobConfig::for_sink(CheckpointHint::default().bytes(128 * MIB));
-        assert_eq!(small(&config), [false, true, false]);
-        config.set_checkpoint_records(1000);
-        assert_eq!(small(&config), [false; 3]);
-    }
-
-    #[test]
-    fn only_automatic_checkpoints_follow_the_buffer_and_grow_while_nothing_is_rejected() {
-        let cases = [(99_999, 33, 0), (100_000, 0, 4), (1, 34, 4), (499_999, 166, 5), (500_000, 0, 9), (1, 167, 9)];
-        let reached = |config: &JobConfig| cases.map(|(rows, mib, clean)| config.is_reached(rows, mib << 20, clean));
-        let mut config = JobConfig::for_sink(CheckpointHint::default());
-        assert_eq!(reached(&config), [false, true, true, false, true, true]);
-        config.set_checkpoint_records(100_000);
-        assert_eq!(reached(&config), [false, true, false, true, true, false]);
     }
 }

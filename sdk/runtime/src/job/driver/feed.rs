@@ -16,11 +16,11 @@ use super::{
     worker::{Producer, Stage, Worker},
 };
 use crate::{
-    connector::erased::AnyBlockFormat,
+    connector::{SourceCapabilities, erased::AnyBlockFormat},
     job::{
         JobError, StopHandle,
         batch::{ReadInfo, Shared},
-        rejects::{Inputs, Rejects, Transformation},
+        rejects::{Inputs, RejectsStatus, Traits, Transformation},
         step::EmittedBatch,
     },
 };
@@ -30,12 +30,22 @@ const DRAIN_TIME: Duration = Duration::from_secs(1);
 /// How long a read may take to return before it is cancelled. Sources need not expect cancellation.
 const READ_GRACE: Duration = Duration::from_secs(5);
 
+/// What an attempt reads and how it transforms that. None of it changes while the attempt runs.
+pub(super) struct Plan<'d> {
+    pub(super) config: &'d JobConfig,
+    pub(super) source: SourceCapabilities,
+    pub(super) transformation: Shared<Transformation>,
+    pub(super) traits: Traits,
+    pub(super) history: Shared<History>,
+    pub(super) read_size: ReadSize,
+    pub(super) stop: StopHandle,
+}
+
 struct Transformer {
     reader: Stage<Reader>,
     transformation: Shared<Transformation>,
     /// The current batch, for steps that need an input again.
     inputs: Inputs,
-    has_boundaries: bool,
     prepares_letters: bool,
     history: Option<Shared<History>>,
     gate: Shared<()>,
@@ -49,17 +59,18 @@ impl Producer for Transformer {
     type Item = (ReadInfo, EmittedBatch);
 
     async fn next(&mut self) -> Result<Option<Self::Item>, JobError> {
+        // A slow step must not delay a stop.
         if self.stop.is_stopped() && self.unstopped_at.elapsed() > DRAIN_TIME {
             return Ok(None);
         }
+        // The reader has seen the stop.
         let Some((mut read, records)) = self.reader.next().await? else { return Ok(None) };
         let _gate = self.gate.lock().await;
         let started = Instant::now();
         if !self.stop.is_stopped() {
             self.unstopped_at = started;
         }
-        self.has_boundaries |= read.count > 0 && !read.end.is_boundary;
-        self.inputs.may_seek = !self.has_boundaries;
+        self.inputs.can_repeat.observe(&read);
         if self.prepares_letters {
             self.inputs.prepare_letters(&mut read, &records);
         }
@@ -72,8 +83,9 @@ impl Producer for Transformer {
         self.pace.transformed(read.count, started.elapsed());
         self.inputs.give_back(&mut read);
         self.inputs.restart(read.end.position.clone(), read.count as u64).await.map_err(JobError::Source)?;
-        // Without boundaries, a source that copies its records may return them in another order.
-        if let Some(history) = self.history.as_ref().filter(|_| read.copies.is_empty() || self.has_boundaries) {
+        if let Some(history) = &self.history
+            && self.inputs.can_repeat.in_same_order()
+        {
             history.lock().await.check(&emitted.counts)?;
         }
         Ok(Some((read, emitted)))
@@ -88,44 +100,44 @@ pub(super) struct Feed {
 }
 
 impl Feed {
-    /// Starts where the open checkpoint does.
+    /// Starts where `inputs` does.
     pub(super) fn start(
-        rejects: &Rejects<'_>,
-        history: Shared<History>,
-        config: &JobConfig,
+        plan: &Plan<'_>,
+        inputs: Inputs,
+        rejects: &RejectsStatus,
         block_format: Option<AnyBlockFormat>,
-        read_size: ReadSize,
-        stop: StopHandle,
     ) -> Result<Self, JobError> {
-        let (step, inputs, gate) = (rejects.traits.step, rejects.inputs.fork(), Shared::default());
-        let pace = Pace::new(config, step.concurrency, rejects.is_batched());
+        let Plan { config, source, traits, .. } = *plan;
         // The last read may have counted single rows instead of batches.
-        let pace = Arc::new(pace.starting_at(if rejects.source.splits_records { 0 } else { read_size.get() }));
-        pace.set_needs_copies(rejects.needs_copies());
-        pace.set_takes_blocks(rejects.takes_blocks());
-        let mut reader = Reader::new(inputs.source.clone(), config.clone(), pace.clone(), stop.clone());
+        let first_read = if source.splits_records { 0 } else { plan.read_size.get() };
+        let pace = Pace::new(config, traits.step.concurrency, rejects.splitting.is_batched());
+        let pace = Arc::new(pace.starting_at(first_read));
+        pace.follow(rejects);
+
+        let mut reader = Reader::new(inputs.source.clone(), config.clone(), pace.clone(), plan.stop.clone());
         reader.base = inputs.ordinal(0);
-        reader.read_size = read_size;
-        reader.takes_fingerprints = !rejects.source.is_read_once;
-        reader.counts_partitions = rejects.traits.has_handler;
-        reader.poll_interval = rejects.source.poll_interval;
+        reader.read_size = plan.read_size.clone();
+        reader.takes_fingerprints = inputs.can_repeat.after_restart();
+        reader.counts_partitions = traits.has_handler;
+        reader.poll_interval = source.poll_interval;
         reader.blocks = block_format.map(BlockReads::new);
         let (reader, reading) = Stage::start("ratified-read", reader, config.reads_ahead)?;
+
+        let gate = Shared::default();
         let transformer = Transformer {
             reader,
-            transformation: rejects.transformation.clone(),
+            transformation: plan.transformation.clone(),
+            prepares_letters: !inputs.can_repeat.after_restart() && (traits.has_handler || config.allowance.is_some()),
             inputs,
-            has_boundaries: rejects.source.has_boundaries,
-            prepares_letters: rejects.source.is_read_once && (rejects.traits.has_handler || config.allowance.is_some()),
             // Batches may hold other rows the second time.
-            history: (step.may_hide_state() && !rejects.source.splits_records).then_some(history),
+            history: (traits.step.may_hide_state() && !source.splits_records).then(|| plan.history.clone()),
             gate: gate.clone(),
             pace: pace.clone(),
-            stop,
+            stop: plan.stop.clone(),
             unstopped_at: Instant::now(),
         };
-        let (transformer, transforming) =
-            Stage::start("ratified-step", transformer, config.reads_ahead && !step.is_stateful)?;
+        let runs_ahead = config.reads_ahead && !traits.step.is_stateful;
+        let (transformer, transforming) = Stage::start("ratified-step", transformer, runs_ahead)?;
         Ok(Self { transformer, workers: [transforming, reading], gate, pace })
     }
 

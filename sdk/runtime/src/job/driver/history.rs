@@ -21,7 +21,10 @@ pub(super) struct History {
 impl History {
     /// Returns to the last commit, given the number of the next.
     pub(super) fn resume(&mut self, checkpoint: u64) {
-        self.committing.take_if(|(number, _)| *number == checkpoint);
+        // If its number is still free, the last commit has failed.
+        if self.committing.is_some_and(|(number, _)| number == checkpoint) {
+            self.committing = None;
+        }
         self.committed();
         self.transformed = 0;
     }

@@ -25,10 +25,12 @@ pub(super) fn start(
     gauges: Arc<JobGauges>,
 ) -> OwnedTask {
     OwnedTask::spawn(async move {
-        let (mut pause, mut has_failed) = (PERIOD, false);
+        let mut pause = PERIOD;
+        let mut has_failed = false;
         loop {
             sleep(pause).await;
-            let (started, position) = (Instant::now(), published.borrow().clone());
+            let started = Instant::now();
+            let position = published.borrow().clone();
             let measured = timeout(TIMEOUT, probe.lag(position.as_ref())).await;
             let measured = measured.unwrap_or_else(|_| Err(Cause::temporary("timed out")));
             if measured.as_ref().is_err_and(Cause::is_temporary) {
@@ -37,7 +39,8 @@ pub(super) fn start(
             match measured {
                 Ok(lag) => {
                     gauges.probed(lag.lag_records, lag.lag_bytes, lag.lag_time);
-                    (pause, has_failed) = ((started.elapsed() * DUTY).clamp(PERIOD, TIMEOUT), false);
+                    pause = (started.elapsed() * DUTY).clamp(PERIOD, TIMEOUT);
+                    has_failed = false;
                 }
                 Err(error) if !std::mem::replace(&mut has_failed, true) => {
                     tracing::warn!(%error, "cannot measure the lag")

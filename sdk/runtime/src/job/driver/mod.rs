@@ -2,26 +2,10 @@
 //!
 //! A [`Driver`] holds what outlives a failure. Each [`Attempt`] starts from the last commit.
 //!
-//! # Modules
-//!
-//! `Job::new` and `Job::named` are two presets of one `JobConfig`, and run this driver with the same safety checks.
-//! `Job::named` adds a supervisor and a second sink for dead letters.
-//!
-//! | Module | Job |
-//! |---|---|
-//! | `job/api/` | The two builders, signals, and the process around a job |
-//! | `job/supervisor/` | Restarts and `RetryPolicy` |
-//! | `job/driver/` | Reads, transforms, writes and commits |
-//! | `job/rejects/` | The replay buffer, the search for rejected records, the budget and the dead-letter sink |
-//! | `job/step/`, `job/state/` | Transforms, their retries and their state |
-//!
-//! Dependencies point one way: `api -> supervisor -> driver -> rejects -> step -> state`. The search needs the driver only to
-//! stage, discard, commit a prefix and restore state, which is the trait `Checkpoints`.
-//!
 //! # An attempt
 //!
 //! 1. Open the client. This fences older owners, settles a direct commit and publishes every decided commit.
-//! 2. Restore the position, the state and the budget's counts from the last commit.
+//! 2. Restore the position, the state and the budget's counts from the last commit (`resume.rs`).
 //! 3. Read, transform and write batches. Each batch carries the position after it, so a checkpoint can follow any batch.
 //! 4. At a checkpoint, check the budget, flush the sink, and commit its output with the position and the state. See
 //!    `commit/mod.rs` for the protocol.
@@ -34,6 +18,7 @@
 
 mod attempt;
 mod blocks;
+mod checkpoint;
 mod checkpointer;
 pub(super) mod config;
 mod feed;
@@ -43,6 +28,7 @@ mod outage;
 mod pace;
 mod policy;
 mod read;
+mod resume;
 mod timers;
 pub(super) mod witness;
 mod worker;
@@ -103,7 +89,8 @@ impl Driver {
     ) -> Self {
         reporter.poll_interval = source.capabilities().poll_interval.unwrap_or_default();
         let lag_probe = source.lag_probe();
-        let (source, transformation) = (Arc::new(Mutex::new(source)), Arc::new(Mutex::new(transformation)));
+        let source = Arc::new(Mutex::new(source));
+        let transformation = Arc::new(Mutex::new(transformation));
         let config = JobConfig { client: client.to_string(), ..config };
         Self {
             client,
@@ -129,7 +116,9 @@ impl Driver {
     /// Opens the sink, and returns the source and the state to the last commit. It can be called again after an error.
     pub(super) async fn open(&mut self) -> Result<Attempt<'_>, JobError> {
         self.reporter.start();
-        if let Some(probe) = self.lag_probe.clone().filter(|_| self.lag_task.is_none()) {
+        if self.lag_task.is_none()
+            && let Some(probe) = self.lag_probe.clone()
+        {
             self.lag_task = Some(lag::start(probe, self.published.subscribe(), self.reporter.gauges.clone()));
         }
         self.reporter.sink_work.begin();

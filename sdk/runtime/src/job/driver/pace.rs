@@ -9,7 +9,7 @@ use std::{
 };
 
 use super::config::JobConfig;
-use crate::connector::author::cpu;
+use crate::{connector::author::cpu, job::rejects::RejectsStatus};
 
 const BATCH_BYTES: usize = 1 << 20;
 /// A source of multi-row records converts one of them per core.
@@ -105,16 +105,14 @@ impl Pace {
         self.needs_copies.load(Relaxed)
     }
 
-    pub(super) fn set_needs_copies(&self, is_needed: bool) {
-        self.needs_copies.store(is_needed, Relaxed);
-    }
-
     pub(super) fn takes_blocks(&self) -> bool {
         self.takes_blocks.load(Relaxed)
     }
 
-    pub(super) fn set_takes_blocks(&self, takes_blocks: bool) {
-        self.takes_blocks.store(takes_blocks, Relaxed);
+    /// Makes later reads keep what a rejection would need.
+    pub(super) fn follow(&self, rejects: &RejectsStatus) {
+        self.needs_copies.store(rejects.needs_copies, Relaxed);
+        self.takes_blocks.store(rejects.takes_blocks, Relaxed);
     }
 
     /// The size of the read that follows `read` records. Reads double at first, because no size is known yet.

@@ -87,7 +87,7 @@ impl Reader {
 
     /// Reads stay as they are if their bytes or a checkpoint's size limit them.
     fn block_records(&self, requested: usize) -> usize {
-        let is_unlimited = self.config.has_default_sizes() && self.config.checkpoint_records == u64::MAX;
+        let is_unlimited = self.config.has_default_sizes && self.config.checkpoint_records == u64::MAX;
         let batches = if is_unlimited && requested == self.config.batch_records { BATCHES_PER_READ } else { 1 };
         requested.saturating_mul(batches)
     }
@@ -113,6 +113,7 @@ impl Reader {
         if let Some(idle) = self.idle.filter(|idle| idle.next_read >= Instant::now())
             && tokio::time::timeout_at(idle.next_read, stop.stopped()).await.is_ok()
         {
+            // A stop ends the pause between polls.
             return Ok(None);
         }
         tokio::select! {
@@ -129,8 +130,10 @@ impl Reader {
         let bytes_before = source.progress().bytes_read.unwrap_or(0);
         // A source that fails more often than checkpoints are due would otherwise never get anywhere.
         let keep_progress = |cause: Cause| if cause.is_temporary() { cause.after_commit() } else { cause };
-        let blocks = self.blocks.as_mut().filter(|_| self.pace.takes_blocks());
-        let format = blocks.and_then(|blocks| blocks.next_format(requested));
+        let format = match &mut self.blocks {
+            Some(blocks) if self.pace.takes_blocks() => blocks.next_format(requested),
+            _ => None,
+        };
         let read = match &format {
             Some(format) => source.read_blocks(self.block_records(requested), format).await,
             None => source.read(requested).await.map(|read| (read, None)),
@@ -146,7 +149,7 @@ impl Reader {
         let count = encoded.unwrap_or(records.len());
         let is_encoded = encoded.is_some();
         let mut end = Mark { is_idle, ..Mark::of(&mut **source, self.config.describes_positions) };
-        end.is_boundary |= self.config.allowance.as_ref().is_some_and(|allowance| allowance.ignores_boundaries());
+        end.is_boundary |= self.config.ignores_boundaries();
         let runs = if self.counts_partitions && !is_encoded { source.partition_runs(&records) } else { Vec::new() };
         let BatchSize { rows, bytes: memory, multi_row: batches } = if is_encoded {
             BatchSize { rows: count as u64, ..BatchSize::default() }
@@ -163,11 +166,14 @@ impl Reader {
         let counted =
             end.progress.bytes_read.and_then(|after| usize::try_from(after.saturating_sub(bytes_before)).ok());
         let bytes = counted.unwrap_or(memory);
-        if let Some(blocks) = self.blocks.as_mut().filter(|_| format.is_some()) {
+        if let Some(blocks) = &mut self.blocks
+            && format.is_some()
+        {
             blocks.encoded(if is_encoded { bytes } else { 0 });
         }
         self.pace.read(count, bytes.max(memory) + records.shallow_bytes());
-        (self.records_read, self.has_ended) = (self.records_read.saturating_add(count), is_last);
+        self.records_read = self.records_read.saturating_add(count);
+        self.has_ended = is_last;
         let read_at = Instant::now();
         self.idle = match rate_limit {
             Some(wait) => Some(self.rate_limited(read_at, wait)),
@@ -203,6 +209,7 @@ impl Producer for Reader {
             None if self.has_ended || self.stop.is_stopped() => None,
             None => self.read_until_stopped().await?,
         };
+        // The job is stopping, or the end of the input was already returned.
         let Some((mut info, mut records)) = first else { return Ok(None) };
         let deadline = Instant::now() + COMBINE_TIME;
         while (1..self.pace.min_records()).contains(&info.count)
@@ -219,8 +226,9 @@ impl Producer for Reader {
                     records.append(more_records);
                     info.copies.append(more.copies);
                     info.runs.extend(more.runs);
-                    (info.count, info.rows, info.bytes) =
-                        (records.len(), info.rows + more.rows, info.bytes + more.bytes);
+                    info.count = records.len();
+                    info.rows += more.rows;
+                    info.bytes += more.bytes;
                     info.end = more.end;
                     info.read_at = more.read_at;
                 }

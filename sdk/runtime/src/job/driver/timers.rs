@@ -41,7 +41,11 @@ const MAX_CLOCK_SKEW: Duration = Duration::from_secs(60);
 impl Attempt<'_> {
     /// The time until the next timer is due.
     fn until_tick(&self) -> Option<Duration> {
-        let clock = self.checkpoints.state.clock.filter(|_| self.config.has_periodic_ticks)?;
+        // `check_job` fires timers only at the end of the input.
+        if !self.plan.config.has_periodic_ticks {
+            return None;
+        }
+        let clock = self.checkpoints.state.clock?;
         let due = self.timers.iter().filter_map(|period| period.next_after(clock.last_tick)).min()?;
         Some(due.duration_since(SystemTime::now()).unwrap_or_default())
     }
@@ -56,6 +60,7 @@ impl Attempt<'_> {
 
     /// Fires the timers that are due, unless an input is uncommitted. A stop fires none.
     pub(super) async fn tick(&mut self, ended: Option<Ended>) -> Result<(), JobError> {
+        // Only a job with timers has a clock.
         let Some(clock) = self.checkpoints.state.clock.as_mut() else { return Ok(()) };
         if clock.last_tick > SystemTime::now() + MAX_CLOCK_SKEW {
             clock.last_tick = SystemTime::now();
@@ -65,6 +70,7 @@ impl Attempt<'_> {
             Some(ended) => ended == Ended::EndOfInput && !clock.has_ended,
             None => self.is_tick_due(),
         };
+        // The call commits the state, which must not include uncommitted inputs.
         if !is_due || !self.is_committed() {
             return Ok(());
         }
@@ -82,29 +88,25 @@ impl Attempt<'_> {
     }
 
     async fn fire(&mut self, firing: Firing) -> Result<(), JobError> {
-        let records = self.rejects.transformation.lock().await.fire(&firing).await?;
-        let (count, find_letters) = (records.len(), self.rejects.traits.find_letters);
+        let records = self.plan.transformation.lock().await.fire(&firing).await?;
+        let count = records.len();
+        let find_letters = self.plan.traits.find_letters;
         let (written, _) = measure(self.checkpoints.sink().sink(), find_letters, &records);
         let letter = find_letters(&records).pop().map(|(_, letter)| letter.clone());
         let saved = self.checkpoints.save_state_first().await?;
-        let error = match self.stage_timer_output(records).await {
+        match self.stage_timer_output(records).await {
             Ok(()) => {
                 let rejected = count as u64 - written.records_out;
-                self.commit(Totals { rejected, ..written }, self.rejects.recent(), saved).await?;
+                self.commit(Totals { rejected, ..written }, self.rejects.status().recent, saved).await?;
                 self.rejects.committed_timer(letter, rejected);
-                return Ok(());
+                Ok(())
             }
-            Err(error) if self.rejects.can_search_timer(&error) => error,
-            Err(error) => return Err(rejected_output(error.into())),
-        };
-        let search = self.rejects.search_timer(&mut self.checkpoints, &self.mark, (firing, count), error);
-        boxed(search).await.map_err(rejected_output)
-    }
-
-    pub(super) fn is_committed(&self) -> bool {
-        self.mark.is_boundary
-            && self.checkpoints.open.records_in == 0
-            && self.mark.position == *self.rejects.inputs.start()
+            Err(error) if self.rejects.can_search_timer(&error) => {
+                let search = self.rejects.search_timer(&mut self.checkpoints, &self.mark, (firing, count), error);
+                boxed(search).await.map_err(rejected_output)
+            }
+            Err(error) => Err(rejected_output(error.into())),
+        }
     }
 
     async fn stage_timer_output(&mut self, mut records: Batch) -> Result<(), RuntimeError> {

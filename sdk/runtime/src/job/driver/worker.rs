@@ -88,7 +88,8 @@ impl Worker {
     /// Uses a thread unless the runtime has only one. As tasks, busy stages would delay the sink's connections, and Tokio
     /// would keep stages that wake each other on one core.
     fn spawn(name: &str, work: impl Future<Output = ()> + Send + 'static) -> Result<Self, JobError> {
-        let ((cancel, cancelled), (running, ended)) = (oneshot::channel(), oneshot::channel());
+        let (cancel, cancelled) = oneshot::channel();
+        let (running, ended) = oneshot::channel();
         let work = boxed(work.in_current_span().with_current_subscriber());
         let work = async move {
             tokio::select! {

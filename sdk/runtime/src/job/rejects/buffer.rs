@@ -6,12 +6,13 @@
 use std::{collections::VecDeque, mem};
 
 use super::outputs::{Group, Groups, Outputs};
-use crate::{connector::erased::Batch, job::driver::config::JobConfig};
+use crate::connector::erased::Batch;
 
 /// How the outputs of a rejected checkpoint are obtained again.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Retention {
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(in crate::job) enum Retention {
     /// They are kept in memory.
+    #[default]
     Keep,
     /// They are not kept. The job returns to the last commit and continues with `KeepFor`.
     Rewind,
@@ -20,12 +21,6 @@ pub(super) enum Retention {
 }
 
 impl Retention {
-    /// Whether a checkpoint of the default size should end at these bytes. After a rejection another search is likely, and
-    /// needs room for its queues and dead letters.
-    pub(super) fn is_ample(self, bytes: usize, config: &JobConfig) -> bool {
-        matches!(self, Self::KeepFor(_)) && config.has_default_sizes() && bytes > config.replay_buffer_bytes / 4 * 3
-    }
-
     /// The retention after a checkpoint. Keeping outputs for twice as many inputs as were rejected with it limits the
     /// work that rewinds waste. A transform that is not repeatable rewinds only while its buffer overflows.
     pub(super) fn after(self, inputs: u64, was_rejected: bool, is_repeatable: bool) -> Self {
@@ -92,21 +87,5 @@ impl ReplayBuffer {
     pub(super) fn clear(&mut self) {
         self.retired = mem::take(&mut self.outputs).into_batches().into();
         (self.inputs, self.output_bytes) = (0, 0);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::connector::CheckpointHint;
-
-    #[test]
-    fn only_a_default_checkpoint_after_a_rejection_leaves_room_for_a_search() {
-        let cases = [(Retention::KeepFor(1), 15), (Retention::KeepFor(1), 16), (Retention::Keep, 16)];
-        let ample = |config: &JobConfig| cases.map(|(retention, mib)| retention.is_ample(mib << 20, config));
-        let mut config = JobConfig::for_sink(CheckpointHint::default());
-        assert_eq!(ample(&config), [false, true, false]);
-        config.set_checkpoint_records(1000);
-        assert_eq!(ample(&config), [false; 3]);
     }
 }

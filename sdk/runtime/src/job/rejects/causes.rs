@@ -5,7 +5,8 @@ use std::{collections::BTreeMap, time::Duration};
 use ratified_protocol::Escaped;
 use tokio::time::Instant;
 
-use crate::{commit::RuntimeError, job::driver::config::JobConfig};
+use super::RejectsConfig;
+use crate::commit::RuntimeError;
 
 const WARNING_PERIOD: Duration = Duration::from_secs(10);
 const MAX_CAUSES: usize = 1000;
@@ -43,7 +44,7 @@ pub(super) struct DeadLetterLog {
 
 impl DeadLetterLog {
     /// `last` is the position of the newest letter, if it is known.
-    pub(super) fn committed(&mut self, config: &JobConfig, count: u64, last: &str, causes: &Causes) {
+    pub(super) fn committed(&mut self, config: &RejectsConfig, count: u64, last: &str, causes: &Causes) {
         self.total += count;
         if count > 0 && self.warned_at.is_none_or(|at| at.elapsed() >= WARNING_PERIOD) {
             self.warned_at = Some(Instant::now());

@@ -18,6 +18,7 @@ use crate::{
         batch::{ReadInfo, SharedSource},
         fingerprint::Fingerprints,
         rejection::{Blamed, Identity, Rejection, reason},
+        repeat::Repeatability,
     },
 };
 
@@ -45,8 +46,7 @@ struct Span {
 
 pub(in crate::job) struct Inputs {
     pub(in crate::job) source: SharedSource,
-    /// False for a source with boundaries.
-    pub(in crate::job) may_seek: bool,
+    pub(in crate::job) can_repeat: Repeatability,
     /// The reader's position, which may be ahead of the checkpoint, and its source.
     paused: Option<(Position, OwnedMutexGuard<Box<dyn DynSource>>)>,
     /// The position before input 0.
@@ -71,6 +71,7 @@ pub(in crate::job) struct Inputs {
 impl Inputs {
     pub(in crate::job) fn new(
         source: SharedSource,
+        can_repeat: Repeatability,
         start: Position,
         is_at_beginning: bool,
         letter_of: Option<LetterOf>,
@@ -78,7 +79,7 @@ impl Inputs {
         let (paused, batches, copies, copied_bytes, cursor, has_rewound) = Default::default();
         Self {
             source,
-            may_seek: true,
+            can_repeat,
             paused,
             start,
             is_at_beginning,
@@ -97,7 +98,7 @@ impl Inputs {
     pub(in crate::job) fn fork(&self) -> Self {
         Self {
             base: self.base,
-            ..Self::new(self.source.clone(), self.start.clone(), self.is_at_beginning, self.letter_of)
+            ..Self::new(self.source.clone(), self.can_repeat, self.start.clone(), self.is_at_beginning, self.letter_of)
         }
     }
 
@@ -254,7 +255,7 @@ impl Inputs {
 
     /// A position of its own for an input whose record has none. It is the same in a replay if the source can rewind.
     pub(super) async fn position_of(&mut self, input: usize) -> Result<String, Cause> {
-        if self.pause().await.capabilities().can_rewind {
+        if self.can_repeat.by_rewind() {
             match self.fetch(input..input + 1).await {
                 Ok((_, Some(after))) => return Ok(self.describe(&after).await),
                 Err(error) if error.is_temporary() => return Err(error),
@@ -300,7 +301,7 @@ impl Inputs {
     }
 
     async fn reread(&mut self, batch: &Span, inputs: Range<usize>, from: &Position) -> Result<Fetched, Cause> {
-        if !self.may_seek {
+        if !self.can_repeat.in_parts() {
             return Err(Cause::new("it has boundaries, and does not implement copy_record"));
         } else if *from == batch.end {
             return Err(Cause::new("its position does not change as records are read"));

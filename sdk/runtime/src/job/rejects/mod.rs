@@ -7,6 +7,8 @@ mod allowance;
 mod budget;
 mod buffer;
 mod causes;
+mod config;
+mod enforcement;
 mod inputs;
 mod items;
 mod outputs;
@@ -14,29 +16,26 @@ mod search;
 mod siblings;
 mod sink;
 mod splitting;
+mod status;
 mod topics;
 mod transformation;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     mem,
-    ops::Range,
 };
 
 use self::{
-    budget::{Load, Tally, Verdict},
-    buffer::{ReplayBuffer, Retention},
+    budget::Load,
+    buffer::ReplayBuffer,
     causes::{Causes, DeadLetterLog},
     outputs::{Group, Groups},
     search::Search,
-    splitting::Splitting,
-    topics::{Finding, Topics},
-    transformation::Traits,
+    topics::Topics,
 };
 use super::{
-    Ended, JobError, SourceCapabilities,
+    Ended, JobError,
     batch::{Mark, ReadInfo, Shared},
-    driver::config::JobConfig,
     progress::Totals,
     state::Saved,
     step::EmittedBatch,
@@ -54,15 +53,16 @@ use crate::{
 pub use self::budget::DeadLetterBudget;
 pub(super) use self::{
     allowance::{Allowance, Permissions, Rehearsal},
+    buffer::Retention,
+    config::RejectsConfig,
     inputs::Inputs,
     items::{FindLetters, rejected_inputs},
     siblings::Siblings,
     sink::{JobSinks, Unreadable},
-    transformation::{Firing, Transformation},
+    splitting::Splitting,
+    status::RejectsStatus,
+    transformation::{Firing, Traits, Transformation},
 };
-
-/// A checkpoint of this many inputs is large enough to judge a rejection.
-const EVIDENCE_INPUTS: u64 = 100;
 
 /// What a search needs of the driver.
 pub(super) trait Checkpoints: Send {
@@ -96,12 +96,11 @@ pub(super) struct Timing {
     pub(super) is_full: bool,
 }
 
-pub(super) struct Rejects<'d> {
+pub(super) struct Rejects {
     pub(super) inputs: Inputs,
-    pub(super) source: SourceCapabilities,
-    pub(super) transformation: Shared<Transformation>,
-    pub(super) traits: Traits,
-    config: &'d JobConfig,
+    transformation: Shared<Transformation>,
+    traits: Traits,
+    config: RejectsConfig,
     buffer: ReplayBuffer,
     splitting: Splitting,
     /// A step has rejected a record that holds several rows.
@@ -116,7 +115,7 @@ pub(super) struct Rejects<'d> {
     /// The rejected outputs of a stateful transform, by input. Their dead letters have taken their places.
     rejected_outputs: BTreeMap<usize, Vec<RuntimeError>>,
     /// For a channel: the ordinals of the inputs with dead letters that it has yet to learn of, and the reasons.
-    pub(super) unreported: Vec<(u64, String)>,
+    unreported: Vec<(u64, String)>,
     /// The partitions of the checkpoint's inputs, if the source has any.
     runs: Vec<PartitionRun>,
     /// The position of the newest dead letter, for the budget's error.
@@ -128,31 +127,29 @@ pub(super) struct Rejects<'d> {
     has_replayed: bool,
 }
 
-impl<'d> Rejects<'d> {
+impl Rejects {
     pub(super) fn new(
-        config: &'d JobConfig,
+        config: RejectsConfig,
         inputs: Inputs,
-        source: SourceCapabilities,
         transformation: Shared<Transformation>,
-        mut traits: Traits,
+        traits: Traits,
         recent: RecentRejections,
         is_first_load: bool,
     ) -> Self {
-        // The job itself cannot divert the record that this rehearsal looks for, so the search must stop at it.
-        traits.has_handler &= !config.allowance.as_ref().is_some_and(|allowance| allowance.ignores_boundaries());
-        let splitting = match source.splits_records && source.can_rewind && !source.has_boundaries {
-            false => Splitting::Unsupported,
-            true if config.allowance.is_some() => Splitting::Rows,
-            true => Splitting::BATCHES,
+        let can_repeat = inputs.can_repeat;
+        let splitting = if !(config.splits_records && can_repeat.by_rewind() && can_repeat.in_parts()) {
+            Splitting::Unsupported
+        } else if config.allowance.is_some() {
+            Splitting::Rows
+        } else {
+            Splitting::BATCHES
         };
-        let rewinds = (traits.step.is_repeatable && source.can_rewind) || splitting.is_batched();
+        let rewinds = (traits.step.is_repeatable && can_repeat.by_rewind()) || splitting.is_batched();
         let buffer = ReplayBuffer::new(if rewinds { Retention::Rewind } else { Retention::Keep });
-        let (error, diverted, last_rejected, log, has_replayed) = Default::default();
         let first_load = is_first_load.then_some(0);
         config.siblings.start_checkpoint();
         Self {
             inputs,
-            source,
             transformation,
             traits,
             config,
@@ -160,50 +157,22 @@ impl<'d> Rejects<'d> {
             splitting,
             is_batch_diverted: false,
             is_fatal: false,
-            error,
-            diverted,
+            error: None,
+            diverted: Default::default(),
             rejected_outputs: BTreeMap::new(),
             unreported: Vec::new(),
             runs: Vec::new(),
-            last_rejected,
+            last_rejected: String::new(),
             recent,
             first_load,
-            log,
-            has_replayed,
+            log: DeadLetterLog::default(),
+            has_replayed: false,
         }
     }
 
-    pub(super) fn recent(&self) -> RecentRejections {
-        self.recent
-    }
-
-    pub(super) fn is_rejecting(&self) -> bool {
-        self.error.is_some()
-    }
-
-    pub(super) fn output_bytes(&self) -> u64 {
-        self.buffer.output_bytes as u64
-    }
-
-    /// Whether the reader must copy records, if the source can.
-    pub(super) fn needs_copies(&self) -> bool {
-        self.is_buffering() || self.traits.step.is_fallible || self.config.allowance.is_some()
-    }
-
-    /// Whether records may be encoded as they are read. They are then gone, so a rejection must lead to a rewind.
-    pub(super) fn takes_blocks(&self) -> bool {
-        self.buffer.retention == Retention::Rewind
-            && self.splitting == Splitting::Unsupported
-            && self.config.allowance.is_none()
-    }
-
     /// Whether `skip` runs on a source that cannot repeat its input. A search then depends on the kept outputs.
-    pub(super) fn skips_without_replay(&self) -> bool {
-        self.source.is_read_once && self.config.allowance.is_some()
-    }
-
-    pub(super) fn has_all_outputs(&self) -> bool {
-        self.buffer.outputs.is_complete()
+    fn skips_without_replay(&self) -> bool {
+        !self.inputs.can_repeat.after_restart() && self.config.allowance.is_some()
     }
 
     /// Makes a search stage the checkpoint again, after an outage has ended its transaction.
@@ -211,29 +180,17 @@ impl<'d> Rejects<'d> {
         self.error.get_or_insert(RuntimeError::Interrupted);
     }
 
-    pub(super) fn is_batched(&self) -> bool {
+    fn is_batched(&self) -> bool {
         self.splitting.is_batched()
     }
 
-    pub(super) fn is_split(&self) -> bool {
+    fn is_split(&self) -> bool {
         self.splitting == Splitting::Rows
-    }
-
-    /// Whether the checkpoint must be read again in smaller parts.
-    pub(super) fn has_rejected_batch(&self) -> bool {
-        self.is_batched() && (self.is_batch_diverted || self.error.is_some())
     }
 
     /// Whether single rows have passed for long enough to return to batches. This becomes true only at a commit.
     fn can_batch_again(&self) -> bool {
         self.is_split() && self.config.allowance.is_none() && !matches!(self.buffer.retention, Retention::KeepFor(_))
-    }
-
-    /// Whether the sink has rejected a checkpoint whose outputs were not kept, or records must change their size.
-    pub(super) fn must_rewind(&self) -> bool {
-        (self.buffer.retention == Retention::Rewind && self.error.is_some())
-            || self.has_rejected_batch()
-            || self.can_batch_again()
     }
 
     /// What the budget counts as inputs.
@@ -242,12 +199,12 @@ impl<'d> Rejects<'d> {
     }
 
     fn is_buffering(&self) -> bool {
-        !self.source.has_boundaries && self.buffer.retention != Retention::Rewind
+        self.inputs.can_repeat.in_parts() && self.buffer.retention != Retention::Rewind
     }
 
     /// Whether a rejection by the sink becomes a dead letter.
     fn can_divert(&self) -> bool {
-        self.traits.has_handler && !self.source.has_boundaries
+        self.traits.has_handler && self.inputs.can_repeat.in_parts()
     }
 
     fn replay_bytes(&self) -> usize {
@@ -261,7 +218,7 @@ impl<'d> Rejects<'d> {
     /// Whether a full buffer ends the checkpoint, instead of being dropped.
     fn needs_outputs(&self) -> bool {
         match self.buffer.retention {
-            Retention::Keep => self.can_divert() || self.source.is_read_once,
+            Retention::Keep => self.can_divert() || !self.inputs.can_repeat.after_restart(),
             Retention::Rewind => false,
             Retention::KeepFor(_) => true,
         }
@@ -273,37 +230,6 @@ impl<'d> Rejects<'d> {
         })
     }
 
-    /// Whether the checkpoint cannot grow any further.
-    pub(super) fn must_commit(&self, rows: u64) -> bool {
-        self.is_error_urgent()
-            || self.splitting.is_checkpoint_due(rows)
-            || (self.is_buffer_exceeded() && self.needs_outputs())
-    }
-
-    /// Whether the checkpoint has reached a limit of its size.
-    pub(super) fn is_large(&self, rows: u64) -> bool {
-        // A checkpoint that keeps its outputs would need more memory to grow.
-        let clean = if self.buffer.retention == Retention::Rewind { self.buffer.clean_checkpoints } else { 0 };
-        self.config.is_reached(rows, if self.can_divert() { self.replay_bytes() } else { 0 }, clean)
-            || self.buffer.retention.is_ample(self.replay_bytes(), self.config)
-            || self.splitting.is_checkpoint_due(rows)
-            || (self.is_buffer_exceeded() && self.needs_outputs())
-    }
-
-    /// Whether more inputs could change the verdict on a rejection: they may show that the sink works, or bring the record
-    /// that the rejected one refers to.
-    pub(super) fn needs_evidence(&self, inputs: u64) -> bool {
-        let is_in_doubt = |error: &RuntimeError| match error.staging_scope() {
-            None | Some(ErrorScope::Capacity) => false,
-            Some(ErrorScope::Record) => self.first_load.is_some(),
-            _ => true,
-        };
-        self.can_divert()
-            && !self.source.is_bounded
-            && inputs < EVIDENCE_INPUTS
-            && self.error.as_ref().is_some_and(is_in_doubt)
-    }
-
     /// Registers a batch that starts at input `first` and has `written` outputs that are not dead letters. Returns the
     /// number of its inputs that were replaced.
     pub(super) fn receive(
@@ -313,11 +239,11 @@ impl<'d> Rejects<'d> {
         first: u64,
         written: u64,
     ) -> Result<u64, JobError> {
-        if read.count > 0 && !read.end.is_boundary {
-            if self.can_divert() {
-                return Err(JobError::HandlerWithBoundaries);
-            }
-            self.source.has_boundaries = true;
+        let could_divert = self.can_divert();
+        self.inputs.can_repeat.observe(read);
+        if could_divert && !self.can_divert() {
+            // The source has boundaries that it did not declare.
+            return Err(JobError::HandlerWithBoundaries);
         }
         if self.is_buffering() && read.count > 0 {
             self.inputs.push(read, !self.is_buffer_exceeded());
@@ -332,10 +258,12 @@ impl<'d> Rejects<'d> {
         let (inputs, causes) = &mut self.diverted;
         let before = inputs.len();
         for input in rejected_inputs(emitted, self.traits.find_letters) {
-            input.letter.iter().for_each(|letter| self.last_rejected.clone_from(&letter.position));
+            if let Some(letter) = &input.letter {
+                self.last_rejected.clone_from(&letter.position);
+            }
             inputs.insert(first as usize + input.index);
             causes.note(&input.reason);
-            if self.source.is_read_once {
+            if !self.inputs.can_repeat.after_restart() {
                 self.unreported.push((self.inputs.ordinal(first as usize + input.index), input.reason));
             }
             self.is_batch_diverted |= read.batches.binary_search(&input.index).is_ok();
@@ -351,7 +279,10 @@ impl<'d> Rejects<'d> {
         if !self.is_buffering() || (self.is_buffer_exceeded() && !self.needs_outputs() && self.error.is_none()) {
             self.buffer.outputs.release();
             // The checkpoint now needs a replay in any case, and a rewind does that in bounded memory.
-            if self.traits.step.may_hide_state() && self.source.can_rewind && self.inputs.copied_bytes() == 0 {
+            if self.traits.step.may_hide_state()
+                && self.inputs.can_repeat.by_rewind()
+                && self.inputs.copied_bytes() == 0
+            {
                 self.buffer.retention = Retention::Rewind;
             }
         }
@@ -392,78 +323,11 @@ impl<'d> Rejects<'d> {
                 && (self.traits.step.is_repeatable || self.config.allowance.is_some()));
         self.is_fatal = error.staging_scope() == Some(ErrorScope::Sink) && !can_repeat;
         let can_blame = self.inputs.has_letters() && self.is_buffering();
-        if self.source.has_boundaries || error.staging_scope().is_none() || (self.is_fatal && !can_blame) {
+        if !self.inputs.can_repeat.in_parts() || error.staging_scope().is_none() || (self.is_fatal && !can_blame) {
             return Err(error.into());
         }
         self.error = Some(error);
         Ok(sink.discard().await?)
-    }
-
-    fn load(&self, timing: Timing) -> Load {
-        let can_wait = (self.source.is_bounded || !timing.is_idle) && !timing.is_full && !self.is_buffer_exceeded();
-        match self.first_load {
-            Some(_) if timing.ended == Some(Ended::EndOfInput) => Load::FirstAndComplete,
-            Some(_) if can_wait => Load::First,
-            _ => Load::Established,
-        }
-    }
-
-    /// Applies the budget to the inputs that never reached the sink. `None` postpones the checkpoint.
-    pub(super) fn check_budget(&self, open: Totals, timing: Timing) -> Result<Option<RecentRejections>, JobError> {
-        let load = self.load(timing);
-        if load == Load::First && timing.ended.is_none() && self.first_load > Some(open.records_in) {
-            return Ok(None);
-        }
-        let tally = Tally {
-            inputs: self.budgeted(open.records_in, open.rows_in),
-            rejected: open.rejected,
-            has_accepted_output: open.records_out > 0,
-            ..Tally::default()
-        };
-        let topics = self.topics(0..open.records_in as usize, &BTreeMap::new());
-        self.enforce(self.recent, (tally, topics), load, || self.diverted.1.clone())
-    }
-
-    fn topics(&self, inputs: Range<usize>, by_sink: &BTreeMap<usize, RuntimeError>) -> Topics {
-        if self.runs.is_empty() {
-            return Topics::default();
-        }
-        let diverted = self.diverted.0.iter().filter(|input| !by_sink.contains_key(input));
-        Topics::of(&self.runs, inputs, by_sink.keys().chain(diverted).copied())
-    }
-
-    fn enforce(
-        &self,
-        recent: RecentRejections,
-        (tally, topics): (Tally, Topics),
-        load: Load,
-        causes: impl FnOnce() -> Causes,
-    ) -> Result<Option<RecentRejections>, JobError> {
-        let budget = self.config.budget;
-        let finding = self.config.siblings.topics().judge(&topics, budget);
-        // `skip` sees one partition at a time, so all that it finds would look like a burst.
-        let is_burst = finding == Finding::Burst && self.config.allowance.is_none();
-        let verdict = match finding {
-            Finding::Exceeded { rejected, records } => Verdict::Stop { rejected, records },
-            _ => budget.judge(recent, self.config.siblings.add_to(Tally { is_burst, ..tally }), load),
-        };
-        if let Some(allowance) = self.config.allowance.as_ref().filter(|allowance| !allowance.permissions.is_empty()) {
-            let is_exceeded = matches!(verdict, Verdict::Stop { .. });
-            if allowance.permissions.exceeds_budget
-                && (is_exceeded || !budget.is_over_share(tally.rejected, tally.inputs))
-            {
-                allowance.note_budget(is_exceeded);
-            }
-            return Ok(Some(RecentRejections::default()));
-        }
-        match verdict {
-            Verdict::Commit(recent) => Ok(Some(recent)),
-            Verdict::Postpone => Ok(None),
-            Verdict::Stop { rejected, records } => {
-                let (cause, position) = (causes().most_common(), self.last_rejected.clone());
-                Err(JobError::TooManyRejected { rejected, records, cause, position })
-            }
-        }
     }
 
     /// Commits a checkpoint that the sink has rejected. Returns `false` if the budget postpones it.
@@ -514,10 +378,10 @@ impl<'d> Rejects<'d> {
 
     /// Records the commit of a timer's outputs, some of which may be dead letters of a later step.
     pub(super) fn committed_timer(&mut self, letter: Option<DeadLetter>, count: u64) {
-        let Some(letter) = letter.filter(|_| self.config.rehearsal().is_none()) else { return };
+        let Some(letter) = letter.filter(|_| !self.config.is_rehearsal()) else { return };
         let mut causes = Causes::default();
         causes.note(&letter.reason);
-        self.log.committed(self.config, count, &letter.position, &causes);
+        self.log.committed(&self.config, count, &letter.position, &causes);
     }
 
     /// Records the commit of a checkpoint that the sink accepted whole.
@@ -537,9 +401,18 @@ impl<'d> Rejects<'d> {
         self.recent = recent;
         self.config.siblings.topics().commit(topics, self.config.budget);
         self.first_load = self.first_load.filter(|_| totals.rejected == totals.records_in).map(|_| 0);
-        if self.config.rehearsal().is_none() {
-            self.log.committed(self.config, totals.rejected, &self.last_rejected, causes);
+        if !self.config.is_rehearsal() {
+            self.log.committed(&self.config, totals.rejected, &self.last_rejected, causes);
         }
+    }
+
+    /// Tells the source that its input up to this position is visible, and which of it has become dead letters.
+    pub(super) async fn acknowledge(&mut self, position: &Position) -> Result<(), JobError> {
+        let mut source = self.inputs.source.lock().await;
+        for (index, reason) in self.unreported.drain(..) {
+            source.note_dead_letter(index, reason);
+        }
+        source.acknowledge(position).await.map_err(JobError::Source)
     }
 
     /// Starts the next checkpoint at this position, after this many more inputs.
@@ -568,14 +441,18 @@ impl<'d> Rejects<'d> {
         }
         let keep = Retention::KeepFor(inputs.saturating_mul(2));
         self.buffer = ReplayBuffer::new(if self.is_batched() { Retention::Rewind } else { keep });
-        (self.diverted, self.is_batch_diverted, self.rejected_outputs) = Default::default();
+        self.diverted = Default::default();
+        self.is_batch_diverted = false;
+        self.rejected_outputs.clear();
         self.runs.clear();
         self.rewind_allowance();
         Ok(())
     }
 
     fn rewind_allowance(&self) {
-        self.config.allowance.iter().for_each(|allowance| allowance.rewind(self.inputs.ordinal(0)));
+        if let Some(allowance) = &self.config.allowance {
+            allowance.rewind(self.inputs.ordinal(0));
+        }
     }
 
     fn warn_of_replay(&mut self, error: &RuntimeError) {

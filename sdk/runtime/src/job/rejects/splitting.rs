@@ -6,9 +6,10 @@
 /// Up to this many rows are read singly instead of being narrowed further.
 const MAX_SINGLE_ROWS: u64 = 32 * 1024;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Splitting {
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(in crate::job) enum Splitting {
     /// The source cannot split its records.
+    #[default]
     Unsupported,
     Batches {
         /// The rows that end a checkpoint.
@@ -22,12 +23,8 @@ pub(super) enum Splitting {
 impl Splitting {
     pub(super) const BATCHES: Self = Self::Batches { max_rows: u64::MAX, rejected_rows: u64::MAX };
 
-    pub(super) const fn is_batched(self) -> bool {
+    pub(in crate::job) const fn is_batched(self) -> bool {
         matches!(self, Self::Batches { .. })
-    }
-
-    pub(super) const fn is_checkpoint_due(self, rows: u64) -> bool {
-        matches!(self, Self::Batches { max_rows, .. } if rows >= max_rows)
     }
 
     /// The state after a rejection among this many rows.

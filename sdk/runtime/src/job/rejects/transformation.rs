@@ -211,7 +211,8 @@ impl Transformation {
     async fn drop_output(&mut self, inputs: &mut Inputs, input: usize, cause: Cause) -> Result<(), JobError> {
         let error = self.failed(inputs, input, cause).await;
         let JobError::Transform(cause) = &error else { return Err(error) };
-        let Some(blamed) = cause.input().filter(|_| self.step.properties.is_stateful && inputs.may_seek) else {
+        let Some(blamed) = cause.input().filter(|_| self.step.properties.is_stateful && inputs.can_repeat.in_parts())
+        else {
             return Err(error);
         };
         let Some(allowance) = self.allowance.as_ref().filter(|allowance| allowance.may_pass_outputs(blamed.ordinal))

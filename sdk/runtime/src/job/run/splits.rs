@@ -26,6 +26,7 @@ use crate::{
         driver::{Driver, config::JobConfig},
         progress::{Reporter, active_gauge},
         rejects::Siblings,
+        repeat::Repeatability,
     },
 };
 
@@ -204,10 +205,11 @@ impl Splits {
 
     /// For a job that has nothing to do: how to load its input again, if the destination is empty.
     async fn reload_hint(&self, source: SourceCapabilities) -> Option<String> {
-        if source.is_read_once || source.states_its_start() || self.job.rows().await != Rows::None {
+        let can_repeat = Repeatability::of(source);
+        if !can_repeat.after_restart() || source.states_its_start() || self.job.rows().await != Rows::None {
             return None;
         }
-        let command = if source.has_boundaries { "reset" } else { "seek --to start" };
+        let command = if can_repeat.in_parts() { "seek --to start" } else { "reset" };
         let remedies = [Line::command("To load the input again", command), Line::DeleteAll];
         let remedy = remedies.iter().find_map(|line| line.shown(&self.job.settings.usage));
         let remedy = remedy.unwrap_or_else(|| "Loading the input again needs the commands of run_cli()".to_owned());

@@ -18,6 +18,7 @@ use crate::{
             required_position::{check_required_position, is_reset},
         },
         progress::active_gauge,
+        repeat::Repeatability,
     },
 };
 
@@ -143,7 +144,7 @@ impl<'a> Standby<'a> {
     ) -> Result<Option<JobReport<Position>>, JobError> {
         let (source, stop) = (supervisor.driver.source(), supervisor.driver.stop.clone());
         // A channel cannot return to the position of another owner.
-        let can_return = !source.lock().await.capabilities().is_read_once;
+        let can_return = Repeatability::of(source.lock().await.capabilities()).after_restart();
         loop {
             match boxed(supervisor.run()).await {
                 Err(JobError::Runtime(RuntimeError::Fenced { .. } | RuntimeError::Contended { .. })) if can_return => {

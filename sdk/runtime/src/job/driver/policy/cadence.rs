@@ -1,11 +1,9 @@
-//! When a checkpoint is due, and when its records go to a sink that holds a transaction. Sizes are in `JobConfig`.
+//! The times at which a checkpoint is due, and at which its records go to a sink that holds a transaction.
 //!
 //! * When the source has caught up, a job with a prompt sink and no configured interval commits 100 ms after the previous
 //!   commit ended. Any other job waits for the interval.
 //! * Under a backlog, the job commits by size or at the interval. A backlog means full reads, a reported lag, or more than
 //!   about 5 MiB a second.
-//! * If the state has 1 MiB or more, the default size limits wait until the checkpoint's input is eight times as large as the
-//!   state.
 //! * If commits are slow, the job works twice as long as a commit takes, up to 10 s. This applies between prompt commits and
 //!   under a backlog.
 //! * Without a configured interval, the job also waits a second for each 64 KiB of state that its last commit wrote, up to
@@ -53,7 +51,7 @@ const BACKLOG_BYTES_PER_MS: u128 = 5 << 10;
 const BURST_BYTES: usize = 512 << 10;
 /// The collected output at which a transaction begins under a backlog, and at which it begins in any case.
 const STREAMED_BYTES: u64 = 256 << 10;
-pub(in crate::job::driver) const MAX_COLLECTED_BYTES: u64 = 8 << 20;
+pub(super) const MAX_COLLECTED_BYTES: u64 = 8 << 20;
 /// Under a backlog, a transaction also begins at this many records whose size only the sink can tell.
 const MAX_UNSIZED_RECORDS: usize = 64;
 /// This many checkpoints with dead letters may be prompt. After that they follow the dead-letter sink's interval.
@@ -71,15 +69,15 @@ pub(in crate::job::driver) struct Arrival {
 
 /// The checkpoint that is being collected.
 #[derive(Debug, Clone, Copy, Default)]
-pub(in crate::job::driver) struct Open {
+pub(super) struct Open {
     /// `false` without inputs, and while a rejection needs more of them to be understood.
-    pub(in crate::job::driver) may_be_prompt: bool,
-    pub(in crate::job::driver) has_letters: bool,
-    pub(in crate::job::driver) holds_transaction: bool,
+    pub(super) may_be_prompt: bool,
+    pub(super) has_letters: bool,
+    pub(super) holds_transaction: bool,
 }
 
 #[derive(Debug)]
-pub(in crate::job::driver) struct Cadence {
+pub(super) struct Cadence {
     interval: Duration,
     is_prompt: bool,
     letter_interval: Duration,
@@ -108,7 +106,7 @@ pub(in crate::job::driver) struct Cadence {
 }
 
 impl Cadence {
-    pub(in crate::job::driver) fn new(config: &JobConfig, is_bounded: bool, now: Instant) -> Self {
+    pub(super) fn new(config: &JobConfig, is_bounded: bool, now: Instant) -> Self {
         Self {
             interval: config.checkpoint_interval.min(Duration::from_secs(u32::MAX.into())),
             is_prompt: config.is_prompt,
@@ -125,19 +123,19 @@ impl Cadence {
             had_backlog: config.is_prompt,
             burst_bytes: 0,
             wait_left: QUIET,
-            limits_waits: config.has_default_sizes(),
+            limits_waits: config.has_default_sizes,
             was_source_slow: false,
             always_collects: config.sink_write_time.is_some(),
         }
     }
 
     /// Applies the sink's limit for the interval.
-    pub(in crate::job::driver) fn at_most(mut self, max_interval: Option<Duration>) -> Self {
+    pub(super) fn at_most(mut self, max_interval: Option<Duration>) -> Self {
         self.interval = self.interval.min(max_interval.unwrap_or(Duration::MAX));
         self
     }
 
-    pub(in crate::job::driver) fn received(&mut self, now: Instant, batch: Arrival) {
+    pub(super) fn received(&mut self, now: Instant, batch: Arrival) {
         let drained =
             usize::try_from((now - self.batch_at).as_micros() * BACKLOG_BYTES_PER_MS / 1000).unwrap_or(usize::MAX);
         self.burst_bytes = self.burst_bytes.saturating_sub(drained).saturating_add(batch.bytes).min(2 * BURST_BYTES);
@@ -150,7 +148,7 @@ impl Cadence {
     }
 
     /// When the checkpoint is due, unless another batch arrives first.
-    pub(in crate::job::driver) fn due_at(&self, open: Open) -> Instant {
+    pub(super) fn due_at(&self, open: Open) -> Instant {
         let when_caught_up = match open {
             Open { holds_transaction: true, .. } => self.started_at,
             Open { may_be_prompt: true, has_letters, .. } if self.is_prompt => self.prompt_at(has_letters),
@@ -160,7 +158,7 @@ impl Cadence {
         if open.holds_transaction && self.limits_waits { due_at.min(self.batch_at + self.wait_left) } else { due_at }
     }
 
-    pub(in crate::job::driver) fn waited(&mut self, time: Duration) {
+    pub(super) fn waited(&mut self, time: Duration) {
         if time >= MIN_COUNTED_WAIT || time >= self.wait_left {
             self.wait_left = self.wait_left.saturating_sub(time);
         }
@@ -170,16 +168,16 @@ impl Cadence {
         self.wait_left < MIN_COUNTED_WAIT
     }
 
-    pub(in crate::job::driver) fn cost(&self) -> Duration {
+    pub(super) fn cost(&self) -> Duration {
         self.costs[0].min(self.costs[1])
     }
 
-    pub(in crate::job::driver) fn is_imminent(now: Instant, due_at: Instant) -> bool {
+    pub(super) fn is_imminent(now: Instant, due_at: Instant) -> bool {
         due_at <= now + LEAD
     }
 
     /// When the checkpoint is due even under a backlog.
-    pub(in crate::job::driver) fn latest(&self) -> Instant {
+    pub(super) fn latest(&self) -> Instant {
         self.started_at + self.interval.max(self.cost_gap())
     }
 
@@ -199,16 +197,14 @@ impl Cadence {
     fn prompt_at(&self, has_letters: bool) -> Instant {
         let earliest = self.started_at + PROMPT_GAP.max(self.cost_gap());
         let credit = self.letter_interval.saturating_mul(PROMPT_LETTER_COMMITS - 1);
-        self.letters_paid_at.checked_sub(credit).filter(|_| has_letters).map_or(earliest, |at| at.max(earliest))
+        match self.letters_paid_at.checked_sub(credit) {
+            Some(paid_at) if has_letters => paid_at.max(earliest),
+            _ => earliest,
+        }
     }
 
     /// Whether to begin the transaction now. It then commits as soon as the source has caught up.
-    pub(in crate::job::driver) fn should_begin(
-        &self,
-        now: Instant,
-        collected_bytes: u64,
-        unsized_records: usize,
-    ) -> bool {
+    pub(super) fn should_begin(&self, now: Instant, collected_bytes: u64, unsized_records: usize) -> bool {
         let may_commit = self.had_backlog || (self.is_prompt && now >= self.prompt_at(false));
         let is_large = (collected_bytes >= STREAMED_BYTES && may_commit) || unsized_records >= MAX_UNSIZED_RECORDS;
         let streams = !(self.always_collects || self.was_source_slow || self.is_source_slow());
@@ -216,7 +212,7 @@ impl Cadence {
     }
 
     /// `cost` is the time that the commit took, without writing its records.
-    pub(in crate::job::driver) fn committed(&mut self, now: Instant, cost: Duration, has_letters: bool) {
+    pub(super) fn committed(&mut self, now: Instant, cost: Duration, has_letters: bool) {
         self.costs = [cost, self.costs[0]];
         self.was_source_slow = self.is_source_slow();
         self.had_backlog = self.has_backlog && now < self.caught_up_at() + cost;
@@ -227,14 +223,14 @@ impl Cadence {
     }
 
     /// Notes the bytes of state that the last commit wrote.
-    pub(in crate::job::driver) fn wrote_state(&mut self, bytes: u64) {
+    pub(super) fn wrote_state(&mut self, bytes: u64) {
         let at_rate = |rate: f64| Duration::from_secs_f64(bytes as f64 / rate);
         if let Some(gap) = &mut self.state_gap {
             *gap = at_rate(SMALL_STATE_RATE).min(SMALL_STATE_GAP).max(at_rate(LARGE_STATE_RATE));
         }
     }
 
-    pub(in crate::job::driver) fn restart(&mut self, now: Instant) {
+    pub(super) fn restart(&mut self, now: Instant) {
         self.wait_left = QUIET;
         self.started_at = now;
     }

@@ -11,22 +11,22 @@ const READS_PER_CHECKPOINT: u64 = 4;
 const COST_FACTOR: u32 = 2;
 
 #[derive(Debug, Clone, Copy)]
-pub(in crate::job::driver) struct WriteLimit {
+pub(super) struct WriteLimit {
     time: Duration,
-    pub(in crate::job::driver) records: u64,
+    pub(super) records: u64,
 }
 
 impl WriteLimit {
-    pub(in crate::job::driver) const fn new(time: Duration) -> Self {
+    pub(super) const fn new(time: Duration) -> Self {
         Self { time, records: FIRST_RECORDS }
     }
 
-    pub(in crate::job::driver) fn max_read(self) -> usize {
+    pub(super) fn max_read(self) -> usize {
         usize::try_from(self.records / READS_PER_CHECKPOINT).unwrap_or(usize::MAX)
     }
 
     /// `cost` is the time that a commit takes without writing its records.
-    pub(in crate::job::driver) fn measured(&mut self, records: u64, writing: Duration, cost: Duration) {
+    pub(super) fn measured(&mut self, records: u64, writing: Duration, cost: Duration) {
         if records == 0 {
             return;
         }

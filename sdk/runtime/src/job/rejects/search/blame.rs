@@ -12,7 +12,7 @@ use crate::{
     },
 };
 
-impl<C: Checkpoints> Search<'_, '_, C> {
+impl<C: Checkpoints> Search<'_, C> {
     /// Ends the piece before a rejected input that has no handler. Under `skip`, the piece may end with it instead.
     pub(super) async fn stop_at(&mut self, input: usize, error: RuntimeError) -> Result<(), JobError> {
         let (_, rejection) = self.rejection(input, error).await?;

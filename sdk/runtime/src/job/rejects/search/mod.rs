@@ -102,8 +102,8 @@ impl Piece {
     }
 }
 
-pub(super) struct Search<'a, 'd, C> {
-    rejects: &'a mut Rejects<'d>,
+pub(super) struct Search<'a, C> {
+    rejects: &'a mut Rejects,
     checkpoints: &'a mut C,
     /// The end of the checkpoint.
     end: &'a Mark,
@@ -139,9 +139,9 @@ pub(super) struct Search<'a, 'd, C> {
     reported_at: Instant,
 }
 
-impl<'a, 'd, C: Checkpoints> Search<'a, 'd, C> {
+impl<'a, C: Checkpoints> Search<'a, C> {
     pub(super) fn new(
-        rejects: &'a mut Rejects<'d>,
+        rejects: &'a mut Rejects,
         checkpoints: &'a mut C,
         Groups { by_input: groups, slots }: Groups,
         end: &'a Mark,
@@ -396,7 +396,7 @@ impl<'a, 'd, C: Checkpoints> Search<'a, 'd, C> {
         let cut = inputs.batch_end_before(end).filter(|(at, _)| *at > start);
         if end == self.piece.inputs.end {
             return Ok(None);
-        } else if end <= start || self.rejects.source.is_read_once || cut.as_ref().is_some_and(|(at, _)| *at == end) {
+        } else if end <= start || !inputs.can_repeat.after_restart() || cut.as_ref().is_some_and(|(at, _)| *at == end) {
             return Ok(cut);
         }
         match inputs.fetch(end - 1..end).await {
@@ -479,7 +479,7 @@ impl<'a, 'd, C: Checkpoints> Search<'a, 'd, C> {
 
     /// A channel's sender can ask whether its record has become a dead letter.
     fn note_unreported(&mut self, end: usize) {
-        if !self.rejects.source.is_read_once || self.firing.is_some() {
+        if self.rejects.inputs.can_repeat.after_restart() || self.firing.is_some() {
             return;
         }
         let of_outputs = self.rejected_outputs(end).filter_map(|(input, errors)| Some((input, errors.first()?)));

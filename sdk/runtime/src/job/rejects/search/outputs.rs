@@ -23,7 +23,7 @@ const CONSUMED: &str = "only that output may become a dead letter, but the sink 
 const NOT_SHOWN: &str = "the sink cannot show that output, so its dead letter would be empty. Call \
     record_content on a SqlxSink, declare Capabilities::record_content for your own sink, or filter such outputs in the timer";
 
-impl<C: Checkpoints> Search<'_, '_, C> {
+impl<C: Checkpoints> Search<'_, C> {
     pub(super) fn ordinal(&self, input: usize) -> u64 {
         if self.firing.is_some() { TIMER } else { self.rejects.inputs.ordinal(input) }
     }

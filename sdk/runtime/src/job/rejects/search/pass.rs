@@ -35,7 +35,7 @@ enum Tried {
     },
 }
 
-impl<C: Checkpoints> Search<'_, '_, C> {
+impl<C: Checkpoints> Search<'_, C> {
     /// Aborts the previous pass, then stages and flushes these inputs.
     pub(super) async fn pass(&mut self, inputs: Range<usize>) -> Result<(), Interrupt> {
         self.checkpoints.sink().discard().await.map_err(JobError::from)?;
@@ -111,7 +111,7 @@ impl<C: Checkpoints> Search<'_, '_, C> {
 
     /// Rejections slow a checkpoint that was sized without them. It is then shortened once, so that it releases its locks.
     fn check_duration(&self, began: Instant, next: usize) -> Result<(), Interrupt> {
-        let is_overdue = self.rejects.config.write_time().is_some_and(|time| began.elapsed() > time * OVERDUE_FACTOR);
+        let is_overdue = self.rejects.config.write_time.is_some_and(|time| began.elapsed() > time * OVERDUE_FACTOR);
         if !is_overdue || self.piece.sent.is_some() || self.piece.stop.is_some() {
             return Ok(());
         }

@@ -15,7 +15,7 @@ use crate::{
     },
 };
 
-impl<C: Checkpoints> Search<'_, '_, C> {
+impl<C: Checkpoints> Search<'_, C> {
     pub(super) async fn produce_outputs(&mut self, chunk: &[usize]) -> Result<(), JobError> {
         let end = chunk.iter().max().map_or(0, |last| last + 1);
         for &input in chunk {

@@ -1,0 +1,164 @@
+//! Starts an attempt: returns the state and the source to the last commit.
+
+use ratified_protocol::ClientName;
+use tokio::time::Instant;
+
+use super::{
+    Driver, attempt::Attempt, checkpointer::Checkpointer, config::JobConfig, feed::Plan, history::History,
+    outage::Reopener, policy::CheckpointPolicy,
+};
+use crate::{
+    commit::DynJobSink,
+    connector::{
+        erased::{Batch, DynSource, Position},
+        position::{Checkpoint, RecentRejections},
+    },
+    error::Cause,
+    job::{
+        JobError,
+        batch::Mark,
+        rejects::{Inputs, Rejects, Transformation},
+        repeat::Repeatability,
+        state::{Clock, CommittedState},
+        step::Period,
+    },
+};
+
+impl<'d> Attempt<'d> {
+    pub(super) async fn resume(driver: &'d mut Driver, mut runtime: DynJobSink) -> Result<Self, JobError> {
+        let config = &driver.config;
+        let start = config.rehearsal().and_then(|rehearsal| rehearsal.start.as_deref());
+        let stored = Checkpoint::of_commit(start.or(runtime.position()))?;
+        let decode_position = driver.source.lock().await.position_decoder();
+        let resumed_from = stored.as_ref().map(|stored| decode_position(stored.position)).transpose()?;
+        let recent = stored.as_ref().map_or_else(RecentRejections::default, |stored| stored.recent);
+        driver.published.send_replace(resumed_from.clone());
+
+        let mut transform = driver.transformation.lock().await;
+        let (mut state, timers) =
+            restore(&driver.client, config, &mut transform, stored.map(|stored| stored.state)).await?;
+        let mut traits = transform.traits();
+        if traits.step.is_stateful {
+            remove_old_snapshots(&mut state, &mut runtime).await?;
+        }
+        let is_first_load = !runtime.has_written();
+        if driver.is_whole_job && resumed_from.is_none() && is_first_load {
+            runtime.note_other_rows().await;
+        }
+
+        let mut source = driver.source.lock().await;
+        source.split_records(config.allowance.is_some());
+        resume_source(&mut **source, &mut runtime, resumed_from.as_ref()).await.map_err(JobError::Source)?;
+        let mut capabilities = source.capabilities();
+        if config.ignores_boundaries() {
+            capabilities.has_boundaries = false;
+            // The job itself cannot divert the record that this rehearsal looks for, so the search must stop at it.
+            traits.has_handler = false;
+        }
+        let can_repeat = Repeatability::of(capabilities);
+        let mut history = driver.history.lock().await;
+        if (resumed_from.is_none() || capabilities.commits_start) && !can_repeat.by_rewind() {
+            // The source may have started from a newer snapshot.
+            *history = History::default();
+        }
+        history.resume(runtime.next_sequence().1);
+
+        let transformation = driver.transformation.clone();
+        let is_at_beginning = resumed_from.is_none();
+        let inputs =
+            Inputs::new(driver.source.clone(), can_repeat, source.position(), is_at_beginning, transform.letter_of);
+        let rejects = Rejects::new(
+            config.for_rejects(capabilities),
+            inputs,
+            transformation.clone(),
+            traits,
+            recent,
+            is_first_load,
+        );
+        let mut policy =
+            CheckpointPolicy::new(config, &runtime.sink().capabilities(), capabilities.is_bounded, Instant::now());
+        if driver.starts_slowly || rejects.status().skips_without_replay {
+            policy.start_slowly();
+        }
+        if let Some(witness) = &driver.witness {
+            witness.identify(runtime.notes());
+        }
+        let stateful = traits.step.is_stateful.then(|| transformation.clone());
+        let sink_work = driver.reporter.sink_work.clone();
+        let mut checkpoints =
+            Checkpointer::new(runtime, state, stateful, driver.history.clone(), &mut driver.reporter, config);
+        if let Some(retry) = driver.retry
+            && !can_repeat.after_restart()
+        {
+            checkpoints.reopener =
+                Some(Reopener::new(driver.client.clone(), driver.sink.clone(), retry, driver.stop.clone()));
+        }
+        Ok(Self {
+            plan: Plan {
+                config,
+                source: capabilities,
+                transformation,
+                traits,
+                history: driver.history.clone(),
+                read_size: driver.read_size.clone(),
+                stop: driver.stop.clone(),
+            },
+            feed: None,
+            mark: Mark::of(&mut **source, config.describes_positions),
+            has_input_ended: false,
+            unsent: Batch::default(),
+            rejects,
+            policy,
+            checkpoints,
+            timers,
+            published: &driver.published,
+            witness: driver.witness.as_deref(),
+            sink_work,
+            is_supervised: driver.retry.is_some(),
+            close_deadline: driver.sink.settings.close_deadline,
+            resumed_from,
+        })
+    }
+}
+
+async fn resume_source(
+    source: &mut dyn DynSource,
+    runtime: &mut DynJobSink,
+    from: Option<&Position>,
+) -> Result<(), Cause> {
+    source.restore_sample(runtime.notes().sample.as_ref());
+    source.seek(from).await?;
+    if source.line_sample().is_some_and(|sample| sample.repeats_letter) {
+        runtime.replay_last_write();
+    }
+    // Opening has applied every commit, and the previous run may have ended before it acknowledged the last.
+    let Some(position) = from else { return Ok(()) };
+    source.acknowledge(position).await
+}
+
+/// Restores the transform's state, and returns it with the timers that this attempt fires.
+async fn restore(
+    client: &ClientName,
+    config: &JobConfig,
+    transform: &mut Transformation,
+    stored: Option<&[u8]>,
+) -> Result<(CommittedState, Vec<Period>), JobError> {
+    let loaded = CommittedState::load(client.to_string(), config.state_store.clone(), stored).await;
+    let mut state = loaded.map_err(JobError::State)?;
+    state.keeps_spares = config.keeps_spare_snapshots;
+    state.restore(transform.step.states()).await.map_err(JobError::State)?;
+    let has_timers = config.allowance.as_ref().is_none_or(|allowance| allowance.fires_timers());
+    let timers = if has_timers { transform.step.timers() } else { Vec::new() };
+    state.clock = (!timers.is_empty()).then(|| state.clock.unwrap_or_else(Clock::starting_now));
+    Ok((state, timers))
+}
+
+/// Keeps the snapshots of the last commit, and of the last one that the destination has.
+async fn remove_old_snapshots(state: &mut CommittedState, runtime: &mut DynJobSink) -> Result<(), JobError> {
+    let in_destination = runtime.published_position().await?;
+    if let Ok(Some(checkpoint)) = Checkpoint::of_commit(in_destination.as_deref()) {
+        state.keep_published(checkpoint.state);
+    }
+    state.clean_up(runtime.next_sequence()).await;
+    Ok(())
+}

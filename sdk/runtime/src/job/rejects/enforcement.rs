@@ -1,0 +1,88 @@
+//! Applies the dead-letter budget to the open checkpoint.
+
+use std::{collections::BTreeMap, ops::Range};
+
+use super::{
+    Rejects, Timing,
+    budget::{Load, Tally, Verdict},
+    causes::Causes,
+    topics::{Finding, Topics},
+};
+use crate::{
+    commit::RuntimeError,
+    connector::position::RecentRejections,
+    job::{Ended, JobError, progress::Totals},
+};
+
+impl Rejects {
+    pub(super) fn load(&self, timing: Timing) -> Load {
+        let can_wait = (self.config.is_bounded || !timing.is_idle) && !timing.is_full && !self.is_buffer_exceeded();
+        match self.first_load {
+            Some(_) if timing.ended == Some(Ended::EndOfInput) => Load::FirstAndComplete,
+            Some(_) if can_wait => Load::First,
+            _ => Load::Established,
+        }
+    }
+
+    /// Applies the budget to the inputs that never reached the sink. `None` postpones the checkpoint.
+    pub(in crate::job) fn check_budget(
+        &self,
+        open: Totals,
+        timing: Timing,
+    ) -> Result<Option<RecentRejections>, JobError> {
+        let load = self.load(timing);
+        if load == Load::First && timing.ended.is_none() && self.first_load > Some(open.records_in) {
+            return Ok(None);
+        }
+        let tally = Tally {
+            inputs: self.budgeted(open.records_in, open.rows_in),
+            rejected: open.rejected,
+            has_accepted_output: open.records_out > 0,
+            ..Tally::default()
+        };
+        let topics = self.topics(0..open.records_in as usize, &BTreeMap::new());
+        self.enforce(self.recent, (tally, topics), load, || self.diverted.1.clone())
+    }
+
+    pub(super) fn topics(&self, inputs: Range<usize>, by_sink: &BTreeMap<usize, RuntimeError>) -> Topics {
+        if self.runs.is_empty() {
+            return Topics::default();
+        }
+        let diverted = self.diverted.0.iter().filter(|input| !by_sink.contains_key(input));
+        Topics::of(&self.runs, inputs, by_sink.keys().chain(diverted).copied())
+    }
+
+    pub(super) fn enforce(
+        &self,
+        recent: RecentRejections,
+        (tally, topics): (Tally, Topics),
+        load: Load,
+        causes: impl FnOnce() -> Causes,
+    ) -> Result<Option<RecentRejections>, JobError> {
+        let budget = self.config.budget;
+        let finding = self.config.siblings.topics().judge(&topics, budget);
+        // `skip` sees one partition at a time, so all that it finds would look like a burst.
+        let is_burst = finding == Finding::Burst && self.config.allowance.is_none();
+        let verdict = match finding {
+            Finding::Exceeded { rejected, records } => Verdict::Stop { rejected, records },
+            _ => budget.judge(recent, self.config.siblings.add_to(Tally { is_burst, ..tally }), load),
+        };
+        if let Some(allowance) = self.config.allowance.as_ref().filter(|allowance| !allowance.permissions.is_empty()) {
+            let is_exceeded = matches!(verdict, Verdict::Stop { .. });
+            if allowance.permissions.exceeds_budget
+                && (is_exceeded || !budget.is_over_share(tally.rejected, tally.inputs))
+            {
+                allowance.note_budget(is_exceeded);
+            }
+            return Ok(Some(RecentRejections::default()));
+        }
+        match verdict {
+            Verdict::Commit(recent) => Ok(Some(recent)),
+            Verdict::Postpone => Ok(None),
+            Verdict::Stop { rejected, records } => {
+                let (cause, position) = (causes().most_common(), self.last_rejected.clone());
+                Err(JobError::TooManyRejected { rejected, records, cause, position })
+            }
+        }
+    }
+}
