@@ -10,6 +10,7 @@ pub const START_UNIX_MS: u64 = 1_700_000_000_000;
 
 thread_local! {
     static ELAPSED_MS: Cell<Option<u64>> = const { Cell::new(None) };
+    static MS_PER_READING: Cell<u64> = const { Cell::new(0) };
 }
 
 /// From now on, this thread's clocks stand at this many milliseconds after the start of the run.
@@ -17,9 +18,21 @@ pub fn set_thread_time(elapsed_ms: u64) {
     ELAPSED_MS.set(Some(elapsed_ms));
 }
 
+/// Runs `work` under a clock that advances at each reading, so that a loop which waits for real time ends at once.
+pub fn with_racing_clock<T>(work: impl FnOnce() -> T) -> T {
+    let before = ELAPSED_MS.replace(Some(0));
+    MS_PER_READING.set(10);
+    let result = work();
+    MS_PER_READING.set(0);
+    ELAPSED_MS.set(before);
+    result
+}
+
 fn simulated(clock: libc::clockid_t) -> Option<libc::timespec> {
     let start_ms = if matches!(clock, libc::CLOCK_REALTIME | libc::CLOCK_REALTIME_COARSE) { START_UNIX_MS } else { 0 };
-    let now_ms = start_ms + ELAPSED_MS.get()?;
+    let elapsed_ms = ELAPSED_MS.get()?;
+    ELAPSED_MS.set(Some(elapsed_ms + MS_PER_READING.get()));
+    let now_ms = start_ms + elapsed_ms;
     Some(libc::timespec { tv_sec: (now_ms / 1000) as _, tv_nsec: (now_ms % 1000 * 1_000_000) as _ })
 }
 

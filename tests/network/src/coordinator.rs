@@ -27,7 +27,7 @@ use tokio::sync::oneshot;
 use uuid::Uuid;
 
 use crate::{
-    clock::START_UNIX_MS,
+    clock::{START_UNIX_MS, with_racing_clock},
     disk::Disk,
     mistake::Mistake,
     world::{COORDINATOR, World},
@@ -58,12 +58,8 @@ impl Clock for SimClock {
 pub(crate) fn frontend() -> Frontend {
     let mut config = Config::local("not-used");
     config.server_names = vec!["coordinator".parse().expect("a DNS name")];
-    Frontend::new(&config).expect("no rights are kept")
-}
-
-/// Must run before the clocks are simulated: the first metrics recorder of a process spins until real time has passed.
-pub fn calibrate_metrics() {
-    drop(frontend());
+    // The first metrics recorder of a process calibrates its clock for 200 ms.
+    with_racing_clock(|| Frontend::new(&config)).expect("no rights are kept")
 }
 
 /// Runs until it is crashed; asks to be when its store fails, as the real one exits.

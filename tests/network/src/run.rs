@@ -40,7 +40,6 @@ pub fn run(seed: u64, mistake: Mistake, verbose: bool) -> Outcomes {
     let thread = std::thread::Builder::new().name(format!("seed {seed}"));
     let running = thread.spawn(move || {
         seed_thread(seed);
-        coordinator::calibrate_metrics();
         set_thread_time(0);
         align_task_ids();
         run_here(seed, mistake, verbose)

@@ -417,7 +417,9 @@ impl RuntimeError {
     /// The scope of a permanent error from staging records; `None` for every other error.
     pub(crate) fn staging_scope(&self) -> Option<ErrorScope> {
         let Self::Sink { error, .. } = self else { return None };
-        matches!(error.attached(), Some(WriterCall::Write | WriterCall::PreCommit)).then(|| error.scope())
+        // No record is to blame for staged data that has vanished.
+        let scope = if error.is_lost() { ErrorScope::Sink } else { error.scope() };
+        matches!(error.attached(), Some(WriterCall::Write | WriterCall::PreCommit)).then_some(scope)
     }
 
     /// Whether the sink has rejected a record for its content, or for what it refers to.

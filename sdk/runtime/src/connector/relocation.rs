@@ -80,19 +80,27 @@ pub struct Relocation<P> {
     pub position: Option<P>,
     /// What is skipped or repeated, for the preview: "skips 50 expired messages of orders-1".
     pub effect: String,
-    /// Whether committed input is read again.
+    /// Whether committed input is read again, or may be.
     pub repeats: bool,
+    /// See [`unordered`](Self::unordered).
+    pub(crate) is_unordered: bool,
 }
 
 impl<P> Relocation<P> {
     /// A move that repeats no input.
     pub fn forward(position: P, effect: impl Into<String>) -> Self {
-        Self { position: Some(position), effect: effect.into(), repeats: false }
+        Self { position: Some(position), effect: effect.into(), repeats: false, is_unordered: false }
     }
 
     /// A move after which committed input is read again.
     pub fn back(position: impl Into<Option<P>>, effect: impl Into<String>) -> Self {
-        Self { position: position.into(), effect: effect.into(), repeats: true }
+        Self { position: position.into(), effect: effect.into(), repeats: true, is_unordered: false }
+    }
+
+    /// A move to a position that the source cannot compare with the committed one, such as an opaque cursor. It counts as a
+    /// move [back](Self::back), unless the operator declares it to be [forward](crate::job::CommandOptions::forward).
+    pub fn unordered(position: P, effect: impl Into<String>) -> Self {
+        Self { is_unordered: true, ..Self::back(position, effect) }
     }
 }
 

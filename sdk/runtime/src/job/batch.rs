@@ -21,7 +21,10 @@ pub(super) struct Mark {
     pub(super) position: Position,
     /// Empty unless the job stores descriptions.
     pub(super) description: String,
+    /// A checkpoint may end here.
     pub(super) is_boundary: bool,
+    /// The same, except in a rehearsal that ignores the boundaries.
+    pub(super) is_source_boundary: bool,
     /// The read that ended here found no records.
     pub(super) is_idle: bool,
     pub(super) progress: SourceProgress,
@@ -37,6 +40,7 @@ impl Mark {
             position,
             description,
             is_boundary: source.at_boundary(),
+            is_source_boundary: source.at_boundary(),
             is_idle: false,
             progress: source.progress(),
             sample,

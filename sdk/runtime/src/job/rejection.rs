@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::{
     commit::RuntimeError,
     connector::DeadLetter,
-    error::{Cause, SinkError},
+    error::{Cause, ErrorScope, SinkError},
 };
 
 /// Why the sink or the transform rejected an input, and where that input is.
@@ -36,6 +36,8 @@ pub(crate) struct Blamed {
     pub(super) is_letter_rejected: bool,
     /// The failure was that of an output of a stateful transform. The input must still reach the state.
     pub(super) is_output: bool,
+    /// The same, for an only output that the sink has consumed. `skip` then discards it before it is sent.
+    pub(super) is_consumed_output: bool,
 }
 
 /// The ordinal of a timer's call.
@@ -74,11 +76,25 @@ impl Cause {
 
 impl Blamed {
     pub(crate) fn unreadable(letter: DeadLetter) -> Self {
-        Self { letter, ordinal: 0, identity: Identity::Position, is_letter_rejected: false, is_output: false }
+        Self {
+            letter,
+            ordinal: 0,
+            identity: Identity::Position,
+            is_letter_rejected: false,
+            is_output: false,
+            is_consumed_output: false,
+        }
     }
 
     pub(super) fn timer(letter: DeadLetter) -> Self {
-        Self { letter, ordinal: TIMER, identity: Identity::Ordinal, is_letter_rejected: false, is_output: true }
+        Self {
+            letter,
+            ordinal: TIMER,
+            identity: Identity::Ordinal,
+            is_letter_rejected: false,
+            is_output: true,
+            is_consumed_output: false,
+        }
     }
 
     pub(super) fn is(&self, ordinal: u64, letter: &DeadLetter) -> bool {
@@ -99,4 +115,21 @@ pub(super) fn reason(error: &RuntimeError) -> String {
         }
         other => other.to_string(),
     }
+}
+
+/// Marks a rejection by the sink whose input the job cannot name, but `skip` can find.
+struct Skippable;
+
+pub(super) fn mark_skippable(error: RuntimeError) -> RuntimeError {
+    let blames_input = !matches!(error.staging_scope(), None | Some(ErrorScope::Sink | ErrorScope::Capacity));
+    match error {
+        RuntimeError::Sink { call, error } if blames_input => {
+            RuntimeError::Sink { call, error: error.attach(Skippable) }
+        }
+        other => other,
+    }
+}
+
+pub(super) fn is_skippable(error: &RuntimeError) -> bool {
+    matches!(error, RuntimeError::Sink { error, .. } if error.attached::<Skippable>().is_some())
 }

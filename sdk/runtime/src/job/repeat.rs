@@ -55,6 +55,16 @@ impl Repeatability {
         !self.has_boundaries
     }
 
+    /// Whether a running attempt can pass an uncommitted input through the steps again.
+    pub(super) fn within_attempt(self) -> bool {
+        self.has_copies || (self.after_restart() && self.in_parts())
+    }
+
+    /// Whether `skip` can name an input without a second read. It keeps all copies, or prepares a letter for each input.
+    pub(super) fn in_skip_without_reading(self) -> bool {
+        self.has_copies || !self.after_restart()
+    }
+
     /// Without boundaries, a source that copies its records may return them in another order after a restart.
     pub(super) const fn in_same_order(self) -> bool {
         self.has_boundaries || !self.has_copies

@@ -76,6 +76,12 @@ impl Database {
         self.replicates_next_row = true;
     }
 
+    pub(super) fn truncate(&mut self) {
+        self.rows.clear();
+        self.letters.clear();
+        self.replicate_through_next_row();
+    }
+
     /// Promotes a replica that lacks up to this many writes. Returns how many are lost.
     pub(super) fn fail_over(&mut self, max_writes: usize) -> usize {
         self.failovers += 1;

@@ -3,7 +3,7 @@
 use std::{future::poll_fn, task::Poll};
 
 use futures_util::future::BoxFuture;
-use ratified_runtime::job::{Command, Ended, Readiness, RunError, StopHandle, Summary};
+use ratified_runtime::job::{Ended, Readiness, RunError, StopHandle, Summary};
 use tokio::task::JoinHandle;
 
 use super::{
@@ -11,7 +11,7 @@ use super::{
     link::Link,
     program::{self, STATE_VERSION},
     simulation::{Checked, Sim, sleep_ms},
-    stops::{Remedy, predict},
+    stops::{Advice, Remedy, predict},
 };
 
 /// The job's `close_deadline`, the longest freeze, and the time to release a heartbeat.
@@ -94,7 +94,7 @@ impl Fleet {
     }
 
     /// Removes the copies that have exited. Returns the command that one of their errors advises.
-    pub(super) async fn reap(&mut self) -> Checked<Option<Command>> {
+    pub(super) async fn reap(&mut self) -> Checked<Option<Advice>> {
         let mut advised = None;
         while let Some(index) = self.copies.iter().position(|copy| copy.task.is_finished()) {
             let mut copy = self.copies.remove(index);
@@ -113,7 +113,7 @@ impl Fleet {
                     match predict(&copy.link, &error, copy.stop.is_stopped())? {
                         Remedy::Restart => {}
                         Remedy::RepairSink => self.sim.state().is_sink_broken = false,
-                        Remedy::Run(command) => advised = Some(command),
+                        Remedy::Follow(advice) => advised = Some(advice),
                     }
                 }
             }

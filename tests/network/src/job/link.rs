@@ -123,6 +123,7 @@ impl Link {
     /// Handles a write that has arrived, even if its process has died since.
     pub(super) fn apply<T>(&self, label: &str, change: impl FnOnce(&mut Database) -> T) -> T {
         let mut state = self.sim.state();
+        state.may_have_diverged |= state.lost_writes_at >= Some(self.started_ms);
         let rows_before = state.database.rows.len();
         let letters_before = state.database.letters.len();
         let result = change(&mut state.database);

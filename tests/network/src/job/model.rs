@@ -59,6 +59,11 @@ impl Model {
         Self { choices, defects, starts: [Point::default()].into(), ..Self::default() }
     }
 
+    /// For a destination that was emptied.
+    pub(super) fn start_over(&mut self) {
+        *self = Self::new(self.choices.clone(), self.defects.clone());
+    }
+
     fn has(&self, choice: Choice) -> bool {
         self.choices.contains(&choice)
     }
@@ -70,7 +75,10 @@ impl Model {
     /// The rows of one input, or `None` if it is rejected.
     fn outputs(&self, input: Record, point: &mut Point) -> Option<Vec<Record>> {
         let defect = self.defects.of(input);
-        if defect == Some(Defect::Parse) {
+        // In a transaction of the source, `skip` passes the failing change itself, so that it never reaches the state.
+        let stops_job = defect.is_some_and(|defect| defect != Defect::Step || self.has(Choice::NoDeadLetters));
+        let is_passed_change = stops_job && self.has(Choice::Boundaries) && self.is_stateful();
+        if defect == Some(Defect::Parse) || is_passed_change {
             return None;
         }
         if self.has(Choice::FlatMap) {

@@ -1,6 +1,6 @@
 //! An operator who follows the runbook: stop the job, run the command, and repeat it if it is interrupted.
 
-use std::{future::pending, io::Write as _, time::Duration};
+use std::{future::pending, io::Write as _, os::fd::AsRawFd as _, time::Duration};
 
 use ratified_runtime::job::{Command, CommandOptions, CommandReport, RunError, SeekTarget};
 use tokio::time::timeout;
@@ -12,6 +12,7 @@ use super::{
     link::Link,
     program::{self, STATE_VERSION},
     simulation::{Checked, Sim},
+    stops::{Advice, LOST_SNAPSHOT, advice_in},
 };
 
 /// After this many attempts, a command runs without faults and must succeed.
@@ -35,15 +36,11 @@ async fn attempt(
         result = timeout(COMMAND_LIMIT, execution) => Some(result.map_err(|_| format!("{command:?} hangs"))?),
     };
     link.life().is_dead = true;
-    let mut text = match &result {
+    let text = match &result {
         None => format!("{} {command:?} is killed", link.name),
         Some(Ok(report)) => format!("{} {command:?}: {}", link.name, report.to_string().trim_end()),
         Some(Err(error)) => format!("{} {command:?} fails: {error}", link.name),
     };
-    if let Command::Redrive(path) = command {
-        // The path differs between two runs of a seed.
-        text = text.replace(&*path.to_string_lossy(), "FILE");
-    }
     sim.log(text);
     Ok(result)
 }
@@ -81,47 +78,77 @@ async fn stop_job(fleet: &mut Fleet) -> Checked {
     }
     fleet.stop_all().await?;
     fleet.sim.state().is_sink_broken = false;
+    // `skip` reads up to a boundary, and no transaction of a source lasts forever.
+    fleet.sim.input.send_modify(|input| input.count = input.count.next_multiple_of(TRANSACTION_INPUTS));
     Ok(())
 }
 
 /// Stops the job, and repairs a failover's loss, which another command would accept.
 async fn prepare(fleet: &mut Fleet) -> Checked {
     stop_job(fleet).await?;
-    if fleet.sim.state().may_have_diverged {
-        apply(fleet, &RETURN).await?;
-        fleet.sim.state().may_have_diverged = false;
+    if !fleet.sim.state().may_have_diverged {
+        return Ok(());
     }
+    if let Err(error) = execute(fleet, &RETURN, CommandOptions::default()).await? {
+        let Some(Advice::Reload(command)) = advice_in(&error.to_string()) else {
+            return Err(format!("{RETURN:?} fails: {error}"));
+        };
+        return reload(fleet, &command).await;
+    }
+    fleet.sim.state().may_have_diverged = false;
     Ok(())
 }
 
-/// Runs a command that has no argument.
-pub(super) async fn run(fleet: &mut Fleet, command: Command) -> Checked {
-    if command == Command::Accept {
-        stop_job(fleet).await?;
-    } else {
-        prepare(fleet).await?;
-    }
-    match command {
-        RETURN => Ok(()),
-        Command::Reset | Command::Seek(SeekTarget::Start) => {
-            apply(fleet, &command).await?;
-            start_pass(&fleet.sim, None)
+/// Empties the destination, and makes the job start over.
+async fn reload(fleet: &mut Fleet, command: &Command) -> Checked {
+    apply(fleet, command).await?;
+    fleet.sim.log("the destination is emptied");
+    let state = &mut *fleet.sim.state();
+    state.database.truncate();
+    state.model.start_over();
+    state.acknowledged = 0;
+    state.may_have_diverged = false;
+    Ok(())
+}
+
+pub(super) async fn follow(fleet: &mut Fleet, advice: Advice) -> Checked {
+    match advice {
+        Advice::Skip => skip(fleet).await,
+        Advice::Return => prepare(fleet).await,
+        Advice::Reload(command) => {
+            stop_job(fleet).await?;
+            reload(fleet, &command).await
         }
-        _ => apply(fleet, &command).await,
     }
+}
+
+pub(super) async fn skip(fleet: &mut Fleet) -> Checked {
+    prepare(fleet).await?;
+    match apply(fleet, &Command::Skip).await {
+        // The job's next start reports that too.
+        Err(error) if error.contains(LOST_SNAPSHOT) && fleet.sim.state().lost_writes_at.is_some() => Ok(()),
+        result => result,
+    }
+}
+
+/// Runs `reset` or `seek --to start`, and keeps the output.
+pub(super) async fn start_over(fleet: &mut Fleet, command: &Command) -> Checked {
+    prepare(fleet).await?;
+    apply(fleet, command).await?;
+    start_pass(&fleet.sim, None)
 }
 
 pub(super) async fn seek(fleet: &mut Fleet) -> Checked {
     let sim = &fleet.sim.clone();
     if sim.has(Choice::Channel) || sim.one_in(4) {
-        return run(fleet, Command::Seek(SeekTarget::Start)).await;
+        return start_over(fleet, &Command::Seek(SeekTarget::Start)).await;
     }
     prepare(fleet).await?;
     let end = sim.input.borrow().count;
     let target = end.saturating_sub(sim.world.roll(sim.pick(&[1, 15, 50])));
     let target = target - target % TRANSACTION_INPUTS;
     let command = Command::Seek(SeekTarget::At(format!("cursor:{target}")));
-    let options = CommandOptions::default();
+    let options = CommandOptions::default().forward(target == end);
     match execute(fleet, &command, options).await? {
         Ok(report) if report.is_applied => {}
         // The job is already there, but its last commits may be unpublished.
@@ -153,19 +180,21 @@ fn start_pass(sim: &Sim, target: Option<u64>) -> Checked {
 pub(super) async fn redrive(fleet: &mut Fleet) -> Checked {
     let sim = &fleet.sim.clone();
     // The command takes the job from an owner that has a standby.
-    if !sim.has(Choice::Standbys) || sim.state().may_have_diverged || sim.state().is_sink_broken {
+    if !sim.has(Choice::Standbys) || sim.state().lost_writes_at.is_some() || sim.state().is_sink_broken {
         prepare(fleet).await?;
     }
     let letters = sim.state().database.letters.clone();
     let rows_before = sim.state().database.rows.len();
-    let mut file = tempfile::NamedTempFile::with_prefix(format!("letters-{:010}", std::process::id())).expect("a file");
+    let mut file = tempfile::tempfile().expect("a file");
+    // The job stores this path, so it must be the same in each run of a seed.
+    let path = format!("/proc/self/fd/{}", file.as_raw_fd());
     for mut letter in letters.clone() {
         let corrected = Record { origin: Origin::Redrive, ..Record::input(letter_subject(&letter.content).0) };
         letter.content = serde_json::to_string(&corrected).expect("JSON");
         writeln!(file, "{}", serde_json::to_string(&letter).expect("JSON")).expect("disk space");
     }
     let options = CommandOptions::default().overwrite(sim.has(Choice::Overwrites));
-    let result = execute(fleet, &Command::Redrive(file.path().to_owned()), options).await?;
+    let result = execute(fleet, &Command::Redrive(path.into()), options).await?;
     let state = sim.state();
     match result.map_err(|error| error.to_string()) {
         Ok(_) if state.model.is_stateful() => Err("redrive has bypassed the state".to_owned()),

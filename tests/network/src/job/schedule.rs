@@ -48,8 +48,8 @@ fn produce(sim: &Sim, count: u64) {
 async fn supervise(fleet: &mut Fleet) -> Checked<bool> {
     let advised = fleet.reap().await?;
     let needs_command = advised.is_some();
-    if let Some(command) = advised {
-        operator::run(fleet, command).await?;
+    if let Some(advice) = advised {
+        operator::follow(fleet, advice).await?;
     }
     fleet.start_missing_copies();
     Ok(needs_command)
@@ -96,9 +96,9 @@ async fn inject(fleet: &mut Fleet, event: Choice) -> Checked {
         Choice::BrokenSink => sim.state().is_sink_broken = true,
         Choice::Status => operator::status(fleet).await?,
         Choice::Seek => operator::seek(fleet).await?,
-        Choice::Skip => operator::run(fleet, Command::Skip).await?,
+        Choice::Skip => operator::skip(fleet).await?,
         Choice::Redrive => operator::redrive(fleet).await?,
-        Choice::Reset => operator::run(fleet, Command::Reset).await?,
+        Choice::Reset => operator::start_over(fleet, &Command::Reset).await?,
         other => panic!("{other:?} is not an event"),
     }
     sim.state().covered.insert(event);
@@ -124,7 +124,7 @@ fn fail_over(sim: &Sim) {
     if lost > 0 {
         let mut state = sim.state();
         state.lost_writes_at = Some(sim.world.now_ms());
-        state.may_have_diverged = sim.has(Choice::Coordinator);
+        state.may_have_diverged |= sim.has(Choice::Coordinator);
     }
 }
 

@@ -60,7 +60,7 @@ pub(super) struct State {
     pub(super) is_sink_broken: bool,
     /// The last failover that lost a write.
     pub(super) lost_writes_at: Option<u64>,
-    /// The coordinator may know commits that the database has lost.
+    /// A failover has lost writes that the coordinator knows, or on which a running process has built.
     pub(super) may_have_diverged: bool,
     /// When each process last sent a request that can change something.
     pub(super) last_writes: BTreeMap<String, u64>,

@@ -106,7 +106,7 @@ impl Source for Log {
     ) -> Result<Option<Relocation<u64>>, Cause> {
         let target = match request {
             Relocate::Start => return Ok(committed.map(|_| Relocation::back(None, "repeats all input"))),
-            Relocate::At(text) => first_number(text).expect("a position"),
+            Relocate::At(text) => first_number(text).ok_or_else(|| Cause::new("not a position"))?,
             _ => return Ok(None),
         };
         Ok(match target.cmp(committed.unwrap_or(&0)) {

@@ -5,6 +5,7 @@ use ratified_runtime::{
     Capabilities, ClaimStore, Claims, ClientName, Committed, MAX_VISIBLE, Place, SinkCommitter, SinkError, SinkWriter,
     TwoPhaseSink, TxnContext, TxnId,
 };
+use serde::{Deserialize, Serialize};
 
 use super::{
     choices::Choice,
@@ -12,6 +13,10 @@ use super::{
     link::{Link, Objects},
     table::{Row, Table},
 };
+
+/// The transaction's id is enough to find its rows.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(super) struct Handle {}
 
 /// Also serves as its own writer and committer.
 #[derive(Clone)]
@@ -54,7 +59,7 @@ impl<R: Row> Staged<R> {
 #[async_trait]
 impl<R: Row> TwoPhaseSink for Staged<R> {
     type Record = R;
-    type Handle = ();
+    type Handle = Handle;
     type Writer = Self;
     type Committer = Self;
 
@@ -74,25 +79,30 @@ impl<R: Row> TwoPhaseSink for Staged<R> {
 #[async_trait]
 impl<R: Row> SinkWriter for Staged<R> {
     type Record = R;
-    type Handle = ();
+    type Handle = Handle;
 
-    async fn begin(&mut self, _: &TxnContext) -> Result<(), SinkError> {
+    async fn begin(&mut self, _: &TxnContext) -> Result<Handle, SinkError> {
         self.buffer.clear();
-        Ok(())
+        Ok(Handle {})
     }
 
-    async fn write(&mut self, _: &TxnContext, (): &mut (), rows: Vec<R>) -> Result<(), SinkError> {
+    async fn write(&mut self, _: &TxnContext, _: &mut Handle, rows: Vec<R>) -> Result<(), SinkError> {
         self.table.check_write(self.buffer.len(), &rows).await?;
         self.buffer.extend(rows);
         Ok(())
     }
 
-    async fn write_borrowed(&mut self, txn: &TxnContext, handle: &mut (), rows: &mut Vec<R>) -> Result<(), SinkError> {
+    async fn write_borrowed(
+        &mut self,
+        txn: &TxnContext,
+        handle: &mut Handle,
+        rows: &mut Vec<R>,
+    ) -> Result<(), SinkError> {
         let rows = if self.table.link.sim.has(Choice::Consuming) { std::mem::take(rows) } else { rows.clone() };
         self.write(txn, handle, rows).await
     }
 
-    async fn pre_commit(&mut self, txn: &TxnContext, (): &mut ()) -> Result<(), SinkError> {
+    async fn pre_commit(&mut self, txn: &TxnContext, _: &mut Handle) -> Result<(), SinkError> {
         self.table.check_flush(&self.buffer).await?;
         let json = serde_json::to_vec(&self.buffer).expect("rows");
         self.table.link.set(Self::name("staged", txn), Some(json)).await
@@ -101,14 +111,14 @@ impl<R: Row> SinkWriter for Staged<R> {
 
 #[async_trait]
 impl<R: Row> SinkCommitter for Staged<R> {
-    type Handle = ();
+    type Handle = Handle;
 
-    async fn commit(&self, txn: &TxnContext, (): &()) -> Result<Committed, SinkError> {
+    async fn commit(&self, txn: &TxnContext, _: &Handle) -> Result<Committed, SinkError> {
         let label = format!("publish {}", Self::name("staged", txn));
         self.table.link.write(&label, |database| Self::publish(database, txn)).await?
     }
 
-    async fn abort(&self, txn: &TxnContext, _: Option<&()>) -> Result<(), SinkError> {
+    async fn abort(&self, txn: &TxnContext, _: Option<&Handle>) -> Result<(), SinkError> {
         self.table.link.set(Self::name("staged", txn), None).await
     }
 
@@ -119,6 +129,16 @@ impl<R: Row> SinkCommitter for Staged<R> {
     async fn list_visible(&self, client: &ClientName) -> Result<Option<Vec<TxnId>>, SinkError> {
         let mut ids = self.list("visible", client).await?;
         Ok(Some(ids.split_off(ids.len().saturating_sub(MAX_VISIBLE))))
+    }
+
+    async fn verify_committed(&self, txn: &TxnContext, handle: Option<&Handle>) -> Result<(), SinkError> {
+        // Without a handle, the transaction may not have written to this sink.
+        if handle.is_some()
+            && self.table.link.read(|database| database.get(&Self::name("visible", txn))).await?.is_none()
+        {
+            return Err(SinkError::lost("the last commit has no marker"));
+        }
+        Ok(())
     }
 
     fn claims(&self, client: &ClientName) -> Vec<Claims> {

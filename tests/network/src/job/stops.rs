@@ -7,12 +7,23 @@ use ratified_runtime::{
 
 use super::{choices::Choice, link::Link, simulation::Checked};
 
+pub(super) const LOST_SNAPSHOT: &str = "is not in the state store";
+
 /// What the operator does about a stop.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Remedy {
     Restart,
     RepairSink,
-    Run(Command),
+    Follow(Advice),
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Advice {
+    Skip,
+    /// `seek --to destination`
+    Return,
+    /// The command that starts over in an empty destination.
+    Reload(Command),
 }
 
 pub(super) fn predict(link: &Link, error: &RunError, was_asked_to_stop: bool) -> Checked<Remedy> {
@@ -32,14 +43,23 @@ pub(super) fn predict(link: &Link, error: &RunError, was_asked_to_stop: bool) ->
         return Ok(Remedy::Restart);
     }
 
-    // Guarantee 10. With its state in the destination, the job resumes without a command.
-    if text.contains("the destination has lost output") {
-        if state.may_have_diverged {
-            return advised(&text).map(Remedy::Run).ok_or_else(unexpected);
-        }
-        if saw_failover {
+    // Guarantee 10. With its state in the destination, the job resumes without a command. The exception is a failover that loses
+    // a part of a commit which is still being written.
+    if text.contains("the destination has lost output") || text.contains("the sink has unknown transactions") {
+        if saw_failover && sim.has(Choice::StateInDestination) {
             return Ok(Remedy::Restart);
         }
+        if state.may_have_diverged {
+            return advice_in(&text).map(Remedy::Follow).ok_or_else(unexpected);
+        }
+    }
+
+    if text.contains(LOST_SNAPSHOT) && state.lost_writes_at.is_some() {
+        return if saw_failover {
+            Ok(Remedy::Restart)
+        } else {
+            advice_in(&text).map(Remedy::Follow).ok_or_else(unexpected)
+        };
     }
 
     if life.met_broken_sink && text.contains("the table is broken") {
@@ -50,7 +70,7 @@ pub(super) fn predict(link: &Link, error: &RunError, was_asked_to_stop: bool) ->
     let cannot_divert =
         sim.has(Choice::NoDeadLetters) || (sim.has(Choice::Boundaries) && text.contains("bad record at"));
     if life.met_bad_record && cannot_divert && text.contains("bad record") {
-        return advised(&text).map(Remedy::Run).ok_or_else(unexpected);
+        return advice_in(&text).map(Remedy::Follow).ok_or_else(unexpected);
     }
 
     // A stop request ends the retries, and the next run finishes the work.
@@ -67,14 +87,17 @@ pub(super) fn predict(link: &Link, error: &RunError, was_asked_to_stop: bool) ->
     Err(unexpected())
 }
 
-/// The first command in a message.
-fn advised(message: &str) -> Option<Command> {
-    match message.split("use `").nth(1)?.split('`').next()? {
-        "skip" => Some(Command::Skip),
-        "accept" => Some(Command::Accept),
-        "reset" => Some(Command::Reset),
-        "seek --to destination" => Some(Command::Seek(SeekTarget::Destination)),
-        "seek --to start" => Some(Command::Seek(SeekTarget::Start)),
-        _ => None,
+/// The first remedy in a message that gives up no output. The simulated source keeps all input, so its condition holds.
+pub(super) fn advice_in(message: &str) -> Option<Advice> {
+    // The guarantees assume that staged data is kept. Without it, only the runbook's reload is exact.
+    if message.contains("a part of the last commit, such as its dead letters, is lost") {
+        return Some(Advice::Reload(Command::Seek(SeekTarget::Start)));
     }
+    message.split("use `").skip(1).find_map(|rest| match rest.split('`').next()? {
+        "skip" => Some(Advice::Skip),
+        "seek --to destination" => Some(Advice::Return),
+        "seek --to start" => Some(Advice::Reload(Command::Seek(SeekTarget::Start))),
+        "reset" => Some(Advice::Reload(Command::Reset)),
+        _ => None,
+    })
 }

@@ -79,14 +79,7 @@ impl<S: DirectSink> Markers<S> {
     pub(super) async fn read_or_create(&self, client: &ClientName) -> Result<Stored, SinkError> {
         let stored = match self.read(client).await? {
             Some(stored) => stored,
-            None => {
-                let created = self.commit_alone(client, None, &State::new(client.as_str()).revise()?).await;
-                // Another process may have created it first.
-                match self.read(client).await? {
-                    Some(stored) => stored,
-                    None => return created.and(Err(self.faulty("commit succeeded, but marker returns nothing"))),
-                }
-            }
+            None => self.create(client).await?,
         };
         if !self.is_validated.load(Ordering::SeqCst) {
             self.validate(client, &stored.text).await?;
@@ -95,21 +88,40 @@ impl<S: DirectSink> Markers<S> {
         Ok(stored)
     }
 
+    async fn create(&self, client: &ClientName) -> Result<Stored, SinkError> {
+        // A failover can lose the first attempt.
+        for _ in 0..2 {
+            let created = self.commit_alone(client, None, &State::new(client.as_str()).revise()?).await;
+            // Another process may have created it first.
+            if let Some(stored) = self.read(client).await? {
+                return Ok(stored);
+            }
+            created?;
+        }
+        Err(self.faulty("commit succeeded, but marker returns nothing"))
+    }
+
     /// Requires two commits to fail. A missing comparison would otherwise show only in a rare race, as duplicates.
     async fn validate(&self, client: &ClientName, value: &str) -> Result<(), SinkError> {
-        for (previous, fault) in [
-            (None, "commit created a marker that already exists; put markers under a unique key"),
-            (
-                Some("{}"),
-                "commit replaced a marker that differs from Marker::previous; return Marker::conflict instead",
-            ),
-        ] {
-            let transaction = self.sink.begin(client.as_str()).await?;
-            if self.sink.commit(transaction, Marker { key: client.as_str(), previous, value }).await.is_ok() {
-                return Err(self.faulty(fault));
+        if self.accepts(client, None, value).await? {
+            if self.accepts(client, None, value).await? {
+                return Err(self.faulty("commit created a marker that already exists; put markers under a unique key"));
             }
+            // A failover had removed the marker. Its old value would list commits that are lost.
+            self.commit_alone(client, Some(value), &State::new(client.as_str()).revise()?).await?;
+            return Err(SinkError::determinate(format!("the marker of {client} has just been removed")));
+        }
+        if self.accepts(client, Some("{}"), value).await? {
+            return Err(self.faulty(
+                "commit replaced a marker that differs from Marker::previous; return Marker::conflict instead",
+            ));
         }
         Ok(())
+    }
+
+    async fn accepts(&self, client: &ClientName, previous: Option<&str>, value: &str) -> Result<bool, SinkError> {
+        let transaction = self.sink.begin(client.as_str()).await?;
+        Ok(self.sink.commit(transaction, Marker { key: client.as_str(), previous, value }).await.is_ok())
     }
 
     fn faulty(&self, fault: &str) -> SinkError {

@@ -199,8 +199,8 @@ impl<Src: Source> DynSource for Erased<Src> {
         committed: Option<&Position>,
     ) -> Result<Option<Relocation<Position>>, Cause> {
         let Some(moved) = self.0.relocate(request, committed.map(Position::typed)).await? else { return Ok(None) };
-        let Relocation { position, effect, repeats } = moved;
-        Ok(Some(Relocation { position: position.map(Position::new), effect, repeats }))
+        let Relocation { position, effect, repeats, is_unordered } = moved;
+        Ok(Some(Relocation { position: position.map(Position::new), effect, repeats, is_unordered }))
     }
 
     async fn can_replay(&mut self, from: Option<&Position>, to: &Position) -> Result<Replay, Cause> {

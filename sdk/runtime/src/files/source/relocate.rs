@@ -76,7 +76,7 @@ impl<T: Send + 'static> Located<T> {
         self.sample.leave();
         let effect = format!("reads {} again from line 1", self.path.display());
         let repeats = !matches!(replaced, Some(Replacement::New | Replacement::Premature));
-        Relocation { position: None, effect, repeats }
+        Relocation { repeats, ..Relocation::back(None, effect) }
     }
 
     fn next_file(&mut self, at: &FilePosition) -> Moved {

@@ -227,8 +227,9 @@ pub(in crate::job) async fn check_resumable(
     let position = source.position_decoder()(stored.position)?;
     let can_repeat = Repeatability::of(source.capabilities());
     let checked = match check {
-        Check::Passive => source.check_position(Some(&position)).await,
-        Check::Thorough => source.seek(Some(&position)).await,
+        // The first seek of a channel tells its producer that the position is durable.
+        Check::Thorough if can_repeat.after_restart() => source.seek(Some(&position)).await,
+        _ => source.check_position(Some(&position)).await,
     };
     match checked {
         Ok(()) => Ok(None),

@@ -9,7 +9,11 @@ use crate::{
     commit::{Conflict, RuntimeError},
     connector::{InputName, Replacement, Replay, Rows},
     error::{Cause, SinkError},
-    job::{JobError, PositionError, Rejection, rejection::reason, rejects::Unreadable},
+    job::{
+        JobError, PositionError, Rejection,
+        rejection::{is_skippable, reason},
+        rejects::Unreadable,
+    },
 };
 
 const BAD_RECORD: &str = "fix the record, or divert such records with .dead_letters(sink)";
@@ -161,6 +165,8 @@ fn with_commands(error: &JobError) -> Option<Message> {
             let input = cause.position().unwrap_or_default();
             skip(format!("the sink failed: {cause} (input: {input}); fix the cause"), "If only this input is at fault")
         }
+        JobError::Runtime(inner) if is_skippable(inner) => skip(plain(error), "To pass the rejected input"),
+        JobError::State(cause) => Message::new(error.to_string(), [Line::Commands(cause.remedy()?.to_owned())]),
         JobError::TooManyRejected { .. } => skip(error.to_string(), "To make these inputs dead letters"),
         _ => return None,
     })

@@ -148,7 +148,8 @@ async fn execute(mut job: DynJob, command: Option<JobCommand>) -> Result<(), Run
         .dry_run(flags.dry_run)
         .force(flags.force)
         .again(sends_again)
-        .overwrite(flags.overwrite);
+        .overwrite(flags.overwrite)
+        .forward(flags.forward);
     let shown = is_shown.clone();
     let options = options.reason(flags.reason.unwrap_or_default()).confirm(move |preview| {
         print(&CommandReport { notes: Vec::new(), ..preview.clone() }.to_string());

@@ -45,6 +45,7 @@ async fn check_takeover(
     let Some(inspector) = boxed(builder.check_before_takeover(&job.name)).await? else { return Ok(()) };
     let mut found = inspector.glance(&job.name).await?;
     let mut readings = 0;
+    let mut had_problem = false;
     loop {
         let error = match check_resume(job, source, &found, store.clone()).await {
             Ok(Some(position)) => return boxed(check_record_type(job, source, &position)).await,
@@ -56,12 +57,15 @@ async fn check_takeover(
         let now = inspector.inspect(&job.name).await?;
         let last = |found: &Inspection| found.last.as_ref().map(|last| last.txn_id);
         let has_moved = last(&now) != last(&found);
-        // No copy is repairing this, and only `open` can tell the true position.
-        if !has_moved && (now.problem.is_some() || now.has_other_store) {
+        // A commit during an inspection looks like a problem too, but the next inspection then shows that commit.
+        let has_problem = !has_moved && (now.problem.is_some() || now.has_other_store);
+        if has_problem && had_problem && (now.newest_record, now.pending) == (found.newest_record, found.pending) {
+            // No copy is repairing this, and only `open` can tell the true position.
             return Ok(());
         }
+        had_problem = has_problem;
         // Only `open` can settle an undecided commit, so it is enough that the job can continue after that.
-        let mut may_pass = has_moved || error.is_temporary();
+        let mut may_pass = has_moved || has_problem || error.is_temporary();
         if let Some(next) = now.if_committed()?.filter(|_| !has_moved) {
             match check_resume(job, source, &next, store.clone()).await {
                 Ok(_) => return Ok(()),

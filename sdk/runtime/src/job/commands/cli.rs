@@ -17,6 +17,7 @@ pub enum JobCommand {
     /// Show the position, lag, last commit, owner and destination
     Status,
     /// Move the position, to replay or to skip input
+    #[command(mut_arg("forward", |arg| arg.hide(false)))]
     Seek {
         /// start, end, destination (its last commit), next (a new file), an RFC 3339 time, or a position such as a line number
         #[arg(long, value_name = "TARGET", value_parser = parse_target)]
@@ -69,6 +70,9 @@ pub struct ChangeFlags {
     /// Send the letters although they may replace newer rows
     #[arg(long, hide = true)]
     pub(in crate::job) overwrite: bool,
+    /// Declare that a cursor is after all committed input, which the job cannot check
+    #[arg(long, hide = true)]
+    pub(in crate::job) forward: bool,
 }
 
 /// Runs an exactly-once job, or inspects or repairs it.

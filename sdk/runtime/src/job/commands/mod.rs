@@ -125,6 +125,7 @@ pub struct CommandOptions {
     is_forced: bool,
     sends_again: bool,
     may_overwrite: bool,
+    is_forward: bool,
     reason: String,
     confirm: Option<Confirm>,
 }
@@ -155,6 +156,17 @@ impl CommandOptions {
     #[must_use]
     pub fn overwrite(mut self, may_overwrite: bool) -> Self {
         self.may_overwrite = may_overwrite;
+        self
+    }
+
+    /// Declares that the target of `seek` is after all committed input. It matters only if the source cannot tell, as for the
+    /// cursor of a paged API.
+    ///
+    /// Without it, such a move counts as a replay. A job with a stateful transform rejects it, and `redrive` sends earlier dead
+    /// letters only with [`again`](Self::again).
+    #[must_use]
+    pub fn forward(mut self, is_forward: bool) -> Self {
+        self.is_forward = is_forward;
         self
     }
 

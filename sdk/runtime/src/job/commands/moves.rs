@@ -231,13 +231,23 @@ impl Operator {
             }
             None => None,
         };
-        let is_stopped = part.found.problem.is_some() || part.lacks_state || part.other_name.is_some();
+        let is_stopped = part.found.problem.is_some()
+            || part.found.undecided.is_some()
+            || part.lacks_state
+            || part.other_name.is_some();
         if is_start && relocation.is_none() && (committed.is_none() || is_stopped) {
             relocation = Some(Relocation::back(None, "starts from the beginning"));
         }
         if relocation.is_none() && part.lacks_state && self.job.settings.requires_position {
             // The target is the start, as is the end of an empty input. It must be stored all the same.
             relocation = Some(Relocation::back(None, "starts from the beginning"));
+        }
+        if let Some(relocation) = &mut relocation
+            && relocation.is_unordered
+            && self.request.options.is_forward
+        {
+            relocation.repeats = false;
+            relocation.effect += "; --forward declares that it repeats none";
         }
         if committed.is_none() {
             relocation.iter_mut().for_each(|relocation| relocation.repeats = true);
@@ -290,7 +300,7 @@ impl Operator {
         relocation: Option<Relocation<Position>>,
         starts_over: bool,
     ) -> Result<Option<Move>, JobError> {
-        let Some(Relocation { position, mut effect, repeats }) = relocation else { return Ok(None) };
+        let Some(Relocation { position, mut effect, repeats, is_unordered }) = relocation else { return Ok(None) };
         if repeats || starts_over {
             effect += &gone_before(part, position.as_ref().filter(|_| !starts_over)).await;
         }
@@ -307,10 +317,10 @@ impl Operator {
         let description = source.describe(&position);
         let kept = part.checkpoint().ok().flatten().filter(|_| !starts_over).map(|stored| stored.state.to_vec());
         if is_stateful && repeats && kept.is_some() {
-            return Err(JobError::Command(format!(
-                "this {effect}, but the transform's state already includes that input; use `seek --to start`, which also \
-                 clears the state"
-            )));
+            return Err(would_count_twice(&effect, is_unordered));
+        }
+        if repeats && is_unordered {
+            effect += "; without --forward, it counts as a replay";
         }
         let state = match kept {
             None if is_stateful => {
@@ -330,6 +340,18 @@ impl Operator {
             ..Move::new(checkpoint.encode(&description), effect, None)
         }))
     }
+}
+
+fn would_count_twice(effect: &str, is_unordered: bool) -> JobError {
+    let problem = if is_unordered {
+        format!(
+            "{effect}. The transform's state would count repeated input twice. If the target is after all committed input, add \
+             --forward. Otherwise"
+        )
+    } else {
+        format!("this {effect}, but the transform's state already includes that input;")
+    };
+    JobError::Command(format!("{problem} use `seek --to start`, which also clears the state"))
 }
 
 /// For a preview: the committed input after `from` that cannot be read again.

@@ -1,6 +1,6 @@
 //! `skip`: runs the ordinary driver without committing to find what stops the job, and then again to pass it.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use tokio::sync::Mutex;
 
@@ -101,6 +101,7 @@ impl Operator {
             )));
         }
         let mut ignores_boundaries = false;
+        let mut found_before = BTreeSet::new();
         for _ in 0..MAX_REHEARSALS {
             let Run { result, allowance, .. } =
                 self.rehearse(inspector, part, &permissions, ignores_boundaries).await?;
@@ -128,6 +129,13 @@ impl Operator {
             let is_new =
                 |input: &Arc<Blamed>| !permissions.inputs.iter().any(|known| known.is(input.ordinal, &input.letter));
             match blamed(&error).filter(is_new) {
+                // An input that fails again after it was dropped from the list is needed together with the others.
+                Some(input)
+                    if can_repeat.in_parts()
+                        && !found_before.insert((input.ordinal, input.letter.position.clone())) =>
+                {
+                    permissions.inputs.push(input)
+                }
                 Some(input) if can_repeat.in_parts() => {
                     // A later input fails only if the run cannot end before it, as within one page.
                     let passed = allowance.passed();

@@ -225,7 +225,7 @@ impl Attempt<'_> {
         self.plan.config.allowance.as_ref().is_some_and(|allowance| {
             let inputs = self.rejects.inputs.ordinal(0) + self.checkpoints.open.records_in;
             let has_boundaries = !self.rejects.inputs.can_repeat.in_parts() || allowance.ignores_boundaries();
-            self.mark.is_boundary && allowance.is_used_up(&self.mark, inputs, has_boundaries)
+            self.mark.is_source_boundary && allowance.is_used_up(&self.mark, inputs, has_boundaries)
         })
     }
 

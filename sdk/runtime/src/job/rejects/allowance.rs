@@ -122,6 +122,11 @@ impl Allowance {
         Some(letter)
     }
 
+    /// Whether a listed input must change the state before its letter replaces its output.
+    pub(super) fn reaches_state(&self, ordinal: u64, letter: &DeadLetter) -> bool {
+        self.permissions.inputs.iter().any(|input| input.is_consumed_output && input.is(ordinal, letter))
+    }
+
     pub(super) fn pass(&self, ordinal: u64, letter: DeadLetter) {
         self.progress().passed.insert(ordinal, Passed::input(letter, false));
     }

@@ -245,6 +245,7 @@ impl Inputs {
                 identity,
                 is_letter_rejected: false,
                 is_output: false,
+                is_consumed_output: false,
             }
         };
         let letter =

@@ -37,6 +37,7 @@ use super::{
     Ended, JobError,
     batch::{Mark, ReadInfo, Shared},
     progress::Totals,
+    rejection::mark_skippable,
     state::Saved,
     step::EmittedBatch,
 };
@@ -246,7 +247,8 @@ impl Rejects {
             return Err(JobError::HandlerWithBoundaries);
         }
         if self.is_buffering() && read.count > 0 {
-            self.inputs.push(read, !self.is_buffer_exceeded());
+            // `skip` must name its input, however late in a checkpoint that is.
+            self.inputs.push(read, !self.is_buffer_exceeded() || self.config.allowance.is_some());
             self.buffer.outputs.counts.append(&emitted.counts);
         }
         self.runs.append(&mut read.runs);
@@ -324,7 +326,7 @@ impl Rejects {
         self.is_fatal = error.staging_scope() == Some(ErrorScope::Sink) && !can_repeat;
         let can_blame = self.inputs.has_letters() && self.is_buffering();
         if !self.inputs.can_repeat.in_parts() || error.staging_scope().is_none() || (self.is_fatal && !can_blame) {
-            return Err(error.into());
+            return Err(mark_skippable(error).into());
         }
         self.error = Some(error);
         Ok(sink.discard().await?)

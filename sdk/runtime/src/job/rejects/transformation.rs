@@ -113,6 +113,9 @@ impl Transformation {
             emitted.append(self.transform(std::mem::replace(&mut records, rest), inputs, first).await?);
             first += index;
             if is_listed {
+                if allowance.reaches_state(inputs.ordinal(first), &letter) {
+                    self.transform(record, inputs, first).await?;
+                }
                 emitted.push(self.replacement(letter));
             } else {
                 emitted.append(self.try_one(&allowance, (record, letter), inputs, first).await?);

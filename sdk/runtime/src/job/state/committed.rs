@@ -31,6 +31,7 @@ const MAX_KEPT_BYTES: usize = 4 << 20;
 /// The superseded snapshots that a job keeps: as many as fit in `SPARE_BYTES`, within this range.
 const SPARES: RangeInclusive<u64> = 2..=32;
 const SPARE_BYTES: u64 = 64 << 20;
+const RELOAD: &str = "Only if it is lost and the source has all input, empty the destination and use `seek --to start`";
 
 /// A snapshot that a commit can carry or refer to.
 pub(in crate::job) struct Saved {
@@ -133,7 +134,7 @@ impl CommittedState {
                 "is not in the state store; configure the store that the previous run used, or restore it from a backup"
             }
         };
-        Err(Cause::new(format!("the last commit's snapshot {name} {problem}")))
+        Err(Cause::new(format!("the last commit's snapshot {name} {problem}")).with_remedy(RELOAD))
     }
 
     fn store(&self) -> Result<&dyn StateStore, Cause> {

@@ -151,6 +151,11 @@ impl<'a> Takeover<'a> {
         if has_state(&found.lists) || *first_start || *has_stated_start || imported.is_some() {
             return Ok(false);
         }
+        // A failover can lose the last head. Recovery then reports the commit records, which still have the position.
+        if self.settings.accepted_through.is_none() && found.lists.iter().any(|records| records.txns().next().is_some())
+        {
+            return Ok(false);
+        }
         let services = self.context.sink.capabilities().services;
         // Another copy may have started meanwhile.
         Ok(services.has_output().await.map_err(store_error)? && !has_state(&reader.records.list().await?))

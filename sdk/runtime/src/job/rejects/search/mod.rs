@@ -340,7 +340,8 @@ impl<'a, C: Checkpoints> Search<'a, C> {
         if found.is_multiple_of(UNEXPLAINED_PER_BUDGET_CHECK) && !tally.is_explained && !tally.has_accepted_output {
             self.check_budget(end, Load::Established)?;
         }
-        if self.should_commit_before(end, tally)
+        if self.can_shorten()
+            && self.should_commit_before(end, tally)
             && let Some(cut) = self.find_cut(end).await?
         {
             self.cut(cut);
@@ -380,6 +381,11 @@ impl<'a, C: Checkpoints> Search<'a, C> {
             sink.seal().await
         };
         staged.await.map_err(|error| Interrupt::Fatal(error.into()))
+    }
+
+    /// The state at the end of a shorter piece comes from running the transform again.
+    fn can_shorten(&self) -> bool {
+        !self.rejects.traits.step.is_stateful || self.rejects.inputs.can_repeat.within_attempt()
     }
 
     async fn shorten(&mut self, end: usize) -> Result<(), JobError> {

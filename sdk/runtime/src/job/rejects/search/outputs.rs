@@ -28,13 +28,17 @@ impl<C: Checkpoints> Search<'_, C> {
         if self.firing.is_some() { TIMER } else { self.rejects.inputs.ordinal(input) }
     }
 
-    /// Whether `skip` can pass this input's outputs one by one.
-    pub(super) fn has_own_outputs(&self, input: usize) -> bool {
+    /// Whether `skip` passes rejected outputs, so that their input still reaches the state.
+    pub(super) fn passes_outputs(&self) -> bool {
         let ignores_boundaries =
             self.rejects.config.allowance.as_ref().is_some_and(|allowance| allowance.ignores_boundaries());
-        self.rejects.traits.output_type.is_some()
-            && !ignores_boundaries
-            && self.groups.get(input).is_some_and(|group| group.is_present || group.count > 1)
+        self.rejects.traits.output_type.is_some() && !ignores_boundaries
+    }
+
+    /// Whether `skip` can pass this input's outputs one by one.
+    pub(super) fn has_own_outputs(&self, input: usize) -> bool {
+        self.passes_outputs()
+            && self.groups.get(input).is_some_and(|group| group.is_present || group.count > 1 || self.firing.is_some())
     }
 
     pub(super) fn is_passed_by_output(&self, input: usize) -> bool {
@@ -151,6 +155,11 @@ impl<C: Checkpoints> Search<'_, C> {
                 }
                 Err(interrupt) => return Err(interrupt),
             }
+        }
+        // Another call of a timer returns its only output, which needs no search.
+        if self.firing.is_some() && self.groups.get(input).is_some_and(|group| group.count == 1) {
+            self.rewind_state().await?;
+            self.produce_outputs(&[input]).await?;
         }
         if !self.is_kept(input) {
             return Err(unusable(&error, CONSUMED).into());

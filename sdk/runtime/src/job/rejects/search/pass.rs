@@ -112,7 +112,7 @@ impl<C: Checkpoints> Search<'_, C> {
     /// Rejections slow a checkpoint that was sized without them. It is then shortened once, so that it releases its locks.
     fn check_duration(&self, began: Instant, next: usize) -> Result<(), Interrupt> {
         let is_overdue = self.rejects.config.write_time.is_some_and(|time| began.elapsed() > time * OVERDUE_FACTOR);
-        if !is_overdue || self.piece.sent.is_some() || self.piece.stop.is_some() {
+        if !is_overdue || self.piece.sent.is_some() || self.piece.stop.is_some() || !self.can_shorten() {
             return Ok(());
         }
         let cut = self.rejects.inputs.batch_end_before(next).map(|(end, _)| end);

@@ -9,7 +9,7 @@ use crate::{
     error::{Cause, SinkError},
     job::{
         Blamed, DeadLetter, JobError, Rejection,
-        rejection::reason,
+        rejection::{mark_skippable, reason},
         rejects::{Checkpoints, Firing, outputs::Group},
         step::EmittedBatch,
     },
@@ -119,7 +119,10 @@ impl<C: Checkpoints> Search<'_, C> {
         }
         let fetched = self.rejects.inputs.rejection(input, error).await;
         let (record, mut rejection) = fetched.map_err(|cause| self.cannot_reread(&cause))?;
-        rejection.input.iter_mut().for_each(|blamed| Arc::make_mut(blamed).is_output = self.has_own_outputs(input));
+        if let Some(blamed) = rejection.input.as_mut().map(Arc::make_mut) {
+            blamed.is_output = self.has_own_outputs(input);
+            blamed.is_consumed_output = self.passes_outputs() && !blamed.is_output && !self.is_letter(input);
+        }
         Ok((record, rejection))
     }
 
@@ -136,9 +139,14 @@ impl<C: Checkpoints> Search<'_, C> {
              cause, or filter such records in the transform, and restart the job"
         );
         let reworded = SinkError::rejected(text).with_scope(error.scope());
-        match error.attached::<WriterCall>() {
-            Some(call) => call.error(reworded).into(),
-            None => RuntimeError::Sink { call, error: reworded }.into(),
+        let error = match error.attached::<WriterCall>() {
+            Some(call) => call.error(reworded),
+            None => RuntimeError::Sink { call, error: reworded },
+        };
+        if self.rejects.inputs.can_repeat.in_skip_without_reading() {
+            mark_skippable(error).into()
+        } else {
+            error.into()
         }
     }
 }

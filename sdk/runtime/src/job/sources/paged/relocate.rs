@@ -22,10 +22,7 @@ impl<R: Record, C: Cursor> PagedSource<R, C> {
         let (to, effect) = match request {
             Relocate::Start => return Ok(committed.map(|_| Relocation::back(None, "fetches all pages again"))),
             Relocate::PastFailure => return Ok(None),
-            Relocate::At(text) => (
-                PagedPosition::at(Some(parse_cursor(text)?)),
-                "the job cannot tell whether this cursor skips or repeats records",
-            ),
+            Relocate::At(text) => return Ok(to_cursor(&from, parse_cursor(text)?)),
             Relocate::End => (self.find_end(from.cursor.clone()).await?, "skips all present records"),
             Relocate::PastLoss => {
                 let page = self.fetch_after_waits(&from).await.map_err(|error| match error.is_lost() {
@@ -68,6 +65,18 @@ impl<R: Record, C: Cursor> PagedSource<R, C> {
             tracing::warn!("the source is rate limited; waiting {wait:.1?}");
             tokio::time::sleep(wait).await;
         }
+    }
+}
+
+/// Cursors are opaque, so the direction is known only from the start, and within the committed page.
+fn to_cursor<C: Cursor>(from: &PagedPosition<C>, cursor: C) -> Option<Relocation<PagedPosition<C>>> {
+    let to = PagedPosition::at(Some(cursor));
+    match (&from.cursor, from.read) {
+        _ if to == *from => None,
+        (None, 0) => Some(Relocation::forward(to, "skips the records before this cursor")),
+        (cursor, 0) if *cursor == to.cursor => Some(Relocation::forward(to, "keeps the cursor")),
+        (cursor, read) if *cursor == to.cursor => Some(Relocation::back(to, format!("repeats {read} records"))),
+        _ => Some(Relocation::unordered(to, "the job cannot tell whether this cursor skips or repeats records")),
     }
 }
 
