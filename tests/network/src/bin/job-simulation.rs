@@ -13,12 +13,16 @@ use std::{
 
 use clap::Parser;
 use ratified_network::job::{self, Outcome, choices};
+use tracing_subscriber::filter::LevelFilter;
 
 /// One seed in this many runs twice, to check that it replays exactly.
 const REPLAY_PERIOD: u64 = 25;
 const PROGRESS_PERIOD: usize = 5000;
 /// A seed that never waits also stops the simulated clock, so this limit is in seconds of CPU time.
 const CPU_LIMIT_SECONDS: u32 = 60;
+
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// Runs whole jobs through random faults and commands, and compares their output with a model.
 #[derive(Parser)]
@@ -48,6 +52,8 @@ fn main() -> ExitCode {
     let has_passed = if let Some(seed) = args.trace {
         run_here(seed, true).violation.is_none()
     } else if let Some(seed) = args.child {
+        // Without a subscriber, a job prints its warnings.
+        tracing_subscriber::fmt().with_max_level(LevelFilter::OFF).init();
         println!("{}", serde_json::to_string(&run_here(seed, false)).expect("JSON"));
         true
     } else {

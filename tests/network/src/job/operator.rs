@@ -11,7 +11,7 @@ use super::{
     input::{Origin, Record, TRANSACTION_INPUTS, first_number, letter_subject},
     link::Link,
     program::{self, STATE_VERSION},
-    simulation::{Checked, Sim},
+    simulation::{Checked, Sim, sleep_ms},
     stops::{Advice, LOST_SNAPSHOT, advice_in},
 };
 
@@ -101,13 +101,21 @@ async fn prepare(fleet: &mut Fleet) -> Checked {
 
 /// Empties the destination, and makes the job start over.
 async fn reload(fleet: &mut Fleet, command: &Command) -> Checked {
-    apply(fleet, command).await?;
-    fleet.sim.log("the destination is emptied");
-    let state = &mut *fleet.sim.state();
-    state.database.truncate();
-    state.model.start_over();
-    state.acknowledged = 0;
-    state.may_have_diverged = false;
+    let sim = &fleet.sim.clone();
+    // `reset` finishes the pending commits, whereas `seek --to start` must drop them.
+    if *command == Command::Reset {
+        apply(fleet, command).await?;
+    }
+    // Emptying a table waits for the transactions that are still open.
+    sleep_ms(sim.max_commit_delay_ms()).await;
+    sim.log("the destination is emptied");
+    sim.state().database.truncate();
+    sim.state().model.start_over();
+    if *command != Command::Reset {
+        apply(fleet, command).await?;
+    }
+    sim.state().acknowledged = 0;
+    sim.state().may_have_diverged = false;
     Ok(())
 }
 
@@ -141,7 +149,14 @@ pub(super) async fn start_over(fleet: &mut Fleet, command: &Command) -> Checked 
 pub(super) async fn seek(fleet: &mut Fleet) -> Checked {
     let sim = &fleet.sim.clone();
     if sim.has(Choice::Channel) || sim.one_in(4) {
-        return start_over(fleet, &Command::Seek(SeekTarget::Start)).await;
+        let command = Command::Seek(SeekTarget::Start);
+        if sim.one_in(2) {
+            return follow(fleet, Advice::Reload(command)).await;
+        }
+        // The seek drops unpublished commits, so an operator who keeps the output publishes them first.
+        prepare(fleet).await?;
+        apply(fleet, &Command::Accept).await?;
+        return start_over(fleet, &command).await;
     }
     prepare(fleet).await?;
     let end = sim.input.borrow().count;

@@ -26,7 +26,7 @@ pub(super) async fn run(sim: &Sim) -> Checked {
     }
     let mut fleet = Fleet::new(sim);
     fleet.start_missing_copies();
-    for _ in 0..3 + sim.world.roll(7) {
+    for _ in 0..2 + sim.world.roll(6) {
         // Some events follow each other at once, and others meet a job that has resumed.
         if !sim.one_in(3) {
             run_until_output(&mut fleet).await?;

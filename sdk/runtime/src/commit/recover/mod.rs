@@ -107,7 +107,7 @@ impl Recovery {
     /// Fails if the sink has transactions that the authority does not know.
     async fn check_unknown_data(&self, clients: &mut [Opened], findings: &mut Findings) -> Result<(), RuntimeError> {
         let settings = &self.context.settings;
-        for client in clients {
+        for client in &mut *clients {
             let mut listed = self.list_in_sink(client).await?;
             client.floors.extend(listed.visible.iter().flatten().chain(&listed.staged));
             settings.drop_accepted(listed.visible.iter_mut().chain([&mut listed.staged]));
@@ -118,6 +118,13 @@ impl Recovery {
         }
         match check_sink(&self.rules, findings, settings.first_start) {
             Err(RuntimeError::SinkAhead { client, visible, staged, .. }) => {
+                // A successor may have committed since this process got its epoch.
+                if self.is_job()
+                    && let Some(own) = clients.first()
+                    && let Some(fenced) = self.context.session.successor(&client, own.owner.epoch).await
+                {
+                    return Err(fenced);
+                }
                 let reader = WriterClaim::reader(&self.context.session, &client);
                 Err(self.context.unknown_data(&reader, Foreign { published: visible, staged }).await)
             }

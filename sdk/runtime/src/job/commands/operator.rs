@@ -412,6 +412,14 @@ impl Operator {
         let mut source = source.as_deref_mut().filter(|_| *client == self.job.name);
         // While the job runs, its commits move between the reads of an inspection.
         let mut problem = found.problem.clone().filter(|_| !found.is_held_by_owner());
+        // A job that restarts or changes its owner has no claim for a moment.
+        if problem.is_some()
+            && let Some(inspector) = inspector
+            && let Ok(now) = inspector.glance(client).await
+            && (now.last_txn() != found.last_txn() || now.pending < found.pending)
+        {
+            problem = None;
+        }
         if let Some(inspector) = inspector.filter(|_| problem.is_some() && source.is_some())
             && !self.job.settings.requires_position
         {

@@ -133,7 +133,10 @@ impl Allowance {
 
     /// A first rehearsal fires timers to see whether they stop the job. Otherwise they are left to the job's next run.
     pub(in crate::job) fn fires_timers(&self) -> bool {
-        self.permissions.is_empty() || self.permissions.inputs.iter().any(|input| input.ordinal == TIMER)
+        let is_wanted =
+            self.permissions.is_empty() || self.permissions.inputs.iter().any(|input| input.ordinal == TIMER);
+        // The job never fires a timer inside a transaction of its source.
+        is_wanted && !self.ignores_boundaries()
     }
 
     pub(super) fn may_pass_outputs(&self, ordinal: u64) -> bool {
