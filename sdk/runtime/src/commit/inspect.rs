@@ -63,6 +63,8 @@ pub(crate) struct Inspection {
     pub(crate) undecided_payload: Option<Payload>,
     /// Whether a commit with output was acknowledged.
     pub(crate) has_published: bool,
+    /// A failover has undone the end of that commit, so `open` would publish it again.
+    pub(crate) is_mid_commit: bool,
     /// The error with which the job would stop, because the destination is ahead or behind.
     pub(crate) problem: Option<RuntimeError>,
     /// The process that runs the job, or may run it.
@@ -186,6 +188,9 @@ impl Inspector {
         let claim = WriterClaim::new(session, client, found.item.as_ref().map_or(Epoch::new(0), |item| item.epoch));
         *claim.ledger() = ledger;
         let (foreign, lists) = rivals::survey(session, &claim, limit).await?;
+        let published = claim.ledger().published.clone();
+        found.is_mid_commit =
+            published.is_some_and(|write| claim.records.evidence(&write, &lists) == Evidence::Started);
         found.lacks_claims = claim.records.is_incomplete();
         found.newest_record = lists.iter().flat_map(Records::txns).max();
         found.holder = self.holder(&claim, found.item.as_ref(), &lists).await?;

@@ -12,7 +12,10 @@ use std::{
 };
 
 use clap::Parser;
-use ratified_network::job::{self, Outcome, choices};
+use ratified_network::job::{
+    self, Outcome,
+    choices::{self, Choice},
+};
 use tracing_subscriber::filter::LevelFilter;
 
 /// One seed in this many runs twice, to check that it replays exactly.
@@ -36,6 +39,12 @@ struct Args {
     /// Run only these seeds
     #[arg(long, value_delimiter = ',')]
     only: Vec<u64>,
+    /// Run only the seeds that have all these choices, such as Failover,Standbys
+    #[arg(long, value_delimiter = ',', value_parser = |name: &str| serde_json::from_value::<Choice>(name.into()))]
+    with: Vec<Choice>,
+    /// Run only the seeds that have none of these choices
+    #[arg(long, value_delimiter = ',', value_parser = |name: &str| serde_json::from_value::<Choice>(name.into()))]
+    without: Vec<Choice>,
     /// Stop after this many seeds have failed
     #[arg(long, default_value_t = 10)]
     max_failures: usize,
@@ -87,12 +96,19 @@ fn check(seed: u64) -> Outcome {
 }
 
 fn campaign(args: &Args) -> bool {
-    let seeds = if args.only.is_empty() { (args.base..args.base + args.seeds).collect() } else { args.only.clone() };
+    let is_wanted = |seed: &u64| {
+        let chosen = choices::of_seed(*seed);
+        args.with.iter().all(|choice| chosen.contains(choice))
+            && !args.without.iter().any(|choice| chosen.contains(choice))
+    };
+    let range = args.base..args.base.saturating_add(args.seeds);
+    let seeds = if args.only.is_empty() { range.filter(is_wanted).collect() } else { args.only.clone() };
     let next = AtomicUsize::new(0);
     let take_seed = || seeds.get(next.fetch_add(1, Ordering::Relaxed)).copied();
     thread::scope(|threads| {
         let (sender, outcomes) = mpsc::channel();
-        for sender in vec![sender; thread::available_parallelism().map_or(1, usize::from)] {
+        // A seed spends some of its time waiting for its process and its blocking thread.
+        for sender in vec![sender; 2 * thread::available_parallelism().map_or(1, usize::from)] {
             threads.spawn(move || std::iter::from_fn(take_seed).all(|seed| sender.send((seed, check(seed))).is_ok()));
         }
         report(args, outcomes)
@@ -122,8 +138,9 @@ fn report(args: &Args, outcomes: mpsc::Receiver<(u64, Outcome)>) -> bool {
         }
     }
     println!("{finished} seeds in {:.0?}, {failures} failed", started.elapsed());
-    if failures > 0 || !args.only.is_empty() {
-        return failures == 0;
+    let is_selection = !(args.only.is_empty() && args.with.is_empty() && args.without.is_empty());
+    if failures > 0 || is_selection {
+        return failures == 0 && finished > 0;
     }
     let fewest = pairs.values().copied().min().unwrap_or(0);
     let rarest: Vec<_> = pairs.iter().filter(|(_, count)| **count == fewest).map(|(pair, _)| pair).collect();

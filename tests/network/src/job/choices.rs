@@ -128,6 +128,11 @@ fn are_in_conflict(one: Choice, other: Choice) -> bool {
     lists(one, other) || lists(other, one)
 }
 
+/// The choices of a seed, and the kinds of event that it allows.
+pub fn of_seed(seed: u64) -> BTreeSet<Choice> {
+    draw(&mut Dice::new(seed))
+}
+
 pub(super) fn draw(dice: &mut Dice) -> BTreeSet<Choice> {
     let mut chosen = BTreeSet::new();
     let fits = |chosen: &BTreeSet<Choice>, next: Choice| !chosen.iter().any(|choice| are_in_conflict(*choice, next));

@@ -75,9 +75,9 @@ impl Model {
     /// The rows of one input, or `None` if it is rejected.
     fn outputs(&self, input: Record, point: &mut Point) -> Option<Vec<Record>> {
         let defect = self.defects.of(input);
-        // In a transaction of the source, `skip` passes the failing change itself, so that it never reaches the state.
-        let stops_job = defect.is_some_and(|defect| defect != Defect::Step || self.has(Choice::NoDeadLetters));
-        let is_passed_change = stops_job && self.has(Choice::Boundaries) && self.is_stateful();
+        // In a transaction of the source, `skip` passes a change that the sink rejects, so that it never reaches the state.
+        let is_of_sink = matches!(defect, Some(Defect::Write | Defect::Flush));
+        let is_passed_change = is_of_sink && self.has(Choice::Boundaries) && self.is_stateful();
         if defect == Some(Defect::Parse) || is_passed_change {
             return None;
         }

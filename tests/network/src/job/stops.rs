@@ -46,7 +46,8 @@ pub(super) fn predict(link: &Link, error: &RunError, was_asked_to_stop: bool) ->
     // Guarantee 10. With its state in the destination, the job resumes without a command. The exception is a failover that loses
     // a part of a commit which is still being written.
     if text.contains("the destination has lost output") || text.contains("the sink has unknown transactions") {
-        if saw_failover && sim.has(Choice::StateInDestination) {
+        // An operator gives up no output before a restart has failed too.
+        if saw_failover && (sim.has(Choice::StateInDestination) || advice_in(&text).is_none()) {
             return Ok(Remedy::Restart);
         }
         if state.may_have_diverged {

@@ -385,8 +385,9 @@ fn unchanged(part: &Part) -> Vec<u8> {
 pub(super) fn resolving(part: &Part, planned: Option<Move>, starts_over: bool) -> Option<Move> {
     let Some(problem) = &part.found.problem else {
         if !part.found.has_other_store {
-            // Pending commits may have lost their data, and a new start does not need them.
-            let repair = repair(part, true, None).filter(|_| starts_over && part.found.pending > 0);
+            // A new start does not need unfinished commits. They may have lost their data, or would reach an emptied table.
+            let is_unfinished = part.found.pending > 0 || part.found.is_mid_commit;
+            let repair = if starts_over && is_unfinished { repair(part, true, None) } else { None };
             return planned.map(|planned| Move { repair: planned.repair.or(repair), ..planned });
         }
         let effect = "accepts the restored or replaced coordinator, which agrees with the destination".to_owned();

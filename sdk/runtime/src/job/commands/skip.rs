@@ -92,6 +92,7 @@ impl Operator {
         let mut permissions = Permissions::default();
         if !can_repeat.after_restart() {
             permissions.failures_from = Some(0);
+            permissions.passes_timers = true;
             let effect = format!("skip: runs the job, and the first input that stops it {}", self.fate());
             return Ok(Some(Skip::Inputs(permissions, effect)));
         }

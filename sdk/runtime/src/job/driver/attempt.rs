@@ -147,6 +147,10 @@ impl Attempt<'_> {
             self.commit(Totals::default(), self.rejects.status().recent, None).await?;
             self.rejects.restart(self.mark.position.clone(), 0).await?;
         }
+        // The job fires an overdue timer while it waits for its first batch. `skip` does not wait, but must see the same call.
+        if self.plan.config.allowance.is_some() {
+            boxed(self.tick(None)).await?;
+        }
         let mut has_new_batch = false;
         loop {
             has_new_batch = match self.deadline(has_new_batch) {

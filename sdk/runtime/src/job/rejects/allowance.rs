@@ -29,6 +29,8 @@ pub(in crate::job) struct Permissions {
     pub(in crate::job) failures_from: Option<u64>,
     /// A temporary error counts as such a failure.
     pub(in crate::job) passes_temporary: bool,
+    /// So does a rejected output of a timer, which no rehearsal could look for.
+    pub(in crate::job) passes_timers: bool,
     /// The first run of checkpoints that exceed the dead-letter budget is committed.
     pub(in crate::job) exceeds_budget: bool,
 }
@@ -133,8 +135,9 @@ impl Allowance {
 
     /// A first rehearsal fires timers to see whether they stop the job. Otherwise they are left to the job's next run.
     pub(in crate::job) fn fires_timers(&self) -> bool {
-        let is_wanted =
-            self.permissions.is_empty() || self.permissions.inputs.iter().any(|input| input.ordinal == TIMER);
+        let is_wanted = self.permissions.is_empty()
+            || self.permissions.passes_timers
+            || self.permissions.inputs.iter().any(|input| input.ordinal == TIMER);
         // The job never fires a timer inside a transaction of its source.
         is_wanted && !self.ignores_boundaries()
     }
@@ -143,6 +146,7 @@ impl Allowance {
         let passed = &self.progress().passed;
         match passed.get(&ordinal) {
             Some(passed) => passed.is_by_output,
+            None if ordinal == TIMER && self.permissions.passes_timers => passed.is_empty(),
             None if ordinal == TIMER => self.fires_timers() && !self.permissions.is_empty(),
             None => self.rehearsal.is_none() && self.may_fail(ordinal) && passed.is_empty(),
         }

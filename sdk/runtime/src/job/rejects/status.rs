@@ -31,6 +31,8 @@ pub(in crate::job) struct RejectsStatus {
     pub(in crate::job) has_all_outputs: bool,
     /// `skip` runs on a source that cannot repeat its input.
     pub(in crate::job) skips_without_replay: bool,
+    /// A search can commit the first inputs without running the transform again.
+    pub(in crate::job) is_stateless: bool,
     pub(in crate::job) splitting: Splitting,
     /// A record with many rows is rejected, so the checkpoint must be read again in smaller parts.
     pub(in crate::job) has_rejected_batch: bool,
@@ -66,6 +68,7 @@ impl Rejects {
             needs_outputs: self.needs_outputs(),
             has_all_outputs: self.buffer.outputs.is_complete(),
             skips_without_replay: self.skips_without_replay(),
+            is_stateless: !self.traits.step.is_stateful,
             splitting: self.splitting,
             has_rejected_batch,
             must_rewind: (rewinds && self.error.is_some()) || has_rejected_batch || self.can_batch_again(),

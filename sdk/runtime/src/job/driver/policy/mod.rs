@@ -226,10 +226,11 @@ impl<'c> CheckpointPolicy<'c> {
             let overhead = cost.total.saturating_sub(cost.writing).min(self.cadence.cost());
             limit.measured(sealed.totals.records_out, cost.writing, overhead);
         }
-        // If the sink consumes its records, only a checkpoint of one input shows `skip` which input it rejects.
+        // If the sink consumes its records, only a checkpoint of one input shows `skip` which input it rejects. With
+        // state, only such a checkpoint is sure to end before a second rejected input.
         let rejects = sealed.rejects;
         let sink_borrows = sealed.totals.records_out > 0 && !rejects.is_rejecting() && rejects.has_all_outputs;
-        if sink_borrows || !rejects.skips_without_replay {
+        if (sink_borrows && rejects.is_stateless) || !rejects.skips_without_replay {
             self.max_inputs = self.max_inputs.saturating_mul(2);
         }
     }
