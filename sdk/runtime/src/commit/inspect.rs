@@ -347,7 +347,10 @@ impl Inspector {
                 holders.map(|(place, records)| (*place, records.evidence(txn))).unzip();
             match evidence.into_iter().min() {
                 Some(Evidence::Published) => published.is_done = true,
-                Some(Evidence::Started) => {}
+                Some(Evidence::Started) if has_predecessor(&published, &claim.records, &lists, &visible) => {}
+                Some(Evidence::Started) if has_output => {
+                    return Ok(Err(format!("it failed over during commit {txn}, and lacks the commit before it")));
+                }
                 _ if has_output => return Ok(Err(format!("only some of its sinks have commit {txn}"))),
                 _ => continue,
             }
@@ -369,6 +372,15 @@ impl Inspector {
         let stray = lists.iter().flat_map(|records| records.txns().filter(|txn| records.has(Key::Done(*txn)))).max();
         Ok(stray.map_or(Ok(None), |txn| Err(format!("it failed over during commit {txn}, and has no earlier record"))))
     }
+}
+
+/// A failover between a writer's check and its commit can leave that commit without its predecessor. Only `done` rules that out.
+fn has_predecessor(commit: &Published, records: &RecordStore, lists: &[Records], visible: &[TxnId]) -> bool {
+    let lineage =
+        Envelope::from_payload(&commit.payload).and_then(|envelope| Lineage::of(&envelope)).unwrap_or_default();
+    lineage
+        .previous
+        .is_none_or(|write| visible.contains(&write.txn) || records.evidence(&write, lists) == Evidence::Published)
 }
 
 impl Inspection {

@@ -17,6 +17,7 @@ pub(super) struct Database {
     replicates_next_row: bool,
     /// A failover ends the open transactions.
     pub(super) failovers: u64,
+    pub(super) rows_at_failover: usize,
 }
 
 /// One atomic write.
@@ -93,6 +94,7 @@ impl Database {
                 self.replace(name, value);
             }
         }
+        self.rows_at_failover = self.rows.len();
         lost
     }
 }

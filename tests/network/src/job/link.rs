@@ -13,8 +13,8 @@ use tower_service::Service as _;
 use super::{
     choices::Choice,
     database::Database,
-    input::Record,
-    simulation::{Sim, sleep_ms},
+    input::{Record, letter_subject},
+    simulation::{Sim, State, sleep_ms},
 };
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -123,12 +123,21 @@ impl Link {
     /// Handles a write that has arrived, even if its process has died since.
     pub(super) fn apply<T>(&self, label: &str, change: impl FnOnce(&mut Database) -> T) -> T {
         let mut state = self.sim.state();
-        state.may_have_diverged |= state.lost_writes_at >= Some(self.started_ms);
         let rows_before = state.database.rows.len();
         let letters_before = state.database.letters.len();
         let result = change(&mut state.database);
         let rows: Vec<_> = state.database.rows[rows_before..].iter().map(|row| row.id).collect();
         let letters = state.database.letters.len() - letters_before;
+        if state.lost_writes_at >= Some(self.started_ms) {
+            let State { database, model, may_have_diverged, .. } = &mut *state;
+            *may_have_diverged = true;
+            // Letters that follow their commit's rows in the new primary are no orphans.
+            if database.rows.len() == database.rows_at_failover {
+                model
+                    .orphans
+                    .extend(database.letters[letters_before..].iter().map(|letter| letter_subject(&letter.content)));
+            }
+        }
         if !rows.is_empty() {
             state.writer.clone_from(&self.name);
         }

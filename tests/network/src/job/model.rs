@@ -29,6 +29,8 @@ pub(super) struct Model {
     pub(super) defects: Defects,
     /// The bad records that `skip` has met. A job without a dead-letter sink may drop only these.
     pub(super) skipped: BTreeSet<(u64, Origin)>,
+    /// The letters that a process has written after a failover. It may have lost the rest of their commit, which then repeats.
+    pub(super) orphans: BTreeSet<(u64, Origin)>,
     /// Where the present pass began. A dropped record leaves no trace, so there can be several candidates.
     starts: BTreeSet<Point>,
     /// The rows and the letters of earlier passes.
@@ -112,7 +114,7 @@ impl Model {
 
     fn fold(&self, mut point: Point, mut output: Unexplained<'_>, found: &mut Match) {
         loop {
-            if output.rows.is_empty() && output.letters.is_empty() {
+            if output.rows.is_empty() && output.letters.iter().all(|letter| self.orphans.contains(letter)) {
                 found.exact.insert(point);
             }
             if point.since_tick > 0 {
@@ -200,7 +202,9 @@ impl Model {
             let newest = ids.iter().rposition(|other| *other == id).expect("this letter");
             let is_replayed = self.moves.iter().any(|&(first, letters)| first <= id && newest < letters);
             let was_sent_in_pass = !redriven(&database.rows[self.earlier_rows..rows_before]).is_empty();
-            let is_new = newest >= self.earlier_letters && redriven(&database.rows[..rows_before]).is_empty();
+            let is_new = newest >= self.earlier_letters
+                && !self.orphans.contains(&(id, Origin::Input))
+                && redriven(&database.rows[..rows_before]).is_empty();
             let corrected = Record { origin: Origin::Redrive, ..Record::input(id) };
             let once = self.outputs(corrected, &mut Point::default()).expect("a good record");
             let written = redriven(&database.rows[rows_before..]);

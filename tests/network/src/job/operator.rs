@@ -122,6 +122,10 @@ async fn reload(fleet: &mut Fleet, command: &Command) -> Checked {
 pub(super) async fn follow(fleet: &mut Fleet, advice: Advice) -> Checked {
     match advice {
         Advice::Skip => skip(fleet).await,
+        Advice::Accept => {
+            stop_job(fleet).await?;
+            apply(fleet, &Command::Accept).await
+        }
         Advice::Return => prepare(fleet).await,
         Advice::Reload(command) => {
             stop_job(fleet).await?;

@@ -133,10 +133,14 @@ async fn bad_deploy(fleet: &mut Fleet) -> Checked {
     let sim = &fleet.sim.clone();
     sim.calm_down().await;
     // The first output may be that of a copy which is about to lose the job.
+    let first_calm_input = sim.input.borrow().count;
     let has_output = run_until_output(fleet).await? && run_until_output(fleet).await?;
+    // An owner has no claim while it restarts after a fault, and only a heartbeat then shows that it runs.
+    let is_past_faults = sim.state().database.rows.last().is_some_and(|row| row.id >= first_calm_input);
     let writer = sim.state().writer.clone();
     let is_steady = fleet.copies.iter().all(|copy| copy.readiness.is_ready() && !copy.stop.is_stopped());
     if has_output
+        && (is_past_faults || sim.has(Choice::Standbys))
         && is_steady
         && let Some(owner) = fleet.copies.iter().find(|copy| copy.link.name == writer)
     {

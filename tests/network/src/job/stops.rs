@@ -20,6 +20,8 @@ pub(super) enum Remedy {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Advice {
     Skip,
+    /// The only remedy that the error names. The output must be exact all the same.
+    Accept,
     /// `seek --to destination`
     Return,
     /// The command that starts over in an empty destination.
@@ -51,7 +53,8 @@ pub(super) fn predict(link: &Link, error: &RunError, was_asked_to_stop: bool) ->
             return Ok(Remedy::Restart);
         }
         if state.may_have_diverged {
-            return advice_in(&text).map(Remedy::Follow).ok_or_else(unexpected);
+            let accept = text.contains("use `accept`").then_some(Advice::Accept);
+            return advice_in(&text).or(accept).map(Remedy::Follow).ok_or_else(unexpected);
         }
     }
 

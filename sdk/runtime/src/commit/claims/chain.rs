@@ -71,9 +71,23 @@ impl<'a> Chain<'a> {
         if is_recorded {
             // The sink's own check of this commit has failed.
             self.session.retry("sink.verify_committed", self.limit, || self.check()).await?;
+        } else if self.claim.ledger().is_checked_by_decider {
+            self.session.retry("sink.verify_committed", self.limit, || self.confirm_all_parts(txn, handle)).await?;
         }
         // The sink only confirms a direct commit, which is no replay in the process that made it.
         Ok(if self.claim.ledger().committed_here == Some(txn.txn_id) { Committed::Now } else { how })
+    }
+
+    /// A failover just before `done` can undo the publication of dead letters or of another sink, and no record shows that.
+    async fn confirm_all_parts(&self, txn: &TxnContext, handle: &Handle) -> Result<(), RuntimeError> {
+        let committer = &self.session.committer;
+        let mut verified = committer.verify_committed(txn, Some(handle)).await;
+        if verified.as_ref().is_err_and(SinkError::is_lost) {
+            // That failover has also brought the staged data back.
+            let _ = committer.commit(txn, handle).await.map_err(|error| Loss::Unpublishable.error(error))?;
+            verified = committer.verify_committed(txn, Some(handle)).await;
+        }
+        verified.map_err(|error| Loss::OutputMissing.error(error))
     }
 
     /// The listing that preceded a job's decision, if the sink's own check makes further ones unnecessary.

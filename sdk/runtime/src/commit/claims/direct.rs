@@ -52,7 +52,8 @@ pub(crate) async fn record_for(
         // Publishing changes the records.
         session.status.until_fewer_than(1).await?;
     }
-    let ledger = claim.ledger();
+    let mut ledger = claim.ledger();
+    ledger.is_checked_by_decider = true;
     let predecessor = match (ledger.recorded.last(), &ledger.published) {
         (Some(txn), _) => Some(*txn),
         (None, Some(write)) if write.places != claim.records.places || write.handle.is_empty() => return Ok(None),

@@ -28,6 +28,8 @@ pub(crate) struct Ledger {
     pub(crate) is_settled: bool,
     /// The decided commits whose own transaction has replaced the records.
     pub(crate) recorded: BTreeSet<TxnId>,
+    /// Whether the deciding sink checks the records itself, so that no commit calls `verify_committed`.
+    pub(crate) is_checked_by_decider: bool,
     /// The transactions that had records when the claim was taken. The next commit removes them.
     pub(crate) listed: BTreeSet<TxnId>,
     /// The listing that preceded the last decision, until a commit has used it.

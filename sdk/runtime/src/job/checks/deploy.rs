@@ -7,7 +7,7 @@ use tokio::time::sleep;
 
 use crate::{
     boxed::boxed,
-    commit::{DynSinkBuilder, Inspection, RuntimeError},
+    commit::{DynSinkBuilder, Inspection, Inspector, RuntimeError},
     connector::{
         erased::{DynSink as _, DynSource, Position},
         position::Checkpoint,
@@ -22,16 +22,19 @@ const PAUSE: Duration = Duration::from_millis(200);
 const SAMPLE_RECORDS: usize = 64;
 
 /// The checks that do not disturb a running copy. Returns the result of [`DynSinkBuilder::before_switch`].
+///
+/// `has_heartbeat` says that another replica is alive. It has no claim while it restarts.
 pub(in crate::job) async fn check_beside_owner(
     job: &Definition,
     source: &mut dyn DynSource,
     client: &ClientName,
     builder: &DynSinkBuilder,
+    has_heartbeat: bool,
 ) -> Result<Option<DynSinkBuilder>, JobError> {
     let earlier = boxed(builder.before_switch(client)).await?;
     if *client == job.name && !builder.authority.is_exclusive() {
         let store = if earlier.is_some() { job.store_before_switch() } else { job.settings.config.state_store.clone() };
-        check_takeover(job, source, earlier.as_ref().unwrap_or(builder), store).await?;
+        check_takeover(job, source, earlier.as_ref().unwrap_or(builder), has_heartbeat, store).await?;
     }
     Ok(earlier)
 }
@@ -40,9 +43,15 @@ async fn check_takeover(
     job: &Definition,
     source: &mut dyn DynSource,
     builder: &DynSinkBuilder,
+    has_heartbeat: bool,
     store: Option<Arc<dyn StateStore>>,
 ) -> Result<(), JobError> {
-    let Some(inspector) = boxed(builder.check_before_takeover(&job.name)).await? else { return Ok(()) };
+    let inspector = match boxed(builder.check_before_takeover(&job.name)).await? {
+        Some(inspector) => inspector,
+        None if has_heartbeat => boxed(Inspector::new(builder)).await?,
+        // No copy can be disturbed, so `open` goes first.
+        None => return Ok(()),
+    };
     let mut found = inspector.glance(&job.name).await?;
     let mut readings = 0;
     let mut had_problem = false;

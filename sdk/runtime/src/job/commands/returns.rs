@@ -28,7 +28,7 @@ impl Operator {
         part: &mut Part,
         has_records: bool,
     ) -> Result<Option<Move>, JobError> {
-        if part.found.problem.is_none() && part.found.pending == 0 {
+        if part.found.problem.is_none() && part.found.pending == 0 && !part.found.is_mid_commit {
             return Ok(resolving(part, None, false));
         }
         match Published::verified(published(inspector, &part.client, &part.found, has_records).await?) {

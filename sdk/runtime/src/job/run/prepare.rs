@@ -21,7 +21,7 @@ pub(super) async fn prepare(
     client: &ClientName,
     builder: DynSinkBuilder,
 ) -> Result<(), JobError> {
-    let earlier = check_beside_owner(job, source, client, &builder).await?;
+    let earlier = check_beside_owner(job, source, client, &builder, false).await?;
     if *client == job.name
         && let Some(other) = boxed(other_name(job, source)).await?
     {

@@ -82,7 +82,8 @@ impl<'a> Standby<'a> {
         let mut replicas = boxed(Replicas::connect(builder.clone(), &splits.job.name, self.timing)).await?;
         boxed(replicas.read_first()).await?;
         if !replicas.is_free() {
-            boxed(check_beside_owner(&splits.job, source, &splits.job.name, &builder)).await?;
+            boxed(check_beside_owner(&splits.job, source, &splits.job.name, &builder, !replicas.active().is_empty()))
+                .await?;
         }
         self.started = Some((replicas, self.glance().await?.last_txn()));
         Ok(())

@@ -26,8 +26,9 @@
 //!
 //! # Commits
 //!
-//! A staged commit, or a commit without output, is decided by a head whose listing shows no later epoch. Earlier heads are then
-//! deleted. A direct commit writes no head. Its commit record has the epoch and the number, so it needs no further request.
+//! A staged commit, or a commit without output, is decided by a head whose listing shows its writer's previous record and no
+//! later epoch. Earlier heads are then deleted. A direct commit writes no head.
+//! Its commit record has the epoch and the number, so it needs no further request.
 //!
 //! Three rules keep a replaced copy harmless:
 //!
@@ -109,7 +110,9 @@ impl Heads {
 
     /// Whether a listing made after the head was written decides it. Every later owner then reads it, or a successor.
     pub(crate) fn decide(&self, head: Head) -> bool {
-        self.0.contains(&head) && !self.supersede(Epoch::new(head.epoch))
+        // A failover that loses all of an owner's records lets another process win the same epoch.
+        let holds_epoch = self.0.iter().any(|own| own.token == head.token && own.epoch == head.epoch && *own != head);
+        self.0.contains(&head) && holds_epoch && !self.supersede(Epoch::new(head.epoch))
     }
 
     /// The heads with a value, newest first. The flag is set if a crash can have cut the value short: earlier records

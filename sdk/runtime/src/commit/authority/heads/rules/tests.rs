@@ -25,6 +25,15 @@ fn a_running_job_notices_that_its_records_are_gone() {
 }
 
 #[test]
+fn only_the_second_winner_of_an_epoch_decides_after_a_failover() {
+    let replica = head(2, 5, 8);
+    let second = Heads::new([replica]).request(9, Condition::Always, None).unwrap();
+    // Process 1 had won epoch 3 before the failover.
+    let heads = Heads::new([replica, second, head(3, 5, 9), head(3, 7, 1)]);
+    assert!(heads.decide(head(3, 5, 9)) && !heads.decide(head(3, 7, 1)));
+}
+
+#[test]
 fn an_imported_job_continues_above_its_earlier_epochs() {
     assert_eq!(Heads::default().request(1, Condition::Always, Some(Epoch::new(40))), Ok(head(41, 0, 1)));
 }
