@@ -4,7 +4,12 @@ use std::process::Command;
 
 fn simulate(args: &[&str]) {
     let output = Command::new(env!("CARGO_BIN_EXE_job-simulation")).args(args).output().unwrap();
-    assert!(output.status.success(), "{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    assert!(
+        output.status.success(),
+        "{}{}",
+        String::from_utf8_lossy(&output.stdout),
+        String::from_utf8_lossy(&output.stderr)
+    );
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use std::{future::pending, io::Write as _, os::fd::AsRawFd as _, time::Duration};
 
-use ratified_runtime::job::{Command, CommandOptions, CommandReport, RunError, SeekTarget};
+use ratified_runtime::job::{ClientStatus, Command, CommandOptions, CommandReport, RunError, SeekTarget};
 use tokio::time::timeout;
 
 use super::{
@@ -18,6 +18,8 @@ use super::{
 /// After this many attempts, a command runs without faults and must succeed.
 const DISTURBED_ATTEMPTS: u32 = 2;
 const COMMAND_LIMIT: Duration = Duration::from_secs(120);
+/// `status` shows this problem until the next commit.
+const FAILING_STEP: &str = "keeps failing temporarily";
 const RETURN: Command = Command::Seek(SeekTarget::Destination);
 
 /// `None` if the command was killed.
@@ -89,9 +91,13 @@ async fn prepare(fleet: &mut Fleet) -> Checked {
     if !fleet.sim.state().may_have_diverged {
         return Ok(());
     }
-    if let Err(error) = execute(fleet, &RETURN, CommandOptions::default()).await? {
-        let Some(Advice::Reload(command)) = advice_in(&error.to_string()) else {
-            return Err(format!("{RETURN:?} fails: {error}"));
+    let problem = match execute(fleet, &RETURN, CommandOptions::default()).await? {
+        Ok(_) => read_status(fleet).await?.problem.filter(|problem| !problem.contains(FAILING_STEP)),
+        Err(error) => Some(error.to_string()),
+    };
+    if let Some(problem) = problem {
+        let Some(Advice::Reload(command)) = advice_in(&problem) else {
+            return Err(format!("{RETURN:?} does not resolve the stop: {problem}"));
         };
         return reload(fleet, &command).await;
     }
@@ -224,18 +230,21 @@ pub(super) async fn redrive(fleet: &mut Fleet) -> Checked {
     }
 }
 
+async fn read_status(fleet: &mut Fleet) -> Checked<ClientStatus> {
+    let report = execute(fleet, &Command::Status, CommandOptions::default()).await?;
+    Ok(report.map_err(|error| format!("status fails: {error}"))?.clients.remove(0))
+}
+
 /// `status` runs beside the job. It must not show a position that the source has already seen passed.
 pub(super) async fn status(fleet: &mut Fleet) -> Checked {
     let sim = &fleet.sim.clone();
     let acknowledged = sim.state().acknowledged;
-    let report = execute(fleet, &Command::Status, CommandOptions::default()).await?;
-    let report = report.map_err(|error| format!("status fails: {error}"))?;
+    let job = read_status(fleet).await?;
     if sim.state().lost_writes_at.is_some() {
         return Ok(());
     }
-    let job = &report.clients[0];
     let position = job.position.as_deref().and_then(first_number).unwrap_or(0);
-    let has_problem = job.problem.as_ref().is_some_and(|problem| !problem.contains("keeps failing temporarily"));
+    let has_problem = job.problem.as_ref().is_some_and(|problem| !problem.contains(FAILING_STEP));
     if position < acknowledged || has_problem {
         return Err(format!("status is wrong about a healthy job at {acknowledged}: {job}"));
     }

@@ -123,8 +123,9 @@ fn fail_over(sim: &Sim) {
     sim.log(format!("the database loses {lost} writes"));
     if lost > 0 {
         let mut state = sim.state();
+        // A second failover can undo the repair of the first.
+        state.may_have_diverged |= sim.has(Choice::Coordinator) || state.lost_writes_at.is_some();
         state.lost_writes_at = Some(sim.world.now_ms());
-        state.may_have_diverged |= sim.has(Choice::Coordinator);
     }
 }
 

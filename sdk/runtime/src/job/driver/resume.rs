@@ -147,9 +147,12 @@ async fn restore(
     let mut state = loaded.map_err(JobError::State)?;
     state.keeps_spares = config.keeps_spare_snapshots;
     state.restore(transform.step.states()).await.map_err(JobError::State)?;
-    let has_timers = config.allowance.as_ref().is_none_or(|allowance| allowance.fires_timers());
-    let timers = if has_timers { transform.step.timers() } else { Vec::new() };
+    let mut timers = transform.step.timers();
     state.clock = (!timers.is_empty()).then(|| state.clock.unwrap_or_else(Clock::starting_now));
+    // The clock stays, so that the job's next run fires the timers that `skip` has left.
+    if config.allowance.as_ref().is_some_and(|allowance| !allowance.fires_timers()) {
+        timers.clear();
+    }
     Ok((state, timers))
 }
 

@@ -67,7 +67,7 @@ impl Attempt<'_> {
         }
         let clock = *clock;
         let is_due = match ended {
-            Some(ended) => ended == Ended::EndOfInput && !clock.has_ended,
+            Some(ended) => ended == Ended::EndOfInput && !clock.has_ended && !self.timers.is_empty(),
             None => self.is_tick_due(),
         };
         // The call commits the state, which must not include uncommitted inputs.
