@@ -20,6 +20,7 @@ use tracing_subscriber::filter::LevelFilter;
 
 /// One seed in this many runs twice, to check that it replays exactly.
 const REPLAY_PERIOD: u64 = 25;
+const SHOWN_PAIRS: usize = 10;
 const PROGRESS_PERIOD: usize = 5000;
 /// A seed that never waits also stops the simulated clock, so this limit is in seconds of CPU time.
 const CPU_LIMIT_SECONDS: u32 = 60;
@@ -102,48 +103,75 @@ fn campaign(args: &Args) -> bool {
             && !args.without.iter().any(|choice| chosen.contains(choice))
     };
     let range = args.base..args.base.saturating_add(args.seeds);
-    let seeds = if args.only.is_empty() { range.filter(is_wanted).collect() } else { args.only.clone() };
-    let next = AtomicUsize::new(0);
-    let take_seed = || seeds.get(next.fetch_add(1, Ordering::Relaxed)).copied();
-    thread::scope(|threads| {
-        let (sender, outcomes) = mpsc::channel();
-        // A seed spends some of its time waiting for its process and its blocking thread.
-        for sender in vec![sender; 2 * thread::available_parallelism().map_or(1, usize::from)] {
-            threads.spawn(move || std::iter::from_fn(take_seed).all(|seed| sender.send((seed, check(seed))).is_ok()));
-        }
-        report(args, outcomes)
-    })
+    let seeds = if args.only.is_empty() { range.clone().filter(is_wanted).collect() } else { args.only.clone() };
+    let started = Instant::now();
+    let mut tally =
+        Tally { pairs: choices::valid_pairs().into_iter().map(|pair| (pair, 0)).collect(), finished: 0, failures: 0 };
+    tally.run(&seeds, args.max_failures);
+    let covers_pairs = args.only.is_empty() && args.with.is_empty() && args.without.is_empty();
+    if covers_pairs
+        && tally.failures == 0
+        && let (0, missing) = tally.rarest()
+    {
+        // A short run can miss a pair by chance, so it may add a tenth more seeds that allow one.
+        let may_fill_gap = |seed: &u64| choices::pairs(&choices::of_seed(*seed)).any(|pair| missing.contains(&pair));
+        let later = (range.end..u64::MAX).take(100 * seeds.len());
+        tally.run(&Vec::from_iter(later.filter(may_fill_gap).take(seeds.len() / 10)), args.max_failures);
+    }
+    println!("{} seeds in {:.0?}, {} failed", tally.finished, started.elapsed(), tally.failures);
+    if tally.failures > 0 || !covers_pairs {
+        return tally.failures == 0 && tally.finished > 0;
+    }
+    let (fewest, rarest) = tally.rarest();
+    let examples = &rarest[..rarest.len().min(SHOWN_PAIRS)];
+    println!("of {} valid pairs, the rarest occurred in {fewest} seeds, such as {examples:?}", tally.pairs.len());
+    fewest > 0
 }
 
-fn report(args: &Args, outcomes: mpsc::Receiver<(u64, Outcome)>) -> bool {
-    let started = Instant::now();
-    let mut pairs: BTreeMap<_, u64> = choices::valid_pairs().into_iter().map(|pair| (pair, 0)).collect();
-    let mut finished = 0_usize;
-    let mut failures = 0;
-    for (seed, outcome) in outcomes {
-        finished += 1;
+struct Tally {
+    /// The number of seeds in which each valid pair has occurred.
+    pairs: BTreeMap<(Choice, Choice), u64>,
+    finished: usize,
+    failures: usize,
+}
+
+impl Tally {
+    fn run(&mut self, seeds: &[u64], max_failures: usize) {
+        let next = AtomicUsize::new(0);
+        let take_seed = || seeds.get(next.fetch_add(1, Ordering::Relaxed)).copied();
+        thread::scope(|threads| {
+            let (sender, outcomes) = mpsc::channel();
+            // A seed spends some of its time waiting for its process and its blocking thread.
+            for sender in vec![sender; 2 * thread::available_parallelism().map_or(1, usize::from)] {
+                threads
+                    .spawn(move || std::iter::from_fn(take_seed).all(|seed| sender.send((seed, check(seed))).is_ok()));
+            }
+            for (seed, outcome) in outcomes {
+                self.add(seed, outcome);
+                if self.failures >= max_failures.max(1) {
+                    break;
+                }
+            }
+        });
+    }
+
+    fn add(&mut self, seed: u64, outcome: Outcome) {
+        self.finished += 1;
         for pair in choices::pairs(&outcome.covered) {
-            *pairs.get_mut(&pair).expect("a valid pair") += 1;
+            *self.pairs.get_mut(&pair).expect("a valid pair") += 1;
         }
         if let Some(violation) = outcome.violation {
-            failures += 1;
+            self.failures += 1;
             println!("seed {seed} failed: {violation}\n{}", outcome.events.join("\n"));
             println!("Replay it with: cargo run -p ratified-network --bin job-simulation -- --trace {seed}\n");
         }
-        if failures >= args.max_failures {
-            break;
-        }
-        if finished.is_multiple_of(PROGRESS_PERIOD) {
-            println!("{finished} seeds so far, {failures} failed");
+        if self.finished.is_multiple_of(PROGRESS_PERIOD) {
+            println!("{} seeds so far, {} failed", self.finished, self.failures);
         }
     }
-    println!("{finished} seeds in {:.0?}, {failures} failed", started.elapsed());
-    let is_selection = !(args.only.is_empty() && args.with.is_empty() && args.without.is_empty());
-    if failures > 0 || is_selection {
-        return failures == 0 && finished > 0;
+
+    fn rarest(&self) -> (u64, Vec<(Choice, Choice)>) {
+        let fewest = self.pairs.values().copied().min().unwrap_or(0);
+        (fewest, self.pairs.iter().filter(|(_, count)| **count == fewest).map(|(pair, _)| *pair).collect())
     }
-    let fewest = pairs.values().copied().min().unwrap_or(0);
-    let rarest: Vec<_> = pairs.iter().filter(|(_, count)| **count == fewest).map(|(pair, _)| pair).collect();
-    println!("of {} valid pairs, the rarest occurred in {fewest} seeds: {rarest:?}", pairs.len());
-    fewest > 0
 }

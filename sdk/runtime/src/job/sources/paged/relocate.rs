@@ -96,6 +96,18 @@ mod tests {
     use super::*;
 
     #[test]
+    fn only_the_start_and_the_committed_page_give_a_cursor_a_direction() {
+        let direction = |from: Option<u64>, read| {
+            let from = PagedPosition::at(from).within(&[(); 3], read, &|()| Value::Null);
+            to_cursor(&from, 5).map(|moved| (moved.repeats, moved.is_unordered))
+        };
+        assert_eq!(direction(None, 0), Some((false, false)));
+        assert_eq!(direction(Some(5), 0), None);
+        assert_eq!(direction(Some(5), 2), Some((true, false)));
+        assert_eq!([direction(None, 2), direction(Some(1), 0), direction(Some(9), 0)], [Some((true, true)); 3]);
+    }
+
+    #[test]
     fn a_cursor_is_text_or_json() {
         for (text, cursor) in [("c7", "c7"), ("12", "12"), ("cursor:end", "end"), ("\"a b\"", "a b")] {
             assert_eq!(parse_cursor::<String>(text).unwrap(), cursor);
