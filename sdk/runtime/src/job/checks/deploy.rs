@@ -46,9 +46,14 @@ async fn check_takeover(
     has_heartbeat: bool,
     store: Option<Arc<dyn StateStore>>,
 ) -> Result<(), JobError> {
-    let inspector = match boxed(builder.check_before_takeover(&job.name)).await? {
+    let beside_claim = boxed(builder.check_before_takeover(&job.name)).await?;
+    // The heartbeat may be that of a dead copy, so the check must then reject nothing that could run.
+    let checks_only_state = beside_claim.is_none();
+    let inspector = match beside_claim {
         Some(inspector) => inspector,
-        None if has_heartbeat => boxed(Inspector::new(builder)).await?,
+        None if has_heartbeat && job.transformation().step.properties.is_stateful => {
+            boxed(Inspector::new(builder)).await?
+        }
         // No copy can be disturbed, so `open` goes first.
         None => return Ok(()),
     };
@@ -57,6 +62,8 @@ async fn check_takeover(
     let mut had_problem = false;
     loop {
         let error = match check_resume(job, source, &found, store.clone()).await {
+            Err(error @ JobError::State(_)) if found.other_job.is_none() => error,
+            _ if checks_only_state => return Ok(()),
             Ok(Some(position)) => return boxed(check_record_type(job, source, &position)).await,
             Ok(None) => return Ok(()),
             Err(error) => error,

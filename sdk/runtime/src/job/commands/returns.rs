@@ -7,6 +7,7 @@ use super::{
     delivered::Memory,
     moves::{IN_DOUBT, Move, gone_before, plan_doubt, repair, resolving},
     operator::{Operator, Part},
+    shared::has_diverged,
 };
 use crate::{
     boxed::boxed,
@@ -28,7 +29,7 @@ impl Operator {
         part: &mut Part,
         has_records: bool,
     ) -> Result<Option<Move>, JobError> {
-        if part.found.problem.is_none() && part.found.pending == 0 && !part.found.is_mid_commit {
+        if !has_diverged(part) {
             return Ok(resolving(part, None, false));
         }
         match Published::verified(published(inspector, &part.client, &part.found, has_records).await?) {

@@ -116,7 +116,7 @@ impl Gaps {
 }
 
 pub(super) fn has_diverged(part: &Part) -> bool {
-    part.found.problem.is_some() || part.found.pending > 0
+    part.found.problem.is_some() || part.found.pending > 0 || part.found.is_mid_commit
 }
 
 fn encoded(source: &dyn DynSource, position: Option<&Position>, state: &[u8]) -> Result<Vec<u8>, JobError> {
