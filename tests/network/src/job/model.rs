@@ -31,6 +31,8 @@ pub(super) struct Model {
     pub(super) skipped: BTreeSet<(u64, Origin)>,
     /// The letters that a process has written after a failover. It may have lost the rest of their commit, which then repeats.
     pub(super) orphans: BTreeSet<(u64, Origin)>,
+    /// The inputs that were redriven before the destination was emptied. The job cannot know that their rows are gone.
+    emptied_redrives: BTreeSet<u64>,
     /// Where the present pass began. A dropped record leaves no trace, so there can be several candidates.
     starts: BTreeSet<Point>,
     /// The rows and the letters of earlier passes.
@@ -61,9 +63,11 @@ impl Model {
         Self { choices, defects, starts: [Point::default()].into(), ..Self::default() }
     }
 
-    /// For a destination that was emptied.
-    pub(super) fn start_over(&mut self) {
-        *self = Self::new(self.choices.clone(), self.defects.clone());
+    /// For a destination that is about to be emptied.
+    pub(super) fn start_over(&mut self, database: &Database) {
+        let mut emptied_redrives = std::mem::take(&mut self.emptied_redrives);
+        emptied_redrives.extend(database.rows.iter().filter(|row| row.origin == Origin::Redrive).map(|row| row.id));
+        *self = Self { emptied_redrives, ..Self::new(self.choices.clone(), self.defects.clone()) };
     }
 
     fn has(&self, choice: Choice) -> bool {
@@ -144,8 +148,14 @@ impl Model {
     }
 
     /// The rows of the present pass.
-    pub(super) fn own_rows(&self, database: &Database) -> Vec<Record> {
-        database.rows[self.earlier_rows..].iter().copied().filter(|row| row.origin != Origin::Redrive).collect()
+    fn own_rows(&self, database: &Database) -> Vec<Record> {
+        let mut rows = database.rows[self.earlier_rows..].to_vec();
+        rows.retain(|row| row.origin != Origin::Redrive);
+        // An appending table has no order. A commit that a failover has undone can be published again after its successor.
+        if self.has(Choice::Appends) && database.failovers > 0 {
+            rows.sort_by_key(|row| (row.id, row.origin));
+        }
+        rows
     }
 
     fn compare(&self, database: &Database) -> Match {
@@ -203,6 +213,7 @@ impl Model {
             let is_replayed = self.moves.iter().any(|&(first, letters)| first <= id && newest < letters);
             let was_sent_in_pass = !redriven(&database.rows[self.earlier_rows..rows_before]).is_empty();
             let is_new = newest >= self.earlier_letters
+                && !self.emptied_redrives.contains(&id)
                 && !self.orphans.contains(&(id, Origin::Input))
                 && redriven(&database.rows[..rows_before]).is_empty();
             let corrected = Record { origin: Origin::Redrive, ..Record::input(id) };

@@ -115,8 +115,7 @@ async fn reload(fleet: &mut Fleet, command: &Command) -> Checked {
     // Emptying a table waits for the transactions that are still open.
     sleep_ms(sim.max_commit_delay_ms()).await;
     sim.log("the destination is emptied");
-    sim.state().database.truncate();
-    sim.state().model.start_over();
+    sim.state().empty_destination();
     if *command != Command::Reset {
         apply(fleet, command).await?;
     }

@@ -70,6 +70,13 @@ pub(super) struct State {
     pub(super) acknowledged: u64,
 }
 
+impl State {
+    pub(super) fn empty_destination(&mut self) {
+        self.model.start_over(&self.database);
+        self.database.truncate();
+    }
+}
+
 impl Simulation {
     pub(super) fn new(seed: u64, is_verbose: bool) -> (Sim, Option<Frontend>) {
         let mut dice = Dice::new(seed);

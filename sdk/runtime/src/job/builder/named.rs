@@ -194,36 +194,14 @@ impl DynJob {
         };
         settings.usage = usage.clone();
         settings.config.letter_destination = sinks.letter_destination();
-        let in_state_dir = |dir: &PathBuf| -> Arc<dyn StateStore> { Arc::new(StateDirectory::new(dir.join("state"))) };
-        let configured_store = settings.config.state_store.clone();
-        settings.config.state_store = configured_store.clone().or(process.state_dir.as_ref().map(in_state_dir));
-        settings.config.keeps_spare_snapshots = configured_store.is_some() || !process.is_in_destination;
-        if settings.is_standby && !process.is_in_destination {
-            check_standby(
-                process.state_dir.as_deref(),
-                &process.durable_dirs,
-                &sinks.capabilities(),
-                configured_store.as_ref(),
-            )
-            .map_err(RunError::setup)?;
-        }
-        if process.is_in_destination {
-            let capabilities = sinks.capabilities();
-            check_directories(&capabilities, configured_store.as_ref(), &process.durable_dirs)
-                .map_err(RunError::setup)?;
-            if configured_store.is_none() {
-                let beside_output = capabilities.services.state_store.map(|create| create());
-                settings.earlier_store = std::mem::replace(&mut settings.config.state_store, beside_output);
-            }
-            let limit = steps().states().iter().map(|state| state.max_bytes()).sum();
-            check_state(limit, settings.config.state_store.is_some()).map_err(RunError::setup)?;
-        }
+        let has_own_store = settings.config.state_store.is_some();
+        choose_state_store(&mut settings, &process, &sinks, &steps).map_err(RunError::setup)?;
         let job = move |mut context: Context| -> BoxFuture<'static, _> {
             let options = &mut context.options;
             let has_coordinator =
                 options.authority.coordinator().is_some() || options.settings.earlier_authority.is_some();
             if let Some(previous) = previous_sink.filter(|_| !has_coordinator && request.is_none()) {
-                let store = previous.capabilities().services.state_store.filter(|_| configured_store.is_none());
+                let store = if has_own_store { None } else { previous.capabilities().services.state_store };
                 settings.earlier_store = store.map(|create| create());
                 options.settings.earlier_sink = Some(Arc::new(previous.with_letters_of(&sinks)));
             }
@@ -248,6 +226,38 @@ impl DynJob {
         };
         process.run(Box::new(job)).await.map_err(|error| error.with_usage(&usage))
     }
+}
+
+/// Fails if another host could not continue a job that has a standby, or its state in the destination.
+fn choose_state_store(
+    settings: &mut Settings,
+    process: &Process,
+    sinks: &JobSinks,
+    steps: &DynSteps,
+) -> Result<(), Cause> {
+    let in_state_dir = |dir: &PathBuf| -> Arc<dyn StateStore> { Arc::new(StateDirectory::new(dir.join("state"))) };
+    let configured_store = settings.config.state_store.clone();
+    settings.config.state_store = configured_store.clone().or(process.state_dir.as_ref().map(in_state_dir));
+    settings.config.keeps_spare_snapshots = configured_store.is_some() || !process.is_in_destination;
+    if settings.is_standby && !process.is_in_destination {
+        check_standby(
+            process.state_dir.as_deref(),
+            &process.durable_dirs,
+            &sinks.capabilities(),
+            configured_store.as_ref(),
+        )?;
+    }
+    if process.is_in_destination {
+        let capabilities = sinks.capabilities();
+        check_directories(&capabilities, configured_store.as_ref(), &process.durable_dirs)?;
+        if configured_store.is_none() {
+            let beside_output = capabilities.services.state_store.map(|create| create());
+            settings.earlier_store = std::mem::replace(&mut settings.config.state_store, beside_output);
+        }
+        let limit = steps().states().iter().map(|state| state.max_bytes()).sum();
+        check_state(limit, settings.config.state_store.is_some())?;
+    }
+    Ok(())
 }
 
 /// A command leaves its result in the request.

@@ -246,7 +246,8 @@ impl Operator {
     async fn check_state(&mut self, part: &mut Part, command: &Command) -> Result<(), JobError> {
         let settings = &self.job.options.settings;
         let may_repeat = part.source.as_ref().is_some_and(|source| !source.capabilities().states_its_start());
-        let is_known = part.found.item.is_some() || part.lacks_state;
+        // A failover can lose all head records, but leave that of a direct commit.
+        let is_known = part.found.item.is_some() || part.found.last.is_some() || part.lacks_state;
         if self.job.has_coordinator() || settings.first_start || is_known || !may_repeat {
             return Ok(());
         }

@@ -138,13 +138,7 @@ impl Operator {
                     permissions.inputs.push(input)
                 }
                 Some(input) if can_repeat.in_parts() => {
-                    // A later input fails only if the run cannot end before it, as within one page.
-                    let passed = allowance.passed();
-                    permissions.inputs.retain(|known| {
-                        known.ordinal < input.ordinal
-                            && known.identity != Identity::Position
-                            && passed.iter().any(|letter| letter.position == known.letter.position)
-                    });
+                    keep_passed_before(&mut permissions, &input, &allowance.passed());
                     permissions.inputs.push(input);
                 }
                 Some(input) if matches!(error, JobError::Transform(_)) && permissions.failures_from.is_none() => {
@@ -249,6 +243,15 @@ impl Operator {
         part.source = Some(Arc::into_inner(source).map(Mutex::into_inner).ok_or_else(missing)?);
         Ok(Run { result, allowance, committed })
     }
+}
+
+/// A later input fails only if the run cannot end before it, as within one page.
+fn keep_passed_before(permissions: &mut Permissions, input: &Blamed, passed: &[DeadLetter]) {
+    permissions.inputs.retain(|known| {
+        known.ordinal < input.ordinal
+            && known.identity != Identity::Position
+            && passed.iter().any(|letter| letter.position == known.letter.position)
+    });
 }
 
 fn repeatability(part: &Part) -> Repeatability {

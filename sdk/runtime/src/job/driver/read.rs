@@ -11,7 +11,7 @@ use super::{
     worker::Producer,
 };
 use crate::{
-    connector::erased::{Batch, BatchSize, DynRead},
+    connector::erased::{AnyBlockFormat, Batch, BatchSize, DynRead},
     error::Cause,
     job::{
         JobError, StopHandle,
@@ -92,6 +92,10 @@ impl Reader {
         requested.saturating_mul(batches)
     }
 
+    fn next_format(&mut self, requested: usize) -> Option<AnyBlockFormat> {
+        if self.pace.takes_blocks() { self.blocks.as_mut()?.next_format(requested) } else { None }
+    }
+
     fn idle_at(&self, read_at: Instant) -> Idle {
         let since = self.idle.map_or(read_at, |idle| idle.since);
         let pause = self.poll_interval.unwrap_or_else(|| self.config.pause_after(read_at - since));
@@ -126,14 +130,11 @@ impl Reader {
     async fn read(&mut self) -> Result<Inputs, JobError> {
         let requested = self.pace.next_read(self.records_read).min(self.max_read());
         self.read_size.set(requested);
+        let format = self.next_format(requested);
         let mut source = self.source.lock().await;
         let bytes_before = source.progress().bytes_read.unwrap_or(0);
         // A source that fails more often than checkpoints are due would otherwise never get anywhere.
         let keep_progress = |cause: Cause| if cause.is_temporary() { cause.after_commit() } else { cause };
-        let format = match &mut self.blocks {
-            Some(blocks) if self.pace.takes_blocks() => blocks.next_format(requested),
-            _ => None,
-        };
         let read = match &format {
             Some(format) => source.read_blocks(self.block_records(requested), format).await,
             None => source.read(requested).await.map(|read| (read, None)),
@@ -179,7 +180,6 @@ impl Reader {
             Some(wait) => Some(self.rate_limited(read_at, wait)),
             None => is_idle.then(|| self.idle_at(read_at)),
         };
-        let letters = Vec::new();
         let info = ReadInfo {
             read_at,
             requested,
@@ -190,7 +190,7 @@ impl Reader {
             batches,
             copies,
             fingerprints,
-            letters,
+            letters: Vec::new(),
             runs,
             end,
             is_encoded,

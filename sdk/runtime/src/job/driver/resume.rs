@@ -10,6 +10,7 @@ use super::{
 use crate::{
     commit::DynJobSink,
     connector::{
+        SourceCapabilities,
         erased::{Batch, DynSource, Position},
         position::{Checkpoint, RecentRejections},
     },
@@ -17,15 +18,28 @@ use crate::{
     job::{
         JobError,
         batch::Mark,
-        rejects::{Inputs, Rejects, Transformation},
+        rejects::{Inputs, Rejects, Traits, Transformation},
         repeat::Repeatability,
         state::{Clock, CommittedState},
         step::Period,
     },
 };
 
-impl<'d> Attempt<'d> {
-    pub(super) async fn resume(driver: &'d mut Driver, mut runtime: DynJobSink) -> Result<Self, JobError> {
+/// What an attempt finds at the last commit.
+struct Start {
+    resumed_from: Option<Position>,
+    mark: Mark,
+    inputs: Inputs,
+    capabilities: SourceCapabilities,
+    traits: Traits,
+    state: CommittedState,
+    timers: Vec<Period>,
+    recent: RecentRejections,
+    is_first_load: bool,
+}
+
+impl Start {
+    async fn restore(driver: &mut Driver, runtime: &mut DynJobSink) -> Result<Self, JobError> {
         let config = &driver.config;
         let start = config.rehearsal().and_then(|rehearsal| rehearsal.start.as_deref());
         let stored = Checkpoint::of_commit(start.or(runtime.position()))?;
@@ -39,7 +53,7 @@ impl<'d> Attempt<'d> {
             restore(&driver.client, config, &mut transform, stored.map(|stored| stored.state)).await?;
         let mut traits = transform.traits();
         if traits.step.is_stateful {
-            remove_old_snapshots(&mut state, &mut runtime).await?;
+            remove_old_snapshots(&mut state, runtime).await?;
         }
         let is_first_load = !runtime.has_written();
         if driver.is_whole_job && resumed_from.is_none() && is_first_load {
@@ -48,7 +62,7 @@ impl<'d> Attempt<'d> {
 
         let mut source = driver.source.lock().await;
         source.split_records(config.allowance.is_some());
-        resume_source(&mut **source, &mut runtime, resumed_from.as_ref()).await.map_err(JobError::Source)?;
+        resume_source(&mut **source, runtime, resumed_from.as_ref()).await.map_err(JobError::Source)?;
         let mut capabilities = source.capabilities();
         if config.ignores_boundaries() {
             capabilities.has_boundaries = false;
@@ -63,10 +77,25 @@ impl<'d> Attempt<'d> {
         }
         history.resume(runtime.next_sequence().1);
 
-        let transformation = driver.transformation.clone();
         let is_at_beginning = resumed_from.is_none();
         let inputs =
             Inputs::new(driver.source.clone(), can_repeat, source.position(), is_at_beginning, transform.letter_of);
+        let mark = Mark::of(&mut **source, config.describes_positions);
+        Ok(Self { resumed_from, mark, inputs, capabilities, traits, state, timers, recent, is_first_load })
+    }
+}
+
+impl<'d> Attempt<'d> {
+    pub(super) async fn resume(driver: &'d mut Driver, mut runtime: DynJobSink) -> Result<Self, JobError> {
+        let start = Start::restore(driver, &mut runtime).await?;
+        Ok(Self::new(driver, runtime, start))
+    }
+
+    fn new(driver: &'d mut Driver, mut runtime: DynJobSink, start: Start) -> Self {
+        let Start { resumed_from, mark, inputs, capabilities, traits, state, timers, recent, is_first_load } = start;
+        let config = &driver.config;
+        let can_repeat = inputs.can_repeat;
+        let transformation = driver.transformation.clone();
         let rejects = Rejects::new(
             config.for_rejects(capabilities),
             inputs,
@@ -93,7 +122,7 @@ impl<'d> Attempt<'d> {
             checkpoints.reopener =
                 Some(Reopener::new(driver.client.clone(), driver.sink.clone(), retry, driver.stop.clone()));
         }
-        Ok(Self {
+        Self {
             plan: Plan {
                 config,
                 source: capabilities,
@@ -104,7 +133,7 @@ impl<'d> Attempt<'d> {
                 stop: driver.stop.clone(),
             },
             feed: None,
-            mark: Mark::of(&mut **source, config.describes_positions),
+            mark,
             has_input_ended: false,
             unsent: Batch::default(),
             rejects,
@@ -117,7 +146,7 @@ impl<'d> Attempt<'d> {
             is_supervised: driver.retry.is_some(),
             close_deadline: driver.sink.settings.close_deadline,
             resumed_from,
-        })
+        }
     }
 }
 
