@@ -289,13 +289,38 @@ groups:
 
       # This also covers a pod that is gone, and whose replacement cannot start.
       - alert: RatifiedJobNotActive
-        expr: group by (job, client) (last_over_time(ratified_job_active[1d])) unless on (job, client) ratified_job_active == 1
+        expr: >-
+          group by (job, client) (last_over_time(ratified_job_active[1d]))
+          unless on (job, client) ratified_job_active == 1
+          unless on (job, client) last_over_time((max by (job, client) (ratified_job_parked))[1h:30s]) == 1
+          unless on (job, client) last_over_time((max by (job, client) (ratified_job_paused))[1h:30s]) == 1
         for: 3m
         labels: {severity: critical}
         annotations:
           summary: "no copy runs the job {{ $labels.client }}"
           description: Every copy is down, fenced or waiting. Read their logs, and restart one. Silence this for a day if the job was stopped on purpose.
           runbook: docs/operations/runbook.md#a-stalled-job
+          run: JOB status
+
+      # The subquery keeps the last state for an hour while no pod reports one.
+      - alert: RatifiedJobParked
+        expr: last_over_time((max by (job, client) (ratified_job_parked))[1h:30s]) == 1
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "an error has parked the job {{ $labels.client }}"
+          description: Its processes are up, but it commits nothing. The command shows the cause and the remedy.
+          runbook: docs/operations/runbook.md#a-parked-job
+          run: JOB status
+
+      - alert: RatifiedJobPaused
+        expr: last_over_time((max by (job, client) (ratified_job_paused))[1h:30s]) == 1
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "the job {{ $labels.client }} has been paused for an hour"
+          description: Its unread input can expire, and a replication slot keeps growing. The command shows who paused it and why.
+          runbook: docs/operations/runbook.md#pause
           run: JOB status
 
       # The lag of an unreachable source is unknown, so RatifiedJobNoProgress cannot see its input.

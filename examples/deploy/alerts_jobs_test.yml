@@ -88,6 +88,29 @@ tests:
           - {labels: '{alertname="RatifiedJobOutage", job="retrying", severity="critical"}', value: 1}
           - {labels: '{alertname="RatifiedStoreUnavailable", job="ratifyd", severity="critical"}', value: 1}
 
+  - name: parking and pause
+    interval: 1m
+    input_series:
+      - {series: 'ratified_job_active{job="parked", instance="old", client="a"}', values: '0x30 stale'}
+      - {series: 'ratified_job_parked{job="parked", instance="old", client="a"}', values: '1x30 stale'}
+      - {series: 'ratified_job_parked{job="parked", instance="new", client="a"}', values: '_x40 1x20 0x20'}
+      - {series: 'ratified_job_active{job="parked", instance="new", client="a"}', values: '_x40 0x20 1x20'}
+      - {series: 'ratified_job_active{job="paused", instance="i", client="a"}', values: '0x80'}
+      - {series: 'ratified_job_paused{job="paused", instance="i", client="a"}', values: '1x80'}
+    promql_expr_test:
+      - expr: count by (alertname, severity) (ALERTS{alertstate="firing"})
+        eval_time: 38m
+        exp_samples:
+          - {labels: '{alertname="RatifiedJobParked", severity="critical"}', value: 1}
+      - expr: count by (alertname, severity) (ALERTS{alertstate="firing"})
+        eval_time: 41m
+        exp_samples:
+          - {labels: '{alertname="RatifiedJobParked", severity="critical"}', value: 1}
+      - expr: count by (alertname, severity) (ALERTS{alertstate="firing"})
+        eval_time: 70m
+        exp_samples:
+          - {labels: '{alertname="RatifiedJobPaused", severity="warning"}', value: 1}
+
   - name: dead letters
     interval: 1m
     input_series:

@@ -1,4 +1,5 @@
 # A job that calls .state_in_destination(), .serve_metrics("0.0.0.0:9464") and .standby(true).
+# With .park_on_error(true), an error raises RatifiedJobParked instead of restarting the pods.
 # For a shared coordinator, call .coordinator(url) instead and enable the commented lines.
 apiVersion: apps/v1
 kind: Deployment

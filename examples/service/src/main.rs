@@ -19,7 +19,7 @@ use ratified::{
 };
 use reqwest::{Client, Url};
 use serde::Deserialize;
-use serde_json::Value;
+use serde_json::{Value, json};
 use sqlx::{PgConnection, PgPool};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
@@ -33,6 +33,9 @@ struct Args {
     payments_url: Url,
     #[arg(long, env, default_value = "127.0.0.1:8080")]
     listen: SocketAddr,
+    /// Where to serve /metrics, such as 0.0.0.0:9464
+    #[arg(long, env)]
+    metrics_listen: Option<SocketAddr>,
     /// How long the active replica may be silent before another takes over
     #[arg(long, env, default_value_t = 30)]
     takeover_seconds: u64,
@@ -78,6 +81,8 @@ async fn book(db: &mut PgConnection, payment: &Payment) -> Result<(), BoxError> 
 
 fn job(pool: &PgPool, http: Client, url: Url) -> JobBuilder<impl JobSource + use<>, impl TwoPhaseSink + use<>> {
     let pages = PagedSource::new(move |cursor| fetch(http.clone(), url.clone(), cursor));
+    // The last page is fetched again. Comparing only these fields lets the API add others.
+    let pages = pages.id(|item| json!({"customer": item.get("customer"), "cents": item.get("cents")}));
     Job::named("payments")
         .source(pages.follow(true).poll_interval(Duration::from_secs(1)))
         .parse(|item| Ok(Payment::deserialize(item)?))
@@ -86,6 +91,7 @@ fn job(pool: &PgPool, http: Client, url: Url) -> JobBuilder<impl JobSource + use
         .state_in_destination()
         .require_position(true) // the first deploy runs `seek --to start`
         .standby(true)
+        .park_on_error(true)
 }
 
 async fn balance(State(pool): State<PgPool>, Path(customer): Path<String>) -> Result<Json<i64>, StatusCode> {
@@ -100,12 +106,16 @@ async fn main() -> anyhow::Result<ExitCode> {
     tracing_subscriber::fmt().with_writer(std::io::stderr).init();
     let args = Args::parse();
     let pool = PgPool::connect_lazy(&args.database_url)?;
-    let job = job(&pool, Client::new(), args.payments_url).standby_timeout(Duration::from_secs(args.takeover_seconds));
+    let mut job =
+        job(&pool, Client::new(), args.payments_url).standby_timeout(Duration::from_secs(args.takeover_seconds));
+    if let Some(address) = args.metrics_listen {
+        job = job.serve_metrics(address);
+    }
     if !matches!(args.command, None | Some(JobCommand::Run)) {
         return Ok(job.run_command(args.command).await);
     }
 
-    // A signal, or the end of either part, stops everything.
+    // A signal, or the end of either part, stops everything. An error parks the job, which then does not end.
     let shutdown = CancellationToken::new();
     let mut terminate = signal(SignalKind::terminate())?;
     let stop = job.stop_handle();
@@ -120,7 +130,13 @@ async fn main() -> anyhow::Result<ExitCode> {
 
     let readiness = job.readiness();
     let ready = async move || if readiness.is_ready() { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
-    let routes = Router::new().route("/balances/{customer}", get(balance)).route("/readyz", get(ready));
+    let health = job.health();
+    // The cause may quote a record, so keep this route private.
+    let state = async move || format!("{}\n", health.state());
+    let routes = Router::new()
+        .route("/balances/{customer}", get(balance))
+        .route("/readyz", get(ready))
+        .route("/jobz", get(state));
     let listener = tokio::net::TcpListener::bind(args.listen).await?;
     let server = async {
         let _stop_all = shutdown.drop_guard_ref();

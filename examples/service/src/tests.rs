@@ -8,7 +8,6 @@ use std::sync::{
 use axum::extract::RawQuery;
 use ratified::job::{Command, CommandOptions, SeekTarget};
 use ratified_servers::Postgres;
-use serde_json::json;
 
 use super::*;
 

@@ -20,6 +20,7 @@ pub mod job;
 #[cfg(test)]
 mod module_order;
 pub mod participant;
+mod redact;
 pub mod runtime;
 mod sink;
 mod store_identity;

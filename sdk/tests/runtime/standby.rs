@@ -13,18 +13,18 @@ use crate::support::site::{FileJob, POISON, Row, Running, Site};
 
 /// A replica with this timeout takes over only if the job is released.
 const NEVER: Duration = Duration::from_secs(86_400);
-const SHORT: Duration = Duration::from_secs(3);
+pub(crate) const SHORT: Duration = Duration::from_secs(3);
 
-struct Service {
-    site: Site,
-    coordinator: Option<TestCoordinator>,
+pub(crate) struct Service {
+    pub(crate) site: Site,
+    pub(crate) coordinator: Option<TestCoordinator>,
 }
 
-async fn services() -> [Service; 2] {
+pub(crate) async fn services() -> [Service; 2] {
     [None, Some(TestCoordinator::start().await)].map(|coordinator| Service { site: Site::new(), coordinator })
 }
 
-async fn until(mut holds: impl AsyncFnMut() -> bool) {
+pub(crate) async fn until(mut holds: impl AsyncFnMut() -> bool) {
     let wait = async {
         while !holds().await {
             sleep(Duration::from_millis(20)).await;
@@ -34,7 +34,7 @@ async fn until(mut holds: impl AsyncFnMut() -> bool) {
 }
 
 impl Service {
-    fn job(&self, owner: &str, input: &str) -> FileJob {
+    pub(crate) fn job(&self, owner: &str, input: &str) -> FileJob {
         let owner = owner.to_owned().try_into().unwrap();
         let job = Job::named("load")
             .source(CsvSource::<Row>::new(self.site.path(input)).follow(true))
@@ -51,11 +51,11 @@ impl Service {
         }
     }
 
-    fn replica(&self, owner: &str) -> FileJob {
+    pub(crate) fn replica(&self, owner: &str) -> FileJob {
         self.job(owner, "in.csv").standby(true).standby_timeout(SHORT)
     }
 
-    async fn start(&self, owner: &str) -> Running {
+    pub(crate) async fn start(&self, owner: &str) -> Running {
         let job = self.replica(owner);
         let readiness: Readiness = job.readiness();
         let running = Running::start(job);
@@ -64,14 +64,14 @@ impl Service {
     }
 
     /// The last owner with its epoch, and the copies that have a heartbeat.
-    async fn status(&self) -> ((String, u64), Vec<String>) {
+    pub(crate) async fn status(&self) -> ((String, u64), Vec<String>) {
         let report = self.replica("operator").execute(Command::Status, CommandOptions::default()).await.unwrap();
         let status = report.clients.into_iter().next().unwrap();
         (status.owner.map(|(owner, epoch)| (owner, epoch.as_u64())).unwrap(), status.active.unwrap())
     }
 
     /// Appends the next row, and waits until all rows are there once.
-    async fn write_next(&self) {
+    pub(crate) async fn write_next(&self) {
         let count = self.site.rows("out").len();
         self.site.append([count]);
         self.site.until_rows(count + 1).await;
@@ -80,11 +80,12 @@ impl Service {
 
     fn heartbeats(&self) -> Vec<Vec<u8>> {
         let files = fs::read_dir(self.site.path("out/.claims/load.standby")).unwrap();
-        files.filter_map(|file| fs::read(file.unwrap().path()).ok()).collect()
+        let paths = files.map(|file| file.unwrap().path()).filter(|path| path.to_str().unwrap().contains("_alive_"));
+        paths.filter_map(|path| fs::read(path).ok()).collect()
     }
 
     /// Waits for this many changes of the heartbeats. Three make a timeout.
-    async fn wait_for_beats(&self, count: usize) {
+    pub(crate) async fn wait_for_beats(&self, count: usize) {
         for _ in 0..count {
             let before = self.heartbeats();
             until(async || self.heartbeats() != before && !self.heartbeats().contains(&Vec::new())).await;
@@ -172,8 +173,6 @@ async fn redrive_takes_the_job_and_a_replica_resumes() {
         let execute = |command, options| service.replica("operator").execute(command, options);
         let before = service.status().await;
         execute(Command::Redrive(letters.clone()), CommandOptions::default().dry_run(true)).await.unwrap();
-        let error = execute(Command::Reset, CommandOptions::default()).await.unwrap_err();
-        assert!(error.to_string().contains("stop it first"), "{error}");
         assert_eq!(service.status().await, before);
 
         assert!(execute(Command::Redrive(letters), CommandOptions::default()).await.unwrap().is_applied);

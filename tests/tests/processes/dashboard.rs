@@ -263,6 +263,19 @@ const JOB_ROWS: &str =
     "[...document.querySelectorAll('tr.job, tr.member')].map((row) => row.cells[0].textContent).join()";
 
 #[tokio::test]
+async fn a_parked_job_shows_its_cause_as_text() {
+    let ratifyd = Ratifyd::start(Config::new()).await;
+    let raw = ratifyd.raw();
+    Session::open(&raw, "orders", 1).await;
+    let open = json!({"incarnation": uuid::Uuid::new_v4(), "owner": "(parked) <b>HTTP 401", "create": true});
+    raw.post("/v1/clients/orders.standby/open", open).await.ok(200);
+    let browser = Browser::start().await;
+    visit(&browser, &ratifyd, "jobs").await;
+    let shown = text(&browser, "tr.job").await;
+    assert!(shown.contains("PARKED <b>HTTP 401"), "{shown}");
+}
+
+#[tokio::test]
 async fn a_job_shows_its_clients_together_and_is_found_by_name_or_transaction_id() {
     let ratifyd = Ratifyd::start(Config::new()).await;
     let raw = ratifyd.raw();

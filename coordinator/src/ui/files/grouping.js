@@ -2,10 +2,11 @@
 //
 //   <job>.<topic>-<partition>   a partition of a consumer group     <job>.<n>, <job>~<instance>   a worker
 //   <job>.<topic>-start         the group's start positions         <job>.redrive                 redriven dead letters
+//   <job>.standby               its owner says whether the job is paused or parked
 
 const PARTITION = /^(.+\..+)-(\d+|start)$/;
 const WORKER = /^(.+)(?:\.\d+|~[^~]+)$/;
-const REDRIVE = /^(.+)\.redrive$/;
+const HELPER = /^(.+)\.(?:redrive|standby)$/;
 /** A longer topic name is cut in client names, and followed by a checksum. */
 const TOPIC_CHARS = 80;
 
@@ -30,8 +31,8 @@ export function groupByJob(clients) {
 function locate(name, groups) {
   const [, stem, suffix] = PARTITION.exec(name) ?? [];
   if (groups.has(stem)) return [groups.get(stem), suffix === "start" ? "helper" : "partition"];
-  const redriven = REDRIVE.exec(name);
-  if (redriven) return [locate(redriven[1], groups)[0], "helper"];
+  const helper = HELPER.exec(name);
+  if (helper) return [locate(helper[1], groups)[0], "helper"];
   const worker = WORKER.exec(name);
   return worker ? [worker[1], "worker"] : [name, "job"];
 }

@@ -75,6 +75,7 @@ const ageOf = (commit) => Math.max(0, serverNow() - Date.parse(commit.endTime));
 /** An engine keeps its source positions itself, so only its checkpoint is known. */
 function position({ clientName, lastCommitted: last, role }) {
   const note = (text) => h("span", { class: "usual" }, text);
+  if (clientName.endsWith(".standby")) return note("pause and parking");
   if (role === "helper") return note(clientName.endsWith("-start") ? "start positions" : "redriven dead letters");
   return !last?.position && last?.checkpointId ? note(`checkpoint ${last.checkpointId}`) : other(last?.position);
 }
@@ -110,6 +111,9 @@ function lastCommits(job) {
 }
 
 function owners(job) {
+  const flags = job.members.find((member) => member.clientName.endsWith(".standby") && member.owner);
+  const [, state, cause] = /^\((paused|parked)\) (.*)$/s.exec(flags?.owner ?? "") ?? [];
+  if (state) return [standing(state.toUpperCase()), " ", other(cause)];
   const names = new Set(working(job).map((member) => member.owner).filter(Boolean));
   return names.size > 1 ? many(names.size, "owner") : other([...names][0]);
 }

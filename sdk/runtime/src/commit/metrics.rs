@@ -141,6 +141,11 @@ impl JobGauges {
         });
     }
 
+    pub(crate) fn is_source_unreachable(&self) -> bool {
+        let (_, [.., unreachable]) = *self.levels.lock().unwrap_or_else(PoisonError::into_inner);
+        unreachable.is_some()
+    }
+
     pub(crate) fn clear(&self) {
         self.update(|levels| *levels = Default::default());
     }

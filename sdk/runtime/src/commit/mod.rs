@@ -87,7 +87,7 @@ pub(crate) use self::{
     reposition::{Revision, reposition},
     settings::{DynSinkBuilder, Settings},
     sink_call::until_sink_settles,
-    standby::{Heartbeat, Reading, Replicas, Signs, Timing},
+    standby::{FlagStore, Flags, Heartbeat, LastStop, Nonce, Pause, Reading, Replicas, Role, Signs, Timing},
     transaction::WriterCall,
 };
 pub use self::{
@@ -96,4 +96,5 @@ pub use self::{
     error::RuntimeError,
     policy::{Barrier, BarrierKind, Lost, LostPolicy, Mode, Point, SinkName, UnnamedPolicy, Worker},
     recover::OpenReport,
+    standby::Interruption,
 };

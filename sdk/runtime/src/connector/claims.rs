@@ -17,7 +17,7 @@ const PROBE: &str = "probe";
 /// * It must share the fate of the data. A backup, replica or deletion of the destination includes these records.
 /// * Only [`put`](Self::put) may create anything. Before that, the store is empty.
 /// * A `put` must be durable no later than the sink's next `pre_commit` or `commit`. If the key
-///   [is a decision](Claims::is_decision), it must be durable when it returns.
+///   [needs a flush](Claims::needs_flush), it must be durable when it returns.
 ///
 /// Every call is idempotent. [`SinkError::Retry`] is retried, and any other error stops the job.
 ///
@@ -64,6 +64,9 @@ pub struct Claims {
 }
 
 impl Claims {
+    /// The key of the record that says whether a job is paused.
+    pub(crate) const PAUSE: &str = "pause";
+
     /// `place` identifies the store. Missing records are a loss in the place of the last commit, and a move anywhere else.
     pub fn new(place: Place, store: impl ClaimStore) -> Self {
         Self { place, store: Arc::new(store), is_guarded: true, is_partial: false, is_checked_by_commit: false }
@@ -85,6 +88,11 @@ impl Claims {
     /// Whether this record decides a commit or an epoch of a job that keeps its state in the destination.
     pub fn is_decision(key: &str) -> bool {
         matches!(Key::parse(key), Some(Key::Head(_)))
+    }
+
+    /// Whether this record must be durable when its `put` returns. That applies to decisions, and to the pause of a job.
+    pub fn needs_flush(key: &str) -> bool {
+        Self::is_decision(key) || key == Self::PAUSE
     }
 
     /// Checks the permission to write and delete records, with one that the runtime ignores.

@@ -402,6 +402,10 @@ pub trait Source: Send + 'static {
     /// for the network. The default does nothing.
     fn disconnect(&mut self) {}
 
+    /// Drops the uncommitted records that the source keeps for a restart. A named job calls this when it parks, pauses or loses
+    /// its turn, because the input may be corrected before it continues. A [`seek`](Self::seek) follows. The default does nothing.
+    fn clear_cache(&mut self) {}
+
     /// Removes what the source keeps for this job, such as a replication slot, for the `reset` command. It must succeed
     /// if there is nothing to remove. `committed` is the position that the command removes next, which shows what
     /// belongs to this job. The default does nothing.

@@ -22,7 +22,7 @@
 //
 //   builder/      What users type. It produces a definition
 //   commands/     What operators type
-//   run/          A process's life: signals, standby and restarts
+//   run/          A process's life: signals, standby, parking and restarts
 //   checks/       Whether this program may continue this job
 //   advice/       From an error to a command
 //   definition/   A job's name, source, steps, sinks and settings
@@ -33,6 +33,7 @@
 //   state/        The storage of their state
 //   *.rs          Errors, counts and other values that the folders share
 
+mod activity;
 mod advice;
 mod batch;
 mod builder;
@@ -42,6 +43,7 @@ mod definition;
 mod driver;
 mod error;
 mod fingerprint;
+mod health;
 mod progress;
 mod rejection;
 mod rejects;
@@ -70,6 +72,7 @@ pub use self::{
     commands::{ClientStatus, Command, CommandOptions, CommandReport, SeekTarget, SharedPositions, SplitRecords},
     definition::split::Split,
     error::JobError,
+    health::{Health, JobState},
     progress::{Ended, JobReport, Progress},
     rejection::Rejection,
     rejects::DeadLetterBudget,
@@ -88,7 +91,7 @@ pub use self::{
     stop::StopHandle,
 };
 pub use crate::{
-    commit::{Action, EarlierDestination},
+    commit::{Action, EarlierDestination, Interruption},
     connector::{
         DeadLetter, LagProbe, LineSample, OwnFiles, PartitionRun, Read, Relocate, Relocation, Replay, Source,
         SourceCapabilities, SourceProgress, StateStore,

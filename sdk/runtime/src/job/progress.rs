@@ -4,7 +4,7 @@ use std::{ops::Add, sync::Arc, time::Duration};
 
 use tokio::{sync::Notify, time::Instant};
 
-use super::{JobError, SourceProgress, rejection::FailedAfter, stall::SinkWork};
+use super::{JobError, SourceProgress, StopHandle, activity::Activity, rejection::FailedAfter, stall::SinkWork};
 use crate::{
     commit::{
         DynJobSink, OpenReport, RuntimeError,
@@ -175,6 +175,9 @@ pub(super) struct Reporter {
     /// Begins with the first call that has failed since the job last made progress.
     outage: Option<Outage>,
     pub(super) sink_work: Arc<SinkWork>,
+    pub(super) activity: Arc<Activity>,
+    /// Stopped if the attempt ends although the run continues, as for a pause.
+    pub(super) interruption: StopHandle,
     /// The time for which the source may be left alone while it is idle.
     pub(super) poll_interval: Duration,
     /// The outage lasts until this many inputs are committed, the last of which is the failing one.
@@ -228,6 +231,7 @@ impl Reporter {
         tracing::warn!(%client, %cause, "temporary failure; resuming from the last commit in {delay:.1?}");
         restarts_counter(client).increment(1);
         self.restarts += 1;
+        self.activity.interrupted();
         let (now, sink_work) = (Instant::now(), self.sink_work.end());
         let since = match error {
             JobError::Source(_) => self.reported_at.and_then(|at| at.checked_add(self.poll_interval)),
@@ -249,6 +253,15 @@ impl Reporter {
         self.end_outage();
     }
 
+    /// Notes that a read was handled. A source that waits out its own outage only looks idle.
+    pub(super) fn note_read(&self, is_caught_up: bool) {
+        if self.outage.is_some() || self.gauges.is_source_unreachable() {
+            self.activity.interrupted();
+        } else {
+            self.activity.moved(is_caught_up);
+        }
+    }
+
     pub(super) fn end_outage(&mut self) {
         if let Some(outage) = self.outage.take_if(|_| self.committed.records_in >= self.recovered_at) {
             let client = &self.client;
@@ -259,6 +272,8 @@ impl Reporter {
     /// Clears the gauges of a copy that no longer runs the job.
     pub(super) fn stand_down(&mut self) {
         self.outage = None;
+        self.recovered_at = 0;
+        self.activity.interrupted();
         self.reported_at = None;
         self.sink_work.end();
         self.gauges.clear();
@@ -276,6 +291,7 @@ impl Reporter {
     }
 
     pub(super) fn report(&mut self, open: Totals, source: SourceProgress, state_bytes: u64, is_final: bool) {
+        let is_final = is_final && !self.interruption.is_stopped();
         if !is_final && self.reported_at.is_some_and(|at| at.elapsed() < REPORT_PERIOD) {
             return;
         }

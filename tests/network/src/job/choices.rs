@@ -78,6 +78,10 @@ pub enum Choice {
     Skip,
     Redrive,
     Reset,
+    Pause,
+
+    Parks,
+    HandsOver,
 }
 
 /// A seed has one value of each row.
@@ -110,7 +114,14 @@ pub const EVENTS: &[Choice] = &[
     Skip,
     Redrive,
     Reset,
+    Pause,
 ];
+
+/// A seed has about half of these. They have their own dice, so that adding one changes no other choice of a seed.
+const OPTIONS: &[Choice] = &[Pause, Parks, HandsOver];
+
+/// A seed plus this number is the same seed without any of the options. Kept seeds use it to keep their course.
+pub(super) const WITHOUT_OPTIONS: u64 = 1_000_000_000;
 
 /// The pairs that do not exist, or that the SDK documents as unsupported.
 const CONFLICTS: &[(Choice, &[Choice])] = &[
@@ -121,6 +132,9 @@ const CONFLICTS: &[(Choice, &[Choice])] = &[
     (CapacityLimit, &[Paged, Boundaries, Channel]),
     (BadDeploy, &[OneCopy, NoSteps, FlatMap, Flaky]),
     (Redrive, &[NoDeadLetters]),
+    (Channel, &[Pause, Parks, HandsOver]),
+    (Pause, &[OneCopy, RollingDeploy]),
+    (HandsOver, &[OneCopy, RollingDeploy]),
 ];
 
 fn are_in_conflict(one: Choice, other: Choice) -> bool {
@@ -130,22 +144,30 @@ fn are_in_conflict(one: Choice, other: Choice) -> bool {
 
 /// The choices of a seed, and the kinds of event that it allows.
 pub fn of_seed(seed: u64) -> BTreeSet<Choice> {
-    draw(&mut Dice::new(seed))
+    draw(seed).0
 }
 
-pub(super) fn draw(dice: &mut Dice) -> BTreeSet<Choice> {
+/// Also returns the dice for the rest of the seed.
+pub(super) fn draw(seed: u64) -> (BTreeSet<Choice>, Dice) {
+    let mut dice = Dice::new(seed % WITHOUT_OPTIONS);
     let mut chosen = BTreeSet::new();
     let fits = |chosen: &BTreeSet<Choice>, next: Choice| !chosen.iter().any(|choice| are_in_conflict(*choice, next));
     for row in ROWS {
         let valid: Vec<_> = row.iter().copied().filter(|value| fits(&chosen, *value)).collect();
         chosen.insert(dice.pick(&valid));
     }
-    for event in EVENTS {
+    for event in EVENTS.iter().filter(|event| !OPTIONS.contains(event)) {
         if dice.one_in(2) && fits(&chosen, *event) {
             chosen.insert(*event);
         }
     }
-    chosen
+    let mut option_dice = Dice::new(!seed);
+    for option in OPTIONS {
+        if seed < WITHOUT_OPTIONS && option_dice.one_in(2) && fits(&chosen, *option) {
+            chosen.insert(*option);
+        }
+    }
+    (chosen, dice)
 }
 
 /// Every pair of these values, the lesser first.
@@ -155,7 +177,7 @@ pub fn pairs(values: &BTreeSet<Choice>) -> impl Iterator<Item = (Choice, Choice)
 
 /// The pairs that a campaign must cover.
 pub fn valid_pairs() -> Vec<(Choice, Choice)> {
-    let all = ROWS.iter().copied().flatten().chain(EVENTS).copied().collect();
+    let all = ROWS.iter().copied().flatten().chain(EVENTS).chain(OPTIONS).copied().collect();
     let share_row = |one, other| ROWS.iter().any(|row| row.contains(&one) && row.contains(&other));
     pairs(&all).filter(|&(one, other)| !share_row(one, other) && !are_in_conflict(one, other)).collect()
 }

@@ -3,7 +3,7 @@
 use std::{future::poll_fn, task::Poll};
 
 use futures_util::future::BoxFuture;
-use ratified_runtime::job::{Ended, Readiness, RunError, StopHandle, Summary};
+use ratified_runtime::job::{Ended, Health, Interruption, JobState, Readiness, RunError, StopHandle, Summary};
 use tokio::task::JoinHandle;
 
 use super::{
@@ -11,7 +11,7 @@ use super::{
     link::Link,
     program::{self, STATE_VERSION},
     simulation::{Checked, Sim, sleep_ms},
-    stops::{Advice, Remedy, predict},
+    stops::{Advice, Remedy, is_fenced, predict, predict_parking},
 };
 
 /// The job's `close_deadline`, the longest freeze, and the time to release a heartbeat.
@@ -23,6 +23,10 @@ pub(super) struct Process {
     pub(super) link: Link,
     pub(super) stop: StopHandle,
     pub(super) readiness: Readiness,
+    pub(super) health: Health,
+    was_ready: bool,
+    /// The last parking that the operator has seen.
+    parking: Option<Interruption>,
     pub(super) task: JoinHandle<Result<Summary, RunError>>,
 }
 
@@ -31,9 +35,9 @@ impl Process {
         let link = Link::new(sim, "copy");
         sim.log(format!("{} starts", link.name));
         let program = program::build(&link, state_version);
-        let (stop, readiness) = program.handles();
+        let (stop, readiness, health) = program.handles();
         let task = tokio::spawn(run_as(link.clone(), program.run()));
-        Self { link, stop, readiness, task }
+        Self { link, stop, readiness, health, was_ready: false, parking: None, task }
     }
 }
 
@@ -95,7 +99,7 @@ impl Fleet {
 
     /// Removes the copies that have exited. Returns the command that one of their errors advises.
     pub(super) async fn reap(&mut self) -> Checked<Option<Advice>> {
-        let mut advised = None;
+        let mut advised = self.read_parkings()?;
         while let Some(index) = self.copies.iter().position(|copy| copy.task.is_finished()) {
             let mut copy = self.copies.remove(index);
             let name = &copy.link.name;
@@ -110,6 +114,10 @@ impl Fleet {
                 }
                 Err(error) => {
                     self.sim.log(format!("{name} fails: {error}"));
+                    let must_stay = self.sim.has(Choice::Parks) && copy.was_ready && !copy.stop.is_stopped();
+                    if must_stay && !is_fenced(&error) {
+                        return Err(format!("{name} has exited instead of parking"));
+                    }
                     match predict(&copy.link, &error, copy.stop.is_stopped())? {
                         Remedy::Restart => {}
                         Remedy::RepairSink => self.sim.state().is_sink_broken = false,
@@ -119,6 +127,33 @@ impl Fleet {
             }
         }
         self.sim.world.violation().map_or(Ok(advised), Err)
+    }
+
+    /// A copy may park only for a reason with which it could otherwise exit.
+    fn read_parkings(&mut self) -> Checked<Option<Advice>> {
+        let mut advised = None;
+        for copy in &mut self.copies {
+            copy.was_ready |= copy.readiness.is_ready();
+            let JobState::Parked(error) = copy.health.state() else { continue };
+            if error.owner != copy.link.name || copy.parking.replace(error.clone()).as_ref() == Some(&error) {
+                continue;
+            }
+            self.sim.log(format!("{} parks: {}", error.owner, error.cause));
+            match predict_parking(&copy.link, &error.cause)? {
+                None => {}
+                Some(Remedy::Restart) => copy.stop.stop(),
+                // Only the slow retry, or another copy, continues the job.
+                Some(Remedy::RepairSink) => self.sim.state().is_sink_broken = false,
+                Some(Remedy::Follow(advice)) => advised = Some(advice),
+            }
+        }
+        Ok(advised)
+    }
+
+    pub(super) fn is_paused(&self) -> bool {
+        self.copies
+            .iter()
+            .any(|copy| matches!(copy.health.state(), JobState::Paused(_)) && copy.link.frozen_for_ms() == 0)
     }
 
     /// Stops all copies gracefully. An error that needs a command recurs at the next start.

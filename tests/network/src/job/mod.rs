@@ -47,7 +47,7 @@ pub struct Outcome {
 /// Runs one seed. It is repeatable only as the first thing that a process does, because Tokio seeds each runtime from a
 /// process-wide counter.
 pub fn run(seed: u64, is_verbose: bool) -> Outcome {
-    seed_thread(seed);
+    seed_thread(seed % choices::WITHOUT_OPTIONS);
     let (sim, frontend) = Simulation::new(seed, is_verbose);
     set_thread_time(0);
     executor::run(sim.world.clone(), async {

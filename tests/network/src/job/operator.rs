@@ -1,4 +1,4 @@
-//! An operator who follows the runbook: stop the job, run the command, and repeat it if it is interrupted.
+//! An operator who follows the runbook: stop or pause the job, run the command, and repeat it if it is interrupted.
 
 use std::{future::pending, io::Write as _, os::fd::AsRawFd as _, time::Duration};
 
@@ -78,11 +78,44 @@ async fn stop_job(fleet: &mut Fleet) -> Checked {
         fleet.sim.log("all copies are killed");
         fleet.copies.clear();
     }
-    fleet.stop_all().await?;
+    if (fleet.sim.has(Choice::Pause) || fleet.sim.has(Choice::Parks)) && !fleet.sim.one_in(4) {
+        apply(fleet, &Command::Pause).await?;
+    } else {
+        fleet.stop_all().await?;
+    }
     fleet.sim.state().is_sink_broken = false;
     // `skip` reads up to a boundary, and no transaction of a source lasts forever.
     fleet.sim.input.send_modify(|input| input.count = input.count.next_multiple_of(TRANSACTION_INPUTS));
     Ok(())
+}
+
+/// Nothing may be written during a pause, whichever copies restart or wake.
+pub(super) async fn pause(fleet: &mut Fleet) -> Checked {
+    let sim = &fleet.sim.clone();
+    apply(fleet, &Command::Pause).await?;
+    let written = || {
+        let database = &sim.state().database;
+        (database.rows.len(), database.letters.len())
+    };
+    let before = written();
+    fleet.copies.truncate(sim.world.roll(4) as usize);
+    fleet.start_missing_copies();
+    sim.input.send_modify(|input| input.count += TRANSACTION_INPUTS);
+    sleep_ms(sim.pick(&[500, 10_000])).await;
+    if written() != before || read_status(fleet).await?.pause.is_none() {
+        return Err("the job is not paused after `pause`".to_owned());
+    }
+    resume(fleet).await
+}
+
+pub(super) async fn resume(fleet: &mut Fleet) -> Checked {
+    apply(fleet, &Command::Resume).await
+}
+
+/// Whether the next command goes without a stop or a pause.
+fn runs_beside_copies(sim: &Sim) -> bool {
+    let is_intact = sim.state().lost_writes_at.is_none() && !sim.state().is_sink_broken;
+    is_intact && (sim.has(Choice::Pause) || sim.has(Choice::Parks)) && sim.one_in(2)
 }
 
 /// Stops the job, and repairs a failover's loss, which another command would accept.
@@ -140,7 +173,11 @@ pub(super) async fn follow(fleet: &mut Fleet, advice: Advice) -> Checked {
 }
 
 pub(super) async fn skip(fleet: &mut Fleet) -> Checked {
-    prepare(fleet).await?;
+    if runs_beside_copies(&fleet.sim) {
+        fleet.sim.input.send_modify(|input| input.count = input.count.next_multiple_of(TRANSACTION_INPUTS));
+    } else {
+        prepare(fleet).await?;
+    }
     match apply(fleet, &Command::Skip).await {
         // The job's next start reports that too.
         Err(error) if error.contains(LOST_SNAPSHOT) && fleet.sim.state().lost_writes_at.is_some() => Ok(()),
@@ -150,7 +187,10 @@ pub(super) async fn skip(fleet: &mut Fleet) -> Checked {
 
 /// Runs `reset` or `seek --to start`, and keeps the output.
 pub(super) async fn start_over(fleet: &mut Fleet, command: &Command) -> Checked {
-    prepare(fleet).await?;
+    // Only a job that parks stays paused whichever copies are alive.
+    if !(*command == Command::Reset && fleet.sim.has(Choice::Parks) && runs_beside_copies(&fleet.sim)) {
+        prepare(fleet).await?;
+    }
     apply(fleet, command).await?;
     start_pass(&fleet.sim, None)
 }
@@ -231,7 +271,10 @@ pub(super) async fn redrive(fleet: &mut Fleet) -> Checked {
 
 async fn read_status(fleet: &mut Fleet) -> Checked<ClientStatus> {
     let report = execute(fleet, &Command::Status, CommandOptions::default()).await?;
-    Ok(report.map_err(|error| format!("status fails: {error}"))?.clients.remove(0))
+    let mut status = report.map_err(|error| format!("status fails: {error}"))?.clients.remove(0);
+    // `Fleet::reap` checks the stops.
+    status.problem.take_if(|problem| status.last_stop.as_ref().is_some_and(|stop| stop.cause == *problem));
+    Ok(status)
 }
 
 /// `status` runs beside the job. It must not show a position that the source has already seen passed.

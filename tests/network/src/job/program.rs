@@ -6,7 +6,7 @@ use futures_util::future::BoxFuture;
 use ratified_runtime::{
     ApiOptions, BoxError, Cause, CoordinatorApi, TwoPhaseSink,
     job::{
-        Command, CommandOptions, CommandReport, CustomSource, DeadLetter, Job, JobBuilder, JobSource, Pipeline,
+        Command, CommandOptions, CommandReport, CustomSource, DeadLetter, Health, Job, JobBuilder, JobSource, Pipeline,
         Readiness, RunError, State, StopHandle, Summary, Tick,
     },
     protocol::ShortText,
@@ -30,7 +30,7 @@ pub(super) const STATE_VERSION: u32 = 1;
 
 /// A `JobBuilder` without its types.
 pub(super) trait Program {
-    fn handles(&self) -> (StopHandle, Readiness);
+    fn handles(&self) -> (StopHandle, Readiness, Health);
     fn run(self: Box<Self>) -> BoxFuture<'static, Result<Summary, RunError>>;
     fn execute(
         self: Box<Self>,
@@ -40,8 +40,8 @@ pub(super) trait Program {
 }
 
 impl<J: JobSource, S: TwoPhaseSink> Program for JobBuilder<J, S> {
-    fn handles(&self) -> (StopHandle, Readiness) {
-        (self.stop_handle(), self.readiness())
+    fn handles(&self) -> (StopHandle, Readiness, Health) {
+        (self.stop_handle(), self.readiness(), self.health())
     }
 
     fn run(self: Box<Self>) -> BoxFuture<'static, Result<Summary, RunError>> {
@@ -169,5 +169,8 @@ fn configure<J: JobSource, S: TwoPhaseSink>(
     let commits_directly = !sim.has(Choice::WriteAhead);
     job = job.sink_options(move |options| options.owner(owner).direct_commit(commits_directly));
     job = job.standby(sim.has(Choice::Standbys)).standby_timeout(STANDBY_TIMEOUT);
-    Box::new(job.stop_on_signals(false).with_commands())
+    if sim.has(Choice::HandsOver) {
+        job = job.hand_over_after(STANDBY_TIMEOUT / 2);
+    }
+    Box::new(job.park_on_error(sim.has(Choice::Parks)).stop_on_signals(false).with_commands())
 }

@@ -1,6 +1,6 @@
 //! One seed's input and events, and the checks after the last of them.
 
-use ratified_runtime::job::Command;
+use ratified_runtime::job::{Command, JobState};
 
 use super::{
     choices::{Choice, EVENTS},
@@ -51,6 +51,9 @@ async fn supervise(fleet: &mut Fleet) -> Checked<bool> {
     if let Some(advice) = advised {
         operator::follow(fleet, advice).await?;
     }
+    if fleet.is_paused() {
+        operator::resume(fleet).await?;
+    }
     fleet.start_missing_copies();
     Ok(needs_command)
 }
@@ -95,6 +98,7 @@ async fn inject(fleet: &mut Fleet, event: Choice) -> Checked {
         Choice::Failover => fail_over(sim),
         Choice::BrokenSink => sim.state().is_sink_broken = true,
         Choice::Status => operator::status(fleet).await?,
+        Choice::Pause => operator::pause(fleet).await?,
         Choice::Seek => operator::seek(fleet).await?,
         Choice::Skip => operator::skip(fleet).await?,
         Choice::Redrive => operator::redrive(fleet).await?,
@@ -139,7 +143,11 @@ async fn bad_deploy(fleet: &mut Fleet) -> Checked {
     // An owner has no claim while it restarts after a fault, and only a heartbeat then shows that it runs.
     let is_past_faults = sim.state().database.rows.last().is_some_and(|row| row.id >= first_calm_input);
     let writer = sim.state().writer.clone();
-    let is_steady = fleet.copies.iter().all(|copy| copy.readiness.is_ready() && !copy.stop.is_stopped());
+    let is_steady = fleet.copies.iter().all(|copy| {
+        matches!(copy.health.state(), JobState::Active | JobState::Waiting)
+            && copy.readiness.is_ready()
+            && !copy.stop.is_stopped()
+    });
     if has_output
         && (is_past_faults || sim.has(Choice::Standbys))
         && is_steady

@@ -79,8 +79,7 @@ impl State {
 
 impl Simulation {
     pub(super) fn new(seed: u64, is_verbose: bool) -> (Sim, Option<Frontend>) {
-        let mut dice = Dice::new(seed);
-        let choices = choices::draw(&mut dice);
+        let (choices, mut dice) = choices::draw(seed);
         let world = Shared::new(Dice::new(dice.draw()), Mistake::None, Variant::Unsupervised, is_verbose);
         // The network simulation covers the coordinator's own faults.
         world.heal();

@@ -28,6 +28,10 @@ pub(super) enum Advice {
     Reload(Command),
 }
 
+pub(super) fn is_fenced(error: &RunError) -> bool {
+    matches!(error.job_error(), Some(JobError::Runtime(RuntimeError::Fenced { .. } | RuntimeError::Contended { .. })))
+}
+
 pub(super) fn predict(link: &Link, error: &RunError, was_asked_to_stop: bool) -> Checked<Remedy> {
     let sim = &link.sim;
     let life = link.life().clone();
@@ -38,43 +42,10 @@ pub(super) fn predict(link: &Link, error: &RunError, was_asked_to_stop: bool) ->
     let saw_failover = state.lost_writes_at >= Some(link.started_ms);
 
     // Guarantee 5. A standby waits again instead, unless its source cannot return to another position.
-    let is_fenced = matches!(cause, JobError::Runtime(RuntimeError::Fenced { .. } | RuntimeError::Contended { .. }));
     let has_rival = state.last_writes.iter().any(|(name, at)| *name != link.name && *at >= link.started_ms);
     let may_exit = !sim.has(Choice::Standbys) || sim.has(Choice::Channel);
-    if is_fenced && may_exit && (has_rival || saw_failover) {
+    if is_fenced(error) && may_exit && (has_rival || saw_failover) {
         return Ok(Remedy::Restart);
-    }
-
-    // Guarantee 10. With its state in the destination, the job resumes without a command. The exception is a failover that loses
-    // a part of a commit which is still being written.
-    if text.contains("the destination has lost output") || text.contains("the sink has unknown transactions") {
-        // An operator gives up no output before a restart has failed too.
-        if saw_failover && (sim.has(Choice::StateInDestination) || advice_in(&text).is_none()) {
-            return Ok(Remedy::Restart);
-        }
-        if state.may_have_diverged {
-            let accept = text.contains("use `accept`").then_some(Advice::Accept);
-            return advice_in(&text).or(accept).map(Remedy::Follow).ok_or_else(unexpected);
-        }
-    }
-
-    if text.contains(LOST_SNAPSHOT) && state.lost_writes_at.is_some() {
-        return if saw_failover {
-            Ok(Remedy::Restart)
-        } else {
-            advice_in(&text).map(Remedy::Follow).ok_or_else(unexpected)
-        };
-    }
-
-    if life.met_broken_sink && text.contains("the table is broken") {
-        return Ok(Remedy::RepairSink);
-    }
-
-    // A job never splits a transaction of its source to divert a record.
-    let cannot_divert =
-        sim.has(Choice::NoDeadLetters) || (sim.has(Choice::Boundaries) && text.contains("bad record at"));
-    if life.met_bad_record && cannot_divert && text.contains("bad record") {
-        return advice_in(&text).map(Remedy::Follow).ok_or_else(unexpected);
     }
 
     // A stop request ends the retries, and the next run finishes the work.
@@ -88,6 +59,58 @@ pub(super) fn predict(link: &Link, error: &RunError, was_asked_to_stop: bool) ->
     if is_flaky && life.met_fault && sim.has(Choice::NoRecordCopies) && text.contains("call keep_copies()") {
         return Ok(Remedy::Restart);
     }
+    drop(state);
+    predict_permanent(link, &text)
+}
+
+/// `None` if the job needs no operator.
+pub(super) fn predict_parking(link: &Link, cause: &str) -> Checked<Option<Remedy>> {
+    let has_stalled = link.sim.has(Choice::HandsOver) && cause.starts_with("no progress for");
+    if has_stalled || cause.starts_with("cannot read the job's state") {
+        return Ok(None);
+    }
+    predict_permanent(link, cause).map(Some)
+}
+
+fn predict_permanent(link: &Link, text: &str) -> Checked<Remedy> {
+    let sim = &link.sim;
+    let life = link.life().clone();
+    let state = sim.state();
+    let unexpected = || format!("unexpected stop of {}: {text}", link.name);
+    let saw_failover = state.lost_writes_at >= Some(link.started_ms);
+
+    // Guarantee 10. With its state in the destination, the job resumes without a command. The exception is a failover that loses
+    // a part of a commit which is still being written.
+    if text.contains("the destination has lost output") || text.contains("the sink has unknown transactions") {
+        // An operator gives up no output before a restart has failed too.
+        if saw_failover && (sim.has(Choice::StateInDestination) || advice_in(text).is_none()) {
+            return Ok(Remedy::Restart);
+        }
+        if state.may_have_diverged {
+            let accept = text.contains("use `accept`").then_some(Advice::Accept);
+            return advice_in(text).or(accept).map(Remedy::Follow).ok_or_else(unexpected);
+        }
+    }
+
+    if text.contains(LOST_SNAPSHOT) && state.lost_writes_at.is_some() {
+        return if saw_failover {
+            Ok(Remedy::Restart)
+        } else {
+            advice_in(text).map(Remedy::Follow).ok_or_else(unexpected)
+        };
+    }
+
+    if life.met_broken_sink && text.contains("the table is broken") {
+        return Ok(Remedy::RepairSink);
+    }
+
+    // A job never splits a transaction of its source to divert a record.
+    let cannot_divert =
+        sim.has(Choice::NoDeadLetters) || (sim.has(Choice::Boundaries) && text.contains("bad record at"));
+    if life.met_bad_record && cannot_divert && text.contains("bad record") {
+        return advice_in(text).map(Remedy::Follow).ok_or_else(unexpected);
+    }
+
     Err(unexpected())
 }
 

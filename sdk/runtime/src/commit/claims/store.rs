@@ -18,6 +18,7 @@ pub(crate) fn store_error(error: SinkError) -> RuntimeError {
     Loss::DestinationBehind.error(error)
 }
 
+#[derive(Clone)]
 pub(crate) struct RecordStore {
     pub(crate) client: ClientName,
     /// Without those of dead-letter sinks.

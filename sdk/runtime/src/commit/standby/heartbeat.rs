@@ -1,14 +1,18 @@
 //! The record by which a process shows that it has a job.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::Arc,
+    time::{Duration, UNIX_EPOCH},
+};
 
+use ratified_protocol::WallTime;
 use serde::{Deserialize, Serialize};
 use tokio::{
     sync::oneshot,
     time::{sleep, timeout},
 };
 
-use super::Timing;
+use super::{Timing, within};
 use crate::{
     commit::queue::OwnedTask,
     connector::{ClaimStore, author::Version},
@@ -17,16 +21,42 @@ use crate::{
 
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 
-#[derive(Debug, Serialize, Deserialize)]
-struct Value {
-    version: Version<1>,
-    owner: String,
-    beat: u64,
+/// Why a process has a heartbeat. Release 0.6.0 waits for any of them.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Role {
+    #[default]
+    Owner,
+    Command,
+    /// A copy of a paused job holds back the copies of 0.6.0, which ignore the pause itself.
+    Paused,
 }
 
-/// `None` for a value that a crash has cut short.
-pub(super) fn owner_in(value: &[u8]) -> Option<String> {
-    serde_json::from_slice::<Value>(value).ok().map(|value| value.owner)
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Beat {
+    version: Version<1>,
+    pub(crate) owner: String,
+    beat: u64,
+    #[serde(default)]
+    pub(crate) role: Role,
+    /// Release 0.6.0 writes none. Takeovers do not depend on it, because clocks can differ.
+    time: Option<WallTime>,
+}
+
+impl Beat {
+    /// `None` for a value that a crash has cut short.
+    pub(super) fn decode(value: &[u8]) -> Option<Self> {
+        serde_json::from_slice(value).ok()
+    }
+
+    pub(crate) fn age(&self) -> Option<Duration> {
+        Some(Duration::from_millis(wall_time().as_unix_millis().saturating_sub(self.time?.as_unix_millis())))
+    }
+}
+
+pub(super) fn wall_time() -> WallTime {
+    let millis = UNIX_EPOCH.elapsed().map_or(0, |since| since.as_millis());
+    WallTime::from_unix_millis(millis.try_into().unwrap_or_default())
 }
 
 /// Beats until it is released. Dropping it leaves the record, as a crash does.
@@ -40,19 +70,19 @@ pub(crate) struct Heartbeat {
 pub(super) struct Record {
     store: Arc<dyn ClaimStore>,
     key: String,
-    value: Value,
+    value: Beat,
 }
 
 impl Record {
-    pub(super) fn new(store: Arc<dyn ClaimStore>, key: String, owner: String) -> Self {
-        Self { store, key, value: Value { version: Version, owner, beat: 0 } }
+    pub(super) fn new(store: Arc<dyn ClaimStore>, key: String, owner: String, role: Role) -> Self {
+        Self { store, key, value: Beat { version: Version, owner, beat: 0, role, time: None } }
     }
 
     pub(super) async fn beat(&mut self, limit: Duration) -> Result<(), SinkError> {
         self.value.beat += 1;
+        self.value.time = Some(wall_time());
         let value = serde_json::to_vec(&self.value).map_err(SinkError::unusable)?;
-        let written = timeout(limit, self.store.put(&self.key, &value)).await;
-        written.unwrap_or_else(|_| Err(SinkError::indeterminate(format!("no response within {limit:?}"))))
+        within(limit, self.store.put(&self.key, &value)).await
     }
 
     /// Continues after a first beat.

@@ -1,13 +1,16 @@
 //! Tells the replicas of a job when to open it. Fencing keeps the output exact, so a wrong guess only costs a takeover.
 //!
-//! 1. A waiting copy reads the job's records and all heartbeats. `signs.rs` decides whether the job is free.
+//! 1. A waiting copy reads the job's records and all heartbeats. `signs.rs` decides whether the job is free. While a
+//!    heartbeat keeps changing, the copy reads only that, because a listing is the dearest request of an object store.
 //! 2. It then writes its own heartbeat, and reads again. If another has appeared, it withdraws and waits. Of two
 //!    candidates, at least one sees the other.
 //! 3. It beats from before its `open` until it gives the job up, also during outages, in which it has no claim.
 //!
 //! Heartbeats are the records `alive_<token>` in the claim store of the client `NAME.standby`. Under the job's own client,
-//! a write would conflict with the open transaction of a one-trait sink, and would hide the restore of a lake table.
+//! a write would conflict with the open transaction of a one-trait sink, and would hide the restore of a lake table. `flags.rs` has
+//! the other records of that client.
 
+mod flags;
 mod heartbeat;
 mod signs;
 
@@ -17,9 +20,11 @@ use ratified_protocol::ClientName;
 use tokio::time::{Instant, timeout};
 use uuid::Uuid;
 
-use self::heartbeat::{Record, owner_in};
+pub use self::flags::Interruption;
+use self::heartbeat::Record;
 pub(crate) use self::{
-    heartbeat::Heartbeat,
+    flags::{FlagStore, Flags, LastStop, Nonce, Pause},
+    heartbeat::{Beat, Heartbeat, Role},
     signs::{Reading, Signs},
 };
 use super::{
@@ -57,9 +62,15 @@ impl Timing {
     pub(crate) fn poll(self) -> Duration {
         self.timeout / 15
     }
+
+    /// The time between two checks for a command.
+    pub(crate) fn command_poll(self) -> Duration {
+        self.poll().min(Self::DEFAULT.poll())
+    }
 }
 
 /// One process's view of the replicas of a job.
+#[derive(Clone)]
 pub(crate) struct Replicas {
     builder: DynSinkBuilder,
     services: Services,
@@ -107,27 +118,44 @@ impl Replicas {
         Ok(())
     }
 
+    /// Reads enough to tell whether the job is free.
     pub(crate) async fn read(&mut self) -> Result<(), RuntimeError> {
+        if let Some(key) = self.signs.key_to_follow(Instant::now()) {
+            let read = within(self.timing.period(), self.store.get(&key)).await;
+            if let Some(value) = self.checked(read)? {
+                self.signs.observe_only(Instant::now(), key, value);
+                return Ok(());
+            }
+        }
+        self.read_all().await
+    }
+
+    pub(crate) async fn read_all(&mut self) -> Result<(), RuntimeError> {
         self.read_except(None).await
     }
 
     /// A slow read counts as failed, because the owner's heartbeat may be delayed too.
     async fn read_except(&mut self, own: Option<&str>) -> Result<(), RuntimeError> {
-        let limit = self.timing.period();
-        let reading = timeout(limit, self.reading(own)).await;
-        match reading.unwrap_or_else(|_| Err(SinkError::indeterminate(format!("no response within {limit:?}")))) {
-            Ok(reading) => {
-                self.signs.observe(Instant::now(), reading);
-                Ok(())
-            }
-            Err(error) => {
-                self.signs.read_failed();
-                Err(store_error(error))
-            }
+        let read = within(self.timing.period(), self.reading(own)).await;
+        let reading = self.checked(read)?;
+        self.signs.observe(Instant::now(), reading);
+        Ok(())
+    }
+
+    fn checked<T>(&mut self, read: Result<T, SinkError>) -> Result<T, RuntimeError> {
+        read.inspect_err(|_| self.signs.read_failed()).map_err(store_error)
+    }
+
+    pub(crate) fn flags(&self) -> FlagStore {
+        FlagStore {
+            client: self.client.clone(),
+            store: self.store.clone(),
+            coordinator: self.builder.authority.coordinator().cloned(),
+            timeout: Timing::DEFAULT.period(),
         }
     }
 
-    async fn catch_up(&self) {
+    pub(crate) async fn catch_up(&self) {
         self.services.catch_up(&self.records.client).await;
         self.services.catch_up(&self.client).await;
     }
@@ -151,17 +179,35 @@ impl Replicas {
 
     /// The processes whose heartbeats have not timed out.
     pub(crate) fn active(&self) -> Vec<String> {
-        self.signs.live(Instant::now()).filter_map(owner_in).collect()
+        self.live().filter(|beat| beat.role != Role::Paused).map(|beat| beat.owner).collect()
+    }
+
+    fn live(&self) -> impl Iterator<Item = Beat> {
+        self.signs.live(Instant::now()).filter_map(Beat::decode)
+    }
+
+    /// Like [`active`](Self::active), but also compares the clocks, so that a single reading shows a dead process.
+    pub(crate) fn alive(&self, role: Role) -> Vec<Beat> {
+        self.live().filter(|beat| beat.role == role && beat.age() < Some(self.timing.timeout)).collect()
+    }
+
+    /// All heartbeats, also those of dead processes.
+    pub(crate) fn beats(&self) -> Vec<Beat> {
+        self.signs.beats().collect()
+    }
+
+    pub(crate) fn is_claimed(&self) -> bool {
+        self.signs.is_claimed()
     }
 
     /// Starts a heartbeat, whatever other processes do.
-    pub(crate) async fn announce(&self) -> Result<Heartbeat, RuntimeError> {
-        self.announce_as(new_key()).await
+    pub(crate) async fn announce(&self, role: Role) -> Result<Heartbeat, RuntimeError> {
+        self.announce_as(new_key(), role).await
     }
 
-    async fn announce_as(&self, key: String) -> Result<Heartbeat, RuntimeError> {
+    async fn announce_as(&self, key: String, role: Role) -> Result<Heartbeat, RuntimeError> {
         let settings = &self.builder.settings;
-        let mut record = Record::new(self.store.clone(), key, settings.owner.to_string());
+        let mut record = Record::new(self.store.clone(), key, settings.owner.to_string(), role);
         // A first write may have to create tables or topics.
         let written = record.beat(settings.open_deadline).await;
         let heartbeat = record.keep_beating(self.timing);
@@ -175,12 +221,18 @@ impl Replicas {
     /// Puts a heartbeat in `own` if this process is the only candidate for a free job. A cancelled call may leave one too.
     pub(crate) async fn try_take(&mut self, own: &mut Option<Heartbeat>) -> Result<(), RuntimeError> {
         let key = new_key();
-        *own = Some(self.announce_as(key.clone()).await?);
+        *own = Some(self.announce_as(key.clone(), Role::Owner).await?);
         let read = self.read_except(Some(&key)).await;
         if let Some(heartbeat) = own.take_if(|_| !self.is_free()) {
             heartbeat.release().await;
             return read;
         }
+        self.begin_term().await;
+        Ok(())
+    }
+
+    /// Removes the heartbeats of the last reading. A live process writes its own again.
+    pub(crate) async fn begin_term(&mut self) {
         for dead in self.signs.keys() {
             if !matches!(timeout(self.timing.period(), self.store.delete(dead)).await, Ok(Ok(()))) {
                 tracing::debug!(key = dead, "cannot remove an old heartbeat; the next takeover does");
@@ -188,8 +240,13 @@ impl Replicas {
         }
         // These readings say nothing about the time after this process's term.
         self.signs.read_failed();
-        Ok(())
     }
+}
+
+async fn within<T>(limit: Duration, request: impl Future<Output = Result<T, SinkError>>) -> Result<T, SinkError> {
+    timeout(limit, request)
+        .await
+        .unwrap_or_else(|_| Err(SinkError::indeterminate(format!("no response within {limit:?}"))))
 }
 
 fn new_key() -> String {

@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use tokio::time::Instant;
 
+use super::heartbeat::{Beat, Role};
 use crate::commit::claims::Records;
 
 /// The job's records, and the value of each heartbeat by its key.
@@ -14,26 +15,46 @@ pub(crate) struct Reading {
 }
 
 /// An unbroken series of successful readings. Times are those of this process's monotonic clock.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct Signs {
     timeout: Duration,
     /// Each value has the time at which it was first read.
     records: Option<(Vec<Records>, Instant)>,
     heartbeats: BTreeMap<String, (Vec<u8>, Instant)>,
+    /// Set if the latest readings were only of this heartbeat.
+    followed: Option<String>,
 }
 
 impl Signs {
     pub(crate) const fn new(timeout: Duration) -> Self {
-        Self { timeout, records: None, heartbeats: BTreeMap::new() }
+        Self { timeout, records: None, heartbeats: BTreeMap::new(), followed: None }
     }
 
     pub(crate) fn observe(&mut self, now: Instant, reading: Reading) {
-        self.records = Some(dated(self.records.take(), reading.records, now));
+        // The commits of an owner that has fallen silent count from its last heartbeat, so that they do not delay a takeover.
+        let last_beat = self.followed.take().and_then(|key| {
+            let (value, since) = self.heartbeats.get(&key)?;
+            (reading.heartbeats.get(&key) == Some(value)).then_some(*since)
+        });
+        self.records = Some(dated(self.records.take(), reading.records, last_beat.unwrap_or(now)));
         let mut earlier = std::mem::take(&mut self.heartbeats);
         for (key, value) in reading.heartbeats {
             let heartbeat = dated(earlier.remove(&key), value, now);
             self.heartbeats.insert(key, heartbeat);
         }
+    }
+
+    /// The key of the newest heartbeat, unless its next beat is overdue. While it lasts, no listing can show a free job.
+    pub(super) fn key_to_follow(&self, now: Instant) -> Option<String> {
+        let holders = self.heartbeats.iter().filter(|(_, (value, _))| holds_job(value));
+        let (key, (_, since)) = holders.max_by_key(|(_, (_, since))| *since)?;
+        (now - *since < self.timeout / 2).then(|| key.clone())
+    }
+
+    pub(super) fn observe_only(&mut self, now: Instant, key: String, value: Vec<u8>) {
+        let heartbeat = dated(self.heartbeats.remove(&key), value, now);
+        self.heartbeats.insert(key.clone(), heartbeat);
+        self.followed = Some(key);
     }
 
     /// The owner may have been unable to write for the same reason, so the count starts again.
@@ -43,9 +64,16 @@ impl Signs {
 
     /// Whether no process has shown life for the timeout, or none holds a claim or a heartbeat.
     pub(crate) fn is_free(&self, now: Instant) -> bool {
-        let Some((lists, since)) = &self.records else { return false };
-        let is_claimed = lists.iter().any(|records| records.claims().next().is_some());
-        self.live(now).next().is_none() && (!is_claimed || now - *since >= self.timeout)
+        let Some((_, since)) = &self.records else { return false };
+        !self.live(now).any(holds_job) && (!self.is_claimed() || now - *since >= self.timeout)
+    }
+
+    pub(super) fn is_claimed(&self) -> bool {
+        self.records.iter().flat_map(|(lists, _)| lists).any(|records| records.claims().next().is_some())
+    }
+
+    pub(super) fn beats(&self) -> impl Iterator<Item = Beat> {
+        self.heartbeats.values().filter_map(|(value, _)| Beat::decode(value))
     }
 
     /// The values of the heartbeats that have changed within the timeout.
@@ -57,6 +85,10 @@ impl Signs {
     pub(super) fn keys(&self) -> impl Iterator<Item = &String> {
         self.heartbeats.keys()
     }
+}
+
+fn holds_job(value: &[u8]) -> bool {
+    Beat::decode(value).is_none_or(|beat| beat.role != Role::Paused)
 }
 
 fn dated<T: PartialEq>(earlier: Option<(T, Instant)>, value: T, now: Instant) -> (T, Instant) {
@@ -128,5 +160,19 @@ mod tests {
             (30, Some(&[CLAIM]), &[("a", 1), ("b", 1)], false),
             (32, Some(&[CLAIM]), &[("a", 1)], true),
         ]);
+    }
+
+    #[test]
+    fn a_changing_heartbeat_needs_no_listing_until_it_is_overdue() {
+        let start = Instant::now();
+        let at = |seconds: u8| start + Duration::from_secs(seconds.into());
+        let mut signs = Signs::new(Duration::from_secs(30));
+        signs.observe(start, Reading { records: Vec::new(), heartbeats: [("a".to_owned(), vec![0])].into() });
+        for second in 1..115 {
+            let key = signs.key_to_follow(at(second)).unwrap();
+            signs.observe_only(at(second), key, vec![(second / 10).min(10)]);
+        }
+        assert_eq!(signs.key_to_follow(at(115)), None);
+        assert!(!signs.is_free(at(129)) && signs.is_free(at(130)));
     }
 }

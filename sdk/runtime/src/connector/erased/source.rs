@@ -74,6 +74,7 @@ pub(crate) trait DynSource: Send {
     /// Returns a batch of one record.
     async fn parse_letter(&mut self, letter: &DeadLetter) -> Result<Batch, Cause>;
     fn disconnect(&mut self);
+    fn clear_cache(&mut self);
     async fn release(&mut self, committed: Option<&Position>) -> Result<(), Cause>;
 }
 
@@ -229,6 +230,10 @@ impl<Src: Source> DynSource for Erased<Src> {
 
     async fn parse_letter(&mut self, letter: &DeadLetter) -> Result<Batch, Cause> {
         Ok(Batch::new(vec![self.0.parse_letter(letter).await?]))
+    }
+
+    fn clear_cache(&mut self) {
+        self.0.clear_cache();
     }
 
     fn disconnect(&mut self) {

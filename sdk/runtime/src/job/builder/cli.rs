@@ -142,6 +142,8 @@ async fn execute(mut job: DynJob, command: Option<JobCommand>) -> Result<(), Run
         JobCommand::Redrive { file, flags, .. } => (Command::Redrive(file), flags),
         JobCommand::Accept(flags) => (Command::Accept, flags),
         JobCommand::Reset(flags) => (Command::Reset, flags),
+        JobCommand::Pause(flags) => (Command::Pause, flags),
+        JobCommand::Resume(flags) => (Command::Resume, flags),
     };
     let (is_shown, is_status) = (Arc::new(AtomicBool::new(false)), command == Command::Status);
     let options = CommandOptions::default()

@@ -323,38 +323,6 @@ impl<J: JobSource, S: TwoPhaseSink> JobBuilder<J, S> {
         self
     }
 
-    /// Makes a fenced job wait until it is stopped before it returns its error. Use this under a supervisor that restarts
-    /// every exited process, such as Kubernetes, since a new process takes the job over. Default: `false`.
-    pub fn idle_when_fenced(mut self, is_enabled: bool) -> Self {
-        self.job.process.idles_when_fenced = is_enabled;
-        self
-    }
-
-    /// Lets every replica of a service contain the job. One copy runs it, and the others wait until that copy exits or has
-    /// shown no sign of life for the [timeout](Self::standby_timeout). A fenced copy waits again. Default: `false`.
-    ///
-    /// The job needs its [state in the destination](Self::state_in_destination) or a shared [coordinator](Self::coordinator)
-    /// without a `state_dir`, and a sink with claims. Each local directory must be a [`durable_dir`](Self::durable_dir).
-    ///
-    /// * A waiting copy has passed the checks of a rolling deploy, and is [ready](Self::readiness).
-    /// * A Tokio task writes the heartbeat, so do not block the whole runtime for as long as the timeout.
-    /// * A copy that cannot reach its source or its coordinator keeps the job.
-    /// * `redrive` takes the job from its owner. All other changes need the replicas to be stopped.
-    /// * A fenced copy whose source is a `channel` returns its error, because it cannot read from another position.
-    /// * The members of a `KafkaGroup` already take over from each other, and ignore this call.
-    pub const fn standby(mut self, is_enabled: bool) -> Self {
-        self.job.settings.is_standby = is_enabled;
-        self
-    }
-
-    /// The time without a commit or a heartbeat after which a [standby](Self::standby) takes over. The owner writes a heartbeat
-    /// three times within it, and a waiting copy reads fifteen times. Give all copies the same value, from 1 second to a day.
-    /// Default: 30 seconds.
-    pub fn standby_timeout(mut self, timeout: Duration) -> Self {
-        self.job.settings.standby_timing = crate::commit::Timing::new(timeout);
-        self
-    }
-
     /// A handle that stops the job gracefully. `run()` then returns the report, whose field `ended` shows whether the input is
     /// finished.
     pub fn stop_handle(&self) -> StopHandle {

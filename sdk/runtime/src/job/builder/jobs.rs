@@ -46,7 +46,7 @@ impl Jobs {
     ///
     /// # Errors
     /// If a job is misconfigured or two have the same name, none runs. If a job fails, the others stop gracefully, and this
-    /// returns the first error.
+    /// returns the first error. A job that [parks](JobBuilder::park_on_error) leaves the others running.
     pub async fn run(self) -> Result<Vec<Summary>, RunError> {
         run_together(self.named()?).await
     }

@@ -1,6 +1,7 @@
 //! The two ways to build a job. [`Job::named`] adds a supervisor and a dead-letter sink to the driver that [`Job::new`]
 //! runs once.
 
+mod availability;
 #[cfg(feature = "cli")]
 mod cli;
 mod connectors;

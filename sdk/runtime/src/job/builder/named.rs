@@ -107,6 +107,8 @@ impl DynJob {
             requires_position: false,
             is_standby: false,
             standby_timing: Timing::DEFAULT,
+            parks: false,
+            hand_over_after: None,
         };
         Self { source, steps, configured, previous_sink: None, settings, process: Process::default() }
     }
@@ -159,7 +161,8 @@ impl DynJob {
         self.process.service = None;
         self.process.ignores_signals = true;
         self.process.idles_when_fenced = false;
-        if command == Command::Status {
+        // A parked copy keeps its embedded coordinator running.
+        if command == Command::Status || self.settings.parks {
             self.process.attach();
         }
         let request = Arc::new(Request { command, options, report: Mutex::default() });
@@ -172,6 +175,8 @@ impl DynJob {
     /// Runs the job, or the command of `request` instead.
     async fn launch(self, request: Option<Arc<Request>>) -> Result<Summary, RunError> {
         let Self { source, steps, configured, previous_sink, mut settings, process } = self;
+        let health = process.health.clone();
+        let _running = health.end_on_drop();
         let (name, sinks) = configured?;
         let of_sinks = sinks.capabilities();
         of_sinks.services.join_job(&name);
@@ -221,7 +226,7 @@ impl DynJob {
                 if request.is_some() {
                     postpone_switch(&mut job).await?;
                 }
-                run_source(source, Arc::new(Splits::new(job, stop, readiness)), request, is_embedded).await
+                run_source(source, Arc::new(Splits::new(job, stop, readiness, health)), request, is_embedded).await
             })
         };
         process.run(Box::new(job)).await.map_err(|error| error.with_usage(&usage))

@@ -159,6 +159,15 @@ impl<Src> Runner<Src> {
         self.inner.splits.readiness.set();
     }
 
+    /// Parks the job after an error of a source that runs its own splits. It returns once the source should start again, or the
+    /// job is [stopped](Self::stop_handle). [`run`](Self::run) parks by itself.
+    ///
+    /// # Errors
+    /// The same error, if the job does not [park](super::JobBuilder::park_on_error) or is already stopping.
+    pub async fn park(&self, error: JobError) -> Result<(), JobError> {
+        self.inner.park(error).await
+    }
+
     /// The command that is carried out instead of a run.
     pub fn command(&self) -> Option<&Command> {
         self.inner.request.as_ref().map(|request| &request.command)
@@ -226,6 +235,10 @@ impl DynRunner {
         let destination = splits.job.sinks.capabilities().described().join(", ");
         let is_stateful = splits.job.transformation().step.properties.is_stateful;
         Self { splits, request, destination, is_stateful, is_embedded, no_coordinator: OnceLock::new() }
+    }
+
+    fn park(&self, error: JobError) -> BoxFuture<'_, Result<(), JobError>> {
+        Box::pin(self.splits.park(error))
     }
 
     fn check_sinks(&self) -> BoxFuture<'_, Result<(), JobError>> {

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use ratified_protocol::ClientName;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use crate::{
     boxed::boxed,
@@ -19,6 +19,8 @@ use crate::{
 /// The running copy can delete the snapshot or the input of a commit that was just read.
 const MAX_READINGS: usize = 5;
 const PAUSE: Duration = Duration::from_millis(200);
+/// For a job that parks, whose service must start while the source is down.
+const SOURCE_TIMEOUT: Duration = Duration::from_secs(10);
 const SAMPLE_RECORDS: usize = 64;
 
 /// The checks that do not disturb a running copy. Returns the result of [`DynSinkBuilder::before_switch`].
@@ -63,6 +65,7 @@ async fn check_takeover(
     loop {
         let error = match check_resume(job, source, &found, store.clone()).await {
             Err(error @ JobError::State(_)) if found.other_job.is_none() => error,
+            Err(JobError::Source(cause)) if job.settings.parks && cause.is_temporary() => return Ok(()),
             _ if checks_only_state => return Ok(()),
             Ok(Some(position)) => return boxed(check_record_type(job, source, &position)).await,
             Ok(None) => return Ok(()),
@@ -108,7 +111,9 @@ pub(in crate::job) async fn check_resume(
     let mut state = state.await.map_err(JobError::State)?;
     state.restore(job.transformation().step.states()).await.map_err(JobError::State)?;
     source.restore_sample(found.lineage.notes.sample.as_ref());
-    source.check_position(position.as_ref()).await.map_err(JobError::Source)?;
+    let limit = if job.settings.parks { SOURCE_TIMEOUT } else { Duration::MAX };
+    let checked = timeout(limit, source.check_position(position.as_ref())).await;
+    checked.unwrap_or_else(|_| Err(Cause::temporary("the source does not respond"))).map_err(JobError::Source)?;
     Ok(position)
 }
 

@@ -44,6 +44,10 @@ pub enum JobCommand {
     Accept(ChangeFlags),
     /// Remove the job's position, state, claims, markers and slots, but not its output
     Reset(ChangeFlags),
+    /// Stop all copies from committing, and keep their processes up
+    Pause(ChangeFlags),
+    /// End a pause, or make a parked job try again now
+    Resume(ChangeFlags),
 }
 
 /// The options of a [`JobCommand`] that changes something.
@@ -110,7 +114,9 @@ impl JobCommand {
         match self {
             Self::Run | Self::Status => None,
             Self::Seek { flags, .. } | Self::Redrive { flags, .. } => Some(flags),
-            Self::Skip(flags) | Self::Accept(flags) | Self::Reset(flags) => Some(flags),
+            Self::Skip(flags) | Self::Accept(flags) | Self::Reset(flags) | Self::Pause(flags) | Self::Resume(flags) => {
+                Some(flags)
+            }
         }
     }
 }

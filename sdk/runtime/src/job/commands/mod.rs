@@ -8,6 +8,7 @@ mod letter_owners;
 mod moves;
 mod operator;
 mod other_sink;
+mod pause;
 #[cfg(feature = "cli")]
 pub(super) mod recipients;
 mod redrive;
@@ -17,6 +18,7 @@ mod report;
 mod returns;
 mod shared;
 mod skip;
+mod status;
 
 use std::{fmt, path::PathBuf, sync::Arc, time::SystemTime};
 
@@ -33,8 +35,9 @@ pub use self::{
 
 /// A command for [`JobBuilder::execute`](super::JobBuilder::execute).
 ///
-/// All but `Status` refuse a running job, cover all its partitions, and can be repeated after a crash. `Redrive` takes the job
-/// from a copy that has a [standby](super::JobBuilder::standby).
+/// Commands cover all partitions of a job, and can be repeated after a crash. They take the job from a copy that has a
+/// [standby](super::JobBuilder::standby) or [parks](super::JobBuilder::park_on_error), and a copy continues afterwards. Any other
+/// running job must be stopped first, as must one that reads a `channel` or a `KafkaGroup`. `Status` works beside any job.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Command {
@@ -77,7 +80,14 @@ pub enum Command {
     /// repeats no input.
     Accept,
     /// Finishes pending commits, and then removes the job's position, state, claims, markers and slots. The output stays.
+    ///
+    /// The job stays paused if it parks, or if the command has taken it from a running copy.
     Reset,
+    /// Stops all copies from committing, also after restarts and deploys. Their processes stay up. When it returns, the job has no
+    /// open transaction in its destination.
+    Pause,
+    /// Ends a pause, or makes a parked job try again now.
+    Resume,
 }
 
 /// Where [`Command::Seek`] moves a job.

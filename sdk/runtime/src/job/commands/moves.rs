@@ -113,8 +113,15 @@ impl Operator {
             let why = if *command == Command::Accept { "nothing is lost" } else { "the job is already there" };
             self.report.notes.push(why.to_owned());
         }
+        let pauses = *command == Command::Reset && self.pauses_at_reset();
+        if pauses {
+            self.report.changes.push(format!("{}: stays paused until `resume`", self.job.name));
+        }
         if !self.confirm(inspector, &mut parts).await? {
             return Ok(());
+        }
+        if pauses {
+            self.store_pause("the job was reset").await?;
         }
         // The letters go first: once the job has moved, a repeated command no longer sees a replay.
         let mut planned: Vec<_> = parts.into_iter().zip(moves).collect();

@@ -1,29 +1,23 @@
 //! The steps that all commands share: inspect, refuse a running job, preview, confirm, and open on condition.
 
-use std::{
-    collections::BTreeSet,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use ratified_protocol::{ClientName, Escaped};
 
-use super::{ClientStatus, Command, CommandOptions, CommandReport, SeekTarget, SharedPositions};
+use super::{
+    Command, CommandOptions, CommandReport, SeekTarget, SharedPositions,
+    replicas::{Copies, why_copies_must_stop},
+};
 use crate::{
     boxed::boxed,
-    commit::{
-        Action, DynSinkBuilder, Inspection, Inspector, LACKS_CLAIMS, Liveness, Repair, RuntimeError, lacks_state,
-    },
+    commit::{Action, DynSinkBuilder, Inspection, Inspector, Liveness, Repair, RuntimeError, lacks_state},
     connector::{
         erased::{DynSink, DynSource, Position, PositionDecoder},
         position::Checkpoint,
     },
     job::{
-        JobError, SourceProgress, Split,
-        advice::{
-            self, Advisor,
-            diagnosis::{described, diagnose},
-        },
+        JobError, Split,
+        advice::{self, Advisor},
         checks::{
             renames::{OtherName, other_name},
             required_position::{has_position, no_position},
@@ -31,9 +25,6 @@ use crate::{
         definition::{Definition, clients::redrive_client},
     },
 };
-
-/// `status` is needed most while the destination is down.
-const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A command and its result.
 pub(in crate::job) struct Request {
@@ -115,8 +106,7 @@ pub(in crate::job) struct Operator {
     pub(super) request: Arc<Request>,
     pub(super) report: CommandReport,
     pub(super) shared: Option<Arc<dyn SharedPositions<Position>>>,
-    /// The command runs beside a copy that has a standby.
-    pub(super) displaces_owner: bool,
+    pub(super) copies: Option<Copies>,
 }
 
 impl Operator {
@@ -140,28 +130,42 @@ impl Operator {
             let split = Some(Split::new(client.clone(), Default::default()));
             parts.push(Part::new(client, split, None, decode_position));
         }
-        let mut this = Self {
-            job,
-            advisor,
-            request: request.clone(),
-            report: CommandReport::default(),
-            shared,
-            displaces_owner: false,
-        };
+        let mut this =
+            Self { job, advisor, request: request.clone(), report: CommandReport::default(), shared, copies: None };
         match &request.command {
             Command::Status => this.status(parts).await?,
             command => {
-                let heartbeat = this.hold_replicas(command).await?;
-                let changed = this.change(command, parts).await;
-                if let Some(heartbeat) = heartbeat {
-                    heartbeat.release().await;
-                }
+                let changed = boxed(this.change_beside_copies(command, parts)).await;
+                this.release_job().await;
                 changed?;
             }
         }
         let is_applied = this.report.is_applied;
         request.report.lock().unwrap_or_else(PoisonError::into_inner).merge(this.report);
         Ok(is_applied)
+    }
+
+    async fn change_beside_copies(&mut self, command: &Command, parts: Vec<Part>) -> Result<(), JobError> {
+        let obstacle = why_copies_must_stop(&self.job.name, &parts);
+        self.read_copies(obstacle.is_none()).await?;
+        match command {
+            Command::Pause => return self.pause(obstacle).await,
+            Command::Resume => return self.resume().await,
+            _ => {}
+        }
+        if self.copies.is_some()
+            && let Some(why) = obstacle
+        {
+            let found = self.glance().await?;
+            let explain = |error| JobError::Command(format!("{error}. Stop all other copies too, because {why}"));
+            self.refuse_running(&self.job.name, &found).map_err(explain)?;
+        }
+        self.take_job(command).await?;
+        self.change(command, parts).await?;
+        if self.report.is_applied && self.copies.as_ref().is_some_and(|copies| copies.flags.paused().is_some()) {
+            self.report.notes.push("the job is still paused; use `resume` to continue".to_owned());
+        }
+        Ok(())
     }
 
     async fn change(&mut self, command: &Command, mut parts: Vec<Part>) -> Result<(), JobError> {
@@ -175,9 +179,11 @@ impl Operator {
             if part.found.other_job.is_some() {
                 self.job.sink_builder(None).check_start(&part.client).await?;
             }
-            if self.displaces(part) {
-                // The owner's commits move between the reads of an inspection. Taking the job checks it again.
+            if self.is_beside_owner(part) {
+                // The owner's commits move between the reads of an inspection, and it finishes them itself.
                 part.found.problem = None;
+                part.found.pending = 0;
+                part.found.undecided = None;
             } else {
                 self.refuse_running(&part.client, &part.found)?;
                 self.settle(&inspector, part).await?;
@@ -205,7 +211,7 @@ impl Operator {
         }
     }
 
-    fn lacks_required_position(&self, parts: &[Part]) -> bool {
+    pub(super) fn lacks_required_position(&self, parts: &[Part]) -> bool {
         let mut own = parts.iter().filter(|part| part.source.is_some());
         self.job.settings.requires_position && !own.any(|part| has_position(&part.found))
     }
@@ -224,7 +230,7 @@ impl Operator {
             Command::Accept | Command::Skip | Command::Redrive(_) | Command::Seek(SeekTarget::Next) => {
                 Err(no_position(&self.job.name).into())
             }
-            Command::Seek(_) | Command::Reset | Command::Status => Ok(()),
+            Command::Seek(_) | Command::Reset | Command::Status | Command::Pause | Command::Resume => Ok(()),
         }
     }
 
@@ -294,6 +300,7 @@ impl Operator {
 
     pub(super) fn refuse_running(&self, client: &ClientName, found: &Inspection) -> Result<(), JobError> {
         match &found.holder {
+            _ if self.overrides_claim(client) => Ok(()),
             Some((Liveness::Running, owner)) => {
                 Err(JobError::Command(format!("{client} is running as {}; stop it first", Escaped(owner))))
             }
@@ -305,17 +312,21 @@ impl Operator {
         }
     }
 
-    /// Shows the preview. Returns `true` if it is confirmed, and no part has changed since it was inspected.
-    pub(super) async fn confirm(&mut self, inspector: &Inspector, parts: &mut [Part]) -> Result<bool, JobError> {
+    /// Shows the preview, unless there is nothing to apply.
+    pub(super) async fn is_confirmed(&self) -> bool {
         let options = &self.request.options;
         if self.report.changes.is_empty() || options.is_dry_run {
-            return Ok(false);
+            return false;
         }
-        if let Some(confirm) = options.confirm.clone() {
-            let preview = self.report.clone();
-            if !tokio::task::spawn_blocking(move || confirm(&preview)).await.unwrap_or(false) {
-                return Ok(false);
-            }
+        let Some(confirm) = options.confirm.clone() else { return true };
+        let preview = self.report.clone();
+        tokio::task::spawn_blocking(move || confirm(&preview)).await.unwrap_or(false)
+    }
+
+    /// Shows the preview. Returns `true` if it is confirmed, and no part has changed since it was inspected.
+    pub(super) async fn confirm(&mut self, inspector: &Inspector, parts: &mut [Part]) -> Result<bool, JobError> {
+        if !self.is_confirmed().await {
+            return Ok(false);
         }
         let commits = |found: &Inspection| (found.last.as_ref().map(|last| last.txn_id), found.newest_record);
         for part in &mut *parts {
@@ -344,140 +355,6 @@ impl Operator {
         settings.action = Some(Action::now(settings.owner.to_string(), effect, &self.request.options.reason));
         settings.generation = None;
         Ok(builder)
-    }
-
-    async fn status(&mut self, mut parts: Vec<Part>) -> Result<(), JobError> {
-        let mut builder = self.job.sink_builder(None);
-        builder.settings.open_deadline = STATUS_TIMEOUT;
-        let mut inspector = boxed(Inspector::new(&builder)).await;
-        for part in &mut parts {
-            let inspected = match &inspector {
-                Ok(inspector) => inspector.inspect(&part.client).await,
-                Err(error) => Err(error.clone()),
-            };
-            part.found = match (inspected, builder.authority.coordinator()) {
-                (Err(error @ RuntimeError::Sink { .. }), Some(coordinator)) => {
-                    inspector = Err(error);
-                    let coordinator = coordinator.until(tokio::time::Instant::now() + STATUS_TIMEOUT);
-                    boxed(Inspection::of(&coordinator, &part.client)).await?
-                }
-                (inspected, _) => inspected?,
-            };
-        }
-        if self.lacks_required_position(&parts)
-            && let Some(first) = parts.first_mut()
-        {
-            first.found.problem.get_or_insert_with(|| no_position(&self.job.name));
-        }
-        if parts.iter().any(|part| part.found.lacks_claims) {
-            self.report.notes.push(LACKS_CLAIMS.to_owned());
-        }
-        self.report
-            .notes
-            .extend(parts.iter().find_map(|part| part.found.other_job.as_deref().map(advice::other_targets)));
-        let unresolved = self.resolve_shared(&mut parts).err();
-        self.report.notes.extend(unresolved.map(|error| error.to_string()));
-        parts.retain(|part| part.source.is_some() || part.found.item.is_some());
-        self.note_choices(&mut parts, inspector.is_ok()).await;
-        let active = if inspector.is_ok() { self.active_copies().await } else { None };
-        for part in parts {
-            let mut status = self.status_of(inspector.as_ref().ok(), part).await;
-            if status.client == self.job.name {
-                status.active.clone_from(&active);
-            }
-            self.report.clients.push(status);
-        }
-        self.report.notes.extend(inspector.err().map(|error| format!("cannot check the destination: {error}")));
-        Ok(())
-    }
-
-    /// Reports the behaviour that the source and the sink keep from earlier runs.
-    async fn note_choices(&mut self, parts: &mut [Part], is_sink_reachable: bool) {
-        let mut choices = BTreeSet::new();
-        for part in parts {
-            if let (Ok(Some(position)), Some(source)) = (part.position(), &mut part.source) {
-                choices.extend(source.restore_choices(Some(&position)));
-            }
-        }
-        if is_sink_reachable {
-            match self.job.sinks.capabilities().services.recorded_choices(&self.job.name).await {
-                Ok(of_sink) => choices.extend(of_sink),
-                Err(error) => self.report.notes.push(format!("cannot read the sink's recorded options: {error}")),
-            }
-        }
-        self.report.notes.extend(choices);
-    }
-
-    async fn problem_of(&mut self, inspector: Option<&Inspector>, part: &mut Part) -> Option<String> {
-        let Part { client, found, source, .. } = part;
-        let mut source = source.as_deref_mut().filter(|_| *client == self.job.name);
-        // While the job runs, its commits move between the reads of an inspection.
-        let mut problem = found.problem.clone().filter(|_| !found.is_held_by_owner());
-        // A job that restarts or changes its owner has no claim for a moment.
-        if problem.is_some()
-            && let Some(inspector) = inspector
-            && let Ok(now) = inspector.glance(client).await
-            && (now.last_txn() != found.last_txn() || now.pending < found.pending)
-        {
-            problem = None;
-        }
-        if let Some(inspector) = inspector.filter(|_| problem.is_some() && source.is_some())
-            && !self.job.settings.requires_position
-        {
-            let builder = self.job.sink_builder(None);
-            let starts_over = boxed(builder.starts_over(inspector, client, found)).await;
-            problem.take_if(|_| starts_over.unwrap_or(false));
-        }
-        if inspector.is_some()
-            && source.is_some()
-            && let Ok(Some(other)) = self.other_sink(client).await
-        {
-            problem = other.check(client, found.item.as_ref().map(|item| item.epoch)).err().or(problem);
-        }
-        if let Some(source) = source.as_deref_mut().filter(|_| inspector.is_some())
-            && let Ok(Some(other)) = boxed(other_name(&self.job, source)).await
-        {
-            problem = Some(other.error(client));
-        }
-        let Some(problem) = problem else {
-            let input = found.lineage.notes.failing_input.as_ref()?;
-            return Some(format!("{input}. If only this input is at fault, stop the job and use `skip`"));
-        };
-        let has_ids = matches!(problem, RuntimeError::SinkAhead { .. }) || problem.is_loss();
-        let details = if has_ids { format!(". Details: {}", advice::fact(&problem)) } else { String::new() };
-        let problem = JobError::from(problem);
-        let facts = boxed(diagnose(&self.job, &problem, client, source.map(|source| source as _))).await;
-        Some(advice::explain(&problem, &facts).on_one_line() + &details)
-    }
-
-    async fn status_of(&mut self, inspector: Option<&Inspector>, mut part: Part) -> ClientStatus {
-        let problem = self.problem_of(inspector, &mut part).await;
-        let (position, Part { client, source, found, .. }) = (part.position().ok(), part);
-        let present =
-            source.as_ref().zip(position.as_ref().and_then(Option::as_ref)).map(|(source, at)| source.describe(at));
-        let mut lag = SourceProgress::default();
-        if let Some((probe, position)) = source.and_then(|source| source.lag_probe()).zip(position) {
-            match tokio::time::timeout(STATUS_TIMEOUT, probe.lag(position.as_ref())).await {
-                Ok(Ok(measured)) => lag = measured,
-                Ok(Err(error)) => self.report.notes.push(format!("cannot measure the lag of {client}: {error}")),
-                Err(_) => {
-                    self.report.notes.push(format!("cannot measure the lag of {client}: the source does not respond"))
-                }
-            }
-        }
-        ClientStatus {
-            client,
-            position: present.or_else(|| described(&found)),
-            lag,
-            last_commit: found.last.map(|last| (last.txn_id, last.end_time)),
-            pending: found.pending,
-            owner: found.item.and_then(|item| Some((item.owner?, item.epoch))),
-            active: None,
-            claimed_by: found.holder.map(|(_, owner)| owner),
-            destination: Some(found.lineage.destination).filter(|destination| !destination.is_empty()),
-            problem,
-            actions: found.lineage.actions,
-        }
     }
 }
 

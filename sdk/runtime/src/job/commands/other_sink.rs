@@ -41,7 +41,7 @@ impl Operator {
             Command::Accept | Command::Skip | Command::Redrive(_) | Command::Seek(SeekTarget::Next) => {
                 Err(error.into())
             }
-            Command::Seek(_) | Command::Reset | Command::Status => Ok(()),
+            Command::Seek(_) | Command::Reset | Command::Status | Command::Pause | Command::Resume => Ok(()),
         }
     }
 

@@ -102,9 +102,6 @@ impl Operator {
         if !self.confirm(inspector, std::slice::from_mut(&mut own)).await? {
             return Ok(());
         }
-        if self.displaces_owner {
-            self.displace_owner(&effect).await?;
-        }
         let sink = self.conditional(&mut own, &effect, None).await?.open(own.client).await?;
         let find_letters = self.job.sinks.items.find_letters;
         let mut delivery =

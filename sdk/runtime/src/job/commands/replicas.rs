@@ -1,48 +1,185 @@
-//! Commands beside the replicas of a job with a standby.
+//! Commands beside the running copies of a job with a standby or parking.
+//!
+//! 1. The command starts a heartbeat, so that no copy takes the job.
+//! 2. It changes the nonce. The owner then commits what it has read, and removes its heartbeat.
+//! 3. It fences an owner that keeps running, such as one of release 0.6.0.
+//! 4. It inspects the job, shows its preview and applies it.
+//! 5. It removes its heartbeat. If it is killed instead, the copies continue after their timeout.
+
+use std::time::Duration;
+
+use ratified_protocol::ClientName;
+use tokio::time::{Instant, sleep};
 
 use super::{
-    Command,
+    ClientStatus, Command,
     operator::{Operator, Part},
 };
 use crate::{
     boxed::boxed,
-    commit::{Action, Heartbeat, Replicas, RuntimeError},
-    job::JobError,
+    commit::{Flags, Heartbeat, Inspection, Inspector, Replicas, Role, RuntimeError},
+    job::{JobError, repeat::Repeatability},
 };
 
+const RELEASE_POLL: Duration = Duration::from_millis(200);
+const LONGEST_WAIT: Duration = Duration::from_secs(15);
+
+/// What a command knows about the job's copies.
+pub(super) struct Copies {
+    pub(super) replicas: Replicas,
+    /// As they were before the command.
+    pub(super) flags: Flags,
+    pub(super) heartbeat: Option<Heartbeat>,
+    /// A claim on the job is that of a copy which waits after it has lost its turn.
+    pub(super) yield_to_commands: bool,
+    /// A copy had the job when the command started.
+    pub(super) had_owner: bool,
+}
+
+/// How the owner has responded to a command.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Owner {
+    Absent,
+    Released,
+    /// It is dead or frozen.
+    Silent,
+    Running,
+}
+
+/// Why the copies of this job cannot give it up and continue, if that is so.
+pub(super) fn why_copies_must_stop(job: &ClientName, parts: &[Part]) -> Option<&'static str> {
+    match parts.iter().find(|part| part.client == *job).and_then(|part| part.source.as_ref()) {
+        None => Some("its source assigns the partitions to the copies"),
+        Some(source) if !Repeatability::of(source.capabilities()).after_restart() => {
+            Some("a channel cannot repeat its input")
+        }
+        Some(_) => None,
+    }
+}
+
 impl Operator {
-    /// `None` unless the job has a standby.
-    async fn replicas(&mut self) -> Result<Option<Replicas>, RuntimeError> {
-        let Some(timing) = self.job.settings.standby() else { return Ok(None) };
-        let mut replicas = boxed(Replicas::connect(self.job.sink_builder(None), &self.job.name, timing)).await?;
+    /// Leaves `copies` empty unless the job keeps records about them.
+    pub(super) async fn read_copies(&mut self, can_yield: bool) -> Result<(), RuntimeError> {
+        let Some(mut replicas) = self.job.replicas().await? else { return Ok(()) };
         boxed(replicas.read_first()).await?;
-        Ok(Some(replicas))
+        let flags = replicas.flags().read().await?;
+        // Otherwise a claim is that of a copy without these options, which fencing would end.
+        let has_traces = !replicas.beats().is_empty() || flags.paused().is_some() || flags.parked().is_some();
+        let yield_to_commands = can_yield && (has_traces || !replicas.is_claimed());
+        self.copies = Some(Copies { replicas, flags, heartbeat: None, yield_to_commands, had_owner: false });
+        Ok(())
     }
 
-    /// Keeps waiting copies from opening the job until the heartbeat is released.
-    pub(super) async fn hold_replicas(&mut self, command: &Command) -> Result<Option<Heartbeat>, JobError> {
-        let Some(replicas) = self.replicas().await? else { return Ok(None) };
-        self.displaces_owner = matches!(command, Command::Redrive(_)) && !replicas.active().is_empty();
-        if self.request.options.is_dry_run { Ok(None) } else { Ok(Some(replicas.announce().await?)) }
+    /// Steps 1 to 3. A dry run displaces nobody.
+    pub(super) async fn take_job(&mut self, command: &Command) -> Result<(), JobError> {
+        let Some(copies) = &mut self.copies else { return Ok(()) };
+        if self.request.options.is_dry_run {
+            // The rehearsal opens the job, so it must not meet the retry of a parked copy.
+            if *command == Command::Skip
+                && (copies.flags.parked().is_some() || copies.replicas.alive(Role::Owner).is_empty())
+            {
+                copies.heartbeat = Some(copies.replicas.announce(Role::Command).await?);
+                self.wait_for_owner().await?;
+            }
+            return Ok(());
+        }
+        self.request_job().await?;
+        let owner = self.wait_for_owner().await?;
+        // The other commands fence a silent owner when they open the job. Fencing it here would also publish its pending
+        // commits, which `seek --to start` must drop.
+        let needs_fence = owner == Owner::Running || (owner == Owner::Silent && matches!(command, Command::Redrive(_)));
+        if needs_fence && let Err(error) = self.fence_owner().await {
+            // The inspection explains a permanent error, and the command may resolve it.
+            if error.is_temporary() {
+                return Err(error.into());
+            }
+        }
+        Ok(())
     }
 
-    /// Whether the command takes this part from its running owner, instead of refusing to run.
-    pub(super) fn displaces(&self, part: &Part) -> bool {
-        self.displaces_owner && part.client == self.job.name
+    /// Steps 1 and 2.
+    pub(super) async fn request_job(&mut self) -> Result<(), RuntimeError> {
+        let Some(copies) = &mut self.copies else { return Ok(()) };
+        copies.heartbeat = Some(copies.replicas.announce(Role::Command).await?);
+        copies.replicas.flags().note_command().await
     }
 
-    /// Fences the owner and finishes its commits. It then waits like any other replica.
-    pub(super) async fn displace_owner(&mut self, effect: &str) -> Result<(), JobError> {
+    /// Waits long enough for a live owner to beat again.
+    pub(super) async fn wait_for_owner(&mut self) -> Result<Owner, RuntimeError> {
+        let Some(copies) = self.copies.as_mut().filter(|copies| copies.yield_to_commands) else {
+            return Ok(Owner::Absent);
+        };
+        let needed = self.job.settings.standby_timing.timeout / 2;
+        let deadline = Instant::now() + needed.min(LONGEST_WAIT);
+        let before = copies.replicas.alive(Role::Owner);
+        if !before.is_empty() {
+            tracing::warn!(job = %self.job.name, "waiting for the active copy to release the job");
+        }
+        let owner = loop {
+            boxed(copies.replicas.read_first()).await?;
+            let alive = copies.replicas.alive(Role::Owner);
+            if alive.is_empty() || Instant::now() >= deadline {
+                let is_unchanged = copies.replicas.beats().iter().any(|beat| before.contains(beat));
+                break match (alive.is_empty(), is_unchanged) {
+                    (true, false) if before.is_empty() => Owner::Absent,
+                    (true, false) => Owner::Released,
+                    (true, true) => Owner::Silent,
+                    (false, true) if needed <= LONGEST_WAIT => Owner::Silent,
+                    (false, _) => Owner::Running,
+                };
+            }
+            sleep(RELEASE_POLL).await;
+        };
+        copies.had_owner = matches!(owner, Owner::Released | Owner::Running);
+        Ok(owner)
+    }
+
+    /// Opens and closes the job with all the checks of a start. That ends the owner's transaction, and finishes its commits.
+    pub(super) fn fence_owner(&self) -> impl Future<Output = Result<(), RuntimeError>> + use<> {
         let mut builder = self.job.sink_builder(None);
-        builder.settings.action = Some(Action::now(builder.settings.owner.to_string(), effect, ""));
-        Ok(builder.open(self.job.name.clone()).await?.close().await?)
+        builder.settings.first_start = false;
+        let opening = builder.open(self.job.name.clone());
+        async move { opening.await?.close().await }
     }
 
-    /// For `status`: the processes with a heartbeat.
-    pub(super) async fn active_copies(&mut self) -> Option<Vec<String>> {
-        let replicas = self.replicas().await;
-        let replicas =
-            replicas.inspect_err(|error| self.report.notes.push(format!("cannot read the heartbeats: {error}")));
-        replicas.ok()?.map(|replicas| replicas.active())
+    /// Whether the command ignores a claim on this part, instead of refusing to run.
+    pub(super) fn overrides_claim(&self, client: &ClientName) -> bool {
+        *client == self.job.name && self.copies.as_ref().is_some_and(|copies| copies.yield_to_commands)
+    }
+
+    /// Whether this is a dry run, during which a copy keeps committing this part.
+    pub(super) fn is_beside_owner(&self, part: &Part) -> bool {
+        let has_owner = self.copies.as_ref().is_some_and(|copies| !copies.replicas.alive(Role::Owner).is_empty());
+        has_owner && self.request.options.is_dry_run && self.overrides_claim(&part.client)
+    }
+
+    pub(super) fn glance(&self) -> impl Future<Output = Result<Inspection, RuntimeError>> + use<> {
+        let job = self.job.clone();
+        boxed(async move { Inspector::new(&job.sink_builder(None)).await?.glance(&job.name).await })
+    }
+
+    /// Step 5.
+    pub(super) async fn release_job(&mut self) {
+        if let Some(heartbeat) = self.copies.take().and_then(|copies| copies.heartbeat) {
+            heartbeat.release().await;
+        }
+    }
+
+    /// Adds the heartbeats and the flags to the job's status, or to that of its first partition.
+    pub(super) fn describe_copies(&self, status: &mut ClientStatus) {
+        let Some(Copies { replicas, flags, .. }) = &self.copies else { return };
+        if status.client == self.job.name {
+            status.active = Some(replicas.alive(Role::Owner).into_iter().map(|beat| beat.owner).collect());
+            let holders = replicas.beats().into_iter().filter(|beat| beat.role != Role::Paused);
+            status.heartbeats = holders.map(|beat| (beat.owner.clone(), beat.age())).collect();
+        }
+        status.pause = flags.paused().cloned();
+        status.is_parked = flags.parked().is_some();
+        status.last_stop = flags.stop.as_ref().map(|stop| stop.error.clone());
+        // A later command may have resolved the stop, and only the next attempt can tell.
+        let last_command = status.actions.first().map(|action| action.time);
+        if let Some(stop) = flags.unresolved().filter(|stop| last_command < Some(stop.error.time)) {
+            status.problem.get_or_insert_with(|| stop.error.cause.clone());
+        }
     }
 }

@@ -1,10 +1,13 @@
 //! What a command has found and done.
 
-use std::fmt;
+use std::{fmt, time::Duration};
 
 use ratified_protocol::{ClientName, Epoch, Escaped, TxnId, WallTime};
 
-use crate::{commit::Action, job::SourceProgress};
+use crate::{
+    commit::{Action, Interruption},
+    job::SourceProgress,
+};
 
 /// The result of a command, or its preview. `Display` prints it for an operator.
 #[derive(Debug, Clone, Default)]
@@ -40,8 +43,16 @@ pub struct ClientStatus {
     pub owner: Option<(String, Epoch)>,
     /// The process that holds the claim on the destination, unless it is known to have ended.
     pub claimed_by: Option<String>,
-    /// For a job with a standby: the copies that have a heartbeat. That of a dead copy remains until another takes over.
+    /// For a job with a standby or parking: the owners whose last heartbeat is within the timeout, by this host's clock.
     pub active: Option<Vec<String>>,
+    /// The owners and commands that have a heartbeat, with its age. That of release 0.6.0 has no age, and counts as active.
+    pub heartbeats: Vec<(String, Option<Duration>)>,
+    /// Set while the job is paused.
+    pub pause: Option<Interruption>,
+    /// Whether the last stop has parked the job, and no copy has made progress since.
+    pub is_parked: bool,
+    /// For a job with a standby or parking: the last error that stopped it, even if it has continued since.
+    pub last_stop: Option<Interruption>,
     /// The destination of the last commit.
     pub destination: Option<String>,
     /// Why the job cannot continue, with the commands that resolve it.
@@ -67,12 +78,35 @@ impl fmt::Display for CommandReport {
     }
 }
 
+impl ClientStatus {
+    fn state(&self) -> Option<String> {
+        match &self.pause {
+            Some(Interruption { time, owner, cause }) => Some(format!("paused since {time} by {owner}: {cause}")),
+            None => self.is_parked.then(|| "parked; after a fix, `resume` retries at once".to_owned()),
+        }
+    }
+
+    fn describe_stop(&self, Interruption { time, owner, cause }: &Interruption) -> String {
+        if self.problem.as_ref() == Some(cause) {
+            format!("{time} {owner}")
+        } else {
+            format!("{time} {owner}: {cause}")
+        }
+    }
+}
+
 impl fmt::Display for ClientStatus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let SourceProgress { lag_records, lag_bytes, lag_time, .. } = self.lag;
         let lags = [(lag_records, "records"), (lag_bytes, "bytes"), (lag_time.map(|time| time.as_secs()), "s")];
         let lags: Vec<_> = lags.iter().filter_map(|(value, unit)| Some(format!("{} {unit}", (*value)?))).collect();
+        let heartbeats = self.heartbeats.iter().map(|(owner, age)| match age {
+            Some(age) => format!("{} s ago from {owner}", age.as_secs()),
+            None => format!("of unknown age from {owner}"),
+        });
+        let heartbeats = Vec::from_iter(heartbeats).join(", ");
         let fields = [
+            ("state", self.state()),
             ("position", Some(self.position.clone().unwrap_or_else(|| "the start".to_owned()))),
             ("lag", Some(if lags.is_empty() { "unknown".to_owned() } else { lags.join(", ") })),
             (
@@ -83,7 +117,9 @@ impl fmt::Display for ClientStatus {
             ("owner", self.owner.as_ref().map(|(owner, epoch)| format!("{owner}, epoch {epoch}"))),
             ("claimed by", self.claimed_by.clone()),
             ("active", self.active.as_ref().map(|all| if all.is_empty() { "none".to_owned() } else { all.join(", ") })),
+            ("heartbeat", (!heartbeats.is_empty()).then_some(heartbeats)),
             ("destination", self.destination.clone()),
+            ("last stop", self.last_stop.as_ref().map(|stop| self.describe_stop(stop))),
             ("problem", self.problem.clone()),
         ];
         let actions = self.actions.iter().map(|Action { time, owner, effect, reason }| {

@@ -51,6 +51,14 @@ struct Run {
 impl Operator {
     pub(super) async fn skip(&mut self, inspector: &Inspector, mut parts: Vec<Part>) -> Result<(), JobError> {
         parts.retain(|part| part.source.is_some());
+        // A rehearsal would fence the owner, which has recorded any input that it keeps retrying.
+        if let Some(part) = parts.iter().find(|part| self.is_beside_owner(part)) {
+            match &part.found.lineage.notes.failing_input {
+                Some(input) => self.report.changes.push(format!("{}: skip: {input}. It {}", part.client, self.fate())),
+                None => self.report.notes.push("the job is running, and no input has stopped it".to_owned()),
+            }
+            return Ok(());
+        }
         let mut skips = Vec::new();
         for part in &mut parts {
             self.check_problem(part).await?;

@@ -21,8 +21,9 @@ use super::{
     step::DynStep,
 };
 use crate::{
+    boxed::boxed,
     client::pending::MemoryStore,
-    commit::DynSinkBuilder,
+    commit::{DynSinkBuilder, Replicas, RuntimeError},
     connector::{
         IndexStorage, Rows,
         erased::{DynSink as _, Position, PositionDecoder},
@@ -92,6 +93,18 @@ impl Definition {
             settings.owner = split.owner.clone().unwrap_or(settings.owner);
         }
         DynSinkBuilder { sink: self.sinks.clone(), authority, pending, settings }
+    }
+
+    /// `None` if the job keeps no records about its copies.
+    pub(super) async fn replicas(&self) -> Result<Option<Replicas>, RuntimeError> {
+        if !self.settings.can_wait() {
+            return Ok(None);
+        }
+        match boxed(Replicas::connect(self.sink_builder(None), &self.name, self.settings.standby_timing)).await {
+            // A single copy parks even if its sink stores no claims.
+            Err(RuntimeError::Setup(_)) if !self.settings.is_standby => Ok(None),
+            connected => connected.map(Some),
+        }
     }
 
     pub(super) fn transformation(&self) -> Transformation {

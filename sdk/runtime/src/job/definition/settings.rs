@@ -3,6 +3,7 @@
 use std::{
     path::PathBuf,
     sync::{Arc, Mutex},
+    time::Duration,
 };
 
 use ratified_protocol::ClientName;
@@ -26,11 +27,14 @@ pub(in crate::job) struct Settings {
     pub(in crate::job) requires_position: bool,
     pub(in crate::job) is_standby: bool,
     pub(in crate::job) standby_timing: Timing,
+    pub(in crate::job) parks: bool,
+    pub(in crate::job) hand_over_after: Option<Duration>,
 }
 
 impl Settings {
-    pub(in crate::job) fn standby(&self) -> Option<Timing> {
-        self.is_standby.then_some(self.standby_timing)
+    /// Whether a copy stays up while it does not run the job. It then has a heartbeat, and follows commands.
+    pub(in crate::job) const fn can_wait(&self) -> bool {
+        self.is_standby || self.parks
     }
 }
 

@@ -103,6 +103,7 @@ impl Checkpoints for Checkpointer<'_> {
         self.reporter.commit(totals);
         if totals.records_in > 0 {
             self.reporter.checkpoints += 1;
+            self.reporter.activity.committed();
             self.reporter.end_outage();
         }
         if let Some(saved) = saved {
@@ -247,9 +248,11 @@ impl<'d> Checkpointer<'d> {
     }
 
     pub(super) fn report(&mut self, mark: &Mark) {
-        if mark.is_idle && self.open.records_in == 0 {
+        let is_caught_up = mark.is_idle && self.open.records_in == 0;
+        if is_caught_up {
             self.reporter.caught_up();
         }
+        self.reporter.note_read(is_caught_up);
         self.reporter.report(self.open, mark.progress, self.state.bytes(), false);
     }
 

@@ -87,8 +87,16 @@ impl Start {
 
 impl<'d> Attempt<'d> {
     pub(super) async fn resume(driver: &'d mut Driver, mut runtime: DynJobSink) -> Result<Self, JobError> {
-        let start = Start::restore(driver, &mut runtime).await?;
-        Ok(Self::new(driver, runtime, start))
+        match Start::restore(driver, &mut runtime).await {
+            Ok(start) => Ok(Self::new(driver, runtime, start)),
+            // The claim stays during an outage, so that a new copy runs its deploy checks.
+            Err(error) if error.is_temporary() => Err(error),
+            Err(error) => {
+                // The process may stay up, and its claim would then look like a running job.
+                let _ = runtime.close().await;
+                Err(error)
+            }
+        }
     }
 
     fn new(driver: &'d mut Driver, mut runtime: DynJobSink, start: Start) -> Self {

@@ -21,7 +21,7 @@ use crate::{
     commit::{Authority, Coordinator, HeadRecords, Settings},
     connector::author::check_local,
     error::Cause,
-    job::{Readiness, StopHandle},
+    job::{Health, Readiness, StopHandle},
     sink::{EmbeddedCoordinator, JobSinkBuilder},
     warnings::reported,
 };
@@ -49,6 +49,7 @@ pub(in crate::job) struct Process {
     pub(in crate::job) has_commands: bool,
     pub(in crate::job) stop: StopHandle,
     pub(in crate::job) readiness: Readiness,
+    pub(in crate::job) health: Health,
 }
 
 pub(in crate::job) struct Context {

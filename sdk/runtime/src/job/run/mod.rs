@@ -3,10 +3,13 @@
 //! 1. `launch.rs` handles signals, and starts the embedded coordinator and the metrics server.
 //! 2. `splits.rs` runs the job, or each of its partitions. A replica first waits for its turn in `standby.rs`.
 //! 3. `supervisor.rs` starts another attempt of the driver after each temporary failure.
-//! 4. `outcome.rs` has the summary or the error that `main` prints.
+//! 4. `parking.rs` waits after a permanent one. `control.rs` tracks whether the job is parked or paused.
+//! 5. `outcome.rs` has the summary or the error that `main` prints.
 
+mod control;
 pub(super) mod launch;
 pub(super) mod outcome;
+mod parking;
 pub(super) mod positions;
 mod prepare;
 mod progress_line;
@@ -16,3 +19,4 @@ pub(super) mod splits;
 mod standby;
 mod supervisor;
 pub(super) mod switch;
+mod turn;

@@ -139,6 +139,11 @@ impl RunError {
         self
     }
 
+    /// The cause and its remedies, for `status`.
+    pub(super) fn on_one_line(&self) -> String {
+        self.parts.as_ref().map_or_else(|| self.message.clone(), |parts| parts.on_one_line())
+    }
+
     /// Names the job, in a program with several.
     pub(in crate::job) fn of_job(self, name: &ClientName) -> Self {
         Self { message: format!("job {name}: {}", self.message), ..self }

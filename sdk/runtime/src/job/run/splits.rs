@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError, atomic::AtomicBool};
 use tokio::{sync::OnceCell, time::Instant};
 
 use super::{
+    control::Control,
     outcome::{RunError, Summary},
     prepare::prepare,
     progress_line::ProgressLine,
@@ -19,9 +20,9 @@ use crate::{
         erased::{DynSink, DynSource, Position},
     },
     job::{
-        Ended, JobError, JobReport, Readiness, StopHandle,
+        Ended, Health, JobError, JobReport, Readiness, StopHandle,
         advice::{Advisor, diagnosis::loss_of, message::Line},
-        checks::{redriven::check_redriven, required_position::check_required_position},
+        checks::redriven::check_redriven,
         definition::{Definition, clients::redrive_client, split::Split},
         driver::{Driver, config::JobConfig},
         progress::{Reporter, active_gauge},
@@ -37,6 +38,7 @@ pub(in crate::job) struct Splits {
     pub(in crate::job) readiness: Readiness,
     pub(in crate::job) notices: Notices,
     pub(in crate::job) has_opened: Arc<AtomicBool>,
+    pub(super) control: Control,
     summary: Mutex<Summary>,
     siblings: Siblings,
     redriven_check: Arc<OnceCell<()>>,
@@ -44,11 +46,12 @@ pub(in crate::job) struct Splits {
 }
 
 impl Splits {
-    pub(in crate::job) fn new(job: Definition, stop: StopHandle, readiness: Readiness) -> Self {
+    pub(in crate::job) fn new(job: Definition, stop: StopHandle, readiness: Readiness, health: Health) -> Self {
         let job = Arc::new(job);
         let shows_progress = job.settings.shows_progress && job.settings.on_progress.is_none();
         Self {
             advisor: Arc::new(Advisor::new(job.clone())),
+            control: Control::new(job.clone(), health),
             summary: Mutex::new(Summary::new(job.name.clone())),
             job,
             stop,
@@ -73,7 +76,7 @@ impl Splits {
         let run = async {
             tokio::select! {
                 biased;
-                checked = boxed(check_required_position(&self.job)) => checked?,
+                checked = boxed(self.start()) => checked?,
                 () = self.stop.stopped() => {
                     // The source has not said whether it is bounded, and a script must not take this for a finished load.
                     self.update(|summary| summary.has_unread_input = true);
@@ -82,12 +85,24 @@ impl Splits {
             }
             run_source.await
         };
-        if let Err(error) = run.await {
+        let run = async {
+            let Err(error) = run.await else { return Ok(()) };
             active_gauge(self.job.name.as_str()).set(0);
             let error = self.explain(error).await;
             fenced.set(u8::from(error.is_fenced()));
-            return Err(error);
+            boxed(self.end_with(error)).await
+        };
+        let result = tokio::select! {
+            biased;
+            result = run => result,
+            never = boxed(self.control.watch()) => match never {},
+        };
+        if result.is_ok() && !self.stop.is_stopped() {
+            // The end of the input resolves an earlier stop, even if nothing was left to commit.
+            self.control.activity.committed();
         }
+        self.save_stop().await;
+        result?;
         let summary = self.update(|summary| summary.clone());
         let ended = match summary.report {
             Some((ended, _)) => ended,
@@ -113,41 +128,25 @@ impl Splits {
     /// A partition has no standby, because its source moves it between the copies.
     pub(in crate::job) async fn run_split(
         &self,
-        source: Box<dyn DynSource>,
-        split: Option<Split>,
-    ) -> Result<(), JobError> {
-        let Some(timing) = self.job.settings.standby().filter(|_| split.is_none()) else {
-            return self.supervise(source, split, None).await;
-        };
-        let mut standby = Standby::new(self, timing);
-        let result = boxed(self.supervise(source, split, Some(&mut standby))).await;
-        standby.release().await;
-        result
-    }
-
-    async fn supervise(
-        &self,
         mut source: Box<dyn DynSource>,
         split: Option<Split>,
-        mut standby: Option<&mut Standby<'_>>,
     ) -> Result<(), JobError> {
         source.exclude(&self.job.own_files());
         let (capabilities, is_whole_job) = (source.capabilities(), split.is_none());
         let has_resumed = split.as_ref().and_then(|split| split.has_resumed);
         let (client, stop) = split.as_ref().map_or((&self.job.name, &self.stop), |split| (&split.client, &split.stop));
         let client = client.clone();
-        let prepare = match &mut standby {
-            Some(standby) => boxed(standby.take(&mut *source)),
-            None => boxed(prepare(&self.job, &mut *source, &client, self.job.sink_builder(split.as_ref()))),
-        };
-        let prepared = tokio::select! {
-            biased;
-            () = stop.stopped() => Ok(()),
-            prepared = prepare => prepared,
-        };
-        let is_alone = client == self.job.name;
-        if let Err(error) = prepared {
-            return Err(self.advisor.examine(error, &client, is_alone.then_some(&mut *source as _)).await);
+        let takes_turns = is_whole_job && self.job.settings.can_wait();
+        if !takes_turns {
+            let prepared = tokio::select! {
+                biased;
+                () = stop.stopped() => Ok(()),
+                prepared = boxed(prepare(&self.job, &mut *source, &client, self.job.sink_builder(split.as_ref()))) => prepared,
+            };
+            if let Err(error) = prepared {
+                let is_alone = client == self.job.name;
+                return Err(self.advisor.examine(error, &client, is_alone.then_some(&mut *source as _)).await);
+            }
         }
         let mut counted = Counted { supervisor: self.supervisor(source, split), splits: self, has_resumed };
         let found_nothing = counted.supervisor.driver.reporter.found_nothing.clone();
@@ -158,10 +157,8 @@ impl Splits {
             }
             std::future::pending().await
         };
-        let run = match standby {
-            Some(standby) => boxed(standby.run(&mut counted.supervisor)),
-            None => boxed(counted.supervisor.run()),
-        };
+        let supervisor = &mut counted.supervisor;
+        let run = if takes_turns { boxed(Standby::new(self).run(supervisor)) } else { boxed(supervisor.run()) };
         let result = tokio::select! {
             biased;
             result = run => result,
@@ -169,11 +166,7 @@ impl Splits {
         };
         let report = match result {
             Ok(report) => report,
-            Err(error) => {
-                self.note_restore(&error).await;
-                let mut source = counted.supervisor.driver.source().lock_owned().await;
-                return Err(self.advisor.examine(error, &client, is_alone.then_some(&mut **source as _)).await);
-            }
+            Err(error) => return Err(self.examine(error, &mut counted.supervisor).await),
         };
         let has_ended = report.as_ref().is_some_and(|report| report.ended == Ended::EndOfInput);
         if is_whole_job && has_ended && counted.supervisor.driver.reporter.has_nothing_new() {
@@ -184,8 +177,19 @@ impl Splits {
         Ok(())
     }
 
+    /// Collects the facts about an error while the source is at hand.
+    pub(super) async fn examine(&self, error: JobError, supervisor: &mut Supervisor) -> JobError {
+        // A copy that has failed its start checks may have the wrong destination.
+        if !self.job.settings.can_wait() || self.control.has_turn() {
+            self.note_restore(&error).await;
+        }
+        let client = supervisor.driver.client.clone();
+        let mut source = supervisor.driver.source().lock_owned().await;
+        self.advisor.examine(error, &client, (client == self.job.name).then_some(&mut **source as _)).await
+    }
+
     /// Notes the restore that this error of a running job shows, if any.
-    async fn note_restore(&self, error: &JobError) {
+    pub(super) async fn note_restore(&self, error: &JobError) {
         let is_restore = loss_of(error) == Some(Loss::DestinationBehind);
         if let Some(witness) = self.job.witness.get().filter(|_| is_restore) {
             witness.record_restore().await;
@@ -222,6 +226,7 @@ impl Splits {
         let is_whole_job = split.is_none();
         let split = split.unwrap_or_else(|| Split::new(self.job.name.clone(), self.stop.clone()));
         let mut reporter = Reporter::default();
+        reporter.activity = self.control.activity.clone();
         if let Some(observer) = self.job.settings.on_progress.clone() {
             reporter.hook =
                 Some(Box::new(move |progress| observer.lock().unwrap_or_else(PoisonError::into_inner)(progress)));

@@ -1,23 +1,34 @@
-//! A replica's turn at its job: it waits, runs until it is fenced, and waits again. `commit/standby` has the protocol.
+//! A copy that stays up between its turns at the job. `commit/standby` has the protocol.
+//!
+//! 1. It runs the start checks if another copy is working.
+//! 2. It waits while the job is paused, this copy is parked, or another process has the job.
+//! 3. It takes its turn (`turn.rs`), and then returns to step 2.
+//!
+//! A single copy that parks follows the same steps. It takes its first turn from any other copy, and fencing ends it.
 
 use std::sync::atomic::Ordering::Relaxed;
 
 use ratified_protocol::{Escaped, TxnId};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
-use super::{prepare::prepare, splits::Splits, supervisor::Supervisor};
+use super::{
+    parking::Retry,
+    prepare::prepare,
+    splits::Splits,
+    supervisor::Supervisor,
+    turn::{Permit, TurnEnd, run_turn},
+};
 use crate::{
     boxed::boxed,
     client::retry::jittered,
-    commit::{Heartbeat, Inspection, Inspector, Replicas, RuntimeError, Timing},
+    commit::{Flags, Heartbeat, Inspection, Inspector, Nonce, Replicas, Role, RuntimeError, Timing},
     connector::erased::{DynSink as _, DynSource, Position},
     job::{
-        JobError, JobReport,
+        JobError, JobReport, JobState,
         checks::{
             deploy::check_beside_owner,
             required_position::{check_required_position, is_reset},
         },
-        progress::active_gauge,
         repeat::Repeatability,
     },
 };
@@ -27,108 +38,281 @@ use crate::{
 enum Situation {
     Waiting(Vec<String>),
     Unreachable,
+    Paused,
     Reset,
 }
 
 pub(super) struct Standby<'a> {
     splits: &'a Splits,
     timing: Timing,
-    /// Set once the first reading has succeeded, with the job's last commit at that time.
-    started: Option<(Replicas, Option<TxnId>)>,
+    /// `None` before the start, and for a single copy whose sink stores no claims.
+    replicas: Option<Replicas>,
+    /// Set once the start has succeeded, with the job's last commit at that time.
+    started_after: Option<Option<TxnId>>,
+    has_had_turn: bool,
     heartbeat: Option<Heartbeat>,
+    pause_heartbeat: Option<Heartbeat>,
+    /// The last command before this copy's latest attempt.
+    command: Nonce,
+    /// Set while this copy is parked.
+    retry: Option<Retry>,
     /// `None` unless this copy has had to wait.
     situation: Option<Situation>,
 }
 
 impl<'a> Standby<'a> {
-    pub(in crate::job) const fn new(splits: &'a Splits, timing: Timing) -> Self {
-        Self { splits, timing, started: None, heartbeat: None, situation: None }
+    pub(super) fn new(splits: &'a Splits) -> Self {
+        Self {
+            splits,
+            timing: splits.job.settings.standby_timing,
+            replicas: None,
+            started_after: None,
+            has_had_turn: false,
+            heartbeat: None,
+            pause_heartbeat: None,
+            command: splits.control.flags().command,
+            retry: None,
+            situation: None,
+        }
     }
 
-    /// Waits for the job to be free, and prepares its `open`.
-    pub(in crate::job) async fn take(&mut self, source: &mut dyn DynSource) -> Result<(), JobError> {
-        let name = &self.splits.job.name;
-        active_gauge(name.as_str()).set(0);
-        if self.started.is_none() {
-            self.start(source).await?;
-            // The addresses have worked, so this copy waits out any later outage.
-            self.splits.has_opened.store(true, Relaxed);
+    /// Takes turns until the job ends.
+    pub(super) async fn run(mut self, supervisor: &mut Supervisor) -> Result<Option<JobReport<Position>>, JobError> {
+        let result = boxed(self.take_turns(supervisor)).await;
+        release(&mut self.heartbeat).await;
+        release(&mut self.pause_heartbeat).await;
+        result
+    }
+
+    async fn take_turns(&mut self, supervisor: &mut Supervisor) -> Result<Option<JobReport<Position>>, JobError> {
+        let splits = self.splits;
+        let source = supervisor.driver.source();
+        // A channel cannot return to the last commit, so it has only one turn.
+        let can_return = Repeatability::of(source.lock().await.capabilities()).after_restart();
+        loop {
+            let taken = tokio::select! {
+                biased;
+                () = splits.stop.stopped() => return Ok(None),
+                taken = boxed(async { self.take(&mut **source.lock().await).await }) => taken,
+            };
+            let permit = if can_return { self.permit() } else { None };
+            let end = match taken {
+                Ok(()) => boxed(run_turn(splits, supervisor, permit)).await,
+                Err(error) => TurnEnd::Failed(error),
+            };
+            match end {
+                TurnEnd::Finished(report) => return Ok(report),
+                TurnEnd::Failed(error) if !can_return && self.has_had_turn => return Err(error),
+                TurnEnd::Failed(error) => boxed(self.handle_failure(error, supervisor)).await?,
+                TurnEnd::Command => tracing::warn!(job = %splits.job.name, "this copy gives the job to a command"),
+                TurnEnd::Stalled(limit) => {
+                    let cause = format!(
+                        "no progress for {limit:?}, so the job was offered to another copy; read this one's log"
+                    );
+                    let mut retry = splits.note_parking(&cause, self.command.clone()).await;
+                    // The others may first have to wait out a claim that this copy could not release.
+                    retry.at = Instant::now() + self.timing.timeout + self.timing.period();
+                    self.retry = Some(retry);
+                }
+            }
+            supervisor.stand_down().await;
+            release(&mut self.heartbeat).await;
+            self.situation = Some(Situation::Waiting(Vec::new()));
         }
+    }
+
+    fn permit(&self) -> Option<Permit> {
+        self.replicas.as_ref().map(|replicas| Permit { store: replicas.flags(), command: self.command.clone() })
+    }
+
+    /// Returns the error unless this copy waits for another turn.
+    async fn handle_failure(&mut self, error: JobError, supervisor: &mut Supervisor) -> Result<(), JobError> {
+        let splits = self.splits;
+        let settings = &splits.job.settings;
+        if matches!(error, JobError::Runtime(RuntimeError::Fenced { .. } | RuntimeError::Contended { .. })) {
+            let is_by_command = |flags: Flags| flags.command != self.command || flags.paused().is_some();
+            if !settings.is_standby && !splits.control.sync().await.is_ok_and(is_by_command) {
+                return Err(error);
+            }
+            tracing::warn!(job = %splits.job.name, "another process has taken the job; this copy becomes a standby");
+            return Ok(());
+        }
+        // Only the exit of a new copy halts a bad rollout.
+        let is_bad_deploy = !splits.readiness.is_ready() && self.has_working_owner();
+        if !settings.parks || is_bad_deploy || splits.stop.is_stopped() {
+            return Err(error);
+        }
+        let error = splits.examine(error, supervisor).await;
+        let cause = splits.explain(error).await.on_one_line();
+        self.retry = Some(splits.note_parking(&cause, self.command.clone()).await);
+        Ok(())
+    }
+
+    fn has_working_owner(&self) -> bool {
+        let Some(replicas) = &self.replicas else { return false };
+        let flags = self.splits.control.flags();
+        // A copy with neither a standby nor parking has only its claim.
+        let has_owner =
+            !replicas.alive(Role::Owner).is_empty() || (replicas.is_claimed() && replicas.beats().is_empty());
+        has_owner && flags.parked().is_none() && flags.paused().is_none()
+    }
+
+    /// Waits for this copy's turn, and prepares its `open`.
+    async fn take(&mut self, source: &mut dyn DynSource) -> Result<(), JobError> {
+        let splits = self.splits;
+        let name = &splits.job.name;
+        splits.control.enter(JobState::Waiting);
         loop {
             match boxed(self.try_take(source)).await {
                 Ok(true) => break,
-                Ok(false) => self.splits.readiness.set(),
-                Err(error) if error.is_temporary() => {
+                Ok(false) => splits.readiness.set(),
+                Err(error) if self.retry.is_some() || (error.is_temporary() && self.started_after.is_some()) => {
                     if self.enter(Situation::Unreachable) {
-                        let destination = self.splits.job.sinks.capabilities().described().join(", ");
+                        let destination = splits.job.sinks.capabilities().described().join(", ");
                         tracing::warn!(job = %name, ?destination, %error, "this standby cannot check the job; retrying");
                     }
                 }
                 Err(error) => return Err(error),
             }
-            self.release().await;
+            splits.control.enter(JobState::Waiting);
+            release(&mut self.heartbeat).await;
             sleep(jittered(self.timing.poll() * 2 / 3)).await;
         }
         if self.situation.take().is_some() {
             tracing::warn!(job = %name, "this copy takes the job over");
         }
-        active_gauge(name.as_str()).set(1);
+        self.has_had_turn = true;
         Ok(())
     }
 
     /// A copy that could not take over must fail now, while the others still run.
     async fn start(&mut self, source: &mut dyn DynSource) -> Result<(), JobError> {
-        let (splits, builder) = (self.splits, self.splits.job.sink_builder(None));
-        let mut replicas = boxed(Replicas::connect(builder.clone(), &splits.job.name, self.timing)).await?;
-        boxed(replicas.read_first()).await?;
-        if !replicas.is_free() {
-            boxed(check_beside_owner(&splits.job, source, &splits.job.name, &builder, !replicas.active().is_empty()))
-                .await?;
+        let splits = self.splits;
+        let job = &splits.job;
+        self.replicas = splits.control.replicas().await?;
+        if let Some(replicas) = &mut self.replicas {
+            boxed(replicas.read_first()).await?;
+            let has_heartbeat = !replicas.active().is_empty();
+            let is_taken = !replicas.is_free();
+            // The checks could wait for the locks of a migration, or fail in the middle of it.
+            let is_paused = splits.control.sync().await.is_ok_and(|flags| flags.paused().is_some());
+            if is_taken && !is_paused && !splits.readiness.is_ready() {
+                boxed(check_beside_owner(job, source, &job.name, &job.sink_builder(None), has_heartbeat)).await?;
+            }
         }
-        self.started = Some((replicas, self.glance().await?.last_txn()));
+        self.started_after = Some(self.glance().await?.last_txn());
+        // The addresses have worked, so this copy waits out any later outage.
+        splits.has_opened.store(true, Relaxed);
+        if job.settings.parks {
+            // The service must not wait for the source.
+            splits.readiness.set();
+        }
         Ok(())
     }
 
     async fn try_take(&mut self, source: &mut dyn DynSource) -> Result<bool, JobError> {
         let splits = self.splits;
-        let Some((replicas, _)) = &mut self.started else { return Ok(false) };
-        replicas.read().await?;
-        if !replicas.is_free() {
-            let owners = replicas.active();
-            let active = if owners.is_empty() { "another copy".to_owned() } else { owners.join(", ") };
-            if self.enter(Situation::Waiting(owners)) {
-                tracing::warn!(job = %splits.job.name, active = %Escaped(&active), "this copy waits as a standby");
-            }
+        if self.started_after.is_none() && self.retry.is_none() {
+            boxed(self.start(source)).await?;
+        }
+        if self.is_held_back().await? || self.started_after.is_none() || !self.is_free().await? {
             return Ok(false);
         }
-        // A candidate's heartbeat would delay a copy that an operator starts after the reset.
-        if self.situation == Some(Situation::Reset) && self.was_reset().await? {
+        // A command that starts after this reading revokes the turn.
+        let flags = splits.control.sync().await?;
+        self.command.clone_from(&flags.command);
+        // A candidate's heartbeat would delay a copy that an operator starts after a reset.
+        if flags.paused().is_some() || (self.situation == Some(Situation::Reset) && self.was_reset(&flags).await?) {
             return Ok(false);
         }
-        if let Some((replicas, _)) = &mut self.started {
-            replicas.try_take(&mut self.heartbeat).await?;
-        }
-        if self.heartbeat.is_none() || self.was_reset().await? {
+        if !self.announce().await? || self.was_reset(&flags).await? {
             return Ok(false);
         }
+        splits.control.enter(JobState::Active);
         // The position may have been lost while this copy waited.
         boxed(check_required_position(&splits.job)).await?;
         boxed(prepare(&splits.job, source, &splits.job.name, splits.job.sink_builder(None))).await.map(|()| true)
     }
 
-    /// Whether the last commit is a `reset` since this copy started. Only a new start may load the input again.
-    async fn was_reset(&mut self) -> Result<bool, JobError> {
+    /// Whether the job is paused, or this copy is parked.
+    async fn is_held_back(&mut self) -> Result<bool, JobError> {
+        // While another copy works, `Control::watch` reads the flags often enough.
+        if self.has_working_owner() && self.retry.is_none() && self.pause_heartbeat.is_none() {
+            return Ok(false);
+        }
+        let flags = self.splits.control.sync().await?;
+        self.command.clone_from(&flags.command);
+        // Once another copy has made progress, this one must be able to take over from it.
+        self.retry.take_if(|retry| retry.is_due(&flags) || flags.parked().is_none());
+        let Some(pause) = flags.paused() else {
+            release(&mut self.pause_heartbeat).await;
+            return Ok(self.retry.is_some());
+        };
+        if self.enter(Situation::Paused) {
+            tracing::warn!(job = %self.splits.job.name, reason = %Escaped(&pause.cause), "the job is paused until `resume`");
+        }
+        if self.pause_heartbeat.is_none()
+            && let Some(replicas) = &self.replicas
+        {
+            // A migration may have removed the destination for now.
+            self.pause_heartbeat = replicas.announce(Role::Paused).await.ok();
+        }
+        Ok(true)
+    }
+
+    async fn is_free(&mut self) -> Result<bool, JobError> {
+        let job = &self.splits.job;
+        let glance = self.glance();
+        let Some(replicas) = &mut self.replicas else { return Ok(true) };
+        let is_free = if job.settings.is_standby {
+            replicas.read().await?;
+            replicas.is_free()
+        } else if self.has_had_turn {
+            // A retry must not fence the copy that a deploy has started since, even if that has no heartbeat.
+            replicas.read().await?;
+            let is_gone = |holder: &str| {
+                holder == job.options.settings.owner.as_str()
+                    || replicas.beats().iter().any(|beat| beat.owner == holder)
+            };
+            replicas.active().is_empty() && glance.await?.holder.is_none_or(|(_, holder)| is_gone(&holder))
+        } else {
+            replicas.read_all().await?;
+            replicas.alive(Role::Command).is_empty()
+        };
+        let owners = replicas.active();
+        let active = if owners.is_empty() { "another copy".to_owned() } else { owners.join(", ") };
+        if !is_free && self.enter(Situation::Waiting(owners)) {
+            tracing::warn!(job = %job.name, active = %Escaped(&active), "this copy waits as a standby");
+        }
+        Ok(is_free)
+    }
+
+    /// Starts the owner's heartbeat. Returns `false` if another candidate has appeared.
+    async fn announce(&mut self) -> Result<bool, JobError> {
+        let Some(replicas) = &mut self.replicas else { return Ok(true) };
+        if self.splits.job.settings.is_standby {
+            replicas.try_take(&mut self.heartbeat).await?;
+        } else {
+            self.heartbeat = Some(replicas.announce(Role::Owner).await?);
+            replicas.begin_term().await;
+        }
+        Ok(self.heartbeat.is_some())
+    }
+
+    /// Whether the last commit is a `reset` since this copy started. Only a new start or `resume` may load the input again.
+    async fn was_reset(&mut self, flags: &Flags) -> Result<bool, JobError> {
         let found = self.glance().await?;
-        let was_reset = is_reset(&found) && self.started.as_ref().is_some_and(|(_, last)| *last != found.last_txn());
+        let last = found.last_txn();
+        let was_reset = is_reset(&found) && self.started_after != Some(last) && !flags.was_resumed_after(last);
         if was_reset && self.enter(Situation::Reset) {
-            tracing::warn!(job = %self.splits.job.name, "the job was reset, so this standby does not take over; restart it to load the input again");
+            tracing::warn!(job = %self.splits.job.name, "the job was reset, so this standby does not take over; use `resume` or restart it to load the input again");
         }
         Ok(was_reset)
     }
 
     fn glance(&self) -> impl Future<Output = Result<Inspection, RuntimeError>> + use<'a> {
-        let (builder, name) = (self.splits.job.sink_builder(None), &self.splits.job.name);
-        boxed(async move { Inspector::new(&builder).await?.glance(name).await })
+        let job = &self.splits.job;
+        boxed(async move { Inspector::new(&job.sink_builder(None)).await?.glance(&job.name).await })
     }
 
     /// Returns whether this is a change.
@@ -137,38 +321,10 @@ impl<'a> Standby<'a> {
         self.situation = Some(situation);
         is_new
     }
+}
 
-    /// Runs the job after [`take`](Self::take), and again after each fencing.
-    pub(in crate::job) async fn run(
-        &mut self,
-        supervisor: &mut Supervisor,
-    ) -> Result<Option<JobReport<Position>>, JobError> {
-        let (source, stop) = (supervisor.driver.source(), supervisor.driver.stop.clone());
-        // A channel cannot return to the position of another owner.
-        let can_return = Repeatability::of(source.lock().await.capabilities()).after_restart();
-        loop {
-            match boxed(supervisor.run()).await {
-                Err(JobError::Runtime(RuntimeError::Fenced { .. } | RuntimeError::Contended { .. })) if can_return => {
-                    tracing::warn!(job = %self.splits.job.name, "another process has taken the job; this copy becomes a standby");
-                }
-                result => return result,
-            }
-            supervisor.stand_down();
-            self.release().await;
-            self.situation = Some(Situation::Waiting(Vec::new()));
-            let mut source = source.lock().await;
-            tokio::select! {
-                biased;
-                () = stop.stopped() => return Ok(None),
-                taken = self.take(&mut **source) => taken?,
-            }
-        }
-    }
-
-    /// Lets another copy take the job.
-    pub(in crate::job) async fn release(&mut self) {
-        if let Some(heartbeat) = self.heartbeat.take() {
-            heartbeat.release().await;
-        }
+async fn release(heartbeat: &mut Option<Heartbeat>) {
+    if let Some(heartbeat) = heartbeat.take() {
+        heartbeat.release().await;
     }
 }

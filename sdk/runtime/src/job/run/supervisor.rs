@@ -12,6 +12,7 @@ use futures_util::future::BoxFuture;
 use ratified_protocol::Epoch;
 use tokio::time::{Instant, timeout};
 
+use super::turn::Permit;
 use crate::{
     boxed::boxed,
     client::retry::jittered,
@@ -42,6 +43,7 @@ pub(super) struct Supervisor {
     has_opened: Arc<AtomicBool>,
     pub(in crate::job) readiness: Readiness,
     pub(in crate::job) start_check: Option<StartCheck>,
+    pub(super) permit: Option<Permit>,
 }
 
 /// Runs between each `open` and the first read. Its argument says whether an outage came before.
@@ -60,7 +62,17 @@ impl Supervisor {
         let is_continuing = epoch.is_some();
         driver.retry = Some(policy);
         let (readiness, start_check) = Default::default();
-        Self { driver, policy, reclaim_after, is_continuing, ownership, has_opened, readiness, start_check }
+        Self {
+            driver,
+            policy,
+            reclaim_after,
+            is_continuing,
+            ownership,
+            has_opened,
+            readiness,
+            start_check,
+            permit: None,
+        }
     }
 
     /// The committed counts of all attempts.
@@ -90,8 +102,12 @@ impl Supervisor {
         }
     }
 
-    /// Makes a fenced job hold nothing, and its next run take the client over.
-    pub(super) fn stand_down(&mut self) {
+    /// Makes the job hold nothing, and its next run take the client over.
+    pub(super) async fn stand_down(&mut self) {
+        if let Ok(mut source) = timeout(RELEASE_WAIT, self.driver.source().lock_owned()).await {
+            source.disconnect();
+            source.clear_cache();
+        }
         self.ownership.release();
         self.driver.stand_down();
     }
@@ -148,7 +164,15 @@ impl Supervisor {
 
     async fn open(&mut self) -> Result<Attempt<'_>, JobError> {
         let follows_outage = self.driver.reporter.restarts > 0;
+        let client = self.driver.client.clone();
         let attempt = self.driver.open().await?;
+        if let Some(permit) = &self.permit {
+            match permit.is_valid().await {
+                Ok(true) => {}
+                Ok(false) => return Err(attempt.abandon(RuntimeError::Contended { client }.into()).await),
+                Err(error) => return Err(attempt.abandon(error).await),
+            }
+        }
         if let Some(check) = &self.start_check
             && let Err(error) = check(follows_outage).await
         {

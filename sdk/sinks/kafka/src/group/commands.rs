@@ -75,6 +75,10 @@ pub(super) async fn operate_group<S: Source<Position = KafkaPosition>>(
     wrap: Wrap<S>,
 ) -> Result<(), JobError> {
     let (api, command) = (job.coordinator(), job.command().cloned().unwrap_or(Command::Status));
+    if matches!(command, Command::Pause | Command::Resume) {
+        // They concern no partition, and must work while Kafka is down.
+        return job.operate(Vec::new()).await.map(drop);
+    }
     let (roster, settings) = (load_roster(api, &plain.group).await?, as_group(&plain, &plain.group));
     let partitions = all_partitions(&settings, &roster, &command).await.map_err(JobError::Source)?;
     let mut predecessors = BTreeSet::new();
@@ -117,7 +121,7 @@ pub(crate) async fn operate_source<S: Source<Position = KafkaPosition>>(
     wrap: Wrap<S>,
 ) -> Result<(), JobError> {
     let (api, name, command) = (job.coordinator(), job.name(), job.command().cloned().unwrap_or(Command::Status));
-    if command == Command::Status {
+    if matches!(command, Command::Status | Command::Pause | Command::Resume) {
         return job.run(wrap(source)).await;
     }
     let settings = source.settings.clone();

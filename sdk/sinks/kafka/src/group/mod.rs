@@ -108,6 +108,9 @@ pub(crate) type Wrap<S> = Arc<dyn Fn(KafkaSource) -> S + Send + Sync>;
 ///
 /// Commands cover all partitions together, so one `accept` resolves a loss in any number of them. All commands but `status`
 /// reject a group that has members. `reset` also clears the start offsets, so [`start_at`](Self::start_at) applies again.
+///
+/// A group cannot `pause`. A copy that parks leaves the group, so commands work once all copies have parked. They join again after
+/// any command, also after `reset`.
 #[derive(Debug)]
 pub struct KafkaGroup {
     /// Holds the settings for the partitions' sources.
@@ -201,7 +204,7 @@ impl KafkaGroup {
     }
 
     /// The settings of the partitions' sources, and the clients in `migrate_from`.
-    fn configure<S>(self, job: &Runner<S>) -> Result<(Settings, BTreeSet<ClientName>), JobError> {
+    fn configure<S>(&self, job: &Runner<S>) -> Result<(Settings, BTreeSet<ClientName>), JobError> {
         if job.is_embedded() {
             return Err(invalid(
                 "the copies of a KafkaGroup job must share a coordinator; set its URL with coordinator(), in place of \
@@ -216,7 +219,7 @@ impl KafkaGroup {
     }
 
     pub(crate) async fn run_as<S: Source<Position = KafkaPosition>>(
-        self,
+        mut self,
         job: Runner<S>,
         wrap: Wrap<S>,
     ) -> Result<(), JobError> {
@@ -224,10 +227,30 @@ impl KafkaGroup {
         if job.command().is_some() {
             return self.operate_as(job, wrap).await;
         }
+        self.configure(&job)?;
+        let mut is_first = true;
+        while !job.stop_handle().is_stopped() {
+            let mut is_bad_deploy = false;
+            match self.run_member(job.clone(), wrap.clone(), &mut is_bad_deploy).await {
+                Err(error) if !(is_first && is_bad_deploy) => job.park(error).await?,
+                result => return result,
+            }
+            is_first = false;
+        }
+        Ok(())
+    }
+
+    /// Joins the group, and leaves it at a stop or an error.
+    async fn run_member<S: Source<Position = KafkaPosition>>(
+        &mut self,
+        job: Runner<S>,
+        wrap: Wrap<S>,
+        is_bad_deploy: &mut bool,
+    ) -> Result<(), JobError> {
         let (slots, owner) = (Slots::new(self.max_open_partitions, job.threads_per_split()), worker::owner());
         let ((mut settings, predecessors), stop) = (self.configure(&job)?, job.stop_handle());
         let starting = async {
-            let (admitted, positions) = (admit(&job, &settings).await?, job.positions(owner.clone()));
+            let (admitted, positions) = (admit(&job, &settings, is_bad_deploy).await?, job.positions(owner.clone()));
             Ok::<_, JobError>((
                 admitted,
                 pin::load_or_create(job.coordinator(), &positions, &settings, &predecessors).await?,
@@ -259,8 +282,12 @@ impl KafkaGroup {
 }
 
 /// Checks that the group is not another job's, before anything is written. Also finds offsets that were reset, and
-/// the partitions of the topics.
-async fn admit<S>(job: &Runner<S>, settings: &Settings) -> Result<(Identity, GroupOffsets, Vec<Partition>), JobError> {
+/// the partitions of the topics. Sets `is_bad_deploy` if a check fails while other copies are working.
+async fn admit<S>(
+    job: &Runner<S>,
+    settings: &Settings,
+    is_bad_deploy: &mut bool,
+) -> Result<(Identity, GroupOffsets, Vec<Partition>), JobError> {
     let (api, group) = (job.coordinator(), &*settings.group);
     let roster = Roster::load(api, group).await.map_err(RuntimeError::from)?;
     let store = api.known_store().ok_or_else(|| invalid("the coordinator did not report its store; check its URL"))?;
@@ -283,9 +310,9 @@ async fn admit<S>(job: &Runner<S>, settings: &Settings) -> Result<(Identity, Gro
         Identity::new(store.cluster_id().to_string(), job.destination(), roster.has_positions(&settings.topics))
             .with_id(job.destination_id().await?.as_deref())
             .with_targets(&job.target_ids().await?);
-    identity.check_joining(group, &members).map_err(invalid)?;
+    identity.check_joining(group, &members).inspect_err(|_| *is_bad_deploy = true).map_err(invalid)?;
     if members.iter().any(identity::is_tagged) {
-        job.check_sinks().await?;
+        job.check_sinks().await.inspect_err(|_| *is_bad_deploy = true)?;
     } else {
         offsets.iter().try_for_each(|(_, offset)| identity.check_offset(group, offset)).map_err(invalid)?;
     }

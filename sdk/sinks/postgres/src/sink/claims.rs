@@ -90,7 +90,7 @@ impl ClaimStore for ClaimRows {
         if txn_of(key).is_some_and(|txn| txn < self.oldest().as_str()) {
             self.oldest().clear();
         }
-        let durability = if Claims::is_decision(key) { "NULL" } else { WITHOUT_FLUSH };
+        let durability = if Claims::needs_flush(key) { "NULL" } else { WITHOUT_FLUSH };
         // The role may lack UPDATE. The count makes the deletion run first, and a conflict is a concurrent `put`.
         let sql = format!(
             "{} INSERT INTO {} (sink, client, txn_id, parts, id, staged_at) \

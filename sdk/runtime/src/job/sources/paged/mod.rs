@@ -263,6 +263,10 @@ where
         Some(record.clone())
     }
 
+    fn clear_cache(&mut self) {
+        self.kept = Kept::new();
+    }
+
     fn progress(&self) -> SourceProgress {
         SourceProgress::default().bytes_read(self.bytes_read)
     }

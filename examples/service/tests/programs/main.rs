@@ -1,6 +1,8 @@
 //! The programs under kills, against APIs and databases on loopback.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a failure here is a failed test")]
 
+mod incidents;
+
 use std::{
     collections::BTreeMap,
     fs,
@@ -21,7 +23,7 @@ use serde_json::{Value, json};
 
 fn database() -> Postgres {
     let database = Postgres::start();
-    database.sql(include_str!("../schema.sql"));
+    database.sql(include_str!("../../schema.sql"));
     database
 }
 
@@ -37,6 +39,7 @@ impl Drop for Process {
 #[derive(Default)]
 struct Pages {
     published: u64,
+    is_token_expired: bool,
     /// The page of each request.
     requests: Vec<u64>,
 }
@@ -57,6 +60,9 @@ impl Api {
             let page = request.path.split_once("cursor=").map_or(0, |(_, cursor)| cursor.parse().unwrap());
             let mut state = state.lock().unwrap();
             state.requests.push(page);
+            if state.is_token_expired {
+                return Ok(Response::new(401, "text/plain", ""));
+            }
             if is_limited && state.requests.len() % 4 == 0 {
                 let mut response = Response::new(429, "text/plain", "");
                 response.headers.insert("retry-after".to_owned(), u8::from(state.requests.len() % 64 == 0).to_string());
@@ -94,8 +100,11 @@ impl Api {
     }
 
     fn replica(&self, database: &Postgres) -> (Process, SocketAddr) {
+        Self::launch(self.command(database))
+    }
+
+    fn launch(mut command: Command) -> (Process, SocketAddr) {
         let address = SocketAddr::from(([127, 0, 0, 1], lasting_port()));
-        let mut command = self.command(database);
         command.args(["--listen", &address.to_string(), "--takeover-seconds", "2"]);
         let process = Process(command.spawn().unwrap());
         wait_for("a ready replica", || {

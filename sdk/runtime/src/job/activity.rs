@@ -1,0 +1,54 @@
+//! When a copy last made progress. Parking and handover depend on it.
+
+use std::{
+    sync::{Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use tokio::time::Instant;
+
+/// A source can be idle while it connects, and return the failing input afterwards.
+const PROVEN_IDLE: Duration = Duration::from_secs(10);
+
+#[derive(Debug, Default)]
+pub(super) struct Activity(Mutex<Times>);
+
+#[derive(Debug, Default)]
+struct Times {
+    moved_at: Option<Instant>,
+    committed_at: Option<Instant>,
+    idle_since: Option<Instant>,
+}
+
+impl Activity {
+    fn times(&self) -> MutexGuard<'_, Times> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The job has handled a read, and no server is known to be down.
+    pub(super) fn moved(&self, is_caught_up: bool) {
+        let mut times = self.times();
+        times.moved_at = Some(Instant::now());
+        times.idle_since = if is_caught_up { times.idle_since.or(times.moved_at) } else { None };
+    }
+
+    pub(super) fn committed(&self) {
+        self.times().committed_at = Some(Instant::now());
+    }
+
+    pub(super) fn interrupted(&self) {
+        self.times().idle_since = None;
+    }
+
+    pub(super) fn latest(&self) -> Option<Instant> {
+        let times = self.times();
+        times.moved_at.max(times.committed_at)
+    }
+
+    /// Whether the job has committed input after this time, or has had nothing to commit.
+    pub(super) fn has_worked_since(&self, start: Instant) -> bool {
+        let times = self.times();
+        times.committed_at > Some(start)
+            || times.idle_since.is_some_and(|since| since.max(start).elapsed() >= PROVEN_IDLE)
+    }
+}

@@ -1,0 +1,110 @@
+//! `pause` and `resume`. They change only the job's flags, so they work while its source is down.
+
+use super::{
+    operator::Operator,
+    replicas::{Copies, Owner},
+};
+use crate::{
+    commit::{Interruption, Pause, Role},
+    job::{
+        JobError,
+        checks::required_position::{check_required_position, is_reset},
+    },
+};
+
+const PAUSE_EFFECT: &str = "pause: no copy commits or holds a lock until `resume`, also after restarts and deploys. Meanwhile a \
+    replication slot keeps growing, and other unread input can expire";
+
+impl Operator {
+    fn required_copies(&self) -> Result<&Copies, JobError> {
+        let why = "only a job with standby(true) or park_on_error(true), and a sink with claims, can pause and resume; stop or start \
+                   its process instead";
+        self.copies.as_ref().ok_or_else(|| JobError::Command(why.to_owned()))
+    }
+
+    /// Repeating it completes a pause that was interrupted.
+    pub(super) async fn pause(&mut self, obstacle: Option<&str>) -> Result<(), JobError> {
+        let name = self.job.name.clone();
+        if let Some(why) = obstacle {
+            return Err(JobError::Command(format!("{name} cannot pause, because {why}; stop all its copies instead")));
+        }
+        let owners = self.required_copies()?.replicas.alive(Role::Owner);
+        if owners.iter().any(|beat| beat.age().is_none()) && !self.request.options.is_forced {
+            return Err(JobError::Command(format!(
+                "the active copy of {name} is of release 0.6.0, which ignores a pause; deploy this version first. If that copy has \
+                 crashed, add --force"
+            )));
+        }
+        let found = self.glance().await?;
+        self.refuse_running(&name, &found)?;
+        self.report.changes.push(format!("{name}: {PAUSE_EFFECT}"));
+        if !self.is_confirmed().await {
+            return Ok(());
+        }
+        self.request_job().await?;
+        self.store_pause("no reason was given").await?;
+        let owner = self.wait_for_owner().await?;
+        self.report.is_applied = true;
+        let found = self.glance().await?;
+        // A job that was never opened has no transaction, and its first `open` sees the pause.
+        if found.item.is_none() {
+            return Ok(());
+        }
+        let Err(error) = self.fence_owner().await else { return Ok(()) };
+        // The error that has stopped the job can fail this `open` too.
+        if !error.is_temporary() && matches!(owner, Owner::Absent | Owner::Released) {
+            if found.pending > 0 {
+                self.report.notes.push(format!("{} pending commits may still hold locks: {error}", found.pending));
+            }
+            return Ok(());
+        }
+        Err(JobError::Command(format!(
+            "{name} is marked as paused, but a copy may still commit: {error}. Run `pause` again"
+        )))
+    }
+
+    /// Keeps an earlier pause unless the command has a reason of its own.
+    pub(super) async fn store_pause(&self, default_reason: &str) -> Result<(), JobError> {
+        let copies = self.required_copies()?;
+        let owner = &self.job.options.settings.owner;
+        let pause = match (self.request.options.reason.as_str(), copies.flags.paused()) {
+            ("", Some(earlier)) => earlier.clone(),
+            ("", None) => Interruption::now(owner, default_reason),
+            (reason, _) => Interruption::now(owner, reason),
+        };
+        Ok(copies.replicas.flags().set_pause(&Pause::Paused(pause)).await?)
+    }
+
+    /// Whether running copies would load the input again right after a `reset`. A job that was stopped for it needs no `resume`.
+    pub(super) fn pauses_at_reset(&self) -> bool {
+        self.copies.as_ref().is_some_and(|copies| {
+            let is_running = self.request.options.is_dry_run && !copies.replicas.alive(Role::Owner).is_empty();
+            copies.yield_to_commands && (copies.had_owner || is_running || self.job.settings.parks)
+        })
+    }
+
+    pub(super) async fn resume(&mut self) -> Result<(), JobError> {
+        let Copies { replicas, flags, .. } = self.required_copies()?;
+        let store = replicas.flags();
+        let found = self.glance().await?;
+        let effect = if is_reset(&found) && !flags.was_resumed_after(found.last_txn()) {
+            "the job was reset, so it writes all input again"
+        } else if flags.paused().is_some() {
+            "a copy continues from the last commit"
+        } else if flags.parked().is_some() {
+            "the parked copies try again now"
+        } else {
+            self.report.notes.push("the job is neither paused nor parked".to_owned());
+            return Ok(());
+        };
+        // Each copy would otherwise fail at once.
+        check_required_position(&self.job).await?;
+        self.report.changes.push(format!("{}: resume: {effect}", self.job.name));
+        if self.is_confirmed().await {
+            store.note_command().await?;
+            store.set_pause(&Pause::Resumed(found.last_txn())).await?;
+            self.report.is_applied = true;
+        }
+        Ok(())
+    }
+}

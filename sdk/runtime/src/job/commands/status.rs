@@ -1,0 +1,169 @@
+//! `status`: reads a job's state and compares it with the destination. It fences nothing.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use super::{
+    ClientStatus,
+    operator::{Operator, Part},
+};
+use crate::{
+    boxed::boxed,
+    commit::{Inspection, Inspector, LACKS_CLAIMS, RuntimeError},
+    connector::erased::DynSink as _,
+    job::{
+        JobError, SourceProgress,
+        advice::{
+            self,
+            diagnosis::{described, diagnose},
+        },
+        checks::{renames::other_name, required_position::no_position},
+    },
+};
+
+/// `status` is needed most while the destination is down.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
+
+impl Operator {
+    pub(super) async fn status(&mut self, mut parts: Vec<Part>) -> Result<(), JobError> {
+        let mut builder = self.job.sink_builder(None);
+        builder.settings.open_deadline = STATUS_TIMEOUT;
+        let mut inspector = boxed(Inspector::new(&builder)).await;
+        for part in &mut parts {
+            let inspected = match &inspector {
+                Ok(inspector) => inspector.inspect(&part.client).await,
+                Err(error) => Err(error.clone()),
+            };
+            part.found = match (inspected, builder.authority.coordinator()) {
+                (Err(error @ RuntimeError::Sink { .. }), Some(coordinator)) => {
+                    inspector = Err(error);
+                    let coordinator = coordinator.until(tokio::time::Instant::now() + STATUS_TIMEOUT);
+                    boxed(Inspection::of(&coordinator, &part.client)).await?
+                }
+                (inspected, _) => inspected?,
+            };
+        }
+        if self.lacks_required_position(&parts)
+            && let Some(first) = parts.first_mut()
+        {
+            first.found.problem.get_or_insert_with(|| no_position(&self.job.name));
+        }
+        if parts.iter().any(|part| part.found.lacks_claims) {
+            self.report.notes.push(LACKS_CLAIMS.to_owned());
+        }
+        self.report
+            .notes
+            .extend(parts.iter().find_map(|part| part.found.other_job.as_deref().map(advice::other_targets)));
+        let unresolved = self.resolve_shared(&mut parts).err();
+        self.report.notes.extend(unresolved.map(|error| error.to_string()));
+        parts.retain(|part| part.source.is_some() || part.found.item.is_some());
+        self.note_choices(&mut parts, inspector.is_ok()).await;
+        if inspector.is_ok()
+            && let Err(error) = self.read_copies(false).await
+        {
+            self.report.notes.push(format!("cannot read the heartbeats: {error}"));
+        }
+        for part in parts {
+            let mut status = self.status_of(inspector.as_ref().ok(), part).await;
+            if self.report.clients.is_empty() {
+                self.describe_copies(&mut status);
+            }
+            self.report.clients.push(status);
+        }
+        self.report.notes.extend(inspector.err().map(|error| format!("cannot check the destination: {error}")));
+        Ok(())
+    }
+
+    /// Reports the behaviour that the source and the sink keep from earlier runs.
+    async fn note_choices(&mut self, parts: &mut [Part], is_sink_reachable: bool) {
+        let mut choices = BTreeSet::new();
+        for part in parts {
+            if let (Ok(Some(position)), Some(source)) = (part.position(), &mut part.source) {
+                choices.extend(source.restore_choices(Some(&position)));
+            }
+        }
+        if is_sink_reachable {
+            match self.job.sinks.capabilities().services.recorded_choices(&self.job.name).await {
+                Ok(of_sink) => choices.extend(of_sink),
+                Err(error) => self.report.notes.push(format!("cannot read the sink's recorded options: {error}")),
+            }
+        }
+        self.report.notes.extend(choices);
+    }
+
+    async fn problem_of(&mut self, inspector: Option<&Inspector>, part: &mut Part) -> Option<String> {
+        let Part { client, found, source, .. } = part;
+        let mut source = source.as_deref_mut().filter(|_| *client == self.job.name);
+        // While the job runs, its commits move between the reads of an inspection.
+        let mut problem = found.problem.clone().filter(|_| !found.is_held_by_owner());
+        // A job that restarts or changes its owner has no claim for a moment.
+        if problem.is_some()
+            && let Some(inspector) = inspector
+            && let Ok(now) = inspector.glance(client).await
+            && (now.last_txn() != found.last_txn() || now.pending < found.pending)
+        {
+            problem = None;
+        }
+        if let Some(inspector) = inspector.filter(|_| problem.is_some() && source.is_some())
+            && !self.job.settings.requires_position
+        {
+            let builder = self.job.sink_builder(None);
+            let starts_over = boxed(builder.starts_over(inspector, client, found)).await;
+            problem.take_if(|_| starts_over.unwrap_or(false));
+        }
+        if inspector.is_some()
+            && source.is_some()
+            && let Ok(Some(other)) = self.other_sink(client).await
+        {
+            problem = other.check(client, found.item.as_ref().map(|item| item.epoch)).err().or(problem);
+        }
+        if let Some(source) = source.as_deref_mut().filter(|_| inspector.is_some())
+            && let Ok(Some(other)) = boxed(other_name(&self.job, source)).await
+        {
+            problem = Some(other.error(client));
+        }
+        let Some(problem) = problem else {
+            let input = found.lineage.notes.failing_input.as_ref()?;
+            let first = if self.job.settings.can_wait() { "" } else { "stop the job and " };
+            return Some(format!("{input}. If only this input is at fault, {first}use `skip`"));
+        };
+        let has_ids = matches!(problem, RuntimeError::SinkAhead { .. }) || problem.is_loss();
+        let details = if has_ids { format!(". Details: {}", advice::fact(&problem)) } else { String::new() };
+        let problem = JobError::from(problem);
+        let facts = boxed(diagnose(&self.job, &problem, client, source.map(|source| source as _))).await;
+        Some(advice::explain(&problem, &facts).on_one_line() + &details)
+    }
+
+    async fn status_of(&mut self, inspector: Option<&Inspector>, mut part: Part) -> ClientStatus {
+        let problem = self.problem_of(inspector, &mut part).await;
+        let (position, Part { client, source, found, .. }) = (part.position().ok(), part);
+        let present =
+            source.as_ref().zip(position.as_ref().and_then(Option::as_ref)).map(|(source, at)| source.describe(at));
+        let mut lag = SourceProgress::default();
+        if let Some((probe, position)) = source.and_then(|source| source.lag_probe()).zip(position) {
+            match tokio::time::timeout(STATUS_TIMEOUT, probe.lag(position.as_ref())).await {
+                Ok(Ok(measured)) => lag = measured,
+                Ok(Err(error)) => self.report.notes.push(format!("cannot measure the lag of {client}: {error}")),
+                Err(_) => {
+                    self.report.notes.push(format!("cannot measure the lag of {client}: the source does not respond"))
+                }
+            }
+        }
+        ClientStatus {
+            client,
+            position: present.or_else(|| described(&found)),
+            lag,
+            last_commit: found.last.map(|last| (last.txn_id, last.end_time)),
+            pending: found.pending,
+            owner: found.item.and_then(|item| Some((item.owner?, item.epoch))),
+            active: None,
+            heartbeats: Vec::new(),
+            pause: None,
+            is_parked: false,
+            last_stop: None,
+            claimed_by: found.holder.map(|(_, owner)| owner),
+            destination: Some(found.lineage.destination).filter(|destination| !destination.is_empty()),
+            problem,
+            actions: found.lineage.actions,
+        }
+    }
+}

@@ -1,0 +1,146 @@
+//! What a copy does instead of returning an error: it stores the cause, and waits for a reason to try again.
+
+use std::time::Duration;
+
+use ratified_protocol::Escaped;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::splits::Splits;
+use crate::{
+    boxed::boxed,
+    commit::{Flags, Interruption, Nonce, Role, RuntimeError},
+    job::{JobError, JobState, RunError, checks::required_position::check_required_position},
+};
+
+const FIRST_RETRY: Duration = Duration::from_secs(30);
+const LONGEST_RETRY: Duration = Duration::from_secs(300);
+/// The destination may be what has failed, and an exit must not wait for it.
+const SAVE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// When a parked copy tries again.
+pub(super) struct Retry {
+    pub(super) at: Instant,
+    /// The last command before the failed attempt.
+    command: Nonce,
+}
+
+impl Retry {
+    pub(super) fn is_due(&self, flags: &Flags) -> bool {
+        flags.command != self.command || Instant::now() >= self.at
+    }
+}
+
+impl Splits {
+    fn interruption(&self, cause: &str) -> Interruption {
+        Interruption::now(&self.job.options.settings.owner, cause)
+    }
+
+    /// What precedes the source's `run`.
+    pub(super) async fn start(&self) -> Result<(), JobError> {
+        if self.job.settings.parks {
+            self.read_first_flags().await?;
+        }
+        while let Err(error) = boxed(check_required_position(&self.job)).await {
+            // `reset` leaves a paused job without a position. A copy checks again before its turn.
+            if self.job.settings.can_wait() && self.control.sync().await.is_ok_and(|flags| flags.paused().is_some()) {
+                break;
+            }
+            self.park(error.into()).await?;
+            if self.stop.is_stopped() {
+                // The caller handles the stop request.
+                return std::future::pending().await;
+            }
+        }
+        self.control.enter(JobState::Active);
+        Ok(())
+    }
+
+    /// Until this succeeds, the copy is not ready. Its address or password may be wrong while another copy works.
+    async fn read_first_flags(&self) -> Result<(), JobError> {
+        let timing = self.job.settings.standby_timing;
+        let mut logged = None;
+        loop {
+            let error = match boxed(self.control.sync()).await {
+                Ok(_) => return Ok(()),
+                Err(error @ RuntimeError::Setup(_)) => return Err(error.into()),
+                Err(error) => error,
+            };
+            let delay = if error.is_temporary() { timing.command_poll() } else { FIRST_RETRY };
+            let error = self.interruption(&format!("cannot read the job's state: {error}"));
+            if logged.replace(error.cause.clone()).as_ref() != Some(&error.cause) {
+                tracing::error!(job = %self.job.name, "this copy is parked and not ready: {}", Escaped(&error.cause));
+            }
+            self.control.enter(JobState::Parked(error));
+            sleep(delay).await;
+        }
+    }
+
+    /// Stores and logs the cause. `command` is the last one before the failed attempt.
+    pub(super) async fn note_parking(&self, cause: &str, command: Nonce) -> Retry {
+        let error = self.interruption(cause);
+        tracing::error!(job = %self.job.name, "the job is parked: {}", Escaped(&error.cause));
+        let earlier_stops = self.control.note_stop(error, true);
+        self.control.enter(JobState::Waiting);
+        self.readiness.set();
+        self.save_stop().await;
+        let delay = FIRST_RETRY.saturating_mul(2_u32.saturating_pow(earlier_stops)).min(LONGEST_RETRY);
+        Retry { at: Instant::now() + delay, command }
+    }
+
+    pub(super) async fn save_stop(&self) {
+        if self.control.resolve_stop() {
+            let _ = timeout(SAVE_TIMEOUT, boxed(self.control.sync())).await;
+        }
+    }
+
+    /// See [`Runner::park`](crate::job::Runner::park). A copy that takes turns waits in `standby.rs` instead.
+    pub(in crate::job) async fn park(&self, error: JobError) -> Result<(), JobError> {
+        if !self.job.settings.parks || self.stop.is_stopped() {
+            return Err(error);
+        }
+        let command = self.control.flags().command;
+        let is_outage = error.is_temporary();
+        let mut retry = self.note_parking(&self.explain(error).await.on_one_line(), command).await;
+        if is_outage {
+            retry.at = Instant::now() + FIRST_RETRY;
+        }
+        let poll = self.job.settings.standby_timing.command_poll();
+        while timeout(poll, self.stop.stopped()).await.is_err() {
+            if boxed(self.may_retry(&retry)).await.unwrap_or(false) {
+                self.control.enter(JobState::Active);
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    async fn may_retry(&self, retry: &Retry) -> Result<bool, RuntimeError> {
+        if !retry.is_due(&self.control.sync().await?) {
+            return Ok(false);
+        }
+        let Some(mut replicas) = self.control.replicas().await? else { return Ok(true) };
+        replicas.read_all().await?;
+        Ok(replicas.alive(Role::Command).is_empty())
+    }
+
+    /// Handles the error with which the source's `run` has ended. No retry can follow it.
+    pub(super) async fn end_with(&self, error: RunError) -> Result<(), RunError> {
+        // Neither is a failure of the job itself.
+        let is_contended = matches!(error.job_error(), Some(JobError::Runtime(RuntimeError::Contended { .. })));
+        if error.is_fenced() || is_contended || self.stop.is_stopped() {
+            return Err(error);
+        }
+        // A copy that was never ready has failed a start check, which must halt its rollout.
+        if self.job.settings.parks && self.readiness.is_ready() {
+            let cause = format!("{}. This copy cannot read its source again, so restart it", error.on_one_line());
+            self.note_parking(&cause, Nonce::default()).await;
+            self.control.enter(JobState::Parked(self.interruption(&cause)));
+            self.stop.stopped().await;
+            return Ok(());
+        }
+        if self.control.has_turn() && !self.job.settings.parks {
+            self.control.note_stop(self.interruption(&error.on_one_line()), false);
+        }
+        Err(error)
+    }
+}

@@ -1,0 +1,202 @@
+//! A job that parks keeps its process up, and continues exactly.
+
+use std::{
+    fs,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use ratified::{
+    job::{Command, CommandOptions, Health, JobBuilder, JobState, Jobs, Page, SeekTarget, channel},
+    prelude::*,
+    testkit::MemorySink,
+};
+use tokio::time::{sleep, timeout};
+
+use crate::{
+    standby::{SHORT, services, until},
+    support::site::{POISON, Running, Site},
+};
+
+async fn parked(health: &Health) -> String {
+    match timeout(Duration::from_secs(120), health.wait_for(|state| matches!(state, JobState::Parked(_))))
+        .await
+        .unwrap()
+    {
+        JobState::Parked(error) => error.cause,
+        other => panic!("{other}"),
+    }
+}
+
+async fn active(health: &Health) {
+    until(async || health.state() == JobState::Active).await;
+}
+
+/// The records of an API, or its error, and the number of requests.
+#[derive(Clone)]
+struct Api(Arc<Mutex<(Response, u64)>>);
+type Response = Result<Vec<u64>, Cause>;
+
+impl Api {
+    fn new(response: Response) -> Self {
+        Self(Arc::new(Mutex::new((response, 0))))
+    }
+
+    fn set(&self, response: Response) {
+        self.0.lock().unwrap().0 = response;
+    }
+
+    fn job(&self, name: &str, sink: &MemorySink<u64>) -> JobBuilder<PagedSource<u64, usize>, MemorySink<u64>> {
+        let api = self.0.clone();
+        let source = PagedSource::new(move |cursor: Option<usize>| {
+            let mut api = api.lock().unwrap();
+            api.1 += 1;
+            std::future::ready(api.0.clone().map(|all| Page::new(all[cursor.unwrap_or(0)..].to_vec(), all.len())))
+        });
+        let job = Job::named(name).source(source.follow(true));
+        let job = job.try_map(|id| if id == POISON { Err("poison".into()) } else { Ok(id) }).sink(sink.clone());
+        job.state_in_destination().park_on_error(true).stop_on_signals(false)
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_parked_job_retries_slowly_while_the_other_jobs_run() {
+    let expired = format!("401 from https://api.test/?key=hunter2 {}", "x".repeat(100_000));
+    let [broken, healthy] = [Err(Cause::new(expired)), Ok(vec![])].map(Api::new);
+    let sinks = [(); 2].map(|()| MemorySink::new());
+    let job = broken.job("broken", &sinks[0]);
+    let health = job.health();
+    let readiness = job.readiness();
+    tokio::spawn(Jobs::new().add(job).add(healthy.job("healthy", &sinks[1])).run());
+
+    let cause = parked(&health).await;
+    assert!(cause.contains("401") && !cause.contains("hunter2") && cause.len() <= 2000, "{cause}");
+    healthy.set(Ok(vec![7]));
+    sleep(Duration::from_secs(3600)).await;
+    assert!((12..20).contains(&broken.0.lock().unwrap().1) && readiness.is_ready());
+    assert_eq!(sinks[1].visible(), [7]);
+
+    // A source without new input resolves the stop too.
+    broken.set(Ok(vec![]));
+    sleep(Duration::from_secs(330)).await;
+    let status = broken
+        .job("broken", &sinks[0])
+        .execute(Command::Status, CommandOptions::default())
+        .await
+        .unwrap()
+        .clients
+        .remove(0);
+    assert_eq!((health.state(), status.is_parked, status.last_stop.unwrap().cause), (JobState::Active, false, cause));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_retry_fetches_a_corrected_page_and_the_first_seek_starts_a_job_that_requires_it() {
+    let api = Api::new(Ok(vec![POISON, 2]));
+    let sink = MemorySink::new();
+    let job = || api.job("feed", &sink).require_position(true);
+    let running = job();
+    let health = running.health();
+    tokio::spawn(running.run());
+    assert!(parked(&health).await.contains("no stored position"));
+    job().execute(Command::Seek(SeekTarget::Start), CommandOptions::default()).await.unwrap();
+    until(async || health.state().to_string().contains("poison")).await;
+
+    api.set(Ok(vec![1, 2]));
+    assert!(job().execute(Command::Resume, CommandOptions::default()).await.unwrap().is_applied);
+    active(&health).await;
+    assert_eq!(sink.visible(), [1, 2]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_parked_copy_does_not_fence_the_deploy_that_has_replaced_it() {
+    for new_copy_parks in [true, false] {
+        let sink = MemorySink::new();
+        let old = Api::new(Err(Cause::new("401")))
+            .job("feed", &sink)
+            .sink_options(|options| options.owner("old".to_owned().try_into().unwrap()));
+        let health = old.health();
+        tokio::spawn(old.run());
+        parked(&health).await;
+        let new = tokio::spawn(Api::new(Ok(vec![1])).job("feed", &sink).park_on_error(new_copy_parks).run());
+        sleep(Duration::from_secs(600)).await;
+        assert!(!new.is_finished());
+        assert_eq!(sink.visible(), [1]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_owner_that_cannot_reach_its_source_hands_over_only_with_the_option() {
+    for hands_over in [true, false] {
+        let sink = MemorySink::new();
+        let mut copies = Vec::new();
+        for response in [Err(Cause::temporary("no route")), Ok(vec![1])] {
+            let mut job = Api::new(response).job("feed", &sink).standby(true);
+            if hands_over {
+                job = job.hand_over_after(Duration::from_secs(60));
+            }
+            let readiness = job.readiness();
+            copies.push(job.health());
+            tokio::spawn(job.run());
+            until(async || readiness.is_ready()).await;
+        }
+        sleep(Duration::from_secs(600)).await;
+        assert_eq!(copies[usize::from(hands_over)].state(), JobState::Active);
+        assert_eq!(sink.visible().len(), usize::from(hands_over));
+    }
+}
+
+#[tokio::test]
+async fn commands_reach_a_parked_copy_through_its_state_directory() {
+    let site = Site::new();
+    let job = || site.job_with("state", "out", true).park_on_error(true).standby_timeout(SHORT);
+    site.append([0, POISON, 1]);
+    let running = job();
+    let health = running.health();
+    let running = Running::start(running);
+    assert!(parked(&health).await.contains("`skip`"));
+    until(async || job().execute(Command::Status, CommandOptions::default()).await.unwrap().clients[0].is_parked).await;
+    let preview = job().execute(Command::Skip, CommandOptions::default().dry_run(true)).await.unwrap();
+    assert!(preview.to_string().contains("poison"), "{preview}");
+    job().execute(Command::Skip, CommandOptions::default()).await.unwrap();
+    site.append([2]);
+    site.until_rows(3).await;
+    active(&health).await;
+    running.stop().await.unwrap();
+    assert_eq!((site.rows("out"), site.letters().len()), (vec![0, 1, 2], 1));
+}
+
+#[tokio::test]
+async fn a_failed_start_check_is_fatal_only_beside_a_working_owner() {
+    for service in services().await {
+        let broken = || service.job("broken", "other.csv").standby(true).standby_timeout(SHORT).park_on_error(true);
+        let owner = service.start("owner").await;
+        service.write_next().await;
+        assert!(broken().run().await.unwrap_err().to_string().contains("other.csv"));
+        owner.stop().await.unwrap();
+
+        let job = broken();
+        let health = job.health();
+        let running = Running::start(job);
+        assert!(parked(&health).await.contains("other.csv"));
+        service.site.append([1]);
+        fs::rename(service.site.path("in.csv"), service.site.path("other.csv")).unwrap();
+        until(async || broken().execute(Command::Resume, CommandOptions::default()).await.unwrap().is_applied).await;
+        service.site.until_rows(2).await;
+        assert_eq!(running.stop().await.unwrap().records_in, 1);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_parked_channel_fails_its_senders_and_stays_up() {
+    let (mut sender, source) = channel::<u64, u64>(1);
+    let job = Job::named("feed").source(source).try_map(|_| Err::<u64, _>("poison".into())).sink(MemorySink::new());
+    let job = job.state_in_destination().park_on_error(true).stop_on_signals(false);
+    let health = job.health();
+    let stop = job.stop_handle();
+    let running = tokio::spawn(job.run());
+    sender.send(1, 1).await.unwrap();
+    sender.until_durable(&1).await.unwrap_err();
+    assert!(parked(&health).await.contains("restart it"));
+    stop.stop();
+    running.await.unwrap().unwrap();
+}
