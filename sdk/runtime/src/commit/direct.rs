@@ -93,6 +93,10 @@ pub(super) async fn commit(
     if let Err(error) = prepare(&session, &claim, limit, &sealed.txn, payload).await {
         transactions.drop_writer();
         withdraw(&claim, sealed.txn.txn_id).await;
+        // A successor may have settled the transaction between two attempts of the request.
+        if matches!(error, RuntimeError::TxnAborted { .. }) {
+            return Err(session.successor(&sealed.txn.client, sealed.txn.epoch).await.unwrap_or(error));
+        }
         return Err(error);
     }
     // From here on only the destination decides, so closing must not abort the transaction.

@@ -64,7 +64,7 @@ impl<J: JobSource, S: TwoPhaseSink> JobBuilder<J, S> {
     /// * An invalid configuration, or a failure of the embedded coordinator or the metrics server.
     /// * A failed start check while another copy is working. That halts a bad rollout.
     /// * Fencing of a copy without a [standby](Self::standby), or with a `channel`.
-    /// * A failure during a requested stop.
+    /// * An outage during a requested stop.
     ///
     /// Three cases are limited:
     ///

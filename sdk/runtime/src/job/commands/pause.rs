@@ -5,7 +5,7 @@ use super::{
     replicas::{Copies, Owner},
 };
 use crate::{
-    commit::{Interruption, Pause, Role},
+    commit::{Interruption, Pause, Role, RuntimeError},
     job::{
         JobError,
         checks::required_position::{check_required_position, is_reset},
@@ -51,8 +51,10 @@ impl Operator {
             return Ok(());
         }
         let Err(error) = self.fence_owner().await else { return Ok(()) };
-        // The error that has stopped the job can fail this `open` too.
-        if !error.is_temporary() && matches!(owner, Owner::Absent | Owner::Released) {
+        // The error that has stopped the job can fail this `open` too. A difference from the destination shows only after the
+        // owner has lost its epoch.
+        let is_fenced = error.is_loss() || matches!(error, RuntimeError::SinkAhead { .. });
+        if is_fenced || (!error.is_temporary() && matches!(owner, Owner::Absent | Owner::Released)) {
             if found.pending > 0 {
                 self.report.notes.push(format!("{} pending commits may still hold locks: {error}", found.pending));
             }

@@ -139,7 +139,10 @@ impl<'a> Standby<'a> {
         }
         // Only the exit of a new copy halts a bad rollout.
         let is_bad_deploy = !splits.readiness.is_ready() && self.has_working_owner();
-        if !settings.parks || is_bad_deploy || splits.stop.is_stopped() {
+        // A stop during an outage leaves work unfinished, which the exit code must show.
+        let is_unfinished =
+            splits.stop.is_stopped() && (error.is_temporary() || matches!(error, JobError::StopIncomplete { .. }));
+        if !settings.parks || is_bad_deploy || is_unfinished {
             return Err(error);
         }
         let error = splits.examine(error, supervisor).await;
