@@ -29,7 +29,7 @@ struct Args {
     #[arg(long, env, hide_env_values = true)]
     database_url: String,
     /// Returns {"items": [...], "next": CURSOR} for ?cursor=CURSOR
-    #[arg(long, env)]
+    #[arg(long, env, hide_env_values = true)]
     payments_url: Url,
     #[arg(long, env, default_value = "127.0.0.1:8080")]
     listen: SocketAddr,

@@ -15,7 +15,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::{
     standby::{SHORT, services, until},
-    support::site::{POISON, Running, Site},
+    support::site::{POISON, Row, Running, Site},
 };
 
 async fn parked(health: &Health) -> String {
@@ -96,8 +96,9 @@ async fn a_retry_fetches_a_corrected_page_and_the_first_seek_starts_a_job_that_r
     let job = || api.job("feed", &sink).require_position(true);
     let running = job();
     let health = running.health();
+    let readiness = running.readiness();
     tokio::spawn(running.run());
-    assert!(parked(&health).await.contains("no stored position"));
+    assert!(parked(&health).await.contains("no stored position") && !readiness.is_ready());
     job().execute(Command::Seek(SeekTarget::Start), CommandOptions::default()).await.unwrap();
     until(async || health.state().to_string().contains("poison")).await;
 
@@ -199,4 +200,59 @@ async fn a_parked_channel_fails_its_senders_and_stays_up() {
     assert!(parked(&health).await.contains("restart it"));
     stop.stop();
     running.await.unwrap().unwrap();
+}
+
+#[tokio::test]
+async fn a_retry_reads_the_file_that_an_editor_has_replaced() {
+    let site = Site::new();
+    let job = || site.job_with("state", "out", true).park_on_error(true).standby_timeout(SHORT);
+    site.append([0]);
+    let running = Running::start(job());
+    site.until_rows(1).await;
+    site.append([POISON]);
+    until(async || job().execute(Command::Status, CommandOptions::default()).await.unwrap().clients[0].is_parked).await;
+    fs::write(site.path("edited"), "note,id\nn,0\nn,1\n").unwrap();
+    fs::rename(site.path("edited"), site.path("in.csv")).unwrap();
+    job().execute(Command::Resume, CommandOptions::default()).await.unwrap();
+    site.until_rows(2).await;
+    running.stop().await.unwrap();
+    assert_eq!(site.rows("out"), [0, 1]);
+}
+
+#[tokio::test]
+async fn a_copy_forgets_the_files_that_it_read_before_another_took_over() {
+    let site = Site::new();
+    fs::create_dir(site.path("inbox")).unwrap();
+    let deliver = |name: &str, id: u64| {
+        fs::write(site.path("new"), format!("id\n{id}\n")).unwrap();
+        fs::rename(site.path("new"), site.path(&format!("inbox/{name}.csv"))).unwrap();
+    };
+    let is_broken = Arc::new(Mutex::new(true));
+    let job = |is_broken: Arc<Mutex<bool>>| {
+        let source = DirectorySource::new(CsvSource::<Row>::new(site.path("inbox/*.csv")).follow(true));
+        let job = Job::named("load").source(source).try_map(move |row| {
+            if row.id == 2 && *is_broken.lock().unwrap() { Err("broken".into()) } else { Ok(row.id) }
+        });
+        let job = job
+            .sink(FileSink::json(site.path("out")))
+            .checkpoint_records(1)
+            .state_in_destination()
+            .durable_dir(site.path(""));
+        job.standby(true).standby_timeout(SHORT).park_on_error(true).stop_on_signals(false)
+    };
+    deliver("b", 2);
+    let first = job(is_broken.clone());
+    let health = first.health();
+    tokio::spawn(first.run());
+    parked(&health).await;
+    deliver("a", 1);
+    *is_broken.lock().unwrap() = false;
+    // This copy commits the file a in place of b, and then parks at b.
+    tokio::spawn(job(Arc::new(Mutex::new(true))).run());
+    site.until_rows(1).await;
+    job(is_broken).execute(Command::Resume, CommandOptions::default()).await.unwrap();
+    site.until_rows(2).await;
+    let mut rows = site.rows("out");
+    rows.sort_unstable();
+    assert_eq!(rows, [1, 2]);
 }

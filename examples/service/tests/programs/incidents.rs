@@ -103,9 +103,8 @@ impl Deployment {
 fn three_replicas_answer_every_request_through_five_incidents() {
     let deployment = &Deployment { replicas: Mutex::default(), database: database(), api: Api::start(false, 0) };
     deployment.database.sql(FAULTS);
-    deployment.roll_out("v1");
-    deployment.until_parked("no stored position");
     deployment.run("seek --to start --yes");
+    deployment.roll_out("v1");
     thread::scope(|scope| {
         let (_running, ended) = mpsc::channel::<()>();
         scope.spawn(move || {

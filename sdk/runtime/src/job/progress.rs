@@ -226,7 +226,7 @@ impl Reporter {
     pub(super) fn restarting(&mut self, client: &str, error: &JobError, delay: Duration) {
         let cause = match error {
             JobError::Runtime(RuntimeError::TxnAborted { txn_id, .. }) => format!("transaction {txn_id} timed out"),
-            other => other.to_string(),
+            other => crate::redact::without_credentials(&other.to_string()),
         };
         tracing::warn!(%client, %cause, "temporary failure; resuming from the last commit in {delay:.1?}");
         restarts_counter(client).increment(1);

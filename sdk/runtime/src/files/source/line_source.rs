@@ -164,6 +164,10 @@ impl Source for LineSource {
         self.cursor.capabilities()
     }
 
+    fn clear_cache(&mut self) {
+        self.cursor.close();
+    }
+
     cursor_methods!();
 }
 

@@ -381,6 +381,11 @@ impl<T: Send + 'static> Source for FileSource<T> {
     }
 
     batching_methods!();
+    fn clear_cache(&mut self) {
+        self.cursor.close();
+        self.first_file = FirstFile::default();
+    }
+
     super::cursor::cursor_methods!();
 }
 

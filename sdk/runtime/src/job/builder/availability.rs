@@ -68,7 +68,8 @@ impl<J: JobSource, S: TwoPhaseSink> JobBuilder<J, S> {
     ///
     /// Three cases are limited:
     ///
-    /// * A new copy that cannot read its destination parks, but is not ready, because its address may be wrong.
+    /// * A new copy that cannot read its destination, or lacks a [required position](Self::require_position), parks but is not ready.
+    ///   Its address or name may be wrong. The same holds for the first member of a `KafkaGroup` that fails to start.
     /// * A `channel` cannot repeat its input. Its senders get an error, and the copy stays parked until it is stopped.
     /// * If the sink stores no claims, `status` does not show the error, and commands cause no retry.
     pub const fn park_on_error(mut self, is_enabled: bool) -> Self {

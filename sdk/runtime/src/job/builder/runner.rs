@@ -168,6 +168,12 @@ impl<Src> Runner<Src> {
         self.inner.park(error).await
     }
 
+    /// Waits while the job is paused, as it is after the `reset` of a job that parks. It also returns at a stop request. A source
+    /// that runs its own splits calls this before it starts.
+    pub async fn wait_while_paused(&self) {
+        self.inner.splits.wait_while_paused().await;
+    }
+
     /// The command that is carried out instead of a run.
     pub fn command(&self) -> Option<&Command> {
         self.inner.request.as_ref().map(|request| &request.command)

@@ -29,6 +29,8 @@ use crate::{
     },
 };
 
+const MAY_HAVE_PASSED: &str = "the job was running, so it may have passed this cursor since you chose it. Run `pause`, compare the cursor \
+    with `status`, and repeat the command with --forward";
 const OVERLAP: &str = "the file is not new: it has records that were already written. To continue after those, use `accept`. Only if it is a new \
      delivery, to write all its records, use `seek --to start`";
 pub(super) const IN_DOUBT: &str =
@@ -253,6 +255,9 @@ impl Operator {
             && relocation.is_unordered
             && self.request.options.is_forward
         {
+            if self.copies.as_ref().is_some_and(|copies| copies.had_owner) {
+                return Err(JobError::Command(MAY_HAVE_PASSED.to_owned()));
+            }
             relocation.repeats = false;
             relocation.effect += "; --forward declares that it repeats none";
         }

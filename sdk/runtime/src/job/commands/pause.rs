@@ -35,6 +35,7 @@ impl Operator {
                  crashed, add --force"
             )));
         }
+        self.wait_for_other_commands().await?;
         let found = self.glance().await?;
         self.refuse_running(&name, &found)?;
         self.report.changes.push(format!("{name}: {PAUSE_EFFECT}"));
@@ -81,7 +82,7 @@ impl Operator {
     pub(super) fn pauses_at_reset(&self) -> bool {
         self.copies.as_ref().is_some_and(|copies| {
             let is_running = self.request.options.is_dry_run && !copies.replicas.alive(Role::Owner).is_empty();
-            copies.yield_to_commands && (copies.had_owner || is_running || self.job.settings.parks)
+            self.job.settings.parks || (copies.yield_to_commands && (copies.had_owner || is_running))
         })
     }
 

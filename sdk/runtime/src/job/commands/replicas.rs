@@ -104,6 +104,22 @@ impl Operator {
         copies.replicas.flags().note_command().await
     }
 
+    /// A `redrive` or a `skip` would keep writing after a pause. The heartbeat of a killed one runs out.
+    pub(super) async fn wait_for_other_commands(&mut self) -> Result<(), RuntimeError> {
+        let Some(copies) = &mut self.copies else { return Ok(()) };
+        let mut has_logged = false;
+        while !self.request.options.is_dry_run
+            && let Some(other) = copies.replicas.alive(Role::Command).pop()
+        {
+            if !std::mem::replace(&mut has_logged, true) {
+                tracing::warn!(process = ?other.owner, "waiting for another command to end");
+            }
+            sleep(self.job.settings.standby_timing.command_poll()).await;
+            boxed(copies.replicas.read_first()).await?;
+        }
+        Ok(())
+    }
+
     /// Waits long enough for a live owner to beat again.
     pub(super) async fn wait_for_owner(&mut self) -> Result<Owner, RuntimeError> {
         let Some(copies) = self.copies.as_mut().filter(|copies| copies.yield_to_commands) else {
@@ -171,7 +187,11 @@ impl Operator {
         if status.client == self.job.name {
             status.active = Some(replicas.alive(Role::Owner).into_iter().map(|beat| beat.owner).collect());
             let holders = replicas.beats().into_iter().filter(|beat| beat.role != Role::Paused);
-            status.heartbeats = holders.map(|beat| (beat.owner.clone(), beat.age())).collect();
+            let named = holders.map(|beat| match beat.role {
+                Role::Command => (format!("a command of {}", beat.owner), beat.age()),
+                _ => (beat.owner.clone(), beat.age()),
+            });
+            status.heartbeats = named.collect();
         }
         status.pause = flags.paused().cloned();
         status.is_parked = flags.parked().is_some();

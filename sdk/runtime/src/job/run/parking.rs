@@ -45,7 +45,8 @@ impl Splits {
             if self.job.settings.can_wait() && self.control.sync().await.is_ok_and(|flags| flags.paused().is_some()) {
                 break;
             }
-            self.park(error.into()).await?;
+            // The copy is not ready, because its name or its database may be wrong while the job works under the right ones.
+            self.wait_parked(error.into()).await?;
             if self.stop.is_stopped() {
                 // The caller handles the stop request.
                 return std::future::pending().await;
@@ -81,7 +82,6 @@ impl Splits {
         tracing::error!(job = %self.job.name, "the job is parked: {}", Escaped(&error.cause));
         let earlier_stops = self.control.note_stop(error, true);
         self.control.enter(JobState::Waiting);
-        self.readiness.set();
         self.save_stop().await;
         let delay = FIRST_RETRY.saturating_mul(2_u32.saturating_pow(earlier_stops)).min(LONGEST_RETRY);
         Retry { at: Instant::now() + delay, command }
@@ -95,6 +95,17 @@ impl Splits {
 
     /// See [`Runner::park`](crate::job::Runner::park). A copy that takes turns waits in `standby.rs` instead.
     pub(in crate::job) async fn park(&self, error: JobError) -> Result<(), JobError> {
+        // Any other error of a new copy may be in its own configuration, and must halt its rollout.
+        let is_source_down = matches!(error, JobError::Source(_)) && error.is_temporary();
+        let is_shared =
+            self.control.flags().parked().is_some_and(|stop| stop.owner != self.job.options.settings.owner.as_str());
+        if self.job.settings.parks && (is_source_down || is_shared) {
+            self.readiness.set();
+        }
+        self.wait_parked(error).await
+    }
+
+    async fn wait_parked(&self, error: JobError) -> Result<(), JobError> {
         if !self.job.settings.parks || self.stop.is_stopped() {
             return Err(error);
         }
@@ -114,8 +125,16 @@ impl Splits {
         Ok(())
     }
 
+    pub(in crate::job) async fn wait_while_paused(&self) {
+        while self.control.flags().paused().is_some() && !self.stop.is_stopped() {
+            self.readiness.set();
+            let _ = timeout(self.job.settings.standby_timing.command_poll(), self.stop.stopped()).await;
+        }
+    }
+
     async fn may_retry(&self, retry: &Retry) -> Result<bool, RuntimeError> {
-        if !retry.is_due(&self.control.sync().await?) {
+        let flags = self.control.sync().await?;
+        if flags.paused().is_some() || !retry.is_due(&flags) {
             return Ok(false);
         }
         let Some(mut replicas) = self.control.replicas().await? else { return Ok(true) };

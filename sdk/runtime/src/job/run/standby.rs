@@ -9,7 +9,7 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use ratified_protocol::{Escaped, TxnId};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{
     parking::Retry,
@@ -50,6 +50,7 @@ pub(super) struct Standby<'a> {
     /// Set once the start has succeeded, with the job's last commit at that time.
     started_after: Option<Option<TxnId>>,
     has_had_turn: bool,
+    has_parked: bool,
     heartbeat: Option<Heartbeat>,
     pause_heartbeat: Option<Heartbeat>,
     /// The last command before this copy's latest attempt.
@@ -68,6 +69,7 @@ impl<'a> Standby<'a> {
             replicas: None,
             started_after: None,
             has_had_turn: false,
+            has_parked: false,
             heartbeat: None,
             pause_heartbeat: None,
             command: splits.control.flags().command,
@@ -137,18 +139,38 @@ impl<'a> Standby<'a> {
             tracing::warn!(job = %splits.job.name, "another process has taken the job; this copy becomes a standby");
             return Ok(());
         }
-        // Only the exit of a new copy halts a bad rollout.
-        let is_bad_deploy = !splits.readiness.is_ready() && self.has_working_owner();
         // A stop during an outage leaves work unfinished, which the exit code must show.
         let is_unfinished =
             splits.stop.is_stopped() && (error.is_temporary() || matches!(error, JobError::StopIncomplete { .. }));
-        if !settings.parks || is_bad_deploy || is_unfinished {
+        if !settings.parks || is_unfinished || self.is_bad_deploy().await {
             return Err(error);
         }
+        splits.readiness.set();
+        self.has_parked = true;
         let error = splits.examine(error, supervisor).await;
         let cause = splits.explain(error).await.on_one_line();
         self.retry = Some(splits.note_parking(&cause, self.command.clone()).await);
         Ok(())
+    }
+
+    /// Whether a new copy has failed beside a working one. Only its exit halts the rollout.
+    async fn is_bad_deploy(&mut self) -> bool {
+        if self.splits.readiness.is_ready() {
+            return false;
+        }
+        let Some(replicas) = &mut self.replicas else { return false };
+        // The failed check may have outlasted the last reading.
+        if replicas.read_all().await.is_err() {
+            return true;
+        }
+        if replicas.is_claimed() && replicas.beats().is_empty() {
+            // A copy that has ended can leave its claim, so only a commit shows that this one is alive.
+            let _ = timeout(self.timing.timeout, self.splits.stop.stopped()).await;
+            if replicas.read_all().await.is_ok() && replicas.is_free() {
+                return false;
+            }
+        }
+        self.has_working_owner()
     }
 
     fn has_working_owner(&self) -> bool {
@@ -270,7 +292,7 @@ impl<'a> Standby<'a> {
         let is_free = if job.settings.is_standby {
             replicas.read().await?;
             replicas.is_free()
-        } else if self.has_had_turn {
+        } else if self.has_had_turn || self.has_parked {
             // A retry must not fence the copy that a deploy has started since, even if that has no heartbeat.
             replicas.read().await?;
             let is_gone = |holder: &str| {

@@ -110,7 +110,7 @@ pub(crate) type Wrap<S> = Arc<dyn Fn(KafkaSource) -> S + Send + Sync>;
 /// reject a group that has members. `reset` also clears the start offsets, so [`start_at`](Self::start_at) applies again.
 ///
 /// A group cannot `pause`. A copy that parks leaves the group, so commands work once all copies have parked. They join again after
-/// any command, also after `reset`.
+/// any command, except that `reset` leaves them paused until `resume`.
 #[derive(Debug)]
 pub struct KafkaGroup {
     /// Holds the settings for the partitions' sources.
@@ -228,6 +228,7 @@ impl KafkaGroup {
             return self.operate_as(job, wrap).await;
         }
         self.configure(&job)?;
+        job.wait_while_paused().await;
         let mut is_first = true;
         while !job.stop_handle().is_stopped() {
             let mut is_bad_deploy = false;

@@ -106,6 +106,10 @@ impl<T: DeserializeOwned + Send + 'static> Source for KafkaJson<T> {
         })
     }
 
+    fn clear_cache(&mut self) {
+        self.source.clear_cache();
+    }
+
     fn position(&self) -> KafkaPosition {
         self.source.position()
     }

@@ -504,6 +504,10 @@ impl Source for KafkaSource {
         }
     }
 
+    fn clear_cache(&mut self) {
+        self.readers.iter_mut().for_each(TopicReader::forget_start);
+    }
+
     fn position(&self) -> KafkaPosition {
         let topics = self.readers.iter().map(TopicReader::position).chain(&self.removed).cloned().collect();
         KafkaPosition::of_topics(topics).with_sharing(self.sharing.clone())

@@ -202,6 +202,13 @@ impl TopicReader {
         self.open.is_some() && self.progress.is_over()
     }
 
+    /// Makes a job that is reset look its start up again, as a new process does.
+    pub(super) fn forget_start(&mut self) {
+        if self.committed.is_some() && matches!(self.settings.start, Start::Latest | Start::Timestamp(_)) {
+            self.pinned = None;
+        }
+    }
+
     pub(super) fn position(&self) -> &KafkaPosition {
         self.progress.position()
     }

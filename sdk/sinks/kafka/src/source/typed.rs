@@ -314,6 +314,10 @@ impl<T: Send + 'static> Source for KafkaTyped<T> {
         Ok(Read::Records(records))
     }
 
+    fn clear_cache(&mut self) {
+        self.source.clear_cache();
+    }
+
     fn position(&self) -> KafkaPosition {
         let position = self.blocked.as_ref().map_or_else(|| self.source.position(), |(position, _)| position.clone());
         position.with_schemas(|topic| self.decoder.schemas.for_position(topic))

@@ -377,6 +377,10 @@ impl<T: DeserializeOwned + Send + 'static> Source for CsvSource<T> {
         self.cursor.capabilities()
     }
 
+    fn clear_cache(&mut self) {
+        self.cursor.close();
+    }
+
     cursor_methods!();
 }
 

@@ -440,6 +440,10 @@ impl<T: Send + 'static> Source for DirectorySource<T> {
         Ok(())
     }
 
+    fn clear_cache(&mut self) {
+        self.reader = None;
+    }
+
     async fn check_position(&mut self, position: Option<&DirectoryPosition>) -> Result<(), Cause> {
         let sought = self.seek(position).await;
         // A reader repeats its own visits, and the running copy makes others.

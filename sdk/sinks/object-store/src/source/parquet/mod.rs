@@ -256,6 +256,10 @@ impl Source for ParquetSource {
         self.files.seek(directory.as_ref()).await
     }
 
+    fn clear_cache(&mut self) {
+        self.files.clear_cache();
+    }
+
     async fn check_position(&mut self, position: Option<&ParquetPosition>) -> Result<(), Cause> {
         let directory = self.directory(position).await?;
         self.files.check_position(directory.as_ref()).await
