@@ -65,7 +65,7 @@ select_area() {
       ONLY='not binary(postgres) | package(pg-mirror)'
       KILLS=mirror FEATURES=(ratified-crash/postgres) IS_CORE=true NEEDS=(postgres18)
       ;;
-    sqlx) PACKAGES=(ratified-sqlx service) KILLS=sqlx FEATURES=(ratified-crash/sqlx) NEEDS=(native mariadb kafka) ;;
+    sqlx) PACKAGES=(ratified-sqlx service diesel-driver) KILLS=sqlx FEATURES=(ratified-crash/sqlx) NEEDS=(native mariadb kafka) ;;
     kafka)
       PACKAGES=(ratified-avro ratified-kafka kafka-relay)
       KILLS=kafka FEATURES=(ratified-crash/kafka) NEEDS=(native servers kafka)

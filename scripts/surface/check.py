@@ -21,6 +21,9 @@ HERE = Path(__file__).resolve().parent
 ROOT = HERE.parent.parent
 # These only choose how librdkafka is built, and need system libraries.
 NATIVE_FEATURES = ("tls-vendored", "gssapi")
+# These are now aliases, whose methods rustdoc does not list, and a trait with another sealed parent.
+# `released_api` in sdk/sinks/sqlx/tests/sqlx/driver_checks.rs has the compiler check the same facts.
+CHECKED_BY_COMPILER = re.compile(r"ratified_sqlx::(SqlxSink[: ]|SqlxTransaction |SqlxDatabase trait)")
 
 
 def rust_facts(source: Path, *, each_item_once: bool) -> Iterator[str]:
@@ -81,7 +84,7 @@ def main() -> int:
         write(args.record, current)
         return 0
     promised = {fact: file.parent.name for file in ROOT.glob("tests/programs/*/surface.txt") for fact in read(file)}
-    broken = sorted(fact for fact in promised if not is_kept(fact, current))
+    broken = sorted(fact for fact in promised if not is_kept(fact, current) and not CHECKED_BY_COMPILER.match(fact))
     for fact in broken:
         print(f"removed or changed since {promised[fact]}: {fact}")
     print(f"{len(promised) - len(broken)} of {len(promised)} entries kept")

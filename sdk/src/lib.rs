@@ -136,6 +136,8 @@ pub mod job {
 #[cfg(feature = "testkit")]
 pub mod testkit {
     pub use ratified_runtime::{job::JobOutput, testkit::*};
+    #[cfg(feature = "sql")]
+    pub use ratified_sqlx::check_driver;
 
     #[cfg(feature = "embedded")]
     pub use crate::{
@@ -162,7 +164,7 @@ pub mod sinks {
     #[cfg(feature = "pulsar")]
     pub use ratified_pulsar as pulsar;
     pub use ratified_runtime::sinks::*;
-    #[cfg(any(feature = "sqlx-mysql", feature = "sqlx-postgres"))]
+    #[cfg(feature = "sql")]
     #[doc(inline)]
     pub use ratified_sqlx as sql;
 }

@@ -20,6 +20,8 @@ pub use crate::postgres::{Database, PostgresSink, PostgresSource};
 pub use crate::postgres::{MirrorSink, cdc::CdcSource};
 #[cfg(feature = "pulsar")]
 pub use crate::pulsar::{Pulsar, PulsarEvent, PulsarMessage, PulsarSchema, PulsarSink, PulsarSource, PulsarStart};
+#[cfg(feature = "sql")]
+pub use crate::sinks::sql::SqlSink;
 #[cfg(any(feature = "sqlx-mysql", feature = "sqlx-postgres"))]
 pub use crate::sinks::sql::SqlxSink;
 pub use crate::{

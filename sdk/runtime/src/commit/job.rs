@@ -1,7 +1,7 @@
 //! The commit path of `JobSink` and of jobs, which take their own checkpoints. One durable write decides a transaction, and
 //! stores the source position with it.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use futures_util::future::BoxFuture;
 use ratified_protocol::{ClientName, Labels, TxnId};
@@ -24,6 +24,7 @@ use crate::{
     boxed::boxed,
     connector::{
         Slot, TxnContext,
+        direct::Positions,
         erased::{Batch, DynSink, Handle, Rejected},
     },
 };
@@ -37,6 +38,8 @@ pub(crate) struct DynJobSink {
     lineage: Lineage,
     /// A transaction that was flushed ahead of `commit`.
     sealed: Option<Sealed>,
+    /// Every commit has a transaction of the sink.
+    pub(crate) tracks_position: bool,
 }
 
 impl DynJobSink {
@@ -57,7 +60,8 @@ impl DynJobSink {
         let drive = Drive { deciding: Deciding::FromOpen, labels: Labels::default() };
         let (transactions, report) = recovery.into_transactions(opened, [], drive).await?;
         let report = OpenReport { earlier_destination, ..report };
-        Ok(Self { transactions, progress, report, lineage, sealed: None })
+        let tracks_position = transactions.sink.capabilities().services.tracks_position;
+        Ok(Self { transactions, progress, report, lineage, sealed: None, tracks_position })
     }
 
     /// Returns once the transaction is decided. It is published in the background.
@@ -70,6 +74,9 @@ impl DynJobSink {
     }
 
     async fn seal_and_commit(&mut self, position: &[u8]) -> Result<Option<TxnId>, RuntimeError> {
+        if self.tracks_position && self.position() != Some(position) {
+            self.transactions.ensure_open().await?;
+        }
         let sealed = match self.sealed.take() {
             Some(sealed) => Some(sealed),
             None => self.transactions.seal(Some(self.progress.checkpoint())).await?,
@@ -86,6 +93,10 @@ impl DynJobSink {
         envelope.decider = self.transactions.decider.as_ref().map(|decider| decider.name.clone());
         let payload = self.lineage.payload(envelope)?;
 
+        if self.tracks_position {
+            sealed.txn.positions =
+                Some(Arc::new(Positions { previous: self.position().map(<[u8]>::to_vec), next: position.to_vec() }));
+        }
         match self.transactions.decider {
             Some(_) => boxed(direct::commit(&mut self.transactions, &mut sealed, &payload)).await?,
             None => staged::commit(&mut self.transactions, &sealed.txn, &payload).await?,

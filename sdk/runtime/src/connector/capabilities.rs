@@ -239,6 +239,14 @@ impl Capabilities {
         self
     }
 
+    /// Gives a [`DirectSink`](crate::direct::DirectSink) the [positions](crate::direct::Marker::positions) of each commit. A
+    /// checkpoint without output then has a transaction too. The commands `seek`, `accept` and `reset` have none.
+    #[must_use]
+    pub const fn tracks_position(mut self, tracks: bool) -> Self {
+        self.services.tracks_position = tracks;
+        self
+    }
+
     /// Includes these warnings of the sink in the job's summary.
     #[must_use]
     pub fn notices(mut self, notices: Notices) -> Self {

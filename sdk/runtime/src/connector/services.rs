@@ -49,6 +49,7 @@ pub(crate) struct Services {
     pub(crate) catch_ups: Vec<ClientCall>,
     /// Called once a client has been reset and closed.
     pub(crate) after_reset: Vec<ClientCall>,
+    pub(crate) tracks_position: bool,
     pub(crate) on_rename: Vec<Rename>,
     pub(super) on_job: Vec<OnJob>,
     pub(super) commit_owners: Vec<Owners>,
@@ -82,6 +83,7 @@ impl Services {
             start_checks: [self.start_checks, other.start_checks].concat(),
             staging_checks: [self.staging_checks, other.staging_checks].concat(),
             record_check: None,
+            tracks_position: self.tracks_position || other.tracks_position,
             catch_ups: [self.catch_ups, other.catch_ups].concat(),
             on_rename: [self.on_rename, other.on_rename].concat(),
             other_records: [self.other_records, other.other_records].concat(),

@@ -84,6 +84,8 @@ pub struct TxnContext {
     pub is_single_batch: bool,
     /// Another sink of the job holds the open transaction that will decide this one.
     pub(crate) is_beside_decider: bool,
+    /// Set for `decide`, if the sink tracks the position.
+    pub(crate) positions: Option<Arc<super::direct::Positions>>,
 }
 
 impl TxnContext {
@@ -99,6 +101,7 @@ impl TxnContext {
             record: None,
             is_single_batch: false,
             is_beside_decider: false,
+            positions: None,
         }
     }
 

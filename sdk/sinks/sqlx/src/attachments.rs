@@ -5,9 +5,7 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
-use sqlx::{Database, Pool};
-
-use crate::connection::is_same_pool;
+use crate::Driver;
 
 /// Once a transaction has this much, further objects take a connection of their own.
 const MAX_BYTES: usize = 24 << 20;
@@ -24,29 +22,29 @@ pub(crate) struct Object {
 }
 
 /// The objects of one transaction, which are dropped with it.
-pub(crate) struct Attachments<DB: Database> {
-    pool: Pool<DB>,
+pub(crate) struct Attachments<D: Driver> {
+    pool: D,
     client: String,
     objects: Mutex<Vec<Object>>,
 }
 
-impl<DB: Database> Attachments<DB> {
+impl<D: Driver> Attachments<D> {
     pub(crate) fn take(&self) -> Vec<Object> {
         std::mem::take(&mut lock(&self.objects))
     }
 }
 
 /// The deciding transactions of one job. Each client has at most one.
-pub(crate) struct Deciding<DB: Database>(Mutex<Vec<Weak<Attachments<DB>>>>);
+pub(crate) struct Deciding<D: Driver>(Mutex<Vec<Weak<Attachments<D>>>>);
 
-impl<DB: Database> Default for Deciding<DB> {
+impl<D: Driver> Default for Deciding<D> {
     fn default() -> Self {
         Self(Mutex::default())
     }
 }
 
-impl<DB: Database> Deciding<DB> {
-    pub(crate) fn begin(&self, pool: &Pool<DB>, client: &str) -> Arc<Attachments<DB>> {
+impl<D: Driver> Deciding<D> {
+    pub(crate) fn begin(&self, pool: &D, client: &str) -> Arc<Attachments<D>> {
         let attachments =
             Arc::new(Attachments { pool: pool.clone(), client: client.to_owned(), objects: Mutex::default() });
         let mut all = lock(&self.0);
@@ -56,8 +54,8 @@ impl<DB: Database> Deciding<DB> {
     }
 
     /// Returns the object, unless a transaction of this client on this pool takes it.
-    pub(crate) fn attach(&self, pool: &Pool<DB>, client: &str, object: Object) -> Option<Object> {
-        let is_own = |open: &Arc<Attachments<DB>>| open.client == client && is_same_pool(&open.pool, pool);
+    pub(crate) fn attach(&self, pool: &D, client: &str, object: Object) -> Option<Object> {
+        let is_own = |open: &Arc<Attachments<D>>| open.client == client && open.pool.is_same_pool(pool);
         let Some(open) = lock(&self.0).iter().filter_map(Weak::upgrade).find(is_own) else { return Some(object) };
         let mut objects = lock(&open.objects);
         if objects.iter().map(|object| object.content.len()).sum::<usize>() >= MAX_BYTES {

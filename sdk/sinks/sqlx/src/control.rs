@@ -1,52 +1,59 @@
 //! The sink's own statements outside the handler's transaction: setup, markers and eviction.
 
 use std::sync::{
-    Arc, OnceLock, Weak,
+    Arc, Mutex, OnceLock, Weak,
     atomic::{AtomicBool, Ordering::Relaxed},
 };
+use std::time::Duration;
 
 use ratified_runtime::{ClientName, SinkError, author::JobContext, direct::Marker};
-use sqlx::Pool;
 use tokio::sync::OnceCell;
 
 use crate::{
+    Driver,
     attachments::Deciding,
     connection::Connection,
-    dialect::{Dialect, Kind, LETTERS, MARKERS, Reply, STATE, bytes, qualified, text},
     failure::Failure,
     home::Home,
+    lease::Lease,
     letters::LetterTable,
+    statements::{Kind, LETTERS, MARKERS, Reply, STATE, Statements, bytes, from_base64, qualified, text},
 };
 
 /// One holds the handler's transaction, while another writes heartbeats or reads a large spool.
-const MIN_CONNECTIONS: u32 = 2;
+const MIN_CONNECTIONS: usize = 2;
 
-pub(crate) struct Control<DB: Dialect> {
-    pub(crate) pool: Pool<DB>,
+pub(crate) struct Control<D: Driver> {
+    pub(crate) pool: D,
     pub(crate) address: String,
     pub(crate) table: String,
-    /// The table is that of [`SqlxSink::dead_letters`](crate::SqlxSink::dead_letters).
+    /// The table is that of [`SqlSink::dead_letters`](crate::SqlSink::dead_letters).
     pub(crate) has_letters: bool,
     pub(crate) letter_table: OnceCell<LetterTable>,
     pub(crate) home: OnceCell<Home>,
+    /// Stands in for `home` while the table does not exist.
+    pub(crate) no_home: Home,
+    pub(crate) lease: Lease<D>,
+    /// The last token of the table, and a condition that holds while it is valid.
+    pub(crate) token: Mutex<Option<(String, String)>>,
     /// The sink is a job's dead-letter sink, with any handler.
     is_for_letters: AtomicBool,
-    job: OnceLock<Job<DB>>,
+    job: OnceLock<Job<D>>,
     quoted_table: OnceCell<String>,
     tables: OnceCell<Tables>,
     has_connected: AtomicBool,
 }
 
-/// What the sqlx sinks of one job share.
-pub(crate) struct Job<DB: Dialect> {
+/// What the SQL sinks of one job share.
+pub(crate) struct Job<D: Driver> {
     pub(crate) name: ClientName,
-    pub(crate) deciding: Arc<Deciding<DB>>,
-    output: Arc<OnceLock<Weak<Control<DB>>>>,
+    pub(crate) deciding: Arc<Deciding<D>>,
+    output: Arc<OnceLock<Weak<Control<D>>>>,
 }
 
-impl<DB: Dialect> Job<DB> {
+impl<D: Driver> Job<D> {
     /// That of the first sink.
-    pub(crate) fn output(&self) -> Option<Arc<Control<DB>>> {
+    pub(crate) fn output(&self) -> Option<Arc<Control<D>>> {
         self.output.get()?.upgrade()
     }
 }
@@ -59,15 +66,18 @@ pub(crate) struct Tables {
     pub(crate) guards_session: bool,
 }
 
-impl<DB: Dialect> Control<DB> {
-    pub(crate) fn new(pool: &Pool<DB>, table: &str) -> Self {
+impl<D: Driver> Control<D> {
+    pub(crate) fn new(pool: &D, table: &str) -> Self {
         Self {
             pool: pool.clone(),
-            address: DB::address(pool),
+            address: pool.address(),
             table: table.to_owned(),
             has_letters: false,
             letter_table: OnceCell::new(),
             home: OnceCell::new(),
+            no_home: Home::new(table),
+            lease: Lease::new(),
+            token: Mutex::default(),
             is_for_letters: AtomicBool::new(false),
             job: OnceLock::new(),
             quoted_table: OnceCell::new(),
@@ -99,7 +109,7 @@ impl<DB: Dialect> Control<DB> {
     }
 
     /// `None` outside `Job::named` and `JobSink::named`.
-    pub(crate) fn job(&self) -> Option<&Job<DB>> {
+    pub(crate) fn job(&self) -> Option<&Job<D>> {
         self.job.get()
     }
 
@@ -107,12 +117,17 @@ impl<DB: Dialect> Control<DB> {
         failure.of_control(&self.address)
     }
 
-    pub(crate) async fn connect(&self) -> Result<Connection<DB>, SinkError> {
-        let size = self.pool.options().get_max_connections();
+    pub(crate) fn commit_failed(&self, failure: Failure, marker: Marker<'_>) -> SinkError {
+        if failure.is_conflict { marker.conflict() } else { self.failed(failure) }
+    }
+
+    pub(crate) async fn connect(&self) -> Result<Connection<D>, SinkError> {
+        let size = self.pool.max_connections();
         if size < MIN_CONNECTIONS {
-            let why = format!("the sqlx pool has max_connections({size}); raise it to at least {MIN_CONNECTIONS}");
+            let why = format!("the pool has max_connections({size}); raise it to at least {MIN_CONNECTIONS}");
             return Err(SinkError::unusable(why));
         }
+        self.lease.end_after(Duration::ZERO).await;
         let connection = Connection::acquire(&self.pool).await.map_err(|mut failure| {
             // A password that has worked may be in the middle of its rotation.
             if failure.kind == Kind::Login && self.has_connected.load(Relaxed) {
@@ -124,10 +139,10 @@ impl<DB: Dialect> Control<DB> {
         Ok(connection)
     }
 
-    /// Runs statements in a transaction of their own. It takes one request, so a frozen process cannot hold its locks.
+    /// Runs statements in a transaction of their own. A write takes one request, so a frozen process cannot hold its locks.
     pub(crate) async fn run(&self, sql: &str) -> Result<Reply, SinkError> {
         let mut connection = self.connect().await?;
-        let reply = connection.run(format!("{}; {sql}; COMMIT", DB::begin_control())).await;
+        let reply = connection.run(format!("{}; {sql}; COMMIT", D::Dialect::begin_control())).await;
         let reply = reply.map_err(|failure| self.failed(failure))?;
         connection.release();
         Ok(reply)
@@ -137,7 +152,7 @@ impl<DB: Dialect> Control<DB> {
     pub(crate) async fn checked_table(&self) -> Result<&String, SinkError> {
         let Self { table, address, .. } = self;
         let check = || async {
-            match self.run(&DB::find_table(table)).await?.texts().as_slice() {
+            match self.run(&D::Dialect::find_table(table)).await?.0.as_slice() {
                 [quoted] => Ok(quoted.clone()),
                 [] => Err(SinkError::unusable(format!(
                     "table {table:?} does not exist in database {address}; create it, correct the name or grant access to it"
@@ -152,13 +167,18 @@ impl<DB: Dialect> Control<DB> {
 
     /// `None` until the first write has created them.
     pub(crate) async fn existing_tables(&self) -> Result<Option<&Tables>, SinkError> {
+        let elsewhere = self.home.get().and_then(|home| home.elsewhere.as_ref());
+        if self.tables.get().zip(elsewhere).is_some_and(|(tables, schema)| tables.schema != *schema) {
+            let why = "the table has appeared since this process started, and its position is in other control tables; restart it";
+            return Err(SinkError::unusable(why));
+        }
         if !self.tables.initialized()
             && let Some(schema) = self.control_schema().await?
         {
-            let guards_session = !self.run(DB::SESSION).await?.0.is_empty();
+            let guards_session = !self.run(&D::Dialect::session(D::LOGIN_SETTING)).await?.0.is_empty();
             let tables = Tables {
-                markers: qualified::<DB>(&schema, MARKERS),
-                state: qualified::<DB>(&schema, STATE),
+                markers: qualified::<D::Dialect>(&schema, MARKERS),
+                state: qualified::<D::Dialect>(&schema, STATE),
                 schema,
                 guards_session,
             };
@@ -172,8 +192,8 @@ impl<DB: Dialect> Control<DB> {
             return Ok(tables);
         }
         self.checked_table().await?;
-        let statements = DB::CONTROL_TABLES.trim().trim_end_matches(';').replace('\n', " ");
-        let cause = match self.run(&format!("{}{statements}", DB::BEFORE_CREATE)).await {
+        let statements = D::Dialect::CONTROL_TABLES.trim().trim_end_matches(';').replace('\n', " ");
+        let cause = match self.run(&format!("{}{statements}", D::Dialect::BEFORE_CREATE)).await {
             Err(SinkError::Rejected(cause)) => cause.to_string(),
             created => created.map(|_| "they are not visible".to_owned())?,
         };
@@ -206,16 +226,20 @@ impl<DB: Dialect> Control<DB> {
     }
 
     pub(crate) async fn marker_in(&self, schema: &str, name: &str) -> Result<Option<String>, SinkError> {
-        let markers = qualified::<DB>(schema, MARKERS);
-        Ok(self.run(&format!("SELECT value FROM {markers} WHERE name = {}", text::<DB>(name))).await?.texts().pop())
+        let markers = qualified::<D::Dialect>(schema, MARKERS);
+        Ok(self
+            .run(&format!("SELECT {} FROM {markers} WHERE name = {}", D::Dialect::TEXT_VALUE, text::<D::Dialect>(name)))
+            .await?
+            .0
+            .pop())
     }
 
     /// The compare-and-set, which affects one row or none.
     pub(crate) async fn change(&self, name: &str, previous: Option<&str>, value: &str) -> Result<String, SinkError> {
         let markers = &self.tables().await?.markers;
-        let (name, value) = (text::<DB>(name), bytes::<DB>(value.as_bytes()));
-        Ok(match previous.map(|previous| bytes::<DB>(previous.as_bytes())) {
-            None => DB::insert_if_absent(markers, &format!("{name}, {value}")),
+        let (name, value) = (text::<D::Dialect>(name), bytes::<D::Dialect>(value.as_bytes()));
+        Ok(match previous.map(|previous| bytes::<D::Dialect>(previous.as_bytes())) {
+            None => D::Dialect::insert_if_absent(markers, &format!("{name}, {value}")),
             Some(previous) => {
                 format!("UPDATE {markers} SET value = {value} WHERE name = {name} AND value = {previous}")
             }
@@ -223,21 +247,31 @@ impl<DB: Dialect> Control<DB> {
     }
 
     pub(crate) async fn commit_alone(&self, change: &str, marker: Marker<'_>) -> Result<(), SinkError> {
-        if self.run(&DB::counted(change)).await?.texts() == ["1"] { Ok(()) } else { Err(marker.conflict()) }
+        if !D::QUERIES_SEVERAL {
+            // Reading the count would hold the marker's lock between two requests. This way, the server logs each conflict.
+            let mut connection = self.connect().await?;
+            let sql = format!("{}; {}; COMMIT", D::Dialect::begin_control(), D::Dialect::required(change));
+            return connection
+                .execute(&sql)
+                .await
+                .map(|()| connection.release())
+                .map_err(|failure| self.commit_failed(failure, marker));
+        }
+        if self.run(&D::Dialect::counted(change)).await?.0 == ["1"] { Ok(()) } else { Err(marker.conflict()) }
     }
 
     pub(crate) async fn remove_marker(&self, name: &str) -> Result<(), SinkError> {
         let Some(Tables { markers, .. }) = self.existing_tables().await? else { return Ok(()) };
-        self.run(&format!("DELETE FROM {markers} WHERE name = {}", text::<DB>(name))).await.map(drop)
+        self.run(&format!("DELETE FROM {markers} WHERE name = {}", text::<D::Dialect>(name))).await.map(drop)
     }
 
     /// The same under every address of the server. Tenants with equally named tables differ by their schemas.
     pub(crate) async fn system_id(self: Arc<Self>) -> Result<Option<String>, SinkError> {
         let schema = &self.home().await?.table_schema;
-        match self.run(DB::SERVER_ID).await {
+        match self.run(D::Dialect::SERVER_ID).await {
             // A proxy may not pass the query on. The address then identifies the server.
             Err(SinkError::Rejected(_)) => Ok(None),
-            reply => Ok(Some(format!("{} {schema}", reply?.texts().join(" ")))),
+            reply => Ok(Some(format!("{} {schema}", reply?.0.join(" ")))),
         }
     }
 
@@ -249,7 +283,7 @@ impl<DB: Dialect> Control<DB> {
     pub(crate) async fn evict(&self, lock: i64) -> Result<(), SinkError> {
         // No handler has run without them.
         let Some(Tables { schema, .. }) = self.existing_tables().await? else { return Ok(()) };
-        for statement in self.run(&DB::evictions(lock, schema)).await?.texts() {
+        for statement in self.run(&D::Dialect::evictions(lock, schema)).await?.0 {
             match self.run(&statement).await {
                 Err(SinkError::Rejected(error)) => {
                     tracing::warn!(%error, "cannot end the previous owner's session; waiting for its locks")
@@ -269,12 +303,11 @@ impl<DB: Dialect> Control<DB> {
         {
             return Marker::records_in(client.as_str(), &value);
         }
-        let Some(find) = DB::other_records(client.as_str()) else { return Ok(Vec::new()) };
+        let Some(find) = D::Dialect::other_records(client.as_str()) else { return Ok(Vec::new()) };
         let mut records = Vec::new();
-        for query in self.run(&find).await?.texts() {
-            let mut columns = self.run(&query).await?.0.into_iter();
-            while let Some((key, value)) = columns.next().zip(columns.next()) {
-                records.push((String::from_utf8_lossy(&key).into_owned(), value));
+        for query in self.run(&find).await?.0 {
+            for [key, value] in self.run(&query).await?.rows() {
+                records.push((key, from_base64(&value)?));
             }
         }
         Ok(records)

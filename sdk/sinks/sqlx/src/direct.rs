@@ -9,15 +9,16 @@ use siphasher::sip::SipHasher13;
 use tokio::time::timeout;
 
 use crate::{
-    SqlxDatabase, SqlxSink, SqlxTransaction,
-    dialect::{Kind, Scope, text},
+    Driver, SqlSink, SqlTransaction,
     failure::Failure,
+    handler::guarded,
     sink::DEFAULT_TIMEOUT,
+    statements::{Expected, Kind, Scope, Statements as _, bytes, text},
     transaction::{Open, SHARED_TEMPORARY_TABLE},
 };
 
 const STALE_READS: &str = "the handler runs at REPEATABLE READ, and the records of a checkpoint share one snapshot, so a read after \
-    a lock can be stale. Call isolation(Isolation::ReadCommitted) or transaction_per_input(true) on the SqlxSink, or keep this \
+    a lock can be stale. Call isolation(Isolation::ReadCommitted) or transaction_per_input(true) on the SqlSink, or keep this \
     with isolation(Isolation::RepeatableRead)";
 
 /// Identifies the transactions of one marker and table.
@@ -25,14 +26,19 @@ fn lock(marker: &str, table: &str) -> i64 {
     (SipHasher13::new().hash(format!("{marker}/{table}").as_bytes()) >> 1).cast_signed()
 }
 
-impl<DB: SqlxDatabase, R: Send + Sync + 'static> SqlxSink<DB, R> {
-    async fn open<'t>(&self, transaction: &'t mut SqlxTransaction<DB>) -> Result<&'t mut Open<DB>, SinkError> {
-        let SqlxTransaction { name, open, .. } = transaction;
+impl<D: Driver, R: Send + Sync + 'static> SqlSink<D, R> {
+    async fn open<'t>(&self, transaction: &'t mut SqlTransaction<D>) -> Result<&'t mut Open<D>, SinkError> {
+        let SqlTransaction { name, open, .. } = transaction;
         if let Some(open) = open {
             return Ok(open);
         }
         let turn = timeout(self.timeout, self.turn.clone().lock_owned()).await;
         let turn = turn.map_err(|_| SinkError::determinate("another transaction of this sink is still open"))?;
+        let scope = self.scope(name).await?;
+        Ok(open.insert(Open::begin(self.control.clone(), scope, turn, None).await?))
+    }
+
+    async fn scope(&self, name: &str) -> Result<Scope, SinkError> {
         // These may need a connection, so they precede the one that the transaction holds.
         self.control.checked_table().await?;
         if self.control.has_letters {
@@ -41,16 +47,15 @@ impl<DB: SqlxDatabase, R: Send + Sync + 'static> SqlxSink<DB, R> {
         self.isolation_check.get_or_try_init(|| self.check_isolation()).await?;
         let table = &self.control.home().await?.spelling;
         let tables = self.control.tables().await?;
-        let scope = Scope {
+        Ok(Scope {
             schema: tables.schema.clone(),
             markers: tables.markers.clone(),
-            escaped: text::<DB>(&format!("escaped/{name}/{table}")),
+            escaped: text::<D::Dialect>(&format!("escaped/{name}/{table}")),
             lock: lock(name, table),
             guards_session: tables.guards_session,
             idle_timeout: self.timeout.max(DEFAULT_TIMEOUT),
             isolation: self.isolation,
-        };
-        Ok(open.insert(Open::begin(self.control.clone(), scope, turn).await?))
+        })
     }
 
     async fn check_isolation(&self) -> Result<(), SinkError> {
@@ -58,7 +63,7 @@ impl<DB: SqlxDatabase, R: Send + Sync + 'static> SqlxSink<DB, R> {
         if has_chosen || self.control.is_for_letters() {
             return Ok(());
         }
-        let Some(query) = DB::STALE_READS else { return Ok(()) };
+        let Some(query) = D::Dialect::STALE_READS else { return Ok(()) };
         match self.control.run(query).await {
             // A proxy that lacks the statement must not stop the job.
             Err(SinkError::Rejected(_)) => {}
@@ -69,7 +74,7 @@ impl<DB: SqlxDatabase, R: Send + Sync + 'static> SqlxSink<DB, R> {
         Ok(())
     }
 
-    async fn fail(&self, open: &mut Open<DB>, failure: Failure) -> SinkError {
+    async fn fail(&self, open: &mut Open<D>, failure: Failure) -> SinkError {
         if failure.kind == Kind::TableExists && open.calls > 1 {
             self.notices.add(SHARED_TEMPORARY_TABLE);
         }
@@ -78,9 +83,9 @@ impl<DB: SqlxDatabase, R: Send + Sync + 'static> SqlxSink<DB, R> {
 }
 
 #[async_trait]
-impl<DB: SqlxDatabase, R: Send + Sync + 'static> DirectSink for SqlxSink<DB, R> {
+impl<D: Driver, R: Send + Sync + 'static> DirectSink for SqlSink<D, R> {
     type Record = R;
-    type Transaction = SqlxTransaction<DB>;
+    type Transaction = SqlTransaction<D>;
 
     fn destination(&self) -> String {
         format!("table {} in {}", self.control.table, self.control.address)
@@ -90,16 +95,33 @@ impl<DB: SqlxDatabase, R: Send + Sync + 'static> DirectSink for SqlxSink<DB, R> 
         self.control.home().await.map(drop)
     }
 
-    async fn begin(&self, key: &str) -> Result<SqlxTransaction<DB>, SinkError> {
-        Ok(SqlxTransaction { name: self.control.marker_name(key), open: None, attachments: None })
+    async fn begin(&self, key: &str) -> Result<SqlTransaction<D>, SinkError> {
+        Ok(SqlTransaction { name: self.control.marker_name(key), open: None, attachments: None })
     }
 
-    async fn begin_deciding(&self, key: &str) -> Result<SqlxTransaction<DB>, SinkError> {
+    async fn begin_deciding(&self, key: &str) -> Result<SqlTransaction<D>, SinkError> {
         let attachments = self.control.job().map(|job| job.deciding.begin(&self.control.pool, key));
-        Ok(SqlxTransaction { attachments, ..self.begin(key).await? })
+        Ok(SqlTransaction { attachments, ..self.begin(key).await? })
     }
 
-    async fn write(&self, transaction: &mut SqlxTransaction<DB>, records: &[R]) -> Result<(), SinkError> {
+    async fn begin_if_unchanged(&self, key: &str, marker: &str, target_id: Option<&str>) -> Option<SqlTransaction<D>> {
+        let turn = self.turn.clone().try_lock_owned().ok()?;
+        let role = turn.clone()?;
+        let same_table = self.control.token_condition(target_id)?;
+        let mut transaction = self.begin_deciding(key).await.ok()?;
+        let scope = self.scope(&transaction.name).await.ok()?;
+        let condition = format!(
+            "{same_table} AND EXISTS (SELECT 1 FROM {} WHERE name = {} AND value = {})",
+            scope.markers,
+            text::<D::Dialect>(&transaction.name),
+            bytes::<D::Dialect>(marker.as_bytes())
+        );
+        transaction.open =
+            Some(Open::begin(self.control.clone(), scope, turn, Some(Expected { condition, role })).await.ok()?);
+        Some(transaction)
+    }
+
+    async fn write(&self, transaction: &mut SqlTransaction<D>, records: &[R]) -> Result<(), SinkError> {
         let open = self.open(transaction).await?;
         match self.handler.apply(open, records, self.timeout).await {
             Ok(()) => Ok(()),
@@ -109,7 +131,7 @@ impl<DB: SqlxDatabase, R: Send + Sync + 'static> DirectSink for SqlxSink<DB, R> 
 
     async fn try_write(
         &self,
-        transaction: &mut SqlxTransaction<DB>,
+        transaction: &mut SqlTransaction<D>,
         records: &[R],
     ) -> Result<Result<(), SinkError>, SinkError> {
         let open = self.open(transaction).await?;
@@ -127,14 +149,14 @@ impl<DB: SqlxDatabase, R: Send + Sync + 'static> DirectSink for SqlxSink<DB, R> 
         }
     }
 
-    async fn flush(&self, transaction: &mut SqlxTransaction<DB>) -> Result<(), SinkError> {
+    async fn flush(&self, transaction: &mut SqlTransaction<D>) -> Result<(), SinkError> {
         match &mut transaction.open {
             Some(open) => open.flush(self.timeout).await,
             None => Ok(()),
         }
     }
 
-    async fn commit(&self, mut transaction: SqlxTransaction<DB>, marker: Marker<'_>) -> Result<(), SinkError> {
+    async fn commit(&self, mut transaction: SqlTransaction<D>, marker: Marker<'_>) -> Result<(), SinkError> {
         let is_of_job = self.control.job().is_some_and(|job| job.name.as_str() == transaction.name);
         if is_of_job && marker.previous.is_none() {
             // The table must be recognizable from the job's first position on, even before any output.
@@ -146,6 +168,18 @@ impl<DB: SqlxDatabase, R: Send + Sync + 'static> DirectSink for SqlxSink<DB, R> 
         let objects = transaction.attachments.take().map(|attachments| attachments.take()).unwrap_or_default();
         if !objects.is_empty() {
             self.open(&mut transaction).await?;
+        }
+        // The position of `redrive` counts letters.
+        let is_redrive = self.control.job().is_some_and(|job| transaction.name == format!("{}.redrive", job.name));
+        if let Some((move_row, positions)) = self.move_row.as_ref().zip(marker.positions)
+            && !is_redrive
+        {
+            let open = self.open(&mut transaction).await?;
+            let has_records = open.calls > 0;
+            let moved = async {
+                guarded::<D, _>(move_row(open.connection.inner()?, positions, has_records), self.timeout).await
+            };
+            moved.await.map_err(|failure| self.control.failed(failure))?;
         }
         self.flush(&mut transaction).await?;
         let change = self.control.change(&transaction.name, marker.previous, marker.value).await?;

@@ -1,24 +1,28 @@
-//! Decides what an error of sqlx or of a handler means for the job. No I/O.
+//! Decides what an error of the driver or of a handler means for the job. No I/O.
 
 use std::{error::Error, fmt::Display, io, iter::successors};
 
 use ratified_runtime::{BoxError, Cause, SinkError};
-use sqlx::error::DatabaseError;
 
-use crate::dialect::{Dialect, Kind};
+use crate::{
+    Driver, DriverError,
+    statements::{Kind, Statements},
+};
 
 pub(crate) struct Failure {
     pub(crate) kind: Kind,
     pub(crate) cause: Cause,
     /// The index of the record in its batch, if that is known.
     pub(crate) index: Option<usize>,
-    /// See [`Dialect::required_column`].
+    /// See [`Statements::required_column`].
     pub(crate) column_query: Option<String>,
+    /// See [`Statements::is_conflict`].
+    pub(crate) is_conflict: bool,
 }
 
 impl Failure {
     pub(crate) fn new(kind: Kind, message: impl Display) -> Self {
-        Self { kind, cause: Cause::new(message.to_string()), index: None, column_query: None }
+        Self { kind, cause: Cause::new(message.to_string()), index: None, column_query: None, is_conflict: false }
     }
 
     /// Adds the record's index to an error.
@@ -30,17 +34,28 @@ impl Failure {
     }
 
     /// The handler's own verdict counts first, and then the first known error among the sources.
-    pub(crate) fn of<DB: Dialect>(error: impl Into<BoxError>) -> Self {
+    pub(crate) fn of<D: Driver>(error: impl Into<BoxError>) -> Self {
         let cause = Cause::new(error);
         let mut chain = successors(Some(cause.as_error() as &dyn Error), |error| (*error).source());
         let mut column_query = None;
+        let mut is_conflict = false;
         let kind = if cause.is_temporary() {
             Kind::Temporary
         } else if cause.is_invalid_record() {
             Kind::Record
         } else {
-            column_query = chain.clone().find_map(|error| DB::required_column(unboxed(error)));
-            chain.find_map(kind_of::<DB>).unwrap_or(Kind::Permanent)
+            match chain.find_map(|error| D::classify(error).or_else(|| outage(error))) {
+                Some(DriverError::Server(error)) => {
+                    column_query = D::Dialect::required_column(&error);
+                    is_conflict = D::Dialect::is_conflict(&error);
+                    D::Dialect::classify(&error)
+                }
+                Some(DriverError::Unavailable) => Kind::Temporary,
+                Some(DriverError::InvalidValue) => Kind::Record,
+                Some(DriverError::TooManyParameters) => Kind::TooManyParameters,
+                Some(DriverError::Misuse) => Kind::Misuse,
+                None => Kind::Permanent,
+            }
         };
         // sqlx appends the line in PostgreSQL's own source, which would read as a line of the input.
         let text = cause.to_string();
@@ -48,9 +63,9 @@ impl Failure {
             Some((message, line))
                 if kind == Kind::Record && !cause.is_invalid_record() && line.parse::<u32>().is_ok() =>
             {
-                Self { column_query, ..Self::new(kind, message) }
+                Self { column_query, is_conflict, ..Self::new(kind, message) }
             }
-            _ => Self { kind, cause, index: None, column_query },
+            _ => Self { kind, cause, index: None, column_query, is_conflict },
         }
     }
 
@@ -64,35 +79,9 @@ impl Failure {
     }
 }
 
-fn kind_of<DB: Dialect>(error: &(dyn Error + 'static)) -> Option<Kind> {
+fn outage(error: &(dyn Error + 'static)) -> Option<DriverError> {
     use io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, HostUnreachable, TimedOut, UnexpectedEof};
 
-    // anyhow and `#[error(transparent)]` hide the type of sqlx's error, but neither its text nor its source.
-    let text = error.to_string();
-    if let Some(details) = text.strip_prefix(&sqlx::Error::Protocol(String::new()).to_string()) {
-        return Some(if details.contains("too many arguments") {
-            Kind::TooManyParameters
-        } else if details.contains("parameters") {
-            Kind::Unbound
-        } else {
-            Kind::Temporary
-        });
-    }
-    if text == sqlx::Error::PoolTimedOut.to_string()
-        || text.starts_with(&sqlx::Error::Io(io::Error::other("")).to_string())
-    {
-        return Some(Kind::Temporary);
-    }
-    if text.starts_with(&sqlx::Error::Encode("".into()).to_string()) {
-        return Some(Kind::Record);
-    }
-    if let Some(error) = error.downcast_ref::<io::Error>() {
-        let outages = [BrokenPipe, ConnectionAborted, ConnectionReset, HostUnreachable, TimedOut, UnexpectedEof];
-        return outages.contains(&error.kind()).then_some(Kind::Temporary);
-    }
-    DB::classify(unboxed(error))
-}
-
-fn unboxed<'a>(error: &'a (dyn Error + 'static)) -> &'a (dyn Error + 'static) {
-    error.downcast_ref::<Box<dyn DatabaseError>>().map_or(error, |boxed| boxed.as_error())
+    let outages = [BrokenPipe, ConnectionAborted, ConnectionReset, HostUnreachable, TimedOut, UnexpectedEof];
+    outages.contains(&error.downcast_ref::<io::Error>()?.kind()).then_some(DriverError::Unavailable)
 }

@@ -10,20 +10,21 @@ use std::{
 use futures_util::FutureExt as _;
 use ratified_runtime::BoxError;
 
-use crate::{
-    dialect::{Dialect, Kind},
-    failure::Failure,
-    transaction::Open,
-};
+use crate::{Driver, failure::Failure, statements::Kind, transaction::Open};
 
 /// The result of a handler. Write it as `Box::pin(async move { ...; Ok(()) })`.
 pub type HandlerFuture<'a> = Pin<Box<dyn Future<Output = Result<(), BoxError>> + Send + 'a>>;
 
+/// The function of [`SqlSink::start_check`](crate::SqlSink::start_check).
+pub trait StartCheck<'a, Db>: Fn(Db) -> HandlerFuture<'a> {}
+
+impl<'a, Db, F: Fn(Db) -> HandlerFuture<'a>> StartCheck<'a, Db> for F {}
+
 type Call<C, T> = Box<dyn for<'a> Fn(&'a mut C, &'a T) -> HandlerFuture<'a> + Send + Sync>;
 
-pub(crate) enum Handler<DB: Dialect, R> {
-    Each(Call<DB::Connection, R>),
-    Batch(Call<DB::Connection, [R]>, BatchSizes),
+pub(crate) enum Handler<D: Driver, R> {
+    Each(Call<D::Connection, R>),
+    Batch(Call<D::Connection, [R]>, BatchSizes),
 }
 
 /// What the sink has learned about the batches that its handler can take.
@@ -50,8 +51,8 @@ impl BatchSizes {
     }
 }
 
-impl<DB: Dialect, R: Sync> Handler<DB, R> {
-    pub(crate) async fn apply(&self, open: &mut Open<DB>, records: &[R], timeout: Duration) -> Result<(), Failure> {
+impl<D: Driver, R: Sync> Handler<D, R> {
+    pub(crate) async fn apply(&self, open: &mut Open<D>, records: &[R], timeout: Duration) -> Result<(), Failure> {
         match self {
             Self::Batch(handler, sizes) => in_slices(handler, sizes, open, records, timeout).await,
             Self::Each(handler) => {
@@ -70,10 +71,10 @@ fn of_record(failure: Failure, index: usize) -> Failure {
     Failure { kind, index: Some(index), ..failure }
 }
 
-async fn in_slices<DB: Dialect, R: Sync>(
-    handler: &Call<DB::Connection, [R]>,
+async fn in_slices<D: Driver, R: Sync>(
+    handler: &Call<D::Connection, [R]>,
     sizes: &BatchSizes,
-    open: &mut Open<DB>,
+    open: &mut Open<D>,
     records: &[R],
     timeout: Duration,
 ) -> Result<(), Failure> {
@@ -110,24 +111,24 @@ async fn in_slices<DB: Dialect, R: Sync>(
     Ok(())
 }
 
-async fn call<DB: Dialect, T: Sync + ?Sized>(
-    handler: &Call<DB::Connection, T>,
-    open: &mut Open<DB>,
+async fn call<D: Driver, T: Sync + ?Sized>(
+    handler: &Call<D::Connection, T>,
+    open: &mut Open<D>,
     input: &T,
     timeout: Duration,
 ) -> Result<(), Failure> {
     open.calls += 1;
     let connection = open.connection.inner()?;
-    guarded::<DB>(async { handler(connection, input).await }, timeout).await
+    guarded::<D, _>(async { handler(connection, input).await }, timeout).await
 }
 
 /// Runs the user's code, and turns a panic or a timeout into a failure.
-pub(crate) async fn guarded<DB: Dialect>(
-    work: impl Future<Output = Result<(), BoxError>>,
+pub(crate) async fn guarded<D: Driver, T>(
+    work: impl Future<Output = Result<T, BoxError>>,
     timeout: Duration,
-) -> Result<(), Failure> {
+) -> Result<T, Failure> {
     match tokio::time::timeout(timeout, AssertUnwindSafe(work).catch_unwind()).await {
-        Ok(Ok(result)) => result.map_err(Failure::of::<DB>),
+        Ok(Ok(result)) => result.map_err(Failure::of::<D>),
         Ok(Err(panic)) => {
             let message = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref().copied());
             Err(Failure::new(Kind::Permanent, format!("the handler panicked: {}", message.unwrap_or("no message"))))

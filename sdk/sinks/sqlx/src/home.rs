@@ -4,14 +4,16 @@
 //! 2. Otherwise any other readable ones with such a marker are. The job keeps using them, so it also fences an older copy.
 //! 3. Otherwise this is a first start, unless another marker is for a table that may have become this one.
 
+use std::sync::PoisonError;
+
 use ratified_runtime::{ClientName, SinkError, direct::Marker};
 use uuid::Uuid;
 
 use crate::{
-    connection::is_same_pool,
+    Driver,
     control::Control,
-    dialect::{Dialect, LETTERS, MARKERS, qualified, text},
     identity::{Recorded, Relation, Table, Token, tokens_in},
+    statements::{LETTERS, MARKERS, Statements, qualified, text},
 };
 
 /// Precedes the client in the name of the row that [`Control::note_move`] writes.
@@ -29,11 +31,21 @@ pub(crate) struct Home {
     pub(crate) doubtful: Option<String>,
 }
 
-impl<DB: Dialect> Control<DB> {
+impl Home {
+    pub(crate) fn new(table: &str) -> Self {
+        Self { spelling: table.to_owned(), table_schema: String::new(), elsewhere: None, doubtful: None }
+    }
+}
+
+impl<D: Driver> Control<D> {
     /// The result of the search, which runs once and writes nothing.
     pub(crate) async fn home(&self) -> Result<&Home, SinkError> {
         let search = || async {
-            let home = Box::pin(self.find_home()).await?;
+            let home = Box::pin(self.find_home()).await.map_err(Some)?;
+            // A parked job must search again once a migration has created its table.
+            if home.table_schema.is_empty() && !self.is_for_letters() {
+                return Err(None);
+            }
             if let Some(schema) = &home.doubtful {
                 tracing::warn!(
                     table = ?self.table,
@@ -43,36 +55,35 @@ impl<DB: Dialect> Control<DB> {
             }
             Ok(home)
         };
-        self.home.get_or_try_init(search).await
+        self.home.get_or_try_init(search).await.or_else(|error| error.map_or(Ok(&self.no_home), Err))
     }
 
     async fn find_home(&self) -> Result<Home, SinkError> {
-        let mut home =
-            Home { spelling: self.table.clone(), table_schema: String::new(), elsewhere: None, doubtful: None };
+        let mut home = Home::new(&self.table);
         if self.is_for_letters() {
             return Ok(home);
         }
-        let namesakes = self.catalog(&DB::namesakes(&self.table)).await?;
+        let namesakes = self.catalog(&D::Dialect::namesakes(&self.table)).await?;
         // `status` and `reset` work without the table, and a run reports it.
         let Some(own) = namesakes.first() else { return Ok(home) };
         home.table_schema.clone_from(&own.schema);
         // Without a job, a coordinator has the position and notices a missing marker.
         let Some(job) = self.job() else { return Ok(home) };
 
-        let default = self.catalog(DB::FIND_CONTROL).await?.pop();
+        let default = self.catalog(D::Dialect::FIND_CONTROL).await?.pop();
         let in_default = match &default {
             Some(control) => self.recorded(control.clone(), &job.name).await?,
             None => None,
         };
         if let Some(recorded) = &in_default {
-            match recorded.relation(own, &namesakes, DB::QUOTE) {
+            match recorded.relation(own, &namesakes, D::Dialect::QUOTE) {
                 Relation::Same { spelling } => {
                     let doubtful = self.later_home(recorded, own, &namesakes, &job.name).await?;
                     return Ok(Home { spelling: spelling.unwrap_or(home.spelling), doubtful, ..home });
                 }
                 // Another tenant's job has these control tables. With another target, this one stops before it fences that job.
                 Relation::Namesake { spelling } if spelling == self.table && recorded.control.schema != own.schema => {
-                    home.spelling = qualified::<DB>(&own.schema, &own.name);
+                    home.spelling = qualified::<D::Dialect>(&own.schema, &own.name);
                 }
                 _ => {}
             }
@@ -82,7 +93,7 @@ impl<DB: Dialect> Control<DB> {
         // A backup of the control tables may match too.
         others.sort_by_key(|other| (other.marker.commits.last().copied(), other.control.schema == own.schema));
         for other in others.into_iter().rev() {
-            let relation = other.relation(own, &namesakes, DB::QUOTE);
+            let relation = other.relation(own, &namesakes, D::Dialect::QUOTE);
             let schema = other.control.schema;
             match relation {
                 Relation::Same { spelling } => {
@@ -115,7 +126,7 @@ impl<DB: Dialect> Control<DB> {
         let mut others = self.recorded_elsewhere(Some(&here.control), job).await?;
         others.retain(|other| {
             other.marker.commits.last() > here.marker.commits.last()
-                && matches!(other.relation(own, namesakes, DB::QUOTE), Relation::Gone | Relation::Same { .. })
+                && matches!(other.relation(own, namesakes, D::Dialect::QUOTE), Relation::Gone | Relation::Same { .. })
         });
         Ok(others
             .into_iter()
@@ -126,8 +137,8 @@ impl<DB: Dialect> Control<DB> {
     /// Marks the position in the control tables that the job leaves as possibly outdated.
     pub(crate) async fn note_move(&self, job: &str) -> Result<(), SinkError> {
         let Some(schema) = &self.home().await?.doubtful else { return Ok(()) };
-        let row = format!("{}, ''", text::<DB>(&format!("{MOVED}{job}")));
-        match self.run(&DB::insert_if_absent(&qualified::<DB>(schema, MARKERS), &row)).await {
+        let row = format!("{}, ''", text::<D::Dialect>(&format!("{MOVED}{job}")));
+        match self.run(&D::Dialect::insert_if_absent(&qualified::<D::Dialect>(schema, MARKERS), &row)).await {
             // A new tenant's role may only read them.
             Ok(_) | Err(SinkError::Rejected(_)) => Ok(()),
             Err(error) => Err(error),
@@ -144,12 +155,12 @@ impl<DB: Dialect> Control<DB> {
             && let Some(job) = self.job()
             && let Some(output) = job.output()
             && let Some(schema) = &output.home().await?.elsewhere
-            && (is_same_pool(&self.pool, &output.pool)
+            && (self.pool.is_same_pool(&output.pool)
                 || if_readable(self.marker_in(schema, &format!("{LETTERS}{}", job.name)).await)?.is_some())
         {
             return Ok(Some(schema.clone()));
         }
-        Ok(self.catalog(DB::FIND_CONTROL).await?.pop().map(|markers| markers.schema))
+        Ok(self.catalog(D::Dialect::FIND_CONTROL).await?.pop().map(|markers| markers.schema))
     }
 
     async fn catalog(&self, query: &str) -> Result<Vec<Table>, SinkError> {
@@ -158,7 +169,7 @@ impl<DB: Dialect> Control<DB> {
 
     async fn recorded_elsewhere(&self, default: Option<&Table>, job: &ClientName) -> Result<Vec<Recorded>, SinkError> {
         let mut found = Vec::new();
-        for control in self.catalog(DB::ALL_CONTROL).await? {
+        for control in self.catalog(D::Dialect::ALL_CONTROL).await? {
             if Some(&control) != default {
                 found.extend(if_readable(self.recorded(control, job).await)?);
             }
@@ -173,8 +184,10 @@ impl<DB: Dialect> Control<DB> {
     }
 
     async fn token_rows(&self, schema: &str) -> Result<Vec<(String, String)>, SinkError> {
-        let markers = qualified::<DB>(schema, MARKERS);
-        let rows = self.run(&format!("SELECT name, value FROM {markers} WHERE name LIKE 'table%/%'")).await?;
+        let markers = qualified::<D::Dialect>(schema, MARKERS);
+        let rows = self
+            .run(&format!("SELECT name, {} FROM {markers} WHERE name LIKE 'table%/%'", D::Dialect::TEXT_VALUE))
+            .await?;
         Ok(rows.rows::<2>().into_iter().map(Into::into).collect())
     }
 
@@ -185,18 +198,29 @@ impl<DB: Dialect> Control<DB> {
         Ok(tokens_in(&rows).any(|(spelling, stored)| stored.token == token && !own.contains(&spelling)))
     }
 
+    /// A condition that holds while the table has this token. `None` if this process has not read that token.
+    pub(crate) fn token_condition(&self, token: Option<&str>) -> Option<String> {
+        match (&*self.token.lock().unwrap_or_else(PoisonError::into_inner), token) {
+            (Some((known, condition)), Some(token)) if known == token => Some(condition.clone()),
+            // The dialect has no tokens.
+            (None, None) => Some("1 = 1".to_owned()),
+            _ => None,
+        }
+    }
+
     /// A token that changes if the table is recreated without the control tables. A dump and restore recreates both.
     pub(crate) async fn table_token(&self) -> Result<Option<String>, SinkError> {
         self.checked_table().await?;
         let markers = &self.tables().await?.markers;
-        let Some(ids) = DB::table_ids(&self.table, markers) else { return Ok(None) };
+        let Some(ids) = D::Dialect::table_ids(&self.table, markers) else { return Ok(None) };
         let Home { spelling, table_schema, .. } = self.home().await?;
         let plain = format!("table/{spelling}");
         let scoped = format!("table@{table_schema}/{spelling}");
         let query = format!(
-            "{ids}; SELECT name, value FROM {markers} WHERE name IN ({}, {})",
-            text::<DB>(&plain),
-            text::<DB>(&scoped)
+            "{ids}; SELECT name, {} FROM {markers} WHERE name IN ({}, {})",
+            D::Dialect::TEXT_VALUE,
+            text::<D::Dialect>(&plain),
+            text::<D::Dialect>(&scoped)
         );
         loop {
             let found = self.run(&query).await?.rows();
@@ -206,10 +230,13 @@ impl<DB: Dialect> Control<DB> {
             if let Some(current) =
                 [valid(&plain), valid(&scoped)].into_iter().flatten().find(|old| old.table_id == table)
             {
+                let condition = format!("('{table}', '{control}') = ({ids})");
+                *self.token.lock().unwrap_or_else(PoisonError::into_inner) =
+                    Some((current.token.to_owned(), condition));
                 return Ok(Some(current.token.to_owned()));
             }
             // Tenants that share control tables spell their tables alike. The first one keeps the plain row.
-            let namesakes = self.catalog(&DB::namesakes(&self.table)).await?;
+            let namesakes = self.catalog(&D::Dialect::namesakes(&self.table)).await?;
             let is_taken = valid(&plain).is_some_and(|old| namesakes.iter().any(|other| other.id == old.table_id));
             let name = if is_taken || stored(&scoped).is_some() { &scoped } else { &plain };
             let token = match stored(name).and_then(Token::parse) {

@@ -1,28 +1,36 @@
-//! Runs your own SQL exactly once, with sqlx on PostgreSQL, MySQL or MariaDB. See [`SqlxSink`].
-#![cfg_attr(not(any(feature = "mysql", feature = "postgres")), allow(dead_code, reason = "there is no dialect"))]
+//! Runs your own SQL exactly once on PostgreSQL, MySQL or MariaDB, with the [driver](Driver) that you already have. See [`SqlSink`].
 
 mod attachments;
+mod check;
 mod connection;
 mod control;
-mod dialect;
+mod cursor_row;
+pub mod dialect;
 mod direct;
+mod driver;
+mod drivers;
 mod failure;
 mod handler;
 mod home;
 mod identity;
 mod inserts;
+mod lease;
 mod letters;
-#[cfg(feature = "mysql")]
 mod mysql;
-#[cfg(feature = "postgres")]
 mod postgres;
 mod sink;
+mod statements;
 mod store;
 mod transaction;
 
+#[cfg(feature = "sqlx")]
+pub use self::drivers::sqlx09::{SqlxDatabase, SqlxSink, SqlxTransaction, control_tables};
 pub use self::{
-    dialect::{Isolation, SqlxDatabase, control_tables},
-    handler::HandlerFuture,
-    sink::SqlxSink,
-    transaction::SqlxTransaction,
+    check::check_driver,
+    cursor_row::{CursorFuture, CursorMove},
+    driver::{Driver, DriverError, ServerError},
+    handler::{HandlerFuture, StartCheck},
+    sink::SqlSink,
+    statements::Isolation,
+    transaction::SqlTransaction,
 };

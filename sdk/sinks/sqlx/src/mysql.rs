@@ -3,17 +3,14 @@
 
 mod errors;
 
-use std::error::Error;
-
-use async_trait::async_trait;
-use ratified_runtime::job::DeadLetter;
-use sqlx::{AssertSqlSafe, Executor as _, MySql, MySqlConnection, MySqlPool, Row as _, mysql::MySqlDatabaseError};
-
 use crate::{
-    dialect::{Dialect, Kind, Reply, Scope, SqlxDatabase, text},
+    ServerError,
+    dialect::MySql,
     identity::Name,
+    statements::{Expected, Kind, Scope, Statements, bytes, text},
 };
 
+const TEXT_PART_BYTES: usize = 1 << 20;
 const SUBQUERY_HAS_SEVERAL_ROWS: u16 = 1242;
 
 fn quoted(name: &str) -> String {
@@ -27,15 +24,16 @@ fn is_table(name: &str) -> String {
     format!("TABLE_SCHEMA = {schema} AND TABLE_NAME = {}", text::<MySql>(&table))
 }
 
+fn fail_unless(condition: &str) -> String {
+    format!("SELECT (SELECT 'checked' UNION ALL SELECT 'failed' FROM DUAL WHERE NOT ({condition}))")
+}
+
 /// Lock names are shared by all databases of a server.
 fn lock_name(lock: i64, schema: &str) -> String {
     format!("CONCAT('ratified.{lock}.', CRC32({}))", text::<MySql>(schema))
 }
 
-impl SqlxDatabase for MySql {}
-
-#[async_trait]
-impl Dialect for MySql {
+impl Statements for MySql {
     const CONTROL_TABLES: &'static str = "\
 CREATE TABLE IF NOT EXISTS ratified_sqlx_markers (name VARBINARY(700) PRIMARY KEY, value MEDIUMBLOB NOT NULL) ENGINE = InnoDB;
 CREATE TABLE IF NOT EXISTS ratified_sqlx_state (name VARBINARY(700), part INT, value MEDIUMBLOB NOT NULL, PRIMARY KEY (name, part)) ENGINE = InnoDB;
@@ -61,15 +59,27 @@ CREATE TABLE IF NOT EXISTS ratified_sqlx_state (name VARBINARY(700), part INT, v
          AND TABLE_SCHEMA NOT IN ('mysql', 'performance_schema', 'sys') AND ENGINE NOT IN ('InnoDB', 'ROCKSDB') \
          /*M! AND TABLE_SCHEMA = DATABASE() AND (ENGINE <> 'MyISAM' OR UPDATE_TIME > NOW() - INTERVAL 5 MINUTE) */ LIMIT 10",
     ]);
-    const LETTER_PARAMETERS: &'static str = "?, ?, ?";
+    const TEXT_VALUE: &'static str = "value";
+    const BASE64_VALUE: &'static str = "TO_BASE64(value)";
     const FLUSH: &'static str = "SAVEPOINT ratified_probe; ROLLBACK TO SAVEPOINT ratified_probe; SHOW WARNINGS";
-    const SESSION: &'static str = "SELECT 'on' FROM DUAL WHERE @@autocommit";
     const RECORDS_ESCAPES: bool = true;
     const AFTER_ROLLBACK: &'static str = "; SHOW WARNINGS";
 
-    fn address(pool: &MySqlPool) -> String {
-        let options = pool.connect_options();
-        format!("{}:{}/{}", options.get_host(), options.get_port(), options.get_database().unwrap_or_default())
+    fn session(_: Option<&str>) -> String {
+        "SELECT 'on' FROM DUAL WHERE @@autocommit".to_owned()
+    }
+
+    /// In Base64, a text that fits `max_allowed_packet` could exceed it.
+    fn long_text(value: &str) -> (Vec<String>, String) {
+        if value.len() <= TEXT_PART_BYTES {
+            return (Vec::new(), text::<Self>(value));
+        }
+        let append = |part| format!("SET @ratified_text = CONCAT(@ratified_text, {})", bytes::<Self>(part));
+        let mut requests = vec!["SET @ratified_text = _binary ''".to_owned()];
+        requests.extend(value.as_bytes().chunks(TEXT_PART_BYTES).map(append));
+        // A larger text would become NULL without an error.
+        requests.push(fail_unless("@ratified_text IS NOT NULL"));
+        (requests, "@ratified_text".to_owned())
     }
 
     fn bytes(base64: &str) -> String {
@@ -86,6 +96,10 @@ CREATE TABLE IF NOT EXISTS ratified_sqlx_state (name VARBINARY(700), part INT, v
 
     fn counted(change: &str) -> String {
         format!("{change}; SELECT CAST(ROW_COUNT() AS CHAR)")
+    }
+
+    fn required(change: &str) -> String {
+        format!("{change}; {}", fail_unless("ROW_COUNT() = 1"))
     }
 
     fn find_table(name: &str) -> String {
@@ -152,20 +166,25 @@ CREATE TABLE IF NOT EXISTS ratified_sqlx_state (name VARBINARY(700), part INT, v
         )
     }
 
+    /// Inside the transaction, the check would fix its snapshot before the handler has taken any lock.
+    fn begin_if(scope: &Scope, expected: &Expected) -> (String, bool) {
+        (format!("{}; COMMIT; {}", fail_unless(&expected.condition), Self::begin(scope)), false)
+    }
+
     fn commit(scope: &Scope, change: &str) -> String {
         let Scope { markers, escaped, .. } = scope;
         format!(
             "DELETE FROM {markers} WHERE name = {escaped}; \
-             {change}; SELECT (SELECT 'changed' UNION ALL SELECT 'conflict' FROM DUAL WHERE ROW_COUNT() <> 1); \
-             COMMIT; SET autocommit = {}, SESSION wait_timeout = @ratified_timeout; SET @ratified_timeout = NULL; DO RELEASE_LOCK({}); START TRANSACTION",
+             {}; \
+             COMMIT; SET autocommit = {}, SESSION wait_timeout = @ratified_timeout; SET @ratified_timeout = NULL; DO RELEASE_LOCK({})",
+            Self::required(change),
             u8::from(scope.guards_session),
             lock_name(scope.lock, &scope.schema)
         )
     }
 
-    fn is_conflict(error: &sqlx::Error) -> bool {
-        let error = error.as_database_error().and_then(|error| error.try_downcast_ref::<MySqlDatabaseError>());
-        error.is_some_and(|error| error.number() == SUBQUERY_HAS_SEVERAL_ROWS)
+    fn is_conflict(error: &ServerError) -> bool {
+        error.number == SUBQUERY_HAS_SEVERAL_ROWS
     }
 
     fn evictions(lock: i64, schema: &str) -> String {
@@ -176,28 +195,12 @@ CREATE TABLE IF NOT EXISTS ratified_sqlx_state (name VARBINARY(700), part INT, v
         None
     }
 
-    fn classify(error: &(dyn Error + 'static)) -> Option<Kind> {
-        let error: &MySqlDatabaseError = error.downcast_ref()?;
-        Some(errors::classify(error.number(), error.code().unwrap_or_default(), error.message()))
+    fn classify(error: &ServerError) -> Kind {
+        errors::classify(error.number, &error.sqlstate, &error.message)
     }
 
     /// An omitted column has an error of its own.
-    fn required_column(_: &(dyn Error + 'static)) -> Option<String> {
+    fn required_column(_: &ServerError) -> Option<String> {
         None
-    }
-
-    async fn run(connection: &mut MySqlConnection, sql: String) -> Result<Reply, sqlx::Error> {
-        let rows = connection.fetch_all(AssertSqlSafe(sql)).await?;
-        let values = rows.iter().flat_map(|row| (0..row.len()).map(|column| row.try_get_unchecked(column)));
-        values.collect::<Result<_, _>>().map(Reply)
-    }
-
-    async fn insert_letter(
-        connection: &mut MySqlConnection,
-        sql: &str,
-        letter: &DeadLetter,
-    ) -> Result<(), sqlx::Error> {
-        let insert = sqlx::query(AssertSqlSafe(sql)).bind(&letter.position).bind(&letter.content);
-        insert.bind(letter.stored_reason()).execute(connection).await.map(drop)
     }
 }

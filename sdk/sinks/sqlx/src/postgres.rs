@@ -1,21 +1,28 @@
 //! PostgreSQL's statements and error codes.
 
-use std::error::Error;
+use ratified_runtime::author::sql_tables::staged_queries;
 
-use async_trait::async_trait;
-use ratified_runtime::job::DeadLetter;
-use sqlx::{AssertSqlSafe, Executor as _, PgConnection, PgPool, Postgres, Row as _, postgres::PgDatabaseError};
+use crate::{
+    ServerError,
+    dialect::Postgres,
+    statements::{Expected, Isolation, Kind, MARKERS, Scope, Statements, qualified, text},
+};
 
-use crate::dialect::{Dialect, Isolation, Kind, MARKERS, Reply, Scope, SqlxDatabase, qualified, text};
-
-const NO_COMMIT: &str = "a handler of SqlxSink must not commit";
+const NO_COMMIT: &str = "a handler of SqlSink must not commit";
 const DURABLY: &str = "SELECT FROM (SELECT set_config('synchronous_commit', 'on', true) \
     WHERE current_setting('synchronous_commit') = 'off') AS changed";
 
-impl SqlxDatabase for Postgres {}
+/// A COMMIT evaluates the cursor, which fails, and so becomes a rollback. The timeouts free the locks of a dead host.
+fn protections(Scope { lock, idle_timeout, .. }: &Scope) -> String {
+    format!(
+        "SET LOCAL idle_in_transaction_session_timeout = {timeout}; SET LOCAL tcp_user_timeout = {timeout}; \
+         SET LOCAL tcp_keepalives_idle = 20; SET LOCAL tcp_keepalives_interval = 10; {DURABLY}; SELECT FROM pg_advisory_xact_lock_shared({lock}); \
+         DECLARE ratified_guard CURSOR WITH HOLD FOR SELECT current_setting('{NO_COMMIT}' || left(random()::text, 0))",
+        timeout = i32::try_from(idle_timeout.as_millis()).unwrap_or(i32::MAX)
+    )
+}
 
-#[async_trait]
-impl Dialect for Postgres {
+impl Statements for Postgres {
     const CONTROL_TABLES: &'static str = "\
 CREATE TABLE IF NOT EXISTS ratified_sqlx_markers (name text PRIMARY KEY, value bytea NOT NULL);
 CREATE TABLE IF NOT EXISTS ratified_sqlx_state (name text, part int, value bytea NOT NULL, PRIMARY KEY (name, part));
@@ -36,22 +43,20 @@ CREATE TABLE IF NOT EXISTS ratified_sqlx_state (name text, part int, value bytea
     /// At REPEATABLE READ, locking a changed row fails, and the job retries.
     const STALE_READS: Option<&'static str> = None;
     const NOT_UNDONE_CAUSES: Option<[&'static str; 2]> = None;
-    const LETTER_PARAMETERS: &'static str = "$1, $2, $3";
+    const TEXT_VALUE: &'static str = "convert_from(value, 'UTF8')";
+    const BASE64_VALUE: &'static str = "encode(value, 'base64')";
     const FLUSH: &'static str = "SET CONSTRAINTS ALL IMMEDIATE; CLOSE ratified_guard";
-    /// A pooler would pass the setting on to other clients. Only without one do sqlx's startup parameters reach the server.
-    const SESSION: &'static str =
-        "SELECT name FROM pg_settings WHERE name = 'extra_float_digits' AND source = 'client'";
     const RECORDS_ESCAPES: bool = false;
     const AFTER_ROLLBACK: &'static str = "";
 
-    fn address(pool: &PgPool) -> String {
-        let options = pool.connect_options();
-        format!(
-            "{}:{}/{}",
-            options.get_host(),
-            options.get_port(),
-            options.get_database().unwrap_or(options.get_username())
-        )
+    /// A pooler would pass the setting on to other clients. Only without one do the driver's startup parameters reach the server.
+    fn session(login_setting: Option<&str>) -> String {
+        let name = text::<Self>(login_setting.unwrap_or_default());
+        format!("SELECT name FROM pg_settings WHERE name = {name} AND source = 'client'")
+    }
+
+    fn long_text(value: &str) -> (Vec<String>, String) {
+        (Vec::new(), text::<Self>(value))
     }
 
     fn bytes(base64: &str) -> String {
@@ -68,6 +73,10 @@ CREATE TABLE IF NOT EXISTS ratified_sqlx_state (name text, part int, value bytea
 
     fn counted(change: &str) -> String {
         format!("WITH changed AS ({change} RETURNING 1) SELECT count(*)::text FROM changed")
+    }
+
+    fn required(change: &str) -> String {
+        format!("WITH changed AS ({change} RETURNING 1) SELECT (1 / count(*))::text FROM changed")
     }
 
     fn find_table(name: &str) -> String {
@@ -113,26 +122,28 @@ CREATE TABLE IF NOT EXISTS ratified_sqlx_state (name text, part int, value bytea
         format!("BEGIN {}{guard}", scope.isolation.map_or("", Isolation::clause))
     }
 
-    /// A COMMIT evaluates the cursor, which fails, and so becomes a rollback. The timeouts free the locks of a dead host.
-    fn guard(Scope { markers, escaped, lock, idle_timeout, .. }: &Scope) -> String {
-        format!(
-            "SET LOCAL idle_in_transaction_session_timeout = {timeout}; SET LOCAL tcp_user_timeout = {timeout}; \
-             SET LOCAL tcp_keepalives_idle = 20; SET LOCAL tcp_keepalives_interval = 10; {DURABLY}; SELECT FROM pg_advisory_xact_lock_shared({lock}); \
-             DECLARE ratified_guard CURSOR WITH HOLD FOR SELECT current_setting('{NO_COMMIT}' || left(random()::text, 0)); \
-             SELECT 'escaped' FROM {markers} WHERE name = {escaped}",
-            timeout = i32::try_from(idle_timeout.as_millis()).unwrap_or(i32::MAX)
-        )
+    fn guard(scope: &Scope) -> String {
+        format!("{}; SELECT 'escaped' FROM {} WHERE name = {}", protections(scope), scope.markers, scope.escaped)
+    }
+
+    fn begin_if(scope: &Scope, Expected { condition, role }: &Expected) -> (String, bool) {
+        let check = format!(
+            "SELECT 1 / count(*) WHERE {condition} AND ({}) = {} AND NOT EXISTS (SELECT FROM {} WHERE name = {})",
+            Self::ROLE,
+            text::<Self>(role),
+            scope.markers,
+            scope.escaped
+        );
+        (format!("{}; {}; {check}", Self::begin(scope), protections(scope)), true)
     }
 
     fn commit(scope: &Scope, change: &str) -> String {
         let restore = if scope.guards_session { "RESET default_transaction_read_only;" } else { "" };
-        format!(
-            "WITH changed AS ({change} RETURNING 1) SELECT (1 / count(*))::text FROM changed; {restore} COMMIT; BEGIN"
-        )
+        format!("{}; {restore} COMMIT", Self::required(change))
     }
 
-    fn is_conflict(error: &sqlx::Error) -> bool {
-        error.as_database_error().is_some_and(|error| error.code().as_deref() == Some("22012"))
+    fn is_conflict(error: &ServerError) -> bool {
+        error.sqlstate == "22012"
     }
 
     /// The jobs of other tenants take the same advisory lock, but their guard has read another marker table.
@@ -146,78 +157,62 @@ CREATE TABLE IF NOT EXISTS ratified_sqlx_state (name text, part int, value bytea
         )
     }
 
-    /// `PostgresSink` keeps a job's records in its table `staged`, under the `sink` `claims:<name>:<client>`.
     fn other_records(client: &str) -> Option<String> {
-        Some(format!(
-            "SELECT format('SELECT client, decode(parts, ''escape'') FROM %s WHERE substring(sink FROM %L) = %L', \
-             oid::regclass, '^claims:[^:]*:(.*)', {}) \
-             FROM pg_class c WHERE relname = 'staged' AND relkind = 'r' \
-             AND has_schema_privilege(relnamespace, 'USAGE') AND has_table_privilege(oid, 'SELECT') \
-             AND ARRAY(SELECT attname::text FROM pg_attribute WHERE attrelid = c.oid) @> '{{sink,client,txn_id,parts}}'",
-            text::<Self>(client)
-        ))
+        Some(staged_queries(&text::<Self>(client)))
     }
 
-    fn classify(error: &(dyn Error + 'static)) -> Option<Kind> {
-        let error: &PgDatabaseError = error.downcast_ref()?;
-        let code = error.code();
-        Some(match (code, code.get(..2)?) {
-            ("42704", _) if error.message().contains(NO_COMMIT) => Kind::CommitPrevented,
+    fn classify(error: &ServerError) -> Kind {
+        let code = error.sqlstate.as_str();
+        // The message may be translated, but some drivers report no routine.
+        let is_from = |routine: &str, text: &str| {
+            error.routine.as_ref().map_or(error.message.contains(text), |own| own == routine)
+        };
+        match (code, code.get(..2).unwrap_or_default()) {
+            ("34000", _) if error.message.contains("ratified_guard") => Kind::Ended,
+            ("42704", _) if error.message.contains(NO_COMMIT) => Kind::CommitPrevented,
             ("25P02", _) => Kind::Swallowed,
             ("25P01" | "3B001", _) => Kind::Ended,
             ("25006", _) => Kind::ReadOnly,
             (_, "28") => Kind::Login,
             // PgBouncer reports its outages with this code too, but without a routine.
-            ("08P01", _) if error.routine().is_some() => Kind::Permanent,
+            ("08P01", _) if error.routine.is_some() || error.message.contains("bind message") => Kind::Permanent,
             // A migration has changed the columns of a prepared statement.
-            ("0A000", _) if error.routine() == Some("RevalidateCachedQuery") => Kind::Temporary,
+            ("0A000", _) if is_from("RevalidateCachedQuery", "cached plan") => Kind::Temporary,
             ("25P03" | "25P04" | "55006" | "55P03", _) | (_, "08" | "40" | "53" | "57" | "58") => Kind::Temporary,
             ("42P07", _) => Kind::TableExists,
             // A missing partition has the code of a violated CHECK.
-            ("23514", _) if matches!(error.routine(), Some("ExecFindPartition" | "ExecPartitionCheckEmitError")) => {
+            ("23514", _)
+                if is_from("ExecFindPartition", "no partition of")
+                    || is_from("ExecPartitionCheckEmitError", "partition constraint") =>
+            {
                 Kind::Permanent
             }
             // An exhausted sequence and a parameter of the wrong type would reject every record.
             ("2200H" | "22P03", _) => Kind::Permanent,
             ("P0001" | "P0002" | "P0003" | "54000", _) | (_, "21" | "22" | "23" | "44") => Kind::Record,
             _ => Kind::Permanent,
-        })
+        }
     }
 
-    fn required_column(error: &(dyn Error + 'static)) -> Option<String> {
-        let error: &PgDatabaseError = error.downcast_ref()?;
+    fn required_column(error: &ServerError) -> Option<String> {
         // The statements of a function are not among the session's.
-        if error.code() != "23502" || error.r#where().is_some() {
+        if error.sqlstate != "23502" || error.context.is_some() {
             return None;
         }
+        let in_schema = error.schema.as_deref().map_or("pg_table_is_visible(oid)".to_owned(), |schema| {
+            format!("relnamespace = (SELECT oid FROM pg_namespace WHERE nspname = {})", text::<Self>(schema))
+        });
         Some(format!(
             "WITH failed AS (SELECT oid, coalesce(pg_partition_root(oid)::oid, oid) AS root FROM pg_class \
-                 WHERE relnamespace = (SELECT oid FROM pg_namespace WHERE nspname = {}) AND relname = {}) \
+                 WHERE {in_schema} AND relname = {}) \
              SELECT unnest(ARRAY[relname::text, attname::text, (SELECT count(*)::text FROM pg_attribute b \
                  WHERE b.attrelid = root AND b.attnum BETWEEN 1 AND a.attnum AND NOT b.attisdropped)] \
                  || ARRAY(SELECT statement FROM pg_prepared_statements WHERE statement ILIKE '%insert%')) \
              FROM failed JOIN pg_class c ON c.oid = root JOIN pg_attribute a ON attrelid = root JOIN pg_type t ON t.oid = atttypid \
              WHERE attname = {} AND NOT atthasdef AND attidentity = '' AND typdefault IS NULL \
              AND NOT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = failed.oid AND tgtype & 7 = 7)",
-            text::<Self>(error.schema()?),
-            text::<Self>(error.table()?),
-            text::<Self>(error.column()?)
+            text::<Self>(error.table.as_ref()?),
+            text::<Self>(error.column.as_ref()?)
         ))
-    }
-
-    async fn run(connection: &mut PgConnection, sql: String) -> Result<Reply, sqlx::Error> {
-        let mut values = Vec::new();
-        for row in connection.fetch_all(AssertSqlSafe(sql)).await? {
-            for column in 0..row.len() {
-                values.push(row.try_get(column).or_else(|_| row.try_get_unchecked(column).map(String::into_bytes))?);
-            }
-        }
-        Ok(Reply(values))
-    }
-
-    async fn insert_letter(connection: &mut PgConnection, sql: &str, letter: &DeadLetter) -> Result<(), sqlx::Error> {
-        // A pooler may not support named statements.
-        let insert = sqlx::query(AssertSqlSafe(sql)).persistent(false).bind(&letter.position).bind(&letter.content);
-        insert.bind(letter.stored_reason()).execute(connection).await.map(drop)
     }
 }

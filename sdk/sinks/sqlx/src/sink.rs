@@ -9,12 +9,12 @@ use ratified_runtime::{
     job::{DeadLetter, IntoSink, SinkContext},
 };
 use serde::{Serialize, de::DeserializeOwned};
-use sqlx::Pool;
 use tokio::sync::{Mutex, OnceCell};
 
 use crate::{
-    HandlerFuture, Isolation, SqlxDatabase,
+    Driver, HandlerFuture, Isolation, StartCheck,
     control::Control,
+    cursor_row::MoveRow,
     handler::{BatchSizes, Handler},
     store::Store,
 };
@@ -22,7 +22,8 @@ use crate::{
 pub(crate) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
 const WRITE_TIME: Duration = Duration::from_millis(500);
 
-/// Runs your statements in the transaction that commits the job's position.
+/// Runs your statements in the transaction that commits the job's position. It takes the pool of any [`Driver`], and lends
+/// that driver's own connection type to the handler.
 ///
 /// ```no_run
 /// use ratified::prelude::*;
@@ -31,7 +32,7 @@ const WRITE_TIME: Duration = Duration::from_millis(500);
 /// struct Order { customer: String, cents: i64 }
 ///
 /// # async fn run(pool: sqlx::PgPool) -> Result<(), RunError> {
-/// let sink = SqlxSink::each(&pool, "balances", |db, order: &Order| Box::pin(async move {
+/// let sink = SqlSink::each(&pool, "balances", |db, order: &Order| Box::pin(async move {
 ///     let update = sqlx::query("UPDATE balances SET cents = cents + $1 WHERE customer = $2");
 ///     update.bind(order.cents).bind(&order.customer).execute(db).await?;
 ///     Ok(())
@@ -39,7 +40,7 @@ const WRITE_TIME: Duration = Duration::from_millis(500);
 /// Job::named("orders")
 ///     .source(JsonLinesSource::<Order>::new("orders.jsonl"))
 ///     .sink(sink)
-///     .dead_letters(SqlxSink::dead_letters(&pool, "rejects"))
+///     .dead_letters(SqlSink::dead_letters(&pool, "rejects"))
 ///     .state_in_destination()
 ///     .run()
 ///     .await?;
@@ -49,9 +50,10 @@ const WRITE_TIME: Duration = Duration::from_millis(500);
 ///
 /// The handler may run several times for a record, but only one run commits. It must therefore have no effect outside its
 /// connection. `docs/connectors/sqlx.md` describes errors and limits.
-pub struct SqlxSink<DB: SqlxDatabase, R> {
-    pub(crate) control: Arc<Control<DB>>,
-    pub(crate) handler: Handler<DB, R>,
+pub struct SqlSink<D: Driver, R> {
+    pub(crate) control: Arc<Control<D>>,
+    pub(crate) handler: Handler<D, R>,
+    pub(crate) move_row: Option<MoveRow<D::Connection>>,
     pub(crate) timeout: Duration,
     pub(crate) isolation: Option<Isolation>,
     is_only_writer: bool,
@@ -62,32 +64,40 @@ pub struct SqlxSink<DB: SqlxDatabase, R> {
     pub(crate) notices: Notices,
     pub(crate) isolation_check: OnceCell<()>,
     /// The partitions of a group take turns. They would otherwise exhaust the pool, and deadlock on shared rows.
-    pub(crate) turn: Arc<Mutex<()>>,
+    /// The value is the role of the last transaction, if that has committed.
+    pub(crate) turn: Arc<Mutex<Option<String>>>,
 }
 
-impl<DB: SqlxDatabase, R: Send + Sync + 'static> SqlxSink<DB, R> {
+impl<D: Driver, R: Send + Sync + 'static> SqlSink<D, R> {
     /// Calls `handler` for each record, in order. `table` is the main table that it writes, and must exist. It may write others.
-    pub fn each<F>(pool: &Pool<DB>, table: &str, handler: F) -> Self
+    pub fn each<F>(pool: &D, table: &str, handler: F) -> Self
     where
-        F: for<'a> Fn(&'a mut DB::Connection, &'a R) -> HandlerFuture<'a> + Send + Sync + 'static,
+        F: for<'a> Fn(D::Db<'a>, &'a R) -> HandlerFuture<'a> + Send + Sync + 'static,
     {
-        Self::new(Arc::new(Control::new(pool, table)), Handler::Each(Box::new(handler)))
+        Self::new(
+            Arc::new(Control::new(pool, table)),
+            Handler::Each(Box::new(move |connection, input| handler(D::lend(connection), input))),
+        )
     }
 
     /// Like [`each`](Self::each), for batches that are never empty. The job splits a rejected batch until it has found the record.
     ///
     /// The sink splits a batch for which a statement has more than 65,535 parameters. A single such record is invalid.
-    pub fn batch<F>(pool: &Pool<DB>, table: &str, handler: F) -> Self
+    pub fn batch<F>(pool: &D, table: &str, handler: F) -> Self
     where
-        F: for<'a> Fn(&'a mut DB::Connection, &'a [R]) -> HandlerFuture<'a> + Send + Sync + 'static,
+        F: for<'a> Fn(D::Db<'a>, &'a [R]) -> HandlerFuture<'a> + Send + Sync + 'static,
     {
-        Self::new(Arc::new(Control::new(pool, table)), Handler::Batch(Box::new(handler), BatchSizes::new()))
+        Self::new(
+            Arc::new(Control::new(pool, table)),
+            Handler::Batch(Box::new(move |connection, input| handler(D::lend(connection), input)), BatchSizes::new()),
+        )
     }
 
-    fn new(control: Arc<Control<DB>>, handler: Handler<DB, R>) -> Self {
+    fn new(control: Arc<Control<D>>, handler: Handler<D, R>) -> Self {
         Self {
             control,
             handler,
+            move_row: None,
             timeout: DEFAULT_TIMEOUT,
             isolation: None,
             is_only_writer: false,
@@ -164,7 +174,7 @@ impl<DB: SqlxDatabase, R: Send + Sync + 'static> SqlxSink<DB, R> {
     #[must_use]
     pub fn start_check<F>(mut self, check: F) -> Self
     where
-        F: for<'a> Fn(&'a mut DB::Connection) -> HandlerFuture<'a> + Send + Sync + 'static,
+        F: for<'a> StartCheck<'a, D::Db<'a>> + Send + Sync + 'static,
     {
         let control = self.control.clone();
         let check = Arc::new(check);
@@ -221,6 +231,7 @@ impl<DB: SqlxDatabase, R: Send + Sync + 'static> SqlxSink<DB, R> {
             .declared
             .clone()
             .target(self.control.home.get().map_or(&self.control.table, |home| &home.spelling))
+            .tracks_position(self.move_row.is_some())
             .notices(self.notices.clone())
             .record_content(json_content::<serde_json::Value>)
             .on_job(move |job| for_job.join(job))
@@ -248,15 +259,15 @@ impl<DB: SqlxDatabase, R: Send + Sync + 'static> SqlxSink<DB, R> {
     }
 }
 
-impl<DB: SqlxDatabase> SqlxSink<DB, DeadLetter> {
+impl<D: Driver> SqlSink<D, DeadLetter> {
     /// Writes a job's dead letters to a table with the text columns `position`, `content` and `reason`. In MySQL, they must be
     /// `longtext` in the character set `utf8mb4`. The job checks the table when it starts.
     ///
     /// If the table then has a text column `job` that can hold the job's name, each letter gets that name.
-    pub fn dead_letters(pool: &Pool<DB>, table: &str) -> Direct<Self> {
+    pub fn dead_letters(pool: &D, table: &str) -> Direct<Self> {
         let control = Arc::new(Control::new(pool, table).of_letters());
         let shared = control.clone();
-        let insert = Handler::Each(Box::new(move |connection: &mut DB::Connection, letter: &DeadLetter| {
+        let insert = Handler::Each(Box::new(move |connection: &mut D::Connection, letter: &DeadLetter| {
             let control = shared.clone();
             Box::pin(async move { control.insert_letter(connection, letter).await })
         }));
@@ -264,19 +275,19 @@ impl<DB: SqlxDatabase> SqlxSink<DB, DeadLetter> {
     }
 }
 
-impl<DB: SqlxDatabase, R: Send + Sync + 'static> IntoSink for SqlxSink<DB, R> {
+impl<D: Driver, R: Send + Sync + 'static> IntoSink for SqlSink<D, R> {
     type Sink = Direct<Self>;
 
     fn into_sink(self, context: &SinkContext) -> Result<Direct<Self>, Cause> {
         if context.is_dead_letters {
-            return Err(Cause::new("call .for_dead_letters() on this SqlxSink, or use SqlxSink::dead_letters"));
+            return Err(Cause::new("call .for_dead_letters() on this SqlSink, or use SqlSink::dead_letters"));
         }
         Ok(Direct::new(self))
     }
 }
 
-impl<DB: SqlxDatabase, R> fmt::Debug for SqlxSink<DB, R> {
+impl<D: Driver, R> fmt::Debug for SqlSink<D, R> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("SqlxSink").field("table", &self.control.table).finish_non_exhaustive()
+        f.debug_struct("SqlSink").field("table", &self.control.table).finish_non_exhaustive()
     }
 }

@@ -6,19 +6,20 @@ use async_trait::async_trait;
 use ratified_runtime::{Cause, SinkError, job::StateStore};
 
 use crate::{
+    Driver,
     attachments::Object,
     connection::Connection,
     control::Control,
-    dialect::{Dialect, Reply, bytes, text},
     failure::Failure,
+    statements::{Reply, Statements, bytes, from_base64, text},
 };
 
 /// In Base64, this fits the smallest default of MySQL's `max_allowed_packet`.
 const PART_BYTES: usize = 1 << 20;
 
-pub(crate) struct Store<DB: Dialect>(pub(crate) Arc<Control<DB>>);
+pub(crate) struct Store<D: Driver>(pub(crate) Arc<Control<D>>);
 
-impl<DB: Dialect> Store<DB> {
+impl<D: Driver> Store<D> {
     /// `sql` gets the table's name. Before the table exists, the store is empty.
     async fn query(&self, sql: impl FnOnce(&str) -> String + Send) -> Result<Reply, Cause> {
         match self.0.existing_tables().await.map_err(Cause::new)? {
@@ -35,7 +36,7 @@ impl<DB: Dialect> Store<DB> {
     async fn write_alone(&self, object: &Object) -> Result<(), SinkError> {
         let mut connection = self.0.connect().await?;
         let write = async {
-            connection.run(DB::begin_control()).await?;
+            connection.run(D::Dialect::begin_control()).await?;
             replace(&mut connection, object).await?;
             connection.run("COMMIT").await
         };
@@ -46,9 +47,9 @@ impl<DB: Dialect> Store<DB> {
 }
 
 /// Writes an object in the connection's open transaction.
-pub(crate) async fn replace<DB: Dialect>(connection: &mut Connection<DB>, object: &Object) -> Result<(), Failure> {
+pub(crate) async fn replace<D: Driver>(connection: &mut Connection<D>, object: &Object) -> Result<(), Failure> {
     let Object { table, name, content } = object;
-    let name = text::<DB>(name);
+    let name = text::<D::Dialect>(name);
     let rows = format!("FROM {table} WHERE name = {name}");
     // In InnoDB, deleting nothing locks a gap in which other jobs insert.
     if !connection.run(format!("SELECT name {rows}")).await?.0.is_empty() {
@@ -56,14 +57,14 @@ pub(crate) async fn replace<DB: Dialect>(connection: &mut Connection<DB>, object
     }
     let mut parts = content.chunks(PART_BYTES);
     for number in 0..parts.len().max(1) {
-        let part = bytes::<DB>(parts.next().unwrap_or_default());
+        let part = bytes::<D::Dialect>(parts.next().unwrap_or_default());
         connection.run(format!("INSERT INTO {table} VALUES ({name}, {number}, {part})")).await?;
     }
     Ok(())
 }
 
 #[async_trait]
-impl<DB: Dialect> StateStore for Store<DB> {
+impl<D: Driver> StateStore for Store<D> {
     async fn put(&self, name: &str, content: Vec<u8>) -> Result<(), Cause> {
         self.write_alone(&self.object(name, content).await?).await.map_err(Cause::new)
     }
@@ -82,9 +83,13 @@ impl<DB: Dialect> StateStore for Store<DB> {
         if let Some(content) = self.0.job().and_then(|job| job.deciding.get(name)) {
             return Ok(Some(content));
         }
-        let name = text::<DB>(name);
-        let Reply(parts) =
-            self.query(|table| format!("SELECT value FROM {table} WHERE name = {name} ORDER BY part")).await?;
+        let name = text::<D::Dialect>(name);
+        let Reply(parts) = self
+            .query(|table| {
+                format!("SELECT {} FROM {table} WHERE name = {name} ORDER BY part", D::Dialect::BASE64_VALUE)
+            })
+            .await?;
+        let parts: Vec<_> = parts.iter().map(|part| from_base64(part)).collect::<Result<_, _>>().map_err(Cause::new)?;
         Ok((!parts.is_empty()).then(|| parts.concat()))
     }
 
@@ -93,10 +98,10 @@ impl<DB: Dialect> StateStore for Store<DB> {
         if self.0.has_letters {
             self.0.letter_table().await.map_err(Cause::new)?;
         }
-        Ok(self.query(|table| format!("SELECT name FROM {table} WHERE part = 0")).await?.texts())
+        Ok(self.query(|table| format!("SELECT name FROM {table} WHERE part = 0")).await?.0)
     }
 
     async fn delete(&self, name: &str) -> Result<(), Cause> {
-        self.query(|table| format!("DELETE FROM {table} WHERE name = {}", text::<DB>(name))).await.map(drop)
+        self.query(|table| format!("DELETE FROM {table} WHERE name = {}", text::<D::Dialect>(name))).await.map(drop)
     }
 }

@@ -5,24 +5,25 @@
 //! 3. Releasing `ratified_start` proves that this is still the same transaction, and that it has not failed.
 //! 4. The session gets its own role back, and writes the checkpoint's [attachments](crate::attachments).
 //! 5. One request replaces the marker and commits, so a frozen process never holds the marker's lock.
+//!
+//! After a commit, the next transaction in PostgreSQL needs only one request for step 1, which fails if anything has changed. Without a
+//! pooler, it also omits the savepoint, which would cost a second transaction id. The guard's cursor then gives the proof of step 3.
 
 use std::{fmt, sync::Arc, time::Duration};
 
 use ratified_runtime::{SinkError, direct::Marker};
-use sqlx::{AssertSqlSafe, SqlSafeStr as _};
-use sqlx_core::transaction::TransactionManager as _;
-use tokio::sync::OwnedMutexGuard;
+use tokio::{sync::OwnedMutexGuard, time::Instant};
 
 use crate::{
-    SqlxDatabase,
+    Driver,
     attachments::{Attachments, Object},
-    connection::{CONTROL_TIMEOUT, Connection, within},
+    connection::Connection,
     control::Control,
-    dialect::{Dialect, Kind, NOT_UNDONE, Reply, Scope},
     failure::Failure,
-    handler::{HandlerFuture, guarded},
+    handler::{StartCheck, guarded},
     inserts::Required,
     sink::DEFAULT_TIMEOUT,
+    statements::{Expected, Kind, NOT_UNDONE, Reply, Scope, Statements},
     store,
 };
 
@@ -37,56 +38,87 @@ pub(crate) const SHARED_TEMPORARY_TABLE: &str = "a temporary table with ON COMMI
 const NOT_TRANSACTIONAL: &str = "the handler has written a table that cannot roll back, such as a MyISAM or MEMORY table. Convert \
     it to InnoDB, and undo its changes for the input after the job's position";
 
-/// A transaction of a [`SqlxSink`](crate::SqlxSink). It takes a connection at its first record.
-pub struct SqlxTransaction<DB: SqlxDatabase> {
+/// A transaction of a [`SqlSink`](crate::SqlSink). It takes a connection at its first record.
+pub struct SqlTransaction<D: Driver> {
     pub(crate) name: String,
-    pub(crate) open: Option<Open<DB>>,
+    pub(crate) open: Option<Open<D>>,
     /// Set if the transaction decides a checkpoint.
-    pub(crate) attachments: Option<Arc<Attachments<DB>>>,
+    pub(crate) attachments: Option<Arc<Attachments<D>>>,
 }
 
-impl<DB: SqlxDatabase> fmt::Debug for SqlxTransaction<DB> {
+impl<D: Driver> fmt::Debug for SqlTransaction<D> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("SqlxTransaction").field(&self.name).finish()
+        f.debug_tuple("SqlTransaction").field(&self.name).finish()
     }
 }
 
-pub(crate) struct Open<DB: Dialect> {
-    pub(crate) connection: Connection<DB>,
-    control: Arc<Control<DB>>,
+pub(crate) struct Open<D: Driver> {
+    pub(crate) connection: Connection<D>,
+    control: Arc<Control<D>>,
     scope: Scope,
     /// Of the handler.
     pub(crate) calls: u64,
-    /// See [`Dialect::ROLE`].
+    /// See [`Statements::ROLE`].
     restore_role: String,
     is_flushed: bool,
-    _turn: OwnedMutexGuard<()>,
+    has_savepoint: bool,
+    acquired_at: Instant,
+    turn: OwnedMutexGuard<Option<String>>,
 }
 
-impl<DB: Dialect> Open<DB> {
+impl<D: Driver> Open<D> {
+    /// Fails if there is an expectation, and it is wrong.
     pub(crate) async fn begin(
-        control: Arc<Control<DB>>,
+        control: Arc<Control<D>>,
         scope: Scope,
-        turn: OwnedMutexGuard<()>,
+        mut turn: OwnedMutexGuard<Option<String>>,
+        expected: Option<Expected>,
     ) -> Result<Self, SinkError> {
-        let mut connection = control.connect().await?;
-        let begin = async {
-            // sqlx must know of the transaction, so that the handler's `begin` takes a savepoint.
-            let begun = DB::TransactionManager::begin(
-                connection.inner()?,
-                Some(AssertSqlSafe(DB::begin(&scope)).into_sql_str()),
-            );
-            within(CONTROL_TIMEOUT, begun).await?.map_err(Failure::of::<DB>)?;
-            connection.run(format!("{}; {}; SAVEPOINT ratified_start", DB::guard(&scope), DB::ROLE)).await
+        *turn = None;
+        let (mut sql, is_guarded) = match &expected {
+            Some(expected) => D::Dialect::begin_if(&scope, expected),
+            None => (D::Dialect::begin(&scope), false),
         };
-        let found = begin.await.map_err(|failure| control.failed(failure))?.texts();
-        if found.iter().any(|value| value == "locked") {
-            return Err(SinkError::determinate("another copy of the job has an open transaction"));
-        } else if found.iter().any(|value| value == "escaped") {
-            return Err(escaped(&scope));
+        let has_savepoint = !(is_guarded && scope.guards_session);
+        if is_guarded && has_savepoint {
+            sql += "; SAVEPOINT ratified_start";
         }
-        let restore_role = found.last().cloned().unwrap_or_default();
-        Ok(Self { connection, control, scope, calls: 0, restore_role, is_flushed: false, _turn: turn })
+        let (mut connection, acquired_at) = begin_on_any_connection(&control, &sql).await?;
+        let restore_role = match expected {
+            Some(expected) if is_guarded => expected.role,
+            _ => {
+                let guard = format!("{}; {}; SAVEPOINT ratified_start", D::Dialect::guard(&scope), D::Dialect::ROLE);
+                let mut found = connection.run(guard).await.map_err(|failure| control.failed(failure))?;
+                if found.has("locked") {
+                    return Err(SinkError::determinate("another copy of the job has an open transaction"));
+                } else if found.has("escaped") {
+                    return Err(escaped(&scope));
+                }
+                found.0.pop().unwrap_or_default()
+            }
+        };
+        Ok(Self {
+            connection,
+            control,
+            scope,
+            calls: 0,
+            restore_role,
+            is_flushed: false,
+            has_savepoint,
+            acquired_at,
+            turn,
+        })
+    }
+
+    /// Undoes the handler's statements, and fails if the handler has ended the transaction.
+    async fn roll_back(&mut self) -> Result<(), SinkError> {
+        if self.has_savepoint {
+            return self.run(&format!("ROLLBACK TO SAVEPOINT ratified_start{}", D::Dialect::AFTER_ROLLBACK)).await;
+        }
+        match self.connection.execute("CLOSE ratified_guard").await {
+            Err(failure) if failure.kind != Kind::Swallowed => Err(self.explain(failure).await),
+            _ => self.run("ROLLBACK").await,
+        }
     }
 
     /// Runs one of the sink's statements in the transaction.
@@ -104,11 +136,11 @@ impl<DB: Dialect> Open<DB> {
 
     /// Fails if a rollback has left changes behind, unless they can only be those of a temporary table.
     async fn check_undone(&mut self, reply: &Reply) -> Result<(), SinkError> {
-        let Some([temporary, permanent]) = DB::NOT_UNDONE_CAUSES else { return Ok(()) };
-        if !reply.texts().iter().any(|value| value == NOT_UNDONE) {
+        let Some([temporary, permanent]) = D::Dialect::NOT_UNDONE_CAUSES else { return Ok(()) };
+        if !reply.has(NOT_UNDONE) {
             return Ok(());
         }
-        let suspects = self.query(permanent).await?.texts();
+        let suspects = self.query(permanent).await?.0;
         if !suspects.is_empty() {
             return Err(SinkError::unusable(format!("{NOT_TRANSACTIONAL}. Check these tables: {suspects:?}")));
         }
@@ -117,17 +149,17 @@ impl<DB: Dialect> Open<DB> {
 
     /// Undoes a rejected batch, and returns whether nothing of it is left. Fails if the table is to blame instead of a record.
     pub(crate) async fn undo_batch(&mut self, failure: &Failure) -> Result<bool, SinkError> {
-        let check = DB::AFTER_ROLLBACK;
+        let check = D::Dialect::AFTER_ROLLBACK;
         let reply = self
             .query(&format!("ROLLBACK TO SAVEPOINT ratified_batch{check}; RELEASE SAVEPOINT ratified_batch"))
             .await?;
         self.check_required_column(failure).await?;
-        Ok(!reply.texts().iter().any(|value| value == NOT_UNDONE))
+        Ok(!reply.has(NOT_UNDONE))
     }
 
     async fn check_required_column(&mut self, failure: &Failure) -> Result<(), SinkError> {
         let Some(query) = &failure.column_query else { return Ok(()) };
-        let found = self.query(query).await?.texts();
+        let found = self.query(query).await?.0;
         let [table, column, number, statements @ ..] = found.as_slice() else { return Ok(()) };
         let required = Required { table, column, number: number.parse().unwrap_or_default() };
         if !required.is_omitted_by(statements) {
@@ -146,7 +178,7 @@ impl<DB: Dialect> Open<DB> {
             Kind::Record | Kind::ReadOnly | Kind::Permanent | Kind::TooManyParameters | Kind::TableExists
         ) {
             let check = async {
-                self.run(&format!("ROLLBACK TO SAVEPOINT ratified_start{}", DB::AFTER_ROLLBACK)).await?;
+                self.roll_back().await?;
                 self.check_required_column(&failure).await
             };
             if let Err(error) = check.await {
@@ -175,7 +207,7 @@ impl<DB: Dialect> Open<DB> {
             Kind::TableExists if self.calls > 1 => {
                 SinkError::capacity(format!("{}; {SHARED_TEMPORARY_TABLE}", failure.cause))
             }
-            Kind::Permanent | Kind::Unbound | Kind::TableExists => SinkError::unusable(failure.cause),
+            Kind::Permanent | Kind::Misuse | Kind::TableExists => SinkError::unusable(failure.cause),
             Kind::Temporary | Kind::ReadOnly | Kind::Login => self.control.failed(failure),
         }
     }
@@ -183,8 +215,8 @@ impl<DB: Dialect> Open<DB> {
     /// Whether statements may have committed without the position. A row then keeps every restart from repeating them.
     async fn has_escaped(&mut self) -> Result<bool, SinkError> {
         let Scope { markers, escaped, guards_session, .. } = &self.scope;
-        if !DB::RECORDS_ESCAPES && !guards_session {
-            self.control.run(&DB::insert_if_absent(markers, &format!("{escaped}, ''"))).await?;
+        if !D::Dialect::RECORDS_ESCAPES && !guards_session {
+            self.control.run(&D::Dialect::insert_if_absent(markers, &format!("{escaped}, ''"))).await?;
         }
         Ok(!self.control.run(&format!("SELECT name FROM {markers} WHERE name = {escaped}")).await?.0.is_empty())
     }
@@ -193,15 +225,15 @@ impl<DB: Dialect> Open<DB> {
         if self.is_flushed {
             return Ok(());
         }
-        let sql = format!("RELEASE SAVEPOINT ratified_start; {}; {}", DB::FLUSH, DB::ROLE);
-        let flush = async { within(timeout, DB::run(self.connection.inner()?, sql)).await?.map_err(Failure::of::<DB>) };
-        let reply = match flush.await {
+        let release = if self.has_savepoint { "RELEASE SAVEPOINT ratified_start;" } else { "" };
+        let sql = format!("{release} {}; {}", D::Dialect::FLUSH, D::Dialect::ROLE);
+        let reply = match self.connection.run_within(timeout, &sql).await {
             Ok(reply) => reply,
             Err(failure) => return Err(self.explain(failure).await),
         };
         self.check_undone(&reply).await?;
         // A tenant's role may not write the control tables, and must not reach the pool.
-        if reply.texts().last() != Some(&self.restore_role) {
+        if reply.0.last() != Some(&self.restore_role) {
             self.run(&self.restore_role.clone()).await?;
         }
         self.is_flushed = true;
@@ -218,31 +250,49 @@ impl<DB: Dialect> Open<DB> {
         for object in objects {
             store::replace(&mut self.connection, object).await.map_err(failed)?;
         }
-        let connection = self.connection.inner().map_err(failed)?;
-        match within(CONTROL_TIMEOUT, DB::run(connection, DB::commit(&self.scope, change))).await.map_err(failed)? {
-            Err(error) if DB::is_conflict(&error) => return Err(marker.conflict()),
-            result => result.map_err(Failure::of::<DB>).map_err(failed)?,
-        };
-        let ended = within(CONTROL_TIMEOUT, DB::TransactionManager::commit(connection)).await;
-        if matches!(ended, Ok(Ok(()))) && DB::TransactionManager::get_transaction_depth(connection) == 0 {
+        let mut sql = D::Dialect::commit(&self.scope, change);
+        if D::TRACKS_TRANSACTIONS {
+            // The driver has yet to commit the transaction that it knows of.
+            sql += "; START TRANSACTION";
+        }
+        self.connection.execute(&sql).await.map_err(|failure| self.control.commit_failed(failure, marker))?;
+        *self.turn = Some(self.restore_role);
+        if D::TRACKS_TRANSACTIONS {
+            self.control.lease.keep(self.connection, self.acquired_at);
+        } else {
             self.connection.release();
         }
         Ok(())
     }
 }
 
+/// Also returns when the connection left its pool.
+async fn begin_on_any_connection<D: Driver>(
+    control: &Control<D>,
+    sql: &str,
+) -> Result<(Connection<D>, Instant), SinkError> {
+    if let Some((mut connection, acquired_at)) = control.lease.take() {
+        connection.execute(&format!("COMMIT; {sql}")).await.map_err(|failure| control.failed(failure))?;
+        return Ok((connection, acquired_at));
+    }
+    let mut connection = control.connect().await?;
+    connection.begin(sql).await.map_err(|failure| control.failed(failure))?;
+    Ok((connection, Instant::now()))
+}
+
 /// Runs the user's start check. Closing the connection rolls it back.
-pub(crate) async fn rehearse<DB: Dialect, F>(control: Arc<Control<DB>>, check: Arc<F>) -> Result<(), SinkError>
+pub(crate) async fn rehearse<D: Driver, F>(control: Arc<Control<D>>, check: Arc<F>) -> Result<(), SinkError>
 where
-    F: for<'a> Fn(&'a mut DB::Connection) -> HandlerFuture<'a>,
+    F: for<'a> StartCheck<'a, D::Db<'a>>,
 {
     let mut connection = control.connect().await?;
     let db = connection.inner().map_err(|failure| control.failed(failure))?;
     let work = async {
-        DB::TransactionManager::begin(db, None).await?;
-        check(db).await
+        D::begin(db, "START TRANSACTION").await?;
+        let checking = check(D::lend(db));
+        checking.await
     };
-    guarded::<DB>(work, DEFAULT_TIMEOUT).await.map_err(|failure| control.failed(failure))
+    guarded::<D, _>(work, DEFAULT_TIMEOUT).await.map_err(|failure| control.failed(failure))
 }
 
 fn escaped(Scope { markers, escaped, .. }: &Scope) -> SinkError {

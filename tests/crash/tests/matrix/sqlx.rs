@@ -149,7 +149,11 @@ impl Bank {
 
 impl Destination for Bank {
     fn connector(&self) -> Connector {
-        Connector::Sqlx(self.server.url_template(), self.dialect)
+        Connector::Sqlx(
+            self.server.url_template(),
+            self.dialect,
+            std::env::var("TEST_SQL_DRIVER").unwrap_or("sqlx".to_owned()),
+        )
     }
 
     fn steps(&self) -> &[&str] {

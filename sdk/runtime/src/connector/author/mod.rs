@@ -220,6 +220,7 @@ mod names;
 mod newest;
 mod partition;
 mod spool;
+pub mod sql_tables;
 mod version;
 
 use std::fmt::Display;

@@ -198,6 +198,10 @@ impl<S: DirectSink> TwoPhaseSink for Direct<S> {
     type Committer = DirectCommitter<S>;
 
     async fn writer(&self) -> Result<Self::Writer, SinkError> {
+        if self.sink().capabilities().services.tracks_position {
+            let why = "a sink that stores the position must commit directly; make it the first sink of Job::named or JobSink::named";
+            return Err(SinkError::unusable(why));
+        }
         self.spool()?;
         Ok(DirectWriter::new(self.share(), false))
     }

@@ -13,7 +13,7 @@ use ratified_protocol::{ClientName, TxnId};
 use uuid::Uuid;
 
 use super::{
-    DirectSink, Marker,
+    DirectSink, Marker, Positions,
     state::{Changes, State},
 };
 use crate::error::SinkError;
@@ -40,6 +40,8 @@ pub(super) struct Local {
     pub(super) claim: Option<String>,
     /// The id of the marker that was read last, if any.
     pub(super) marker_id: Option<Uuid>,
+    /// The marker that this process wrote last, until a transaction begins.
+    pub(super) written: Option<Stored>,
 }
 
 pub(super) struct Markers<S> {
@@ -121,7 +123,11 @@ impl<S: DirectSink> Markers<S> {
 
     async fn accepts(&self, client: &ClientName, previous: Option<&str>, value: &str) -> Result<bool, SinkError> {
         let transaction = self.sink.begin(client.as_str()).await?;
-        Ok(self.sink.commit(transaction, Marker { key: client.as_str(), previous, value }).await.is_ok())
+        Ok(self
+            .sink
+            .commit(transaction, Marker { key: client.as_str(), previous, value, positions: None })
+            .await
+            .is_ok())
     }
 
     fn faulty(&self, fault: &str) -> SinkError {
@@ -130,7 +136,7 @@ impl<S: DirectSink> Markers<S> {
 
     async fn commit_alone(&self, client: &ClientName, previous: Option<&str>, value: &str) -> Result<(), SinkError> {
         let transaction = self.sink.begin(client.as_str()).await?;
-        self.sink.commit(transaction, Marker { key: client.as_str(), previous, value }).await
+        self.sink.commit(transaction, Marker { key: client.as_str(), previous, value, positions: None }).await
     }
 
     /// Commits a transaction with the next state and the deferred changes, unless the marker differs from `previous`.
@@ -140,12 +146,18 @@ impl<S: DirectSink> Markers<S> {
         transaction: S::Transaction,
         previous: &str,
         mut next: State,
+        positions: Option<&Positions>,
     ) -> Result<(), SinkError> {
         let deferred = self.local(client, |local| local.deferred.clone());
         next.change_claims(&deferred);
         let value = next.revise()?;
-        self.sink.commit(transaction, Marker { key: client.as_str(), previous: Some(previous), value: &value }).await?;
-        self.local(client, |local| local.deferred.retain(|key, value| deferred.get(key) != Some(value)));
+        self.sink
+            .commit(transaction, Marker { key: client.as_str(), previous: Some(previous), value: &value, positions })
+            .await?;
+        self.local(client, |local| {
+            local.deferred.retain(|key, value| deferred.get(key) != Some(value));
+            local.written = Some(Stored { text: value, state: next });
+        });
         Ok(())
     }
 
@@ -164,7 +176,7 @@ impl<S: DirectSink> Markers<S> {
                 return Ok(());
             }
             let transaction = self.sink.begin(client.as_str()).await?;
-            let Err(error) = self.commit(client, transaction, &text, state).await else { return Ok(()) };
+            let Err(error) = self.commit(client, transaction, &text, state, None).await else { return Ok(()) };
             stored = self.read_or_create(client).await?;
             conflicts += 1;
             if stored.text == text || conflicts == MAX_CONFLICTS {

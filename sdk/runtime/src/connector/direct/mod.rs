@@ -19,7 +19,7 @@
 //!
 //! # MariaDB and MySQL
 //!
-//! With sqlx, use `SqlxSink` instead. With another driver, use InnoDB for the output and the markers. Binary columns make the
+//! `SqlSink` does all of this for any async driver. In a sink of your own, use InnoDB for the output and the markers. Binary columns make the
 //! comparisons exact:
 //!
 //! ```sql
@@ -73,6 +73,7 @@ mod adapter;
 mod claims;
 mod committer;
 mod markers;
+mod positions;
 mod state;
 mod write_ahead;
 mod writer;
@@ -83,6 +84,7 @@ use ratified_protocol::TxnId;
 pub use self::{
     adapter::{Direct, DirectHandle},
     committer::DirectCommitter,
+    positions::Positions,
     writer::DirectWriter,
 };
 pub use super::author::Spool;
@@ -98,6 +100,8 @@ pub struct Marker<'a> {
     pub previous: Option<&'a str>,
     /// The new value: ASCII text, usually a few KiB and at most 1 MiB.
     pub value: &'a str,
+    /// Set if the transaction decides a checkpoint, and the sink [tracks the position](Capabilities::tracks_position).
+    pub positions: Option<&'a Positions>,
 }
 
 /// What the value of a marker says about its client's output.
@@ -206,6 +210,15 @@ pub trait DirectSink: Send + Sync + 'static {
     /// As for `begin`.
     async fn begin_deciding(&self, key: &str) -> Result<Self::Transaction, SinkError> {
         self.begin(key).await
+    }
+
+    /// Like [`begin_deciding`](Self::begin_deciding), on condition that the marker still has this value and the target this
+    /// [id](Self::target_id). A sink that checks both while it begins saves two reads per commit.
+    ///
+    /// Return `None` if either differs, or after any error. The SDK then reads them, and calls `begin_deciding`. That is the default.
+    async fn begin_if_unchanged(&self, key: &str, marker: &str, target_id: Option<&str>) -> Option<Self::Transaction> {
+        let _ = (key, marker, target_id);
+        None
     }
 
     /// Like [`write`](Self::write), inside a savepoint. A job calls this after a rejection, and then finds each rejected record

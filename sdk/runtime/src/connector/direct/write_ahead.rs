@@ -180,7 +180,7 @@ impl<S: DirectSink> Direct<S> {
     async fn apply_onto(&self, txn: &TxnContext, stored: &Stored, spooled: Spooled) -> Result<(), SinkError> {
         let next = self.with_commit(txn, stored.state.clone(), spooled.tag).await?;
         let transaction = self.replay(txn, spooled).await?;
-        self.markers.commit(&txn.client, transaction, &stored.text, next).await
+        self.markers.commit(&txn.client, transaction, &stored.text, next, None).await
     }
 
     fn check_applicable(&self, txn: &TxnContext, stored: &Stored, commit: Commit) -> Result<(), SinkError> {

@@ -76,8 +76,29 @@ impl<S: DirectSink> Direct<S> {
     async fn begin_live(&self, txn: &TxnContext) -> Result<(Open<S>, DirectHandle), SinkError> {
         let (markers, client) = (self.markers.clone(), txn.client.clone());
         let _writing = self.markers.writing.lock().await;
-        let mut base = markers.read_or_create(&client).await?;
-        let target = self.sink().target_id_for(client.as_str()).await?;
+        let (base, transaction) = match self.begin_after_own_write(txn).await {
+            Some(begun) => begun,
+            None => (self.read_base(txn).await?, self.sink().begin_deciding(client.as_str()).await?),
+        };
+        let handle =
+            self.handle(Some(base.state.id), base.state.target.clone(), Mode::Direct { revision: base.state.revision });
+        markers.local(&client, |local| local.open = Some(txn.txn_id));
+        let registration = Registration { markers, client, txn: txn.txn_id };
+        Ok((Open::Live(Live { transaction, base, registration }), handle))
+    }
+
+    /// Needs no read if nothing has changed since this process wrote the marker.
+    async fn begin_after_own_write(&self, txn: &TxnContext) -> Option<(Stored, S::Transaction)> {
+        let base = self.markers.local(&txn.client, |local| local.written.take())?;
+        txn.record.as_ref()?.check(&base.state.claim_keys()).ok()?;
+        let transaction =
+            self.sink().begin_if_unchanged(txn.client.as_str(), &base.text, base.state.target.as_deref()).await?;
+        Some((base, transaction))
+    }
+
+    async fn read_base(&self, txn: &TxnContext) -> Result<Stored, SinkError> {
+        let mut base = self.markers.read_or_create(&txn.client).await?;
+        let target = self.sink().target_id_for(txn.client.as_str()).await?;
         // The commit fails unless the marker is still the one that passes these checks.
         if let Some(record) = &txn.record {
             record.check(&base.state.claim_keys())?;
@@ -87,12 +108,8 @@ impl<S: DirectSink> Direct<S> {
                 return Err(CommitRecord::conflict(format!("{} was recreated", self.place())));
             }
         }
-        base.state.target.clone_from(&target);
-        let transaction = self.sink().begin_deciding(client.as_str()).await?;
-        let handle = self.handle(Some(base.state.id), target, Mode::Direct { revision: base.state.revision });
-        markers.local(&client, |local| local.open = Some(txn.txn_id));
-        let registration = Registration { markers, client, txn: txn.txn_id };
-        Ok((Open::Live(Live { transaction, base, registration }), handle))
+        base.state.target = target;
+        Ok(base)
     }
 
     async fn begin_spooling(&self, txn: &TxnContext) -> Result<(Open<S>, DirectHandle), SinkError> {
@@ -202,7 +219,8 @@ impl<S: DirectSink> SinkWriter for DirectWriter<S> {
         };
         let mut next = self.direct.with_commit(txn, base.state, 0).await?;
         next.change_claims(&txn.record.iter().flat_map(|record| record.changes()).collect());
-        let committed = self.direct.markers.commit(&txn.client, transaction, &base.text, next).await;
+        let committed =
+            self.direct.markers.commit(&txn.client, transaction, &base.text, next, txn.positions.as_deref()).await;
         drop(registration);
         committed
     }

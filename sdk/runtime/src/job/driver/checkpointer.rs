@@ -108,7 +108,7 @@ impl Checkpoints for Checkpointer<'_> {
         }
         if let Some(saved) = saved {
             if is_decided {
-                self.state.track(&saved, totals.commits > 0, self.runtime.unfinished());
+                self.state.track(&saved, totals.commits > 0 || self.runtime.tracks_position, self.runtime.unfinished());
             }
             self.state.committed(saved, self.runtime.next_sequence()).await;
         }

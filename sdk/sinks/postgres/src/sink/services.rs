@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use ratified_runtime::{Capabilities, ClientName, SinkError, TxnId, direct::Marker};
+use ratified_runtime::{
+    Capabilities, ClientName, SinkError, TxnId, author::sql_tables::marker_queries, direct::Marker,
+};
 use tokio_postgres::{Row, types::Type};
 
 use super::{
@@ -44,13 +46,12 @@ async fn commit_owners(settings: Arc<Settings>, commits: Vec<TxnId>) -> Result<V
 /// The records that a `SqlxSink` has for this client, if its marker table is in the search path and readable.
 async fn records_of_sqlx(settings: Arc<Settings>, client: ClientName) -> Result<Vec<(String, Vec<u8>)>, SinkError> {
     const DOING: &str = "look for the marker of an sqlx sink";
-    const IS_READABLE: &str = "SELECT WHERE has_table_privilege(to_regclass('ratified_sqlx_markers'), 'SELECT')";
-    const MARKER: &str = "SELECT convert_from(value, 'UTF8') FROM ratified_sqlx_markers WHERE name = $1";
+    let [is_readable, marker] = marker_queries("$1");
     let pool = Pool::of(&settings.database);
     let connected = pool.take(&settings, COMMITTER).await?;
-    let mut rows = connected.session.query_typed(DOING, IS_READABLE, &[]).await?;
+    let mut rows = connected.session.query_typed(DOING, &is_readable, &[]).await?;
     if !rows.is_empty() {
-        rows = connected.session.query_typed(DOING, MARKER, &[(&client.as_str(), Type::TEXT)]).await?;
+        rows = connected.session.query_typed(DOING, &marker, &[(&client.as_str(), Type::TEXT)]).await?;
     }
     pool.put(connected);
     let Some(row) = rows.first() else { return Ok(Vec::new()) };

@@ -1,13 +1,13 @@
 //! The error numbers of MySQL, MariaDB and the proxies in front of them.
 
-use crate::dialect::Kind;
+use crate::statements::Kind;
 
 /// `state` is the SQLSTATE. An error that precedes the login has none.
 pub(super) fn classify(number: u16, state: &str, message: &str) -> Kind {
     match (number, state.get(..2).unwrap_or_default()) {
         // A missing procedure has the same number as a missing savepoint.
         (1305, _) if message.contains("ratified_") => Kind::Ended,
-        (1305, _) if message.contains("_sqlx_savepoint_") => Kind::SavepointLost,
+        (1305, _) if message.contains("savepoint_") => Kind::SavepointLost,
         // Conflicts and lock timeouts, and the failed certification of Group Replication.
         (1020 | 1205 | 1206 | 1412 | 1615 | 3572, _) | (_, "40") => Kind::Temporary,
         // A SIGNAL of the application may have any other number.

@@ -11,13 +11,13 @@ use ratified::{
 
 use crate::bank::{Bank, Db, Payment, booking, payments};
 
-on_both_servers!(jobs:
+on_every_driver!(jobs:
     a_job_with_a_state_directory_resumes,
     large_keyed_state_needs_no_disk,
     the_commands_need_no_disk,
     the_only_writer_notices_a_rename,
 );
-on_both_servers!(loops: an_own_loop_resumes, an_engine_applies_its_spool_after_a_crash);
+on_every_driver!(loops: an_own_loop_resumes, an_engine_applies_its_spool_after_a_crash);
 
 async fn a_job_with_a_state_directory_resumes<DB: Db>(bank: Bank<DB>) {
     for count in [10, 10, 25] {

@@ -6,67 +6,22 @@ use std::{
     time::Duration,
 };
 
-use futures_util::future::BoxFuture;
 use ratified::{
     job::{JobBuilder, JobSource},
     prelude::*,
 };
 use ratified_servers::SqlServer;
-use ratified_sqlx::SqlxDatabase;
 use serde::{Deserialize, Serialize};
-use sqlx::{AssertSqlSafe, Executor as _, MySql, Pool, Postgres};
+
+pub(crate) use crate::drivers::Db;
+use crate::drivers::Pool;
 
 pub(crate) type Server = Arc<Mutex<SqlServer>>;
-pub(crate) type Sink<DB> = SqlxSink<DB, Payment>;
+pub(crate) type Sink<DB> = SqlSink<Pool<DB>, Payment>;
 
 const TABLES: &str = "CREATE TABLE balances (id int PRIMARY KEY, cents bigint); INSERT INTO balances VALUES (1, 0), (2, 0); \
     CREATE TABLE ledger (seq serial, id bigint, cents int CHECK (cents > 0)); \
     CREATE TABLE rejects (position text, content text, reason text)";
-
-pub(crate) trait Db: SqlxDatabase {
-    const IS_POSTGRES: bool;
-    fn start() -> Server;
-    fn exec(connection: &mut Self::Connection, sql: String) -> BoxFuture<'_, Result<u64, sqlx::Error>>;
-    /// Runs a prepared statement that continues with `VALUES` and these rows.
-    fn insert(db: &mut Self::Connection, start: String, rows: Vec<Vec<i64>>) -> BoxFuture<'_, Result<(), sqlx::Error>>;
-    fn number(db: &mut Self::Connection, sql: String) -> BoxFuture<'_, Result<i64, sqlx::Error>>;
-}
-
-macro_rules! db {
-    ($db:ty, $start:ident, $is_postgres:expr) => {
-        impl Db for $db {
-            const IS_POSTGRES: bool = $is_postgres;
-
-            fn start() -> Server {
-                Arc::new(Mutex::new(SqlServer::$start()))
-            }
-
-            fn exec(connection: &mut Self::Connection, sql: String) -> BoxFuture<'_, Result<u64, sqlx::Error>> {
-                Box::pin(async move { Ok(connection.execute(AssertSqlSafe(sql)).await?.rows_affected()) })
-            }
-
-            fn insert(
-                db: &mut Self::Connection,
-                start: String,
-                rows: Vec<Vec<i64>>,
-            ) -> BoxFuture<'_, Result<(), sqlx::Error>> {
-                let mut insert = sqlx::QueryBuilder::<Self>::new(start + " ");
-                insert.push_values(rows, |mut row, values| {
-                    for value in values {
-                        row.push_bind(value);
-                    }
-                });
-                Box::pin(async move { insert.build().execute(db).await.map(drop) })
-            }
-
-            fn number(db: &mut Self::Connection, sql: String) -> BoxFuture<'_, Result<i64, sqlx::Error>> {
-                Box::pin(sqlx::query_scalar(AssertSqlSafe(sql)).fetch_one(db))
-            }
-        }
-    };
-}
-db!(Postgres, postgres, true);
-db!(MySql, mariadb, false);
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Payment {
@@ -88,7 +43,7 @@ pub(crate) async fn book<DB: Db>(db: &mut DB::Connection, payment: &Payment) -> 
 }
 
 pub(crate) fn booking<DB: Db>(pool: &Pool<DB>) -> Sink<DB> {
-    SqlxSink::each(pool, "ledger", |db, payment| Box::pin(book::<DB>(db, payment)))
+    SqlSink::each(pool, "ledger", |db, payment| Box::pin(book::<DB>(db, payment)))
 }
 
 pub(crate) async fn until(mut holds: impl FnMut() -> bool) {
@@ -110,7 +65,7 @@ impl<DB: Db> Bank<DB> {
         let schema: String = name.chars().take(60).collect();
         let text = if DB::IS_POSTGRES { "text" } else { "longtext" };
         server.lock().unwrap().create(&schema, &TABLES.replace("text", text));
-        let pool = Pool::connect_lazy(&server.lock().unwrap().url(&schema)).unwrap();
+        let pool = Pool::new(&server.lock().unwrap().url(&schema));
         Self { server: server.clone(), schema, pool, dir: tempfile::tempdir().unwrap() }
     }
 
@@ -139,7 +94,7 @@ impl<DB: Db> Bank<DB> {
         J: JobSource<Value = Payment>,
     {
         let job = Job::named("payments").source(source).sink(sink).stop_on_signals(false);
-        job.dead_letters(SqlxSink::dead_letters(&self.pool, "rejects")).state_in_destination()
+        job.dead_letters(SqlSink::dead_letters(&self.pool, "rejects")).state_in_destination()
     }
 
     pub(crate) fn job(

@@ -16,9 +16,9 @@ use ratified::{
         run_optional_methods,
     },
 };
-use sqlx::{MySql, Pool, Postgres};
 
 use crate::bank::{Bank, Db, Payment, Server, Sink, booking};
+use crate::drivers::{MySql, Pool, Postgres};
 
 struct Harness<DB> {
     /// Started on first use, so that the kit's child processes start none.
@@ -77,7 +77,7 @@ impl<DB: Db> KillHarness for Harness<DB> {
     }
 
     async fn instance_at(&self, url: String) -> Result<Self::Sink, HarnessError> {
-        Ok(booking(&Pool::connect_lazy(&url)?).write_ahead())
+        Ok(booking(&Pool::new(&url)).write_ahead())
     }
 }
 
@@ -90,15 +90,8 @@ async fn check<DB: Db>() {
     run_all(&harness).await.assert();
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_kit_passes_on_postgresql() {
-    check::<Postgres>().await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_kit_passes_on_mariadb() {
-    check::<MySql>().await;
-}
+driver_tests!(check: the_kit_passes_on_postgresql Postgres, the_kit_passes_on_mariadb MySql, slow_with_sqlx08_on_postgresql Postgres08,
+    slow_with_sqlx08_on_mariadb MySql08, slow_with_deadpool Deadpool, slow_with_diesel Diesel);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn slow_every_mode_of_the_kit_passes_on_postgresql() {

@@ -15,16 +15,19 @@ use ratified::{
 };
 use tokio::sync::Notify;
 
-use crate::bank::{Bank, Db, Payment, Sink, book, booking, payments, until};
+use ratified_sqlx::Driver as _;
 
-on_both_servers!(rejections:
+use crate::bank::{Bank, Db, Payment, Sink, book, booking, payments, until};
+use crate::drivers::MySql;
+
+on_every_driver!(rejections:
     a_rejection_undoes_its_statements_and_costs_few_calls,
     a_batch_is_split_until_the_record_is_found,
     a_handler_sees_its_earlier_writes,
     late_rejections_divide_their_checkpoint,
     a_deferred_constraint_rejects_only_its_record,
 );
-on_both_servers!(faulty_handlers:
+on_every_driver!(faulty_handlers:
     a_panic_stops_the_job,
     a_missing_table_stops_the_job,
     an_unfit_table_of_dead_letters_stops_the_start,
@@ -33,7 +36,7 @@ on_both_servers!(faulty_handlers:
     a_commit_is_prevented_or_reported,
     a_nested_transaction_is_a_savepoint,
 );
-on_both_servers!(outages: a_deadlock_is_retried, a_crash_of_the_server_is_waited_out);
+on_every_driver!(outages: a_deadlock_is_retried, a_crash_of_the_server_is_waited_out);
 
 /// One percent is invalid: by a constraint, by its range, or by the handler's own rule.
 fn with_bad_records() -> Vec<Payment> {
@@ -52,7 +55,7 @@ async fn book_unless_unlucky<DB: Db>(db: &mut DB::Connection, payment: &Payment)
 async fn a_rejection_undoes_its_statements_and_costs_few_calls<DB: Db>(bank: Bank<DB>) {
     let calls = Arc::new(AtomicUsize::new(0));
     let counted = calls.clone();
-    let sink = SqlxSink::each(&bank.pool, "ledger", move |db, payment| {
+    let sink = SqlSink::each(&bank.pool, "ledger", move |db, payment| {
         counted.fetch_add(1, Relaxed);
         Box::pin(book_unless_unlucky::<DB>(db, payment))
     });
@@ -64,7 +67,7 @@ async fn a_rejection_undoes_its_statements_and_costs_few_calls<DB: Db>(bank: Ban
 }
 
 async fn a_batch_is_split_until_the_record_is_found<DB: Db>(bank: Bank<DB>) {
-    let sink = SqlxSink::batch(&bank.pool, "ledger", |db, batch: &[Payment]| {
+    let sink = SqlSink::batch(&bank.pool, "ledger", |db, batch: &[Payment]| {
         Box::pin(async move {
             for payment in batch {
                 book_unless_unlucky::<DB>(db, payment).await?;
@@ -78,7 +81,7 @@ async fn a_batch_is_split_until_the_record_is_found<DB: Db>(bank: Bank<DB>) {
 
 /// The checkpoint grows while records cost nothing. Each rejection then takes a quarter of its write time.
 async fn late_rejections_divide_their_checkpoint<DB: Db>(bank: Bank<DB>) {
-    let sink = SqlxSink::batch(&bank.pool, "ledger", |db, batch: &[Payment]| {
+    let sink = SqlSink::batch(&bank.pool, "ledger", |db, batch: &[Payment]| {
         Box::pin(async move {
             if let Some(index) = batch.iter().position(|payment| payment.id > 3000 && payment.id % 100 == 0) {
                 let pause = if batch.len() == 1 { 125 } else { 0 };
@@ -113,7 +116,7 @@ impl MemoryHooks<DeadLetter> for CountLetters {
 }
 
 async fn a_handler_sees_its_earlier_writes<DB: Db>(bank: Bank<DB>) {
-    let sink = SqlxSink::each(&bank.pool, "ledger", |db, payment: &Payment| {
+    let sink = SqlSink::each(&bank.pool, "ledger", |db, payment: &Payment| {
         Box::pin(async move {
             let sql = format!("UPDATE balances SET cents = cents + 1 WHERE id = 1 AND cents = {}", payment.id);
             DB::exec(db, sql).await?;
@@ -133,7 +136,7 @@ async fn a_deferred_constraint_rejects_only_its_record<DB: Db>(bank: Bank<DB>) {
 
 /// Runs this statement before the payment 5, and ignores its result.
 fn with_statement<DB: Db>(bank: &Bank<DB>, sql: &'static str) -> Sink<DB> {
-    SqlxSink::each(&bank.pool, "ledger", move |db, payment: &Payment| {
+    SqlSink::each(&bank.pool, "ledger", move |db, payment: &Payment| {
         Box::pin(async move {
             if payment.id == 5 {
                 let _ = DB::exec(db, sql.to_owned()).await;
@@ -150,7 +153,7 @@ async fn failure<DB: Db>(bank: &Bank<DB>, sink: Sink<DB>) -> String {
 }
 
 async fn a_panic_stops_the_job<DB: Db>(bank: Bank<DB>) {
-    let sink = SqlxSink::each(&bank.pool, "ledger", |db, payment: &Payment| {
+    let sink = SqlSink::each(&bank.pool, "ledger", |db, payment: &Payment| {
         Box::pin(async move {
             book::<DB>(db, payment).await?;
             assert_ne!(payment.id, 5, "a bug");
@@ -163,7 +166,7 @@ async fn a_panic_stops_the_job<DB: Db>(bank: Bank<DB>) {
 }
 
 async fn a_missing_table_stops_the_job<DB: Db>(bank: Bank<DB>) {
-    let mistyped = SqlxSink::each(&bank.pool, "ledg'er", |db, payment| Box::pin(book::<DB>(db, payment)));
+    let mistyped = SqlSink::each(&bank.pool, "ledg'er", |db, payment| Box::pin(book::<DB>(db, payment)));
     let error = failure(&bank, mistyped).await;
     assert!(error.contains("\"ledg'er\" does not exist"), "{error}");
     bank.sql("ALTER TABLE balances RENAME TO moved");
@@ -192,9 +195,9 @@ async fn an_unfit_table_of_dead_letters_stops_the_start<DB: Db>(bank: Bank<DB>) 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn on_mariadb_a_table_without_transactions_or_a_missing_parameter_stops_the_job() {
-    let bank = Bank::<sqlx::MySql>::new(&sqlx::MySql::start(), "mistakes");
-    let unbound = SqlxSink::each(&bank.pool, "ledger", |db: &mut sqlx::MySqlConnection, _: &Payment| {
-        Box::pin(async move { Ok(sqlx::query("UPDATE balances SET cents = ?").execute(db).await.map(drop)?) })
+    let bank = Bank::<MySql>::new(&MySql::start(), "mistakes");
+    let unbound = SqlSink::each(&bank.pool, "ledger", |db, _: &Payment| {
+        MySql::prepared(db, "UPDATE balances SET cents = ?".to_owned(), Vec::new())
     });
     let error = failure(&bank, unbound).await;
     assert!(error.contains("parameters"), "{error}");
@@ -247,14 +250,14 @@ async fn a_commit_is_prevented_or_reported<DB: Db>(bank: Bank<DB>) {
 }
 
 async fn a_nested_transaction_is_a_savepoint<DB: Db>(bank: Bank<DB>) {
-    let sink = SqlxSink::each(&bank.pool, "ledger", |db: &mut DB::Connection, payment: &Payment| {
+    let sink = SqlSink::each(&bank.pool, "ledger", |db: &mut DB::Connection, payment: &Payment| {
         Box::pin(async move {
-            let mut dropped = sqlx::Connection::begin(&mut *db).await?;
-            book::<DB>(&mut dropped, payment).await?;
-            drop(dropped);
-            let mut kept = sqlx::Connection::begin(db).await?;
-            book::<DB>(&mut kept, payment).await?;
-            Ok(kept.commit().await?)
+            let undone = DB::nested(DB::Driver::lend(db), "DELETE FROM ledger", false);
+            undone.await?;
+            let insert = format!("INSERT INTO ledger (id, cents) VALUES ({}, 1)", payment.id);
+            let kept = DB::nested(DB::Driver::lend(db), &insert, true);
+            kept.await?;
+            DB::exec(db, "UPDATE balances SET cents = cents + 1 WHERE id = 1".to_owned()).await
         })
     });
     bank.job(payments(0..10), sink).run().await.unwrap();
@@ -262,7 +265,7 @@ async fn a_nested_transaction_is_a_savepoint<DB: Db>(bank: Bank<DB>) {
 }
 
 async fn a_deadlock_is_retried<DB: Db>(bank: Bank<DB>) {
-    let mut other = bank.pool.acquire().await.unwrap().detach();
+    let mut other = bank.pool.connection().await;
     // PostgreSQL aborts the session that notices the deadlock, and InnoDB the one that has written less.
     let setup = if DB::IS_POSTGRES { "SET deadlock_timeout = '10min'; BEGIN" } else { "BEGIN" };
     let ballast = vec!["('')"; 200].join(", ");
@@ -273,7 +276,7 @@ async fn a_deadlock_is_retried<DB: Db>(bank: Bank<DB>) {
     let [has_first_row, may_continue] = [(); 2].map(|()| Arc::new(Notify::new()));
     let calls = Arc::new(AtomicUsize::new(0));
     let shared = (has_first_row.clone(), may_continue.clone(), calls.clone());
-    let sink = SqlxSink::each(&bank.pool, "ledger", move |db, payment: &Payment| {
+    let sink = SqlSink::each(&bank.pool, "ledger", move |db, payment: &Payment| {
         let (has_first_row, may_continue, calls) = shared.clone();
         Box::pin(async move {
             book::<DB>(db, payment).await?;

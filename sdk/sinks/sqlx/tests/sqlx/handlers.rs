@@ -13,24 +13,25 @@ use ratified::{
     prelude::*,
 };
 use ratified_sqlx::Isolation;
-use sqlx::{Connection as _, MySql, pool::PoolOptions};
+use sqlx::Connection as _;
 
 use crate::bank::{Bank, Db, Payment, Sink, book, booking, payments};
+use crate::drivers::{MySql, Pool};
 
-on_both_servers!(transactions:
+on_every_driver!(transactions:
     a_read_after_a_lock_is_current,
     each_input_has_a_transaction,
     a_tenant_role_ends_with_the_handler,
     temporary_tables_work,
     a_bound_null_is_a_letter,
 );
-on_both_servers!(declarations: redrive_and_seek_follow_the_declarations, a_start_check_keeps_the_old_copy_running);
-on_both_servers!(batches: a_batch_with_too_many_parameters_is_split);
+on_every_driver!(declarations: redrive_and_seek_follow_the_declarations, a_start_check_keeps_the_old_copy_running);
+on_every_driver!(batches: a_batch_with_too_many_parameters_is_split);
 
 /// Runs these statements, with the payment's values for `$id` and `$cents`.
 fn running<DB: Db>(bank: &Bank<DB>, statements: &str) -> Sink<DB> {
     let statements = statements.to_owned();
-    SqlxSink::each(&bank.pool, "ledger", move |db, payment: &Payment| {
+    SqlSink::each(&bank.pool, "ledger", move |db, payment: &Payment| {
         let sql = statements.replace("$id", &payment.id.to_string()).replace("$cents", &payment.cents.to_string());
         Box::pin(async move { Ok(DB::exec(db, sql).await.map(drop)?) })
     })
@@ -51,19 +52,19 @@ async fn a_read_after_a_lock_is_current<DB: Db>(bank: Bank<DB>) {
     ];
     for (number, (isolation, is_per_input, expected)) in choices.into_iter().enumerate() {
         let pool = bank.pool.clone();
-        let sink = SqlxSink::each(&bank.pool, "ledger", move |db, Payment { id, .. }: &Payment| {
+        let sink = SqlSink::each(&bank.pool, "ledger", move |db, Payment { id, .. }: &Payment| {
             let pool = pool.clone();
             Box::pin(async move {
                 DB::number(db, format!("SELECT cents FROM balances WHERE id = {id} FOR UPDATE")).await?;
                 let entries = DB::number(db, format!("SELECT count(*) FROM ledger WHERE id = {id}")).await?;
                 DB::exec(db, format!("UPDATE balances SET cents = {entries} WHERE id = {id}")).await?;
                 // A request adds an entry between the two records.
-                DB::exec(&mut *pool.acquire().await?, "INSERT INTO ledger (id, cents) VALUES (2, 1)".to_owned())
+                DB::exec(&mut pool.connection().await, "INSERT INTO ledger (id, cents) VALUES (2, 1)".to_owned())
                     .await?;
                 Ok(())
             })
         });
-        let sink = isolation.into_iter().fold(sink, SqlxSink::isolation).transaction_per_input(is_per_input);
+        let sink = isolation.into_iter().fold(sink, SqlSink::isolation).transaction_per_input(is_per_input);
         let job = Job::named(number).source(MemorySource::new(payments(1..3))).sink(sink);
         let summary =
             job.checkpoint_interval(std::time::Duration::from_secs(3600)).state_in_destination().run().await.unwrap();
@@ -76,11 +77,11 @@ async fn a_read_after_a_lock_is_current<DB: Db>(bank: Bank<DB>) {
 async fn each_input_has_a_transaction<DB: Db>(bank: Bank<DB>) {
     let sink = || {
         let pool = bank.pool.clone();
-        let sink = SqlxSink::each(&bank.pool, "ledger", move |db, payment: &Payment| {
+        let sink = SqlSink::each(&bank.pool, "ledger", move |db, payment: &Payment| {
             let pool = pool.clone();
             Box::pin(async move {
                 let count = "SELECT count(*) FROM ledger";
-                let committed = DB::number(&mut *pool.acquire().await?, count.to_owned()).await?;
+                let committed = DB::number(&mut pool.connection().await, count.to_owned()).await?;
                 assert_eq!(DB::number(db, count.to_owned()).await?, committed);
                 book::<DB>(db, payment).await
             })
@@ -117,10 +118,7 @@ async fn a_tenant_role_ends_with_the_handler<DB: Db>(bank: Bank<DB>) {
         ));
         bank.url().replace("root@", "login@")
     };
-    let options = PoolOptions::<DB>::new().max_connections(2);
-    let options =
-        options.after_connect(|db, _| Box::pin(async { DB::exec(db, "SET ROLE service".to_owned()).await.map(drop) }));
-    let bank = Bank { pool: options.connect_lazy(&url).unwrap(), ..bank };
+    let bank = Bank { pool: Pool::of(DB::driver(&url, 2)).after_connect("SET ROLE service"), ..bank };
     let local = if DB::IS_POSTGRES { "LOCAL" } else { "" };
     for (scope, input) in [(local, payments(0..2)), ("", with_a_rejection())] {
         let sink =
@@ -128,7 +126,7 @@ async fn a_tenant_role_ends_with_the_handler<DB: Db>(bank: Bank<DB>) {
         bank.job(input, sink).run().await.unwrap();
     }
     assert_eq!((bank.totals(), bank.letters()), ([0, 6, 6], 1));
-    for mut connection in [bank.pool.acquire().await.unwrap(), bank.pool.acquire().await.unwrap()] {
+    for mut connection in [bank.pool.connection().await, bank.pool.connection().await] {
         DB::exec(&mut connection, "DELETE FROM rejects".to_owned()).await.unwrap();
     }
 }
@@ -166,14 +164,8 @@ async fn temporary_tables_work<DB: Db>(bank: Bank<DB>) {
 async fn a_bound_null_is_a_letter<DB: Db>(bank: Bank<DB>) {
     bank.sql("CREATE TABLE entries (id bigint, cents bigint NOT NULL)");
     let sink = || {
-        SqlxSink::each(&bank.pool, "entries", |db, Payment { id, cents }: &Payment| {
-            let insert = DB::number(db, format!("INSERT INTO entries VALUES ({id}, NULLIF({cents}, -1))"));
-            Box::pin(async move {
-                match insert.await {
-                    Ok(_) | Err(sqlx::Error::RowNotFound) => Ok(()),
-                    Err(error) => Err(error.into()),
-                }
-            })
+        SqlSink::each(&bank.pool, "entries", |db, Payment { id, cents }: &Payment| {
+            DB::prepared(db, format!("INSERT INTO entries VALUES ({id}, NULLIF({cents}, -1))"), Vec::new())
         })
     };
     bank.job(with_a_rejection(), sink().transaction_per_input(true)).run().await.unwrap();
@@ -233,11 +225,13 @@ async fn a_batch_with_too_many_parameters_is_split<DB: Db>(bank: Bank<DB>) {
         Vec::from_iter((0..100).map(|column| format!("c{column} int"))).join(", ")
     ));
     let sink = || {
-        SqlxSink::batch(&bank.pool, "wide", |db, batch: &[Payment]| {
+        SqlSink::batch(&bank.pool, "wide", |db, batch: &[Payment]| {
             Box::pin(async move {
                 DB::exec(db, format!("UPDATE balances SET cents = cents + {} WHERE id = 1", batch.len())).await?;
                 let rows = batch.iter().flat_map(|payment| (0..payment.cents).map(|_| vec![payment.id; 100]));
-                Ok(DB::insert(db, "INSERT INTO wide".to_owned(), rows.collect()).await.map_err(anyhow::Error::from)?)
+                Ok(DB::insert(db, "INSERT INTO wide".to_owned(), rows.collect())
+                    .await
+                    .map_err(anyhow::Error::from_boxed)?)
             })
         })
     };
@@ -263,7 +257,7 @@ async fn on_mariadb_a_lost_nested_transaction_and_a_failover_are_retried() {
     let bank = Bank::<MySql>::new(&MySql::start(), "retried");
     let calls = Arc::new(AtomicUsize::new(0));
     let counted = calls.clone();
-    let sink = SqlxSink::each(&bank.pool, "ledger", move |db: &mut sqlx::MySqlConnection, payment: &Payment| {
+    let sink = SqlSink::each(&bank.pool, "ledger", move |db, payment: &Payment| {
         let call = counted.fetch_add(1, Relaxed);
         Box::pin(async move {
             book::<MySql>(db, payment).await?;
@@ -275,7 +269,7 @@ async fn on_mariadb_a_lost_nested_transaction_and_a_failover_are_retried() {
                 3 => signal(9001),
                 _ => "DO 0".to_owned(),
             };
-            MySql::exec(&mut nested, fault).await?;
+            sqlx::Executor::execute(&mut *nested, sqlx::AssertSqlSafe(fault)).await?;
             if call == 0 {
                 nested.rollback().await?;
             }

@@ -6,11 +6,11 @@ use ratified::{
     testkit::TestCoordinator,
 };
 use ratified_servers::Kafka;
-use sqlx::pool::PoolOptions;
 
 use crate::bank::{Bank, Db, Payment, booking, payments, until};
+use crate::drivers::Pool;
 
-on_both_servers!(groups: two_copies_book_each_payment_once);
+on_every_driver!(groups: two_copies_book_each_payment_once);
 
 async fn two_copies_book_each_payment_once<DB: Db>(bank: Bank<DB>) {
     let (kafka, coordinator) = (Kafka::shared(), TestCoordinator::start().await);
@@ -23,10 +23,10 @@ async fn two_copies_book_each_payment_once<DB: Db>(bank: Bank<DB>) {
         job.coordinator(coordinator.url()).run().await.unwrap();
     };
     let job = || {
-        let pool = PoolOptions::<DB>::new().max_connections(2).connect_lazy(&bank.url()).unwrap();
+        let pool = Pool::<DB>::of(DB::driver(&bank.url(), 2));
         let group = KafkaGroup::new(brokers.clone(), [&name]).unwrap().json::<Payment>();
         let job = Job::named(&name).source(group).sink(booking(&pool)).coordinator(coordinator.url());
-        job.dead_letters(SqlxSink::dead_letters(&pool, "rejects")).require_position(true)
+        job.dead_letters(SqlSink::dead_letters(&pool, "rejects")).require_position(true)
     };
     let start = || {
         let job = job();

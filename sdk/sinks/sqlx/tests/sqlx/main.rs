@@ -1,30 +1,41 @@
-//! `SqlxSink` on real servers with default settings. Their command-line clients read the results.
+//! `SqlSink` on real servers with default settings. Their command-line clients read the results.
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "test code")]
 
-/// Runs generic cases on PostgreSQL and on MariaDB. Starting a server is slow, so the cases of one test share it.
-macro_rules! on_both_servers {
+/// Runs generic cases on every driver. Starting a server is slow, so the cases of one test share it. CI omits the slow tests.
+macro_rules! on_every_driver {
     ($name:ident: $($case:ident),+ $(,)?) => {
         mod $name {
-            #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-            async fn on_postgresql() {
-                let server = <sqlx::Postgres as crate::bank::Db>::start();
-                $(super::$case(crate::bank::Bank::<sqlx::Postgres>::new(&server, stringify!($case))).await;)+
+            use crate::{bank::Bank, drivers::Db};
+
+            async fn run<DB: Db>() {
+                let server = DB::start();
+                $(super::$case(Bank::<DB>::new(&server, stringify!($case))).await;)+
             }
 
-            #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-            async fn on_mariadb() {
-                let server = <sqlx::MySql as crate::bank::Db>::start();
-                $(super::$case(crate::bank::Bank::<sqlx::MySql>::new(&server, stringify!($case))).await;)+
-            }
+            driver_tests!(run: on_postgresql Postgres, on_mariadb MySql, slow_with_sqlx08_on_postgresql Postgres08,
+                slow_with_sqlx08_on_mariadb MySql08, slow_with_deadpool Deadpool, slow_with_diesel Diesel);
         }
     };
 }
 
+macro_rules! driver_tests {
+    ($run:ident: $($test:ident $db:ident),+) => {
+        $(#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        async fn $test() {
+            $run::<crate::drivers::$db>().await;
+        })+
+    };
+}
+
+mod adoption;
 mod apis;
 mod bank;
 mod conformance;
 mod contract;
+mod driver_checks;
+mod drivers;
 mod errors;
+mod fast_commits;
 mod handlers;
 mod kafka;
 mod migrations;

@@ -6,12 +6,13 @@ use ratified::{
     job::{Command, CommandOptions, JobBuilder, SeekTarget},
     prelude::*,
 };
-use sqlx::{Pool, Postgres};
+
+use crate::drivers::{Pool, Postgres};
 use tokio::sync::Notify;
 
 use crate::bank::{Bank, Db, Payment, Sink, book, booking, payments};
 
-on_both_servers!(positions:
+on_every_driver!(positions:
     any_spelling_and_default_schema,
     tenants_with_equal_names,
     a_view_in_another_schema_and_back,
@@ -33,14 +34,14 @@ fn job_in<DB: Db>(
     spelling: &str,
     tens: i64,
 ) -> JobBuilder<MemorySource<Payment>, Direct<Sink<DB>>> {
-    let pool = Pool::<DB>::connect_lazy(&bank.server.lock().unwrap().url(default)).unwrap();
+    let pool = Pool::<DB>::new(&bank.server.lock().unwrap().url(default));
     let insert = format!("INSERT INTO {}.ledger (id, cents)", bank.schema);
-    let sink = SqlxSink::each(&pool, spelling, move |db, payment: &Payment| {
+    let sink = SqlSink::each(&pool, spelling, move |db, payment: &Payment| {
         let insert = DB::insert(db, insert.clone(), vec![vec![payment.id, payment.cents]]);
         Box::pin(async move { Ok(insert.await?) })
     });
     let job = Job::named("payments").source(MemorySource::new(input(tens))).sink(sink).with_commands();
-    job.dead_letters(SqlxSink::dead_letters(&pool, &format!("{}.rejects", bank.schema)))
+    job.dead_letters(SqlSink::dead_letters(&pool, &format!("{}.rejects", bank.schema)))
 }
 
 fn assert_tens<DB: Db>(bank: &Bank<DB>, tens: i64) {
@@ -71,7 +72,7 @@ async fn any_spelling_and_default_schema<DB: Db>(other: Bank<DB>) {
 async fn tenants_with_equal_names<DB: Db>(first: Bank<DB>) {
     let [is_open, may_commit] = [(); 2].map(|()| Arc::new(Notify::new()));
     let signals = (is_open.clone(), may_commit.clone());
-    let waiting = SqlxSink::each(&first.pool, "ledger", move |db, payment: &Payment| {
+    let waiting = SqlSink::each(&first.pool, "ledger", move |db, payment: &Payment| {
         let (is_open, may_commit) = signals.clone();
         Box::pin(async move {
             is_open.notify_one();
@@ -144,10 +145,10 @@ async fn a_view_in_another_schema_and_back<DB: Db>(bank: Bank<DB>) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn tenants_that_share_control_tables_need_their_own_job_names() {
     let server = Postgres::start();
-    server.lock().unwrap().sql("public", ratified_sqlx::control_tables::<Postgres>());
+    server.lock().unwrap().sql("public", ratified_sqlx::control_tables::<sqlx::Postgres>());
     let tenants = ["one", "two"].map(|name| Bank::<Postgres>::new(&server, name));
     let job = |tenant: &Bank<Postgres>, name: &str, count| {
-        let pool = Pool::<Postgres>::connect_lazy(&format!("{},public", tenant.url())).unwrap();
+        let pool = Pool::<Postgres>::new(&format!("{},public", tenant.url()));
         Job::named(name).source(MemorySource::new(payments(0..count))).sink(booking(&pool)).state_in_destination()
     };
     for count in [1, 2, 3] {

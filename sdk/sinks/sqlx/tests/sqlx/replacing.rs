@@ -10,9 +10,9 @@ use ratified::{
     testkit::TestCoordinator,
 };
 use ratified_servers::Kafka;
-use sqlx::Postgres;
 
 use crate::bank::{Bank, Db as _, Payment, Sink, booking, payments, until};
+use crate::drivers::Postgres;
 
 type Booking = JobBuilder<KafkaJson<Payment>, Direct<Sink<Postgres>>>;
 

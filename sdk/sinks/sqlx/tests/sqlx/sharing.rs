@@ -14,22 +14,24 @@ use ratified::{
     prelude::*,
 };
 use ratified_servers::SqlServer;
-use ratified_sqlx::control_tables;
-use sqlx::{Pool, Postgres, pool::PoolOptions, postgres::PgConnectOptions};
+use ratified_sqlx::{Driver, dialect::Dialect as _};
+use sqlx::postgres::PgConnectOptions;
+
+use crate::drivers::{Pool, Postgres};
 use tokio::sync::Notify;
 
 use crate::bank::{Bank, Db, Payment, book, booking, payments};
 
-on_both_servers!(pools:
+on_every_driver!(pools:
     a_pool_of_one_is_rejected_and_two_suffice,
     one_free_connection_is_enough_for_letters_and_state,
     connections_return_to_the_pool_clean,
     a_restricted_role_gets_the_sql_for_its_migration,
 );
-on_both_servers!(locks: no_lock_is_held_while_the_source_is_slow, a_frozen_owner_does_not_block_its_successor);
+on_every_driver!(locks: no_lock_is_held_while_the_source_is_slow, a_frozen_owner_does_not_block_its_successor);
 
 fn with_pool<DB: Db>(bank: Bank<DB>, size: u32, url: &str) -> Bank<DB> {
-    Bank { pool: PoolOptions::new().max_connections(size).connect_lazy(url).unwrap(), ..bank }
+    Bank { pool: Pool::of(DB::driver(url, size)), ..bank }
 }
 
 fn with_one_bad_record() -> Vec<Payment> {
@@ -49,7 +51,7 @@ async fn a_pool_of_one_is_rejected_and_two_suffice<DB: Db>(bank: Bank<DB>) {
 async fn one_free_connection_is_enough_for_letters_and_state<DB: Db>(bank: Bank<DB>) {
     let url = bank.url();
     let bank = with_pool(bank, 2, &url);
-    let _request = bank.pool.acquire().await.unwrap();
+    let _request = bank.pool.connection().await;
     let remember = |seen: &mut String, payment: Payment, emit: &mut Vec<Payment>| {
         seen.push_str(&"x".repeat(20_000));
         emit.push(payment);
@@ -64,7 +66,7 @@ async fn one_free_connection_is_enough_for_letters_and_state<DB: Db>(bank: Bank<
         let job = Job::named("payments")
             .source(JsonLinesSource::<Payment>::new(&input))
             .stateful(State::version(1), remember);
-        let job = job.sink(booking(&bank.pool)).dead_letters(SqlxSink::dead_letters(&bank.pool, "rejects"));
+        let job = job.sink(booking(&bank.pool)).dead_letters(SqlSink::dead_letters(&bank.pool, "rejects"));
         let no_restart = RetryPolicy::default().max_restarts_without_progress(0);
         job.retry_policy(no_restart).state_in_destination().run().await.unwrap();
     }
@@ -75,7 +77,7 @@ async fn connections_return_to_the_pool_clean<DB: Db>(bank: Bank<DB>) {
     let url = bank.url();
     let bank = with_pool(bank, 2, &url);
     bank.job(with_one_bad_record(), booking(&bank.pool)).run().await.unwrap();
-    let mut connections = [bank.pool.acquire().await.unwrap(), bank.pool.acquire().await.unwrap()];
+    let mut connections = [bank.pool.connection().await, bank.pool.connection().await];
     for (count, connection) in (1..).zip(&mut connections) {
         let has_default_timeout = if DB::IS_POSTGRES {
             "current_setting('idle_in_transaction_session_timeout') = '0'"
@@ -105,9 +107,12 @@ async fn a_restricted_role_gets_the_sql_for_its_migration<DB: Db>(bank: Bank<DB>
     grant("ledger");
     grant("rejects");
     let error = stop().await;
-    assert!(control_tables::<DB>().lines().all(|statement| error.contains(statement)), "{error}");
+    assert!(
+        <DB::Driver as Driver>::Dialect::control_tables().lines().all(|statement| error.contains(statement)),
+        "{error}"
+    );
 
-    bank.sql(control_tables::<DB>());
+    bank.sql(<DB::Driver as Driver>::Dialect::control_tables());
     grant("ratified_sqlx_markers");
     grant("ratified_sqlx_state");
     let error = stop().await;
@@ -136,7 +141,7 @@ impl<DB: Db> Source for Paged<DB> {
     async fn read(&mut self, max_records: usize) -> Result<Read<Payment>, Cause> {
         tokio::time::sleep(Duration::from_millis(30)).await;
         // The reader runs ahead of the writer, so this may wait. But the lock must be released without further input.
-        let mut db = self.pool.acquire().await.unwrap();
+        let mut db = self.pool.connection().await;
         let update = DB::exec(&mut db, "UPDATE balances SET cents = cents WHERE id = 1".to_owned());
         if tokio::time::timeout(Duration::from_secs(40), update).await.is_err() {
             self.was_blocked.store(true, Relaxed);
@@ -169,7 +174,7 @@ async fn no_lock_is_held_while_the_source_is_slow<DB: Db>(bank: Bank<DB>) {
 async fn a_frozen_owner_does_not_block_its_successor<DB: Db>(bank: Bank<DB>) {
     let [is_frozen, may_wake] = [(); 2].map(|()| Arc::new(Notify::new()));
     let signals = (is_frozen.clone(), may_wake.clone());
-    let freezing = SqlxSink::each(&bank.pool, "ledger", move |db, payment: &Payment| {
+    let freezing = SqlSink::each(&bank.pool, "ledger", move |db, payment: &Payment| {
         let (is_frozen, may_wake) = signals.clone();
         Box::pin(async move {
             book::<DB>(db, payment).await?;
@@ -199,14 +204,14 @@ async fn a_job_works_through_pgbouncer_and_leaves_its_sessions_unchanged() {
         SqlServer::MariaDb(_) => unreachable!(),
     };
     let options = pooler.url().parse::<PgConnectOptions>().unwrap().extra_float_digits(None);
-    let bank = Bank { pool: Pool::connect_lazy_with(options), ..bank };
+    let bank = Bank { pool: Pool::of(sqlx::Pool::connect_lazy_with(options)), ..bank };
     bank.job(with_one_bad_record(), booking(&bank.pool)).checkpoint_records(50).run().await.unwrap();
     assert_eq!((bank.totals(), bank.letters()), ([200; 3], 1));
 
     let mut transactions = Vec::new();
     for _ in 0..3 {
-        let mut transaction = bank.pool.begin().await.unwrap();
-        Postgres::exec(&mut transaction, "INSERT INTO rejects DEFAULT VALUES".to_owned()).await.unwrap();
+        let mut transaction = bank.pool.connection().await;
+        Postgres::exec(&mut transaction, "BEGIN; INSERT INTO rejects DEFAULT VALUES".to_owned()).await.unwrap();
         transactions.push(transaction);
     }
     assert_eq!(bank.sql("SELECT count(*) FROM pg_locks WHERE locktype = 'advisory'"), "0");

@@ -1,4 +1,4 @@
-//! A job changes between `PostgresSink` and `SqlxSink` in one database, and writes no row twice.
+//! A job changes between `PostgresSink` and `SqlSink` in one database, and writes no row twice.
 
 use std::{collections::BTreeSet, fs::File, io::Write as _};
 
@@ -7,9 +7,9 @@ use ratified::{
     postgres::PostgresSinkBuilder,
     prelude::*,
 };
-use sqlx::Postgres;
 
 use crate::bank::{Bank, Db as _, Payment, booking, payments, until};
+use crate::drivers::Postgres;
 
 type Site = Bank<Postgres>;
 

@@ -1,4 +1,4 @@
-//! One table of cases for `PostgresSink`, `SqlxSink` and the guide's SQLite sink, each with and without a disk.
+//! One table of cases for `PostgresSink`, `SqlSink` and the guide's SQLite sink, each with and without a disk.
 //!
 //! `guide.rs` follows `docs/guides/jobs.md`, and `runbook.rs` the runbook. Stops that concern only a source or a coordinator
 //! are tested with those. A case names each difference between the sinks that their pages state.
@@ -72,4 +72,11 @@ macro_rules! sinks {
     };
 }
 
-sinks!(postgres_sink: Table, on_postgresql: Handler<sqlx::Postgres>, on_mariadb: Handler<sqlx::MySql>, one_trait: OneTrait);
+sinks!(postgres_sink: Table, on_postgresql: Handler<crate::drivers::Postgres>, on_mariadb: Handler<crate::drivers::MySql>, one_trait: OneTrait);
+
+async fn on_driver<DB: crate::drivers::Db>() {
+    run_all::<Handler<DB>>(false).await;
+}
+
+driver_tests!(on_driver: slow_with_sqlx08_on_postgresql Postgres08, slow_with_sqlx08_on_mariadb MySql08, slow_with_deadpool Deadpool,
+    slow_with_diesel Diesel);

@@ -10,9 +10,9 @@ use ratified::{
 };
 use rusqlite::{fallible_iterator::FallibleIterator as _, types::Value};
 use sqlite_sink::SqliteSink;
-use sqlx::Pool;
 
 use crate::bank::{Db, Payment, Server};
+use crate::drivers::Pool;
 
 pub(super) const LEDGER: &str = "CREATE TABLE ledger (id bigint, cents bigint CHECK (cents > 0))";
 
@@ -43,7 +43,7 @@ impl Target for Table {
     type Sink = PostgresSink<Payment>;
 
     fn start() -> Option<Server> {
-        Some(sqlx::Postgres::start())
+        Some(crate::drivers::Postgres::start())
     }
 
     fn connect(site: &Site<Self>) -> Self {
@@ -64,18 +64,18 @@ pub(super) struct Handler<DB: Db>(Pool<DB>);
 impl<DB: Db> Target for Handler<DB> {
     const KIND: Kind = if DB::IS_POSTGRES { Kind::PostgresHandler } else { Kind::MySqlHandler };
     const CONTROL_TABLES: &[&str] = &["ratified_sqlx_markers", "ratified_sqlx_state"];
-    type Sink = Direct<SqlxSink<DB, Payment>>;
+    type Sink = Direct<SqlSink<Pool<DB>, Payment>>;
 
     fn start() -> Option<Server> {
         Some(DB::start())
     }
 
     fn connect(site: &Site<Self>) -> Self {
-        Self(Pool::connect_lazy(&site.url()).unwrap())
+        Self(Pool::new(&site.url()))
     }
 
     fn sink(&self, table: &'static str) -> impl IntoSink<Sink = Self::Sink> {
-        let sink = SqlxSink::each(&self.0, table, move |db, payment: &Payment| {
+        let sink = SqlSink::each(&self.0, table, move |db, payment: &Payment| {
             let insert = format!("INSERT INTO {table} (id, cents)");
             Box::pin(async move { Ok(DB::insert(db, insert, vec![vec![payment.id, payment.cents]]).await?) })
         });
@@ -84,7 +84,7 @@ impl<DB: Db> Target for Handler<DB> {
     }
 
     fn letters(&self) -> impl IntoSink<Sink: TwoPhaseSink<Record = DeadLetter>> {
-        SqlxSink::dead_letters(&self.0, "rejects")
+        SqlSink::dead_letters(&self.0, "rejects")
     }
 }
 

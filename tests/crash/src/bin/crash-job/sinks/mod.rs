@@ -47,7 +47,7 @@ pub(crate) async fn run(job: Workload) -> Result<(), BoxError> {
         #[cfg(feature = "sqlite")]
         Connector::Sqlite => job.run(async |job, part| sqlite::sink(job, part)).await,
         #[cfg(feature = "sqlx")]
-        Connector::Sqlx(url, dialect) => sqlx::run(&job, url, *dialect).await,
+        Connector::Sqlx(url, dialect, driver) => sqlx::run(&job, url, *dialect, driver).await,
         #[cfg(feature = "delta")]
         Connector::Delta => job.run(async |job, part| Ok(lake::delta(job, part))).await,
         #[cfg(feature = "iceberg")]

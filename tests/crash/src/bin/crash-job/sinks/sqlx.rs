@@ -1,12 +1,11 @@
-//! `SqlxSink`. The output's handler takes one record and applies a transfer. The dead letters' handler takes a batch.
+//! `SqlSink`. The output's handler takes one record and applies a transfer. The dead letters' handler takes a batch.
 
 use ratified::{BoxError, direct::Direct};
 use ratified_crash::job::{Api, OUT, Row, SqlDialect, Transfer, Workload};
-use ratified_sqlx::{SqlxDatabase, SqlxSink};
-use sqlx::{AssertSqlSafe, Executor, MySql, Pool, Postgres, pool::PoolOptions};
+use ratified_sqlx::{Driver, HandlerFuture, SqlSink};
 
 /// The smallest pool that the sink accepts. The output and the dead letters share it.
-const CONNECTIONS: u32 = 2;
+const CONNECTIONS: u8 = 2;
 
 #[derive(Debug)]
 enum Step {
@@ -14,40 +13,71 @@ enum Step {
     Debited,
 }
 
-pub(super) async fn run(job: &Workload, url_template: &str, dialect: SqlDialect) -> Result<(), BoxError> {
+trait Pool: Driver {
+    /// Runs each statement before it takes the next.
+    fn run<'a>(db: Self::Db<'a>, statements: Box<dyn Iterator<Item = String> + Send + 'a>) -> HandlerFuture<'a>;
+}
+
+macro_rules! pool {
+    ($($pool:ty),+ => |$db:ident, $sql:ident| $execute:expr) => {
+        $(impl Pool for $pool {
+            fn run<'a>($db: Self::Db<'a>, statements: Box<dyn Iterator<Item = String> + Send + 'a>) -> HandlerFuture<'a> {
+                Box::pin(async move {
+                    for $sql in statements {
+                        $execute.await?;
+                    }
+                    Ok(())
+                })
+            }
+        })+
+    };
+}
+
+pool!(sqlx::PgPool, sqlx::MySqlPool => |db, sql| sqlx::Executor::execute(&mut *db, sqlx::AssertSqlSafe(sql)));
+pool!(sqlx08::PgPool, sqlx08::MySqlPool => |db, sql| sqlx08::Executor::execute(&mut *db, sql.as_str()));
+pool!(deadpool_postgres::Pool => |db, sql| db.batch_execute(&sql));
+
+pub(super) async fn run(job: &Workload, url_template: &str, dialect: SqlDialect, driver: &str) -> Result<(), BoxError> {
     let url = url_template.replace("SCHEMA", job.spec.alias.as_ref().unwrap_or(&job.spec.name));
-    match dialect {
-        SqlDialect::Postgres => run_on::<Postgres>(job, &url).await,
-        SqlDialect::MySql => run_on::<MySql>(job, &url).await,
+    macro_rules! on_sqlx {
+        ($sqlx:ident, $db:ident) => {
+            run_on(
+                job,
+                $sqlx::pool::PoolOptions::<$sqlx::$db>::new().max_connections(CONNECTIONS.into()).connect_lazy(&url)?,
+            )
+            .await
+        };
+    }
+    match (driver, dialect) {
+        ("sqlx", SqlDialect::Postgres) => on_sqlx!(sqlx, Postgres),
+        ("sqlx", SqlDialect::MySql) => on_sqlx!(sqlx, MySql),
+        ("sqlx08", SqlDialect::Postgres) => on_sqlx!(sqlx08, Postgres),
+        ("sqlx08", SqlDialect::MySql) => on_sqlx!(sqlx08, MySql),
+        ("deadpool", SqlDialect::Postgres) => {
+            let manager = deadpool_postgres::Manager::new(url.parse()?, deadpool_postgres::tokio_postgres::NoTls);
+            run_on(job, deadpool_postgres::Pool::builder(manager).max_size(CONNECTIONS.into()).build()?).await
+        }
+        _ => Err(format!("there is no driver {driver:?} for {dialect:?}").into()),
     }
 }
 
-async fn run_on<DB: SqlxDatabase>(job: &Workload, url: &str) -> Result<(), BoxError>
-where
-    for<'c> &'c mut DB::Connection: Executor<'c, Database = DB>,
-{
-    let pool = PoolOptions::<DB>::new().max_connections(CONNECTIONS).connect_lazy(url)?;
-    job.run(async |job, part| Ok(if part == OUT { transfers(job, &pool) } else { letters(&pool) })).await
+async fn run_on(job: &Workload, pool: impl Pool) -> Result<(), BoxError> {
+    Box::pin(job.run(async |job, part| Ok(if part == OUT { transfers(job, &pool) } else { letters(&pool) }))).await
 }
 
 /// The insert comes last, so the sink must undo both updates of a rejected row.
-fn transfers<DB: SqlxDatabase>(job: &Workload, pool: &Pool<DB>) -> Direct<SqlxSink<DB, Row>>
-where
-    for<'c> &'c mut DB::Connection: Executor<'c, Database = DB>,
-{
+fn transfers<P: Pool>(job: &Workload, pool: &P) -> Direct<SqlSink<P, Row>> {
     let control = job.control.clone();
-    let sink = SqlxSink::each(pool, "out_rows", move |db, row: &Row| {
+    let sink = SqlSink::each(pool, "out_rows", move |db, row: &Row| {
         let control = control.clone();
-        Box::pin(async move {
-            let Transfer { from, to, amount } = Transfer::of(row);
-            let debit = format!("UPDATE accounts SET balance = balance - {amount} WHERE id = {from}");
-            let credit = format!("UPDATE accounts SET balance = balance + {amount} WHERE id = {to}");
-            db.execute(AssertSqlSafe(debit)).await?;
+        let Transfer { from, to, amount } = Transfer::of(row);
+        let debit = format!("UPDATE accounts SET balance = balance - {amount} WHERE id = {from}");
+        let credit = std::iter::once_with(move || {
             control.step(OUT, Step::Debited);
-            db.execute(AssertSqlSafe(credit)).await?;
-            db.execute(AssertSqlSafe(format!("INSERT INTO out_rows (n, value) VALUES {}", values(row)))).await?;
-            Ok(())
-        })
+            format!("UPDATE accounts SET balance = balance + {amount} WHERE id = {to}")
+        });
+        let insert = format!("INSERT INTO out_rows (n, value) VALUES {}", values(row));
+        P::run(db, Box::new([debit].into_iter().chain(credit).chain([insert])))
     });
     match job.spec.api {
         Api::Named | Api::Stateful | Api::Loop => Direct::new(sink),
@@ -55,17 +85,10 @@ where
     }
 }
 
-fn letters<DB: SqlxDatabase>(pool: &Pool<DB>) -> Direct<SqlxSink<DB, Row>>
-where
-    for<'c> &'c mut DB::Connection: Executor<'c, Database = DB>,
-{
-    let sink = SqlxSink::batch(pool, "letters_rows", |db, rows: &[Row]| {
+fn letters<P: Pool>(pool: &P) -> Direct<SqlSink<P, Row>> {
+    let sink = SqlSink::batch(pool, "letters_rows", |db, rows: &[Row]| {
         let rows: Vec<_> = rows.iter().map(values).collect();
-        let insert = format!("INSERT INTO letters_rows (n, value) VALUES {}", rows.join(", "));
-        Box::pin(async move {
-            db.execute(AssertSqlSafe(insert)).await?;
-            Ok(())
-        })
+        P::run(db, Box::new(std::iter::once(format!("INSERT INTO letters_rows (n, value) VALUES {}", rows.join(", ")))))
     });
     sink.for_dead_letters()
 }
