@@ -30,7 +30,7 @@ pub use crate::{
     direct::{Direct, Spool},
     job::{
         CustomSource, DeadLetter, DeadLetterBudget, DirectorySource, Job, JsonLinesSource, LineSource, MemorySource,
-        PagedSource, RetryPolicy, RunError, State,
+        PagedSource, RetryPolicy, RunError, State, StreamSource,
     },
     job_ext::{JobExt, JobSinkExt},
     sinks::file::FileSink,

@@ -113,6 +113,12 @@ impl Cause {
         cause
     }
 
+    /// Keeps the kind of a `Cause`, and makes any other error temporary.
+    pub(crate) fn temporary_by_default(error: BoxError) -> Self {
+        let mut chain = std::iter::successors(Some(&*error as &(dyn Error + 'static)), |error| (*error).source());
+        if chain.any(<dyn Error>::is::<Boxed>) { Self::new(error) } else { Self::temporary(error) }
+    }
+
     /// A [temporary](Self::temporary) error with the time to wait, as from a `Retry-After` header. The wait is at least 50 ms
     /// and at most a day.
     ///

@@ -59,6 +59,7 @@ mod stalls;
 mod standby;
 mod state;
 mod steps;
+mod streams;
 mod supervision;
 mod timers;
 mod topic;

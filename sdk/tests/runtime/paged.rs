@@ -20,8 +20,8 @@ use serde::{Deserialize, Serialize};
 use crate::support::{World, site::Site};
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-struct Item {
-    id: u64,
+pub(crate) struct Item {
+    pub(crate) id: u64,
 }
 
 type Fault = Box<dyn FnMut(usize, &mut Vec<u64>) -> Result<(), Cause> + Send>;
@@ -73,7 +73,7 @@ impl Api {
 }
 
 /// Rejects the ids from 1000 to 1999, and stops at larger ones.
-fn load<J: JobSource<Value = Item>>(
+pub(crate) fn load<J: JobSource<Value = Item>>(
     site: &Site,
     source: J,
 ) -> JobBuilder<impl JobSource + use<J>, impl TwoPhaseSink + use<J>> {
@@ -202,6 +202,50 @@ async fn skip_passes_several_bad_records_of_one_page() {
     }
     load(&site, api.source()).run().await.unwrap();
     assert_eq!((site.rows("out"), site.letters().len()), (Vec::from_iter((0..3).chain(5..15)), 2));
+}
+
+#[tokio::test]
+async fn skip_seen_reads_overlapping_and_changing_pages_once() {
+    /// The ids and the next cursor, from the cursor and the number of records.
+    type Pages = fn(u64, u64) -> (Vec<u64>, Option<u64>);
+    let inclusive_time: Pages = |time, end| ((time * 3..end).take(10).collect(), Some((time * 3 + 9).min(end - 1) / 3));
+    let latest_first: Pages = |_, end| ((0..end).rev().take(30).collect(), None);
+    let new_token: Pages = |token, end| ((0..end).collect(), Some(token + 1));
+    for pages in [inclusive_time, latest_first, new_token] {
+        let site = Site::new();
+        for end in [25, 25, 26, 45] {
+            let source = PagedSource::new(move |cursor: Option<u64>| async move {
+                let (ids, next) = pages(cursor.unwrap_or(0), end);
+                Ok(Page::new(ids.into_iter().map(|id| Item { id }).collect(), next))
+            });
+            load(&site, source.skip_seen(|item| item.id)).run().await.unwrap();
+        }
+        let mut rows = site.rows("out");
+        rows.sort_unstable();
+        assert_eq!(rows, Vec::from_iter(0..45));
+    }
+}
+
+#[tokio::test]
+async fn skip_seen_can_be_added_later_and_stops_at_its_limits() {
+    let site = Site::new();
+    load(&site, Api::new(12).source()).run().await.unwrap();
+    load(&site, Api::new(15).source().skip_seen(|item| item.id)).run().await.unwrap();
+    let error = load(&site, Api::new(17).source().skip_seen(|_| None::<u64>)).run().await.unwrap_err();
+    assert!(error.to_string().contains("null id"), "{error}");
+    let large = PagedSource::new(async |_: Option<usize>| Ok(Page::new(vec![Item { id: 99 }; 2001], None)));
+    let error = load(&site, large.skip_seen(|item| item.id)).run().await.unwrap_err();
+    assert!(error.to_string().contains("remembers 2000 ids"), "{error}");
+    assert_eq!(site.rows("out"), Vec::from_iter(0..15));
+}
+
+#[tokio::test]
+async fn the_starting_cursor_is_committed_before_the_first_request() {
+    let (site, api) = (Site::new(), Api::new(35));
+    api.fault(|_, _| Err(Cause::new("HTTP 401")));
+    load(&site, api.source().start_at(10)).run().await.unwrap_err();
+    load(&site, Api::new(35).source().start_at(30)).run().await.unwrap();
+    assert_eq!(site.rows("out"), Vec::from_iter(10..35));
 }
 
 /// A source as users wrote it before `PagedSource`.

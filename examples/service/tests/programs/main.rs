@@ -1,6 +1,7 @@
 //! The programs under kills, against APIs and databases on loopback.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a failure here is a failed test")]
 
+mod feed;
 mod incidents;
 
 use std::{

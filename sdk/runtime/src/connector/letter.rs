@@ -85,6 +85,9 @@ pub(crate) struct Details {
     /// `skip` drops this output, because the job has no dead-letter sink.
     #[serde(skip)]
     pub(crate) is_dropped: bool,
+    /// The program has marked the input with `never_reject`, so this letter stops the job.
+    #[serde(skip)]
+    pub(crate) is_forbidden: bool,
     /// The length of the reason without its metadata.
     #[serde(skip)]
     cause_bytes: usize,

@@ -84,7 +84,7 @@ pub use self::{
     },
     sources::{
         ChannelError, ChannelSender, ChannelSource, Delivery, MemorySource, Page, PagedPosition, PagedRecord,
-        PagedSource, Receipt, channel,
+        PagedSource, Receipt, StreamPosition, StreamSource, channel,
     },
     state::{JobBackup, JobBackupReport, State, StateDirectory},
     step::{Step, Tick, Transform},

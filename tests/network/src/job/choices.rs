@@ -82,6 +82,8 @@ pub enum Choice {
 
     Parks,
     HandsOver,
+    /// The pages arrive through a `StreamSource`.
+    Stream,
 }
 
 /// A seed has one value of each row.
@@ -118,7 +120,7 @@ pub const EVENTS: &[Choice] = &[
 ];
 
 /// A seed has about half of these. They have their own dice, so that adding one changes no other choice of a seed.
-const OPTIONS: &[Choice] = &[Pause, Parks, HandsOver];
+const OPTIONS: &[Choice] = &[Pause, Parks, HandsOver, Stream];
 
 /// A seed plus this number is the same seed without any of the options. Kept seeds use it to keep their course.
 pub(super) const WITHOUT_OPTIONS: u64 = 1_000_000_000;
@@ -127,6 +129,7 @@ pub(super) const WITHOUT_OPTIONS: u64 = 1_000_000_000;
 const CONFLICTS: &[(Choice, &[Choice])] = &[
     // A paged source always copies its records, and one that follows its API has no end.
     (Paged, &[NoRecordCopies, InputEnds]),
+    (Stream, &[Replayable, Boundaries, Channel, NoRecordCopies, InputEnds, CapacityLimit]),
     // These need to read an input again, or to end a checkpoint at any input.
     (Consuming, &[Channel]),
     (CapacityLimit, &[Paged, Boundaries, Channel]),

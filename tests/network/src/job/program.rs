@@ -59,7 +59,9 @@ impl<J: JobSource, S: TwoPhaseSink> Program for JobBuilder<J, S> {
 
 pub(super) fn build(link: &Link, state_version: u32) -> Box<dyn Program> {
     let state = State::version(state_version);
-    if link.sim.has(Choice::Paged) {
+    if link.sim.has(Choice::Stream) {
+        add_steps(link, sources::stream(link), state)
+    } else if link.sim.has(Choice::Paged) {
         add_steps(link, sources::paged(link), state)
     } else if link.sim.has(Choice::Channel) {
         add_steps(link, sources::channel(link), state)

@@ -1,13 +1,14 @@
-//! The input as a log, as a paged API and as a channel. Each position is the number of inputs before it.
+//! The input as a log, as a paged API, as a stream and as a channel. Each position is the number of inputs before it.
 
 use std::{cmp::Ordering, time::Duration};
 
 use async_trait::async_trait;
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use ratified_runtime::{
     Cause,
     job::{
         self, ChannelError, ChannelSender, ChannelSource, DeadLetter, Page, PagedSource, Read, Relocate, Relocation,
-        Replay, Source, SourceCapabilities, SourceProgress,
+        Replay, Source, SourceCapabilities, SourceProgress, StreamSource,
     },
 };
 
@@ -19,6 +20,7 @@ use super::{
 };
 
 const PAGE_RECORDS: u64 = 5;
+const PAGES_PER_CONNECTION: usize = 41;
 const MAX_READ: u64 = 16;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -138,6 +140,23 @@ pub(super) fn paged(link: &Link) -> PagedSource<Record, u64> {
         }
     });
     source.follow(true).poll_interval(POLL_INTERVAL)
+}
+
+/// Sends each input as a page, and closes each connection after some. Every third input gets its cursor from an empty page.
+pub(super) fn stream(link: &Link) -> StreamSource<Record, u64> {
+    let link = link.clone();
+    let source = StreamSource::new(move |cursor: Option<u64>| {
+        let bursts = stream::try_unfold((link.clone(), cursor.unwrap_or(0)), async |(link, first)| {
+            link.sim.input.subscribe().wait_for(|input| input.count > first).await.map_err(Cause::new)?;
+            let end = fetch(&link).await?.count.min(first + PAGE_RECORDS);
+            let pages = (first..end).flat_map(|id| {
+                [Page::new(vec![Record::input(id)], (id % 3 > 0).then_some(id + 1)), Page::new(Vec::new(), id + 1)]
+            });
+            Ok::<_, Cause>(Some((stream::iter(pages.map(Ok::<_, Cause>)), (link, end))))
+        });
+        std::future::ready(Ok(bursts.try_flatten().take(PAGES_PER_CONNECTION)))
+    });
+    source.timeout(POLL_INTERVAL * 50)
 }
 
 /// Starts the producer too. It ends with the job.

@@ -10,7 +10,7 @@ use super::runner::Runner;
 use crate::{
     connector::TwoPhaseSink,
     error::Cause,
-    job::{ChannelSource, DeadLetter, JobError, MemorySource, PagedRecord, PagedSource, Source},
+    job::{ChannelSource, DeadLetter, JobError, MemorySource, PagedRecord, PagedSource, Source, StreamSource},
 };
 
 /// The role of a sink in its job.
@@ -162,28 +162,35 @@ plain_records!(<S> CustomSource<S> => S, 0);
 plain_records!(<R> MemorySource<R> => MemorySource<R>);
 plain_records!(<R, P> ChannelSource<R, P> => ChannelSource<R, P>);
 
-#[async_trait]
-impl<R, C> JobSource for PagedSource<R, C>
-where
-    R: Clone + Serialize + DeserializeOwned + Send + Sync + 'static,
-    C: Clone + Serialize + DeserializeOwned + PartialEq + Debug + Send + Sync + 'static,
-{
-    type Source = Self;
-    type Value = R;
+macro_rules! paged_records {
+    ($source:ident) => {
+        #[async_trait]
+        impl<R, C> JobSource for $source<R, C>
+        where
+            R: Clone + Serialize + DeserializeOwned + Send + Sync + 'static,
+            C: Clone + Serialize + DeserializeOwned + PartialEq + Debug + Send + Sync + 'static,
+        {
+            type Source = Self;
+            type Value = R;
 
-    fn value(record: PagedRecord<R>) -> Result<R, DeadLetter> {
-        Ok(Arc::unwrap_or_clone(record.value))
-    }
+            fn value(record: PagedRecord<R>) -> Result<R, DeadLetter> {
+                Ok(Arc::unwrap_or_clone(record.value))
+            }
 
-    fn value_ref(record: &PagedRecord<R>) -> Option<&R> {
-        Some(record.value())
-    }
+            fn value_ref(record: &PagedRecord<R>) -> Option<&R> {
+                Some(record.value())
+            }
 
-    fn dead_letter(record: &PagedRecord<R>, reason: String) -> DeadLetter {
-        record.dead_letter(reason)
-    }
+            fn dead_letter(record: &PagedRecord<R>, reason: String) -> DeadLetter {
+                record.dead_letter(reason)
+            }
 
-    async fn run(self, job: Runner<Self>) -> Result<(), JobError> {
-        job.run(self).await
-    }
+            async fn run(self, job: Runner<Self>) -> Result<(), JobError> {
+                job.run(self).await
+            }
+        }
+    };
 }
+
+paged_records!(PagedSource);
+paged_records!(StreamSource);

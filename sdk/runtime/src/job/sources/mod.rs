@@ -7,5 +7,5 @@ mod paged;
 pub use self::{
     channel::{ChannelError, ChannelSender, ChannelSource, Delivery, Receipt, channel},
     memory::MemorySource,
-    paged::{Page, PagedPosition, PagedRecord, PagedSource},
+    paged::{Page, PagedPosition, PagedRecord, PagedSource, StreamPosition, StreamSource},
 };

@@ -39,6 +39,7 @@ mod fast_commits;
 mod handlers;
 mod kafka;
 mod migrations;
+mod outbox;
 mod replacing;
 mod sharing;
 mod switch;

@@ -1,13 +1,10 @@
 //! The server, its tables, and the programs and sessions that use them.
 
-use std::{
-    path::{Path, PathBuf},
-    process::Command,
-};
+use std::{ffi::OsStr, net::SocketAddr, path::PathBuf, process::Command, time::Duration};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use ratified_compare::{Sample, measure, release_bin};
-use ratified_servers::SqlServer;
+use ratified_servers::{SqlServer, proxy::Meter};
 use sqlx::{AssertSqlSafe, Connection as _, MySqlConnection, PgConnection};
 use tokio::runtime::{Builder, Runtime};
 
@@ -28,7 +25,7 @@ pub(crate) struct Database {
 impl Database {
     pub(crate) fn start(name: &'static str) -> Result<Self> {
         let program = release_bin("ratified-bench", "sqlx_load", &["sqlx"])?;
-        let server = if name == "postgres" { SqlServer::postgres() } else { SqlServer::mariadb() };
+        let server = if name == "mariadb" { SqlServer::mariadb() } else { SqlServer::postgres() };
         Ok(Self { name, server, program })
     }
 
@@ -48,11 +45,22 @@ impl Database {
         );
     }
 
-    /// The command for `sqlx_load`. `args` follow the file's name.
-    pub(crate) fn command(&self, file: &Path, args: &[&str]) -> Command {
+    /// The command for `sqlx_load`. `args` follow the input.
+    pub(crate) fn command(&self, input: impl AsRef<OsStr>, args: &[&str]) -> Command {
         let mut command = Command::new(&self.program);
-        command.arg(self.server.url(SCHEMA)).arg(file).args(args);
+        command.arg(self.name).arg(self.server.url(SCHEMA)).arg(input).args(args);
         command
+    }
+
+    /// A slow network to the server, and the start of a command that uses it.
+    pub(crate) fn metered(&self, round_trip: Duration) -> Result<(Meter, Command)> {
+        let url = self.server.url(SCHEMA);
+        let server: SocketAddr =
+            url.split(['@', '/']).find_map(|part| part.parse().ok()).context("the URL has no address")?;
+        let meter = Meter::start(server, round_trip);
+        let mut command = Command::new(&self.program);
+        command.arg(self.name).arg(url.replace(&server.to_string(), &meter.address().to_string()));
+        Ok((meter, command))
     }
 
     /// Loads a file into new tables, and checks the result.

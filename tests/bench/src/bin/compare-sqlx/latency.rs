@@ -42,28 +42,39 @@ pub(crate) fn run(database: &Database, options: &Options, report: &mut Report) -
 /// Returns the latency of each record in milliseconds.
 fn measure(database: &Database, records: u64) -> Result<Vec<f64>> {
     database.reset();
-    let mut stream =
-        Stream { file: NamedTempFile::with_suffix(".jsonl")?, session: database.connect()?, appended: vec![] };
-    let _job = Background(database.command(stream.file.path(), &["each", "follow"]).stdout(Stdio::null()).spawn()?);
+    let mut file = NamedTempFile::with_suffix(".jsonl")?;
+    let _job = Background(database.command(file.path(), &["each", "follow"]).stdout(Stdio::null()).spawn()?);
+    let mut stream = Stream::new(database, INTERVAL, |line| Ok(file.write_all(line.as_bytes())?))?;
     // The first record waits for the job to start, so it is not a sample.
     stream.send(1)?;
     let latencies = stream.send(usize::try_from(records)?)?;
-    let mut expected = Expected::default();
-    expected.add(BUSY_ACCOUNT, i64::try_from(records)? + 1);
-    database.check(&expected)?;
+    stream.check(database)?;
     Ok(latencies)
 }
 
 /// Each payment adds one cent to the same account, so its balance is the number of visible records.
-struct Stream {
-    file: NamedTempFile,
+pub(crate) struct Stream<F> {
+    append: F,
+    interval: Duration,
     session: Session,
     appended: Vec<Instant>,
+    /// How often the balance was seen to change.
+    pub(crate) commits: u32,
 }
 
-impl Stream {
+impl<F: FnMut(String) -> Result<()>> Stream<F> {
+    pub(crate) fn new(database: &Database, interval: Duration, append: F) -> Result<Self> {
+        Ok(Self { append, interval, session: database.connect()?, appended: Vec::new(), commits: 0 })
+    }
+
+    pub(crate) fn check(&self, database: &Database) -> Result<()> {
+        let mut expected = Expected::default();
+        expected.add(BUSY_ACCOUNT, i64::try_from(self.appended.len())?);
+        database.check(&expected)
+    }
+
     /// Appends records at a fixed rate, and polls the balance until all are visible.
-    fn send(&mut self, records: usize) -> Result<Vec<f64>> {
+    pub(crate) fn send(&mut self, records: usize) -> Result<Vec<f64>> {
         let query = format!("SELECT cents FROM balances WHERE account = {BUSY_ACCOUNT}");
         let first = self.appended.len();
         let mut due = Instant::now();
@@ -72,12 +83,13 @@ impl Stream {
             while self.appended.len() < first + records && due <= Instant::now() {
                 let line = line(u64::try_from(self.appended.len())?, BUSY_ACCOUNT, 1);
                 self.appended.push(Instant::now());
-                self.file.write_all(line.as_bytes())?;
-                due += INTERVAL;
+                (self.append)(line)?;
+                due += self.interval;
             }
             let visible = usize::try_from(self.session.run(&query)?.context("the account does not exist")?)?;
             let new = self.appended.get(first + latencies.len()..visible);
             let new = new.with_context(|| format!("the balance is {visible} after {} records", self.appended.len()))?;
+            self.commits += u32::from(!new.is_empty());
             latencies.extend(new.iter().map(|appended| appended.elapsed().as_secs_f64() * 1000.0));
             ensure!(due.elapsed() < TIMEOUT, "only {visible} records are visible {TIMEOUT:?} after the last append");
             thread::sleep(POLL_INTERVAL);

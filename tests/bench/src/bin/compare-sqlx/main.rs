@@ -1,6 +1,7 @@
-//! A job with `SqlxSink` adds payments to balances, on PostgreSQL and MariaDB. `--only` selects servers, parts or both.
+//! A job with `SqlSink` adds payments to balances, on PostgreSQL and MariaDB. `--only` selects drivers, parts or both.
 
 mod database;
+mod feed;
 mod input;
 mod latency;
 
@@ -17,22 +18,26 @@ use self::{
     input::{BUSY_ACCOUNT, Input},
 };
 
-const SERVERS: [&str; 2] = ["postgres", "mariadb"];
-const PARTS: [&str; 5] = ["throughput", "per-input", "latency", "rejections", "contention"];
+/// The first two use sqlx 0.9, and the others PostgreSQL.
+const DRIVERS: [&str; 4] = ["postgres", "mariadb", "sqlx08", "deadpool"];
+const PARTS: [&str; 7] = ["throughput", "feed", "commits", "per-input", "latency", "rejections", "contention"];
 const HANDLERS: [&str; 2] = ["each", "batch"];
 /// The pause between two updates of the other session.
 const UPDATE_INTERVAL: Duration = Duration::from_millis(20);
 
 fn main() -> Result<()> {
-    let options = Options::with_parts(&[&SERVERS[..], &PARTS].concat());
+    let options = Options::with_parts(&[&DRIVERS[..], &PARTS].concat());
     let parts = options.selected(&PARTS);
     let mut report = Report::default();
-    for server in options.selected(&SERVERS) {
-        let database = Database::start(server)?;
+    for driver in options.selected(&DRIVERS) {
+        let database = Database::start(driver)?;
         for handler in HANDLERS {
             let job = Job { database: &database, options: &options, handler };
             if parts.contains(&"throughput") {
                 job.throughput(&mut report)?;
+            }
+            if parts.contains(&"feed") {
+                feed::backlog(&database, handler, &options, &mut report)?;
             }
             if parts.contains(&"per-input") && handler == "each" {
                 job.per_input()?;
@@ -44,6 +49,9 @@ fn main() -> Result<()> {
                 job.contention(0, &mut report)?;
                 job.contention(1, &mut report)?;
             }
+        }
+        if parts.contains(&"commits") && driver != "mariadb" {
+            feed::commits(&database, &options, &mut report)?;
         }
         if parts.contains(&"latency") {
             latency::run(&database, &options, &mut report)?;
@@ -116,7 +124,7 @@ impl Job<'_> {
         let [job, by_hand] = interleave(self.options.rounds, [("job", &mut job), ("loop", &mut by_hand)])?;
         let rate = |sample: &Sample| input.records as f64 / sample.seconds;
         println!("{name}, records a second: job {:.0}, loop {:.0}", rate(&job), rate(&by_hand));
-        report.ratio(&format!("{name}, speed relative to the loop"), Ratio::of_speeds(&job, &by_hand), 0.9);
+        report.ratio(&format!("{name}, speed relative to the loop"), Ratio::of_speeds(&job, &by_hand), 0.95);
         report.at_most(&format!("{name}, peak MiB"), job.peak_mib, 64.0);
         Ok(())
     }

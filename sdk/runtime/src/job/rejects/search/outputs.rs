@@ -232,7 +232,9 @@ fn of_output(input: &DeadLetter, index: usize, content: Option<Vec<u8>>) -> Dead
         let reason = format!("{} (the sink cannot show that output, so the content is the input)", input.reason);
         return DeadLetter { position, reason, ..input.clone() };
     };
-    DeadLetter { line: input.line, ..DeadLetter::new(position, content, &input.reason) }
+    let mut letter = DeadLetter { line: input.line, ..DeadLetter::new(position, content, &input.reason) };
+    letter.details.is_forbidden = input.details.is_forbidden;
+    letter
 }
 
 const fn single(slot: usize) -> Portion {

@@ -2,28 +2,28 @@
 
 use std::collections::VecDeque;
 
-use super::{PagedPosition, PagedRecord};
+use super::PagedRecord;
 
 /// More than a checkpoint with dead letters has by default. After a restart within a larger one, its pages are fetched again.
 const MAX_BYTES: usize = 32 << 20;
 
-/// The new records of a page.
-pub(super) struct Fetched<R, C> {
-    pub(super) start: PagedPosition<C>,
-    pub(super) end: PagedPosition<C>,
+/// The new records of a page, or of several pages of a stream.
+pub(super) struct Fetched<R, P> {
+    pub(super) start: P,
+    pub(super) end: P,
     pub(super) records: Vec<PagedRecord<R>>,
     pub(super) bytes: usize,
     pub(super) has_more: bool,
 }
 
-pub(super) struct Kept<R, C> {
-    pages: VecDeque<Fetched<R, C>>,
+pub(super) struct Kept<R, P> {
+    pages: VecDeque<Fetched<R, P>>,
     /// How many of them have been read.
     read: usize,
     bytes: usize,
 }
 
-impl<R, C: PartialEq> Kept<R, C> {
+impl<R, P: PartialEq> Kept<R, P> {
     pub(super) const fn new() -> Self {
         Self { pages: VecDeque::new(), read: 0, bytes: 0 }
     }
@@ -32,13 +32,13 @@ impl<R, C: PartialEq> Kept<R, C> {
         self.read < self.pages.len()
     }
 
-    pub(super) fn next(&mut self) -> Option<&Fetched<R, C>> {
+    pub(super) fn next(&mut self) -> Option<&Fetched<R, P>> {
         let page = self.pages.get(self.read)?;
         self.read += 1;
         Some(page)
     }
 
-    pub(super) fn push(&mut self, page: Fetched<R, C>) {
+    pub(super) fn push(&mut self, page: Fetched<R, P>) {
         self.bytes += page.memory();
         while self.bytes > MAX_BYTES && self.read > 0 {
             self.forget(1);
@@ -46,14 +46,14 @@ impl<R, C: PartialEq> Kept<R, C> {
         self.pages.push_back(page);
     }
 
-    pub(super) fn seek(&mut self, position: &PagedPosition<C>) {
+    pub(super) fn seek(&mut self, position: &P) {
         match self.pages.iter().position(|page| page.start == *position) {
             Some(index) => self.read = index,
             None => *self = Self::new(),
         }
     }
 
-    pub(super) fn acknowledge(&mut self, position: &PagedPosition<C>) {
+    pub(super) fn acknowledge(&mut self, position: &P) {
         if let Some(last) = self.pages.iter().take(self.read).position(|page| page.end == *position) {
             self.forget(last + 1);
         }
@@ -65,7 +65,7 @@ impl<R, C: PartialEq> Kept<R, C> {
     }
 }
 
-impl<R, C> Fetched<R, C> {
+impl<R, P> Fetched<R, P> {
     fn memory(&self) -> usize {
         size_of::<Self>() + self.bytes + self.records.len() * (size_of::<R>() + size_of::<PagedRecord<R>>())
     }
@@ -77,23 +77,16 @@ mod tests {
 
     #[test]
     fn pages_are_kept_until_they_are_acknowledged_or_too_large() {
-        let at = |cursor: u8| PagedPosition::at(Some(cursor));
         let mut kept = Kept::<(), u8>::new();
         for cursor in 0..10 {
-            kept.push(Fetched {
-                start: at(cursor),
-                end: at(cursor + 1),
-                records: Vec::new(),
-                bytes: 10 << 20,
-                has_more: true,
-            });
+            kept.push(Fetched { start: cursor, end: cursor + 1, records: Vec::new(), bytes: 10 << 20, has_more: true });
             kept.next().unwrap();
         }
         assert_eq!(kept.pages.len(), 3);
-        kept.acknowledge(&at(8));
-        kept.seek(&at(8));
-        assert_eq!((kept.pages.len(), kept.next().map(|page| page.end.clone())), (2, Some(at(9))));
-        kept.seek(&at(7));
+        kept.acknowledge(&8);
+        kept.seek(&8);
+        assert_eq!((kept.pages.len(), kept.next().map(|page| page.end)), (2, Some(9)));
+        kept.seek(&7);
         assert!(!kept.has_unread() && kept.bytes == 0);
     }
 }

@@ -1,9 +1,12 @@
-//! A paged API as the source of a job.
+//! A paged API, or a stream of pages, as the source of a job.
 
+mod cursor;
 mod kept;
 mod page;
 mod record;
 mod relocate;
+mod seen;
+mod stream;
 
 use std::{collections::VecDeque, fmt, sync::Arc, time::Duration};
 
@@ -12,7 +15,7 @@ use futures_util::future::BoxFuture;
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
 
-use self::kept::{Fetched, Kept};
+use self::{kept::Kept, page::Outcome};
 use crate::{
     error::Cause,
     job::{DeadLetter, Read, Relocate, Relocation, Source, SourceCapabilities, SourceProgress},
@@ -21,10 +24,11 @@ use crate::{
 pub use self::{
     page::{Page, PagedPosition},
     record::PagedRecord,
+    stream::{StreamPosition, StreamSource},
 };
 
-const EXPIRED: &str =
-    "To continue from another cursor, use `seek --to cursor:VALUE`. To read all records again, use `seek --to start`";
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
+const DEFAULT_PAGE_BYTES: usize = 16 << 20;
 /// So many empty pages in a row are more likely an API's end than a gap.
 const SUSPICIOUS_EMPTY_PAGES: u64 = 64;
 /// A cycle of up to so many pages is detected.
@@ -36,6 +40,8 @@ impl<R: Clone + Serialize + DeserializeOwned + Send + Sync + 'static> Record for
 trait Cursor: Record + PartialEq + fmt::Debug {}
 impl<C: Record + PartialEq + fmt::Debug> Cursor for C {}
 
+type Fetched<R, C> = kept::Fetched<R, PagedPosition<C>>;
+type Id<R> = Box<dyn Fn(&R) -> Value + Send + Sync>;
 type Fetch<R, C> = Box<dyn Fn(Option<C>) -> BoxFuture<'static, Result<Page<R, C>, Cause>> + Send + Sync>;
 
 /// Reads a paged API through one async function, which maps a cursor to a [`Page`]. `None` is the first page. A cursor is a
@@ -63,15 +69,25 @@ type Fetch<R, C> = Box<dyn Fn(Option<C>) -> BoxFuture<'static, Result<Page<R, C>
 /// | Any other error | Stops |
 ///
 /// The source keeps up to 32 MiB of uncommitted pages. If a job restarts within a larger checkpoint, it fetches them again.
+///
+/// Keep a cursor below 16 KiB. Each commit stores it, and a commit above 64 KiB stops the job. Logs, `status` and dead letters show
+/// at most 120 bytes of it, and mask the query values of a URL and fields such as `access_token`. To hide a short opaque cursor, wrap
+/// it in a struct with a field `token`.
+///
+#[doc = include_str!("recipes.md")]
 pub struct PagedSource<R, C = String> {
     fetch: Fetch<R, C>,
-    identify: Box<dyn Fn(&R) -> Value + Send + Sync>,
+    identify: Id<R>,
+    seen_id: Option<Id<R>>,
+    start: Option<C>,
+    /// The last seek has chosen `start`.
+    commits_start: bool,
     follows: bool,
     poll_interval: Duration,
     timeout: Duration,
     max_page_bytes: usize,
     position: PagedPosition<C>,
-    kept: Kept<R, C>,
+    kept: Kept<R, PagedPosition<C>>,
     /// The last page had nothing after it.
     is_at_end: bool,
     /// The latest cursors that have led to records, since the last seek.
@@ -89,10 +105,13 @@ impl<R: Serialize + 'static, C: PartialEq + 'static> PagedSource<R, C> {
         Self {
             fetch: Box::new(move |cursor| Box::pin(fetch(cursor))),
             identify: Box::new(|record| serde_json::to_value(record).unwrap_or_default()),
+            seen_id: None,
+            start: None,
+            commits_start: false,
             follows: false,
             poll_interval: Duration::from_secs(5),
-            timeout: Duration::from_secs(60),
-            max_page_bytes: 16 << 20,
+            timeout: DEFAULT_TIMEOUT,
+            max_page_bytes: DEFAULT_PAGE_BYTES,
             position: PagedPosition::at(None),
             kept: Kept::new(),
             is_at_end: false,
@@ -100,6 +119,14 @@ impl<R: Serialize + 'static, C: PartialEq + 'static> PagedSource<R, C> {
             empty_pages: 0,
             bytes_read: 0,
         }
+    }
+
+    /// Starts after this cursor if the job has no position. The job commits it before the first request, so it can be the present time.
+    /// `seek --to start` ignores it.
+    #[must_use]
+    pub fn start_at(mut self, cursor: C) -> Self {
+        self.start = Some(cursor);
+        self
     }
 
     /// Polls for more records after the last page, instead of ending.
@@ -137,6 +164,20 @@ impl<R: Serialize + 'static, C: PartialEq + 'static> PagedSource<R, C> {
         self.identify = Box::new(move |record| serde_json::to_value(id(record)).unwrap_or_default());
         self
     }
+
+    /// Skips each record whose id was already read. Use it if pages overlap, as at an inclusive timestamp, or if the last page
+    /// changes or has a new token each time. To get each edit of a record, include its version: `|issue| (issue.id, issue.updated_at)`.
+    ///
+    /// Each commit stores hashes of the last 2,000 ids, in up to 22 KB. A page with more records, or a null id, stops the job. A
+    /// cursor must not go back by more than 2,000 records. `seek --to cursor:VALUE` forgets the ids, and so does a change of `id`'s result.
+    ///
+    /// With a timestamp as the cursor, set [`Page::has_more`]. The job then stops if one timestamp fills a page, instead of taking
+    /// that page as the last.
+    #[must_use]
+    pub fn skip_seen<I: Serialize>(mut self, id: impl Fn(&R) -> I + Send + Sync + 'static) -> Self {
+        self.seen_id = Some(Box::new(move |record| serde_json::to_value(id(record)).unwrap_or_default()));
+        self
+    }
 }
 
 #[allow(private_bounds, reason = "the traits only abbreviate bounds, and these methods are private")]
@@ -152,15 +193,19 @@ impl<R: Record, C: Cursor> PagedSource<R, C> {
         };
         fetched.map_err(|error| match error {
             error if error.is_temporary() => error,
-            error if error.is_lost() => {
-                Cause::lost(format!("cannot fetch {}: {error}", at.page())).with_remedy(EXPIRED)
-            }
-            error => Cause::new(format!("cannot fetch {}: {error}", at.page())),
+            error => cursor::explain(&format!("fetch {}", at.page()), &error),
         })
     }
 
+    fn after(&self, start: &PagedPosition<C>, page: &Page<R, C>) -> Result<Outcome<C>, Cause> {
+        match &self.seen_id {
+            Some(id) => start.after_unseen(page, self.follows, &*self.identify, &**id),
+            None => start.after(page, self.follows, &*self.identify),
+        }
+    }
+
     async fn fetch_next(&self) -> Result<Fetched<R, C>, Cause> {
-        let (start, name) = (self.position.clone(), Arc::<str>::from(self.position.page()));
+        let (start, name) = (self.position.clone(), self.position.page());
         let page = self.fetch(&start).await?;
         let bytes = record::json_bytes(&page.records, self.max_page_bytes)?.ok_or_else(|| {
             Cause::new(format!(
@@ -168,12 +213,13 @@ impl<R: Record, C: Cursor> PagedSource<R, C> {
                 self.max_page_bytes
             ))
         })?;
-        let outcome = start.after(&page, self.follows, &*self.identify)?;
-        let records = page.records.into_iter().enumerate().skip(start.read);
-        let records = Vec::from_iter(records.map(|(index, value)| PagedRecord {
+        let outcome = self.after(&start, &page)?;
+        let records = page.records.into_iter().enumerate().zip(outcome.is_new).filter(|(_, is_new)| *is_new);
+        let records = Vec::from_iter(records.map(|((index, value), _)| PagedRecord {
             value: Arc::new(value),
             page: name.clone(),
             index,
+            is_required: false,
         }));
         let bytes = if records.is_empty() { 0 } else { bytes };
         Ok(Fetched { start, end: outcome.end, records, bytes, has_more: outcome.has_more })
@@ -221,7 +267,8 @@ where
     type Position = PagedPosition<C>;
 
     async fn seek(&mut self, position: Option<&PagedPosition<C>>) -> Result<(), Cause> {
-        self.position = position.cloned().unwrap_or(PagedPosition::at(None));
+        self.position = position.cloned().unwrap_or_else(|| PagedPosition::at(self.start.clone()));
+        self.commits_start = position.is_none() && self.start.is_some();
         self.kept.seek(&self.position);
         self.is_at_end = false;
         self.used_cursors.clear();
@@ -255,7 +302,10 @@ where
     }
 
     fn capabilities(&self) -> SourceCapabilities {
-        let capabilities = SourceCapabilities::default().bounded(!self.follows);
+        let capabilities = SourceCapabilities::default()
+            .bounded(!self.follows)
+            .commits_start(self.commits_start)
+            .has_explicit_start(self.start.is_some());
         if self.follows { capabilities.poll_interval(self.poll_interval) } else { capabilities }
     }
 

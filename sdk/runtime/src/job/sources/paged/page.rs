@@ -6,13 +6,17 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use siphasher::sip::SipHasher13;
 
+use super::{
+    cursor::{PageName, json, shown},
+    seen::{MAX_IDS, Seen},
+};
 use crate::{connector::author::Version, error::Cause};
 
-/// One response of a paged API. See [`PagedSource`](super::PagedSource).
+/// One response for a [`PagedSource`](super::PagedSource), or one message for a [`StreamSource`](super::StreamSource).
 #[derive(Debug, Clone)]
 pub struct Page<R, C = String> {
     pub(super) records: Vec<R>,
-    next: Option<C>,
+    pub(super) next: Option<C>,
     has_more: Option<bool>,
 }
 
@@ -21,6 +25,8 @@ impl<R, C> Page<R, C> {
     ///
     /// For a last page without one, pass `None`. An empty string and the page's own cursor mean the same. The source later
     /// fetches that page again, checks that it starts with the same records, and reads those that were added.
+    ///
+    /// In a stream, a page without a cursor commits together with the next page that has one.
     pub fn new(records: Vec<R>, next: impl Into<Option<C>>) -> Self {
         Self { records, next: next.into(), has_more: None }
     }
@@ -29,6 +35,7 @@ impl<R, C> Page<R, C> {
     /// makes a following source wait.
     ///
     /// `false` saves the request for an empty last page. It is required if the API returns a new cursor with every empty page.
+    /// A stream ignores this.
     #[must_use]
     pub const fn has_more(mut self, has_more: bool) -> Self {
         self.has_more = Some(has_more);
@@ -37,7 +44,7 @@ impl<R, C> Page<R, C> {
 }
 
 /// The position of a [`PagedSource`](super::PagedSource).
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PagedPosition<C = String> {
     version: Version<1>,
     pub(super) cursor: Option<C>,
@@ -45,11 +52,20 @@ pub struct PagedPosition<C = String> {
     pub(super) read: usize,
     /// Identifies those records, or else the record before the cursor. It is 0 if that is unknown.
     digest: u64,
+    /// Only with `skip_seen`. It then replaces the two fields above.
+    #[serde(default, skip_serializing_if = "Seen::is_empty")]
+    pub(super) seen: Seen,
+}
+
+impl<C: fmt::Debug> fmt::Debug for PagedPosition<C> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "PagedPosition {{ cursor: {}, read: {} }}", shown(&format!("{:?}", self.cursor)), self.read)
+    }
 }
 
 impl<C> PagedPosition<C> {
     pub(super) const fn at(cursor: Option<C>) -> Self {
-        Self { version: Version, cursor, read: 0, digest: 0 }
+        Self { version: Version, cursor, read: 0, digest: 0, seen: Seen::new() }
     }
 
     /// The cursor of the next request.
@@ -62,7 +78,7 @@ impl<C: Serialize> fmt::Display for PagedPosition<C> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match (self.read, &self.cursor) {
             (0, None) => f.write_str("the start"),
-            (0, Some(cursor)) => write!(f, "cursor {}", json(cursor)),
+            (0, Some(cursor)) => write!(f, "cursor {}", shown(&json(cursor))),
             (read, _) => write!(f, "record {read} of {}", self.page()),
         }
     }
@@ -76,14 +92,14 @@ pub(super) type Identify<'a, R> = &'a dyn Fn(&R) -> Value;
 pub(super) struct Outcome<C> {
     pub(super) end: PagedPosition<C>,
     pub(super) has_more: bool,
+    /// For each record of the page.
+    pub(super) is_new: Vec<bool>,
 }
 
 impl<C: Serialize> PagedPosition<C> {
     /// Names the page that is fetched from here.
-    pub(super) fn page(&self) -> String {
-        self.cursor
-            .as_ref()
-            .map_or("the first page".to_owned(), |cursor| format!("the page at cursor {}", json(cursor)))
+    pub(super) fn page(&self) -> PageName {
+        self.cursor.as_ref().map_or(PageName::First, |cursor| PageName::At(json(cursor).into()))
     }
 }
 
@@ -102,10 +118,58 @@ impl<C: Serialize + Clone + PartialEq> PagedPosition<C> {
         follows: bool,
         identify: Identify<'_, R>,
     ) -> Result<Outcome<C>, Cause> {
+        self.check_beginning(page, identify)?;
+        let last = digest_of_last(page, identify);
+        if page.next.is_some() && page.next == self.cursor && self.read == 0 && self.digest != 0 && last == self.digest
+        {
+            return Err(Cause::new(format!(
+                "{} ends with the same record and cursor as the page before it; check that the request passes the cursor. \
+                 If pages overlap, set PagedSource::skip_seen",
+                self.page()
+            )));
+        }
+        self.outcome(page, follows, identify)
+    }
+
+    /// Like `after`, but recognizes the records that were read by their `id`, wherever they are in the page.
+    pub(super) fn after_unseen<R>(
+        &self,
+        page: &Page<R, C>,
+        follows: bool,
+        identify: Identify<'_, R>,
+        id: Identify<'_, R>,
+    ) -> Result<Outcome<C>, Cause> {
+        if page.records.len() > MAX_IDS {
+            let why =
+                format!("{} has {} records, but skip_seen remembers {MAX_IDS} ids", self.page(), page.records.len());
+            return Err(Cause::new(format!("{why}; request smaller pages")));
+        }
+        let ids = page.records.iter().map(id).map(|id| (!id.is_null()).then(|| digest(&[id], &Value::clone)));
+        let Some(ids) = ids.collect::<Option<Vec<u64>>>() else {
+            return Err(Cause::new(format!(
+                "a record of {} has a null id; correct the function of skip_seen",
+                self.page()
+            )));
+        };
+        let mut outcome = self.outcome(page, follows, identify)?;
+        let (seen, mut is_new) = self.seen.after(&ids);
+        if self.seen.is_empty() {
+            // The job may have read a part of this page before it had `skip_seen`.
+            self.check_beginning(page, identify)?;
+            is_new.iter_mut().take(self.read).for_each(|is_new| *is_new = false);
+        }
+        // Some APIs return their last page with a new token each time.
+        let is_repeated = !ids.is_empty() && seen == self.seen;
+        outcome.has_more = page.has_more.unwrap_or(outcome.has_more && !is_repeated);
+        outcome.end.seen = seen;
+        Ok(Outcome { is_new, ..outcome })
+    }
+
+    fn check_beginning<R>(&self, page: &Page<R, C>, identify: Identify<'_, R>) -> Result<(), Cause> {
         if self.within(&page.records, self.read, identify) != *self {
             let why = format!(
                 "{} no longer starts with the {} records that were read. Return a cursor after the last record, or set \
-                 PagedSource::id if records can be edited",
+                 PagedSource::id if records can be edited, or PagedSource::skip_seen if they can move",
                 self.page(),
                 self.read
             );
@@ -113,37 +177,39 @@ impl<C: Serialize + Clone + PartialEq> PagedPosition<C> {
                           that many. If one was removed or inserted, use `seek --to cursor:VALUE`";
             return Err(Cause::new(why).with_remedy(remedy));
         }
-        let last = digest(page.records.rchunks(1).next().unwrap_or_default(), identify);
-        if page.next.is_some() && page.next == self.cursor && self.read == 0 && self.digest != 0 && last == self.digest
-        {
-            return Err(Cause::new(format!(
-                "{} ends with the same record and cursor as the page before it; check that the request passes the cursor",
-                self.page()
-            )));
-        }
-        let is_new = |next: &&C| Some(*next) != self.cursor.as_ref() && json(next) != "\"\"";
-        match (page.next.as_ref().filter(is_new), page.has_more) {
+        Ok(())
+    }
+
+    fn outcome<R>(&self, page: &Page<R, C>, follows: bool, identify: Identify<'_, R>) -> Result<Outcome<C>, Cause> {
+        let is_new = (0..page.records.len()).map(|index| index >= self.read).collect();
+        let has_moved = |next: &&C| Some(*next) != self.cursor.as_ref() && json(next) != "\"\"";
+        match (page.next.as_ref().filter(has_moved), page.has_more) {
             (Some(next), has_more) => {
                 let has_more = has_more.unwrap_or(!follows || !page.records.is_empty());
-                Ok(Outcome { end: Self { digest: last, ..Self::at(Some(next.clone())) }, has_more })
+                let end = Self { digest: digest_of_last(page, identify), ..Self::at(Some(next.clone())) };
+                Ok(Outcome { end, has_more, is_new })
             }
             (None, Some(true)) => Err(Cause::new(format!(
-                "{} has has_more(true), but no new cursor; return the cursor after it",
+                "{} has has_more(true), but no new cursor; return the cursor after it. If all its records have one timestamp, \
+                 request larger pages",
                 self.page()
             ))),
-            (None, _) => Ok(Outcome { end: self.within(&page.records, usize::MAX, identify), has_more: false }),
+            (None, _) => {
+                let end = Self { seen: Seen::new(), ..self.within(&page.records, usize::MAX, identify) };
+                Ok(Outcome { end, has_more: false, is_new })
+            }
         }
     }
+}
+
+fn digest_of_last<R, C>(page: &Page<R, C>, identify: Identify<'_, R>) -> u64 {
+    digest(page.records.rchunks(1).next().unwrap_or_default(), identify)
 }
 
 fn digest<R>(records: &[R], identify: Identify<'_, R>) -> u64 {
     let mut hasher = SipHasher13::new();
     records.iter().for_each(|record| hash(&identify(record), &mut hasher));
     if records.is_empty() { 0 } else { hasher.finish() }
-}
-
-fn json(cursor: &impl Serialize) -> String {
-    serde_json::to_string(cursor).unwrap_or_default()
 }
 
 /// The digest is stored, so it must not depend on the order of a map. Null fields are left out, so that a record type can
@@ -215,5 +281,11 @@ mod tests {
         let position = PagedPosition::at(Some("c7".to_owned())).within(&records, 1, &Value::clone);
         assert_eq!(json(&position), r#"{"version":1,"cursor":"c7","read":1,"digest":12699108600846781991}"#);
         assert_eq!(decode_position(&encode_position(&position).unwrap()), Ok(position));
+
+        let page = Page::new(Vec::from_iter((0..MAX_IDS).map(Value::from)), 1_u8);
+        let full = PagedPosition::at(None).after_unseen(&page, true, &Value::clone, &Value::clone).unwrap().end;
+        let stored = encode_position(&full).unwrap();
+        assert!(stored.len() < 22_000, "{}", stored.len());
+        assert_eq!(decode_position(&stored), Ok(full));
     }
 }

@@ -5,14 +5,16 @@ use std::{fmt, io, sync::Arc};
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
 
+use super::cursor::PageName;
 use crate::{error::Cause, job::DeadLetter, value::from_json};
 
-/// A record of a [`PagedSource`](super::PagedSource). Its clones share the value.
+/// A record of a [`PagedSource`](super::PagedSource) or a [`StreamSource`](super::StreamSource). Its clones share the value.
 pub struct PagedRecord<R> {
     pub(in crate::job) value: Arc<R>,
-    /// Names the page.
-    pub(super) page: Arc<str>,
+    pub(super) page: PageName,
     pub(super) index: usize,
+    /// It must not become a dead letter.
+    pub(super) is_required: bool,
 }
 
 impl<R> PagedRecord<R> {
@@ -24,7 +26,7 @@ impl<R> PagedRecord<R> {
 
 impl<R> Clone for PagedRecord<R> {
     fn clone(&self) -> Self {
-        Self { value: self.value.clone(), page: self.page.clone(), index: self.index }
+        Self { value: self.value.clone(), page: self.page.clone(), ..*self }
     }
 }
 
@@ -37,7 +39,9 @@ impl<R: fmt::Debug> fmt::Debug for PagedRecord<R> {
 impl<R: Serialize + DeserializeOwned> PagedRecord<R> {
     pub(in crate::job) fn dead_letter(&self, reason: String) -> DeadLetter {
         let position = format!("record {} of {}", self.index + 1, self.page);
-        DeadLetter::new(position, serde_json::to_vec(&*self.value).unwrap_or_default(), reason)
+        let mut letter = DeadLetter::new(position, serde_json::to_vec(&*self.value).unwrap_or_default(), reason);
+        letter.details.is_forbidden = self.is_required;
+        letter
     }
 
     pub(super) fn of_letter(letter: &DeadLetter) -> Result<Self, Cause> {
@@ -51,7 +55,7 @@ impl<R: Serialize + DeserializeOwned> PagedRecord<R> {
                 "its type writes {field} but does not read it; use the API's name for it"
             )));
         }
-        Ok(Self { value: Arc::new(value), page: "a dead letter".into(), index: 0 })
+        Ok(Self { value: Arc::new(value), page: PageName::Letter, index: 0, is_required: false })
     }
 }
 

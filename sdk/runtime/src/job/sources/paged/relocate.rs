@@ -1,15 +1,17 @@
 //! Moves a paged source for the commands `seek` and `accept`.
 
-use serde::de::DeserializeOwned;
-use serde_json::Value;
-
-use super::{Cursor, EXPIRED, Page, PagedPosition, PagedSource, Record};
+use super::{
+    Cursor, Page, PagedPosition, PagedSource, Record,
+    cursor::{EXPIRED, parse_cursor},
+};
 use crate::{
     error::Cause,
     job::{Relocate, Relocation},
 };
 
 const PROGRESS_PAGES: u64 = 100;
+/// The cursor of `start_at` may be the present time, so it could skip records.
+pub(super) const IGNORES_START: &str = "reads without a cursor, and ignores start_at";
 
 #[allow(private_bounds, reason = "the traits only abbreviate bounds, and these methods are private")]
 impl<R: Record, C: Cursor> PagedSource<R, C> {
@@ -20,10 +22,19 @@ impl<R: Record, C: Cursor> PagedSource<R, C> {
     ) -> Result<Option<Relocation<PagedPosition<C>>>, Cause> {
         let from = committed.cloned().unwrap_or(PagedPosition::at(None));
         let (to, effect) = match request {
+            Relocate::Start if self.start.is_some() => {
+                return Ok(Some(Relocation::back(PagedPosition::at(None), IGNORES_START)));
+            }
             Relocate::Start => return Ok(committed.map(|_| Relocation::back(None, "fetches all pages again"))),
             Relocate::PastFailure => return Ok(None),
             Relocate::At(text) => return Ok(to_cursor(&from, parse_cursor(text)?)),
-            Relocate::End => (self.find_end(from.cursor.clone()).await?, "skips all present records"),
+            Relocate::End => {
+                let cursor = committed.map_or(&self.start, |committed| &committed.cursor);
+                let mut first = PagedPosition::at(cursor.clone());
+                first.seen = from.seen.clone();
+                (self.find_end(first).await?, "skips all present records")
+            }
+            Relocate::PastLoss if committed.is_none() && self.start.is_some() => return Ok(None),
             Relocate::PastLoss => {
                 let page = self.fetch_after_waits(&from).await.map_err(|error| match error.is_lost() {
                     true => Cause::new(format!("{error}. {EXPIRED}")),
@@ -42,11 +53,11 @@ impl<R: Record, C: Cursor> PagedSource<R, C> {
         Ok((to != from).then(|| Relocation::forward(to, effect)))
     }
 
-    async fn find_end(&self, cursor: Option<C>) -> Result<PagedPosition<C>, Cause> {
-        let (mut position, mut pages) = (PagedPosition::at(cursor), 0_u64);
+    async fn find_end(&self, mut position: PagedPosition<C>) -> Result<PagedPosition<C>, Cause> {
+        let mut pages = 0_u64;
         loop {
             let page = self.fetch_after_waits(&position).await?;
-            let outcome = position.after(&page, self.follows, &*self.identify)?;
+            let outcome = self.after(&position, &page)?;
             if !outcome.has_more {
                 return Ok(outcome.end);
             }
@@ -73,26 +84,24 @@ fn to_cursor<C: Cursor>(from: &PagedPosition<C>, cursor: C) -> Option<Relocation
     let to = PagedPosition::at(Some(cursor));
     match (&from.cursor, from.read) {
         _ if to == *from => None,
+        _ if !from.seen.is_empty() => {
+            Some(Relocation::unordered(to, format!("{}, and forgets the ids of skip_seen", unordered(from))))
+        }
         (None, 0) => Some(Relocation::forward(to, "skips the records before this cursor")),
         (cursor, 0) if *cursor == to.cursor => Some(Relocation::forward(to, "keeps the cursor")),
         (cursor, read) if *cursor == to.cursor => Some(Relocation::back(to, format!("repeats {read} records"))),
-        _ => Some(Relocation::unordered(to, "the job cannot tell whether this cursor skips or repeats records")),
+        _ => Some(Relocation::unordered(to, unordered(from))),
     }
 }
 
-/// The prefix lets a cursor look like a time, or like a word such as `end`.
-fn parse_cursor<C: DeserializeOwned>(text: &str) -> Result<C, Cause> {
-    let text = text.strip_prefix("cursor:").unwrap_or(text);
-    if text.is_empty() {
-        return Err(Cause::new("the cursor is empty; write `--to cursor:VALUE`"));
-    }
-    // `status` shows a string in quotes.
-    let parsed = serde_json::from_str(text).or_else(|error| C::deserialize(Value::from(text)).map_err(|_| error));
-    parsed.map_err(|error| Cause::new(format!("{text:?} is not a cursor: {error}; write it as `status` shows it")))
+pub(super) fn unordered(from: &impl std::fmt::Display) -> String {
+    format!("the job cannot tell whether this cursor skips or repeats records, compared with {from}")
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::Value;
+
     use super::*;
 
     #[test]
@@ -105,14 +114,5 @@ mod tests {
         assert_eq!(direction(Some(5), 0), None);
         assert_eq!(direction(Some(5), 2), Some((true, false)));
         assert_eq!([direction(None, 2), direction(Some(1), 0), direction(Some(9), 0)], [Some((true, true)); 3]);
-    }
-
-    #[test]
-    fn a_cursor_is_text_or_json() {
-        for (text, cursor) in [("c7", "c7"), ("12", "12"), ("cursor:end", "end"), ("\"a b\"", "a b")] {
-            assert_eq!(parse_cursor::<String>(text).unwrap(), cursor);
-        }
-        assert_eq!(parse_cursor::<(u64, String)>(r#"cursor:[7,"a"]"#).unwrap(), (7, "a".to_owned()));
-        assert!(parse_cursor::<u64>("c7").is_err() && parse_cursor::<String>("cursor:").is_err());
     }
 }

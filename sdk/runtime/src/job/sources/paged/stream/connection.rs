@@ -1,0 +1,136 @@
+//! Opens the user's stream, and opens it again with backoff.
+
+use std::time::Duration;
+
+use futures_util::{StreamExt as _, future::BoxFuture, stream::BoxStream};
+use tokio::time::{Instant, sleep_until};
+
+use crate::{
+    error::Cause,
+    job::sources::paged::{DEFAULT_TIMEOUT, Page},
+    redact::without_credentials,
+};
+
+const FIRST_PAUSE: Duration = Duration::from_millis(50);
+const LONGEST_PAUSE: Duration = Duration::from_secs(5);
+/// So many failures without progress are an outage, which the job logs, counts and retries by its own policy.
+const OUTAGE_FAILURES: u32 = 5;
+/// A connection that lasts this long has worked, also without a page.
+const STABLE: Duration = Duration::from_secs(10);
+const SUSPICIOUS_ATTEMPTS: u32 = 16;
+
+pub(super) type Pages<R, C> = BoxStream<'static, Result<Page<R, C>, Cause>>;
+type Opening<R, C> = BoxFuture<'static, Result<Pages<R, C>, Cause>>;
+type Open<R, C> = Box<dyn Fn(Option<C>) -> Opening<R, C> + Send + Sync>;
+
+enum State<R, C> {
+    Closed { until: Option<Instant> },
+    Opening(Opening<R, C>),
+    Open { pages: Pages<R, C>, since: Instant },
+}
+
+pub(super) enum Ending {
+    /// The stream has ended, or has been silent.
+    Routine,
+    Failed(Cause),
+}
+
+pub(super) struct Connection<R, C> {
+    open: Open<R, C>,
+    pub(super) timeout: Duration,
+    state: State<R, C>,
+    heard_at: Instant,
+    /// The connections since the last progress.
+    attempts: u32,
+    /// How many of the last ones have failed.
+    failures: u32,
+}
+
+impl<R, C: Clone> Connection<R, C> {
+    pub(super) fn new(open: Open<R, C>) -> Self {
+        let state = State::Closed { until: None };
+        Self { open, timeout: DEFAULT_TIMEOUT, state, heard_at: Instant::now(), attempts: 0, failures: 0 }
+    }
+
+    /// Cancelling this loses nothing.
+    pub(super) async fn next(&mut self, cursor: Option<&C>) -> Result<Page<R, C>, Ending> {
+        loop {
+            match &mut self.state {
+                State::Closed { until } => {
+                    if let Some(until) = until {
+                        sleep_until(*until).await;
+                    }
+                    self.state = State::Opening((self.open)(cursor.cloned()));
+                }
+                State::Opening(opening) => {
+                    let pages = opening.await.map_err(Ending::Failed)?;
+                    self.state = State::Open { pages, since: Instant::now() };
+                }
+                State::Open { pages, .. } => {
+                    let page = pages.next().await.ok_or(Ending::Routine)?;
+                    self.heard_at = Instant::now();
+                    return page.map_err(Ending::Failed);
+                }
+            }
+            self.heard_at = Instant::now();
+        }
+    }
+
+    /// Call this only after a wait for the next page, because a slow sink also makes the last one old.
+    pub(super) fn check_silence(&self) -> Result<(), Ending> {
+        match self.state {
+            _ if self.heard_at.elapsed() < self.timeout => Ok(()),
+            State::Closed { .. } => Ok(()),
+            State::Opening(_) => {
+                Err(Ending::Failed(Cause::temporary(format!("the stream has not opened after {:?}", self.timeout))))
+            }
+            State::Open { .. } => Err(Ending::Routine),
+        }
+    }
+
+    /// Whether the absence of pages means that the feed has none.
+    pub(super) fn is_working(&self) -> bool {
+        match self.state {
+            State::Open { since, .. } => self.failures < OUTAGE_FAILURES || since.elapsed() >= STABLE,
+            _ => self.attempts > 1 && self.failures == 0,
+        }
+    }
+
+    pub(super) const fn note_progress(&mut self) {
+        self.attempts = 0;
+        self.failures = 0;
+    }
+
+    pub(super) fn close(&mut self) {
+        self.state = State::Closed { until: None };
+    }
+
+    /// Schedules the next connection, and returns the error if the job must handle it.
+    pub(super) fn reconnect(&mut self, ending: Ending, has_lost_records: bool) -> Result<(), Cause> {
+        let was_stable = matches!(self.state, State::Open { since, .. } if since.elapsed() >= STABLE.min(self.timeout));
+        if was_stable && !has_lost_records {
+            self.note_progress();
+        }
+        self.close();
+        if let Ending::Failed(error) = ending {
+            self.failures = self.failures.saturating_add(1);
+            if !error.is_temporary() || error.retry_after().is_some() || self.failures >= OUTAGE_FAILURES {
+                return Err(error);
+            }
+            tracing::debug!(error = ?without_credentials(&error.to_string()), "reconnecting the stream");
+        } else {
+            self.failures = 0;
+        }
+        metrics::counter!("ratified_sdk_retries_total", "call" => "source").increment(1);
+        let pause = FIRST_PAUSE.saturating_mul(2_u32.saturating_pow(self.attempts)).min(LONGEST_PAUSE);
+        self.state = State::Closed { until: Some(Instant::now() + pause) };
+        self.attempts = self.attempts.saturating_add(1);
+        if self.attempts >= SUSPICIOUS_ATTEMPTS && self.attempts.is_power_of_two() {
+            tracing::warn!(
+                times = self.attempts,
+                "the stream keeps ending without a new cursor; check that the feed accepts the request"
+            );
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,336 @@
+//! A live feed as the source of a job.
+
+mod assembler;
+mod connection;
+mod lag;
+
+use std::{fmt, sync::Arc, time::Duration};
+
+use async_trait::async_trait;
+use futures_util::{FutureExt as _, Stream, StreamExt as _, TryFutureExt as _, TryStreamExt as _};
+use serde::{Serialize, de::DeserializeOwned};
+use tokio::{
+    task::coop::unconstrained,
+    time::{Instant, timeout},
+};
+
+pub use self::assembler::StreamPosition;
+use self::{
+    assembler::{Assembler, Batch, NEEDS_CURSOR},
+    connection::{Connection, Ending},
+    lag::Lag,
+};
+use super::{
+    Cursor, Page, PagedRecord, Record,
+    cursor::{explain, parse_cursor},
+    kept::Kept,
+    relocate::{IGNORES_START, unordered},
+};
+use crate::{
+    BoxError,
+    error::Cause,
+    job::{DeadLetter, LagProbe, Read, Relocate, Relocation, Source, SourceCapabilities, SourceProgress},
+};
+
+/// A read waits no longer, because it holds the source.
+const READ_WAIT: Duration = Duration::from_millis(20);
+const MAX_READ_PAGES: usize = 4096;
+const MAX_READ_BYTES: usize = 1 << 20;
+/// Records wait for a cursor for at most this many timeouts.
+const CURSOR_TIMEOUTS: u32 = 10;
+
+/// Follows a live feed, such as a WebSocket, a gRPC stream or server-sent events. One async function maps a cursor to the stream of
+/// [`Page`]s after it. It gets `None` if the job has neither a position nor [`start_at`](Self::start_at).
+///
+/// ```
+/// use futures_util::TryStreamExt as _;
+/// use ratified::{Cause, job::{Page, StreamSource}};
+///
+/// # struct Event { id: u64, records: Vec<String> }
+/// # async fn connect(_: Option<u64>) -> std::io::Result<futures_util::stream::Empty<std::io::Result<Event>>> { Ok(futures_util::stream::empty()) }
+/// let source = StreamSource::new(|cursor: Option<u64>| async move {
+///     let events = connect(cursor).await.map_err(Cause::temporary)?;
+///     Ok(events.map_ok(|event| Page::new(event.records, event.id)))
+/// });
+/// ```
+///
+/// # Pages
+///
+/// * A page commits whole, and a rejected record is one dead letter. An empty page moves the cursor.
+/// * A page without a cursor commits together with the next page that has one.
+/// * A cursor may return to an earlier value, as when a chain undoes a block.
+/// * If a connection's first page has the cursor that opened it, its records were already read, and the source skips them. Any other
+///   page with records and an unchanged cursor stops the job.
+/// * A cursor above 16 KiB as JSON stops the job. Cursors are shown like those of a [`PagedSource`](super::PagedSource).
+///
+/// The source polls the stream only while the job has room, and keeps up to 32 MiB of uncommitted pages for a restart.
+///
+/// # Errors
+///
+/// | The function or its stream | The job |
+/// |---|---|
+/// | Ends, or is silent for the [`timeout`](Self::timeout) | Reconnects after 50 ms to 5 s |
+/// | Returns [`Cause::temporary`], or an error that is not a `Cause` | The same. From the fifth failure in a row, it logs an outage and follows its retry policy |
+/// | Returns [`Cause::rate_limited`] | Reconnects after that time |
+/// | Returns [`Cause::lost`], for an expired cursor | Stops. `seek --to cursor:VALUE` sets another |
+/// | Returns any other `Cause` | Stops |
+///
+/// The lag metric is the time since the job last had to wait for a page. It grows under a backlog and during an outage. `status` shows no lag.
+pub struct StreamSource<R, C = String> {
+    connection: Connection<R, C>,
+    assembler: Assembler<R>,
+    start: Option<C>,
+    kept: Kept<R, StreamPosition<C>>,
+    /// After the last page that the job has read.
+    position: StreamPosition<C>,
+    /// After the last page that the stream has sent. It is ahead of `position` while a restarted job reads kept pages.
+    received: StreamPosition<C>,
+    /// Follows the kept pages.
+    error: Option<Cause>,
+    commits_start: bool,
+    /// How long records have waited for a cursor, without the time in which the job did not read.
+    cursor_wait: Duration,
+    bytes_read: u64,
+    lag: Arc<Lag>,
+}
+
+impl<R: Serialize + 'static, C: Clone + PartialEq + 'static> StreamSource<R, C> {
+    /// Creates a source that never ends.
+    pub fn new<F, S, E>(open: impl Fn(Option<C>) -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = Result<S, Cause>> + Send + 'static,
+        S: Stream<Item = Result<Page<R, C>, E>> + Send + 'static,
+        E: Into<BoxError>,
+    {
+        let erase = |pages: S| pages.map_err(|error| Cause::temporary_by_default(error.into())).boxed();
+        Self {
+            connection: Connection::new(Box::new(move |cursor| open(cursor).map_ok(erase).boxed())),
+            assembler: Assembler::new(),
+            start: None,
+            kept: Kept::new(),
+            position: StreamPosition::at(None),
+            received: StreamPosition::at(None),
+            error: None,
+            commits_start: false,
+            cursor_wait: Duration::ZERO,
+            bytes_read: 0,
+            lag: Arc::default(),
+        }
+    }
+
+    /// Starts after this cursor if the job has no position. The job commits it before it connects, so it can be the present time.
+    /// **Set it if the feed takes no cursor to mean "now".** `seek --to start` ignores it.
+    #[must_use]
+    pub fn start_at(mut self, cursor: C) -> Self {
+        self.start = Some(cursor);
+        self
+    }
+
+    /// Sets the time without a page after which the source reconnects. Return an empty page for each heartbeat. Records that get no
+    /// cursor for ten times as long stop the job. Default: 60 seconds.
+    #[must_use]
+    pub const fn timeout(mut self, timeout: Duration) -> Self {
+        self.connection.timeout = timeout;
+        self
+    }
+
+    /// Sets the limit for the records between two cursors, as JSON. More stop the job. Default: 16 MiB.
+    #[must_use]
+    pub const fn max_page_bytes(mut self, bytes: usize) -> Self {
+        self.assembler.max_bytes = bytes;
+        self
+    }
+
+    /// Marks the records that may never become dead letters, such as a chain's undo. If a step or the sink rejects one, the job stops
+    /// before its page, and `skip` does not pass it.
+    #[must_use]
+    pub fn never_reject(mut self, is_required: impl Fn(&R) -> bool + Send + Sync + 'static) -> Self {
+        self.assembler.is_required = Box::new(is_required);
+        self
+    }
+}
+
+#[allow(private_bounds, reason = "the traits only abbreviate bounds, and these methods are private")]
+impl<R: Record, C: Cursor> StreamSource<R, C> {
+    /// Waits briefly for a page, and keeps all that are ready. Returns whether the feed has no more.
+    async fn receive(&mut self, max_records: usize) -> bool {
+        let started = Instant::now();
+        let first = timeout(READ_WAIT, self.connection.next(self.received.cursor())).await;
+        let mut next = first.ok().or_else(|| self.connection.check_silence().err().map(Err));
+        let start = self.received.clone();
+        let mut batch = Batch { end: start.clone(), start, records: Vec::new(), bytes: 0, has_more: true };
+        let mut ending = None;
+        for count in 1.. {
+            match next {
+                Some(Ok(page)) => self.error = self.assembler.add(page, &mut batch).err(),
+                Some(Err(ended)) => ending = Some(ended),
+                None => batch.has_more = false,
+            }
+            let is_full =
+                batch.records.len() >= max_records || batch.bytes >= MAX_READ_BYTES || count >= MAX_READ_PAGES;
+            if is_full || !batch.has_more || ending.is_some() || self.error.is_some() {
+                break;
+            }
+            // Tokio's budget would make a backlog look like the end of the feed.
+            next = unconstrained(self.connection.next(batch.end.cursor())).now_or_never();
+        }
+        let has_moved = batch.end != batch.start;
+        let is_drained = !batch.has_more || (!has_moved && ending.is_some());
+        if has_moved && self.error.as_ref().is_none_or(Cause::commits_first) {
+            self.connection.note_progress();
+            self.received = batch.end.clone();
+            self.kept.push(batch);
+        }
+        let is_waiting = self.assembler.needs_cursor() && !has_moved;
+        self.cursor_wait = if is_waiting { self.cursor_wait + started.elapsed() } else { Duration::ZERO };
+        if self.cursor_wait / CURSOR_TIMEOUTS > self.connection.timeout {
+            let why = format!(
+                "its records have had no cursor for {:.0?}; {NEEDS_CURSOR}, or raise timeout",
+                self.cursor_wait
+            );
+            ending = Some(Ending::Failed(Cause::new(why)));
+        }
+        if self.error.is_some() {
+            // The stream cannot continue without the page that was refused.
+            self.disconnect();
+        } else if let Some(ending) = ending {
+            self.reconnect(ending);
+        }
+        is_drained && self.connection.is_working()
+    }
+
+    fn reconnect(&mut self, mut ending: Ending) {
+        let has_lost_records = self.assembler.needs_cursor();
+        self.assembler.disconnect();
+        if has_lost_records && matches!(ending, Ending::Routine) {
+            ending = Ending::Failed(Cause::temporary(format!(
+                "the stream has stopped after records without a cursor; {NEEDS_CURSOR}"
+            )));
+        }
+        self.error = match self.connection.reconnect(ending, has_lost_records) {
+            Err(error) if !error.is_temporary() => {
+                Some(explain(&format!("read the stream from {}", self.received), &error).after_commit())
+            }
+            result => result.err(),
+        };
+    }
+}
+
+impl<R, C: fmt::Debug> fmt::Debug for StreamSource<R, C> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("StreamSource").field("position", &self.position).finish_non_exhaustive()
+    }
+}
+
+#[async_trait]
+impl<R, C> Source for StreamSource<R, C>
+where
+    R: Clone + Serialize + DeserializeOwned + Send + Sync + 'static,
+    C: Clone + Serialize + DeserializeOwned + PartialEq + fmt::Debug + Send + Sync + 'static,
+{
+    type Record = PagedRecord<R>;
+    type Position = StreamPosition<C>;
+
+    async fn seek(&mut self, position: Option<&StreamPosition<C>>) -> Result<(), Cause> {
+        self.position = position.cloned().unwrap_or_else(|| StreamPosition::at(self.start.clone()));
+        self.commits_start = position.is_none() && self.start.is_some();
+        self.kept.seek(&self.position);
+        if !self.kept.has_unread() && self.received != self.position {
+            self.disconnect();
+            self.error = None;
+            self.received = self.position.clone();
+            // The feed may send other records now. With this, the job reuses nothing from its first read of them.
+            self.commits_start |= self.bytes_read > 0 && position.is_some();
+        }
+        Ok(())
+    }
+
+    /// Returns whole pages, whatever their size.
+    async fn read(&mut self, max_records: usize) -> Result<Read<PagedRecord<R>>, Cause> {
+        let is_caught_up = !self.kept.has_unread() && self.error.is_none() && self.receive(max_records).await;
+        let mut caught_up_at = self.lag.caught_up_at();
+        if is_caught_up || caught_up_at.is_none() {
+            *caught_up_at = Some(Instant::now());
+        }
+        let mut records = Vec::new();
+        if let Some(batch) = self.kept.next() {
+            self.position = batch.end.clone();
+            self.bytes_read += batch.bytes as u64;
+            records.clone_from(&batch.records);
+        } else if let Some(error) = self.error.take() {
+            return Err(error);
+        }
+        // A source that is still connecting must not look idle, because that ends an outage and the search of `skip`.
+        Ok(if records.is_empty() && is_caught_up { Read::Idle } else { Read::Records(records) })
+    }
+
+    fn position(&self) -> StreamPosition<C> {
+        self.position.clone()
+    }
+
+    fn capabilities(&self) -> SourceCapabilities {
+        SourceCapabilities::default()
+            .poll_interval(Duration::ZERO)
+            .commits_start(self.commits_start)
+            .has_explicit_start(self.start.is_some())
+    }
+
+    fn copy_record(&self, record: &PagedRecord<R>) -> Option<PagedRecord<R>> {
+        Some(record.clone())
+    }
+
+    fn disconnect(&mut self) {
+        self.connection.close();
+        self.assembler.disconnect();
+    }
+
+    fn clear_cache(&mut self) {
+        self.kept = Kept::new();
+        self.error = None;
+        *self.lag.caught_up_at() = None;
+    }
+
+    fn progress(&self) -> SourceProgress {
+        self.lag.progress().bytes_read(self.bytes_read)
+    }
+
+    fn lag_probe(&self) -> Option<Arc<dyn LagProbe<StreamPosition<C>>>> {
+        Some(self.lag.clone())
+    }
+
+    fn describe(&self, position: &StreamPosition<C>) -> String {
+        position.to_string()
+    }
+
+    async fn acknowledge(&mut self, position: &StreamPosition<C>) -> Result<(), Cause> {
+        self.kept.acknowledge(position);
+        Ok(())
+    }
+
+    async fn relocate(
+        &mut self,
+        request: &Relocate,
+        committed: Option<&StreamPosition<C>>,
+    ) -> Result<Option<Relocation<StreamPosition<C>>>, Cause> {
+        match request {
+            Relocate::Start if self.start.is_some() => {
+                Ok(Some(Relocation::back(StreamPosition::at(None), IGNORES_START)))
+            }
+            Relocate::Start => Ok(committed.map(|_| Relocation::back(None, "reads without a cursor"))),
+            Relocate::PastFailure | Relocate::PastLoss => Ok(None),
+            Relocate::At(text) => {
+                let to = StreamPosition::at(Some(parse_cursor(text)?));
+                Ok(match committed.filter(|from| from.cursor().is_some()) {
+                    None => Some(Relocation::forward(to, "skips the records before this cursor")),
+                    Some(from) if from.cursor() == to.cursor() => None,
+                    Some(from) => Some(Relocation::unordered(to, unordered(from))),
+                })
+            }
+            _ => Err(Cause::new("a stream seeks to the start or to a cursor; write `--to cursor:VALUE`")),
+        }
+    }
+
+    async fn parse_letter(&mut self, letter: &DeadLetter) -> Result<PagedRecord<R>, Cause> {
+        PagedRecord::of_letter(letter)
+    }
+}

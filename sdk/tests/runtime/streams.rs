@@ -1,0 +1,209 @@
+//! Live feeds as sources. Each feed ends with a permanent error, so that its job returns.
+
+use std::{
+    fs,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use futures_util::{StreamExt as _, stream, stream::BoxStream};
+use ratified::{
+    SinkError,
+    job::{Command, CommandOptions, Page, Read, SeekTarget, Source as _},
+    prelude::*,
+    testkit::{MemorySink, SinkMethod},
+};
+
+use crate::{
+    paged::{Item, load},
+    support::{World, site::Site},
+};
+
+type Message = Result<Page<Item, u64>, BoxError>;
+type Cursors = Arc<Mutex<Vec<Option<u64>>>>;
+
+#[allow(clippy::unnecessary_wraps, reason = "it is an item of a stream")]
+fn page(ids: &[u64], cursor: impl Into<Option<u64>>) -> Message {
+    Ok(Page::new(ids.iter().map(|id| Item { id: *id }).collect(), cursor))
+}
+
+fn last_error() -> Message {
+    Err(Cause::new("the end").into())
+}
+
+fn assert_error<T: std::fmt::Debug>(result: Result<T, RunError>, text: &str) {
+    let error = result.unwrap_err().to_string();
+    assert!(error.contains(text), "{error}");
+}
+
+/// Serves these connections in order, and records their cursors.
+fn scripted(connections: Vec<BoxStream<'static, Message>>) -> (StreamSource<Item, u64>, Cursors) {
+    let (connections, cursors) = (Mutex::new(connections.into_iter()), Cursors::default());
+    let recorded = cursors.clone();
+    let source = StreamSource::new(move |cursor| {
+        recorded.lock().unwrap().push(cursor);
+        std::future::ready(connections.lock().unwrap().next().ok_or_else(|| Cause::new("too many connections")))
+    });
+    (source, cursors)
+}
+
+/// A cursor is the number of blocks before it.
+fn blocks(blocks: &'static [&[u64]]) -> StreamSource<Item, u64> {
+    StreamSource::new(move |cursor: Option<u64>| async move {
+        let unread = (1..).zip(blocks).filter(move |(number, _)| Some(*number) > cursor);
+        Ok(stream::iter(Vec::from_iter(unread.map(|(number, ids)| page(ids, number)).chain([last_error()]))))
+    })
+}
+
+#[tokio::test]
+async fn an_error_an_end_and_silence_reconnect_at_the_last_cursor_without_a_restart() {
+    let (source, cursors) = scripted(vec![
+        stream::iter([page(&[1], 1), page(&[99], None), Err("reset".into())]).boxed(),
+        stream::iter([page(&[2], None), page(&[3], 2), page(&[], 7)]).boxed(),
+        stream::pending().boxed(),
+        stream::iter([Err(Cause::rate_limited(Duration::ZERO).into())]).boxed(),
+        stream::iter([page(&[4], 1), page(&[], 8), last_error()]).boxed(),
+    ]);
+    let (site, policy) = (Site::new(), RetryPolicy::default().max_restarts_without_progress(0));
+    assert_error(load(&site, source.timeout(Duration::from_millis(200))).retry_policy(policy).run().await, "the end");
+    assert_eq!(*cursors.lock().unwrap(), [None, Some(1), Some(7), Some(7), Some(7)]);
+    assert_eq!(site.rows("out"), [1, 2, 3, 4]);
+    assert_error(load(&site, blocks(&[])).run().await, "from cursor 8");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_feed_that_keeps_failing_is_an_outage_with_a_growing_lag() {
+    let (mut source, cursors) = scripted((0..9).map(|_| stream::iter([Err("refused".into())]).boxed()).collect());
+    source.seek(None).await.unwrap();
+    let error = loop {
+        match source.read(10).await {
+            Ok(read) => assert!(!matches!(read, Read::Idle)),
+            Err(error) => break error,
+        }
+    };
+    assert!(error.is_temporary() && cursors.lock().unwrap().len() == 5, "{error}");
+    assert!(source.lag_probe().unwrap().lag(None).await.unwrap().lag_time >= Some(Duration::from_millis(750)));
+}
+
+#[tokio::test]
+async fn the_starting_cursor_is_committed_before_the_first_connection() {
+    let site = Site::new();
+    assert_error(load(&site, blocks(&[]).start_at(1)).run().await, "the end");
+    assert_error(load(&site, blocks(&[&[1], &[2], &[3]]).start_at(2)).run().await, "the end");
+    assert_eq!(site.rows("out"), [2, 3]);
+}
+
+#[tokio::test]
+async fn a_bad_record_and_a_failed_write_need_no_reconnect() {
+    for is_diskless in [false, true] {
+        let (world, site) = (World::start().await, Site::new());
+        let sink = MemorySink::new().direct_commit(true).store_claims(true);
+        sink.fail_next(SinkMethod::Write, SinkError::indeterminate("connection reset"));
+        let pages = stream::iter([page(&[1], 1), page(&[2, 13, 3], 2), page(&[4], 1)]);
+        let output = sink.clone();
+        let end = stream::once(async move {
+            while output.visible().len() < 4 {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+            last_error()
+        });
+        let (source, _) = scripted(vec![pages.chain(end).boxed(), stream::iter([last_error()]).boxed()]);
+        let check = |item: Item| if item.id == 13 { Err(Cause::invalid_record("unlucky").into()) } else { Ok(item.id) };
+        let job = Job::named("feed")
+            .source(source)
+            .try_map(check)
+            .sink(sink.clone())
+            .checkpoint_interval(Duration::from_millis(50));
+        let job = job.dead_letters(FileSink::json(site.path("rejects"))).durable_dir(site.path("rejects"));
+        assert_error(
+            if is_diskless { job.state_in_destination() } else { job.coordinator_api(world.api()) }.run().await,
+            "the end",
+        );
+        assert_eq!(sink.visible(), [1, 2, 3, 4]);
+        assert_eq!(
+            Vec::from_iter(site.letters().into_iter().map(|letter| letter.position)),
+            ["record 2 of the page with cursor 2"]
+        );
+    }
+}
+
+#[tokio::test]
+async fn skip_redrive_and_seek_need_no_more_code() {
+    let site = Site::new();
+    let job = || load(&site, blocks(&[&[1], &[2, 2003, 4], &[5]]));
+    assert_error(job().run().await, "`skip`");
+    job().execute(Command::Skip, CommandOptions::default()).await.unwrap();
+    assert_error(job().run().await, "the end");
+    fs::write(site.path("fixed"), site.lines("rejects").concat().replace(":2003}", ":3}")).unwrap();
+    for command in [Command::Redrive(site.path("fixed")), Command::Seek(SeekTarget::At("cursor:2".to_owned()))] {
+        job().execute(command, CommandOptions::default()).await.unwrap();
+    }
+    assert_error(job().run().await, "the end");
+    let mut rows = site.rows("out");
+    rows.sort_unstable();
+    assert_eq!(rows, [1, 2, 3, 4, 5, 5]);
+}
+
+#[tokio::test]
+async fn a_required_record_stops_the_job_wherever_it_is_rejected() {
+    for (place, has_letters) in ["parse", "step", "write", "pre_commit", "after state"]
+        .into_iter()
+        .flat_map(|place| [(place, true), (place, false)])
+    {
+        let (world, site) = (World::start().await, Site::new());
+        world.sink.reject(if place == "pre_commit" { place } else { "write" }, "2");
+        let check = move |here: &str, id: u64| {
+            if (here, id) == (place, 2) { Err(Cause::invalid_record("no").into()) } else { Ok(id) }
+        };
+        let job = || {
+            let job = Job::named("feed").source(blocks(&[&[1, 2, 3]]).never_reject(|item| item.id == 2));
+            let mut job = job.parse(move |item| check("parse", item.id)).try_map(move |id| check("step", id));
+            if place == "after state" {
+                job = job.stateful(State::version(1), |_: &mut u64, id, emit: &mut Vec<u64>| {
+                    emit.extend([id + 10, id]);
+                    Ok(())
+                });
+            }
+            let job =
+                job.map(|id| id.to_string()).sink(world.sink.clone()).coordinator_api(world.api()).with_commands();
+            if has_letters { job.dead_letters(FileSink::json(site.path("rejects"))) } else { job }
+        };
+        println!("{place}, {has_letters}");
+        assert_error(job().run().await, if has_letters { "never_reject" } else { "record 2" });
+        assert_error(job().execute(Command::Skip, CommandOptions::default()).await, "never_reject");
+        assert!(world.sink.visible().is_empty());
+    }
+}
+
+#[tokio::test]
+async fn a_feed_without_cursors_stops_the_job() {
+    let slow = stream::repeat(()).then(async |()| {
+        tokio::time::sleep(Duration::from_millis(1)).await;
+        page(&[1], None)
+    });
+    let (fast, _) = scripted(vec![stream::repeat_with(|| page(&[1], None)).boxed()]);
+    let (slow, _) = scripted(vec![slow.boxed()]);
+    for source in [fast.max_page_bytes(100_000), slow.timeout(Duration::from_millis(50))] {
+        assert_error(load(&Site::new(), source).run().await, "pass one to Page::new");
+    }
+}
+
+#[tokio::test]
+async fn a_cursor_is_limited_and_never_shown_with_its_token() {
+    let site = Site::new();
+    let job = || {
+        let source = StreamSource::new(async |_: Option<String>| {
+            let cursors = ["wss://feed.test/?key=s3cret".to_owned(), "x".repeat(20_000)];
+            Ok(stream::iter(
+                cursors.map(|cursor| Ok::<_, Cause>(Page::new(vec![Item { id: 1 }, Item { id: 1000 }], cursor))),
+            ))
+        });
+        load(&site, source)
+    };
+    let error = job().run().await.unwrap_err().to_string();
+    assert!(error.contains("shorten it to 16384 bytes"), "{error}");
+    let status = job().execute(Command::Status, CommandOptions::default()).await.unwrap();
+    for text in [error, format!("{status} {status:?}"), site.lines("rejects").concat()] {
+        assert!(text.contains("key=***") && !text.contains("s3cret"), "{text}");
+    }
+}
