@@ -34,7 +34,7 @@ def rust_facts(source: Path, *, each_item_once: bool) -> Iterator[str]:
     # tests/docs enables the features of the facade; see all_features in scripts/test.
     enabled = ",".join(name for name in features if not name.endswith(NATIVE_FEATURES) and not name.startswith("ratified/"))
     # The same pass lints the documentation.
-    flags = "-Zunstable-options --output-format=json -Dwarnings"
+    flags = "-Zunstable-options --output-format=json -Dwarnings --cfg=released_paths"
     environment = {**os.environ, "RUSTDOC": str(HERE / "rustdoc"), "RUSTDOCFLAGS": flags}
     command = ["cargo", "doc", "--quiet", "--workspace", "--lib", "--no-deps", "--features", enabled]
     subprocess.run(command, cwd=source, env=environment, check=True)

@@ -32,42 +32,27 @@
 //!
 //! # Choosing an API
 //!
-//! * [`Job::named`](job::Job::named) builds a supervised job from a source, transforms and a sink. Each checkpoint commits
-//!   the output together with the source position.
-//! * [`JobSink::named`] does the same for a program that reads its input in its own loop.
-//! * [`Job::new`](job::Job::new) and [`JobSinkBuilder`] are the layers below those two.
-//! * [`EngineSink`] integrates with an engine that has checkpoint barriers, as Flink does. The engine stores a
-//!   [`Snapshot`] in each checkpoint. Configure it with [`EngineSinkBuilder`].
-//! * [`Client`] commits transactions for a program that stages and publishes its work itself.
-//! * [`participant`] adds a resource in another process to a transaction.
-//! * [`half`] publishes a message if and only if a local database transaction commits.
+//! | Who owns the loop | Who stages the output | Use | For example |
+//! |---|---|---|---|
+//! | The SDK | A sink | [`Job::named`] | Kafka or a live feed into your own SQL |
+//! | Your program | A sink | [`JobSink::named`] | A consumer loop that you want to keep |
+//! | An engine with checkpoints | A sink | [`EngineSink`] | A sink for Timely or your own engine |
+//! | Your program | Your program | [`Client`] | A commit across two databases |
+//!
+//! For a live feed, see [`job::StreamSource`]. For your own SQL, see `SqlSink` in [`sinks`]. To write a connector, see [`author`].
 //!
 //! # Features
 //!
 //! None are enabled by default.
 //!
 //! * Files: `csv`, `gzip`, `zstd`, `object_store`, `parquet`.
-//! * Tables: `postgres`, `cdc`, `sqlx-postgres`, `sqlx-mysql`, `delta`, `iceberg`.
+//! * Tables: `postgres`, `cdc`, `delta`, `iceberg`.
+//! * Your own SQL: `sqlx-postgres` and `sqlx-mysql` for sqlx 0.9, `sqlx08-postgres`, `sqlx08-mysql`, `deadpool-postgres`, and `sql` for
+//!   another driver.
 //! * Streams: `kafka`, `kafka-tls`, `avro`, `pulsar`, `topic`, `nats`.
 //! * `cli` for a job's commands, `embedded` for an in-process coordinator, `prometheus` for a metrics endpoint, `testkit`
 //!   for testing sinks and jobs.
-//!
-//! # Requirements
-//!
-//! * Keep client and sink names stable across restarts. They must not contain a run id or host name.
-//! * Set [`first_start`](SinkBuilder::first_start) only for a new job. Later, an unknown client means that the
-//!   coordinator's store is missing, and starting over would duplicate output.
-//! * Runtime errors are sticky. After a [temporary](RuntimeError::is_temporary) one, open the sink again and replay
-//!   from the restored position.
-//! * Runtime calls are not cancellation-safe. Dropping one stops the runtime.
-//!
-//! # Writing a sink
-//!
-//! For a destination with atomic transactions, implement [`direct::DirectSink`].
-//!
-//! Otherwise implement [`TwoPhaseSink`], [`SinkWriter`] and [`SinkCommitter`], using the helpers in [`author`], and run the
-//! testkit. Return [`Committed::Already`] only with evidence from the destination that the data was published. Missing
-//! staged data is not such evidence.
+#![cfg_attr(docsrs, feature(doc_cfg))]
 
 #[cfg(all(feature = "embedded", feature = "testkit"))]
 mod check_job;
@@ -80,15 +65,19 @@ mod state_dir;
 #[cfg(all(feature = "embedded", feature = "testkit"))]
 mod test_coordinator;
 
+/// **Feature `delta`.**
 #[cfg(feature = "delta")]
 #[doc(inline)]
 pub use ratified_delta as delta;
+/// **Feature `iceberg`.**
 #[cfg(feature = "iceberg")]
 #[doc(inline)]
 pub use ratified_iceberg as iceberg;
+/// **Feature `kafka`.**
 #[cfg(feature = "kafka")]
 #[doc(inline)]
 pub use ratified_kafka as kafka;
+/// **Feature `object_store`.**
 #[cfg(feature = "object_store")]
 #[doc(inline)]
 pub use ratified_object_store as object_store;
@@ -96,18 +85,57 @@ pub use ratified_object_store as object_store;
 // Inlining would also copy all of rustls and tokio-postgres, which the connector re-exports.
 #[doc(no_inline)]
 pub use ratified_postgres as postgres;
+/// **Feature `pulsar`.**
 #[cfg(feature = "pulsar")]
 #[doc(inline)]
 pub use ratified_pulsar as pulsar;
+/// **Feature `topic`.**
+#[cfg(feature = "topic")]
+#[doc(inline)]
+pub use ratified_runtime::topic;
+// Keeps every released path. The modules below document these items, and scripts/surface checks the paths.
+#[cfg_attr(not(released_paths), doc(hidden))]
 pub use ratified_runtime::*;
+#[doc(inline)]
+pub use ratified_runtime::{
+    BoxError, Cause, Client, EngineSink, JobSink, RuntimeError, author, half, install_tls_provider, job::Job, runtime,
+    value,
+};
 
-/// A coordinator that runs inside the job's process.
+/// For users of [`Client`]: its transactions, and the settings of a connection to a coordinator.
+pub mod client {
+    #[doc(inline)]
+    pub use ratified_runtime::{
+        AbortedTxn, ClientBuilder, CommittedTxn, Credential, LastCommit, OpenTxn, PreparedTxn, Recovered, RetryDelays,
+        Tls, Tracer, TxnError, TxnOutcome, pending,
+    };
+}
+
+/// For users of a stream engine: the barriers, snapshots and settings of an [`EngineSink`].
+pub mod engine {
+    #[doc(inline)]
+    pub use ratified_runtime::{
+        Barrier, BarrierKind, CheckpointId, EngineSinkBuilder, Lost, LostPolicy, Mode, OpenReport, SinkName, Snapshot,
+        SnapshotElement, UnnamedPolicy, Worker, participant,
+    };
+}
+
+/// The wire protocol of the coordinator: its types, and [`CoordinatorApi`], which has a method for each route.
+pub mod protocol {
+    #[doc(inline)]
+    pub use ratified_runtime::{
+        ApiError, ApiOptions, AuditStart, Backup, BackupError, ClientQuery, CoordinatorApi, DryRun, EventQuery,
+        MetStore, ParticipantQuery, StuckQuery, TxnQuery, protocol::*,
+    };
+}
+
+/// **Feature `embedded`.** A coordinator that runs inside the job's process.
 #[cfg(feature = "embedded")]
 pub mod embedded {
     pub use ratified_coordinator::*;
 }
 
-/// Jobs that take their own checkpoints: a source, a transform and a sink. Start with [`Job`](job::Job).
+/// Jobs that take their own checkpoints: a source, a transform and a sink. Start with [`Job`].
 ///
 /// # Compiler errors
 ///
@@ -131,7 +159,7 @@ pub mod job {
     pub use ratified_runtime::job::*;
 }
 
-/// Tests for sinks and jobs. See [`SinkHarness`](testkit::SinkHarness) for a sink. With the feature `embedded`, `check_job`
+/// **Feature `testkit`.** Tests for sinks and jobs. See [`SinkHarness`](testkit::SinkHarness) for a sink. With the feature `embedded`, `check_job`
 /// tests a job, `check_client` tests a program with a `Client`, and `TestCoordinator` injects single faults.
 #[cfg(feature = "testkit")]
 pub mod testkit {
@@ -164,6 +192,7 @@ pub mod sinks {
     #[cfg(feature = "pulsar")]
     pub use ratified_pulsar as pulsar;
     pub use ratified_runtime::sinks::*;
+    /// **Feature `sql`, or that of a driver.**
     #[cfg(feature = "sql")]
     #[doc(inline)]
     pub use ratified_sqlx as sql;

@@ -22,6 +22,14 @@
 //! Deadlines and retention use uptime: the greatest stored uptime plus monotonic time since startup. Clock jumps and downtime
 //! have no effect. A request is evaluated at its arrival time, and a sweep at that of the oldest queued request. Sweeps handle
 //! 256 entries per step through the same state machine as requests, so a race with a commit has one winner.
+//!
+//! Each step does bounded work. Sweeps and large `open` or `retire` requests run in pages between other requests. They take
+//! effect from the first page, and resume after a restart.
+//!
+//! # Modules
+//!
+//! `book/` owns the state and maintains its indexes, timers and dirty records. Handlers in `txn/` and `operator/` validate a
+//! request and apply it through `step.rs`.
 
 mod book;
 mod deprecated;

@@ -1,4 +1,5 @@
 //! A driver for diesel-async on PostgreSQL. Copy it, and pass `&Diesel(pool, address)` to `SqlSink::each`.
+//! An `anyhow::Error` hides diesel's error unless it has a `context`, and then stops the job.
 
 use diesel::{QueryableByName, pg::Pg, result::DatabaseErrorKind as Kind, result::Error, row::Field, row::NamedRow};
 use diesel_async::pooled_connection::deadpool::{Object, Pool};

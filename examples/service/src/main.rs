@@ -86,8 +86,8 @@ fn job(pool: &PgPool, http: Client, url: Url) -> JobBuilder<impl JobSource + use
     Job::named("payments")
         .source(pages.follow(true).poll_interval(Duration::from_secs(1)))
         .parse(|item| Ok(Payment::deserialize(item)?))
-        .sink(SqlxSink::each(pool, "balances", |db, payment: &Payment| Box::pin(book(db, payment))).overwrites(false))
-        .dead_letters(SqlxSink::dead_letters(pool, "rejects"))
+        .sink(SqlSink::each(pool, "balances", |db, payment: &Payment| Box::pin(book(db, payment))).overwrites(false))
+        .dead_letters(SqlSink::dead_letters(pool, "rejects"))
         .state_in_destination()
         .require_position(true) // the first deploy runs `seek --to start`
         .standby(true)

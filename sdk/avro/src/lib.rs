@@ -94,6 +94,9 @@
 //! - A type other than a Rust string reads Debezium's placeholder as a JSON string. It reads an empty text as `null`, which
 //!   Debezium sends for a column that the old row of a change lacks.
 //!
+//! A relay to Avro through a `Value` would unquote the document `"123"`. If a job's sink has a `Json` field, its source
+//! therefore rejects such a document, unless it reads a `String`. In your own loop, relay documents as `String`.
+//!
 //! The variants of an untagged enum should have the same type for a `Json` field. A catch-all `Value` variant may follow
 //! them. With other mixes, a document that is a string or `null` can be a dead letter.
 //!

@@ -4,6 +4,7 @@
 //! connector. The examples in this crate use those paths. Connector crates depend on this crate directly.
 //!
 //! To read the code, start with `commit/mod.rs`. `module_order.rs` lists the modules, each of which uses only earlier ones.
+#![cfg_attr(docsrs, feature(doc_cfg))]
 
 mod beginning;
 mod boxed;

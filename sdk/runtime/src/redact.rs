@@ -22,6 +22,7 @@ const SECRET_NAMES: &[&str] = &[
     "credentials",
     "authorization",
     "cookie",
+    "jwt",
 ];
 
 /// Masks the login and the query values of URLs, bearer tokens, and the values of fields such as `password` or `access_token`.

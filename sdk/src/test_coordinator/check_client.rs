@@ -70,6 +70,9 @@ impl TestProcess {
 /// the coordinator. Use a `JoinSet` for tasks. Leave [`standby`](ClientBuilder::standby) off, or each restart waits for its
 /// timeout.
 ///
+/// Crashes happen only at requests, not between two of the program's own writes. The test does not combine other faults,
+/// such as a fenced copy that dies.
+///
 /// # Panics
 /// A schedule fails, or a run takes more than a minute. The message has the value of the environment variable
 /// `RATIFIED_SCHEDULE` that runs only that schedule.

@@ -227,6 +227,22 @@ async fn skip_seen_reads_overlapping_and_changing_pages_once() {
 }
 
 #[tokio::test]
+async fn skip_seen_resolves_the_stop_at_an_overlap_and_passes_a_shifted_page() {
+    let site = Site::new();
+    let source = |pages: &'static [(&[u64], usize)]| {
+        PagedSource::new(move |cursor: Option<usize>| async move {
+            let (ids, next) = pages[cursor.unwrap_or(0)];
+            Ok(Page::new(ids.iter().map(|id| Item { id: *id }).collect(), next))
+        })
+    };
+    let error = load(&site, source(&[(&[0, 1, 2], 1), (&[1, 2], 1)])).run().await.unwrap_err();
+    assert!(error.to_string().contains("skip_seen"), "{error}");
+    let later = source(&[(&[], 1), (&[1, 2, 3], 2), (&[1, 2, 3], 3), (&[4], 3)]);
+    load(&site, later.skip_seen(|item| item.id)).run().await.unwrap();
+    assert_eq!(site.rows("out"), [0, 1, 2, 3, 4]);
+}
+
+#[tokio::test]
 async fn skip_seen_can_be_added_later_and_stops_at_its_limits() {
     let site = Site::new();
     load(&site, Api::new(12).source()).run().await.unwrap();

@@ -176,6 +176,21 @@ async fn a_required_record_stops_the_job_wherever_it_is_rejected() {
 }
 
 #[tokio::test]
+async fn a_repeated_page_is_skipped_and_a_shared_cursor_stops_every_run_until_accept() {
+    let site = Site::new();
+    let (source, _) =
+        scripted(vec![stream::iter([page(&[1], 1)]).boxed(), stream::iter([page(&[1], 1), page(&[2], 1)]).boxed()]);
+    let job = || load(&site, blocks(&[&[1, 2], &[3]]));
+    assert_error(load(&site, source).run().await, "two pages have cursor 1");
+    assert_error(job().run().await, "`accept`");
+    job().execute(Command::Accept, CommandOptions::default()).await.unwrap();
+    assert_error(job().run().await, "the end");
+    let (source, _) = scripted(vec![stream::iter([page(&[4], 2)]).boxed()]);
+    assert_error(load(&site, source).run().await, "but other records");
+    assert_eq!(site.rows("out"), [1, 3]);
+}
+
+#[tokio::test]
 async fn a_feed_without_cursors_stops_the_job() {
     let slow = stream::repeat(()).then(async |()| {
         tokio::time::sleep(Duration::from_millis(1)).await;

@@ -74,6 +74,11 @@ impl DynJobSink {
     }
 
     async fn seal_and_commit(&mut self, position: &[u8]) -> Result<Option<TxnId>, RuntimeError> {
+        let positions = self.tracks_position.then(|| Positions {
+            previous: self.position().map(<[u8]>::to_vec),
+            next: position.to_vec(),
+            has_output: self.sealed.is_some() || self.is_open(),
+        });
         if self.tracks_position && self.position() != Some(position) {
             self.transactions.ensure_open().await?;
         }
@@ -82,7 +87,10 @@ impl DynJobSink {
             None => self.transactions.seal(Some(self.progress.checkpoint())).await?,
         };
         match sealed {
-            Some(sealed) => self.commit_output(sealed, position).await.map(Some),
+            Some(mut sealed) => {
+                sealed.txn.positions = positions.map(Arc::new);
+                self.commit_output(sealed, position).await.map(Some)
+            }
             None if self.progress.payload(self.transactions.owner.slot, None, position)?.is_none() => Ok(None),
             None => self.commit_position(position).await.map(Some),
         }
@@ -93,10 +101,6 @@ impl DynJobSink {
         envelope.decider = self.transactions.decider.as_ref().map(|decider| decider.name.clone());
         let payload = self.lineage.payload(envelope)?;
 
-        if self.tracks_position {
-            sealed.txn.positions =
-                Some(Arc::new(Positions { previous: self.position().map(<[u8]>::to_vec), next: position.to_vec() }));
-        }
         match self.transactions.decider {
             Some(_) => boxed(direct::commit(&mut self.transactions, &mut sealed, &payload)).await?,
             None => staged::commit(&mut self.transactions, &sealed.txn, &payload).await?,

@@ -3,7 +3,7 @@
 use std::{borrow::Cow, hash::Hasher as _};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
-use ratified_protocol::{ClientName, TxnId};
+use ratified_protocol::{ClientName, Escaped, TxnId};
 use serde::{Deserialize, Serialize, Serializer, de::IgnoredAny, ser::SerializeStruct as _};
 use siphasher::sip::SipHasher13;
 
@@ -152,6 +152,14 @@ impl DeadLetter {
     /// The reason without the details and the metadata that follow it in a dead-letter sink.
     pub fn cause(&self) -> &str {
         self.split_reason().0
+    }
+
+    pub(crate) fn why_forbidden(&self) -> String {
+        format!(
+            "{} was rejected, and never_reject forbids passing it: {}. Correct the program or the destination, and run the job again",
+            Escaped(&self.position),
+            Escaped(&self.reason)
+        )
     }
 
     fn split_reason(&self) -> (&str, Option<&str>) {

@@ -214,6 +214,15 @@ impl<W> Decider<W> {
 ///
 /// # Contract
 ///
+/// A handle is a small serializable value with anything that the committer needs, such as a list of files. Three rules
+/// prevent lost and duplicated rows:
+///
+/// 1. **Keep nothing in memory after `pre_commit`.** After a crash, another process commits or aborts. It has only the
+///    client name, the transaction id and, for a commit, the handle.
+/// 2. **Publish the records and the proof of the commit together.** Rename a file, or insert a marker row in the same
+///    transaction.
+/// 3. **Return `Already` only with that proof.** If the data is neither staged nor published, return `author::lost`.
+///
 /// Several writers may work at once on different transactions. Committers may run beside them, in several processes, and their
 /// calls may be cancelled or repeated. [`SinkWriter`] and [`SinkCommitter`] state the rule for each method.
 ///

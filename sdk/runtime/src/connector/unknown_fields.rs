@@ -1,6 +1,17 @@
 //! The policy for fields that a table lacks.
 
 /// What a table sink does with a field that has no column, as when a producer starts to send a new one.
+///
+/// `Add` creates these columns:
+///
+/// | Values | Lake column | PostgreSQL column |
+/// |---|---|---|
+/// | Booleans | `boolean` | `boolean` |
+/// | Integers | `long` | `bigint` |
+/// | Floats, or floats and integers | `double` | `double precision` |
+/// | Strings, including dates and decimals | `string` | `text` |
+/// | Bytes | `binary` | `bytea` |
+/// | Arrays and objects | A list or a struct, which can gain fields too | `jsonb` |
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum UnknownFields {

@@ -25,6 +25,10 @@ async fn explained<T>(call: BoxFuture<'_, Result<T, RuntimeError>>) -> Result<T,
 
 /// A sink driven by an engine's checkpoints.
 ///
+/// Keep the sink's name stable across restarts, without a run id or a host name.
+///
+/// After an error, all calls fail. If it is [temporary](RuntimeError::is_temporary), open the sink again from the last completed checkpoint.
+///
 /// Calls are not cancellation-safe: dropping a call's future stops the runtime. Dropping the runtime leaves prepared
 /// transactions prepared.
 ///
@@ -32,6 +36,22 @@ async fn explained<T>(call: BoxFuture<'_, Result<T, RuntimeError>>) -> Result<T,
 /// distinguish it from a lost file, and stops.
 ///
 /// Before you abandon a sink name, remove its staged transactions. In PostgreSQL, they can hold locks.
+///
+/// # Recovery options
+///
+/// By default, `open` fails whenever continuing could lose or duplicate records. These options of the builder override
+/// that:
+///
+/// | Error | Option | Consequence |
+/// |---|---|---|
+/// | `Rewound`: the checkpoint is older than the last commit | `accept_rewind_to(checkpoint)` | The destination's later records are duplicated, whenever this checkpoint is restored |
+/// | `OtherHistory`: the checkpoint is from before a rewind, or of another sink name | `accept_rewind_to(checkpoint)` | Any output of that checkpoint that the destination lacks stays missing |
+/// | `SinkAhead` | `accept_unknown_data_through(newest_id)` | The records of those transactions are duplicated |
+/// | `TxnAborted`, `TxnExpired` or `TxnNotFound` | `accept_loss_of(id)` | That transaction's records may be missing |
+/// | `Unnamed`: no snapshot lists a prepared transaction | `on_unnamed(UnnamedPolicy::Commit)` | Commits it. The restored checkpoint must cover its records |
+///
+/// An option with an id or a checkpoint applies only to that value, so you can leave it configured. After a rewind, number
+/// new checkpoints above the old last one. Otherwise a restore can fail with `Rewound` again.
 pub struct EngineSink<S: TwoPhaseSink> {
     inner: DynEngineSink,
     sink: PhantomData<fn() -> S>,

@@ -20,7 +20,7 @@ use crate::{
 ///
 /// Calls are not cancellation-safe: dropping a call's future stops the runtime.
 ///
-/// After a cancelled call, the sink returns [`RuntimeError::Interrupted`] until you reopen it.
+/// After a cancelled or failed call, all calls fail until you [`reopen`](Self::reopen) the sink. Then replay from the committed position.
 ///
 /// Use either `commit_position` and `committed_position`, or `commit` and `position` for raw bytes. Do not mix the two forms.
 ///

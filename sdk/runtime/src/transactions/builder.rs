@@ -87,6 +87,9 @@ impl ClientBuilder {
     /// [timeout](Self::standby_timeout). After [`TxnError::Fenced`], open the client again to wait again. Default: `false`.
     ///
     /// Each replica needs its own pending directory, and access to the staged work of the others.
+    ///
+    /// Heartbeats appear in the coordinator as empty aborted transactions. A standby needs the coordinator at its start, and
+    /// waits out later outages.
     pub const fn standby(mut self, is_standby: bool) -> Self {
         self.is_standby = is_standby;
         self

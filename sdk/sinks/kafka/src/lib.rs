@@ -42,6 +42,7 @@
 //! | `oidc` | `sasl.oauthbearer.method=oidc`, with the system's libcurl |
 //!
 //! `docs/connectors/kafka.md` covers topic settings and ACLs.
+#![cfg_attr(docsrs, feature(doc_cfg))]
 
 mod attempts;
 mod connection;

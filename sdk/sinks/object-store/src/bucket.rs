@@ -41,6 +41,14 @@ const PROGRESS_BYTES: u64 = 1 << 30;
 /// stores it fails the listing. A key cannot be downloaded if it starts with a slash, or has a control character or a `.`
 /// segment. If the glob matches such a key, the object is a bad file. The client lists `/a` as `a`, so once `/a` is set aside,
 /// the same bytes at `a` count as set aside too. Give the object another file name.
+///
+/// The job remembers whole keys, so you can widen or narrow the glob. It can also switch from a synced directory to its
+/// bucket.
+///
+/// `seek` downloads nothing. An object that it has skipped is read if its content changes.
+///
+/// If access to an object is denied, the source tries up to 64 other objects from all parts of the listing. If it can read
+/// one of them, the denied object is a bad file. Otherwise the job stops.
 pub trait InBucket: Sized {
     /// Reads from S3, with the credentials, region and endpoint of the `AWS_*` environment variables.
     #[must_use]

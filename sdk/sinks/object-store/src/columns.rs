@@ -56,6 +56,8 @@ struct Schemas {
 
 /// Writes `.parquet` objects, compressed with Snappy by default.
 ///
+/// Needs the feature `parquet`.
+///
 /// ```
 /// # use ratified_object_store::Parquet;
 /// #[derive(serde::Serialize, serde::Deserialize)]

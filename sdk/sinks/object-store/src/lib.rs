@@ -35,6 +35,7 @@
 //! let sink = ObjectStoreSink::<Order>::multipart(bucket, "orders".parse()?, JsonLines::new()).prefix("shop").build()?;
 //! # let _ = sink; Ok(()) }
 //! ```
+#![cfg_attr(docsrs, feature(doc_cfg))]
 
 #[cfg(feature = "parquet")]
 pub mod arrow;

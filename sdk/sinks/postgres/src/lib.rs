@@ -29,6 +29,7 @@
 //! let sink = PostgresSink::<Order>::builder(database, [orders]).build()?;
 //! # let _ = sink; Ok(()) }
 //! ```
+#![cfg_attr(docsrs, feature(doc_cfg))]
 
 #[cfg(feature = "cdc")]
 pub mod cdc;

@@ -8,7 +8,8 @@ use serde::de::DeserializeOwned;
 use crate::{Driver, HandlerFuture, SqlSink};
 
 const MOVED: &str = "the cursor row does not have the job's position, so nothing was committed. If another program has moved it, stop \
-    that program, and continue from the row: give its value to `seek --to`, or commit it without records in your own loop. If you have \
+    that program, and continue from the row: give its value to `seek --to`, as in `cursor:VALUE --forward`, \
+    or commit it without records in your own loop. If you have \
     moved the job yourself, set the row to the position that `status` shows";
 
 /// The positions before and after a commit. See [`SqlSink::cursor_row`].
@@ -24,8 +25,7 @@ pub struct CursorMove<P> {
 /// Whether the cursor row had the previous position. Write it as `Box::pin(async move { ...; Ok(updated == 1) })`.
 pub type CursorFuture<'a> = Pin<Box<dyn Future<Output = Result<bool, BoxError>> + Send + 'a>>;
 
-/// The flag says whether the commit has records.
-pub(crate) type MoveRow<C> = Box<dyn for<'a> Fn(&'a mut C, &'a Positions, bool) -> HandlerFuture<'a> + Send + Sync>;
+pub(crate) type MoveRow<C> = Box<dyn for<'a> Fn(&'a mut C, &'a Positions) -> HandlerFuture<'a> + Send + Sync>;
 
 impl<D: Driver, R: Send + Sync + 'static> SqlSink<D, R> {
     /// Runs `compare_and_set` at the end of each commit's transaction, also if that has no output. Use it to keep the cursor row of
@@ -44,7 +44,7 @@ impl<D: Driver, R: Send + Sync + 'static> SqlSink<D, R> {
         F: for<'a> Fn(D::Db<'a>, &'a CursorMove<P>) -> CursorFuture<'a> + Send + Sync + 'static,
     {
         let compare_and_set = Arc::new(compare_and_set);
-        self.move_row = Some(Box::new(move |connection, positions, has_records| {
+        self.move_row = Some(Box::new(move |connection, positions| {
             let compare_and_set = compare_and_set.clone();
             Box::pin(async move {
                 let wrong_type = |error| format!("cursor_row needs the type of the source's position: {error}");
@@ -52,7 +52,7 @@ impl<D: Driver, R: Send + Sync + 'static> SqlSink<D, R> {
                 let mut change = CursorMove { previous, next };
                 let first = compare_and_set(D::lend(connection), &change);
                 let mut has_matched = first.await?;
-                if !has_matched && !has_records {
+                if !has_matched && !positions.has_output() {
                     // This is how a job or a loop starts at the row.
                     change.previous = Some(change.next.clone());
                     let second = compare_and_set(D::lend(connection), &change);

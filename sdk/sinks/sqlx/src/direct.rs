@@ -175,11 +175,14 @@ impl<D: Driver, R: Send + Sync + 'static> DirectSink for SqlSink<D, R> {
             && !is_redrive
         {
             let open = self.open(&mut transaction).await?;
-            let has_records = open.calls > 0;
-            let moved = async {
-                guarded::<D, _>(move_row(open.connection.inner()?, positions, has_records), self.timeout).await
-            };
-            moved.await.map_err(|failure| self.control.failed(failure))?;
+            open.guard_again().await?;
+            let moved = async { guarded::<D, _>(move_row(open.connection.inner()?, positions), self.timeout).await };
+            if let Err(mut failure) = moved.await {
+                if failure.kind == Kind::Record {
+                    failure.kind = Kind::Permanent;
+                }
+                return Err(open.fail(failure).await);
+            }
         }
         self.flush(&mut transaction).await?;
         let change = self.control.change(&transaction.name, marker.previous, marker.value).await?;

@@ -59,12 +59,14 @@ impl<D: Driver> Control<D> {
     pub(crate) async fn insert_letter(&self, db: &mut D::Connection, letter: &DeadLetter) -> Result<(), BoxError> {
         let LetterTable { insert, job_value } = self.letter_table().await?;
         let (requests, content) = D::Dialect::long_text(&letter.content);
+        // Such a text is in a variable, which must not stay in the pool.
+        let clear = if requests.is_empty() { String::new() } else { format!("; SET {content} = NULL") };
         for request in requests {
             D::execute(db, &request).await?;
         }
         let position = text::<D::Dialect>(&letter.position);
         let reason = text::<D::Dialect>(&letter.stored_reason());
-        D::execute(db, &format!("{insert} VALUES ({position}, {content}, {reason}{job_value})")).await
+        D::execute(db, &format!("{insert} VALUES ({position}, {content}, {reason}{job_value}){clear}")).await
     }
 
     /// The marker of a dead-letter sink lists its client's last commits that had letters.

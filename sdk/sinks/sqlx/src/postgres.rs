@@ -12,12 +12,20 @@ const NO_COMMIT: &str = "a handler of SqlSink must not commit";
 const DURABLY: &str = "SELECT FROM (SELECT set_config('synchronous_commit', 'on', true) \
     WHERE current_setting('synchronous_commit') = 'off') AS changed";
 
-/// A COMMIT evaluates the cursor, which fails, and so becomes a rollback. The timeouts free the locks of a dead host.
+/// A COMMIT evaluates the cursor, which fails, and so becomes a rollback.
+fn guard_cursor() -> String {
+    format!(
+        "DECLARE ratified_guard CURSOR WITH HOLD FOR SELECT current_setting('{NO_COMMIT}' || left(random()::text, 0))"
+    )
+}
+
+/// The timeouts free the locks of a dead host.
 fn protections(Scope { lock, idle_timeout, .. }: &Scope) -> String {
     format!(
         "SET LOCAL idle_in_transaction_session_timeout = {timeout}; SET LOCAL tcp_user_timeout = {timeout}; \
          SET LOCAL tcp_keepalives_idle = 20; SET LOCAL tcp_keepalives_interval = 10; {DURABLY}; SELECT FROM pg_advisory_xact_lock_shared({lock}); \
-         DECLARE ratified_guard CURSOR WITH HOLD FOR SELECT current_setting('{NO_COMMIT}' || left(random()::text, 0))",
+         {guard}",
+        guard = guard_cursor(),
         timeout = i32::try_from(idle_timeout.as_millis()).unwrap_or(i32::MAX)
     )
 }
@@ -53,6 +61,10 @@ CREATE TABLE IF NOT EXISTS ratified_sqlx_state (name text, part int, value bytea
     fn session(login_setting: Option<&str>) -> String {
         let name = text::<Self>(login_setting.unwrap_or_default());
         format!("SELECT name FROM pg_settings WHERE name = {name} AND source = 'client'")
+    }
+
+    fn commit_guard() -> String {
+        guard_cursor() + ";"
     }
 
     fn long_text(value: &str) -> (Vec<String>, String) {

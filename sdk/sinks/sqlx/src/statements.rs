@@ -135,6 +135,11 @@ pub trait Statements: 'static {
     /// Follows a rollback, and returns the value [`NOT_UNDONE`] if the transaction has written a table without transactions.
     const AFTER_ROLLBACK: &'static str;
 
+    /// Makes a COMMIT fail until `FLUSH`, if the server can. It is empty, or ends with a semicolon.
+    fn commit_guard() -> String {
+        String::new()
+    }
+
     /// Returns a row if a session setting must, and can, keep statements outside the transaction from committing.
     fn session(login_setting: Option<&str>) -> String;
     /// The requests that prepare a text of any size, and an expression for it.

@@ -117,7 +117,8 @@ impl<D: Driver> Open<D> {
         }
         match self.connection.execute("CLOSE ratified_guard").await {
             Err(failure) if failure.kind != Kind::Swallowed => Err(self.explain(failure).await),
-            _ => self.run("ROLLBACK").await,
+            // An unrecognized pooler must not get this session back.
+            _ => self.run("ROLLBACK AND CHAIN").await,
         }
     }
 
@@ -237,6 +238,15 @@ impl<D: Driver> Open<D> {
             self.run(&self.restore_role.clone()).await?;
         }
         self.is_flushed = true;
+        Ok(())
+    }
+
+    /// Restores the guards that `flush` has released, because more of the user's code follows.
+    pub(crate) async fn guard_again(&mut self) -> Result<(), SinkError> {
+        if std::mem::take(&mut self.is_flushed) {
+            self.has_savepoint = true;
+            self.run(&format!("{} SAVEPOINT ratified_start", D::Dialect::commit_guard())).await?;
+        }
         Ok(())
     }
 

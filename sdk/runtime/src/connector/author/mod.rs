@@ -1,4 +1,8 @@
-//! Building blocks for custom two-phase sinks. A destination with atomic transactions needs only [`direct`](crate::direct).
+//! For authors of connectors: the sink traits, and building blocks for them.
+//!
+//! For a source, implement [`Source`](crate::job::Source). For a destination with atomic transactions, implement [`direct::DirectSink`].
+//! Otherwise implement [`TwoPhaseSink`], [`SinkWriter`] and [`SinkCommitter`]. Return [`Committed::Already`] only with evidence from
+//! the destination that the data was published. Missing staged data is not such evidence.
 //!
 //! * [`Current`] holds a writer's transaction and makes failures and cancelled calls sticky.
 //! * [`Version`] makes a handle reject formats it does not know.
@@ -241,11 +245,15 @@ pub use crate::disk::{
 
 #[doc(hidden)]
 pub use crate::connector::{BlockEncoder, BlockFormat, BlockRead, EncodedBlock};
-pub use crate::connector::{JobContext, Notices, Wrapped, WrappedCommitter, WrappedWriter, Wrapper};
+pub use crate::connector::{
+    Capabilities, CheckpointHint, ClaimStore, Claims, CommitOrder, CommitRecord, Committed, Decider, JobContext,
+    MAX_VISIBLE, Notices, Place, RecordChange, RecordSize, SinkCommitter, SinkWriter, Slot, TwoPhaseSink, TxnContext,
+    UnknownFields, Wrapped, WrappedCommitter, WrappedWriter, Wrapper, WriterCapabilities, direct,
+};
+pub use crate::error::{Certainty, ErrorScope, SinkError};
 
 pub(crate) use self::spool::{FrameWriter, SpoolName};
 pub(crate) use crate::disk::{checksum, of_writer};
-use crate::error::SinkError;
 
 /// An HTTP client with these TLS settings, which follows no redirect and uses no proxy.
 ///

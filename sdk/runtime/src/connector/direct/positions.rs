@@ -9,9 +9,15 @@ use crate::connector::position::{Checkpoint, PositionError, decode_position};
 pub struct Positions {
     pub(crate) previous: Option<Vec<u8>>,
     pub(crate) next: Vec<u8>,
+    pub(crate) has_output: bool,
 }
 
 impl Positions {
+    /// Whether the commit may have records for any sink, or dead letters.
+    pub const fn has_output(&self) -> bool {
+        self.has_output
+    }
+
     /// The position of the last commit, and that of this one. The first is `None` at the start of the input.
     ///
     /// # Errors

@@ -47,6 +47,8 @@ const MAX_REASON_BYTES: usize = 1000;
 /// If a file is one JSON array of objects, its elements are the records, and each counts as a line. The array is checked to its
 /// end before its first record, in constant memory. It may be replaced by a longer one with the same start.
 ///
+/// An array with an unmatched quote or bracket stops the job.
+///
 /// A file is read as lines instead in these cases:
 ///
 /// * Its first line is a whole array, and more lines follow.

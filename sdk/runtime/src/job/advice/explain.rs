@@ -161,7 +161,9 @@ fn with_commands(error: &JobError) -> Option<Message> {
             ];
             Message::new(error.to_string(), remedies.into_iter().chain([Line::DeleteAll]))
         }
-        JobError::Runtime(RuntimeError::Sink { error: SinkError::Rejected(cause), .. }) if cause.input().is_some() => {
+        JobError::Runtime(RuntimeError::Sink { error: SinkError::Rejected(cause), .. })
+            if cause.input().is_some_and(|input| !input.letter.details.is_forbidden) =>
+        {
             let input = cause.position().unwrap_or_default();
             skip(format!("the sink failed: {cause} (input: {input}); fix the cause"), "If only this input is at fault")
         }

@@ -28,6 +28,18 @@ impl<J: JobSource, S: TwoPhaseSink> JobBuilder<J, S> {
     /// * A [command](crate::job::Command) takes the job from its owner, and a copy continues afterwards.
     /// * A fenced copy whose source is a `channel` returns its error, because it cannot read from another position.
     /// * The members of a `KafkaGroup` already take over from each other, and ignore this call.
+    ///
+    /// # Limits of the deploy checks
+    ///
+    /// A new copy checks its sinks, source and state before it takes over, with or without this call.
+    ///
+    /// With a shared coordinator, the new copy also checks that its destination is not a clone of the running copy's. A job
+    /// with `state_in_destination()` cannot: the clone has a copy of the state, so the job continues there while the old
+    /// copy keeps running.
+    ///
+    /// The record type is checked against a table only if the job has no steps, or declares them all `pure()`. That works
+    /// for structs from files or a `KafkaSource`. The checks miss a field whose values no longer parse, and a glob that
+    /// matches nothing.
     pub const fn standby(mut self, is_enabled: bool) -> Self {
         self.job.settings.is_standby = is_enabled;
         self

@@ -33,6 +33,8 @@ impl<J: JobSource, S: TwoPhaseSink> JobBuilder<J, S> {
     /// Runs the job or one of its [commands](JobCommand), as the process's arguments say, and prints the result. A run
     /// shows its progress on a terminal. Return the [exit code](RunError::exit_code) from `main`.
     ///
+    /// Needs the feature `cli`.
+    ///
     /// For several jobs in one program, use [`Jobs::run_cli`]. This call does not know the others, so it cannot reject a
     /// mistyped `--job`.
     pub async fn run_cli(self) -> ExitCode {
@@ -41,6 +43,8 @@ impl<J: JobSource, S: TwoPhaseSink> JobBuilder<J, S> {
 
     /// Like [`run_cli`](Self::run_cli), for a program with arguments of its own. Add
     /// `#[command(subcommand)] command: Option<JobCommand>` to them, and pass that field here.
+    ///
+    /// Needs the feature `cli`.
     pub async fn run_command(self, command: Option<JobCommand>) -> ExitCode {
         run_command(self.with_commands().job, command).await
     }
@@ -48,6 +52,8 @@ impl<J: JobSource, S: TwoPhaseSink> JobBuilder<J, S> {
 
 impl Jobs {
     /// Runs the jobs or a [command](JobCommand), as the process's arguments say, and prints the result.
+    ///
+    /// Needs the feature `cli`.
     ///
     /// `--job NAME` selects one job. Without it, `run` and `status` apply to all, and any other command needs a list of
     /// one. A missing or unknown name gives exit code 2 before any job is touched.
@@ -57,6 +63,8 @@ impl Jobs {
     }
 
     /// Like [`run_cli`](Self::run_cli), for a program with arguments of its own. See [`JobBuilder::run_command`].
+    ///
+    /// Needs the feature `cli`.
     pub async fn run_command(self, command: Option<JobCommand>) -> ExitCode {
         self.dispatch(command, None).await.unwrap_or_else(|error| exit(Err(error)))
     }

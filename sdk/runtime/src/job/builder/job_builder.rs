@@ -170,6 +170,9 @@ impl<J: JobSource, S: TwoPhaseSink> JobBuilder<J, S> {
     /// the newer one and its commands are rejected. To send a job's later output to another table of the same database, run
     /// `accept --force` with the new configuration. A job with another destination finds no state, and reads its whole input.
     ///
+    /// A new job appends to a table that already has rows only after a `seek`. A Kafka or Pulsar source that starts at a
+    /// time, at the end or with `continue_group()` needs no command. It starts there again if its state is lost.
+    ///
     /// # Restores
     /// After a restore of the destination, a file source needs the files that it read after the restored commit. If it
     /// reads a directory, or its file is replaced or rotated, the job also records each commit in its `index_dir`, or in
@@ -209,6 +212,9 @@ impl<J: JobSource, S: TwoPhaseSink> JobBuilder<J, S> {
     /// the current snapshot is missing or damaged. It deletes superseded snapshots after each commit.
     ///
     /// To back up a job by copying files, stop it first. Then copy the state store together with the coordinator's store.
+    ///
+    /// A store outside the destination also keeps two earlier snapshots, and up to 32 if they fit in 64 MiB. After a failover,
+    /// `seek --to destination` is exact within that many commits.
     pub fn state_store(mut self, store: impl StateStore) -> Self {
         self.job.settings.config.state_store = Some(Arc::new(store));
         self

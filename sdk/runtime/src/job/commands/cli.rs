@@ -8,6 +8,8 @@ use super::{SeekTarget, recipients::Recipients};
 
 /// A job's subcommands, for a program that parses its own arguments with clap. See
 /// [`run_command`](crate::job::JobBuilder::run_command).
+///
+/// Needs the feature `cli`.
 #[derive(Debug, Clone, Subcommand)]
 #[command(about = None, long_about = None)]
 #[non_exhaustive]
@@ -51,6 +53,8 @@ pub enum JobCommand {
 }
 
 /// The options of a [`JobCommand`] that changes something.
+///
+/// Needs the feature `cli`.
 #[derive(Debug, Clone, Default, Args)]
 #[command(about = None, long_about = None)]
 pub struct ChangeFlags {

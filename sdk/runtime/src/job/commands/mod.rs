@@ -71,6 +71,9 @@ pub enum Command {
     /// Letters of other jobs are held back, and do not count as undelivered. A line's field `job` names its job. Without that
     /// field, the SQL sinks recognize the letters of recent commits, and any other letter counts as this job's.
     ///
+    /// The command also holds back a letter that could overwrite newer input, duplicate a row or be incomplete. It then
+    /// gives the reason and the remedy.
+    ///
     /// The command remembers the delivered letters. Beyond several hundred, that list is kept in the state directory or the
     /// state store. If it is lost, every letter needs [`CommandOptions::again`].
     ///
@@ -78,6 +81,9 @@ pub enum Command {
     Redrive(PathBuf),
     /// Continues despite the lost or edited input, the lost output, the new name or the new kind of sink that stopped the job. It
     /// repeats no input.
+    ///
+    /// Remove a dead-letter directory only after a clean stop, because a commit stages its dead letters there. If it was
+    /// removed during a commit, `accept` continues without those letters.
     Accept,
     /// Finishes pending commits, and then removes the job's position, state, claims, markers and slots. The output stays.
     ///
@@ -95,6 +101,13 @@ pub enum Command {
 #[non_exhaustive]
 pub enum SeekTarget {
     /// The oldest input that still exists. A transform's state starts empty.
+    ///
+    /// A job that has lost its stored position starts over by itself if its main destination is new, such as a deleted
+    /// directory or a recreated table. Old dead letters and markers do not prevent that. The job still stops in these cases:
+    ///
+    /// - The destination was only emptied, so consumers may have taken the output.
+    /// - The job's state survived, for example in the schema `ratified`.
+    /// - Markers remain, and the sink cannot tell whether it has rows. This applies to lake tables and most custom sinks.
     Start,
     /// Past all present input.
     End,
@@ -106,6 +119,16 @@ pub enum SeekTarget {
     /// restored or the job's state was lost.
     ///
     /// It returns to the last commit that wrote output, so it undoes a seek that no output has followed.
+    ///
+    /// After the loss of a state directory, the command cannot be exact in these cases, and reports them. Restore the
+    /// directory if you can, or follow the command's error.
+    ///
+    /// - The sink keeps no claims.
+    /// - The lost directory held more than 16 KiB of transform state.
+    /// - The lost directory held a directory source's index of finished files.
+    ///
+    /// If the host died during a commit, that commit's staged dead letters or spool may be lost too. `accept` continues
+    /// without them.
     Destination,
     /// The start of a new file that has replaced the one that was read. It changes nothing if there is none, so a
     /// scheduler can give it before each run.

@@ -114,6 +114,10 @@ impl Operator {
         for _ in 0..MAX_REHEARSALS {
             let Run { result, allowance, .. } =
                 self.rehearse(inspector, part, &permissions, ignores_boundaries).await?;
+            // Without a dead-letter sink, no writer has seen these letters.
+            if let Some(letter) = allowance.passed().iter().find(|letter| letter.details.is_forbidden) {
+                return Err(JobError::Command(letter.why_forbidden()));
+            }
             let was_searching = std::mem::take(&mut ignores_boundaries);
             let error = match result {
                 Ok(()) if was_searching => return Err(did_not_recur()),

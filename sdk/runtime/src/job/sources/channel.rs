@@ -29,6 +29,8 @@ const READ_WAIT: Duration = Duration::from_millis(20);
 /// [`replay_buffer_bytes`](crate::job::JobBuilder::replay_buffer_bytes). It reads no more, so `send` waits. That needs a sink with
 /// [`write_borrowed`](crate::SinkWriter::write_borrowed), which the built-in sinks have. With any other, the job ends.
 ///
+/// If the job ends, run it again with a new channel.
+///
 /// If a step can fail temporarily, call [`ChannelSource::keep_copies`].
 ///
 /// ```

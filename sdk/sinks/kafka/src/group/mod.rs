@@ -39,6 +39,8 @@ pub(crate) type Wrap<S> = Arc<dyn Fn(KafkaSource) -> S + Send + Sync>;
 
 /// A source that shares the partitions of its topics among all running copies of a job.
 ///
+/// Needs the feature `kafka`.
+///
 /// The copies join the Kafka consumer group that is named like the job, and must use the same coordinator and destination.
 /// Each partition has its own epoch, position and transform state, under the client name `<job>.<topic>-<partition>`. Without
 /// transform state, a copy reads its partitions with one consumer per topic, and commits them in one transaction. A

@@ -33,6 +33,8 @@ type Authorization = Arc<dyn Fn() -> Result<String, BoxError> + Send + Sync>;
 
 /// A Confluent-compatible Schema Registry. Clones share their connections and the schemas that they have fetched.
 ///
+/// Needs the feature `avro`.
+///
 /// A framed record is a zero byte, a four-byte schema id and the payload. Requests time out after 30 seconds, and use no
 /// proxy. A sink needs the registry only when the job starts.
 ///

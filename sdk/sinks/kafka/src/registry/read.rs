@@ -100,6 +100,8 @@ macro_rules! registry_formats {
             /// Deserializes each value from Avro, with the schema that its id names. That schema is resolved against
             /// the topic's [reader schema](KafkaTyped::reader_schema), and fields are matched by name.
             ///
+            /// Needs the feature `avro`.
+            ///
             /// A damaged value is an unreadable record, and so is a tombstone unless `T` is an `Option`. At a schema that is
             /// unknown or cannot fill `T`, the job commits the earlier records and stops.
             pub fn avro<T: DeserializeOwned + 'static>(self, registry: &SchemaRegistry) -> KafkaTyped<T, Self> {

@@ -14,6 +14,8 @@ use super::{
 use crate::{Brokers, KafkaSink, KafkaSinkBuilder, KafkaTypedSink, sink::keys::KeyProbe, source::typed::Part};
 
 /// The schema that a sink writes with. It is looked up when the job starts.
+///
+/// Needs the feature `avro`.
 #[derive(Debug, Clone)]
 pub struct RegistrySchema {
     text: Option<String>,
@@ -210,6 +212,8 @@ impl Framing {
 impl KafkaSink {
     /// Configures a sink that writes each value to `topic` as Avro. Fields are matched by name, and those that the value
     /// lacks get their defaults. `None` is a tombstone.
+    ///
+    /// Needs the feature `avro`.
     pub fn avro<T: Serialize>(
         brokers: Brokers,
         topic: &str,

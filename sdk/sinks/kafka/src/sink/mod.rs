@@ -84,6 +84,8 @@ const PRODUCER_THREADS: usize = 5;
 
 /// Writes records to Kafka topics exactly once. See the [crate documentation](crate).
 ///
+/// Needs the feature `kafka`.
+///
 /// # Partitions
 ///
 /// A record's partition is chosen when the record is written. Keys are hashed as in the Java producer, and records without a
@@ -132,8 +134,17 @@ const PRODUCER_THREADS: usize = 5;
 ///
 /// A start reads the client's partition of the marker topic. That has no deadline while records arrive, and logs its progress.
 ///
+/// A running job reuses a few keys, so compaction shrinks the marker topic's closed segments. Kafka never compacts the
+/// active segment, which grows by 1.6 kB a commit. The sink therefore creates the topic with `segment.bytes=16777216` and
+/// `segment.ms=3600000`.
+///
 /// A repeated commit is recognised after any number of later commits, until its client has also aborted 1,024 later
 /// transactions.
+///
+/// # Broker failures
+///
+/// If a commit or an abort gets no response, the job takes a new producer epoch, so the late request cannot end its next
+/// transaction. The sink reads only from leaders, even with `client.rack`.
 #[derive(Clone)]
 pub struct KafkaSink {
     settings: Arc<Settings>,

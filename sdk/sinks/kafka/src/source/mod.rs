@@ -91,6 +91,8 @@ const SMALL_BUFFERS: [(&str, &str); 3] =
 
 /// Reads the committed records of Kafka topics.
 ///
+/// Needs the feature `kafka`.
+///
 /// The position is stored in the job's commits. Partitions are assigned by number, and group offsets are written only
 /// for lag monitoring.
 ///
@@ -130,6 +132,9 @@ const SMALL_BUFFERS: [(&str, &str); 3] =
 /// The source verifies batch checksums. At startup, it compares each partition's last processed record and leader epoch with
 /// the log. Records that expire unread stop the job even in a partition that was empty at the first start.
 ///
+/// A job that resumes a compacted topic after more than `delete.retention.ms` may have missed deletes. It continues, and
+/// says so in the log and the summary if it has `DescribeConfigs` on the topic.
+///
 /// # Dead letters
 ///
 /// A dead letter's position has the form `orders-3@120`, and its content is the record's value. Its reason ends with the
@@ -160,6 +165,13 @@ const SMALL_BUFFERS: [(&str, &str); 3] =
 /// `ratified_sdk_source_lag_records` counts the offsets after the last published commit, including transaction markers. It
 /// is measured on a separate connection, so it rises while the sink is blocked. While there is lag,
 /// `ratified_sdk_source_lag_seconds` is the age of the last record read.
+///
+/// A running job commits its group offsets at least every five minutes, so they do not expire while a topic is quiet.
+///
+/// # Reading from followers
+///
+/// With `client.rack`, the source may read from a follower that lags. `until_end` waits for the leader's end offset, and
+/// only the leader proves a truncation.
 pub struct KafkaSource {
     pub(crate) settings: Settings,
     readers: Vec<TopicReader>,

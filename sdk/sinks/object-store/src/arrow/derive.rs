@@ -19,6 +19,9 @@ const DECIMAL: DataType = DataType::Decimal128(38, 18);
 /// An `Option` is nullable. A `char`, a UUID and an enum without data are strings. Dates and times that serialize as ISO
 /// 8601, as `chrono`'s do, get microseconds. A decimal type becomes `Decimal128(38, 18)`.
 ///
+/// `DateTime<Utc>` is a timestamp in UTC, and `NaiveDateTime` one without a zone. A struct or a tuple is a struct, a `Vec`
+/// is a list, and a map is a map.
+///
 /// # Errors
 /// A field does not reveal its type, as with `serde_json::Value` and enums with data, or the struct does not reveal its
 /// fields, as with `#[serde(flatten)]`.
@@ -28,6 +31,23 @@ pub fn schema_of<T: DeserializeOwned>() -> Result<SchemaRef, Cause> {
 
 /// Like [`schema_of`], with declared types for some fields. A nested field is named as in `address.zip`, and the fields of
 /// a list's elements as in `items.price`.
+///
+/// Serde records supply these columns as text or numbers. Other forms are rejected, as are years outside 1 to 9999.
+///
+/// | Column | Text | Number |
+/// |---|---|---|
+/// | Date | `2024-01-31`, with a four-digit year | Days since 1970; milliseconds for `Date64` |
+/// | Time | `13:04`, `13:04:05` or `13:04:05.123` | The declared unit since midnight |
+/// | Timestamp without a zone | A date, optionally followed by `T` or a space and a time | The declared unit since 1970 |
+/// | Timestamp in UTC | A date and time followed by `Z`, `UTC`, `+02`, `+0200` or `+02:00` | The declared unit since 1970 |
+/// | Decimal | `-1234.5` or `1e2` | Any that fits exactly, except a float above 7 × 10^13 with more than 15 digits |
+/// | `FixedSizeBinary(16)`, Iceberg's `uuid` | A UUID | None |
+///
+/// Parquet has no type for seconds or `Date64`, so Parquet files store them as milliseconds and days.
+///
+/// In a lake table without a declared unit, an integer counts microseconds. As a safeguard, an integer other than 0 is then
+/// rejected if it gives a time within three years of 1970. The same safeguard applies when `JsonLinesSource::batches` reads
+/// a number into a column of microseconds.
 ///
 /// # Errors
 /// As for [`schema_of`], or a declared field does not exist.

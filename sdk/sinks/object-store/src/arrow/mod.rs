@@ -1,4 +1,18 @@
 //! Conversion of serde records to Arrow, and the versions of the Arrow and Parquet crates that this sink uses.
+//!
+//! # Arrow batches
+//!
+//! Parquet files and lake tables convert a batch to their schema by these rules:
+//!
+//! | The batch has | The column | Result |
+//! |---|---|---|
+//! | Any number | Any numeric type | The same number, as it prints: the float 4.11 is the decimal 4.11, and 2.0 is the integer 2. A value that would be rounded is rejected, as is a float of 2^53 or more for an integer |
+//! | A time or timestamp | Another unit | It is cut to that unit |
+//! | A date | A timestamp without a zone, or the reverse | Midnight. Another time is rejected |
+//! | Text | A date, time, timestamp, decimal or UUID | As for serde records; see `schema_with` |
+//! | Only nulls, or no such column | Any nullable type | Null |
+//! | Categories | Their values' type, or categories | The same values. A Parquet file has 32-bit keys, and no order of categories |
+//! | Any other type, or a timestamp that gains or loses its zone | | The job stops |
 
 pub(crate) mod annotated;
 pub(crate) mod blocks;

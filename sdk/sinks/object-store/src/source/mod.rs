@@ -22,6 +22,8 @@ use crate::arrow::{UNDECLARED_UNIT, to_table_batch};
 
 /// Reads a [`CsvSource`] or a [`JsonLinesSource`] as Arrow batches.
 ///
+/// Needs the feature `parquet`.
+///
 /// ```
 /// use ratified_object_store::{IntoBatches, arrow::schema_of};
 /// use ratified::job::CsvSource;

@@ -56,6 +56,8 @@ enum Phase {
 
 /// Reads a snapshot of a publication's tables, and then their changes in commit order.
 ///
+/// Needs the feature `cdc`.
+///
 /// # The slot
 /// * `Job::named` rejects a slot that it did not create, until `accept` takes it over. `Job::new` takes it over with a
 ///   warning.

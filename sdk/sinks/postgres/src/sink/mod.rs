@@ -72,6 +72,8 @@ const CHECKPOINT_ROWS: u64 = 200_000;
 /// Writes records to tables of a database exactly once. See the [crate](crate) for an overview, and [`PostgresSinkBuilder`]
 /// for the options.
 ///
+/// Needs the feature `postgres`.
+///
 /// # Transactions
 /// `Job::named` and `JobSink::named` commit directly. `Job::new` and `JobSinkBuilder` need `direct_commit(true)` for that, and
 /// otherwise use a [`Staging`] method. A direct checkpoint of up to 256 KiB takes two round trips, and holds its row locks
@@ -90,6 +92,12 @@ const CHECKPOINT_ROWS: u64 = 200_000;
 ///
 /// If two writers wait for each other, PostgreSQL aborts one transaction after `deadlock_timeout`. That job reads its
 /// checkpoint again.
+///
+/// # Replaced tables
+///
+/// The job stops if a table with rows is replaced, or if a table of the same name appears earlier in `search_path`. In the
+/// second case, specify the table's schema to continue in the original. Neither change stops the job for a dead-letter
+/// table, or for a table that has never had rows.
 ///
 /// # Foreign keys
 /// Emit parent rows before their children, and keep related tables in one sink. The sink then writes the rows in a valid
@@ -132,6 +140,9 @@ const CHECKPOINT_ROWS: u64 = 200_000;
 /// After a rejection, the sink takes a savepoint for each batch, until a checkpoint has no rejection. A table with only CHECK
 /// and NOT NULL constraints avoids that cost if the role has `SELECT` on it. The sink then validates a batch without inserting
 /// it.
+///
+/// More than 64 savepoints in one transaction can slow other sessions, so keep checkpoints small if rejections are
+/// frequent. Retried rows also leave gaps in sequences.
 pub struct PostgresSink<R> {
     settings: Arc<Settings>,
     mapping: Arc<Mapping<R>>,

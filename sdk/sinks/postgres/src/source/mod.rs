@@ -32,6 +32,8 @@ type Decode<R> = Arc<dyn Fn(&Row) -> Result<R, Cause> + Send + Sync>;
 
 /// Reads a query's rows in the order of its position columns: `WHERE position > $1 ORDER BY position LIMIT n`.
 ///
+/// Needs the feature `postgres`.
+///
 /// Positions must be unique, not NULL, and assigned in ascending order. Index them. Any ordered type whose text form
 /// round-trips works, including enums, domains, arrays, ranges, named composites and extension types.
 ///

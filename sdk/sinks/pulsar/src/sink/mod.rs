@@ -68,6 +68,16 @@ struct Settings {
 ///
 /// A tombstone is `None` of an `Option<T>`. To relay it with its key, read `PulsarEvent<Option<T>>` and set
 /// [`metadata`](Self::metadata).
+///
+/// # Dropped commits
+///
+/// Pulsar can acknowledge a commit that never reaches a partition, so the sink confirms each commit. Confirming takes one
+/// admin request per partition, or three if other transactions write there too. A job that has reached the admin API waits
+/// out its outages, even 404s.
+///
+/// A partition that has missed a commit or an abort holds back its consumers until the job frees it. That is immediate for
+/// a superuser, and on a broker without authorization. Other roles must wait for all older transactions of the same Pulsar
+/// coordinator, which after a kill can take `transaction_timeout`. The job reports an outage meanwhile.
 #[must_use]
 pub struct PulsarSink<R> {
     settings: Settings,

@@ -8,7 +8,7 @@ use ratified_sqlx::{CursorFuture, CursorMove};
 
 use crate::bank::{Bank, Db, Payment, booking, payments};
 
-on_every_driver!(cursor_row: a_job_without_a_disk, a_job_with_a_disk, an_own_loop);
+on_every_driver!(cursor_row: a_job_without_a_disk, a_job_with_a_disk, an_own_loop, a_rollback_in_the_function_loses_nothing);
 
 const ROW: &str = "CREATE TABLE progress (value bigint); INSERT INTO progress VALUES (0)";
 
@@ -78,4 +78,14 @@ async fn an_own_loop<DB: Db>(bank: Bank<DB>) {
 
     let staged = ratified::TwoPhaseSink::writer(&sink().write_ahead()).await;
     assert!(staged.err().unwrap().to_string().contains("must commit directly"));
+}
+
+async fn a_rollback_in_the_function_loses_nothing<DB: Db>(bank: Bank<DB>) {
+    let sink = booking(&bank.pool).cursor_row(|db, _: &CursorMove<i64>| {
+        Box::pin(async move { DB::exec(db, "ROLLBACK".to_owned()).await.map(|()| true) })
+    });
+    let mut own = JobSink::named("loop", sink).state_in_destination().open().await.unwrap();
+    own.write(Payment { id: 0, cents: 1 }).await.unwrap();
+    let error = own.commit_position(&1_i64).await.unwrap_err();
+    assert!(error.to_string().contains("ended its transaction"), "{error}");
 }

@@ -18,6 +18,8 @@ pub(crate) trait Db: Sized + Send + Sync + 'static {
     type Driver: Driver<Connection = Self::Connection>;
     type Connection: Send + 'static;
     const IS_POSTGRES: bool;
+    /// The example driver has no `LOGIN_SETTING`, and cannot recognize its errors inside those of anyhow.
+    const IS_BUILT_IN: bool = true;
 
     fn driver(url: &str, size: u32) -> Self::Driver;
     /// Runs a statement that the driver prepares and caches.
@@ -112,6 +114,7 @@ pub(crate) struct Diesel;
 impl Db for Diesel {
     type Driver = diesel_driver::Diesel;
     type Connection = <Self::Driver as Driver>::Connection;
+    const IS_BUILT_IN: bool = false;
     const IS_POSTGRES: bool = true;
 
     fn driver(url: &str, size: u32) -> Self::Driver {

@@ -227,9 +227,22 @@ async fn a_swallowed_error_loses_no_row<DB: Db>(bank: Bank<DB>) {
     bank.finish(10).await;
 }
 
+async fn undo_as_advised<DB: Db>(bank: &Bank<DB>) {
+    // Nothing repeats the committed statements until an operator has followed the advice.
+    assert_eq!(bank.totals(), [5; 3]);
+    let error = failure(bank, booking(&bank.pool)).await;
+    assert_eq!(bank.totals(), [5; 3]);
+    let advice = &error[error.find("DELETE FROM").unwrap()..=error.rfind('\'').unwrap()];
+    bank.sql(&format!("DELETE FROM ledger; UPDATE balances SET cents = 0; {advice}"));
+}
+
 async fn a_rollback_commits_nothing<DB: Db>(bank: Bank<DB>) {
     let error = failure(&bank, with_statement(&bank, "ROLLBACK")).await;
-    assert!(error.contains("ended its transaction, so nothing was written"), "{error}");
+    if DB::IS_BUILT_IN {
+        assert!(error.contains("ended its transaction, so nothing was written"), "{error}");
+    } else {
+        undo_as_advised(&bank).await;
+    }
     assert_eq!(bank.totals(), [0; 3]);
     bank.finish(10).await;
 }
@@ -238,13 +251,8 @@ async fn a_commit_is_prevented_or_reported<DB: Db>(bank: Bank<DB>) {
     let sql = if DB::IS_POSTGRES { "COMMIT" } else { "CREATE TABLE IF NOT EXISTS other (n int)" };
     let error = failure(&bank, with_statement(&bank, sql)).await;
     assert!(error.contains("ended its transaction"), "{error}");
-    if !DB::IS_POSTGRES {
-        // Nothing repeats the committed statements until an operator has followed the advice.
-        assert_eq!(bank.totals(), [5; 3]);
-        let error = failure(&bank, booking(&bank.pool)).await;
-        assert_eq!(bank.totals(), [5; 3]);
-        let advice = &error[error.find("DELETE FROM").unwrap()..=error.rfind('\'').unwrap()];
-        bank.sql(&format!("DELETE FROM ledger; UPDATE balances SET cents = 0; {advice}"));
+    if !DB::IS_POSTGRES || !DB::IS_BUILT_IN {
+        undo_as_advised(&bank).await;
     }
     bank.finish(10).await;
 }

@@ -229,9 +229,8 @@ async fn a_batch_with_too_many_parameters_is_split<DB: Db>(bank: Bank<DB>) {
             Box::pin(async move {
                 DB::exec(db, format!("UPDATE balances SET cents = cents + {} WHERE id = 1", batch.len())).await?;
                 let rows = batch.iter().flat_map(|payment| (0..payment.cents).map(|_| vec![payment.id; 100]));
-                Ok(DB::insert(db, "INSERT INTO wide".to_owned(), rows.collect())
-                    .await
-                    .map_err(anyhow::Error::from_boxed)?)
+                let wrap = |error| if DB::IS_BUILT_IN { anyhow::Error::from_boxed(error).into() } else { error };
+                DB::insert(db, "INSERT INTO wide".to_owned(), rows.collect()).await.map_err(wrap)
             })
         })
     };

@@ -110,6 +110,8 @@ pub enum RowFault {
 
 /// Reads a CSV file (RFC 4180), returning each row as a `T` or a [`BadRow`].
 ///
+/// Needs the feature `csv`.
+///
 /// Struct fields match columns by name, ignoring case, spaces, `_` and `-`. Tuples and vectors match by position. Empty
 /// lines are skipped. A problem that is not confined to one row, such as a missing column, the wrong delimiter or an
 /// unmatched quote, stops the source with a [`FileSourceError`](super::FileSourceError).
@@ -138,6 +140,9 @@ pub enum RowFault {
 /// `Value`, enums and flattened structs do not state the types of their fields. They get `250` as a number and `true` as a
 /// boolean, but `007` and an empty cell as text. Only a type that rejects this gets `250` as text, or an empty cell as `None`.
 /// An `Option<String>` in such a type is therefore `Some("")`, and an untagged enum prefers a variant that accepts the number.
+///
+/// Enums and flattened structs need JSON's spelling of numbers and booleans. List their optional columns in
+/// `require_columns`.
 #[derive(Debug)]
 pub struct CsvSource<T> {
     cursor: Cursor<RowReader>,

@@ -39,14 +39,6 @@ fn unreadable(letter: &DeadLetter) -> SinkError {
     SinkError::invalid_record(Unreadable { position: letter.position.clone(), reason: letter.reason.clone() })
 }
 
-fn forbidden(letter: &DeadLetter) -> SinkError {
-    SinkError::unusable(format!(
-        "{} was rejected, and never_reject forbids a dead letter for it: {}. Correct the program or the destination, and run the job again",
-        Escaped(&letter.position),
-        Escaped(&letter.reason)
-    ))
-}
-
 /// A failure of the dead-letter sink must not be blamed on an input.
 fn of_letters(error: SinkError) -> SinkError {
     if error.scope() == ErrorScope::Capacity { error } else { error.with_scope(ErrorScope::Sink) }
@@ -169,7 +161,7 @@ impl Writer {
     ) -> Result<Result<(), SinkError>, SinkError> {
         let batch = &mut self.batch;
         if let Some(letter) = batch.letters.iter().find(|letter| letter.details.is_forbidden) {
-            return Err(forbidden(letter));
+            return Err(SinkError::unusable(letter.why_forbidden()));
         }
         let first_letter = batch.indexes.first().copied();
         let mut kept = batch.letters.iter().zip(&batch.indexes).filter(|(letter, _)| !letter.details.is_dropped);

@@ -58,9 +58,13 @@ pub(super) fn shown(cursor: &str) -> String {
     format!("{text} (hash {:016x})", hasher.finish())
 }
 
-/// Explains a permanent error of the user's function. A client's error often quotes its URL, and so the cursor.
-pub(super) fn explain(action: &str, error: &Cause) -> Cause {
-    let text = format!("cannot {action}: {}", shortened(&without_credentials(&error.to_string()), MAX_ERROR_BYTES));
+/// Explains an error of the user's function. A client's error often quotes its URL, and so the cursor.
+pub(super) fn explain(action: &str, error: Cause) -> Cause {
+    let text = shortened(&without_credentials(&error.to_string()), MAX_ERROR_BYTES);
+    if error.is_temporary() {
+        return if error.retry_after().is_some() || text == error.to_string() { error } else { Cause::temporary(text) };
+    }
+    let text = format!("cannot {action}: {text}");
     if error.is_lost() { Cause::lost(text).with_remedy(EXPIRED) } else { Cause::new(text) }
 }
 

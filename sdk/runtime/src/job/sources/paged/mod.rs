@@ -31,6 +31,8 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
 const DEFAULT_PAGE_BYTES: usize = 16 << 20;
 /// So many empty pages in a row are more likely an API's end than a gap.
 const SUSPICIOUS_EMPTY_PAGES: u64 = 64;
+/// A page that comes back so often with new cursors is the last. Fewer repeats can be those of a list that shifts.
+const FINAL_REPEATS: u8 = 3;
 /// A cycle of up to so many pages is detected.
 const REMEMBERED_CURSORS: usize = 256;
 
@@ -93,6 +95,7 @@ pub struct PagedSource<R, C = String> {
     /// The latest cursors that have led to records, since the last seek.
     used_cursors: VecDeque<C>,
     empty_pages: u64,
+    repeats: u8,
     bytes_read: u64,
 }
 
@@ -117,6 +120,7 @@ impl<R: Serialize + 'static, C: PartialEq + 'static> PagedSource<R, C> {
             is_at_end: false,
             used_cursors: VecDeque::new(),
             empty_pages: 0,
+            repeats: 0,
             bytes_read: 0,
         }
     }
@@ -191,10 +195,7 @@ impl<R: Record, C: Cursor> PagedSource<R, C> {
             );
             return Err(Cause::temporary(why));
         };
-        fetched.map_err(|error| match error {
-            error if error.is_temporary() => error,
-            error => cursor::explain(&format!("fetch {}", at.page()), &error),
-        })
+        fetched.map_err(|error| cursor::explain(&format!("fetch {}", at.page()), error))
     }
 
     fn after(&self, start: &PagedPosition<C>, page: &Page<R, C>) -> Result<Outcome<C>, Cause> {
@@ -204,7 +205,7 @@ impl<R: Record, C: Cursor> PagedSource<R, C> {
         }
     }
 
-    async fn fetch_next(&self) -> Result<Fetched<R, C>, Cause> {
+    async fn fetch_next(&mut self) -> Result<Fetched<R, C>, Cause> {
         let (start, name) = (self.position.clone(), self.position.page());
         let page = self.fetch(&start).await?;
         let bytes = record::json_bytes(&page.records, self.max_page_bytes)?.ok_or_else(|| {
@@ -222,7 +223,9 @@ impl<R: Record, C: Cursor> PagedSource<R, C> {
             is_required: false,
         }));
         let bytes = if records.is_empty() { 0 } else { bytes };
-        Ok(Fetched { start, end: outcome.end, records, bytes, has_more: outcome.has_more })
+        self.repeats = if outcome.is_repeated { self.repeats.saturating_add(1) } else { 0 };
+        let has_more = outcome.has_more || (1..FINAL_REPEATS).contains(&self.repeats);
+        Ok(Fetched { start, end: outcome.end, records, bytes, has_more })
     }
 
     fn check_for_cycle(&mut self, page: &Fetched<R, C>) -> Result<(), Cause> {

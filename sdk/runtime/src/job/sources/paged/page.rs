@@ -94,6 +94,8 @@ pub(super) struct Outcome<C> {
     pub(super) has_more: bool,
     /// For each record of the page.
     pub(super) is_new: Vec<bool>,
+    /// The page has a new cursor, and counts as the last only because it repeats the ids of the one before.
+    pub(super) is_repeated: bool,
 }
 
 impl<C: Serialize> PagedPosition<C> {
@@ -132,7 +134,7 @@ impl<C: Serialize + Clone + PartialEq> PagedPosition<C> {
     }
 
     /// Like `after`, but recognizes the records that were read by their `id`, wherever they are in the page.
-    pub(super) fn after_unseen<R>(
+    pub(super) fn after_unseen<R: Serialize>(
         &self,
         page: &Page<R, C>,
         follows: bool,
@@ -156,20 +158,31 @@ impl<C: Serialize + Clone + PartialEq> PagedPosition<C> {
         if self.seen.is_empty() {
             // The job may have read a part of this page before it had `skip_seen`.
             self.check_beginning(page, identify)?;
-            is_new.iter_mut().take(self.read).for_each(|is_new| *is_new = false);
+            is_new.iter_mut().take(self.read_before(page, identify)).for_each(|is_new| *is_new = false);
         }
         // Some APIs return their last page with a new token each time.
-        let is_repeated = !ids.is_empty() && seen == self.seen;
-        outcome.has_more = page.has_more.unwrap_or(outcome.has_more && !is_repeated);
+        outcome.is_repeated = outcome.has_more && page.has_more.is_none() && !ids.is_empty() && seen == self.seen;
+        outcome.has_more &= !outcome.is_repeated;
         outcome.end.seen = seen;
         Ok(Outcome { is_new, ..outcome })
+    }
+
+    /// How many records at the start of the page were read, as far as a position without ids shows that.
+    fn read_before<R: Serialize>(&self, page: &Page<R, C>, identify: Identify<'_, R>) -> usize {
+        if self.read > 0 || self.digest == 0 {
+            return self.read;
+        }
+        // Beyond this cursor, an equal id could be that of a later edit.
+        let whole = |record: &R| serde_json::to_value(record).unwrap_or_default();
+        let identify: Identify<'_, R> = if page.next == self.cursor { identify } else { &whole };
+        page.records.chunks(1).position(|record| digest(record, identify) == self.digest).map_or(0, |last| last + 1)
     }
 
     fn check_beginning<R>(&self, page: &Page<R, C>, identify: Identify<'_, R>) -> Result<(), Cause> {
         if self.within(&page.records, self.read, identify) != *self {
             let why = format!(
                 "{} no longer starts with the {} records that were read. Return a cursor after the last record, or set \
-                 PagedSource::id if records can be edited, or PagedSource::skip_seen if they can move",
+                 PagedSource::id if records can be edited, or PagedSource::skip_seen if they can move. That prevents the next stop",
                 self.page(),
                 self.read
             );
@@ -187,7 +200,7 @@ impl<C: Serialize + Clone + PartialEq> PagedPosition<C> {
             (Some(next), has_more) => {
                 let has_more = has_more.unwrap_or(!follows || !page.records.is_empty());
                 let end = Self { digest: digest_of_last(page, identify), ..Self::at(Some(next.clone())) };
-                Ok(Outcome { end, has_more, is_new })
+                Ok(Outcome { end, has_more, is_new, is_repeated: false })
             }
             (None, Some(true)) => Err(Cause::new(format!(
                 "{} has has_more(true), but no new cursor; return the cursor after it. If all its records have one timestamp, \
@@ -196,7 +209,7 @@ impl<C: Serialize + Clone + PartialEq> PagedPosition<C> {
             ))),
             (None, _) => {
                 let end = Self { seen: Seen::new(), ..self.within(&page.records, usize::MAX, identify) };
-                Ok(Outcome { end, has_more: false, is_new })
+                Ok(Outcome { end, has_more: false, is_new, is_repeated: false })
             }
         }
     }
@@ -206,7 +219,7 @@ fn digest_of_last<R, C>(page: &Page<R, C>, identify: Identify<'_, R>) -> u64 {
     digest(page.records.rchunks(1).next().unwrap_or_default(), identify)
 }
 
-fn digest<R>(records: &[R], identify: Identify<'_, R>) -> u64 {
+pub(super) fn digest<R>(records: &[R], identify: Identify<'_, R>) -> u64 {
     let mut hasher = SipHasher13::new();
     records.iter().for_each(|record| hash(&identify(record), &mut hasher));
     if records.is_empty() { 0 } else { hasher.finish() }

@@ -37,6 +37,17 @@ const INDEX: &str = "files";
 ///
 /// The coordinator goes to `FILE`. The snapshot of each job's last commit goes to `FILE.state/state`, so the backup stays
 /// complete however long the jobs keep running.
+///
+/// To back up state in an object store from a shell, write a *hold* yourself. A hold is an empty object named
+/// `<expiry in Unix seconds>.hold`, and jobs delete no snapshots until it expires.
+///
+/// ```sh
+/// hold=s3://bucket/state/$(( $(date +%s) + 3600 )).hold    # must outlast the next two commands
+/// aws s3 cp - "$hold" < /dev/null
+/// ratify backup ratified.rbk
+/// aws s3 sync s3://bucket/state ratified.rbk.state/state --exclude '*.hold'
+/// aws s3 rm "$hold"
+/// ```
 #[derive(Clone, Default)]
 #[must_use = "a backup does nothing until it is written"]
 pub struct JobBackup {

@@ -33,6 +33,8 @@ use crate::{InBucket, arrow::row::json_rows};
 
 /// Reads a Parquet file, a directory, a glob or an [`s3://` URL](InBucket) as Arrow batches.
 ///
+/// Needs the feature `parquet`.
+///
 /// It treats files as a [`DirectorySource`] does: each is read once, whatever its name, and may be removed once it is
 /// loaded. Hive partitions in the paths become text columns, which a sink converts to the types of its own.
 ///
@@ -62,6 +64,11 @@ use crate::{InBucket, arrow::row::json_rows};
 ///
 /// A dead letter holds its row as a JSON object, and the schema, so `redrive` does not need the file. A schema of more than
 /// about 500 columns is left out, and `redrive` then reads it from the file.
+///
+/// # Schemas
+///
+/// `schema()` returns the first file's schema. If files are removed from the directory, give the sink a fixed schema, so
+/// that it does not depend on which file is first.
 pub struct ParquetSource {
     path: PathBuf,
     files: DirectorySource<RecordBatch>,

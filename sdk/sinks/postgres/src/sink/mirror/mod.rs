@@ -48,6 +48,8 @@ const SETTINGS: &str = "SET LOCAL DateStyle = ISO; SET LOCAL IntervalStyle = pos
 /// rows may have changed without row events is copied again. As with a subscription, the target's triggers and foreign
 /// keys do not fire.
 ///
+/// Needs the feature `cdc`.
+///
 /// `docs/connectors/postgresql-cdc.md` in the repository covers permissions and operation.
 ///
 /// # Target tables

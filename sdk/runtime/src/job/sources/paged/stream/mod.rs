@@ -16,7 +16,7 @@ use tokio::{
 
 pub use self::assembler::StreamPosition;
 use self::{
-    assembler::{Assembler, Batch, NEEDS_CURSOR},
+    assembler::{Assembler, Batch, NEEDS_CURSOR, shared_cursor},
     connection::{Connection, Ending},
     lag::Lag,
 };
@@ -59,8 +59,9 @@ const CURSOR_TIMEOUTS: u32 = 10;
 /// * A page commits whole, and a rejected record is one dead letter. An empty page moves the cursor.
 /// * A page without a cursor commits together with the next page that has one.
 /// * A cursor may return to an earlier value, as when a chain undoes a block.
-/// * If a connection's first page has the cursor that opened it, its records were already read, and the source skips them. Any other
-///   page with records and an unchanged cursor stops the job.
+/// * Some feeds start at their cursor instead of after it. The source skips a connection's first page if it repeats the last page, or
+///   has the cursor of `start_at` or `seek`. If a feed repeats more than that, filter it in your function.
+/// * Any other page with records and an unchanged cursor stops the job. Give no cursor to a server-sent event that has no id of its own.
 /// * A cursor above 16 KiB as JSON stops the job. Cursors are shown like those of a [`PagedSource`](super::PagedSource).
 ///
 /// The source polls the stream only while the job has room, and keeps up to 32 MiB of uncommitted pages for a restart.
@@ -75,7 +76,8 @@ const CURSOR_TIMEOUTS: u32 = 10;
 /// | Returns [`Cause::lost`], for an expired cursor | Stops. `seek --to cursor:VALUE` sets another |
 /// | Returns any other `Cause` | Stops |
 ///
-/// The lag metric is the time since the job last had to wait for a page. It grows under a backlog and during an outage. `status` shows no lag.
+/// The lag metric is the time since the job last had to wait for a page. It grows behind a slow sink and during an outage, but not
+/// if the feed itself is slow or silent. `status` shows no lag.
 pub struct StreamSource<R, C = String> {
     connection: Connection<R, C>,
     assembler: Assembler<R>,
@@ -90,6 +92,8 @@ pub struct StreamSource<R, C = String> {
     commits_start: bool,
     /// How long records have waited for a cursor, without the time in which the job did not read.
     cursor_wait: Duration,
+    /// The time spent waiting for pages since the last full read. Even a backlog arrives with short gaps.
+    waited: Duration,
     bytes_read: u64,
     lag: Arc<Lag>,
 }
@@ -113,6 +117,7 @@ impl<R: Serialize + 'static, C: Clone + PartialEq + 'static> StreamSource<R, C> 
             error: None,
             commits_start: false,
             cursor_wait: Duration::ZERO,
+            waited: Duration::ZERO,
             bytes_read: 0,
             lag: Arc::default(),
         }
@@ -156,6 +161,7 @@ impl<R: Record, C: Cursor> StreamSource<R, C> {
     async fn receive(&mut self, max_records: usize) -> bool {
         let started = Instant::now();
         let first = timeout(READ_WAIT, self.connection.next(self.received.cursor())).await;
+        let waited = started.elapsed();
         let mut next = first.ok().or_else(|| self.connection.check_silence().err().map(Err));
         let start = self.received.clone();
         let mut batch = Batch { end: start.clone(), start, records: Vec::new(), bytes: 0, has_more: true };
@@ -174,6 +180,8 @@ impl<R: Record, C: Cursor> StreamSource<R, C> {
             // Tokio's budget would make a backlog look like the end of the feed.
             next = unconstrained(self.connection.next(batch.end.cursor())).now_or_never();
         }
+        self.assembler.finish(&mut batch);
+        self.waited = if batch.has_more && ending.is_none() { Duration::ZERO } else { self.waited + waited };
         let has_moved = batch.end != batch.start;
         let is_drained = !batch.has_more || (!has_moved && ending.is_some());
         if has_moved && self.error.as_ref().is_none_or(Cause::commits_first) {
@@ -196,7 +204,7 @@ impl<R: Record, C: Cursor> StreamSource<R, C> {
         } else if let Some(ending) = ending {
             self.reconnect(ending);
         }
-        is_drained && self.connection.is_working()
+        is_drained && self.waited >= READ_WAIT && self.connection.is_working()
     }
 
     fn reconnect(&mut self, mut ending: Ending) {
@@ -207,12 +215,9 @@ impl<R: Record, C: Cursor> StreamSource<R, C> {
                 "the stream has stopped after records without a cursor; {NEEDS_CURSOR}"
             )));
         }
-        self.error = match self.connection.reconnect(ending, has_lost_records) {
-            Err(error) if !error.is_temporary() => {
-                Some(explain(&format!("read the stream from {}", self.received), &error).after_commit())
-            }
-            result => result.err(),
-        };
+        let error = self.connection.reconnect(ending, has_lost_records).err();
+        self.error =
+            error.map(|error| explain(&format!("read the stream from {}", self.received), error).after_commit());
     }
 }
 
@@ -247,6 +252,9 @@ where
 
     /// Returns whole pages, whatever their size.
     async fn read(&mut self, max_records: usize) -> Result<Read<PagedRecord<R>>, Cause> {
+        if self.position.is_shared {
+            return Err(shared_cursor(&self.position));
+        }
         let is_caught_up = !self.kept.has_unread() && self.error.is_none() && self.receive(max_records).await;
         let mut caught_up_at = self.lag.caught_up_at();
         if is_caught_up || caught_up_at.is_none() {
@@ -317,7 +325,12 @@ where
                 Ok(Some(Relocation::back(StreamPosition::at(None), IGNORES_START)))
             }
             Relocate::Start => Ok(committed.map(|_| Relocation::back(None, "reads without a cursor"))),
-            Relocate::PastFailure | Relocate::PastLoss => Ok(None),
+            Relocate::PastFailure => Ok(None),
+            Relocate::PastLoss => Ok(committed.filter(|from| from.is_shared).map(|from| {
+                let mut to = from.clone();
+                to.is_shared = false;
+                Relocation::forward(to, "continues after a cursor that unread records have too")
+            })),
             Relocate::At(text) => {
                 let to = StreamPosition::at(Some(parse_cursor(text)?));
                 Ok(match committed.filter(|from| from.cursor().is_some()) {
