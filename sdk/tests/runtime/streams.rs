@@ -169,7 +169,7 @@ async fn a_required_record_stops_the_job_wherever_it_is_rejected() {
             if has_letters { job.dead_letters(FileSink::json(site.path("rejects"))) } else { job }
         };
         println!("{place}, {has_letters}");
-        assert_error(job().run().await, if has_letters { "never_reject" } else { "record 2" });
+        assert_error(job().run().await, if has_letters { "never_reject" } else { "cursor 1" });
         assert_error(job().execute(Command::Skip, CommandOptions::default()).await, "never_reject");
         assert!(world.sink.visible().is_empty());
     }

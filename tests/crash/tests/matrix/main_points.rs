@@ -57,8 +57,8 @@ main_points! {
         direct if "sqlite": Connector::Sqlite => Harness::new(crate::sqlite::Sqlite),
     }
     sqlx {
-        postgres if "sqlx": Connector::Sqlx(_, SqlDialect::Postgres) => crate::sqlx::Bank::start(SqlDialect::Postgres),
-        mariadb if "sqlx": Connector::Sqlx(_, SqlDialect::MySql) => crate::sqlx::Bank::start(SqlDialect::MySql),
+        postgres if "sqlx": Connector::Sqlx(_, SqlDialect::Postgres, _) => crate::sqlx::Bank::start(SqlDialect::Postgres),
+        mariadb if "sqlx": Connector::Sqlx(_, SqlDialect::MySql, _) => crate::sqlx::Bank::start(SqlDialect::MySql),
     }
     lake {
         delta if "delta": Connector::Delta => Harness::new(crate::lake::Lake::start(None)),

@@ -102,7 +102,11 @@ pub(super) async fn pause(fleet: &mut Fleet) -> Checked {
     fleet.start_missing_copies();
     sim.input.send_modify(|input| input.count += TRANSACTION_INPUTS);
     sleep_ms(sim.pick(&[500, 10_000])).await;
-    if written() != before || read_status(fleet).await?.pause.is_none() {
+    // Under faults, `status` may report that it cannot read the pause.
+    let was_calm = sim.calm_down().await;
+    let status = read_status(fleet).await?;
+    sim.state().is_calm = was_calm;
+    if written() != before || status.pause.is_none() {
         return Err("the job is not paused after `pause`".to_owned());
     }
     resume(fleet).await

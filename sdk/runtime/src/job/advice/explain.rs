@@ -111,7 +111,7 @@ fn of_conflict(conflict: Conflict) -> Vec<Line> {
             Line::Plain(
                 "If the job has run before, restore its name, its database address, or the tables or directory with its state",
             ),
-            Line::Commands("If the position is lost, seek to the position of the first missing record".into()).moving(),
+            Line::Commands("If the position is lost, or the job replaces another program, seek to the position of the first missing record".into()).moving(),
             Line::command("Only if this is its first deploy, or it was reset", "seek --to start"),
         ],
         Conflict::InputGone => vec![

@@ -85,20 +85,18 @@ impl Operator {
         for part in &mut parts {
             self.prepare_move(inspector, part, command).await?;
             let takes_over = matches!(command, Command::Accept | Command::Seek(SeekTarget::Destination));
-            let planned = match command {
-                _ if let Some(other) = part.other_name.take_if(|_| takes_over) => {
-                    self.plan_rename(inspector, part, other).await?
-                }
-                _ if let Some(other) = part.other_sink.take_if(|_| takes_over) => {
-                    Some(self.plan_other_sink(part, &other).await?)
-                }
+            let other_name = part.other_name.take_if(|_| takes_over);
+            let other_sink = part.other_sink.take_if(|_| takes_over && other_name.is_none());
+            let planned = match (command, other_name, other_sink) {
+                (_, Some(other), _) => self.plan_rename(inspector, part, other).await?,
+                (_, _, Some(other)) => Some(self.plan_other_sink(part, &other).await?),
                 _ if is_shared_return && part.source.is_some() => shared.next().flatten(),
-                Command::Seek(SeekTarget::Destination) => self.plan_return(inspector, part, has_records).await?,
-                Command::Reset => Some(plan_reset(part).await),
+                (Command::Seek(SeekTarget::Destination), ..) => self.plan_return(inspector, part, has_records).await?,
+                (Command::Reset, ..) => Some(plan_reset(part).await),
                 _ if part.source.is_none() && part.found.other_job.is_none() => {
                     plan_doubt(part, moves.iter().flatten().any(|planned| planned.repeats))?
                 }
-                Command::Seek(target) => self.plan_seek(part, target).await?,
+                (Command::Seek(target), ..) => self.plan_seek(part, target).await?,
                 _ => self.plan_accept(inspector, part).await?,
             };
             let planned = self.plan_after_restore(part, planned).await?;

@@ -105,9 +105,8 @@ impl Operator {
             return Ok(Some(Skip::Inputs(permissions, effect)));
         }
         if let Some(txn) = part.found.undecided {
-            return Err(JobError::Command(format!(
-                "{txn} is undecided, so the next input is unknown; run the job first"
-            )));
+            let why = format!("{txn} is undecided, so the next input is unknown; run the job first");
+            return Err(JobError::Command(why));
         }
         let mut ignores_boundaries = false;
         let mut found_before = BTreeSet::new();

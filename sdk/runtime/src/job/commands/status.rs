@@ -60,7 +60,7 @@ impl Operator {
         if inspector.is_ok()
             && let Err(error) = self.read_copies(false).await
         {
-            self.report.notes.push(format!("cannot read the heartbeats: {error}"));
+            self.report.notes.push(format!("cannot read the heartbeats, or whether the job is paused: {error}"));
         }
         for part in parts {
             let mut status = self.status_of(inspector.as_ref().ok(), part).await;

@@ -203,6 +203,8 @@ pub(crate) struct Settings {
     assigned: Arc<[Partition]>,
     pub(crate) discovery: Duration,
     is_bounded: bool,
+    /// See [`KafkaSource::adopt_group`].
+    adopts_group: bool,
     /// Whether a seek repeats the order of the partitions. That is slow, and needed only if `copy_record` is not used.
     repeats_order: bool,
     pub(crate) start: Start,
@@ -292,6 +294,7 @@ impl KafkaSource {
             assigned: Arc::default(),
             discovery: DEFAULT_DISCOVERY,
             is_bounded: false,
+            adopts_group: false,
             repeats_order: true,
             start: Start::Earliest,
             accepts_loss: false,
@@ -393,6 +396,15 @@ impl KafkaSource {
         self
     }
 
+    /// Like [`continue_group`](Self::continue_group), with two checks at each start. A new job stops if the group has no offset for a topic
+    /// that has records. Any job stops if another consumer has moved the group beyond it, as after a rollback. That error has the `seek`
+    /// command to continue. Neither check notices a consumer that is still running.
+    #[must_use]
+    pub fn adopt_group(mut self) -> Self {
+        self.settings.adopts_group = true;
+        self.continue_group()
+    }
+
     /// Continues when the position has expired or was truncated, or the topic was recreated. The affected partitions
     /// are logged and read from their earliest offset, which repeats the surviving records of a truncated partition.
     /// Set it for one start only, or use [`accept_loss_at`](Self::accept_loss_at).
@@ -481,8 +493,12 @@ impl Source for KafkaSource {
         if max_records == 0 {
             return Ok(Vec::new());
         }
-        let mut trial =
-            Self::with_settings(Settings { start: Start::Earliest, is_bounded: true, ..self.settings.clone() });
+        let mut trial = Self::with_settings(Settings {
+            start: Start::Earliest,
+            is_bounded: true,
+            adopts_group: false,
+            ..self.settings.clone()
+        });
         let read = async {
             trial.seek(None).await.ok()?;
             let mut recent = trial.position();

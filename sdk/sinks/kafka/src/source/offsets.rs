@@ -5,6 +5,8 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use super::KafkaPosition;
+
 /// The stamp of a `KafkaSource`. That of a `KafkaGroup` continues with its store and destination.
 pub(crate) const STAMP: &str = "ratified";
 /// Marks an offset that a command has made obsolete.
@@ -55,6 +57,34 @@ pub(crate) fn parse_offsets(text: &str) -> Result<BTreeMap<Partition, i64>, Stri
         )
     };
     text.split(',').map(|entry| parse(entry).ok_or_else(|| invalid(entry))).collect()
+}
+
+/// The checks of [`adopt_group`](super::KafkaSource::adopt_group).
+pub(super) fn check_adopted(
+    group: &str,
+    topic: &str,
+    offsets: &BTreeMap<i32, GroupOffset>,
+    stored: Option<&KafkaPosition>,
+) -> Result<(), String> {
+    let Some(stored) = stored else {
+        let remedy = "correct its name, or use continue_group to read that topic from its beginning";
+        return if offsets.is_empty() {
+            Err(format!("consumer group {group} has no offsets for {topic}; {remedy}"))
+        } else {
+            Ok(())
+        };
+    };
+    let ahead =
+        offsets.iter().filter(|(partition, at)| at.is_foreign() && at.next > stored.offset(**partition).unwrap_or(0));
+    let ahead = Vec::from_iter(ahead.map(|(partition, at)| (topic, *partition, at.next)));
+    if ahead.is_empty() {
+        return Ok(());
+    }
+    Err(format!(
+        "another consumer has moved group {group} beyond the job's position. Stop it, and continue after its records with {}. To read \
+         them again instead, replace adopt_group with continue_group",
+        seek_command(ahead)
+    ))
 }
 
 pub(crate) fn report_reset<'a>(group: &str, offsets: impl IntoIterator<Item = (&'a str, i32, i64)>) {

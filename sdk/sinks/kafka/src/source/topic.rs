@@ -16,7 +16,7 @@ use super::{
     batch::Batch,
     cluster::{Cluster, Rarely, cannot, missing},
     message::Arena,
-    offsets::{GroupOffset, report_reset, seek_command},
+    offsets::{GroupOffset, check_adopted, report_reset, seek_command},
     position::{Begun, Look, Split, told_losses},
     probe,
     progress::Progress,
@@ -114,6 +114,10 @@ impl TopicReader {
         }
         let (cluster, look, begun) = resolve(settings, &self.topic, stored.or(self.pinned.as_ref())).await?;
         settings.check_known(&look)?;
+        if settings.adopts_group && look.ends.values().any(|ends| ends.high > 0) {
+            let offsets = cluster.committed(look.ends.keys().copied()).await?;
+            check_adopted(&settings.group, &self.topic, &offsets, stored).map_err(Cause::new)?;
+        }
         if stored.is_some() {
             tombstones::report_expired(settings, &cluster, &look, &begun.position).await;
         }

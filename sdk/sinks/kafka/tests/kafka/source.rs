@@ -318,6 +318,21 @@ async fn the_group_hears_what_was_acknowledged_and_another_job_may_continue_it()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_adopted_group_needs_offsets_that_are_not_beyond_the_job() {
+    let cluster = Cluster::shared();
+    let topic = cluster.topic("adopted", 1, &[]);
+    produce(&cluster, &topic, 0, How::Plain, &numbered("a", 4));
+    let adopting = || source(&cluster, &topic).adopt_group().until_end();
+    assert!(adopting().seek(None).await.unwrap_err().to_string().contains("has no offsets"));
+    reset_offsets(&cluster, &topic, &format!("readers of {topic}"), &[(0, 1)]);
+    let position = opened(adopting(), None).await.position();
+    assert_eq!(rest(&mut opened(adopting(), Some(&position)).await).await, ["a1", "a2", "a3"]);
+    reset_offsets(&cluster, &topic, &format!("readers of {topic}"), &[(0, 3)]);
+    let error = adopting().seek(Some(&position)).await.unwrap_err().to_string();
+    assert!(error.contains(&format!("`seek --to {topic}:0=3`")), "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_new_copy_samples_the_newest_committed_records() {
     let cluster = Cluster::shared();
     let topic = cluster.topic("sampled", 1, &[]);

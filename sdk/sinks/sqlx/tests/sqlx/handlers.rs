@@ -33,7 +33,7 @@ fn running<DB: Db>(bank: &Bank<DB>, statements: &str) -> Sink<DB> {
     let statements = statements.to_owned();
     SqlSink::each(&bank.pool, "ledger", move |db, payment: &Payment| {
         let sql = statements.replace("$id", &payment.id.to_string()).replace("$cents", &payment.cents.to_string());
-        Box::pin(async move { Ok(DB::exec(db, sql).await.map(drop)?) })
+        DB::exec(db, sql)
     })
 }
 
@@ -206,9 +206,7 @@ async fn a_start_check_keeps_the_old_copy_running<DB: Db>(bank: Bank<DB>) {
     let old = tokio::spawn(bank.job_from(source, booking(&bank.pool)).run());
     sender.resume_after().await.unwrap();
     let checked = booking(&bank.pool).start_check(|db| {
-        Box::pin(async {
-            Ok(DB::exec(db, "UPDATE balances SET cents = 50; SELECT typo FROM ledger".to_owned()).await.map(drop)?)
-        })
+        Box::pin(async { DB::exec(db, "UPDATE balances SET cents = 50; SELECT typo FROM ledger".to_owned()).await })
     });
     let error = bank.job(Vec::new(), checked).run().await.unwrap_err().to_string();
     assert!(error.contains("typo"), "{error}");

@@ -38,7 +38,7 @@ fn job_in<DB: Db>(
     let insert = format!("INSERT INTO {}.ledger (id, cents)", bank.schema);
     let sink = SqlSink::each(&pool, spelling, move |db, payment: &Payment| {
         let insert = DB::insert(db, insert.clone(), vec![vec![payment.id, payment.cents]]);
-        Box::pin(async move { Ok(insert.await?) })
+        Box::pin(insert)
     });
     let job = Job::named("payments").source(MemorySource::new(input(tens))).sink(sink).with_commands();
     job.dead_letters(SqlSink::dead_letters(&pool, &format!("{}.rejects", bank.schema)))

@@ -77,7 +77,7 @@ impl<DB: Db> Target for Handler<DB> {
     fn sink(&self, table: &'static str) -> impl IntoSink<Sink = Self::Sink> {
         let sink = SqlSink::each(&self.0, table, move |db, payment: &Payment| {
             let insert = format!("INSERT INTO {table} (id, cents)");
-            Box::pin(async move { Ok(DB::insert(db, insert, vec![vec![payment.id, payment.cents]]).await?) })
+            Box::pin(async move { DB::insert(db, insert, vec![vec![payment.id, payment.cents]]).await })
         });
         // The other sinks know these facts without a call.
         sink.only_writer(true).overwrites(false).record_content(json_content)
