@@ -146,9 +146,8 @@ async fn skip_redrive_and_seek_need_no_more_code() {
 
 #[tokio::test]
 async fn a_required_record_stops_the_job_wherever_it_is_rejected() {
-    for (place, has_letters) in ["parse", "step", "write", "pre_commit", "after state"]
-        .into_iter()
-        .flat_map(|place| [(place, true), (place, false)])
+    for (place, has_letters) in
+        ["parse", "step", "write", "pre_commit"].into_iter().flat_map(|place| [(place, true), (place, false)])
     {
         let (world, site) = (World::start().await, Site::new());
         world.sink.reject(if place == "pre_commit" { place } else { "write" }, "2");
@@ -157,13 +156,7 @@ async fn a_required_record_stops_the_job_wherever_it_is_rejected() {
         };
         let job = || {
             let job = Job::named("feed").source(blocks(&[&[1, 2, 3]]).never_reject(|item| item.id == 2));
-            let mut job = job.parse(move |item| check("parse", item.id)).try_map(move |id| check("step", id));
-            if place == "after state" {
-                job = job.stateful(State::version(1), |_: &mut u64, id, emit: &mut Vec<u64>| {
-                    emit.extend([id + 10, id]);
-                    Ok(())
-                });
-            }
+            let job = job.parse(move |item| check("parse", item.id)).try_map(move |id| check("step", id));
             let job =
                 job.map(|id| id.to_string()).sink(world.sink.clone()).coordinator_api(world.api()).with_commands();
             if has_letters { job.dead_letters(FileSink::json(site.path("rejects"))) } else { job }

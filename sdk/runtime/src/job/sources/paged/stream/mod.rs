@@ -27,8 +27,7 @@ use super::{
     relocate::{IGNORES_START, unordered},
 };
 use crate::{
-    BoxError,
-    error::Cause,
+    error::{BoxError, Cause},
     job::{DeadLetter, LagProbe, Read, Relocate, Relocation, Source, SourceCapabilities, SourceProgress},
 };
 
