@@ -80,6 +80,8 @@ async fn stop_job(fleet: &mut Fleet) -> Checked {
     }
     if (fleet.sim.has(Choice::Pause) || fleet.sim.has(Choice::Parks)) && !fleet.sim.one_in(4) {
         apply(fleet, &Command::Pause).await?;
+        // A copy that has failed meanwhile must be checked before a command removes the cause.
+        fleet.reap().await?;
     } else {
         fleet.stop_all().await?;
     }
