@@ -256,6 +256,27 @@ async fn skip_seen_can_be_added_later_and_stops_at_its_limits() {
 }
 
 #[tokio::test]
+async fn skip_seen_stops_before_an_overlap_of_many_pages_and_continues_with_a_smaller_one() {
+    let site = Site::new();
+    let job = |overlap: u64| {
+        let source = PagedSource::new(move |cursor: Option<u64>| async move {
+            let cursor = cursor.unwrap_or(0);
+            let first = if cursor == 3000 { cursor - overlap } else { cursor };
+            let end = (first + 500).min(3100);
+            Ok(Page::new(Vec::from_iter(first..end), end))
+        });
+        Job::named("api")
+            .source(source.skip_seen(|id| *id))
+            .sink(FileSink::json(site.path("out")))
+            .state_dir(site.path("state"))
+    };
+    let error = job(2750).run().await.unwrap_err();
+    assert!(error.to_string().contains("overlap less"), "{error}");
+    job(1750).run().await.unwrap();
+    assert_eq!(site.rows("out"), Vec::from_iter(0..3100));
+}
+
+#[tokio::test]
 async fn the_starting_cursor_is_committed_before_the_first_request() {
     let (site, api) = (Site::new(), Api::new(35));
     api.fault(|_, _| Err(Cause::new("HTTP 401")));

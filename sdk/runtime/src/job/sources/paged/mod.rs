@@ -172,8 +172,9 @@ impl<R: Serialize + 'static, C: PartialEq + 'static> PagedSource<R, C> {
     /// Skips each record whose id was already read. Use it if pages overlap, as at an inclusive timestamp, or if the last page
     /// changes or has a new token each time. To get each edit of a record, include its version: `|issue| (issue.id, issue.updated_at)`.
     ///
-    /// Each commit stores hashes of the last 2,000 ids, in up to 22 KB. A page with more records, or a null id, stops the job. A
-    /// cursor must not go back by more than 2,000 records. `seek --to cursor:VALUE` forgets the ids, and so does a change of `id`'s result.
+    /// Each commit stores hashes of the last 2,000 ids, in up to 24 KB. A page with more records, or a null id, stops the job. So does
+    /// a cursor that goes back by more than 2,000 records; the source notices that for 200 further pages. `seek --to cursor:VALUE`
+    /// forgets the ids, and so does a change of `id`'s result.
     ///
     /// With a timestamp as the cursor, set [`Page::has_more`]. The job then stops if one timestamp fills a page, instead of taking
     /// that page as the last.

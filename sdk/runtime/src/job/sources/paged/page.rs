@@ -154,7 +154,7 @@ impl<C: Serialize + Clone + PartialEq> PagedPosition<C> {
             )));
         };
         let mut outcome = self.outcome(page, follows, identify)?;
-        let (seen, mut is_new) = self.seen.after(&ids);
+        let (seen, mut is_new) = self.seen.after(&ids).ok_or_else(|| self.overlaps_too_far())?;
         if self.seen.is_empty() {
             // The job may have read a part of this page before it had `skip_seen`.
             self.check_beginning(page, identify)?;
@@ -165,6 +165,14 @@ impl<C: Serialize + Clone + PartialEq> PagedPosition<C> {
         outcome.has_more &= !outcome.is_repeated;
         outcome.end.seen = seen;
         Ok(Outcome { is_new, ..outcome })
+    }
+
+    fn overlaps_too_far(&self) -> Cause {
+        Cause::new(format!(
+            "{} has a record that was read before the {MAX_IDS} ids that skip_seen remembers, so others could be duplicated. Make \
+             your function drop such old records, or overlap less. If the record was edited, include its version in the id",
+            self.page()
+        ))
     }
 
     /// How many records at the start of the page were read, as far as a position without ids shows that.
