@@ -161,9 +161,12 @@ async fn a_required_record_stops_the_job_wherever_it_is_rejected() {
                 job.map(|id| id.to_string()).sink(world.sink.clone()).coordinator_api(world.api()).with_commands();
             if has_letters { job.dead_letters(FileSink::json(site.path("rejects"))) } else { job }
         };
-        println!("{place}, {has_letters}");
-        assert_error(job().run().await, if has_letters { "never_reject" } else { "cursor 1" });
-        assert_error(job().execute(Command::Skip, CommandOptions::default()).await, "never_reject");
+        let stop = job().run().await.unwrap_err().to_string();
+        let refusal = job().execute(Command::Skip, CommandOptions::default()).await.unwrap_err().to_string();
+        for error in [stop, refusal] {
+            assert_eq!(error.matches("never_reject").count(), 1, "{place}, {has_letters}: {error}");
+            assert!(error.contains("cursor 1") && !error.contains("`skip`"), "{error}");
+        }
         assert!(world.sink.visible().is_empty());
     }
 }

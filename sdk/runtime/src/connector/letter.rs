@@ -155,8 +155,13 @@ impl DeadLetter {
     }
 
     pub(crate) fn why_forbidden(&self) -> String {
+        const FORBIDDEN: &str = "was rejected, and never_reject forbids passing it";
+        // The search for a failing input makes a new letter of this very error.
+        if self.reason.contains(FORBIDDEN) {
+            return Escaped(&self.reason).to_string();
+        }
         format!(
-            "{} was rejected, and never_reject forbids passing it: {}. Correct the program or the destination, and run the job again",
+            "{} {FORBIDDEN}: {}. Correct the program or the destination, and run the job again",
             Escaped(&self.position),
             Escaped(&self.reason)
         )

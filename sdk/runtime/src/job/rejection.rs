@@ -6,6 +6,7 @@ use crate::{
     commit::RuntimeError,
     connector::DeadLetter,
     error::{Cause, ErrorScope, SinkError},
+    job::JobError,
 };
 
 /// Why the sink or the transform rejected an input, and where that input is.
@@ -104,6 +105,20 @@ impl Blamed {
             Identity::Position => own.position == letter.position,
             Identity::Ordinal => self.ordinal == ordinal && own.content == letter.content,
         }
+    }
+}
+
+/// The input that has stopped a job.
+pub(super) fn blamed(error: &JobError) -> Option<Arc<Blamed>> {
+    match error {
+        // The step has been retried for several seconds.
+        JobError::Transform(cause) | JobError::Timer(cause) => cause.input().cloned(),
+        _ if error.is_temporary() => None,
+        JobError::Rejected(rejection) => rejection.input.clone(),
+        JobError::Source(cause) | JobError::Runtime(RuntimeError::Sink { error: SinkError::Rejected(cause), .. }) => {
+            cause.input().cloned()
+        }
+        _ => None,
     }
 }
 

@@ -11,7 +11,7 @@ use crate::{
     error::{Cause, SinkError},
     job::{
         JobError, PositionError, Rejection,
-        rejection::{is_skippable, reason},
+        rejection::{blamed, is_skippable, reason},
         rejects::Unreadable,
     },
 };
@@ -124,6 +124,9 @@ fn of_conflict(conflict: Conflict) -> Vec<Line> {
 }
 
 fn with_commands(error: &JobError) -> Option<Message> {
+    if let Some(input) = blamed(error).filter(|input| input.letter.details.is_forbidden && !error.is_temporary()) {
+        return Some(Message::new(input.letter.why_forbidden(), []));
+    }
     let skip = |cause: String, purpose| Message::new(cause, [Line::command(purpose, "skip")]);
     let bad_record = |cause: String| skip(format!("{cause}; {BAD_RECORD}"), "To pass this one");
     Some(match error {
@@ -161,9 +164,7 @@ fn with_commands(error: &JobError) -> Option<Message> {
             ];
             Message::new(error.to_string(), remedies.into_iter().chain([Line::DeleteAll]))
         }
-        JobError::Runtime(RuntimeError::Sink { error: SinkError::Rejected(cause), .. })
-            if cause.input().is_some_and(|input| !input.letter.details.is_forbidden) =>
-        {
+        JobError::Runtime(RuntimeError::Sink { error: SinkError::Rejected(cause), .. }) if cause.input().is_some() => {
             let input = cause.position().unwrap_or_default();
             skip(format!("the sink failed: {cause} (input: {input}); fix the cause"), "If only this input is at fault")
         }

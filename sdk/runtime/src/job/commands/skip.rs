@@ -11,13 +11,13 @@ use super::{
 use crate::{
     beginning::beginning,
     boxed::boxed,
-    commit::{Inspector, RuntimeError},
-    error::{Cause, ErrorScope, SinkError},
+    commit::Inspector,
+    error::{Cause, ErrorScope},
     job::{
         Blamed, DeadLetter, JobError, Relocate, StopHandle,
         driver::Driver,
         progress::{Reporter, Totals},
-        rejection::Identity,
+        rejection::{Identity, blamed},
         rejects::{Allowance, Permissions, Rehearsal},
         repeat::Repeatability,
     },
@@ -277,19 +277,6 @@ fn scope_of(error: &JobError) -> Option<ErrorScope> {
     match error {
         JobError::Rejected(rejection) => rejection.error.staging_scope(),
         JobError::Runtime(error) => error.staging_scope(),
-        _ => None,
-    }
-}
-
-fn blamed(error: &JobError) -> Option<Arc<Blamed>> {
-    match error {
-        // The step has been retried for several seconds.
-        JobError::Transform(cause) | JobError::Timer(cause) => cause.input().cloned(),
-        _ if error.is_temporary() => None,
-        JobError::Rejected(rejection) => rejection.input.clone(),
-        JobError::Source(cause) | JobError::Runtime(RuntimeError::Sink { error: SinkError::Rejected(cause), .. }) => {
-            cause.input().cloned()
-        }
         _ => None,
     }
 }

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use ratified::{
     RuntimeError, TwoPhaseSink,
-    job::{Command, CommandOptions, Delivery, JobBuilder, JobSource, SeekTarget, Tick, channel},
+    job::{Command, CommandOptions, Delivery, JobBuilder, JobSource, Page, SeekTarget, Tick, channel},
     prelude::*,
 };
 use ratified_postgres::{Database, PostgresSink};
@@ -140,6 +140,31 @@ async fn skip_passes_only_the_rejected_output_of_a_stateful_step() {
         assert!(report.is_applied && report.to_string().contains("-1"), "{trigger:?}: {report}");
         totals_job(&site, trigger, false).run().await.unwrap();
         site.assert_rows(60);
+    }
+}
+
+#[tokio::test]
+async fn never_reject_covers_the_outputs_of_a_stateful_step() {
+    let mut site = Site::new();
+    for (has_disk, has_letters) in [(true, true), (false, true), (false, false)] {
+        site.clear(has_disk);
+        let job = || {
+            let feed = StreamSource::new(async |_: Option<u64>| {
+                Ok(futures_util::stream::iter([Ok(Page::new(vec![1, REFUNDED], 1)), Err(Cause::new("the end"))]))
+            });
+            let add = |count: &mut i64, customer: i64, emit: &mut Vec<Total>| {
+                *count += 1;
+                emit.extend([total(100 + *count), total(customer)]);
+                Ok(())
+            };
+            let job = Job::named("totals").source(feed.never_reject(|customer| *customer == REFUNDED));
+            site.finish(job.stateful(State::version(1), add).sink(site.table("totals")), has_letters)
+        };
+        let stop = job().run().await.unwrap_err().to_string();
+        let refusal = job().execute(Command::Skip, CommandOptions::default()).await.unwrap_err().to_string();
+        assert!(stop.contains("never_reject") && refusal.contains("never_reject"), "{stop}\n{refusal}");
+        site.assert_rows(0);
+        assert_eq!(site.letters(), []);
     }
 }
 
