@@ -256,3 +256,39 @@ async fn a_copy_forgets_the_files_that_it_read_before_another_took_over() {
     rows.sort_unstable();
     assert_eq!(rows, [1, 2]);
 }
+
+#[tokio::test]
+async fn a_single_copy_replaces_a_dead_one_after_several_failed_starts() {
+    let site = Site::new();
+    let sink = MemorySink::new();
+    let job = |owner: &'static str, file| {
+        let job = Job::named("load").source(CsvSource::<Row>::new(site.path(file)).follow(true)).map(|row| row.id);
+        let job =
+            job.sink(sink.clone()).sink_options(move |options| options.owner(owner.to_owned().try_into().unwrap()));
+        job.state_in_destination().park_on_error(true).standby_timeout(SHORT).stop_on_signals(false)
+    };
+    let execute = async |command| job("operator", "in.csv").execute(command, CommandOptions::default()).await.unwrap();
+    site.append([0]);
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+            runtime.spawn(job("dead", "in.csv").run());
+            runtime.block_on(until(async || sink.visible() == [0]));
+            // Like a killed process, it leaves its claim.
+            std::mem::forget(runtime);
+        });
+    });
+    until(async || execute(Command::Status).await.clients[0].active == Some(vec![])).await;
+
+    let new = job("new", "other.csv");
+    let health = new.health();
+    tokio::spawn(new.run());
+    parked(&health).await;
+    let first_stop = health.state();
+    until(async || execute(Command::Resume).await.is_applied).await;
+    until(async || health.state() != first_stop).await;
+    site.append([1]);
+    fs::hard_link(site.path("in.csv"), site.path("other.csv")).unwrap();
+    execute(Command::Resume).await;
+    until(async || sink.visible() == [0, 1]).await;
+}

@@ -84,10 +84,20 @@ async fn a_dry_run_displaces_nobody_and_a_seek_or_reset_needs_no_stop() {
 }
 
 #[tokio::test]
-async fn a_replica_continues_after_a_command_is_killed_at_its_prompt() {
+async fn a_replica_continues_after_a_command_is_killed_at_its_prompt_and_a_repeated_reset_pauses() {
     let [service, _] = services().await;
     let replica = service.start("first").await;
     service.write_next().await;
+    kill_reset_at_its_prompt(&service).await;
+    service.write_next().await;
+
+    kill_reset_at_its_prompt(&service).await;
+    service.replica("operator").execute(Command::Reset, CommandOptions::default()).await.unwrap();
+    assert_eq!(service.full_status().await.pause.unwrap().cause, "the job was reset");
+    replica.stop().await.unwrap();
+}
+
+async fn kill_reset_at_its_prompt(service: &Service) {
     let prompt = Arc::new(Notify::new());
     let shown = prompt.clone();
     let options = CommandOptions::default().confirm(move |_| {
@@ -99,8 +109,6 @@ async fn a_replica_continues_after_a_command_is_killed_at_its_prompt() {
         () = prompt.notified() => {}
         result = service.replica("operator").execute(Command::Reset, options) => panic!("{result:?}"),
     }
-    service.write_next().await;
-    replica.stop().await.unwrap();
 }
 
 #[tokio::test]

@@ -69,6 +69,9 @@ pub(crate) struct LastStop {
     pub(crate) error: Interruption,
     /// Otherwise the copy has returned the error.
     pub(crate) has_parked: bool,
+    /// The copy had passed its start checks, so the error is not one of its own configuration.
+    #[serde(default)]
+    pub(crate) was_ready: bool,
     /// A copy has made progress since.
     pub(crate) is_resolved: bool,
 }

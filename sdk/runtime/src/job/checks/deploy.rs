@@ -48,7 +48,17 @@ async fn check_takeover(
     has_heartbeat: bool,
     store: Option<Arc<dyn StateStore>>,
 ) -> Result<(), JobError> {
-    let beside_claim = boxed(builder.check_before_takeover(&job.name)).await?;
+    let beside_claim = match boxed(builder.check_before_takeover(&job.name)).await {
+        // A mirror's check reads its source, on which the service must not depend. `open` repeats that check.
+        Err(error) if job.settings.parks && error.is_temporary() => {
+            let found = boxed(Inspector::new(builder)).await?.glance(&job.name).await?;
+            return match boxed(check_resume(job, source, &found, store)).await {
+                Err(JobError::Source(cause)) if cause.is_temporary() => Ok(()),
+                _ => Err(error.into()),
+            };
+        }
+        checked => checked?,
+    };
     // The heartbeat may be that of a dead copy, so the check must then reject nothing that could run.
     let checks_only_state = beside_claim.is_none();
     let inspector = match beside_claim {

@@ -71,3 +71,14 @@ pub(in crate::job) fn is_reset(found: &Inspection) -> bool {
     let was_last = found.lineage.actions.first().is_some_and(|action| action.effect.starts_with(RESET));
     was_last && found.position.as_ref().is_none_or(Vec::is_empty)
 }
+
+pub(in crate::job) async fn has_reset_partition(job: &Definition) -> Result<bool, RuntimeError> {
+    let builder = job.sink_builder(None);
+    let inspector = boxed(Inspector::new(&builder)).await?;
+    for partition in partitions(job, &builder).await? {
+        if is_reset(&inspector.glance(&partition).await?) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}

@@ -120,11 +120,26 @@ impl Operator {
         if !self.confirm(inspector, &mut parts).await? {
             return Ok(());
         }
+        // Parked copies would otherwise continue with only some of the partitions moved.
+        let moved_sources =
+            parts.iter().zip(&moves).filter(|(part, planned)| part.source.is_some() && planned.is_some());
+        let is_held = (pauses || (self.job.settings.parks && moved_sources.count() > 1)) && self.hold_copies().await?;
+        self.apply_all(parts.into_iter().zip(moves).collect(), is_shared_return, command).await?;
         if pauses {
             self.store_pause("the job was reset").await?;
+        } else if is_held {
+            self.release_copies().await?;
         }
+        Ok(())
+    }
+
+    async fn apply_all(
+        &mut self,
+        mut planned: Vec<(Part, Option<Move>)>,
+        is_shared_return: bool,
+        command: &Command,
+    ) -> Result<(), JobError> {
         // The letters go first: once the job has moved, a repeated command no longer sees a replay.
-        let mut planned: Vec<_> = parts.into_iter().zip(moves).collect();
         // A repeated command needs the leads' positions, or for a shared return a part that still differs.
         let is_last = |part: &Part| (is_shared_return && has_diverged(part), part.is_lead);
         planned.sort_by_key(|(part, _)| (part.source.is_some(), is_last(part)));

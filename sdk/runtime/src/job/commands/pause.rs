@@ -8,12 +8,13 @@ use crate::{
     commit::{Interruption, Pause, Role, RuntimeError},
     job::{
         JobError,
-        checks::required_position::{check_required_position, is_reset},
+        checks::required_position::{check_required_position, has_reset_partition, is_reset},
     },
 };
 
 const PAUSE_EFFECT: &str = "pause: no copy commits or holds a lock until `resume`, also after restarts and deploys. Meanwhile a \
     replication slot keeps growing, and other unread input can expire";
+const UNFINISHED: &str = "a command has not finished; if it has ended, run it again, and then `resume`";
 
 impl Operator {
     fn required_copies(&self) -> Result<&Copies, JobError> {
@@ -70,7 +71,10 @@ impl Operator {
     pub(super) async fn store_pause(&self, default_reason: &str) -> Result<(), JobError> {
         let copies = self.required_copies()?;
         let owner = &self.job.options.settings.owner;
-        let pause = match (self.request.options.reason.as_str(), copies.flags.paused()) {
+        let pause = match (
+            self.request.options.reason.as_str(),
+            copies.flags.paused().filter(|pause| pause.cause != UNFINISHED),
+        ) {
             ("", Some(earlier)) => earlier.clone(),
             ("", None) => Interruption::now(owner, default_reason),
             (reason, _) => Interruption::now(owner, reason),
@@ -78,11 +82,26 @@ impl Operator {
         Ok(copies.replicas.flags().set_pause(&Pause::Paused(pause)).await?)
     }
 
+    /// Pauses the job during a command of several steps. Returns whether that pause is new.
+    pub(super) async fn hold_copies(&self) -> Result<bool, JobError> {
+        let Some(copies) = self.copies.as_ref().filter(|copies| copies.flags.paused().is_none()) else {
+            return Ok(false);
+        };
+        let pause = Interruption::now(&self.job.options.settings.owner, UNFINISHED);
+        copies.replicas.flags().set_pause(&Pause::Paused(pause)).await?;
+        Ok(true)
+    }
+
+    pub(super) async fn release_copies(&self) -> Result<(), JobError> {
+        Ok(self.required_copies()?.replicas.flags().set_pause(&Pause::Resumed(None)).await?)
+    }
+
     /// Whether running copies would load the input again right after a `reset`. A job that was stopped for it needs no `resume`.
     pub(super) fn pauses_at_reset(&self) -> bool {
         self.copies.as_ref().is_some_and(|copies| {
             let is_running = self.request.options.is_dry_run && !copies.replicas.alive(Role::Owner).is_empty();
-            self.job.settings.parks || (copies.yield_to_commands && (copies.had_owner || is_running))
+            let may_have_copies = copies.had_owner || copies.follows_command || is_running;
+            self.job.settings.parks || copies.flags.paused().is_some() || (copies.yield_to_commands && may_have_copies)
         })
     }
 
@@ -90,7 +109,11 @@ impl Operator {
         let Copies { replicas, flags, .. } = self.required_copies()?;
         let store = replicas.flags();
         let found = self.glance().await?;
-        let effect = if is_reset(&found) && !flags.was_resumed_after(found.last_txn()) {
+        let was_reset = match found.last_txn() {
+            None => flags.paused().is_some() && has_reset_partition(&self.job).await?,
+            last => is_reset(&found) && !flags.was_resumed_after(last),
+        };
+        let effect = if was_reset {
             "the job was reset, so it writes all input again"
         } else if flags.paused().is_some() {
             "a copy continues from the last commit"

@@ -34,6 +34,8 @@ pub(super) struct Copies {
     pub(super) yield_to_commands: bool,
     /// A copy had the job when the command started.
     pub(super) had_owner: bool,
+    /// The heartbeat of another command, perhaps a killed one, was holding the copies back.
+    pub(super) follows_command: bool,
 }
 
 /// How the owner has responded to a command.
@@ -66,7 +68,9 @@ impl Operator {
         // Otherwise a claim is that of a copy without these options, which fencing would end.
         let has_traces = !replicas.beats().is_empty() || flags.paused().is_some() || flags.parked().is_some();
         let yield_to_commands = can_yield && (has_traces || !replicas.is_claimed());
-        self.copies = Some(Copies { replicas, flags, heartbeat: None, yield_to_commands, had_owner: false });
+        let follows_command = !replicas.alive(Role::Command).is_empty();
+        self.copies =
+            Some(Copies { replicas, flags, heartbeat: None, yield_to_commands, had_owner: false, follows_command });
         Ok(())
     }
 

@@ -11,7 +11,7 @@ use tokio::{
 };
 
 use crate::{
-    commit::{Flags, Interruption, LastStop, Replicas, RuntimeError},
+    commit::{Flags, LastStop, Replicas, RuntimeError},
     job::{Health, JobState, activity::Activity, definition::Definition, progress::active_gauge},
 };
 
@@ -142,13 +142,13 @@ impl Control {
     }
 
     /// Changes the view at once, and the record at the next `sync`. Returns the number of earlier stops without progress.
-    pub(super) fn note_stop(&self, error: Interruption, has_parked: bool) -> u32 {
+    pub(super) fn note_stop(&self, stop: LastStop) -> u32 {
         self.resolve_stop();
         self.activity.interrupted();
         self.update(|view| {
             let earlier = if view.flags.unresolved().is_some() { view.stops } else { 0 };
             view.stops = earlier.saturating_add(1);
-            view.flags.stop = Some(LastStop { error, has_parked, is_resolved: false });
+            view.flags.stop = Some(stop);
             view.stop_seen_at = Some(Instant::now());
             view.is_stop_unsaved = true;
             earlier

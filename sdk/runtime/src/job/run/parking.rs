@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::splits::Splits;
 use crate::{
     boxed::boxed,
-    commit::{Flags, Interruption, Nonce, Role, RuntimeError},
+    commit::{Flags, Interruption, LastStop, Nonce, Role, RuntimeError},
     job::{JobError, JobState, RunError, checks::required_position::check_required_position},
 };
 
@@ -33,6 +33,10 @@ impl Retry {
 impl Splits {
     fn interruption(&self, cause: &str) -> Interruption {
         Interruption::now(&self.job.options.settings.owner, cause)
+    }
+
+    fn note_stop(&self, error: Interruption, has_parked: bool) -> u32 {
+        self.control.note_stop(LastStop { error, has_parked, was_ready: self.readiness.is_ready(), is_resolved: false })
     }
 
     /// What precedes the source's `run`.
@@ -80,7 +84,7 @@ impl Splits {
     pub(super) async fn note_parking(&self, cause: &str, command: Nonce) -> Retry {
         let error = self.interruption(cause);
         tracing::error!(job = %self.job.name, "the job is parked: {}", Escaped(&error.cause));
-        let earlier_stops = self.control.note_stop(error, true);
+        let earlier_stops = self.note_stop(error, true);
         self.control.enter(JobState::Waiting);
         self.save_stop().await;
         let delay = FIRST_RETRY.saturating_mul(2_u32.saturating_pow(earlier_stops)).min(LONGEST_RETRY);
@@ -97,8 +101,9 @@ impl Splits {
     pub(in crate::job) async fn park(&self, error: JobError) -> Result<(), JobError> {
         // Any other error of a new copy may be in its own configuration, and must halt its rollout.
         let is_source_down = matches!(error, JobError::Source(_)) && error.is_temporary();
-        let is_shared =
-            self.control.flags().parked().is_some_and(|stop| stop.owner != self.job.options.settings.owner.as_str());
+        let is_shared = self.control.flags().unresolved().is_some_and(|stop| {
+            stop.has_parked && stop.was_ready && stop.error.owner != self.job.options.settings.owner.as_str()
+        });
         if self.job.settings.parks && (is_source_down || is_shared) {
             self.readiness.set();
         }
@@ -158,7 +163,7 @@ impl Splits {
             return Ok(());
         }
         if self.control.has_turn() && !self.job.settings.parks {
-            self.control.note_stop(self.interruption(&error.on_one_line()), false);
+            self.note_stop(self.interruption(&error.on_one_line()), false);
         }
         Err(error)
     }

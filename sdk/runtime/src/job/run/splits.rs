@@ -11,6 +11,7 @@ use super::{
     progress_line::ProgressLine,
     standby::Standby,
     supervisor::Supervisor,
+    turn::run_supervisor,
 };
 use crate::{
     boxed::boxed,
@@ -158,7 +159,11 @@ impl Splits {
             std::future::pending().await
         };
         let supervisor = &mut counted.supervisor;
-        let run = if takes_turns { boxed(Standby::new(self).run(supervisor)) } else { boxed(supervisor.run()) };
+        let run = if takes_turns {
+            boxed(Standby::new(self).run(supervisor))
+        } else {
+            boxed(run_supervisor(supervisor, self.job.settings.parks))
+        };
         let result = tokio::select! {
             biased;
             result = run => result,

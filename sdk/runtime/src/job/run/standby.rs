@@ -51,6 +51,8 @@ pub(super) struct Standby<'a> {
     started_after: Option<Option<TxnId>>,
     has_had_turn: bool,
     has_parked: bool,
+    /// The owner of the claim that a single copy has found at its first start, and may therefore replace.
+    predecessor: Option<String>,
     heartbeat: Option<Heartbeat>,
     pause_heartbeat: Option<Heartbeat>,
     /// The last command before this copy's latest attempt.
@@ -70,6 +72,7 @@ impl<'a> Standby<'a> {
             started_after: None,
             has_had_turn: false,
             has_parked: false,
+            predecessor: None,
             heartbeat: None,
             pause_heartbeat: None,
             command: splits.control.flags().command,
@@ -215,6 +218,10 @@ impl<'a> Standby<'a> {
         let splits = self.splits;
         let job = &splits.job;
         self.replicas = splits.control.replicas().await?;
+        if !job.settings.is_standby && !self.has_parked {
+            // The checks below explain a failure.
+            self.predecessor = self.glance().await.ok().and_then(|found| found.holder).map(|(_, holder)| holder);
+        }
         if let Some(replicas) = &mut self.replicas {
             boxed(replicas.read_first()).await?;
             let has_heartbeat = !replicas.active().is_empty();
@@ -297,6 +304,7 @@ impl<'a> Standby<'a> {
             replicas.read().await?;
             let is_gone = |holder: &str| {
                 holder == job.options.settings.owner.as_str()
+                    || self.predecessor.as_deref() == Some(holder)
                     || replicas.beats().iter().any(|beat| beat.owner == holder)
             };
             replicas.active().is_empty() && glance.await?.holder.is_none_or(|(_, holder)| is_gone(&holder))

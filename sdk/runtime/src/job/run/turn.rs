@@ -80,7 +80,11 @@ pub(super) async fn run_turn(splits: &Splits, supervisor: &mut Supervisor, permi
     }
 }
 
-async fn run_supervisor(supervisor: &mut Supervisor, parks: bool) -> Result<Option<JobReport<Position>>, JobError> {
+/// A panic must not end a copy that parks.
+pub(super) async fn run_supervisor(
+    supervisor: &mut Supervisor,
+    parks: bool,
+) -> Result<Option<JobReport<Position>>, JobError> {
     let run = boxed(supervisor.run());
     if !parks {
         return run.await;

@@ -8,8 +8,8 @@ use std::{
 
 use ratified::TwoPhaseSink;
 use ratified::job::{
-    Command, CommandOptions, CommandReport, DeadLetter, Job, JobBuilder, JobSource, RunError, SeekTarget, Source as _,
-    StopHandle, Summary,
+    Command, CommandOptions, CommandReport, DeadLetter, Job, JobBuilder, JobSource, JobState, RunError, SeekTarget,
+    Source as _, StopHandle, Summary,
 };
 use ratified_kafka::{KafkaGroup, KafkaJson, KafkaJsonSink, KafkaSource};
 use tokio::task::JoinHandle;
@@ -242,4 +242,33 @@ async fn the_lag_counts_from_the_committed_position_while_nothing_is_read() {
     for position in [Some(&committed), None] {
         eventually("the lag", async || probe.lag(position).await.is_ok_and(|lag| lag.lag_records == Some(10))).await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_parked_group_stays_ready_and_takes_commands() {
+    let site = Fixture::new(2).await;
+    let parking = || site.grouped().park_on_error(true);
+    let job = parking();
+    let (health, readiness) = (job.health(), job.readiness());
+    let running = Running::start(job);
+    site.put(0, 0..2);
+    site.expect_output(2);
+
+    site.cluster.put(&site.input, 1, "k", "no number");
+    running.until("the job to park", || matches!(health.state(), JobState::Parked(_))).await;
+    assert!(health.state().to_string().contains(&format!("{}-1@0", site.input)), "{}", running.log());
+    assert!(readiness.is_ready());
+    apply(parking(), Command::Skip).await;
+    site.put(1, 2..4);
+    running.until("the job to continue", || health.state() == JobState::Active).await;
+    site.expect_output(4);
+    running.stop().await;
+
+    let resume = async || parking().execute(Command::Resume, CommandOptions::default()).await.unwrap().to_string();
+    site.put(0, 4..5);
+    site.put(1, 5..6);
+    apply(parking(), Command::Seek(SeekTarget::End)).await;
+    assert!(resume().await.contains("neither paused nor parked"));
+    apply(parking(), Command::Reset).await;
+    assert!(resume().await.contains("writes all input again"));
 }

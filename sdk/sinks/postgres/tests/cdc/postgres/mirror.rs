@@ -418,3 +418,29 @@ async fn the_commands_resolve_a_foreign_slot_a_removed_table_and_a_dropped_slot(
     mirror.execute(Command::Reset).await;
     assert_eq!(slots(), "");
 }
+
+#[tokio::test]
+async fn a_parking_copy_becomes_ready_beside_the_owner_while_the_source_is_down() {
+    let origin = server(&format!("{TABLE} INSERT INTO t VALUES (1, 'a')"));
+    let target = Postgres::start();
+    target.sql("CREATE TABLE t (id int PRIMARY KEY, v text)");
+    let start = |url: &str, open_deadline| {
+        let changes = source_at(url);
+        let sink = MirrorSink::new(&Database::new(&target.url()).unwrap(), &changes);
+        let job = Job::named("mirror").source(changes).sink(sink).state_in_destination().stop_on_signals(false);
+        let job =
+            job.standby(true).park_on_error(true).sink_options(move |options| options.open_deadline(open_deadline));
+        (job.readiness(), tokio::spawn(job.run()))
+    };
+    let _owner = start(&origin.url(), Duration::from_secs(60));
+    until(async || target.sql("SELECT count(*) FROM t") == "1").await;
+
+    // Only the new copy loses its source, so that the owner keeps its claim.
+    let mut stopped = Postgres::start();
+    stopped.kill();
+    let (readiness, copy) = start(&stopped.url(), Duration::from_secs(3));
+    until(async || readiness.is_ready() || copy.is_finished()).await;
+    assert!(readiness.is_ready(), "{:?}", copy.await);
+    origin.sql("INSERT INTO t VALUES (2, 'b')");
+    until(async || target.sql("SELECT count(*) FROM t") == "2").await;
+}
