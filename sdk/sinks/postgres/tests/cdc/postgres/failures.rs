@@ -103,6 +103,9 @@ async fn a_broken_connection_is_reopened_at_a_boundary_and_ends_the_run_inside_a
     }
     drop(running);
     server.sql("INSERT INTO t SELECT n, repeat('x', 1000) FROM generate_series(3, 1000) AS n");
+    // The dropped source may still be connected to the first proxy, and would then use up the cut.
+    proxy.cut();
+    let proxy = Cutter::start(server.address());
     proxy.cut_after(Side::Server, 500_000);
     assert!(reader.run(source_at(&server.url_at(proxy.address()))).await.unwrap_err().is_temporary());
     assert_eq!(reader.ids(), [1, 2]);
