@@ -25,6 +25,8 @@ pub trait JobExt: sealed::Sealed {
 
     /// Serves `/metrics`, `/healthz` and `/readyz` on this address, such as `0.0.0.0:9464`, without authentication. This
     /// installs the global `metrics` recorder; a program that has its own uses [`JobBuilder::readiness`] instead.
+    ///
+    /// Needs the feature `prometheus`.
     #[cfg(feature = "prometheus")]
     #[must_use]
     fn serve_metrics(self, address: impl std::fmt::Display) -> Self;

@@ -39,17 +39,20 @@
 //! | An engine with checkpoints | A sink | [`EngineSink`] | A sink for Timely or your own engine |
 //! | Your program | Your program | [`Client`] | A commit across two databases |
 //!
+//! The first two need no server of their own. The others need a coordinator, such as `ratifyd serve --data-dir DIR`.
+//!
 //! For a live feed, see [`job::StreamSource`]. For your own SQL, see `SqlSink` in [`sinks`]. To write a connector, see [`author`].
 //!
 //! # Features
 //!
-//! None are enabled by default.
+//! None are enabled by default. The crate needs Rust 1.89. `pulsar` needs 1.91, sqlx 0.9 needs 1.94, and `embedded`, `parquet`, `delta` and
+//! `iceberg` need 1.95.
 //!
 //! * Files: `csv`, `gzip`, `zstd`, `object_store`, `parquet`.
 //! * Tables: `postgres`, `cdc`, `delta`, `iceberg`.
 //! * Your own SQL: `sqlx-postgres` and `sqlx-mysql` for sqlx 0.9, `sqlx08-postgres`, `sqlx08-mysql`, `deadpool-postgres`, and `sql` for
 //!   another driver.
-//! * Streams: `kafka`, `kafka-tls`, `avro`, `pulsar`, `topic`, `nats`.
+//! * Streams: `kafka`, `kafka-tls`, `kafka-tls-vendored`, `kafka-oidc`, `kafka-gssapi`, `avro`, `pulsar`, `topic`, `nats`.
 //! * `cli` for a job's commands, `embedded` for an in-process coordinator, `prometheus` for a metrics endpoint, `testkit`
 //!   for testing sinks and jobs.
 #![cfg_attr(docsrs, feature(doc_cfg))]

@@ -141,7 +141,7 @@ impl ApiOptions {
 /// It has one method for each request of the protocol. To commit transactions, use [`Client`](crate::Client).
 ///
 /// ```no_run
-/// use ratified::{ApiOptions, CoordinatorApi, Credential, TxnQuery};
+/// use ratified::{client::Credential, protocol::{ApiOptions, CoordinatorApi, TxnQuery}};
 ///
 /// # async fn run() -> Result<(), ratified::ApiError> {
 /// let options = ApiOptions::default().credential(Credential::token_file("orders.token"));

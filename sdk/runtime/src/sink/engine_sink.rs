@@ -23,7 +23,29 @@ async fn explained<T>(call: BoxFuture<'_, Result<T, RuntimeError>>) -> Result<T,
     reported(call).await.map_err(with_remedy)
 }
 
-/// A sink driven by an engine's checkpoints.
+/// A sink driven by an engine's checkpoints. Open it with an [`EngineSinkBuilder`](crate::EngineSinkBuilder).
+///
+/// ```no_run
+/// use ratified::{engine::{Barrier, CheckpointId, EngineSinkBuilder, Snapshot}, prelude::*, protocol::CoordinatorApi};
+///
+/// # fn store_checkpoint(_: CheckpointId, _: Vec<u8>) -> Result<(), BoxError> { Ok(()) }
+/// // Before the first checkpoint, `last` is 0 and there is no snapshot.
+/// async fn run(last: u64, restored: Option<Snapshot>) -> Result<(), BoxError> {
+///     let files = FileSink::<u64>::json("out").build()?;
+///     let mut sink = EngineSinkBuilder::new(files, CoordinatorApi::new("http://127.0.0.1:7117")?)
+///         .first_start(last == 0)
+///         .open("numbers".parse()?, Some(CheckpointId::new(last)), restored)
+///         .await?;
+///     sink.write(7).await?;
+///
+///     let id = CheckpointId::new(last + 1);
+///     let snapshot = sink.pre_commit(Barrier::checkpoint(id)).await?;
+///     // The engine stores the snapshot durably, together with its source's position.
+///     store_checkpoint(id, snapshot.to_bytes())?;
+///     sink.checkpoint_completed(id)?;
+///     Ok(sink.close().await?)
+/// }
+/// ```
 ///
 /// Keep the sink's name stable across restarts, without a run id or a host name.
 ///

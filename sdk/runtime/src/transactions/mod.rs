@@ -42,7 +42,7 @@ use crate::warnings::reported;
 /// # fn stage(_: TxnId) -> Result<String, BoxError> { Ok(String::new()) }
 /// # fn publish(_: String) -> Result<(), BoxError> { Ok(()) }
 /// # fn discard(_: TxnId) -> Result<(), BoxError> { Ok(()) }
-/// use ratified::{Client, Recovered};
+/// use ratified::{Client, client::Recovered};
 ///
 /// # async fn run(url: &str) -> Result<(), BoxError> {
 /// let client = Client::named("orders").coordinator(url).pending_dir("orders.pending").open().await?;
@@ -63,6 +63,10 @@ use crate::warnings::reported;
 /// ```
 ///
 /// `publish` and `discard` run again after a crash before `finish`, so they must be idempotent.
+///
+/// To commit across two PostgreSQL databases, `stage` ends with `PREPARE TRANSACTION` in each, under a name that contains the id and the
+/// database. `publish` runs `COMMIT PREPARED`, and `discard` runs `ROLLBACK PREPARED`. A repeated call fails with SQLSTATE 42704, which
+/// both ignore. This does not need [`OpenTxn::prepare`]. See `docs/guides/client.md`.
 #[derive(Clone)]
 pub struct Client(Arc<Shared>);
 

@@ -1,7 +1,7 @@
 //! An exactly-once append sink for Delta Lake tables in a local directory or in S3.
 //!
 //! ```
-//! use ratified_delta::DeltaSink;
+//! # use ratified_delta::DeltaSink;
 //!
 //! #[derive(serde::Serialize, serde::Deserialize)]
 //! struct Order {

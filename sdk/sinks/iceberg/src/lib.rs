@@ -1,7 +1,7 @@
 //! An exactly-once append sink for Apache Iceberg tables in a REST catalog, on S3 or in a local directory.
 //!
 //! ```no_run
-//! use ratified_iceberg::{IcebergSink, IcebergTable};
+//! # use ratified_iceberg::{IcebergSink, IcebergTable};
 //!
 //! #[derive(serde::Serialize, serde::Deserialize)]
 //! struct Order {

@@ -176,7 +176,7 @@ impl Brokers {
     /// ```no_run
     /// use std::{fs, io, time::{Duration, SystemTime}};
     ///
-    /// use ratified_kafka::{Brokers, KafkaError, OAuthToken};
+    /// # use ratified_kafka::{Brokers, KafkaError, OAuthToken};
     ///
     /// fn brokers() -> Result<Brokers, KafkaError> {
     ///     Brokers::new("kafka-1:9093")?.oauth(|| {

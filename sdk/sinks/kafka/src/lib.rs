@@ -1,5 +1,11 @@
 //! An exactly-once Kafka sink and source. Consumers only need `isolation.level=read_committed`.
 //!
+//! [`KafkaSource`] reads committed records from the position in the job's last commit. It stops if records are missing.
+//! [`KafkaGroup`] shares the partitions among the running copies of a job, and needs a shared coordinator. To replace an existing
+//! consumer, stop it and use [`KafkaSource::adopt_group`].
+//!
+//! # The sink
+//!
 //! ```no_run
 //! # use ratified_kafka::{Brokers, KafkaError, KafkaRecord, KafkaSink};
 //! # fn main() -> Result<(), KafkaError> {
@@ -26,12 +32,11 @@
 //! Never empty or recreate `ratified.markers` while a job may restart, and retain staged rows for longer than any outage.
 //! If either is lost, the job stops with an error.
 //!
-//! [`KafkaSource`] reads committed records from the position in the job's last commit. It stops if records are missing.
-//! [`KafkaGroup`] shares the partitions among the running copies of a job.
-//!
 //! # Features
 //!
 //! librdkafka is built from source and needs a C compiler. gzip, snappy, lz4 and zstd are always included.
+//!
+//! In the crate `ratified`, the features for security have the prefix `kafka-`, as in `kafka-tls`.
 //!
 //! | Feature | Adds |
 //! |---|---|

@@ -7,10 +7,9 @@ use serde::de::DeserializeOwned;
 
 use crate::{Driver, HandlerFuture, SqlSink};
 
-const MOVED: &str = "the cursor row does not have the job's position, so nothing was committed. If another program has moved it, stop \
-    that program, and continue from the row: give its value to `seek --to`, as in `cursor:VALUE --forward`, \
-    or commit it without records in your own loop. If you have \
-    moved the job yourself, set the row to the position that `status` shows";
+const MOVED: &str = "the cursor row does not have the job's position, so nothing was committed. After your own `seek` or `reset`, set the \
+    row to the position that `status` shows. If another program has moved the row, stop that program, and continue from the row: \
+    give its value to `seek --to`, as in `cursor:VALUE --forward`, or commit it without records in your own loop";
 
 /// The positions before and after a commit. See [`SqlSink::cursor_row`].
 #[derive(Debug, Clone, PartialEq, Eq)]

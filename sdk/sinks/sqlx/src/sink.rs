@@ -49,7 +49,16 @@ const WRITE_TIME: Duration = Duration::from_millis(500);
 /// ```
 ///
 /// The handler may run several times for a record, but only one run commits. It must therefore have no effect outside its
-/// connection. `docs/connectors/sqlx.md` describes errors and limits.
+/// connection.
+///
+/// | The handler's error | The job |
+/// |---|---|
+/// | A violated constraint, a bad value or [`Cause::invalid_record`] | Undoes that input's statements, and writes a dead letter |
+/// | A deadlock, an outage, a timeout or [`Cause::temporary`] | Rolls back and retries |
+/// | Any other | Rolls back and stops |
+///
+/// The pool needs at least two connections. The first run creates the tables `ratified_sqlx_markers` and `ratified_sqlx_state` in the
+/// current schema. `docs/connectors/sqlx.md` has their permissions and the sink's limits.
 pub struct SqlSink<D: Driver, R> {
     pub(crate) control: Arc<Control<D>>,
     pub(crate) handler: Handler<D, R>,

@@ -25,7 +25,10 @@ use crate::{
     sink::JobSinkBuilder,
 };
 
-/// A job: set it up, then [`run`](Self::run) it.
+/// A source, its transforms and a sink. Start with [`Job::named`].
+///
+/// The transforms of a named job are methods of [`Pipeline`](crate::job::Pipeline), and its options are methods of
+/// [`JobBuilder`](crate::job::JobBuilder). The other methods and defaults on this page are for a single run without restarts.
 pub struct Job<Src: Source, T, S: TwoPhaseSink> {
     inner: SingleRun,
     transform: PhantomData<T>,

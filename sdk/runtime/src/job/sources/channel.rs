@@ -34,18 +34,15 @@ const READ_WAIT: Duration = Duration::from_millis(20);
 /// If a step can fail temporarily, call [`ChannelSource::keep_copies`].
 ///
 /// ```
-/// # use ratified::{Cause, CoordinatorApi, JobSinkBuilder, job::{Job, channel}, sinks::file::FileSink};
-/// # use ratified_coordinator::{Config, Coordinator};
+/// # use ratified::{job::channel, prelude::*};
 /// # #[tokio::main(flavor = "current_thread")]
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
 /// # let dir = tempfile::tempdir()?;
-/// # let coordinator = Coordinator::start(Config::local(dir.path().join("data"))).await?;
-/// # let sink = FileSink::json_lines(dir.path().join("out"), "orders".parse()?).build()?;
-/// # let sink = JobSinkBuilder::new(sink, CoordinatorApi::new(&coordinator.base_url())?).first_start(true);
+/// # let out = dir.path().join("out");
 /// let log = ["order 1", "order 2", "order 3"]; // what the producer can read again
 /// let (mut sender, source) = channel::<String, usize>(100);
-/// let transform = |order: String, emit: &mut Vec<String>| Ok::<_, Cause>(emit.push(order));
-/// let job = tokio::spawn(Job::new("orders".parse()?, source, transform, sink).run());
+/// let job = Job::named("orders").source(source).sink(FileSink::json(out)).state_in_destination();
+/// let job = tokio::spawn(job.run());
 ///
 /// let next = sender.resume_after().await?.map_or(0, |last| last + 1);
 /// for (position, order) in log.iter().enumerate().skip(next) {
@@ -54,8 +51,7 @@ const READ_WAIT: Duration = Duration::from_millis(20);
 /// let mut durable = sender.durable();
 /// drop(sender); // the end of the input: the job commits what it has, and ends
 /// let report = job.await??;
-/// assert_eq!((report.position, *durable.borrow_and_update()), (Some(2), Some(2)));
-/// # coordinator.shutdown().await?;
+/// assert_eq!((report.records_out, *durable.borrow_and_update()), (3, Some(2)));
 /// # Ok(()) }
 /// ```
 pub fn channel<R, P>(capacity: usize) -> (ChannelSender<R, P>, ChannelSource<R, P>)

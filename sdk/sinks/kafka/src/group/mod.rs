@@ -48,7 +48,7 @@ pub(crate) type Wrap<S> = Arc<dyn Fn(KafkaSource) -> S + Send + Sync>;
 ///
 /// ```no_run
 /// use ratified::{BoxError, job::Job};
-/// use ratified_kafka::{Brokers, KafkaGroup, KafkaSink};
+/// # use ratified_kafka::{Brokers, KafkaGroup, KafkaSink};
 ///
 /// async fn worker(brokers: Brokers) -> Result<(), BoxError> {
 ///     Job::named("mirror")

@@ -25,7 +25,7 @@ use crate::arrow::{UNDECLARED_UNIT, to_table_batch};
 /// Needs the feature `parquet`.
 ///
 /// ```
-/// use ratified_object_store::{IntoBatches, arrow::schema_of};
+/// # use ratified_object_store::{IntoBatches, arrow::schema_of};
 /// use ratified::job::CsvSource;
 ///
 /// #[derive(serde::Deserialize)]

@@ -72,8 +72,8 @@ const IDLE_WAIT: Duration = Duration::from_millis(100);
 ///   message that still exists.
 /// - The job stops if it was down for longer than the topic's TTL or age quota, and the topic has moved more than once. If
 ///   nothing was produced meanwhile, `accept` loses nothing.
-/// - The job cannot notice that `expire-messages` was run on its subscription, if the topic has moved since. The same
-///   holds for a TTL that was set and removed again. The job continues.
+/// - The job cannot notice that `expire-messages` was run on its subscription, if the topic has since moved twice, or
+///   once for a partition with transactions. The same holds for a TTL that was set and removed again. The job continues.
 ///
 /// A retention policy that outlasts the job's downtime prevents a loss in all these cases.
 #[must_use]

@@ -55,6 +55,7 @@ const CURSOR_TIMEOUTS: u32 = 10;
 ///
 /// # Pages
 ///
+/// * Records and cursors implement `Clone`, `Serialize` and `Deserialize`.
 /// * A page commits whole, and a rejected record is one dead letter. An empty page moves the cursor.
 /// * A page without a cursor commits together with the next page that has one.
 /// * A cursor may return to an earlier value, as when a chain undoes a block.
@@ -74,6 +75,9 @@ const CURSOR_TIMEOUTS: u32 = 10;
 /// | Returns [`Cause::rate_limited`] | Reconnects after that time |
 /// | Returns [`Cause::lost`], for an expired cursor | Stops. `seek --to cursor:VALUE` sets another |
 /// | Returns any other `Cause` | Stops |
+///
+/// A reconnect meets a malformed message again. To make it a dead letter instead, return its text as the record, and decode that in the
+/// job's `parse` step.
 ///
 /// The lag metric is the time since the job last had to wait for a page. It grows behind a slow sink and during an outage, but not
 /// if the feed itself is slow or silent. `status` shows no lag.
