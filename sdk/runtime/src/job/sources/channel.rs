@@ -38,10 +38,10 @@ const READ_WAIT: Duration = Duration::from_millis(20);
 /// # #[tokio::main(flavor = "current_thread")]
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
 /// # let dir = tempfile::tempdir()?;
-/// # let out = dir.path().join("out");
+/// # let out = dir.path().to_owned();
 /// let log = ["order 1", "order 2", "order 3"]; // what the producer can read again
 /// let (mut sender, source) = channel::<String, usize>(100);
-/// let job = Job::named("orders").source(source).sink(FileSink::json(out)).state_in_destination();
+/// let job = Job::named("orders").source(source).sink(FileSink::json(&out)).state_in_destination().durable_dir(&out);
 /// let job = tokio::spawn(job.run());
 ///
 /// let next = sender.resume_after().await?.map_or(0, |last| last + 1);
