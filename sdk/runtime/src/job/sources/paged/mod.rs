@@ -172,9 +172,11 @@ impl<R: Serialize + 'static, C: PartialEq + 'static> PagedSource<R, C> {
     /// Skips each record whose id was already read. Use it if pages overlap, as at an inclusive timestamp, or if the last page
     /// changes or has a new token each time. To get each edit of a record, include its version: `|issue| (issue.id, issue.updated_at)`.
     ///
-    /// Each commit stores hashes of the last 2,000 ids, in up to 24 KB. A page with more records, or a null id, stops the job. So does
-    /// a cursor that goes back by more than 2,000 records; the source notices that for 200 further pages. `seek --to cursor:VALUE`
-    /// forgets the ids, and so does a change of `id`'s result.
+    /// Each commit stores hashes of the last 2,000 ids, in up to 24 KB. A page with more records, or a null id, stops the job.
+    /// `seek --to cursor:VALUE` forgets the ids, and so does a change of `id`'s result.
+    ///
+    /// **A record that returns after 2,000 others can be duplicated.** The source also keeps one older id for each of 200 pages, and
+    /// stops if one returns. That detects a cursor that goes back too far with pages of the same size, but not a single old record.
     ///
     /// With a timestamp as the cursor, set [`Page::has_more`]. The job then stops if one timestamp fills a page, instead of taking
     /// that page as the last.

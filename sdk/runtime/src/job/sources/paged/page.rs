@@ -170,7 +170,7 @@ impl<C: Serialize + Clone + PartialEq> PagedPosition<C> {
     fn overlaps_too_far(&self) -> Cause {
         Cause::new(format!(
             "{} has a record that was read before the {MAX_IDS} ids that skip_seen remembers, so others could be duplicated. Make \
-             your function drop such old records, or overlap less. If the record was edited, include its version in the id",
+             your function drop such old records, or overlap less",
             self.page()
         ))
     }
