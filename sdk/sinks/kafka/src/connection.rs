@@ -12,6 +12,7 @@ use rdkafka::{
 use thiserror::Error;
 
 use crate::{
+    debug_log::DebugLog,
     departures::Departures,
     oauth::{OAuthToken, Tokens},
     sink::SharedClients,
@@ -91,6 +92,13 @@ pub enum KafkaError {
 ///
 /// In a cluster of several brokers, a background thread requests the list of brokers every two seconds. When the cluster
 /// removes a broker, all clients stop waiting for it.
+///
+/// Some checks read librdkafka's debug log. If a version of librdkafka words it differently, these `Brokers` and their
+/// clones warn once for each check and use a slower method:
+///
+/// - A source requests its topic's id before it returns each batch.
+/// - A sink waits for librdkafka's statistics before and after each commit, for about 0.3 s in total. Its transactional
+///   producer then overrides `statistics.interval.ms`, and does not log its statistics.
 #[derive(Clone)]
 pub struct Brokers {
     servers: Arc<str>,
@@ -98,6 +106,7 @@ pub struct Brokers {
     timeout: Duration,
     tokens: Option<Arc<Tokens>>,
     departures: Arc<Departures>,
+    pub(crate) debug_log: Arc<DebugLog>,
     /// Shared by the clones that have the same settings.
     pub(crate) sink_clients: Arc<SharedClients>,
 }
@@ -121,6 +130,7 @@ impl Brokers {
             timeout: DEFAULT_TIMEOUT,
             tokens: None,
             departures: Arc::default(),
+            debug_log: Arc::default(),
             sink_clients: Arc::default(),
         })
     }
@@ -203,6 +213,14 @@ impl Brokers {
         properties.remove("sasl.mechanisms");
         self.tokens = Some(Arc::new(Tokens::new(Box::new(move || fetch().map_err(|error| error.to_string())))));
         self.set("sasl.mechanism", "OAUTHBEARER")
+    }
+
+    /// Ignores the lines of librdkafka's log that contain `text`, to test a version that lacks them.
+    #[cfg(feature = "drill")]
+    #[must_use]
+    pub fn suppress_log_lines(self, text: &str) -> Self {
+        let debug_log = DebugLog { suppressed: Some(text.to_owned()), ..DebugLog::default() };
+        Self { debug_log: Arc::new(debug_log), sink_clients: Arc::default(), ..self }
     }
 
     /// Creates a client, which connects in the background.

@@ -13,6 +13,7 @@ use rdkafka::{
 use crate::{
     attempts::with_fresh_metadata,
     failure::{Meaning, meaning},
+    ffi,
 };
 
 /// The first offset and the end offset of a partition, from its leader. Blocks.
@@ -69,6 +70,20 @@ pub(crate) fn metadata_of<C: ClientContext>(
     timeout: Duration,
 ) -> KafkaResult<Metadata> {
     with_fresh_metadata(client, topic, timeout, |attempt| client.fetch_metadata(Some(topic), attempt))
+}
+
+/// `None` on brokers without topic ids. Blocks.
+pub(crate) fn topic_id_of<C: ClientContext>(
+    client: &Client<C>,
+    topic: &str,
+    timeout: Duration,
+) -> KafkaResult<Option<String>> {
+    with_fresh_metadata(client, topic, timeout, |attempt| {
+        let metadata = client.fetch_metadata(Some(topic), attempt)?;
+        // A leader has current metadata, and is running.
+        let mut leaders = metadata.topics().iter().flat_map(|topic| topic.partitions()).map(|found| found.leader());
+        ffi::topic_id(client, topic, leaders.find(|leader| *leader >= 0), attempt)
+    })
 }
 
 /// How many partitions a topic has; `None` if there is no such topic. Blocks.

@@ -15,9 +15,11 @@ use rdkafka::{
     error::{KafkaError, RDKafkaErrorCode as Code},
 };
 
-use crate::{ends::offsets_of, events::Events, failure::code_of};
+use crate::{debug_log::Expected, ends::offsets_of, events::Events, failure::code_of};
 
 const UNKNOWN: i64 = -1;
+
+static OFFSET_TEXT: Expected = Expected::new();
 
 /// The context of a consumer that reads one topic at a time.
 #[derive(Debug, Default)]
@@ -29,6 +31,7 @@ impl LastEof {
         match self.0.load(Relaxed) {
             // Another version of librdkafka may use other words. The position is never too high.
             UNKNOWN => {
+                OFFSET_TEXT.set_missing("the end of a partition", "a read that ends in aborted records may time out");
                 consumer.position().ok().and_then(|list| offsets_of(&list).remove(&partition)).unwrap_or(UNKNOWN)
             }
             offset => offset,
@@ -59,4 +62,19 @@ impl ConsumerContext for LastEof {}
 fn offset_in(reason: &str) -> Option<i64> {
     let (_, rest) = reason.split_once(" at offset ")?;
     rest.split(' ').next()?.parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_event_in_other_words_does_not_inherit_the_last_offset() {
+        let eof = LastEof::default();
+        for (reason, offset) in [("reached end of partition at offset 12 (HighwaterMark 14)", 12), ("end: 3", UNKNOWN)]
+        {
+            eof.error(KafkaError::Global(Code::PartitionEOF), reason);
+            assert_eq!(eof.0.load(Relaxed), offset);
+        }
+    }
 }

@@ -51,6 +51,7 @@
 
 mod attempts;
 mod connection;
+mod debug_log;
 mod departures;
 mod ends;
 mod eof;

@@ -9,7 +9,7 @@ use std::{
 use super::{Kafka, local};
 use crate::proxy::{Relay, Side};
 
-const END_TXN: [u8; 2] = [0, 26];
+pub(super) const END_TXN: [u8; 2] = [0, 26];
 
 /// See [`Kafka::late_end`].
 #[derive(Debug)]
@@ -76,7 +76,7 @@ fn forward_requests(state: &Mutex<State>, from: &TcpStream, mut to: &TcpStream) 
     }
 }
 
-fn read_frame(mut from: &TcpStream) -> io::Result<Vec<u8>> {
+pub(super) fn read_frame(mut from: &TcpStream) -> io::Result<Vec<u8>> {
     let mut length = [0; 4];
     from.read_exact(&mut length)?;
     let mut frame = length.to_vec();

@@ -3,6 +3,7 @@
 mod judge;
 mod late_end;
 mod leaders;
+mod lost_response;
 mod shared;
 mod topics;
 
@@ -20,6 +21,7 @@ use rustix::process::Signal;
 pub use self::{
     judge::Record,
     late_end::LateEnd,
+    lost_response::LostResponse,
     topics::{Operation, Resource},
 };
 use crate::shared::Home;

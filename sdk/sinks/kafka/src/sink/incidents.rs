@@ -1,7 +1,12 @@
-//! The failures that librdkafka hides by retrying, read from a producer's debug log `eos`.
+//! The failures that librdkafka hides by retrying, read from a producer's debug log `eos`. If that lacks
+//! an expected line, they are estimated from the producer's [`Counters`], which can only overstate them.
 //!
 //! An `EndTxn` request names the producer and its epoch, but no transaction. If one gets no response, it can still arrive
 //! after its retry, and end the next transaction halfway. Only a new epoch makes the brokers reject it.
+
+use std::mem;
+
+use super::counters::Counters;
 
 /// Per producer.
 #[derive(Debug, Default)]
@@ -11,12 +16,45 @@ pub(super) struct Incidents {
     /// How often the transaction coordinator has moved since the transaction began.
     pub(super) coordinator_moves: u32,
     coordinator: Option<String>,
+    /// Whether the transaction's `EndTxn` was reported.
+    has_end: bool,
+    counters: Counters,
+    /// How often the counters were read.
+    pub(super) samples: u64,
 }
 
 impl Incidents {
+    pub(super) fn begin(&mut self) {
+        self.coordinator_moves = 0;
+        self.has_end = false;
+    }
+
+    /// True for an initialized producer, unless the log would not report a move either.
+    pub(super) fn knows_coordinator(&self) -> bool {
+        self.coordinator.is_some()
+    }
+
+    /// Call it after an `EndTxn` has succeeded. Returns `false` if that was not reported, so a retry would not be either.
+    pub(super) fn expect_end(&mut self) -> bool {
+        self.needs_new_epoch |= !self.has_end;
+        self.has_end
+    }
+
+    pub(super) fn count(&mut self, counters: Counters) {
+        let before = mem::replace(&mut self.counters, counters);
+        self.samples += 1;
+        self.coordinator_moves += counters.connects.abs_diff(before.connects);
+        let ends = counters.ends.abs_diff(before.ends) + u64::from(self.has_end);
+        self.has_end = ends > 0;
+        self.needs_new_epoch |= ends > 1;
+    }
+
     pub(super) fn read(&mut self, facility: &str, message: &str) {
         match facility {
-            "ENDTXN" => self.needs_new_epoch |= !is_response(message),
+            "ENDTXN" => {
+                self.has_end |= message.contains("EndTxn returned NO_ERROR");
+                self.needs_new_epoch |= !is_response(message);
+            }
             "TXNCOORD" => {
                 let Some(new) = new_coordinator(message) else { return };
                 if self.coordinator.replace(new.to_owned()).is_some_and(|old| old != new) {
@@ -42,6 +80,21 @@ fn new_coordinator(message: &str) -> Option<&str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn each_end_must_be_reported_in_the_known_words() {
+        for (facility, message, is_known) in [
+            ("ENDTXN", "EndTxn returned NO_ERROR in state CommittingTransaction", true),
+            ("ENDTXN", "EndTxn returned Success", false),
+            ("TXNEND", "EndTxn returned NO_ERROR", false),
+        ] {
+            let mut incidents = Incidents { has_end: true, ..Incidents::default() };
+            incidents.begin();
+            incidents.read(facility, message);
+            assert_eq!(incidents.expect_end(), is_known, "{message}");
+            assert_eq!(incidents.needs_new_epoch, !is_known, "{message}");
+        }
+    }
 
     #[test]
     fn only_an_end_without_a_response_needs_a_new_epoch() {

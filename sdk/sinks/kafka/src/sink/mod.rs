@@ -6,6 +6,7 @@ mod cluster;
 mod codec;
 mod committer;
 mod config;
+mod counters;
 mod delivered;
 mod direct;
 mod expiry;
@@ -30,6 +31,7 @@ mod reader;
 mod readers;
 mod record;
 mod repair;
+mod reports;
 mod routing;
 mod scan_clock;
 mod session;
@@ -114,6 +116,11 @@ const PRODUCER_THREADS: usize = 5;
 ///
 /// The check covers up to 1,000 partitions. It misses a truncated partition that other producers have already refilled.
 /// Topics of dead letters are not checked.
+///
+/// # Aborts
+///
+/// Before an abort, a direct writer waits up to 250 ms for the brokers to acknowledge its rows. If any row remains
+/// unacknowledged, the sink takes a new producer epoch. Otherwise Kafka could discard later rows as duplicates.
 ///
 /// # Missed aborts
 ///

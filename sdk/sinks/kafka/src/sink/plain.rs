@@ -163,6 +163,9 @@ impl SharedPlain {
 }
 
 /// A producer that writes each record once and in order, acknowledged by all replicas in sync.
+///
+/// It is kept after a failed record. It never aborts, and only an abort makes librdkafka reuse a sequence number within
+/// one epoch.
 pub(super) struct Plain {
     producer: Option<Arc<ThreadedProducer<Reports>>>,
 }

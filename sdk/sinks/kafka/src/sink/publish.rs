@@ -16,8 +16,10 @@ use super::{
     outputs::Outputs,
     reader::{Reader, Stop},
     record::{Damaged, Row, now_ms},
-    repair, spool,
-    transactional::{Transactional, is_purged},
+    repair,
+    reports::is_purged,
+    spool,
+    transactional::Transactional,
 };
 use crate::{
     failure::{Meaning, code_of, harmless, meaning_of, told},

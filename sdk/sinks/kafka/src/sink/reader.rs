@@ -16,13 +16,11 @@ use rdkafka::{
 };
 
 use crate::{
-    attempts::with_fresh_metadata,
     connection::Brokers,
-    ends::{ends_of, list_offsets, partitions_of},
+    ends::{ends_of, list_offsets, partitions_of, topic_id_of},
     eof::LastEof,
     events::close,
     failure::{Meaning, harmless, meaning_of, told},
-    ffi,
 };
 
 const POLL: Duration = Duration::from_millis(100);
@@ -157,13 +155,7 @@ impl Reader {
 
     /// `None` on brokers without topic ids. A missing topic is a temporary error.
     pub(super) fn topic_id(&self, topic: &str) -> Result<Option<String>, SinkError> {
-        let client = self.consumer()?.client();
-        let id = with_fresh_metadata(client, topic, self.timeout, |attempt| {
-            let metadata = client.fetch_metadata(Some(topic), attempt)?;
-            // A leader has current metadata, and is running.
-            let mut leaders = metadata.topics().iter().flat_map(|topic| topic.partitions()).map(|found| found.leader());
-            ffi::topic_id(client, topic, leaders.find(|leader| *leader >= 0), attempt)
-        });
+        let id = topic_id_of(self.consumer()?.client(), topic, self.timeout);
         id.map_err(|error| harmless(&format!("describe Kafka topic {topic}"), &error))
     }
 

@@ -334,6 +334,9 @@ impl Drop for Session {
         let is_reusable =
             !self.has_failed && link.as_ref().is_some_and(|link| link.lease.ptr_eq(&Arc::downgrade(&self.lease)));
         let roll_back = move || {
+            if is_open && is_reusable {
+                chain.producer.drain();
+            }
             if (!is_open || chain.producer.roll_back())
                 && is_reusable
                 && let Some(mut link) = link

@@ -2,35 +2,32 @@
 
 use std::{
     mem,
-    sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicBool, Ordering::Relaxed},
-    },
-    thread,
+    sync::Arc,
     time::{Duration, Instant},
 };
 
 use ratified_runtime::SinkError;
 use rdkafka::{
-    ClientContext, Statistics,
-    config::RDKafkaLogLevel,
     error::{KafkaError as DriverError, RDKafkaErrorCode as Code},
-    message::{DeliveryResult, Header, Message as _, OwnedHeaders},
-    producer::{BaseProducer, BaseRecord, Producer as _, ProducerContext},
+    message::{Header, OwnedHeaders},
+    producer::{BaseProducer, BaseRecord, Producer as _},
 };
 
 use super::{
     delivered::{Offsets, Spans},
-    incidents::Incidents,
     leftovers::Leftovers,
     limits::Shape,
     markers::Owner,
     record::{KafkaRecord, Row},
+    reports::{
+        Delivered, MARKER, POLL, ROW, Reports, STATISTICS_INTERVAL, await_incidents, await_reports, is_purged, poll,
+        poll_all, poll_in_background, poll_report,
+    },
 };
 use crate::{
     connection::{Brokers, enable_debug_log},
     ends::{connect_early, partitions_of},
-    events::{Events, close},
+    events::close,
     failure::{code_of, passing, told},
     ffi::{self, KeyValue},
 };
@@ -40,110 +37,13 @@ const QUEUE_KIB: usize = 32 * 1024;
 const QUEUE_RECORDS: &str = "40000";
 /// Long, because librdkafka spins while records older than this wait for a response. Commits do not wait for it.
 const LINGER_MS: &str = "100";
-/// The delivery opaques of rows and of records in the marker topic.
-const ROW: usize = 0;
-const MARKER: usize = 1;
-const POLL: Duration = Duration::from_millis(1);
 /// After how many records reports are looked at.
 const POLL_EVERY: u32 = 256;
 /// How long giving up a transaction may take: whoever comes next ends it, too.
 const GIVING_UP: Duration = Duration::from_secs(5);
+/// About the cost of a new producer.
+const DRAIN_TIMEOUT: Duration = Duration::from_millis(250);
 const STEP_OF_GIVING_UP: Duration = Duration::from_millis(50);
-
-/// Collects delivery reports.
-#[derive(Default)]
-struct Reports {
-    markers: Arc<str>,
-    delivered: Mutex<Delivered>,
-    incidents: Mutex<Incidents>,
-    /// Whether the last poll has handled a log line.
-    has_logged: AtomicBool,
-}
-
-#[derive(Default)]
-struct Delivered {
-    /// With its topic.
-    first_failure: Option<(DriverError, String)>,
-    marker_offset: Option<i64>,
-    rows: Offsets,
-}
-
-impl Reports {
-    fn incidents(&self) -> MutexGuard<'_, Incidents> {
-        self.incidents.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn delivered(&self) -> MutexGuard<'_, Delivered> {
-        self.delivered.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-impl ClientContext for Reports {
-    fn log(&self, level: RDKafkaLogLevel, what: &str, message: &str) {
-        self.has_logged.store(true, Relaxed);
-        self.incidents().read(what, message);
-        Events.log(level, what, message);
-    }
-
-    fn stats(&self, statistics: Statistics) {
-        Events.stats(statistics);
-    }
-
-    fn error(&self, error: DriverError, reason: &str) {
-        Events.error(error, reason);
-    }
-}
-
-impl ProducerContext for Reports {
-    type DeliveryOpaque = usize;
-
-    fn delivery(&self, report: &DeliveryResult<'_>, kind: usize) {
-        match report {
-            Ok(message) if kind == MARKER => {
-                self.delivered().marker_offset.get_or_insert(message.offset());
-            }
-            Ok(message) => self.delivered().rows.add(message.topic(), message.partition(), message.offset()),
-            Err((error, message)) => {
-                let first = &mut self.delivered().first_failure;
-                // Those behind a failed one are only told that they are not sent.
-                if first.as_ref().is_none_or(|(known, _)| is_purged(known) && !is_purged(error)) {
-                    *first = Some((error.clone(), message.topic().to_owned()));
-                }
-            }
-        }
-    }
-}
-
-/// Whether a record was thrown away because others before it had failed.
-pub(super) fn is_purged(error: &DriverError) -> bool {
-    matches!(code_of(error), Some(Code::PurgeQueue | Code::PurgeInflight | Code::InvalidDifferentRecord))
-}
-
-/// Handles the queued log lines, and one other event.
-fn poll_report(producer: &BaseProducer<Reports>) {
-    producer.poll(Duration::ZERO);
-    while producer.context().has_logged.swap(false, Relaxed) {
-        producer.poll(Duration::ZERO);
-    }
-}
-
-/// Handles all events that are queued now. The count includes them.
-fn poll_all(producer: &BaseProducer<Reports>) {
-    for _ in 0..producer.in_flight_count() {
-        producer.poll(Duration::ZERO);
-    }
-}
-
-/// Handles one delivery report, or waits briefly if there is none. A `poll` with a short timeout would spin.
-fn await_reports(producer: &BaseProducer<Reports>, sends_partial_batches: bool) {
-    let before = producer.in_flight_count();
-    poll_report(producer);
-    match producer.in_flight_count() == before {
-        true if sends_partial_batches => ffi::send_lingering(producer),
-        true => thread::sleep(POLL / 2),
-        false => {}
-    }
-}
 
 /// The one producer that commits for an owner: whoever is opened next fences it.
 pub(super) struct Transactional {
@@ -177,10 +77,17 @@ impl Transactional {
             .set("message.max.bytes", shape.record_bytes.to_string())
             .set("batch.size", shape.batch_bytes.to_string())
             .set("queue.buffering.max.kbytes", (QUEUE_KIB + shape.record_bytes / 1024).to_string());
-        enable_debug_log(&mut config, "eos");
+        let reports = Reports::new(&markers, brokers.debug_log.clone());
+        if reports.uses_counters {
+            config.set("statistics.interval.ms", STATISTICS_INTERVAL.as_millis().to_string());
+        } else {
+            enable_debug_log(&mut config, "eos");
+        }
         let failed = |error| passing(&format!("initialize the Kafka transactional id {id}"), &error);
-        let reports = Reports { markers: markers.into(), ..Reports::default() };
         let producer = brokers.connect(&config, reports, BaseProducer::client).map_err(failed)?;
+        if producer.context().uses_counters {
+            poll_in_background(&producer).map_err(|error| failed(DriverError::ClientCreation(error.to_string())))?;
+        }
         let opened = Self {
             producer: Some(producer),
             shape,
@@ -192,7 +99,23 @@ impl Transactional {
         let client = opened.producer()?.client();
         connect_early(client, &client.context().markers);
         opened.producer()?.init_transactions(timeout).map_err(failed)?;
+        opened.update_incidents()?;
+        let reports = client.context();
+        if !reports.uses_counters && !reports.incidents().knows_coordinator() {
+            reports.distrust_log();
+            return Self::open(brokers, id, markers, shape);
+        }
         Ok(opened)
+    }
+
+    fn update_incidents(&self) -> Result<(), SinkError> {
+        if await_incidents(self.producer()?, self.timeout) {
+            return Ok(());
+        }
+        Err(SinkError::indeterminate(
+            "librdkafka reports the transaction coordinator neither in its log nor in its statistics, so a commit could \
+             lose rows; upgrade ratified-kafka, or use an earlier rdkafka-sys",
+        ))
     }
 
     fn producer(&self) -> Result<&BaseProducer<Reports>, SinkError> {
@@ -208,11 +131,11 @@ impl Transactional {
         let producer = self.open_producer()?;
         poll_all(producer);
         *producer.context().delivered() = Delivered::default();
-        producer.context().incidents().coordinator_moves = 0;
+        producer.context().incidents().begin();
         producer.begin_transaction()
     }
 
-    /// Whether the producer must be replaced before the next transaction. See [`Incidents`].
+    /// Whether the producer must be replaced before the next transaction.
     pub(super) fn needs_new_epoch(&self) -> bool {
         self.producer.as_ref().is_none_or(|producer| producer.context().incidents().needs_new_epoch)
     }
@@ -224,6 +147,7 @@ impl Transactional {
     /// Fails if a commit might miss some rows. A new coordinator can admit a partition by an unreplicated record, which its
     /// own successor then lacks.
     pub(super) fn check_coordinator(&self) -> Result<(), SinkError> {
+        self.update_incidents()?;
         if self.coordinator_moves() < 2 {
             return Ok(());
         }
@@ -244,7 +168,7 @@ impl Transactional {
         if let Some((code, _)) = producer.client().fatal_error() {
             return (DriverError::MessageProduction(code), None);
         }
-        producer.poll(STEP_OF_GIVING_UP);
+        poll(producer, STEP_OF_GIVING_UP);
         let first = producer.context().delivered().first_failure.clone();
         if let Some((error, topic)) = first.filter(|(error, _)| !is_purged(error)) {
             return (error, Some(topic));
@@ -359,11 +283,20 @@ impl Transactional {
 
     /// Waits until everything is in the transaction. It can still be given up.
     pub(super) fn flush(&self) -> Result<(), DriverError> {
+        self.flush_within(self.shape.transaction_timeout)
+    }
+
+    /// Waits briefly for the queued records before an abort. A record that the abort discards costs a new producer.
+    pub(super) fn drain(&self) {
+        let _ = self.flush_within(DRAIN_TIMEOUT);
+    }
+
+    fn flush_within(&self, timeout: Duration) -> Result<(), DriverError> {
         let (producer, began) = (self.open_producer()?, Instant::now());
         while producer.in_flight_count() > 0 {
             await_reports(producer, true);
             self.check()?;
-            if began.elapsed() > self.shape.transaction_timeout {
+            if began.elapsed() > timeout {
                 return Err(DriverError::Flush(Code::OperationTimedOut));
             }
         }
@@ -384,10 +317,20 @@ impl Transactional {
     }
 
     fn commit(&self) -> Result<(), DriverError> {
-        let producer = self.open_producer()?;
-        producer.commit_transaction(self.timeout)?;
-        poll_all(producer);
+        self.open_producer()?.commit_transaction(self.timeout)?;
+        self.check_end();
         Ok(())
+    }
+
+    /// Finds out whether the `EndTxn` that has just succeeded was a retry.
+    fn check_end(&self) {
+        let Ok(producer) = self.open_producer() else { return };
+        let reports = producer.context();
+        // librdkafka may skip the request if no record has reached a broker.
+        let is_expected = reports.delivered().has_records;
+        if await_incidents(producer, self.timeout) && is_expected && !reports.incidents().expect_end() {
+            reports.distrust_log();
+        }
     }
 
     /// A coordinator that has moved can miss the marker's partition. Another commit there ends the marker too.
@@ -410,7 +353,8 @@ impl Transactional {
         is_aborted
     }
 
-    /// Aborts the transaction, so that it blocks no consumer. Returns `false` if the producer must be replaced.
+    /// Aborts the transaction, so that it blocks no consumer. Returns `false` if the producer must be replaced,
+    /// as it must if any record was not acknowledged.
     pub(super) fn roll_back(&mut self) -> bool {
         self.leftovers = Leftovers::default();
         let Ok(producer) = self.open_producer() else { return false };
@@ -422,9 +366,57 @@ impl Transactional {
                 tracing::debug!(error = told(&error), "cannot abort a Kafka transaction; the next committer will");
                 return false;
             }
-            producer.poll(POLL);
+            poll(producer, POLL);
         }
-        poll_all(producer);
-        producer.in_flight_count() == 0 && !self.needs_new_epoch()
+        // An abort succeeds only once every delivery report has been handled.
+        self.check_end();
+        !self.needs_new_epoch()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use rdkafka::mocking::{MockCluster, MockCoordinator};
+
+    use super::*;
+
+    /// A real coordinator cannot be moved at an exact point, so this uses librdkafka's mock.
+    #[test]
+    fn coordinator_moves_are_noticed_without_their_log_lines_after_one_warning() {
+        for (suppressed, warnings) in [("no such line", 0), ("coordinator changed", 1), ("EndTxn", 1)] {
+            let log = tempfile::NamedTempFile::new().unwrap();
+            let logger = tracing_subscriber::fmt().with_writer(log.reopen().unwrap()).finish();
+            let _logging = tracing::subscriber::set_default(logger);
+            let cluster = MockCluster::new(3).unwrap();
+            cluster.create_topic("t", 3, 1).unwrap();
+            let move_to = |broker| cluster.coordinator(MockCoordinator::Transaction("id".to_owned()), broker).unwrap();
+            move_to(1);
+            let brokers = Brokers::new(&cluster.bootstrap_servers()).unwrap().suppress_log_lines(suppressed);
+            let shape = Shape::least(Duration::from_secs(60));
+            let open = || Transactional::open(&brokers, "id", "t".to_owned(), shape).unwrap();
+            let write = |producer: &mut Transactional, partition| {
+                producer.send_marker(partition, "key", None).unwrap();
+                producer.flush().unwrap();
+            };
+
+            let mut producer = open();
+            producer.begin(false).unwrap();
+            write(&mut producer, 0);
+            producer.commit().unwrap();
+            assert_eq!(producer.needs_new_epoch(), suppressed == "EndTxn", "{suppressed}");
+
+            let mut producer = open();
+            producer.begin(false).unwrap();
+            let is_safe = [0, 1, 2].map(|partition| {
+                move_to(partition + 1);
+                write(&mut producer, partition);
+                producer.check_coordinator().is_ok()
+            });
+            assert!(is_safe[0] && !is_safe[2], "{suppressed}: {is_safe:?}");
+            assert!(producer.roll_back(), "{suppressed}");
+            assert_eq!(fs::read_to_string(&log).unwrap().matches("expected words").count(), warnings, "{suppressed}");
+        }
     }
 }

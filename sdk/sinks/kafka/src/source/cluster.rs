@@ -28,7 +28,8 @@ use super::{
 use crate::{
     attempts::with_fresh_metadata,
     connection::{Brokers, enable_debug_log},
-    ends::{checked_offsets, ends_of, list_offsets, offsets_of, partitions_of},
+    debug_log::DebugLog,
+    ends::{checked_offsets, ends_of, list_offsets, offsets_of, partitions_of, topic_id_of},
     eof::LastEof,
     events::{Events, close},
     failure::{Meaning, code_of, describe, meaning_of, told},
@@ -47,11 +48,11 @@ const TOLD_EVERY: Duration = Duration::from_secs(10);
 
 type Consumer = BaseConsumer<Watch>;
 
-/// What librdkafka says by itself. It knows a topic's id, and that it has changed, but tells it only in its log; when a topic was made
-/// anew, it reads on at the old offsets.
+/// Collects a consumer's events. librdkafka reads a recreated topic at the old offsets, and only logs the new id.
 #[derive(Default)]
 struct Watch {
     topic: Arc<str>,
+    debug_log: Arc<DebugLog>,
     ids: Mutex<Ids>,
     untold: Rarely,
     refusal: Refusal,
@@ -65,6 +66,8 @@ struct Watch {
 struct Ids {
     first: Option<String>,
     changed: Option<String>,
+    /// The topic has an id that the log did not report, so the log would not report a change either.
+    is_unlogged: bool,
 }
 
 impl Watch {
@@ -93,7 +96,9 @@ fn id_in<'a>(message: &'a str, topic: &str) -> Option<&'a str> {
 impl ClientContext for Watch {
     fn log(&self, level: RDKafkaLogLevel, what: &str, message: &str) {
         self.has_logged.store(true, Ordering::Relaxed);
-        if let Some(id) = id_in(message, &self.topic) {
+        if let Some(id) = id_in(message, &self.topic)
+            && !self.debug_log.is_suppressed(message)
+        {
             self.ids().learn(id);
         }
         Events.log(level, what, message);
@@ -160,7 +165,7 @@ impl Cluster {
         let Settings { brokers, group, split, .. } = settings;
         let mut config = consumer_config(brokers, group);
         enable_debug_log(&mut config, "topic");
-        let watch = Watch { topic: topic.clone(), ..Watch::default() };
+        let watch = Watch { topic: topic.clone(), debug_log: brokers.debug_log.clone(), ..Watch::default() };
         let consumer = brokers.connect(&config, watch, Consumer::client);
         let consumer = consumer.map_err(|error| cannot("create a Kafka consumer", &error))?;
         let assigned = settings.assigned_in(topic).collect();
@@ -205,9 +210,38 @@ impl Cluster {
 
     /// Must not be called once records are read: it would take them.
     async fn first_id(&self) -> Result<Option<String>, Cause> {
+        if let Some(id) = self.logged_id().await? {
+            return Ok(Some(id));
+        }
+        let id = self.request_id().await?;
+        if id.is_some() {
+            let watch = self.consumer()?.context();
+            watch.ids().is_unlogged = true;
+            watch.debug_log.topic_ids.set_missing("topic ids", "the source requests the id for each batch");
+        }
+        Ok(id)
+    }
+
+    async fn request_id(&self) -> Result<Option<String>, Cause> {
+        let consumer = self.consumer()?.clone();
+        let timeout = self.timeout;
+        off_thread(move || learn_id(&consumer, timeout)).await
+    }
+
+    /// Requests the topic's id if [`refuse_another`](Self::refuse_another) cannot rely on the log.
+    pub(super) async fn refresh_unlogged_id(&self) -> Result<(), Cause> {
+        let is_unlogged = self.consumer()?.context().ids().is_unlogged;
+        if is_unlogged {
+            self.request_id().await?;
+        }
+        Ok(())
+    }
+
+    async fn logged_id(&self) -> Result<Option<String>, Cause> {
         let consumer = self.consumer()?.clone();
         off_thread(move || {
-            let end = Instant::now() + ID_PATIENCE;
+            let is_missing = consumer.context().debug_log.topic_ids.is_missing();
+            let end = Instant::now() + if is_missing { POLL } else { ID_PATIENCE };
             loop {
                 let id = consumer.context().ids().first.clone();
                 if id.is_some() || Instant::now() >= end {
@@ -375,6 +409,10 @@ impl Cluster {
                 let ends: BTreeMap<_, _> = ends.collect::<Result<_, Cause>>()?;
                 let cluster_id = consumer.client().fetch_cluster_id(timeout);
                 let topic_id = consumer.context().ids().first.clone();
+                if topic_id.is_some() && count.is_some() {
+                    // librdkafka might log the first id, but not a change. The next check repeats a failed request.
+                    let _ = learn_id(&consumer, timeout.min(ID_PATIENCE));
+                }
                 let origin = Origin { topic: topic.to_string(), topic_id, cluster_id, split };
                 Ok(Look { origin, count, ends, first: BTreeMap::new() })
             })
@@ -436,6 +474,17 @@ impl Cluster {
         }
         Ok(list)
     }
+}
+
+/// Requests the topic's id, and records it. Blocks.
+fn learn_id(consumer: &Consumer, timeout: Duration) -> Result<Option<String>, Cause> {
+    let watch = consumer.context();
+    let id = topic_id_of(consumer.client(), &watch.topic, timeout);
+    let id = id.map_err(|error| cannot(&format!("describe Kafka topic {}", watch.topic), &error))?;
+    if let Some(id) = &id {
+        watch.ids().learn(id);
+    }
+    Ok(id)
 }
 
 pub(crate) fn consumer_config(brokers: &Brokers, group: &str) -> ClientConfig {

@@ -336,6 +336,7 @@ impl TopicReader {
                 Err(located.filter(|cause| !cause.is_temporary()).unwrap_or(unreadable))
             }
             Meaning::Gone => {
+                cluster.refresh_unlogged_id().await?;
                 cluster.refuse_another()?;
                 // It does not say in which partition.
                 let look = cluster.look(&KafkaPosition::default(), LOOK_PATIENCE).await?;
@@ -409,6 +410,11 @@ impl TopicReader {
                 batch.silences += 1;
                 self.failed(error).await?;
             }
+        }
+        if let Some(Open { cluster, .. }) = &self.open
+            && (!batch.records.is_empty() || self.progress.is_over())
+        {
+            cluster.refresh_unlogged_id().await?;
         }
         if let Some(partition) = probe::truncated(&self.settings, &self.topic, &unchecked).await?.first() {
             unchecked.origin.clone_from(&self.progress.position().origin);

@@ -3,7 +3,8 @@
 use std::sync::{Arc, Mutex};
 
 use ratified::{JobSinkBuilder, SinkCommitter as _, SinkWriter as _, TwoPhaseSink as _};
-use ratified_kafka::{KafkaSink, KafkaStep};
+use ratified_kafka::{Brokers, KafkaSink, KafkaStep};
+use ratified_servers::kafka::LateEnd;
 
 use crate::{
     direct::{prepare, writer_of},
@@ -14,10 +15,16 @@ use crate::{
 const INVALID_PRODUCER_EPOCH: i16 = 47;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_brokers_reject_a_late_commit_and_a_late_abort() {
-    let site = Fixture::on(Cluster::start(), 1).await;
-    let proxy = Arc::new(site.cluster.server().late_end(0));
+async fn the_brokers_reject_a_late_commit_and_a_late_abort_also_without_log_lines() {
+    let cluster = Cluster::start();
+    let proxy = Arc::new(cluster.server().late_end(0));
     let brokers = reach(&proxy.address().to_string());
+    for brokers in [brokers.clone(), brokers.suppress_log_lines("EndTxn")] {
+        deliver_late(&Fixture::on(cluster.clone(), 1).await, &proxy, brokers).await;
+    }
+}
+
+async fn deliver_late(site: &Fixture, proxy: &Arc<LateEnd>, brokers: Brokers) {
     let responses = Arc::new(Mutex::new(Vec::new()));
     let deliver = {
         let (proxy, responses) = (proxy.clone(), responses.clone());
@@ -31,7 +38,7 @@ async fn the_brokers_reject_a_late_commit_and_a_late_abort() {
     for (first, is_direct) in [(0, true), (2, false)] {
         let sink = KafkaSink::json::<u64>(brokers.clone(), &site.output).options(|sink| sink.on_step(deliver.clone()));
         let builder = JobSinkBuilder::new(sink.build().unwrap(), site.api()).first_start(true).direct_commit(is_direct);
-        let mut job = builder.open(format!("late-{first}").parse().unwrap()).await.unwrap();
+        let mut job = builder.open(format!("{}-{first}", site.job).parse().unwrap()).await.unwrap();
         proxy.hold_next();
         for number in [first, first + 1] {
             job.write(number).await.unwrap();
@@ -40,7 +47,7 @@ async fn the_brokers_reject_a_late_commit_and_a_late_abort() {
         job.close().await.unwrap();
     }
 
-    let sink = KafkaSink::builder(brokers, [&site.output]).on_step(deliver).build().unwrap();
+    let sink = KafkaSink::builder(brokers, [&site.output]).name(&site.output).on_step(deliver).build().unwrap();
     let committer = sink.committer().await.unwrap();
     committer.fence(&txn(1).client, txn(1).epoch).await.unwrap();
     proxy.hold_next();

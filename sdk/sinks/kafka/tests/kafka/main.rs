@@ -1,6 +1,7 @@
 //! Kafka topics against real brokers.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic, reason = "a failure here is a failed test")]
 
+mod aborts;
 mod claims;
 mod commands;
 mod commit_record;

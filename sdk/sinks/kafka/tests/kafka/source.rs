@@ -253,13 +253,20 @@ async fn a_topic_that_was_made_anew_is_refused_also_while_it_is_read() {
     let mut reader = opened(source(&cluster, &topic), None).await;
     assert_eq!(next(&mut reader, 2).await, ["old0", "old1"]);
     let position = reader.position();
+    // Neither the log nor a check for new partitions informs this source.
+    let unlogged = KafkaSource::new(cluster.reached().suppress_log_lines("changed id"), &topic, "unlogged").unwrap();
+    let mut unlogged = opened(unlogged.discovery(Duration::from_secs(3600)).unwrap(), None).await;
+    assert_eq!(next(&mut unlogged, 2).await, ["old0", "old1"]);
+    assert_eq!(unlogged.position(), position);
     cluster.delete_topic(&topic).await;
     cluster.server().create_topic(&topic, 1, &[]);
     // More than there were: every offset that was reached is there again.
     produce(&cluster, &topic, 0, How::Plain, &numbered("new", 4));
 
-    let told = failure(&mut reader).await;
-    assert!(told.starts_with(&format!("Kafka topic {topic} was recreated with id ")), "{told}");
+    for reader in [&mut reader, &mut unlogged] {
+        let told = failure(reader).await;
+        assert!(told.starts_with(&format!("Kafka topic {topic} was recreated with id ")), "{told}");
+    }
     let error = source(&cluster, &topic).seek(Some(&position)).await.unwrap_err().to_string();
     let expected = format!("the topic {topic} was recreated after the position was stored. ");
     assert!(error.starts_with(&expected), "{error}");
