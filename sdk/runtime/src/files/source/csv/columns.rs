@@ -11,12 +11,22 @@ const MAX_LISTED_COLUMNS: usize = 30;
 /// Shorter names, such as `id` and `ip`, resemble each other by chance.
 const MIN_SIMILAR_CHARS: usize = 4;
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct Column {
     /// The name in the file.
     pub(super) name: String,
     /// The name given to serde; `None` for an ignored column.
     pub(super) field: Option<String>,
+    /// The discovered type of a field in an enum or a flattened struct.
+    pub(super) scalar: Option<Scalar>,
+}
+
+/// A type whose values have several spellings.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Scalar {
+    Bool,
+    Integer,
+    Float,
 }
 
 #[derive(Debug)]
@@ -75,7 +85,7 @@ impl<'a> Expected<'a> {
         let mut columns = Vec::with_capacity(header.len());
         for name in header {
             let field = is_used(name).then(|| self.field_for(self.renamed(name), &exact)).transpose()?;
-            columns.push(Column { name: name.clone(), field });
+            columns.push(Column { name: name.clone(), field, scalar: None });
         }
         self.check_duplicates(&columns)?;
         self.check_absent(header, &columns)?;
@@ -105,8 +115,8 @@ impl<'a> Expected<'a> {
         let mut seen = HashMap::new();
         for (number, column) in (1..).zip(columns) {
             let Some(field) = column.field.as_deref() else { continue };
-            let is_read =
-                self.shape.has_field(field) || (matches!(self.shape, Shape::Map | Shape::Any) && !field.is_empty());
+            let is_read = self.shape.has_field(field)
+                || (matches!(self.shape, Shape::Map | Shape::Hidden(_)) && !field.is_empty());
             if is_read && let Some(first) = seen.insert(field, number) {
                 return Err(Mismatch::Ambiguous(format!(
                     "columns {first} and {number} both match {}; rename one, or set ignore_column",
@@ -142,9 +152,12 @@ impl<'a> Expected<'a> {
     }
 }
 
-fn normalize(name: &str) -> String {
-    let is_filler = |c: char| c.is_whitespace() || matches!(c, '_' | '-' | '\u{200b}'..='\u{200f}' | '\u{feff}');
-    name.chars().filter(|c| !is_filler(*c)).flat_map(char::to_lowercase).collect()
+pub(super) fn is_separator(c: char) -> bool {
+    c.is_whitespace() || matches!(c, '_' | '-' | '\u{200b}'..='\u{200f}' | '\u{feff}')
+}
+
+pub(super) fn normalize(name: &str) -> String {
+    name.chars().filter(|c| !is_separator(*c)).flat_map(char::to_lowercase).collect()
 }
 
 /// Whether a column is the normalized field name with punctuation, a unit in brackets, or one typing error.

@@ -67,7 +67,7 @@ fn next_attempts(cells: &[Cow<'_, str>], changed: &[usize], error: &RowError) ->
 }
 
 fn may_cause(cell: &str, why: &str) -> bool {
-    let number = cell.replace(',', ".").parse::<f64>().ok();
+    let number = cell.trim().replace(',', ".").parse::<f64>().ok();
     if why.starts_with(NO_VARIANT) {
         return cell.is_empty() || number.is_some() || cell.parse::<bool>().is_ok();
     }

@@ -5,6 +5,7 @@ use std::path::Path;
 use super::{
     Settings,
     columns::{self, Column, Expected, Mismatch},
+    hidden::HiddenFields,
     infer,
     quotes::QuoteEvidence,
     record::{Limits, Records},
@@ -23,6 +24,8 @@ pub(super) struct Header {
     pub(super) line: u64,
     pub(super) end: FilePosition,
     pub(super) columns: Vec<Column>,
+    /// Set if the row type does not list its fields.
+    pub(super) hidden: Option<HiddenFields>,
     /// The values of the last columns, which come from the path.
     pub(super) added: Vec<String>,
     /// Set up for the rows below.
@@ -368,7 +371,7 @@ impl Search<'_> {
         }
         let columns = self.expected.bind(&names);
         let columns = columns.map_err(|found| mismatch(self.input.path(), row.line, row.cells.iter(), found))?;
-        if *self.shape == Shape::Cell && row.cells.len() > 1 {
+        if matches!(self.shape, Shape::Cell) && row.cells.len() > 1 {
             let path = self.input.path().display();
             tracing::warn!(%path, "the row type holds one value, so only the first column is read; use a struct, a tuple or a map");
         }
@@ -382,7 +385,13 @@ impl Search<'_> {
         let limits = Limits { quoting: self.settings.limits.quoting && !plain_quotes, ..self.settings.limits };
         let mut records = Records::new(delimiter, trim, limits);
         records.width = Some(row.cells.len());
-        Ok(Some(Header { line: row.line, end: row.end, columns, added, records }))
+        let is_padded =
+            !trim && self.settings.trim.is_none() && row.cells.iter().skip(1).all(|name| name.starts_with(' '));
+        let hidden = match self.shape {
+            Shape::Hidden(probe) => Some(HiddenFields::new(*probe, is_padded)),
+            _ => None,
+        };
+        Ok(Some(Header { line: row.line, end: row.end, columns, hidden, added, records }))
     }
 }
 

@@ -4,6 +4,7 @@ mod batches;
 mod columns;
 mod guesses;
 mod header;
+mod hidden;
 mod infer;
 mod quotes;
 mod reader;
@@ -131,7 +132,7 @@ pub enum RowFault {
 /// |---|---|---|
 /// | A struct | Its columns by name | Its fields in order |
 /// | A map or `serde_json::Value` | All columns by name | The keys are `column_1`, `column_2` and so on |
-/// | An enum with `#[serde(tag)]` or `#[serde(untagged)]`, or a struct with `#[serde(flatten)]` | Its columns by exact name | Needs [`column_names`](Self::column_names) |
+/// | An enum with `#[serde(tag)]` or `#[serde(untagged)]`, or a struct with `#[serde(flatten)]` | Its columns by name | Needs [`column_names`](Self::column_names) |
 /// | A `Vec` | All columns in order | The same |
 /// | A tuple | The first columns, as in the `csv` crate | The same |
 /// | A number, a string or a plain enum | The first column, as in the `csv` crate, with a warning if there are more | The same |
@@ -141,8 +142,10 @@ pub enum RowFault {
 /// boolean, but `007` and an empty cell as text. Only a type that rejects this gets `250` as text, or an empty cell as `None`.
 /// An `Option<String>` in such a type is therefore `Some("")`, and an untagged enum prefers a variant that accepts the number.
 ///
-/// Enums and flattened structs need JSON's spelling of numbers and booleans. List their optional columns in
-/// `require_columns`.
+/// Enums and flattened structs do not list their fields either. The source finds them by deserializing parts of each
+/// variant's first row, with the column names in the usual conventions: `Unit Price` matches `unit_price` or `unitPrice`.
+/// It warns once about a column that no field reads. For an optional field with an irregular name, such as `unitPRICE`,
+/// use [`require_columns`](Self::require_columns) or [`rename_column`](Self::rename_column).
 #[derive(Debug)]
 pub struct CsvSource<T> {
     cursor: Cursor<RowReader>,
@@ -166,6 +169,7 @@ struct Settings {
     required: Vec<String>,
     renamed: Vec<(String, String)>,
     ignored: Vec<String>,
+    reported: hidden::ReportedColumns,
     path_columns: PathColumns,
 }
 

@@ -9,7 +9,7 @@ use super::{
     BadRow, Row, RowFault, Settings,
     columns::{Column, Mismatch},
     header::{self, Header},
-    record::Framed,
+    record::{Framed, Records},
     shape::Shape,
     values::{RowError, RowType},
 };
@@ -69,7 +69,14 @@ impl<'a> PlainRows<'a> {
     #[inline]
     fn parse<T: DeserializeOwned>(self, row_type: RowType, line: &'a str, cells: &mut Vec<Cow<'a, str>>) -> Option<T> {
         cells.clear();
-        self.split(line, cells).then(|| row_type.deserialize(self.columns(), cells).ok())?
+        if !self.split(line, cells) {
+            return None;
+        }
+        let columns = match &self.header.hidden {
+            Some(hidden) => hidden.columns_for(cells)?,
+            None => self.columns(),
+        };
+        row_type.deserialize(columns, cells).ok()
     }
 }
 
@@ -195,7 +202,12 @@ impl RowReader {
                 continue;
             }
             let (line, length, end) = (framed.line, framed.length, self.input.position());
-            let fault = match cells_of(header, framed).and_then(|cells| convert(&header.columns, &cells)) {
+            let cells = cells_of(&header.records, &header.columns, &header.added, framed);
+            let converted = cells.and_then(|cells| match &mut header.hidden {
+                Some(hidden) => hidden.read(self.input.path(), &self.settings, &header.columns, &cells, &convert),
+                None => convert(&header.columns, &cells),
+            });
+            let fault = match converted {
                 Ok(value) => return Ok(Some(Ok(Row { line, value, end }))),
                 Err(RowError::Header(Mismatch::Missing(field))) if self.settings.has_header == Some(false) => {
                     let why = format!(
@@ -217,27 +229,32 @@ impl RowReader {
     }
 }
 
-fn cells_of(header: &Header, framed: Framed) -> Result<Vec<Cow<'_, str>>, RowError> {
+fn cells_of<'a>(
+    records: &'a Records,
+    columns: &[Column],
+    added: &'a [String],
+    framed: Framed,
+) -> Result<Vec<Cow<'a, str>>, RowError> {
     if let Some(fault) = framed.fault {
         return Err(RowError::Row(fault));
     }
     if let Some((index, raw)) = framed.misquoted {
-        let remedy = match header.records.may_need_escape() {
+        let remedy = match records.may_need_escape() {
             true => ESCAPE,
             false => "write a quote inside a quoted field as \"\", or set quoting(false)",
         };
         let why = format!("text follows the closing quote; {remedy}");
-        return Err(RowError::Value(why).at(header.columns.get(index), &raw));
+        return Err(RowError::Value(why).at(columns.get(index), &raw));
     }
-    let (expected, found) = (header.columns.len() - header.added.len(), header.records.fields.len());
+    let (expected, found) = (columns.len() - added.len(), records.fields.len());
     if expected != found {
         return Err(RowError::Row(RowFault::Fields { expected, found }));
     }
     let mut cells = Vec::with_capacity(found);
-    for (field, bytes) in header.records.fields.iter().enumerate() {
+    for (field, bytes) in records.fields.iter().enumerate() {
         cells.push(str::from_utf8(bytes).map_err(|_| RowError::Row(RowFault::NotUtf8 { field }))?.into());
     }
-    cells.extend(header.added.iter().map(Cow::from));
+    cells.extend(added.iter().map(Cow::from));
     Ok(cells)
 }
 

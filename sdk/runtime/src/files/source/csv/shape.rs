@@ -6,16 +6,17 @@ use serde::{
     forward_to_deserialize_any,
 };
 
+use super::values;
 use crate::value::is_decimal;
 
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone)]
 pub(super) enum Shape {
     /// The field names, including aliases.
     Struct(Vec<String>),
-    /// A map, or a struct with a flattened field.
+    /// A map or a JSON value.
     Map,
-    /// A type that decides by the value and accepts a map, such as a JSON value or a tagged or untagged enum.
-    Any,
+    /// A tagged or untagged enum, or a struct with a flattened field. It has fields, but does not list them.
+    Hidden(values::Probe),
     /// A tuple or a sequence.
     Positional,
     /// A single value, such as a number.
@@ -26,7 +27,7 @@ impl Shape {
     pub(super) fn of<T: DeserializeOwned>() -> Self {
         let mut shape = Self::Cell;
         // The probe always fails, after recording the request.
-        let _ = T::deserialize(Probe(&mut shape));
+        let _ = T::deserialize(Probe(&mut shape, values::probe::<T>));
         shape
     }
 
@@ -39,7 +40,7 @@ impl Shape {
     }
 }
 
-struct Probe<'a>(&'a mut Shape);
+struct Probe<'a>(&'a mut Shape, values::Probe);
 
 fn no_value<T>() -> Result<T, Error> {
     Err(Error::custom("no value"))
@@ -75,9 +76,9 @@ impl<'de> Deserializer<'de> for Probe<'_> {
         no_value()
     }
 
-    fn deserialize_map<V: Visitor<'de>>(self, _: V) -> Result<V::Value, Error> {
+    fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         *self.0 = Shape::Map;
-        no_value()
+        visitor.visit_map(self)
     }
 
     fn deserialize_newtype_struct<V: Visitor<'de>>(self, _: &'static str, visitor: V) -> Result<V::Value, Error> {
@@ -96,12 +97,31 @@ impl<'de> Deserializer<'de> for Probe<'_> {
 impl<'de> MapAccess<'de> for Probe<'_> {
     type Error = Error;
 
-    fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, _: S) -> Result<Option<S::Value>, Error> {
-        *self.0 = Shape::Any;
+    fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, Error> {
+        *self.0 = Shape::Hidden(self.1);
+        seed.deserialize(KeyProbe(self.0))?;
         no_value()
     }
 
     fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, _: S) -> Result<S::Value, Error> {
         no_value()
+    }
+}
+
+/// A map requests its keys as text. A derived type requests an identifier, or any value.
+struct KeyProbe<'a>(&'a mut Shape);
+
+impl<'de> Deserializer<'de> for KeyProbe<'_> {
+    type Error = Error;
+
+    fn deserialize_any<V: Visitor<'de>>(self, _: V) -> Result<V::Value, Error> {
+        no_value()
+    }
+
+    expects!(Map: deserialize_str(), deserialize_string(), deserialize_char(), deserialize_bytes(),
+        deserialize_byte_buf(), deserialize_newtype_struct(&str), deserialize_enum(&str, &[&str]));
+    forward_to_deserialize_any! {
+        bool i8 i16 i32 i64 i128 u8 u16 u32 u64 u128 f32 f64 option unit unit_struct seq tuple tuple_struct map struct
+        identifier ignored_any
     }
 }

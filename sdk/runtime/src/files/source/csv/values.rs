@@ -17,8 +17,9 @@ use thiserror::Error;
 
 use super::{
     RowFault,
-    columns::{Column, Mismatch, list, quote},
+    columns::{Column, Mismatch, Scalar, list, quote},
     guesses,
+    hidden::trace::{self, Event},
     shape::Shape,
 };
 use crate::{
@@ -51,19 +52,23 @@ impl RowError {
 
 impl de::Error for RowError {
     fn custom<T: fmt::Display>(message: T) -> Self {
+        trace::record(|| Event::Invalid(message.to_string()));
         Self::Value(beginning(&message.to_string(), MAX_MESSAGE_BYTES).to_owned())
     }
 
     fn missing_field(field: &'static str) -> Self {
+        trace::record(|| Event::MissingField(field));
         Self::Header(Mismatch::Missing(field.to_owned()))
     }
 
     fn unknown_field(field: &str, _: &'static [&'static str]) -> Self {
+        trace::record(|| Event::UnknownField);
         let why = format!("the row type does not allow column {}; set rename_column or ignore_column", quote(field));
         Self::Header(Mismatch::Ambiguous(why))
     }
 
     fn duplicate_field(field: &'static str) -> Self {
+        trace::record(|| Event::DuplicateField);
         Self::Header(Mismatch::Ambiguous(format!("two columns match {field:?}; rename one, or set ignore_column")))
     }
 }
@@ -79,12 +84,14 @@ pub(super) struct RowType {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Scope {
     Row,
+    /// A row that is not `None` even if it has no cells.
+    Probe,
     Cell,
 }
 
 impl RowType {
     pub(super) fn new(shape: &Shape, decimal_comma: bool) -> Self {
-        Self { scope: if *shape == Shape::Cell { Scope::Cell } else { Scope::Row }, decimal_comma }
+        Self { scope: if matches!(shape, Shape::Cell) { Scope::Cell } else { Scope::Row }, decimal_comma }
     }
 
     #[inline]
@@ -106,6 +113,7 @@ impl RowType {
                 numbers,
                 corrected,
                 has_inferred,
+                filler: None,
             })
         };
         let inferred =
@@ -121,7 +129,7 @@ impl RowType {
             }
             result => result,
         };
-        result.map_err(|error| explain(error, columns))
+        result.map_err(|error| name_column(explain(error, columns), columns, cells))
     }
 }
 
@@ -139,7 +147,58 @@ pub(super) fn deserialize_cell<T: DeserializeOwned>(cell: &[Cow<'_, str>], decim
         numbers: None,
         corrected: &[],
         has_inferred,
+        filler: None,
     })
+}
+
+/// Some of a row's cells.
+#[derive(Default)]
+pub(super) struct PartialRow<'a> {
+    pub(super) columns: Vec<Column>,
+    pub(super) cells: Vec<Cow<'a, str>>,
+    /// See [`Cells::corrected`].
+    pub(super) corrected: Vec<usize>,
+    pub(super) decimal_comma: bool,
+}
+
+/// The value of a column that has no cell. It is never text, so a type's own parser sees only the file's values.
+#[derive(Clone, Copy)]
+pub(super) enum Filler {
+    Null,
+    /// Invalid UTF-8, which nearly every type rejects.
+    Bytes,
+}
+
+/// [`probe`] for one row type.
+pub(super) type Probe = fn(&PartialRow<'_>, Option<Filler>);
+
+/// Deserializes a row only for its [`trace`].
+pub(super) fn probe<T: DeserializeOwned>(row: &PartialRow<'_>, filler: Option<Filler>) {
+    let _ = T::deserialize(&mut Cells {
+        columns: &row.columns,
+        cells: &row.cells,
+        next_key: 0,
+        next: 0,
+        scope: Scope::Probe,
+        decimal_comma: row.decimal_comma,
+        numbers: Some(&LongNumbers::default()),
+        corrected: &row.corrected,
+        has_inferred: &Cell::new(false),
+        filler,
+    });
+}
+
+/// Adds the column to the error of a buffered value, if only one cell has the value that the error quotes.
+#[cold]
+fn name_column(error: RowError, columns: &[Column], cells: &[Cow<'_, str>]) -> RowError {
+    let RowError::Value(why) = &error else { return error };
+    let Some((found, _)) = why.rsplit_once(", expected ") else { return error };
+    let is_quoted = |cell: &str| found.ends_with(&format!(" {cell:?}")) || found.ends_with(&format!(" `{cell}`"));
+    let mut suspects = columns.iter().zip(cells).filter(|(_, cell)| is_quoted(cell));
+    match (suspects.next(), suspects.next()) {
+        (Some((column, cell)), None) => error.at(Some(column), cell),
+        _ => error,
+    }
 }
 
 #[cold]
@@ -191,6 +250,7 @@ struct Cells<'de> {
     /// The cells that such a type gets as text, or as null if they are empty.
     corrected: &'de [usize],
     has_inferred: &'de Cell<bool>,
+    filler: Option<Filler>,
 }
 
 impl<'de> Cells<'de> {
@@ -205,6 +265,10 @@ impl<'de> Cells<'de> {
         let cell = self.cells.get(self.next).ok_or_else(|| RowError::custom("the row has too few fields"))?;
         self.next += 1;
         Ok(cell)
+    }
+
+    fn next_filler(&self) -> Option<Filler> {
+        self.filler.filter(|_| self.next >= self.cells.len())
     }
 
     /// Takes a number that needs no cleaning.
@@ -239,6 +303,17 @@ impl<'de> Cells<'de> {
     }
 }
 
+fn parse_bool(text: &str) -> Option<bool> {
+    let is_any = |words: [&str; 5]| words.iter().any(|word| text.trim().eq_ignore_ascii_case(word));
+    let is_true = is_any(["true", "t", "yes", "y", "1"]);
+    (is_true || is_any(["false", "f", "no", "n", "0"])).then_some(is_true)
+}
+
+/// Keeps `.000`, which may group thousands.
+fn without_zero_fraction(text: &str) -> &str {
+    text.strip_suffix(".0").or_else(|| text.strip_suffix(".00")).unwrap_or(text)
+}
+
 fn bad_number(kind: &str, text: &str, error: impl fmt::Display) -> RowError {
     let remedy = if text.contains(',') { "; remove thousands separators, or set decimal_comma(true)" } else { "" };
     RowError::Value(format!("expected {kind} ({error}){remedy}"))
@@ -252,8 +327,7 @@ macro_rules! integers {
                 return visitor.$visit(value);
             }
             let text = self.take_number()?;
-            // Not `.000`, which may group thousands.
-            let parsed = text.strip_suffix(".0").or_else(|| text.strip_suffix(".00")).unwrap_or(&text).parse();
+            let parsed = without_zero_fraction(&text).parse();
             visitor.$visit(parsed.map_err(|error| bad_number("an integer", &text, error))?)
         }
     )*};
@@ -295,7 +369,7 @@ impl<'de> Deserializer<'de> for &mut Cells<'de> {
         deserialize_char() => visitor.visit_char(self.take()?.parse().map_err(RowError::custom)?);
         deserialize_str() => if is_decimal::<V>() { self.decimal(visitor) } else { visitor.visit_borrowed_str(self.take()?) };
         deserialize_string() => visitor.visit_str(self.take()?);
-        deserialize_identifier() => visitor.visit_str(self.take()?);
+        deserialize_identifier() => if self.next_filler().is_some() { visitor.visit_unit() } else { visitor.visit_str(self.take()?) };
         deserialize_bytes() => visitor.visit_borrowed_bytes(self.take()?.as_bytes());
         deserialize_byte_buf() => visitor.visit_byte_buf(self.take()?.into());
         deserialize_unit() => visitor.visit_unit();
@@ -311,17 +385,12 @@ impl<'de> Deserializer<'de> for &mut Cells<'de> {
     }
 
     fn deserialize_bool<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, RowError> {
-        let text = self.take()?.trim();
-        let is_any = |words: [&str; 5]| words.iter().any(|word| text.eq_ignore_ascii_case(word));
-        let is_true = is_any(["true", "t", "yes", "y", "1"]);
-        if is_true || is_any(["false", "f", "no", "n", "0"]) {
-            return visitor.visit_bool(is_true);
-        }
-        Err(RowError::custom("expected true or false"))
+        visitor.visit_bool(parse_bool(self.take()?).ok_or_else(|| RowError::custom("expected true or false"))?)
     }
 
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, RowError> {
         if self.cells.get(self.next).is_some_and(|cell| !cell.is_empty())
+            || self.scope == Scope::Probe
             || (self.scope == Scope::Row && self.cells.iter().any(|cell| !cell.is_empty()))
         {
             return visitor.visit_some(self);
@@ -335,9 +404,15 @@ impl<'de> Deserializer<'de> for &mut Cells<'de> {
             return self.decimal(visitor);
         }
         self.has_inferred.set(true);
-        if self.scope == Scope::Row {
+        if self.scope != Scope::Cell {
             return visitor.visit_map(self.by_cell());
         }
+        match self.next_filler() {
+            Some(Filler::Null) => return visitor.visit_unit(),
+            Some(Filler::Bytes) => return visitor.visit_bytes(&[0xff]),
+            None => {}
+        }
+        let scalar = self.columns.get(self.next).and_then(|column| column.scalar);
         let is_corrected = self.corrected.contains(&self.next);
         let text = self.take()?;
         if is_corrected {
@@ -347,19 +422,27 @@ impl<'de> Deserializer<'de> for &mut Cells<'de> {
         if let Ok(flag) = text.parse() {
             return visitor.visit_bool(flag);
         }
+        if scalar == Some(Scalar::Bool)
+            && let Some(flag) = parse_bool(text)
+        {
+            return visitor.visit_bool(flag);
+        }
         self.next -= 1;
-        let number = self.take_number().ok().filter(|_| text == text.trim());
+        let is_numeric = matches!(scalar, Some(Scalar::Integer | Scalar::Float));
+        let number = self.take_number().ok().filter(|_| is_numeric || text == text.trim());
         let Some((float, number)) = number.and_then(|number| Some((number.parse::<f64>().ok()?, number))) else {
             return visitor.visit_str(text);
         };
-        if is_changed_as_number(&number, float) && numbers.next_is_text() {
+        let is_wanted = is_numeric && float.is_finite();
+        if !is_wanted && is_changed_as_number(&number, float) && numbers.next_is_text() {
             // A decimal type needs the point.
             let is_long = Digits::of(&number).is_some() && !is_float(&number);
             return visitor.visit_str(if is_long { &number } else { text });
         }
+        let integer = if scalar == Some(Scalar::Integer) { without_zero_fraction(&number) } else { text };
         macro_rules! first_that_parses {
             ($($visit:ident),*) => {$(
-                if let Ok(value) = text.parse() {
+                if let Ok(value) = integer.parse() {
                     return visitor.$visit(value);
                 }
             )*};

@@ -124,3 +124,72 @@ async fn sequences_and_single_values_match_by_position() {
     assert_eq!(read::<Untagged>("id\n1\n", true).await, json!([1]));
     assert_eq!(read::<Plain>("Void\n", false).await, json!(["Void"]));
 }
+
+#[derive(Deserialize, Serialize)]
+struct Order {
+    #[serde(rename = "orderID")]
+    id: String,
+    n: Option<u32>,
+    unit_price: Option<f64>,
+    #[serde(default, rename = "isPaid")]
+    is_paid: bool,
+}
+
+#[derive(Deserialize, Serialize)]
+struct Dated<T> {
+    day: u8,
+    #[serde(flatten)]
+    rest: T,
+}
+
+#[derive(Deserialize, Serialize)]
+#[serde(tag = "kind")]
+enum Event {
+    Ping { n: Option<bool> },
+    Order(Dated<Order>),
+}
+
+#[derive(Deserialize, Serialize)]
+#[serde(untagged)]
+enum Either {
+    Note { note: String },
+    Order(Order),
+}
+
+#[tokio::test]
+async fn enums_and_flattened_structs_read_names_and_values_as_a_plain_struct_does() {
+    for header in [
+        "kind,day,orderID,n,unit_price,isPaid",
+        "Kind,Day,Order Id,N,Unit Price,Is Paid",
+        "KIND,DAY,ORDERID,N,UNITPRICE,IS_PAID",
+        "kind ,day,order-id,n ,unitPrice,is-paid",
+    ] {
+        let text =
+            format!("{header}\nOrder,9,7,,,no\nOrder,9,1,1,1,1\nOrder,9,007,12.0, 2.5 ,TRUE\nOrder,9,x,+03,1e3,F\n");
+        let mut rows = read::<Order>(&text, true).await;
+        assert_eq!(rows[2], json!({"orderID": "007", "n": 12, "unit_price": 2.5, "isPaid": true}));
+        assert_eq!(read::<Either>(&text, true).await, rows, "{header}");
+        rows.as_array_mut().unwrap().iter_mut().for_each(|row| row["day"] = json!(9));
+        assert_eq!(read::<Option<Dated<Order>>>(&text, true).await, rows, "{header}");
+        assert_eq!(read::<Dated<Either>>(&text, true).await, rows, "{header}");
+        rows.as_array_mut().unwrap().iter_mut().for_each(|row| row["kind"] = json!("Order"));
+        assert_eq!(read::<Event>(&text, true).await, rows, "{header}");
+    }
+}
+
+#[tokio::test]
+async fn each_variant_finds_its_own_fields_also_after_a_bad_row() {
+    let text = "Kind,Day,OrderId,N\nPing,,,1\nOrder,never,a,1\nOrder,2,a,1\nPing,,,0\n";
+    let rows = read::<Event>(text, true).await;
+    assert_eq!([&rows[0]["n"], &rows[2]["n"], &rows[3]["n"]], [&json!(true), &json!(1), &json!(false)]);
+    assert_mentions(&rows[1], "column \"Day\", value \"never\"");
+}
+
+#[tokio::test]
+async fn an_exact_name_wins_and_a_flattened_map_keeps_the_other_names() {
+    type Open = Dated<BTreeMap<String, Value>>;
+    assert_eq!(read::<Open>("DAY,Unit Price\n1,yes\n", true).await, json!([{"day": 1, "Unit Price": "yes"}]));
+    assert_eq!(read::<Open>("DAY,day\n1,2\n", true).await, json!([{"day": 2, "DAY": 1}]));
+    assert_mentions(&read::<Open>("DAY,Day\n1,2\n", true).await, "two columns match");
+    assert_mentions(&read::<Dated<Order>>("day, orderID\n1, a\n", true).await, "trim(true)");
+}
