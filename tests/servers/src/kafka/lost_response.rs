@@ -1,4 +1,4 @@
-//! A proxy that lets the broker store a batch, and keeps every response to it from the producer.
+//! A proxy that lets the broker store a batch, and makes the producer retry it, as an election does.
 
 use std::{
     io::{self, Write as _},
@@ -14,6 +14,7 @@ use super::{
 use crate::proxy::{Relay, Side};
 
 const PRODUCE: [u8; 2] = [0, 0];
+const NOT_LEADER: [u8; 2] = [0, 6];
 const INIT_PRODUCER_ID: [u8; 2] = [0, 22];
 
 /// See [`Kafka::lost_response`].
@@ -53,12 +54,12 @@ impl LostResponse {
         self.relay.address()
     }
 
-    /// Delivers each batch that contains `text` and closes its connection, until a transaction is aborted.
+    /// Delivers each batch that contains `text` but responds with an error, until a transaction is aborted.
     pub fn lose_until_abort(&self, text: &str) {
         *self.state.lock().unwrap() = State { text: Some(text.to_owned()), ..State::default() };
     }
 
-    /// Whether the broker has responded to such a batch.
+    /// Whether the broker has stored such a batch.
     pub fn is_stored(&self) -> bool {
         self.state.lock().unwrap().is_stored
     }
@@ -74,7 +75,7 @@ impl LostResponse {
     }
 }
 
-fn forward_requests(state: &Mutex<State>, from: &TcpStream, mut to: &TcpStream) -> io::Result<()> {
+fn forward_requests(state: &Mutex<State>, mut from: &TcpStream, mut to: &TcpStream) -> io::Result<()> {
     loop {
         let request = read_frame(from)?;
         let mut state = state.lock().unwrap();
@@ -83,9 +84,13 @@ fn forward_requests(state: &Mutex<State>, from: &TcpStream, mut to: &TcpStream) 
             PRODUCE if state.text.as_ref().is_some_and(has_text) => {
                 let mut server = TcpStream::connect(to.peer_addr()?)?;
                 server.write_all(&request)?;
-                read_frame(&server)?;
-                state.is_stored = true;
-                return Ok(());
+                let mut response = read_frame(&server)?;
+                // In versions 9 to 12, the error code follows the topic's name and the partition's number.
+                let at = 15 + usize::from(response[10]);
+                state.is_stored |= response[at..at + 2] == [0, 0];
+                response[at..at + 2].copy_from_slice(&NOT_LEADER);
+                from.write_all(&response)?;
+                continue;
             }
             // The last byte says whether to commit.
             END_TXN if state.is_stored && request.ends_with(&[0]) => {

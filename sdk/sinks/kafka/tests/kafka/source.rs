@@ -264,7 +264,16 @@ async fn a_topic_that_was_made_anew_is_refused_also_while_it_is_read() {
     produce(&cluster, &topic, 0, How::Plain, &numbered("new", 4));
 
     for reader in [&mut reader, &mut unlogged] {
-        let told = failure(reader).await;
+        let reading = async {
+            loop {
+                match reader.read(100).await {
+                    Ok(read) => assert!(matches!(read, Read::Idle), "the source has read the new topic"),
+                    Err(error) => return error.to_string(),
+                }
+                tokio::time::sleep(Duration::from_millis(5)).await;
+            }
+        };
+        let told = tokio::time::timeout(PATIENCE, reading).await.unwrap();
         assert!(told.starts_with(&format!("Kafka topic {topic} was recreated with id ")), "{told}");
     }
     let error = source(&cluster, &topic).seek(Some(&position)).await.unwrap_err().to_string();
