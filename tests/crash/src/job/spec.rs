@@ -142,7 +142,7 @@ pub enum Variant {
         /// The URL of the database with the table and the dead letters.
         database: String,
     },
-    /// Copies the Kafka topic [`INPUT`] to [`OUT`] with default settings, until it gets SIGTERM.
+    /// Copies the Kafka topic [`INPUT`] to [`OUT`] in small batches, until it gets SIGTERM.
     Live {
         /// Whether the source is a `KafkaGroup`.
         is_group: bool,

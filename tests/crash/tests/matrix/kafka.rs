@@ -37,6 +37,10 @@ impl Topics {
 
 /// The committed rows of a partition, once all of its transactions have ended.
 pub(crate) fn read_committed(brokers: &str, topic: &str, partition: i32) -> Vec<Row> {
+    read_partition(brokers, topic, partition, false)
+}
+
+pub(crate) fn read_partition(brokers: &str, topic: &str, partition: i32, includes_aborted: bool) -> Vec<Row> {
     let [committed, all] = ["read_committed", "read_uncommitted"].map(|isolation| -> BaseConsumer {
         let mut config = ClientConfig::new();
         config.set("bootstrap.servers", brokers).set("group.id", "reader");
@@ -47,10 +51,11 @@ pub(crate) fn read_committed(brokers: &str, topic: &str, partition: i32) -> Vec<
     wait_for("Kafka transactions to end", || end(&committed).filter(|stable| Some(*stable) == end(&all)));
     let mut partitions = TopicPartitionList::new();
     partitions.add_partition_offset(topic, partition, Offset::Beginning).unwrap();
-    committed.assign(&partitions).unwrap();
+    let consumer = if includes_aborted { all } else { committed };
+    consumer.assign(&partitions).unwrap();
     let mut rows = Vec::new();
     loop {
-        match committed.poll(PATIENCE).unwrap() {
+        match consumer.poll(PATIENCE).unwrap() {
             Err(KafkaError::PartitionEOF(_)) => return rows,
             message => rows.extend(parse_rows(message.unwrap().payload().unwrap())),
         }

@@ -4,11 +4,11 @@ use std::{
     fs,
     path::{Path, PathBuf},
     thread::{self, sleep},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
-use ratified_crash::Draw;
-use ratified_servers::{Kafka, process::wait_for};
+use ratified_crash::{Draw, process::PATIENCE};
+use ratified_servers::Kafka;
 use rdkafka::{
     ClientConfig,
     consumer::{BaseConsumer, Consumer as _},
@@ -128,10 +128,13 @@ impl Cluster {
         self.assign(NODES);
         self.log.write(&format!("electing broker {} for partitions 0", self.first));
         wait_for("the preferred replicas to lead", || {
-            self.note(self.kafka.elect(self.first));
-            let metadata = self.next_metadata()?;
+            let metadata = self.metadata()?;
             let mut partitions = metadata.topics().iter().flat_map(|topic| topic.partitions());
-            partitions.all(|partition| partition.leader() == partition.replicas()[0]).then_some(())
+            let is_done = partitions.all(|partition| partition.replicas().first() == Some(&partition.leader()));
+            if !is_done {
+                self.note(self.kafka.elect(self.first));
+            }
+            is_done.then_some(())
         });
     }
 
@@ -186,7 +189,7 @@ impl Cluster {
         };
         wait_for("the assigned replicas to be in sync", || {
             let mut is_done = true;
-            for topic in self.next_metadata()?.topics() {
+            for topic in self.metadata()?.topics() {
                 if !topic.partitions().iter().all(is_assigned) {
                     let plan: Vec<_> = (0..topic.partitions().len()).map(replicas).collect();
                     self.note(self.kafka.reassign(self.first, topic.name(), &plan));
@@ -199,8 +202,7 @@ impl Cluster {
         self.log.write(&format!("{count} replicas are in sync"));
     }
 
-    fn next_metadata(&self) -> Option<Metadata> {
-        sleep(POLL_INTERVAL);
+    fn metadata(&self) -> Option<Metadata> {
         self.client.fetch_metadata(None, Duration::from_secs(2)).ok()
     }
 
@@ -222,6 +224,15 @@ impl Cluster {
 impl Drop for Cluster {
     fn drop(&mut self) {
         (0..NODES).for_each(|node| self.save_log(node));
+    }
+}
+
+/// The cluster gets as much time to recover as a job. One request can wait 30 s for a controller.
+fn wait_for(what: &str, mut check: impl FnMut() -> Option<()>) {
+    let began = Instant::now();
+    while check().is_none() {
+        assert!(began.elapsed() < PATIENCE, "timed out after {PATIENCE:?} waiting for {what}");
+        sleep(POLL_INTERVAL);
     }
 }
 

@@ -60,7 +60,10 @@ impl Run {
             self.log.write(&title);
             let details = self.inject(event, &mut draw);
             self.cluster.heal();
+            feed.hurry();
             self.wait_for_new_rows()?;
+            // A broker that has just thawed can report a healthy cluster from its old metadata.
+            self.cluster.heal();
             let pauses = self.pauses.end_event(number);
             self.log.print(&format!("{title}{details}, {:.0?}; pauses in s: {pauses}", began.elapsed()));
         }

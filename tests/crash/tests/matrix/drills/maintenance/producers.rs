@@ -28,10 +28,14 @@ use crate::drills::Repeated;
 pub(super) const VALID: f64 = 1.0;
 /// The `value` of an input that the jobs cannot deserialize.
 pub(super) const UNREADABLE: f64 = -1.0;
+/// The `value` of an input that the jobs' sinks reject.
+pub(super) const REJECTED: f64 = 2.0;
 /// The `value` of the neighbour's rows.
 pub(super) const FOREIGN: f64 = 0.0;
 /// Has no factor in common with the number of keys, so each key gets dead letters.
 const UNREADABLE_EVERY: u64 = 97;
+/// In ticks, so that each burst has a rejected input.
+const REJECTED_EVERY: u64 = 3;
 pub(super) const TICK: Duration = Duration::from_millis(500);
 const BURST_MS: i64 = 2500;
 
@@ -62,6 +66,10 @@ impl Feed {
         let ticks = Repeated::start(TICK, move || {
             if tick.is_multiple_of(4) || now_ms() < end_ms.load(Ordering::Relaxed) {
                 Self::send_round(&sender, tick);
+                if tick.is_multiple_of(REJECTED_EVERY) {
+                    // It follows the rows of its round, so that the jobs have something to abort.
+                    send(&sender, INPUT, tick * KEYS + tick / REJECTED_EVERY % KEYS, REJECTED).unwrap();
+                }
             }
             tick += 1;
         });
@@ -71,6 +79,11 @@ impl Feed {
     /// Keeps the jobs busy for a moment, so that an event meets open transactions.
     pub(super) fn burst(&self) {
         self.burst_end_ms.store(now_ms() + BURST_MS, Ordering::Relaxed);
+    }
+
+    /// Sends rows in the next tick.
+    pub(super) fn hurry(&self) {
+        self.burst_end_ms.fetch_max(now_ms() + TICK.as_millis() as i64, Ordering::Relaxed);
     }
 
     /// Ends the input with one more row for each key. Returns the lowest `n` of those rows.

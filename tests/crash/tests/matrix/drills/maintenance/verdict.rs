@@ -2,21 +2,26 @@
 
 use std::{fs, path::Path};
 
-use ratified_crash::{Difference, Settings, job::INPUT};
+use ratified_crash::{
+    Difference, Settings,
+    job::{Connector, INPUT, KafkaMode, Row},
+};
 
 use super::{
     BASELINE, KEYS, PARTITIONS, Run,
     pauses::Longest,
-    producers::{FOREIGN, UNREADABLE, VALID},
+    producers::{FOREIGN, REJECTED, VALID},
 };
 use crate::{
     case::{Checked, Failure},
     drills::given_settings,
-    kafka::read_committed,
+    kafka::read_partition,
 };
 
 /// The limit of a job's longest pause, as a multiple of the baseline's.
 const MAX_RATIO: f64 = 2.0;
+/// Rejected inputs can share one abort, and one that begins a checkpoint aborts no rows.
+const MIN_ABORT_PERCENT: usize = 20;
 
 pub(super) fn report(run: &Run, outcome: Result<(), String>, file: &Path, origin: &str) -> Checked {
     let mut lines = Vec::new();
@@ -26,7 +31,7 @@ pub(super) fn report(run: &Run, outcome: Result<(), String>, file: &Path, origin
         Settings::NOT_AVAILABLE
     } else if !check_outputs(run, &mut lines) {
         Settings::NOT_EXACT
-    } else if is_available {
+    } else if check_aborts(run, &mut lines) && is_available {
         Settings::EXACT
     } else {
         Settings::NOT_AVAILABLE
@@ -65,12 +70,13 @@ fn check_pauses(run: &Run, lines: &mut Vec<String>) -> bool {
 /// Adds a line for each topic that differs from the input, and returns whether none does.
 fn check_outputs(run: &Run, lines: &mut Vec<String>) -> bool {
     let brokers = run.cluster.kafka.brokers();
-    let valid = read_by_key(&brokers, INPUT, PARTITIONS, UNREADABLE);
-    let unreadable = read_by_key(&brokers, INPUT, PARTITIONS, VALID);
+    let input = read(&brokers, INPUT, PARTITIONS, false);
+    let valid = by_key(&input, |value| value == VALID);
+    let letters = by_key(&input, |value| value != VALID);
     let mut is_exact = true;
     for job in &run.jobs {
-        for (topic, partitions, expected) in [(job.output(), PARTITIONS, &valid), (job.letters(), 1, &unreadable)] {
-            let found = read_by_key(&brokers, &topic, partitions, FOREIGN);
+        for (topic, partitions, expected) in [(job.output(), PARTITIONS, &valid), (job.letters(), 1, &letters)] {
+            let found = by_key(&read(&brokers, &topic, partitions, false), |value| value != FOREIGN);
             if found != *expected {
                 lines.push(format!("{topic}: {}", describe(expected, &found)));
                 is_exact = false;
@@ -78,19 +84,43 @@ fn check_outputs(run: &Run, lines: &mut Vec<String>) -> bool {
         }
     }
     if is_exact {
-        lines.push(format!(
-            "each job has {} rows and {} dead letters, exact and in order",
-            valid.len(),
-            unreadable.len()
-        ));
+        lines.push(format!("each job has {} rows and {} dead letters, exact and in order", valid.len(), letters.len()));
     }
     is_exact
 }
 
-/// The `n` of each row that does not have the `ignored` value. The rows of a key keep their order.
-fn read_by_key(brokers: &str, topic: &str, partitions: i32, ignored: f64) -> Vec<u64> {
-    let rows = (0..partitions).flat_map(|partition| read_committed(brokers, topic, partition));
-    let mut numbers: Vec<_> = rows.filter(|row| row.value != ignored).map(|row| row.n).collect();
+/// Adds a line for each job that commits directly, and returns whether rejected inputs made each one abort rows in Kafka.
+/// A staged job rejects a record before its Kafka transaction begins.
+fn check_aborts(run: &Run, lines: &mut Vec<String>) -> bool {
+    let brokers = run.cluster.kafka.brokers();
+    let input = read(&brokers, INPUT, PARTITIONS, false);
+    let rejected = by_key(&input, |value| value == REJECTED);
+    let in_round_of =
+        |n: u64, rows: &[Row]| rows.iter().filter(|row| row.value == VALID && row.n / KEYS == n / KEYS).count();
+    let mut has_met_aborts = true;
+    for job in
+        run.jobs.iter().filter(|job| matches!(job.spec.connector, Connector::Kafka { mode: KafkaMode::Direct, .. }))
+    {
+        let written = read(&brokers, &job.output(), PARTITIONS, true);
+        let aborts = rejected.iter().filter(|n| in_round_of(**n, &written) > in_round_of(**n, &input)).count();
+        let mut line =
+            format!("{} aborted the rows before {aborts} of {} rejected inputs", job.spec.name, rejected.len());
+        if aborts * 100 <= rejected.len() * MIN_ABORT_PERCENT {
+            line += &format!("  FAILED: the run needs more than {MIN_ABORT_PERCENT}%");
+            has_met_aborts = false;
+        }
+        lines.push(line);
+    }
+    has_met_aborts
+}
+
+fn read(brokers: &str, topic: &str, partitions: i32, includes_aborted: bool) -> Vec<Row> {
+    (0..partitions).flat_map(|partition| read_partition(brokers, topic, partition, includes_aborted)).collect()
+}
+
+/// The `n` of each row whose value is wanted. The rows of a key keep their order.
+fn by_key(rows: &[Row], is_wanted: impl Fn(f64) -> bool) -> Vec<u64> {
+    let mut numbers: Vec<_> = rows.iter().filter(|row| is_wanted(row.value)).map(|row| row.n).collect();
     numbers.sort_by_key(|n| n % KEYS);
     numbers
 }

@@ -1,4 +1,4 @@
-//! A job between Kafka topics with default settings and no kill points. It logs to stderr.
+//! A job between Kafka topics with small batches, otherwise default settings, and no kill points. It logs to stderr.
 
 use std::io;
 
@@ -18,6 +18,13 @@ struct Keyed {
     value: u8,
 }
 
+impl Keyed {
+    /// A value above 1 gives a key that exceeds `max.message.bytes`, so the sink rejects the row.
+    fn key(&self) -> String {
+        self.key.to_string().repeat(if self.value > 1 { 1_100_000 } else { 1 })
+    }
+}
+
 pub(super) async fn run(
     spec: &JobSpec,
     brokers: &str,
@@ -30,7 +37,7 @@ pub(super) async fn run(
     if let Some(rack) = rack {
         brokers = brokers.set("client.rack", rack)?;
     }
-    let mut sink = KafkaSink::json(brokers.clone(), &spec.location(OUT)).key(|row: &Keyed| row.key.to_string());
+    let mut sink = KafkaSink::json(brokers.clone(), &spec.location(OUT)).key(Keyed::key);
     if mode == KafkaMode::Topic {
         sink = sink.options(|options| options.staging(Staging::Topic));
     }
@@ -51,6 +58,7 @@ async fn finish(
 ) -> Result<(), BoxError> {
     let job = job.dead_letters_with(KafkaSink::json::<Row>(brokers, &spec.location(LETTERS)), Row::of_letter);
     let job = if spec.has_no_disk { job.state_in_destination() } else { job.coordinator(&spec.url) };
-    job.run().await?;
+    // A checkpoint of the slow input fits one default batch, whose rejection would leave Kafka nothing to abort.
+    job.batch_records(2).run().await?;
     Ok(())
 }
