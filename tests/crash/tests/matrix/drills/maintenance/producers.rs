@@ -35,7 +35,7 @@ pub(super) const FOREIGN: f64 = 0.0;
 /// Has no factor in common with the number of keys, so each key gets dead letters.
 const UNREADABLE_EVERY: u64 = 97;
 /// In ticks, so that each burst has a rejected input.
-const REJECTED_EVERY: u64 = 3;
+const REJECTED_EVERY: u64 = 5;
 pub(super) const TICK: Duration = Duration::from_millis(500);
 const BURST_MS: i64 = 2500;
 

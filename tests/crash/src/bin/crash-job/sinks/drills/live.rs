@@ -15,14 +15,13 @@ use serde::{Deserialize, Serialize};
 struct Keyed {
     key: u64,
     n: u64,
+    #[serde(serialize_with = "nan_above_one")]
     value: u8,
 }
 
-impl Keyed {
-    /// A value above 1 gives a key that exceeds `max.message.bytes`, so the sink rejects the row.
-    fn key(&self) -> String {
-        self.key.to_string().repeat(if self.value > 1 { 1_100_000 } else { 1 })
-    }
+/// The sink rejects a row with a NaN.
+fn nan_above_one<S: serde::Serializer>(value: &u8, serializer: S) -> Result<S::Ok, S::Error> {
+    if *value > 1 { serializer.serialize_f64(f64::NAN) } else { serializer.serialize_u8(*value) }
 }
 
 pub(super) async fn run(
@@ -37,7 +36,7 @@ pub(super) async fn run(
     if let Some(rack) = rack {
         brokers = brokers.set("client.rack", rack)?;
     }
-    let mut sink = KafkaSink::json(brokers.clone(), &spec.location(OUT)).key(Keyed::key);
+    let mut sink = KafkaSink::json(brokers.clone(), &spec.location(OUT)).key(|row: &Keyed| row.key.to_string());
     if mode == KafkaMode::Topic {
         sink = sink.options(|options| options.staging(Staging::Topic));
     }
