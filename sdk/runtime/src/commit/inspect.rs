@@ -87,6 +87,8 @@ pub(crate) struct Inspector {
     place: String,
     /// This process holds the lock of the state directory, so no job runs on its coordinator.
     is_exclusive: bool,
+    /// Commits that the sink lists as staged, although their data is lost.
+    unpublishable: Vec<TxnId>,
 }
 
 impl Inspector {
@@ -100,6 +102,7 @@ impl Inspector {
             services: capabilities.services,
             place,
             is_exclusive: false,
+            unpublishable: Vec::new(),
         })
     }
 
@@ -273,7 +276,22 @@ impl Inspector {
             services: self.services.clone(),
             place: self.place.clone(),
             is_exclusive: self.is_exclusive,
+            unpublishable: self.unpublishable.clone(),
         }
+    }
+
+    /// Call this when the destination's last commit has failed because its staged data is lost. No listing shows that: the
+    /// marker of an expired upload is still there, for example.
+    ///
+    /// Returns `true` if none of its output is visible. [`published`](Self::published) then returns the commit before it.
+    pub(crate) async fn disregard_lost_commit(&mut self, client: &ClientName) -> Result<bool, RuntimeError> {
+        let main = self.of_main_sink();
+        let Ok(Some(last)) = main.published(client).await? else { return Ok(false) };
+        if last.is_visible || main.session.list_visible(self.limit(), client).await?.is_none() {
+            return Ok(false);
+        }
+        self.unpublishable.push(last.write.txn);
+        Ok(true)
     }
 
     /// The last commit that the destination has, or `None` if it has none. The inner error says why that is unknown.
@@ -331,8 +349,9 @@ impl Inspector {
                 let write = Lineage::after(txn, &payload).ok()?.previous?;
                 Some(Published { write, payload, position, is_done: false, is_visible: has_output, loss: None })
             });
+            let is_staged = staged.contains(&txn) && !self.unpublishable.contains(&txn);
             // The record of a direct commit is no decision.
-            let is_decided = |one: &Published| staged.contains(&txn) && deciding_sink(one.payload.as_bytes()).is_none();
+            let is_decided = |one: &Published| is_staged && deciding_sink(one.payload.as_bytes()).is_none();
             let Some(mut published) = published.filter(|published| has_output || is_decided(published)) else {
                 if has_output {
                     return Ok(Err(format!("its last commit {txn} has no record with a position")));

@@ -12,7 +12,7 @@ pub(crate) enum Loss {
     OutputMissing,
     /// A decided commit cannot be published, because its data is gone.
     Unpublishable,
-    /// The commit that a command has returned to is published only in part, and the rest is gone.
+    /// The commit that a command has returned to cannot be completed, because its unpublished data is gone.
     PartlyPublished,
 }
 

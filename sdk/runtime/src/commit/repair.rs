@@ -5,7 +5,8 @@
 //!
 //! A command that resolves a stop records the newest transaction that it has seen as accepted, and drops the predecessor.
 //! `seek --to destination` takes the position and the predecessor from the newest `commit` record instead. `JobSink`'s
-//! `open_from_destination` runs the same repair if a normal `open` finds a disagreement.
+//! `open_from_destination` runs the same repair if a normal `open` finds a disagreement. If that commit is still
+//! staged, the repair publishes it. If its data turns out to be lost, the repair starts again from the commit before it.
 //!
 //! A client without state repairs itself if its destination is new; see [`super::start_over`].
 //!
@@ -34,6 +35,7 @@ use super::{
     error::RuntimeError,
     inspect::{Inspection, Inspector, Published},
     job::DynJobSink,
+    loss::Loss,
     opener::{ClientOpener, FirstStartProof},
     settings::DynSinkBuilder,
 };
@@ -97,14 +99,32 @@ impl DynSinkBuilder {
 
 /// Opens a client. If its coordinator and its destination disagree, it continues after the destination's last commit.
 pub(crate) async fn open_from_destination(
-    mut builder: DynSinkBuilder,
+    builder: DynSinkBuilder,
     client: ClientName,
 ) -> Result<DynJobSink, RuntimeError> {
     let error = match builder.clone().open(client.clone()).await {
         Err(error) if is_disagreement(&error) => error,
         opened => return opened,
     };
-    let inspector = Inspector::new(&builder).await?;
+    let mut inspector = Inspector::new(&builder).await?;
+    loop {
+        let failure = match boxed(adopt_last_commit(builder.clone(), &inspector, client.clone(), error.clone())).await {
+            Err(failure) if Loss::of(&failure) == Some(Loss::PartlyPublished) => failure,
+            opened => return opened,
+        };
+        if !boxed(inspector.disregard_lost_commit(&client)).await? {
+            return Err(failure);
+        }
+    }
+}
+
+/// `error` is the disagreement that a normal `open` has reported.
+async fn adopt_last_commit(
+    mut builder: DynSinkBuilder,
+    inspector: &Inspector,
+    client: ClientName,
+    error: RuntimeError,
+) -> Result<DynJobSink, RuntimeError> {
     let mut found = inspector.inspect(&client).await?;
     let has_other_store = found.has_other_store || builder.authority.was_replaced(&builder, &client).await?;
     let cannot_continue = |reason| RuntimeError::CannotContinue { client: client.clone(), reason, fact: None };

@@ -61,14 +61,31 @@ struct Failed {
     source: StoreError,
 }
 
-/// The remedy for a permanent error; `None` if a retry may succeed.
-///
+fn chain(error: &StoreError) -> impl Iterator<Item = &(dyn Error + 'static)> {
+    iter::successors(Some(error as &(dyn Error + 'static)), |error| (*error).source())
+}
+
 /// `object_store` exposes the status and body of most responses only as text.
+fn full_text(error: &StoreError) -> String {
+    chain(error).map(ToString::to_string).collect()
+}
+
+fn names_code(text: &str, code: &str) -> bool {
+    text.contains(&format!("<Code>{code}</Code>")) || text.contains(&format!("(code: {code})"))
+}
+
+/// Whether the store no longer has an upload. The GCS client returns `NoSuchUpload` as a generic error, and Azure responds
+/// with `InvalidBlockList` once uncommitted blocks have expired.
+pub(super) fn is_upload_gone(error: &StoreError) -> bool {
+    let text = full_text(error);
+    matches!(error, StoreError::NotFound { .. })
+        || ["NoSuchUpload", "InvalidBlockList"].iter().any(|code| names_code(&text, code))
+}
+
+/// The remedy for a permanent error; `None` if a retry may succeed.
 pub(super) fn remedy(error: &StoreError) -> Option<&'static str> {
-    let chain = || iter::successors(Some(error as &(dyn Error + 'static)), |error| (*error).source());
-    let text: String = chain().map(ToString::to_string).collect();
-    let has_code =
-        |code: &&str| text.contains(&format!("<Code>{code}</Code>")) || text.contains(&format!("(code: {code})"));
+    let text = full_text(error);
+    let has_code = |code: &&str| names_code(&text, code);
     // A process that was paused after signing a request gets this 403 once.
     if has_code(&"RequestTimeTooSkewed") {
         return None;
@@ -86,7 +103,7 @@ pub(super) fn remedy(error: &StoreError) -> Option<&'static str> {
         StoreError::NotImplemented { .. } | StoreError::NotSupported { .. } => Some("use an S3-compatible store"),
         StoreError::InvalidPath { .. } => Some("rename or remove that key"),
         StoreError::Generic { store: "LocalFileSystem", .. } => {
-            let kind = chain().find_map(|error| error.downcast_ref::<io::Error>())?.kind();
+            let kind = chain(error).find_map(|error| error.downcast_ref::<io::Error>())?.kind();
             matches!(kind, io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem)
                 .then_some("make the directory writable")
         }

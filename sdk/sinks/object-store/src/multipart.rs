@@ -26,7 +26,7 @@ use super::{
     ObjectStateStore,
     backend::{Backend, OBJECT, ObjectStep, Place, Steps, Upload, staged_elsewhere},
     claims::ObjectClaims,
-    errors::{failed, remedy},
+    errors::{failed, is_upload_gone, remedy},
     handle::{ObjectFile, ObjectHandle, Staged},
     listing::{Visit, visit_folder},
     names::{FileNumber, Layout, MANIFEST, ObjectKey},
@@ -77,9 +77,9 @@ impl<S: ObjectStore + MultipartStore> Multipart<S> {
 
     async fn abort_upload(&self, key: &ObjectKey, id: &MultipartId) -> Result<(), SinkError> {
         match self.store.abort_multipart(&key.path(), id).await {
-            // Ended before, by an abort or by a commit.
-            Ok(()) | Err(StoreError::NotFound { .. }) => Ok(()),
-            Err(error) => Err(failed("abort the upload of", key)(error)),
+            // A commit, an earlier abort or a lifecycle rule has ended it.
+            Err(error) if is_upload_gone(&error) => Ok(()),
+            aborted => aborted.map_err(failed("abort the upload of", key)),
         }
     }
 
@@ -207,7 +207,8 @@ impl<S: ObjectStore + MultipartStore> Backend for Multipart<S> {
                         return Err(failed("complete the upload of", key)(error));
                     }
                 }
-                Ok(_) | Err(StoreError::NotFound { .. }) => {}
+                Ok(_) => {}
+                Err(error) if is_upload_gone(&error) => {}
                 Err(error) if self.is_marked(txn, key).await? => {
                     return Err(failed("complete the upload of", key)(error));
                 }

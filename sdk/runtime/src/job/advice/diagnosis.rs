@@ -160,7 +160,10 @@ async fn compare(
 ) -> Result<(), JobError> {
     let mut builder = job.sink_builder(None);
     builder.settings.open_deadline = REQUEST_TIMEOUT;
-    let inspector = boxed(Inspector::new(&builder)).await?;
+    let mut inspector = boxed(Inspector::new(&builder)).await?;
+    if loss_of(error) == Some(Loss::Unpublishable) {
+        boxed(inspector.disregard_lost_commit(client)).await?;
+    }
     let found = inspector.inspect(client).await?;
     let published = published(&inspector, client, &found, found.newest_record.is_some()).await?;
     let own = found.lineage.previous.as_ref().map(|write| write.txn);

@@ -95,7 +95,7 @@ pub(in crate::job) fn choose(stop: Stop, facts: &Facts) -> Advice {
         (Stop::UnknownOutput, _) => (None, vec![CATCH_UP]),
         (Stop::LostOutput, LastCommit::Same) => (
             Some("a part of the last commit, such as its dead letters, is lost".to_owned()),
-            vec![("To keep the rest and continue", Remedy::Accept)],
+            vec![("To keep its published part and continue without the rest", Remedy::Accept)],
         ),
         (Stop::LostOutput, LastCommit::Earlier) => earlier_commit(facts),
         (Stop::LostOutput, _) => unknown_loss(facts),

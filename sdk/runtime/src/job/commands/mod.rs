@@ -120,6 +120,10 @@ pub enum SeekTarget {
     ///
     /// It returns to the last commit that wrote output, so it undoes a seek that no output has followed.
     ///
+    /// If that commit is still staged, the command publishes it. If its data turns out to be lost and the sink lists none of
+    /// it as visible, the command shows a second preview, and returns to the commit before it. This repeats the lost
+    /// commit's dead letters, and any published part that the sink cannot list, such as files that consumers have removed.
+    ///
     /// After the loss of a state directory, the command cannot be exact in these cases, and reports them. Restore the
     /// directory if you can, or follow the command's error.
     ///

@@ -1,6 +1,6 @@
 //! `seek`, `accept` and `reset`: commits without output that give a job another position.
 
-use ratified_protocol::TxnId;
+use ratified_protocol::{ClientName, TxnId};
 
 use super::{
     Command, SeekTarget,
@@ -9,7 +9,8 @@ use super::{
     shared::{Gaps, has_diverged, write_back},
 };
 use crate::{
-    commit::{Inspector, Notes, Published, Repair, RuntimeError},
+    boxed::boxed,
+    commit::{Inspector, Loss, Notes, Published, Repair, RuntimeError},
     connector::{
         Replay, Rows,
         erased::{DynSink as _, Position},
@@ -19,7 +20,7 @@ use crate::{
         JobError, Relocate, Relocation,
         advice::{
             self,
-            diagnosis::{published, replay},
+            diagnosis::{loss_of, published, replay},
         },
         checks::{
             required_position::RESET,
@@ -59,6 +60,19 @@ impl Move {
     }
 }
 
+/// The move of each part, in the order of the parts.
+struct Plan {
+    moves: Vec<Option<Move>>,
+    is_shared_return: bool,
+}
+
+/// How much of a plan was applied.
+enum Applied {
+    All,
+    /// This client was to continue after a staged commit, none of which can be published.
+    UntilLostCommit(ClientName),
+}
+
 pub(super) fn repair(part: &Part, discards_pending: bool, adopts: Option<Published>) -> Option<Repair> {
     Some(Repair::of(&part.found, discards_pending, adopts))
 }
@@ -66,10 +80,56 @@ pub(super) fn repair(part: &Part, discards_pending: bool, adopts: Option<Publish
 impl Operator {
     pub(super) async fn relocate(
         &mut self,
-        inspector: &Inspector,
+        mut inspector: Inspector,
         mut parts: Vec<Part>,
         command: &Command,
     ) -> Result<(), JobError> {
+        let pauses = *command == Command::Reset && self.pauses_at_reset();
+        let mut is_held = false;
+        loop {
+            let plan = self.plan_all(&inspector, &mut parts, command).await?;
+            if pauses {
+                self.report.changes.push(format!("{}: stays paused until `resume`", self.job.name));
+            }
+            if !self.confirm(&inspector, &mut parts).await? {
+                return Ok(());
+            }
+            // Parked copies would otherwise continue with only some of the partitions moved.
+            let moved_sources = parts
+                .iter()
+                .zip(&plan.moves)
+                .filter(|(part, planned)| part.source.is_some() && planned.is_some())
+                .count();
+            if !is_held && (pauses || (self.job.settings.parks && moved_sources > 1)) {
+                is_held = self.hold_copies().await?;
+            }
+            let Applied::UntilLostCommit(client) = self.apply_all(&mut inspector, &mut parts, plan, command).await?
+            else {
+                break;
+            };
+            // The job must go further back than the operator has confirmed, so that gets its own preview.
+            self.report.changes.clear();
+            self.report.is_applied = false;
+            self.report
+                .notes
+                .push(format!("the last commit of {client} has lost its staged data, so its input is read again"));
+            boxed(self.inspect_parts(&inspector, &mut parts, command)).await?;
+        }
+        if pauses {
+            self.store_pause("the job was reset").await?;
+        } else if is_held {
+            self.release_copies().await?;
+        }
+        Ok(())
+    }
+
+    /// Plans the moves, and adds their effects to the preview.
+    async fn plan_all(
+        &mut self,
+        inspector: &Inspector,
+        parts: &mut [Part],
+        command: &Command,
+    ) -> Result<Plan, JobError> {
         let mut moves: Vec<Option<Move>> = Vec::new();
         let has_records = parts.iter().any(|part| part.found.newest_record.is_some());
         let gaps = match command {
@@ -78,11 +138,11 @@ impl Operator {
             _ => None,
         };
         let shared = match gaps {
-            Some(gaps) => self.plan_shared_return(inspector, &mut parts, has_records, gaps).await?,
+            Some(gaps) => self.plan_shared_return(inspector, parts, has_records, gaps).await?,
             None => None,
         };
         let (is_shared_return, mut shared) = (shared.is_some(), shared.into_iter().flatten());
-        for part in &mut parts {
+        for part in &mut *parts {
             self.prepare_move(inspector, part, command).await?;
             let takes_over = matches!(command, Command::Accept | Command::Seek(SeekTarget::Destination));
             let other_name = part.other_name.take_if(|_| takes_over);
@@ -113,41 +173,33 @@ impl Operator {
             let why = if *command == Command::Accept { "nothing is lost" } else { "the job is already there" };
             self.report.notes.push(why.to_owned());
         }
-        let pauses = *command == Command::Reset && self.pauses_at_reset();
-        if pauses {
-            self.report.changes.push(format!("{}: stays paused until `resume`", self.job.name));
-        }
-        if !self.confirm(inspector, &mut parts).await? {
-            return Ok(());
-        }
-        // Parked copies would otherwise continue with only some of the partitions moved.
-        let moved_sources =
-            parts.iter().zip(&moves).filter(|(part, planned)| part.source.is_some() && planned.is_some());
-        let is_held = (pauses || (self.job.settings.parks && moved_sources.count() > 1)) && self.hold_copies().await?;
-        self.apply_all(parts.into_iter().zip(moves).collect(), is_shared_return, command).await?;
-        if pauses {
-            self.store_pause("the job was reset").await?;
-        } else if is_held {
-            self.release_copies().await?;
-        }
-        Ok(())
+        Ok(Plan { moves, is_shared_return })
     }
 
     async fn apply_all(
         &mut self,
-        mut planned: Vec<(Part, Option<Move>)>,
-        is_shared_return: bool,
+        inspector: &mut Inspector,
+        parts: &mut [Part],
+        plan: Plan,
         command: &Command,
-    ) -> Result<(), JobError> {
+    ) -> Result<Applied, JobError> {
+        let Plan { moves, is_shared_return } = plan;
+        let mut planned: Vec<_> = parts.iter_mut().zip(moves).collect();
         // The letters go first: once the job has moved, a repeated command no longer sees a replay.
         // A repeated command needs the leads' positions, or for a shared return a part that still differs.
         let is_last = |part: &Part| (is_shared_return && has_diverged(part), part.is_lead);
         planned.sort_by_key(|(part, _)| (part.source.is_some(), is_last(part)));
-        for (mut part, planned) in planned {
-            let Some(planned) = planned.or_else(|| write_back(&part)) else { continue };
-            self.apply(&mut part, planned, *command == Command::Reset).await?;
+        for (part, planned) in planned {
+            let Some(planned) = planned.or_else(|| write_back(part)) else { continue };
+            let Err(error) = self.apply(part, planned, *command == Command::Reset).await else { continue };
+            if loss_of(&error) == Some(Loss::PartlyPublished)
+                && boxed(inspector.disregard_lost_commit(&part.client)).await?
+            {
+                return Ok(Applied::UntilLostCommit(part.client.clone()));
+            }
+            return Err(error);
         }
-        Ok(())
+        Ok(Applied::All)
     }
 
     async fn prepare_move(

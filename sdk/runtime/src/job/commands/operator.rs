@@ -170,7 +170,24 @@ impl Operator {
 
     async fn change(&mut self, command: &Command, mut parts: Vec<Part>) -> Result<(), JobError> {
         let inspector = boxed(Inspector::for_command(&self.job.sink_builder(None))).await?;
-        for part in &mut parts {
+        boxed(self.inspect_parts(&inspector, &mut parts, command)).await?;
+        match command {
+            Command::Redrive(path) => Box::pin(self.redrive(&inspector, parts, path)).await,
+            Command::Skip => Box::pin(self.skip(&inspector, parts)).await,
+            _ => Box::pin(self.relocate(inspector, parts, command)).await,
+        }
+    }
+
+    /// Reads the state of each part, and checks that the command may change it.
+    pub(super) async fn inspect_parts(
+        &mut self,
+        inspector: &Inspector,
+        parts: &mut Vec<Part>,
+        command: &Command,
+    ) -> Result<(), JobError> {
+        for part in &mut *parts {
+            part.resolved = None;
+            part.is_lead = false;
             part.found = inspector.inspect(&part.client).await?;
             let is_move = *command == Command::Accept && self.request.options.is_forced;
             if let Some(reason) = part.found.other_job.clone().filter(|_| !is_move) {
@@ -186,7 +203,7 @@ impl Operator {
                 part.found.undecided = None;
             } else {
                 self.refuse_running(&part.client, &part.found)?;
-                self.settle(&inspector, part).await?;
+                self.settle(inspector, part).await?;
             }
             let builder = self.job.sink_builder(part.split.as_ref());
             part.found.has_other_store |= builder.authority.was_replaced(&builder, &part.client).await?;
@@ -197,18 +214,13 @@ impl Operator {
             self.check_other_sink(part, command).await?;
             self.check_state(part, command).await?;
         }
-        self.check_required_position(&mut parts, command)?;
-        if let Command::Redrive(path) = command {
-            return Box::pin(self.redrive(&inspector, parts, path)).await;
+        self.check_required_position(parts, command)?;
+        if matches!(command, Command::Redrive(_)) {
+            return Ok(());
         }
         let has_state = |part: &Part| part.found.item.is_some() || part.other_sink.is_some();
         parts.retain(|part| part.source.is_some() || has_state(part) || part.found.problem.is_some());
-        self.resolve_shared(&mut parts)
-            .or_else(|error| if *command == Command::Reset { Ok(()) } else { Err(error) })?;
-        match command {
-            Command::Skip => Box::pin(self.skip(&inspector, parts)).await,
-            _ => Box::pin(self.relocate(&inspector, parts, command)).await,
-        }
+        self.resolve_shared(parts).or_else(|error| if *command == Command::Reset { Ok(()) } else { Err(error) })
     }
 
     pub(super) fn lacks_required_position(&self, parts: &[Part]) -> bool {

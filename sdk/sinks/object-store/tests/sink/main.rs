@@ -12,5 +12,6 @@ mod support;
 
 mod basics;
 mod blocks;
+mod expiry;
 mod parquet;
 mod s3;

@@ -33,7 +33,7 @@ use support::{
     descriptors::client,
 };
 
-const BUCKET: &str = "lake";
+pub(crate) const BUCKET: &str = "lake";
 const ID: &str = "0190f2c4-7a61-7c3e-9d0a-0d0f6b1c2e3f";
 
 fn txn() -> TxnContext {
@@ -41,7 +41,7 @@ fn txn() -> TxnContext {
 }
 
 /// A bucket with little patience, so that a test meets its faults soon.
-fn bucket(address: SocketAddr) -> AmazonS3 {
+pub(crate) fn bucket(address: SocketAddr) -> AmazonS3 {
     client_of(address).build().unwrap()
 }
 
@@ -54,18 +54,18 @@ fn client_of(address: SocketAddr) -> AmazonS3Builder {
     builder.with_access_key_id("tester").with_secret_access_key("secret")
 }
 
-fn target(name: &str) -> TargetName {
+pub(crate) fn target(name: &str) -> TargetName {
     name.parse().unwrap()
 }
 
 /// Numbers as JSON lines; the even and the odd ones are targets of their own.
-fn sink(address: SocketAddr, prefix: &str) -> ObjectStoreSinkBuilder<u64> {
+pub(crate) fn sink(address: SocketAddr, prefix: &str) -> ObjectStoreSinkBuilder<u64> {
     ObjectStoreSink::multipart(bucket(address), target("odd"), JsonLines::new())
         .route(|number| target(if number % 2 == 0 { "even" } else { "odd" }))
         .prefix(prefix)
 }
 
-async fn visible(address: SocketAddr, prefix: &str, targets: &[&str]) -> Result<String, HarnessError> {
+pub(crate) async fn visible(address: SocketAddr, prefix: &str, targets: &[&str]) -> Result<String, HarnessError> {
     let store = bucket(address);
     let mut content = Vec::new();
     for name in targets {
