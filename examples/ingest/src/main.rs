@@ -124,6 +124,11 @@ async fn main() -> ExitCode {
 
 async fn ingest(args: &Args) -> Result<ExitCode> {
     let (out, inputs) = args.paths.split_last().context("OUTPUT_DIR is missing")?;
+    for path in &args.paths {
+        if let Some((scheme, _)) = path.to_string_lossy().split_once("://") {
+            ensure!(matches!(scheme, "s3" | "s3a"), "{scheme}:// is not supported; use a local path, s3:// or s3a://");
+        }
+    }
     ensure!(
         cfg!(feature = "s3") || !args.paths.iter().any(|path| is_url(path)),
         "a bucket needs a build with `--features s3`"

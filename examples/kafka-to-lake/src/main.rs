@@ -77,8 +77,11 @@ async fn run<F: TableFormat>(source: impl JobSource<Value = Purchase>, table: F,
     let rejects = args.dead_letters.clone().unwrap_or_else(|| format!("{}.rejects", args.name).into());
     let spinner = ProgressBar::new_spinner().with_finish(ProgressFinish::AndClear);
     let job = Job::named(&args.name).source(source).sink(sink);
-    let job = match rejects.to_str().and_then(|location| location.strip_prefix("s3://")) {
-        Some(location) => job.dead_letters(letters_in_bucket(location)?),
+    let job = match rejects.to_str().and_then(|location| location.split_once("://")) {
+        Some(("s3", location)) => job.dead_letters(letters_in_bucket(location)?),
+        Some((scheme, _)) => {
+            bail!("--dead-letters does not support {scheme}://; use a directory or s3://BUCKET/PREFIX")
+        }
         None => job.dead_letters(FileSink::json(&rejects)),
     };
     let job = if args.state_in_destination { job.state_in_destination() } else { job };

@@ -98,7 +98,8 @@ pub(crate) fn remedy(error: &io::Error) -> &'static str {
 /// The path contains `://`. The error's kind is `InvalidInput`.
 pub fn check_local(dir: &Path) -> io::Result<()> {
     if dir.to_string_lossy().contains("://") {
-        let why = "it is a URL, not a local directory. Pass a path, or use the object store connector for a bucket";
+        let why =
+            "it is a URL, not a local directory. Pass a path, or use the object store connector for an s3:// bucket";
         return Err(io::Error::new(io::ErrorKind::InvalidInput, why));
     }
     Ok(())

@@ -253,3 +253,12 @@ fn an_output_that_was_emptied_by_hand_offers_the_reload() {
     ingest(&dir, "in.csv out").unwrap();
     assert_eq!(deliveries::ids(&dir), [1]);
 }
+
+#[test]
+fn an_unsupported_scheme_gets_the_supported_ones() {
+    let dir = input("in.csv", "note,id\nx,1\n");
+    for paths in ["gs://shop/in.csv out", "in.csv gs://shop/out"] {
+        let error = ingest(&dir, paths).unwrap_err();
+        assert!(error.contains("gs:// is not supported; use a local path, s3://"), "{error}");
+    }
+}

@@ -131,7 +131,8 @@ impl fmt::Debug for DeltaTable {
 #[async_trait]
 impl TableFormat for DeltaTable {
     fn place(&self) -> Place {
-        let Ok(kernel) = self.kernel() else { return Place::directory(&self.location) };
+        // Loading the table reports why. A directory here would first make a job without a disk ask for `durable_dir`.
+        let Ok(kernel) = self.kernel() else { return Place::named("a Delta table with invalid settings") };
         let url = kernel.storage.url();
         match url.to_file_path() {
             Ok(path) if url.scheme() == "file" => Place::directory(&path),

@@ -66,8 +66,11 @@ impl Storage {
     }
 
     pub(crate) fn open_named(what: &str, location: &str, options: &[(String, String)]) -> Result<Self, SinkError> {
-        let invalid =
-            |why: String| SinkError::unusable(format!("invalid {what}: {why}; use a directory or s3://bucket/path"));
+        let invalid = |why: String| {
+            SinkError::unusable(format!(
+                "invalid {what}: {why}; use a directory, file:///path, s3://bucket/path or s3a://bucket/path"
+            ))
+        };
         let url = parse_location(location).map_err(invalid)?;
         let root = Path::from_url_path(url.path()).map_err(|error| invalid(error.to_string()))?;
         match (url.scheme(), url.host_str()) {

@@ -72,14 +72,17 @@ impl<T: Send + 'static> InBucket for DirectorySource<T> {
     }
 }
 
+fn s3_bucket(url: &str) -> Result<&str, &'static str> {
+    let bucket = url.strip_prefix("s3://").or(url.strip_prefix("s3a://")).and_then(|rest| rest.split('/').next());
+    bucket.ok_or("this is not an s3:// or s3a:// URL")
+}
+
 /// A client for the bucket of an `s3://` URL, as the `AWS_*` environment variables configure it.
 ///
 /// # Errors
 /// The URL or a variable is invalid, or there are no credentials.
 pub async fn s3_from_env(url: &str) -> Result<AmazonS3, Cause> {
-    let bucket = url.strip_prefix("s3://").or(url.strip_prefix("s3a://")).and_then(|rest| rest.split('/').next());
-    let bucket =
-        bucket.ok_or_else(|| Cause::new("this is not an s3:// URL; for another store, pass its client to .store"))?;
+    let bucket = s3_bucket(url).map_err(Cause::new)?;
     let is_http = |name| env::var(name).is_ok_and(|endpoint| endpoint.starts_with("http://"));
     let mut builder = AmazonS3Builder::from_env().with_retry(RetryConfig { max_retries: 5, ..RetryConfig::default() });
     if ["AWS_ENDPOINT", "AWS_ENDPOINT_URL", "AWS_ENDPOINT_URL_S3"].into_iter().any(is_http) {
@@ -117,8 +120,12 @@ struct Store {
 
 impl Store {
     async fn connected(&self) -> Result<&Connected, Cause> {
-        let connect =
-            async || s3_from_env(&self.url).await.map(|s3| Connected { store: Arc::new(s3.clone()), s3: Some(s3) });
+        let connect = async || {
+            // Unlike other callers of `s3_from_env`, a source can use any store.
+            s3_bucket(&self.url)
+                .map_err(|why| Cause::new(format!("{why}; for another object store, pass its client to .store")))?;
+            s3_from_env(&self.url).await.map(|s3| Connected { store: Arc::new(s3.clone()), s3: Some(s3) })
+        };
         self.store.get_or_try_init(connect).await
     }
 }

@@ -81,6 +81,9 @@ pub enum ObjectStoreSinkError {
         /// The operating system's error.
         why: String,
     },
+    /// The local directory is a URL.
+    #[error("the directory is a URL; pass a local path, or use ObjectStoreSink::multipart for an s3:// bucket")]
+    Url,
 }
 
 /// What the writers of one sink share.
@@ -137,6 +140,7 @@ impl<R: 'static> ObjectStoreSink<R> {
     pub fn local(root: impl Into<PathBuf>, target: TargetName, format: impl Format<R>) -> ObjectStoreSinkBuilder<R> {
         let root = root.into();
         let connect = move |layout, steps, _| match Local::new(&root, layout, steps) {
+            Err(_) if root.to_string_lossy().contains("://") => Err(ObjectStoreSinkError::Url),
             Ok(local) => Ok(Arc::new(local) as Arc<dyn Backend>),
             Err(error) => Err(ObjectStoreSinkError::Root { root, why: error.to_string() }),
         };

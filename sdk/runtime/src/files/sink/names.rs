@@ -37,7 +37,9 @@ pub enum FileSinkError {
         max: usize,
     },
     /// The directory is a URL.
-    #[error("the file sink's directory is a URL. Pass a local path, or use ObjectStoreSink for a bucket")]
+    #[error(
+        "the file sink's directory is a URL. Pass a local path, or use ObjectStoreSink for an S3-compatible bucket"
+    )]
     Url,
 }
 

@@ -189,9 +189,10 @@ impl FileSourceError {
         match self {
             _ if self.is_temporary() => Cause::temporary(self),
             Self::Removed { .. } => Cause::lost(self),
-            Self::Grown { .. } => {
-                Cause::new(self).with_remedy("To continue, cut the line back to that byte, or use `seek --to LINE`")
-            }
+            Self::Grown { .. } => Cause::new(self).with_remedy(
+                "To continue, cut the line back to that byte, or use `seek --to LINE`. That line's number writes its \
+                 record again, and the next number loses the added bytes",
+            ),
             _ => Cause::new(self),
         }
     }
@@ -233,8 +234,18 @@ pub(super) fn failed(path: &Path) -> impl Fn(io::Error) -> FileSourceError + '_ 
 }
 
 pub(super) fn check_not_url(path: &Path) -> Result<(), FileSourceError> {
-    if path.to_string_lossy().contains("://") && !path.exists() {
-        let why = "this is a URL. To read a bucket, enable the feature object_store, and use DirectorySource::new(source).s3()";
+    if let Some((scheme, _)) = path.to_string_lossy().split_once("://")
+        && !path.exists()
+    {
+        let why = match scheme {
+            "s3" | "s3a" => {
+                "this is a URL. To read a bucket, enable the feature object_store, and use DirectorySource::new(source).s3()"
+            }
+            _ => {
+                "this URL's scheme is not supported; use a local path, or an s3:// or s3a:// bucket. For another object \
+                 store, enable the feature object_store, and use DirectorySource::new(source).store(client)"
+            }
+        };
         return Err(FileSourceError::Bucket { path: path.to_owned(), why: why.to_owned(), is_temporary: false });
     }
     Ok(())

@@ -7,6 +7,7 @@ use std::{
 
 use crate::{
     connector::{Capabilities, Place, is_durable},
+    disk::check_local,
     error::Cause,
     job::{StateStore, state::MAX_INLINE_LIMIT},
 };
@@ -47,6 +48,8 @@ fn check_shared(
     let of_store = store.and_then(|store| store.local_directory());
     let mut dirs = of_sink.map(|dir| ("a sink", dir)).chain(of_store.map(|dir| ("the state store", dir)));
     let Some((user, dir)): Option<(_, &Path)> = dirs.find(|(_, dir)| !is_durable(dir, durable)) else { return Ok(()) };
+    // Declaring a URL as durable would not help.
+    check_local(dir).map_err(|why| Cause::new(format!("the directory of {user} is invalid: {why}")))?;
     Err(Cause::new(format!(
         "{reason}, but {user} needs the local directory {0} after a restart. Use \
          PostgreSQL or a bucket instead. If every host that runs the job mounts that directory, call .durable_dir({0:?})",

@@ -3,12 +3,15 @@
 use std::net::SocketAddr;
 
 use ratified_delta::{DeltaSink, DeltaTable};
-use ratified_runtime::{Committed, TwoPhaseSink as _};
+use ratified_runtime::{
+    Committed, TwoPhaseSink as _,
+    job::{Job, MemorySource},
+};
 use ratified_servers::{Cutter, SeaweedFs, proxy::HttpProxy};
 
 use crate::{
     Delta,
-    suite::{Lake, Row, assert_stops, commit},
+    suite::{Lake, Row, assert_stops, commit, row},
 };
 
 pub(crate) fn server() -> SeaweedFs {
@@ -68,4 +71,12 @@ async fn unusable_stores_are_rejected_at_open_and_lost_responses_are_resolved() 
     network.lose_answers("PUT /lake/t0/_delta_log/");
     assert_eq!(commit(&DeltaSink::<Row>::records(at(network.address())), &staged).await.unwrap(), Committed::Already);
     assert_eq!(lake.ids(), [1]);
+}
+
+#[tokio::test]
+async fn an_unsupported_scheme_gets_the_supported_ones_and_is_no_local_directory() {
+    let job = Job::named("load").source(MemorySource::new([1])).map(row);
+    let job = job.sink(DeltaSink::<Row>::records("gs://lake/t")).state_in_destination();
+    let error = Box::pin(job.run()).await.unwrap_err().to_string();
+    assert!(error.contains("s3://bucket") && !error.contains("durable_dir"), "{error}");
 }

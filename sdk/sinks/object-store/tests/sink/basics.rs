@@ -91,3 +91,12 @@ async fn several_files_of_several_targets_pass_the_testkit() {
 async fn a_local_directory_survives_kills_and_cancellations() {
     survives_interruptions(Objects::Local).await;
 }
+
+#[tokio::test]
+async fn an_unsupported_url_gets_the_supported_schemes() {
+    let local = ObjectStoreSink::<u64>::local("gs://lake/out", "rows".parse().unwrap(), JsonLines::new());
+    let client = ratified_object_store::s3_from_env("gs://lake/out").await;
+    for error in [local.build().err().unwrap().to_string(), client.unwrap_err().to_string()] {
+        assert!(error.contains("s3://") && !error.contains("mount") && !error.contains(".store"), "{error}");
+    }
+}
