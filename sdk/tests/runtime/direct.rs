@@ -338,6 +338,20 @@ async fn no_other_sink_can_settle_a_transaction() {
 }
 
 #[tokio::test]
+async fn accept_repeats_the_undecided_commit_of_a_destination_that_is_gone() {
+    let shop = Shop::crashed(Fate::HeldAfter).await;
+    let site = crate::support::site::Site::new();
+    let files = FileSink::json_lines(site.path("out"), "out".parse().unwrap()).build().unwrap();
+    let job = || shop.job_into(INPUTS, files.clone());
+    job().run().await.unwrap_err();
+    let report = job().execute(Command::Accept, CommandOptions::default()).await.unwrap();
+    assert!(report.to_string().contains("may be duplicated"), "{report}");
+    job().run().await.unwrap();
+    assert_eq!(shop.database.rows(), sums(20));
+    assert_eq!([sums(10), site.rows("out")].concat(), sums(INPUTS));
+}
+
+#[tokio::test]
 async fn a_command_settles_before_its_preview_and_a_dry_run_does_not() {
     for (fate, position) in [(Fate::HeldBefore, 10), (Fate::HeldAfter, 20)] {
         let shop = Shop::crashed(fate).await;

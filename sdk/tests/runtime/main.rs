@@ -48,6 +48,7 @@ mod positions;
 mod recovery;
 mod redrives;
 mod refusals;
+mod remedies;
 mod rescaling;
 mod restored;
 mod rights;

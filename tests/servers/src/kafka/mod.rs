@@ -1,5 +1,6 @@
 //! Kafka, from the jars that `scripts/test` fetches: one node, or a cluster, each a broker and a controller.
 
+mod hanging;
 mod judge;
 mod late_end;
 mod leaders;

@@ -30,6 +30,7 @@ mod remedies;
 mod replacing;
 mod replays;
 mod rows;
+mod runbook;
 mod scaling;
 mod sharing;
 mod site;

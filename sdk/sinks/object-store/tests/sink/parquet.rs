@@ -5,15 +5,25 @@
 
 use crate::support;
 
-use std::{fmt::Write, net::SocketAddr, sync::Arc};
+use std::{
+    fmt::Write,
+    fs::File,
+    net::SocketAddr,
+    sync::Arc,
+    time::{Duration, UNIX_EPOCH},
+};
 
 use async_trait::async_trait;
-use ratified::{Cause, testkit::HarnessError};
+use ratified::{
+    Cause,
+    job::{Read, Relocate, Source as _},
+    testkit::HarnessError,
+};
 use ratified_object_store::{
-    ObjectStep, ObjectStoreSink, Parquet, Partition,
+    ObjectStep, ObjectStoreSink, Parquet, ParquetSource, Partition,
     arrow::{
         array::{ArrayRef, RecordBatch, UInt64Array, cast::AsArray, types::UInt64Type},
-        parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder,
+        parquet::arrow::{ArrowWriter, arrow_reader::ParquetRecordBatchReaderBuilder},
         schema::{DataType, Field, Schema},
     },
     committed_objects,
@@ -115,4 +125,37 @@ async fn parquet_in_seaweedfs_passes_the_testkit() {
     let server = SeaweedFs::start();
     server.make_bucket(BUCKET);
     passes_the_testkit(Objects::S3(server.address())).await;
+}
+
+#[tokio::test]
+async fn a_seek_by_time_replaces_a_position_whose_files_are_gone() {
+    let dir = tempfile::tempdir().unwrap();
+    let at = |seconds| UNIX_EPOCH + Duration::from_secs(seconds);
+    for number in [10, 30] {
+        let column: ArrayRef = Arc::new(UInt64Array::from(vec![number]));
+        let batch = RecordBatch::try_from_iter([("n", column)]).unwrap();
+        let file = File::create(dir.path().join(format!("{number}.parquet"))).unwrap();
+        let mut writer = ArrowWriter::try_new(file, batch.schema(), None).unwrap();
+        writer.write(&batch).unwrap();
+        writer.into_inner().unwrap().set_modified(at(number)).unwrap();
+    }
+    let old = serde_json::from_str(r#"{"version":1,"files":2,"checksum":0,"rows":1}"#).unwrap();
+    let mut source = ParquetSource::new(dir.path());
+    let error = source.seek(Some(&old)).await.unwrap_err().to_string();
+    assert!(error.contains("`seek --to TIME`"), "{error}");
+    let moved = source.relocate(&Relocate::Time(at(20)), Some(&old)).await.unwrap().unwrap();
+    source.seek(moved.position.as_ref()).await.unwrap();
+    let mut numbers: Vec<u64> = Vec::new();
+    loop {
+        match source.read(10).await.unwrap() {
+            Read::Records(records) => {
+                for record in records {
+                    numbers.extend(record.batch().column(0).as_primitive::<UInt64Type>().values());
+                }
+            }
+            Read::Idle => tokio::task::yield_now().await,
+            Read::End => break,
+        }
+    }
+    assert_eq!(numbers, [30]);
 }

@@ -63,7 +63,7 @@ async fn a_seek_says_how_many_rows_it_skips_or_repeats() {
 async fn an_accepted_loss_does_not_come_back_and_a_later_one_stops_the_source() {
     let server = server();
     for (change, query, fact) in [
-        ("INSERT INTO t VALUES (15)", "TABLE t", "1 late row"),
+        ("INSERT INTO t (id, note) VALUES (15, '15')", "TABLE t", "1 late row"),
         (
             "UPDATE t SET at = NULL; CREATE TABLE u AS TABLE t; DROP TABLE t; ALTER TABLE u RENAME TO t",
             "TABLE t",
@@ -80,6 +80,9 @@ async fn an_accepted_loss_does_not_come_back_and_a_later_one_stops_the_source() 
         server.sql(change);
         let mut changed = source(&server, query, "id");
         assert!(changed.seek(Some(&committed)).await.unwrap_err().is_lost());
+        let restarted = changed.relocate(&Relocate::Start, Some(&committed)).await.unwrap().unwrap();
+        let all = server.sql("SELECT string_agg(note, ' ' ORDER BY id) FROM t");
+        assert_eq!(rest(source(&server, query, "id"), restarted.position.as_ref()).await, all);
         let moved = changed.relocate(&Relocate::PastLoss, Some(&committed)).await.unwrap().unwrap();
         assert!(moved.effect.contains(fact), "{}", moved.effect);
         assert_eq!(changed.relocate(&Relocate::PastLoss, moved.position.as_ref()).await.unwrap(), None);

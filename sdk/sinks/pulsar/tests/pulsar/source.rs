@@ -309,6 +309,22 @@ async fn a_recreated_topic_stops_the_job_whether_or_not_it_has_read_anything() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn another_topic_is_read_after_a_seek_to_its_start() {
+    let broker = Broker::shared();
+    let dir = tempdir().unwrap();
+    let [first, second] = [0, 0].map(|partitions| broker.create_topic(partitions));
+    let job = |topic: &str| copy(&broker, topic, &dir, PulsarStart::Earliest);
+    broker.produce(&first, 1, 0..2);
+    job(&first).run().await.unwrap();
+    broker.produce(&second, 1, 2..4);
+    let error = job(&second).run().await.unwrap_err().to_string();
+    assert!(error.contains("`seek --to start`"), "{error}");
+    job(&second).execute(Command::Seek(SeekTarget::Start), CommandOptions::default()).await.unwrap();
+    job(&second).run().await.unwrap();
+    assert_eq!(copied(&dir), [0, 1, 2, 3]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_running_reader_whose_backlog_is_cleared_skips_nothing() {
     let broker = Broker::shared();
     let topic = broker.create_topic(0);

@@ -1,0 +1,205 @@
+//! The runbook's remedies for Kafka. Each test follows the text, and compares the output.
+
+use std::{
+    sync::{Mutex, mpsc},
+    time::Duration,
+};
+
+use ratified::job::{Command, CommandOptions, Job, JobSource, SeekTarget, State};
+use ratified_kafka::{KafkaRecord, KafkaSink, KafkaSource, KafkaStep, Staging};
+use ratified_servers::Kafka;
+
+use crate::{
+    commands::{Numbers, Running, apply, printed, stop_of},
+    group::Fixture,
+    site::{Cluster, Judge, PATIENCE},
+};
+
+/// Holds a sink when it first reaches a step, until this is dropped.
+struct Hold {
+    reached: mpsc::Receiver<()>,
+    _release: mpsc::Sender<()>,
+}
+
+impl Hold {
+    fn at(held: KafkaStep) -> (Self, impl Fn(KafkaStep) + Send + Sync + 'static) {
+        let (reach, reached) = mpsc::channel();
+        let (release, released) = mpsc::channel();
+        let released = Mutex::new(released);
+        let hook = move |step| {
+            if step == held && reach.send(()).is_ok() {
+                let _ = released.lock().unwrap().recv();
+            }
+        };
+        (Self { reached, _release: release }, hook)
+    }
+
+    fn wait(&self) {
+        self.reached.recv_timeout(PATIENCE).unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn after_a_missed_commit_more_input_is_exact_and_an_abort_loses_or_duplicates_rows() {
+    let site = Fixture::on(Cluster::of(Kafka::cluster(3)), 1).await;
+    let cluster = &site.cluster;
+    let names @ [waits, aborts] = ["waits", "aborts"];
+    let topics = |name: &str| [format!("{name}-even"), format!("{name}-odd")];
+    for [even, odd] in names.map(topics) {
+        cluster.topic_on(&even, &[2]).await;
+        cluster.topic_on(&odd, &[0]).await;
+    }
+    let sink = |name| {
+        let sink = KafkaSink::builder(cluster.reached(), topics(name).each_ref());
+        sink.transaction_timeout(Duration::from_secs(600))
+    };
+    let job = |name: &str, sink: KafkaSink| {
+        let [even, odd] = topics(name);
+        let route = move |number: u64| {
+            KafkaRecord::new(if number.is_multiple_of(2) { even.as_str() } else { odd.as_str() }, number.to_string())
+        };
+        let source = KafkaSource::new(cluster.reached(), &site.input, name).unwrap();
+        let job = Job::named(name).source(source.until_end().json()).map(route).sink(sink);
+        job.coordinator(site.url()).checkpoint_interval(Duration::from_secs(60)).stop_on_signals(false)
+    };
+    let again = |name| job(name, sink(name).build().unwrap());
+    let rows = |name| topics(name).map(|topic| cluster.visible(&topic).join(" "));
+
+    site.put(0, 0..2);
+    let mut holds = Vec::new();
+    let running = names.map(|name| {
+        let (hold, hook) = Hold::at(KafkaStep::End);
+        holds.push(hold);
+        Running::start(job(name, sink(name).on_step(hook).build().unwrap()))
+    });
+    holds.iter().for_each(Hold::wait);
+    // Kafka skips a partition without a leader when it ends a transaction.
+    cluster.harm().stop(2);
+    drop(holds);
+    for [_, odd] in names.map(topics) {
+        site.await_records(&odd, 1);
+    }
+    cluster.harm().start_again(2);
+    for job in running {
+        job.end().await;
+    }
+    for [even, _] in names.map(topics) {
+        assert_eq!(Judge::new(&cluster.brokers).await_stable(&even, 0), 0, "Kafka has not missed the commit");
+    }
+
+    cluster.server().abort_hanging(&topics(aborts)[0], 0, 0);
+    site.put(0, 2..4);
+    for job in names.map(|name| Running::start(again(name))) {
+        job.end().await;
+    }
+    assert_eq!(rows(waits), ["0 2", "1 3"]);
+    assert_eq!(rows(aborts), ["2", "1 3"]);
+
+    let first_missing = SeekTarget::At(format!("{}:0=0", site.input));
+    again(aborts).execute(Command::Seek(first_missing), CommandOptions::default()).await.unwrap();
+    again(aborts).run().await.unwrap();
+    assert_eq!(rows(aborts), ["2 0 2", "1 3 1 3"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn staged_rows_that_retention_has_removed_are_written_again() {
+    let site = Fixture::new(1).await;
+    let sink = || {
+        KafkaSink::json(site.cluster.reached(), &site.output)
+            .options(|sink| sink.prefix(&site.output).staging(Staging::Topic))
+    };
+    let job = |sink| {
+        Job::named(&site.job)
+            .source(site.source().until_end().json::<u64>())
+            .sink(sink)
+            .coordinator(site.url())
+            .stop_on_signals(false)
+    };
+    site.put(0, 0..2);
+    job(sink()).run().await.unwrap();
+    site.put(0, 2..4);
+    let (hold, hook) = Hold::at(KafkaStep::Prepared);
+    let stopping = tokio::spawn(stop_of(job(sink().options(|sink| sink.on_step(hook)))));
+    hold.wait();
+    site.cluster.empty_topic(&format!("{}.staging", site.output), 16).await;
+    drop(hold);
+    let error = stopping.await.unwrap();
+    assert!(error.contains("staged rows are lost"), "{error}");
+    assert_eq!(printed(&error), Command::Seek(SeekTarget::Destination), "{error}");
+    apply(job(sink()), printed(&error)).await;
+    job(sink()).run().await.unwrap();
+    site.expect_output(4);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_recreated_output_is_loaded_again_and_lost_markers_are_accepted() {
+    let site = Fixture::new(1).await;
+    let job = || {
+        let sink = KafkaSink::json(site.cluster.reached(), &site.output).options(|sink| sink.prefix(&site.output));
+        Job::named(&site.job)
+            .source(site.source().until_end().json::<u64>())
+            .sink(sink)
+            .coordinator(site.url())
+            .stop_on_signals(false)
+    };
+    site.put(0, 0..2);
+    job().run().await.unwrap();
+    site.cluster.delete_topic(&site.output).await;
+    site.cluster.server().create_topic(&site.output, 1, &[]);
+    let error = stop_of(job()).await;
+    assert_eq!(printed(&error), Command::Seek(SeekTarget::Start), "{error}");
+    apply(job(), printed(&error)).await;
+    job().run().await.unwrap();
+    site.expect_output(2);
+
+    site.cluster.delete_topic(&format!("{}.markers", site.output)).await;
+    site.put(0, 2..4);
+    let error = stop_of(job()).await;
+    assert!(error.contains("`accept`"), "{error}");
+    apply(job(), Command::Accept).await;
+    job().run().await.unwrap();
+    site.expect_output(4);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn another_input_topic_is_read_from_its_start_or_its_end() {
+    let mut site = Fixture::new(1).await;
+    site.put(0, 0..1);
+    site.plain().run().await.unwrap();
+    for (target, present, later) in [(SeekTarget::Start, 1..2, 2..3), (SeekTarget::End, 100..102, 3..4)] {
+        site.input = site.cluster.topic("other", 1, &[]);
+        site.put(0, present);
+        let error = stop_of(site.plain()).await;
+        assert!(error.contains("`seek --to start` or `seek --to end`"), "{error}");
+        apply(site.plain(), Command::Seek(target)).await;
+        site.put(0, later);
+        site.plain().run().await.unwrap();
+    }
+    site.expect_output(4);
+}
+
+fn sums<J: JobSource<Value = u64>>(site: &Fixture, source: J) -> Numbers<J> {
+    let add = |sum: &mut u64, number: u64, emit: &mut Vec<u64>| {
+        *sum += number;
+        emit.push(*sum);
+        Ok(())
+    };
+    let job = Job::named(&site.job).source(source).stateful(State::version(1), add).sink(site.sink());
+    job.coordinator(site.url()).stop_on_signals(false)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stateful_job_that_becomes_a_group_rebuilds_its_state_and_repeats_all_output() {
+    let site = Fixture::new(1).await;
+    site.put(0, 1..3);
+    sums(&site, site.source().until_end().json()).run().await.unwrap();
+    let group = || sums(&site, site.group().json());
+    let take_over = Command::Seek(SeekTarget::At("committed".to_owned()));
+    let error = group().execute(take_over, CommandOptions::default()).await.unwrap_err().to_string();
+    assert!(error.contains("repeat all output"), "{error}");
+    apply(group(), printed(&error)).await;
+    let running = Running::start(group());
+    running.until("the output", || site.cluster.visible(&site.output).len() >= 4).await;
+    running.stop().await;
+    assert_eq!(site.cluster.visible(&site.output), ["1", "3", "1", "3"]);
+}
