@@ -8,6 +8,7 @@ use std::{
 use rdkafka::{
     client::{Client, ClientContext},
     error::{KafkaError, KafkaResult, RDKafkaErrorCode as Code},
+    metadata::Metadata,
 };
 
 use crate::failure::code_of;
@@ -31,7 +32,11 @@ impl Attempts {
     }
 
     pub(crate) fn may_retry(&self, error: &KafkaError) -> bool {
-        code_of(error).is_some_and(is_failover) && self.began.elapsed() + PAUSE < self.timeout
+        code_of(error).is_some_and(is_failover) && self.has_time()
+    }
+
+    fn has_time(&self) -> bool {
+        self.began.elapsed() + PAUSE < self.timeout
     }
 }
 
@@ -43,14 +48,25 @@ pub(crate) fn with_fresh_metadata<T, C: ClientContext>(
     request: impl Fn(Duration) -> KafkaResult<T>,
 ) -> KafkaResult<T> {
     let attempts = Attempts::new(timeout);
+    let mut knows_leaders = false;
     loop {
         match request(attempts.next_timeout()) {
             Err(error) if attempts.may_retry(&error) => thread::sleep(PAUSE),
+            // librdkafka also reports this for a partition whose cached leader is gone, and does not refresh its cache.
+            Err(error) if code_of(&error) == Some(Code::UnknownPartition) && !knows_leaders && attempts.has_time() => {
+                thread::sleep(PAUSE);
+            }
             result => return result,
         }
         // If this fails, the next attempt reports the cause.
-        let _ = client.fetch_metadata(Some(topic), attempts.next_timeout());
+        let metadata = client.fetch_metadata(Some(topic), attempts.next_timeout());
+        knows_leaders = metadata.is_ok_and(|metadata| has_all_leaders(&metadata));
     }
+}
+
+fn has_all_leaders(metadata: &Metadata) -> bool {
+    let mut partitions = metadata.topics().iter().flat_map(|topic| topic.partitions());
+    partitions.all(|partition| metadata.brokers().iter().any(|broker| broker.id() == partition.leader()))
 }
 
 /// Attempts grow, so that a broker which is only slow can still respond.
@@ -82,7 +98,35 @@ const fn is_failover(code: Code) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use rdkafka::{
+        ClientConfig,
+        consumer::{BaseConsumer, Consumer as _},
+        mocking::MockCluster,
+    };
+
     use super::*;
+
+    #[test]
+    fn a_partition_that_was_cached_without_a_leader_is_found_again() {
+        let timeout = Duration::from_secs(3600);
+        let cluster = MockCluster::new(1).unwrap();
+        cluster.create_topic("t", 1, 1).unwrap();
+        cluster.partition_leader("t", 0, None).unwrap();
+        let consumer: BaseConsumer =
+            ClientConfig::new().set("bootstrap.servers", cluster.bootstrap_servers()).create().unwrap();
+        consumer.fetch_metadata(Some("t"), timeout).unwrap();
+        cluster.partition_leader("t", 0, Some(1)).unwrap();
+
+        let unknown = Err(KafkaError::MetadataFetch(Code::UnknownPartition));
+        let ends = |partition| {
+            with_fresh_metadata(consumer.client(), "t", timeout, |attempt| {
+                consumer.fetch_watermarks("t", partition, attempt)
+            })
+        };
+        assert_eq!(consumer.fetch_watermarks("t", 0, timeout), unknown, "the cache must be stale");
+        assert_eq!(ends(0), Ok((0, 0)));
+        assert_eq!(ends(1), unknown);
+    }
 
     #[test]
     fn attempts_start_short_then_grow_and_end_with_the_call() {
