@@ -34,6 +34,11 @@ struct Summary(String);
 
 struct RetryAfter(Duration);
 
+struct Hint(&'static str);
+
+/// Marks the cause of [`SinkError::blocked_record`].
+struct Blocked;
+
 /// A [`Cause`] inside a [`BoxError`].
 #[derive(Error)]
 #[error("{0}")]
@@ -232,6 +237,24 @@ impl Cause {
     pub fn as_error(&self) -> &(dyn Error + Send + Sync + 'static) {
         &*self.0.error
     }
+
+    /// The error and all errors inside it, outermost first. Unlike [`Error::source`], this also enters a nested `Cause` and an
+    /// [`std::io::Error`].
+    pub fn chain(&self) -> impl Iterator<Item = &(dyn Error + 'static)> {
+        std::iter::successors(Some(self.as_error() as &(dyn Error + 'static)), |&error| {
+            let of_cause = error.downcast_ref::<Boxed>().map(|boxed| boxed.0.as_error());
+            match of_cause.or_else(|| error.downcast_ref::<std::io::Error>()?.get_ref()) {
+                Some(inner) => Some(inner as &(dyn Error + 'static)),
+                None => error.source(),
+            }
+        })
+    }
+
+    /// Appends a sentence to the message. [`as_error`](Self::as_error) still returns the original error.
+    #[must_use]
+    pub fn with_hint(self, hint: &'static str) -> Self {
+        self.attach(Hint(hint))
+    }
 }
 
 impl fmt::Debug for Cause {
@@ -251,7 +274,10 @@ impl fmt::Display for Cause {
             }
             source = error.source();
         }
-        f.write_str(&text)
+        match self.attached() {
+            Some(Hint(hint)) => write!(f, "{text}. {hint}"),
+            None => f.write_str(&text),
+        }
     }
 }
 
@@ -323,6 +349,22 @@ impl SinkError {
     /// A temporary failure that changed nothing.
     pub fn determinate(error: impl Into<Box<dyn Error + Send + Sync>>) -> Self {
         Self::Retry { after: None, certainty: Certainty::Determinate, cause: Cause::new(error) }
+    }
+
+    /// A temporary failure of a write that one of its records may cause, such as a row whose parent has not arrived.
+    ///
+    /// A job retries it like an [indeterminate](Self::indeterminate) failure, and never writes a dead letter for it. If it
+    /// persists, the job names the input in its log and in `status`, and the `skip` command can pass that input.
+    pub fn blocked_record(error: impl Into<BoxError>) -> Self {
+        Self::indeterminate(Cause::new(error).attach(Blocked))
+    }
+
+    /// The cause of a [blocked record](Self::blocked_record).
+    pub(crate) fn blockage(&self) -> Option<&Cause> {
+        match self {
+            Self::Retry { cause, .. } if cause.attached::<Blocked>().is_some() => Some(cause),
+            _ => None,
+        }
     }
 
     /// A permanent error of [unknown scope](ErrorScope::Unknown). In a writer, prefer [`invalid_record`](Self::invalid_record),

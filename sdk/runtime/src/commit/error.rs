@@ -427,6 +427,12 @@ impl RuntimeError {
         matches!(self.staging_scope(), Some(ErrorScope::Record | ErrorScope::Reference))
     }
 
+    /// The cause, if a write has met a [blocked record](SinkError::blocked_record).
+    pub(crate) fn blockage(&self) -> Option<&Cause> {
+        let Self::Sink { call, error } = self else { return None };
+        error.blockage().filter(|_| *call == WriterCall::Write.name())
+    }
+
     /// See [`SinkError::record_index`].
     pub(crate) fn record_index(&self) -> Option<usize> {
         let Self::Sink { error, .. } = self else { return None };

@@ -120,6 +120,11 @@ impl JobError {
         }
     }
 
+    /// See [`RuntimeError::blockage`].
+    pub(super) fn blockage(&self) -> Option<&Cause> {
+        if let Self::Runtime(error) = self { error.blockage() } else { None }
+    }
+
     /// The wait that a rate limit demands.
     pub(super) fn retry_after(&self) -> Option<Duration> {
         if let Self::Source(cause) | Self::Transform(cause) = self { cause.retry_after() } else { None }

@@ -2,8 +2,10 @@
 
 use std::sync::Arc;
 
+use ratified_protocol::Escaped;
+
 use crate::{
-    commit::RuntimeError,
+    commit::{RuntimeError, WriterCall},
     connector::DeadLetter,
     error::{Cause, ErrorScope, SinkError},
     job::JobError,
@@ -113,7 +115,7 @@ pub(super) fn blamed(error: &JobError) -> Option<Arc<Blamed>> {
     match error {
         // The step has been retried for several seconds.
         JobError::Transform(cause) | JobError::Timer(cause) => cause.input().cloned(),
-        _ if error.is_temporary() => None,
+        _ if error.is_temporary() => error.blockage()?.input().cloned(),
         JobError::Rejected(rejection) => rejection.input.clone(),
         JobError::Source(cause) | JobError::Runtime(RuntimeError::Sink { error: SinkError::Rejected(cause), .. }) => {
             cause.input().cloned()
@@ -122,13 +124,19 @@ pub(super) fn blamed(error: &JobError) -> Option<Arc<Blamed>> {
     }
 }
 
+/// Adds the position to the error of a [blocked record](SinkError::blocked_record), which stays temporary.
+pub(super) fn blocked_at(position: String, input: Option<Arc<Blamed>>, cause: &Cause) -> JobError {
+    let named = Cause::new(format!("the sink keeps failing temporarily at {}: {cause}", Escaped(&position)));
+    WriterCall::Write.error(SinkError::blocked_record(named.or_position(position).blaming(input))).into()
+}
+
 /// The sink's or the transform's own message, without the name of the call.
 pub(super) fn reason(error: &RuntimeError) -> String {
     match error {
         RuntimeError::Sink { error: SinkError::Rejected(cause), .. } | RuntimeError::InvalidRecord(cause) => {
             cause.to_string()
         }
-        other => other.to_string(),
+        other => other.blockage().map_or_else(|| other.to_string(), Cause::to_string),
     }
 }
 

@@ -24,6 +24,9 @@ impl Failures {
         match (self.0.is_empty(), gravest) {
             (true, _) => Ok(()),
             (false, Some(error)) => Err(reworded(error, self.cause())),
+            (false, None) if self.0.iter().all(|(_, error)| error.blockage().is_some()) => {
+                Err(SinkError::blocked_record(self.cause()))
+            }
             (false, None) if is_determinate => Err(self.retry(Certainty::Determinate)),
             (false, None) => Err(self.retry(Certainty::Indeterminate)),
         }
@@ -61,6 +64,7 @@ impl Failures {
 /// The result of a member, with its name in the error.
 pub(super) fn named<T>(member: &MemberName, result: Result<T, SinkError>) -> Result<T, SinkError> {
     result.map_err(|error| match error {
+        _ if error.blockage().is_some() => SinkError::blocked_record(describe(member, &error)),
         SinkError::Retry { after, certainty, .. } => {
             SinkError::Retry { after, certainty, cause: Cause::new(describe(member, &error)) }
         }

@@ -46,13 +46,20 @@ pub struct Direct<S: DirectSink> {
     pub(super) markers: Arc<Markers<S>>,
     pub(super) write_ahead: Option<WriteAhead<S::Record>>,
     pub(super) has_trial: bool,
+    pub(super) is_spool_inside: bool,
     kept: usize,
 }
 
 impl<S: DirectSink> Direct<S> {
     /// A sink for the output of a job.
     pub fn new(sink: S) -> Self {
-        Self { markers: Arc::new(Markers::new(sink)), write_ahead: None, has_trial: false, kept: DEFAULT_KEPT }
+        Self {
+            markers: Arc::new(Markers::new(sink)),
+            write_ahead: None,
+            has_trial: false,
+            is_spool_inside: false,
+            kept: DEFAULT_KEPT,
+        }
     }
 
     /// Lets the sink stage records, as engines, half messages, dead letters and later members of a `Composite` require.
@@ -81,6 +88,15 @@ impl<S: DirectSink> Direct<S> {
         S::Record: Serialize + DeserializeOwned,
     {
         self.write_ahead = Some(WriteAhead::new(spool));
+        self
+    }
+
+    /// Declares that the spool is stored in the destination itself. A process that finds a commit in its spool has then reached
+    /// the right destination, whatever its address. Otherwise only a marker proves that, and a client has none before its first
+    /// commit. Default: `false`.
+    #[must_use]
+    pub const fn spool_in_destination(mut self, is_inside: bool) -> Self {
+        self.is_spool_inside = is_inside;
         self
     }
 

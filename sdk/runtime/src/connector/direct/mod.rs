@@ -108,6 +108,8 @@ pub struct Marker<'a> {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct MarkerSummary {
+    /// Drawn when the marker was created. A backup of the marker has the same id.
+    pub id: u128,
     /// The recent commits, ascending.
     pub commits: Vec<TxnId>,
     /// The [target id](DirectSink::target_id) at the last direct commit.
@@ -120,7 +122,12 @@ impl Marker<'_> {
     /// `None` unless this is the value of a marker.
     pub fn summary_of(value: &str) -> Option<MarkerSummary> {
         let state: state::State = serde_json::from_str(value).ok()?;
-        Some(MarkerSummary { commits: state.txns(), targets: state.targets(), target_id: state.target })
+        Some(MarkerSummary {
+            id: state.id.as_u128(),
+            commits: state.txns(),
+            targets: state.targets(),
+            target_id: state.target,
+        })
     }
 
     /// The error of a commit that found another value than [`previous`](Self::previous), and so changed nothing.

@@ -146,11 +146,16 @@ impl<S: DirectSink> Direct<S> {
     ) -> Result<Committed, SinkError> {
         let (id, commit) = (txn.txn_id, Commit { txn: txn.txn_id, tag: spooled.tag });
         let _writing = self.markers.writing.lock().await;
+        // This precedes the read of the marker, because another process may apply the commit and remove its spool.
+        let is_first_at_new_address = self.is_spool_inside
+            && handle.marker.is_none()
+            && self.is_elsewhere(handle, None)
+            && self.spool()?.spool.txns(&txn.client).await?.contains(&id);
         let state = self.markers.read(&txn.client).await?.map(|stored| stored.state);
         if state.as_ref().is_some_and(|state| state.proof(commit) == Proof::Present) {
             return Ok(Committed::Already);
         }
-        if self.is_elsewhere(handle, state.as_ref()) {
+        if !is_first_at_new_address && self.is_elsewhere(handle, state.as_ref()) {
             return Err(SinkError::lost(format!(
                 "{id} was staged for another destination than {}; run once more with the original destination",
                 self.place()

@@ -276,6 +276,8 @@ fn did_not_recur() -> JobError {
 fn scope_of(error: &JobError) -> Option<ErrorScope> {
     match error {
         JobError::Rejected(rejection) => rejection.error.staging_scope(),
+        // A blocked record may be waiting for an earlier one.
+        JobError::Runtime(error) if error.blockage().is_some() => Some(ErrorScope::Reference),
         JobError::Runtime(error) => error.staging_scope(),
         _ => None,
     }

@@ -18,6 +18,7 @@ use crate::{
         Ended, JobError, JobReport,
         batch::Mark,
         progress::Totals,
+        rejection::blocked_at,
         rejects::{Checkpoints as _, Rejects},
         stall::SinkWork,
         step::Period,
@@ -97,7 +98,10 @@ impl Attempt<'_> {
         {
             boxed(self.prepare_retry_of_step(cause)).await?;
         }
-        let ended = result?;
+        let ended = match result {
+            Err(error) if self.is_supervised => return Err(self.report_blockage(error).await),
+            result => result?,
+        };
         self.sink_work.begin();
         self.checkpoints.sink().flush_commits().await?;
         self.sink_work.finish(&self.plan.config.client);
@@ -110,8 +114,26 @@ impl Attempt<'_> {
         if !self.rejects.inputs.can_repeat.after_restart() && self.checkpoints.sink().flush_commits().await.is_ok() {
             self.acknowledge().await?;
         }
-        self.checkpoints.note_failing_input(cause).await;
+        // A failed timer has no input to name.
+        if let Some(position) = cause.position() {
+            let note = format!("a step keeps failing temporarily at {position}: {cause}");
+            self.checkpoints.note_failing_input(&note).await;
+        }
         Ok(())
+    }
+
+    /// Records a blocked record for `status`. Any other error is returned unchanged.
+    async fn report_blockage(&mut self, mut error: JobError) -> JobError {
+        let is_stuck = self.rejects.locates_blockage && self.rejects.inputs.ordinal(0) == 0;
+        // No search can name an input inside a transaction of the source, so the end of the batch stands for it.
+        if let Some(cause) = error.blockage().filter(|cause| cause.position().is_none())
+            && is_stuck
+            && !self.mark.description.is_empty()
+        {
+            error = blocked_at(format!("an input up to {}", self.mark.description), None, cause);
+        }
+        self.checkpoints.note_blockage(&error).await;
+        error
     }
 
     /// See [`super::outage`].

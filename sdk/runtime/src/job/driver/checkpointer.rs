@@ -116,6 +116,9 @@ impl Checkpoints for Checkpointer<'_> {
     }
 
     async fn wait_out(&mut self, error: JobError) -> Result<(), JobError> {
+        if self.reopener.is_some() {
+            self.note_blockage(&error).await;
+        }
         let Some(reopener) = self.reopener.as_mut().filter(|reopener| reopener.handles(&error)) else {
             // The supervisor decides whether to start another attempt.
             return Err(error);
@@ -200,11 +203,8 @@ impl<'d> Checkpointer<'d> {
     }
 
     /// Records for `status` that the job is blocked at an input. This is a commit of the unchanged position.
-    pub(super) async fn note_failing_input(&mut self, cause: &Cause) {
-        // A failed timer has no input to name.
-        let Some(position) = cause.position() else { return };
-        let note = format!("a step keeps failing temporarily at {position}: {cause}");
-        let note = Some(beginning(&note, MAX_NOTE_BYTES).to_owned());
+    pub(super) async fn note_failing_input(&mut self, note: &str) {
+        let note = Some(beginning(note, MAX_NOTE_BYTES).to_owned());
         // An earlier attempt has recorded it.
         if std::mem::replace(&mut self.runtime.notes().failing_input, note.clone()) == note {
             return;
@@ -216,6 +216,15 @@ impl<'d> Checkpointer<'d> {
         };
         if !matches!(tokio::time::timeout(NOTE_TIMEOUT, record).await, Ok(Ok(()))) {
             tracing::debug!("cannot record the failing input");
+        }
+    }
+
+    /// Records the input of a blocked record, if the error names one.
+    pub(super) async fn note_blockage(&mut self, error: &JobError) {
+        if let Some(cause) = error.blockage().filter(|cause| cause.position().is_some())
+            && self.connection == Connection::Open
+        {
+            boxed(self.note_failing_input(&cause.to_string())).await;
         }
     }
 

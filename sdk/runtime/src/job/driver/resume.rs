@@ -104,7 +104,7 @@ impl<'d> Attempt<'d> {
         let config = &driver.config;
         let can_repeat = inputs.can_repeat;
         let transformation = driver.transformation.clone();
-        let rejects = Rejects::new(
+        let mut rejects = Rejects::new(
             config.for_rejects(capabilities),
             inputs,
             transformation.clone(),
@@ -112,6 +112,7 @@ impl<'d> Attempt<'d> {
             recent,
             is_first_load,
         );
+        rejects.locates_blockage = driver.starts_slowly || config.allowance.is_some();
         let mut policy =
             CheckpointPolicy::new(config, &runtime.sink().capabilities(), capabilities.is_bounded, Instant::now());
         if driver.starts_slowly || rejects.status().skips_without_replay {

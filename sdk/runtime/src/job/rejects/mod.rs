@@ -126,6 +126,8 @@ pub(super) struct Rejects {
     first_load: Option<u64>,
     log: DeadLetterLog,
     has_replayed: bool,
+    /// A plain retry has not helped, so a search names the input of a [blocked record](crate::SinkError::blocked_record).
+    pub(super) locates_blockage: bool,
 }
 
 impl Rejects {
@@ -168,6 +170,7 @@ impl Rejects {
             first_load,
             log: DeadLetterLog::default(),
             has_replayed: false,
+            locates_blockage: false,
         }
     }
 
@@ -325,7 +328,9 @@ impl Rejects {
                 && (self.traits.step.is_repeatable || self.config.allowance.is_some()));
         self.is_fatal = error.staging_scope() == Some(ErrorScope::Sink) && !can_repeat;
         let can_blame = self.inputs.has_letters() && self.is_buffering();
-        if !self.inputs.can_repeat.in_parts() || error.staging_scope().is_none() || (self.is_fatal && !can_blame) {
+        let is_searchable =
+            error.staging_scope().is_some() || (self.locates_blockage && can_repeat && error.blockage().is_some());
+        if !self.inputs.can_repeat.in_parts() || !is_searchable || (self.is_fatal && !can_blame) {
             return Err(mark_skippable(error).into());
         }
         self.error = Some(error);

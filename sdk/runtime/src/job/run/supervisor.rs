@@ -145,8 +145,9 @@ impl Supervisor {
                 let delay = delay.max(error.retry_after().unwrap_or_default());
                 self.driver.reporter.restarting(client.as_str(), &error, delay);
                 // A step that cannot be retried by itself may fail too often for a whole checkpoint ever to commit.
-                self.driver.starts_slowly =
-                    matches!(error, JobError::Transform(_)) && (restarts > 0 || self.driver.starts_slowly);
+                // Small checkpoints also commit the inputs before a blocked record.
+                let may_be_of_input = matches!(error, JobError::Transform(_)) || error.blockage().is_some();
+                self.driver.starts_slowly = may_be_of_input && (restarts > 0 || self.driver.starts_slowly);
                 if matches!(error, JobError::Transform(_)) {
                     self.driver.read_size.reset();
                 } else if restarts >= RESTARTS_AT_FULL_SIZE {

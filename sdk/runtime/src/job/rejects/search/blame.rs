@@ -1,6 +1,8 @@
 //! Names the input at which a search must stop the job.
 
-use std::{ops::Range, sync::Arc};
+use std::{ops::Range, sync::Arc, time::Duration};
+
+use tokio::time::{Instant, sleep};
 
 use super::{Interrupt, Search};
 use crate::{
@@ -8,9 +10,14 @@ use crate::{
     error::{ErrorScope, SinkError},
     job::{
         Blamed, JobError,
+        rejection::blocked_at,
         rejects::{Checkpoints, outputs::Group},
     },
 };
+
+/// `skip` passes a blocked record only after it has failed for this long.
+const BLOCKED_FOR: Duration = Duration::from_secs(2);
+const BLOCKED_RETRY: Duration = Duration::from_millis(400);
 
 impl<C: Checkpoints> Search<'_, C> {
     /// Ends the piece before a rejected input that has no handler. Under `skip`, the piece may end with it instead.
@@ -50,12 +57,16 @@ impl<C: Checkpoints> Search<'_, C> {
     }
 
     /// Adds the input to an error that the sink reports as its own, if other inputs do not cause it. A row without a
-    /// partition is an example. Succeeds if `skip` may pass that input.
+    /// partition and a blocked record are examples. Succeeds if `skip` may pass that input.
     pub(super) async fn blame(&mut self, error: JobError) -> Result<(), JobError> {
-        if !self.rejects.inputs.has_letters() || !is_of_sink(&error) {
+        let needs_only_retry = error.blockage().is_some() && !self.rejects.locates_blockage;
+        if !self.rejects.inputs.has_letters() || !is_of_sink(&error) || needs_only_retry {
             return Err(error);
         }
         let Some((input, JobError::Runtime(found))) = self.first_failing().await else { return Err(error) };
+        if found.blockage().is_some() && self.rejects.config.allowance.is_some() && !self.stays_blocked(input).await {
+            return Err(error);
+        }
         if self.is_passed_by_output(input) {
             let divided = self.divide(input, found).await;
             return self.handle(divided).await;
@@ -66,6 +77,9 @@ impl<C: Checkpoints> Search<'_, C> {
         }
         let is_letter_rejected = self.is_letter(input);
         let Ok((_, rejection)) = self.rejection(input, found).await else { return Err(error) };
+        if let Some((cause, blamed)) = rejection.error.blockage().zip(rejection.input.clone()) {
+            return Err(blocked_at(blamed.letter.position.clone(), Some(blamed), cause));
+        }
         let (RuntimeError::Sink { call, error: SinkError::Rejected(cause) }, Some(blamed)) =
             (rejection.error, rejection.input)
         else {
@@ -78,6 +92,17 @@ impl<C: Checkpoints> Search<'_, C> {
             ..Arc::unwrap_or_clone(blamed)
         };
         Err(RuntimeError::Sink { call, error: SinkError::Rejected(cause.blaming(Some(Arc::new(blamed)))) }.into())
+    }
+
+    async fn stays_blocked(&mut self, input: usize) -> bool {
+        let began = Instant::now();
+        while began.elapsed() < BLOCKED_FOR {
+            sleep(BLOCKED_RETRY).await;
+            if self.fails(self.piece.inputs.start..input + 1).await.flatten().is_none() {
+                return false;
+            }
+        }
+        true
     }
 
     pub(super) fn is_letter(&self, input: usize) -> bool {
@@ -93,6 +118,10 @@ impl<C: Checkpoints> Search<'_, C> {
         let (first, _) = with_outputs.next()?;
         let second = with_outputs.next().map(|(input, _)| input);
         if let Some(error) = self.fails(start..first + 1).await? {
+            // The next record often waits for the same thing, so its failure would not show that the sink is broken.
+            if error.blockage().is_some() {
+                return Some((first, error));
+            }
             let other = second.map_or(start..start, |second| second..second + 1);
             let is_broken = self.fails(other).await?.is_some();
             // The last pass shows whether the input or its letter has failed.
@@ -116,5 +145,6 @@ impl<C: Checkpoints> Search<'_, C> {
 }
 
 pub(super) fn is_of_sink(error: &JobError) -> bool {
-    matches!(error, JobError::Runtime(error) if error.staging_scope() == Some(ErrorScope::Sink))
+    error.blockage().is_some()
+        || matches!(error, JobError::Runtime(error) if error.staging_scope() == Some(ErrorScope::Sink))
 }

@@ -186,7 +186,9 @@ impl<'a, C: Checkpoints> Search<'a, C> {
                 Ok(true) => {}
                 Ok(false) => return Ok(Some(Groups { by_input: self.groups, slots: self.slots })),
                 Err(error) => {
+                    let is_blocked = error.blockage().is_some();
                     self.checkpoints.wait_out(error).await?;
+                    self.rejects.locates_blockage |= is_blocked;
                     continue;
                 }
             }
