@@ -14,6 +14,7 @@
 //! | `COMMAND` | A job command to execute instead of running the job |
 //! | `MIN_RECORDS` | The number of inputs from which the dead-letter budget of `named-budget` applies |
 //! | `REGISTRY` | The address of the Schema Registry |
+//! | `SCHEMA` | The search path of `named-diskless-direct-sqlx-moved`. Default: `public` |
 //! | `TARGET_ID` | Replaces the id that the sink of `named-direct-target` reports |
 //! | `WAREHOUSE` | The directory of the Iceberg tables |
 //! | `ROW_LIMIT` | A file that holds the number of rows the job may read so far |

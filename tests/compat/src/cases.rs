@@ -93,6 +93,27 @@ const OF_38E495B8: &[(Backend, &str, &[&str])] = &[
     (Backend::Postgres, "named-diskless-direct-sqlx-state", &["committed"]),
     (Backend::Pulsar, "named-direct-pulsar", &["committed"]),
 ];
+/// The jobs of ad0744ae.
+const AD0744AE: &[(Backend, &str, &[&str])] = &[
+    (Backend::Local, "named-seen", &["decided"]),
+    (Backend::Local, "named-stream", &["decided"]),
+    (Backend::Local, "named-paused", &["finished"]),
+    (Backend::Local, "named-diskless-resumed", &["finished"]),
+    (Backend::Postgres, "named-direct-sqlx", AROUND_COMMIT),
+    (Backend::Postgres, "named-diskless-direct-sqlx-clean", &["committed"]),
+    (Backend::Postgres, "named-diskless-direct-sqlx-state", &["committed"]),
+    (Backend::Postgres, "named-diskless-direct-sqlx-tenant", &["committed"]),
+    (Backend::Postgres, "named-diskless-direct-sqlx-moved", &["acked"]),
+    (Backend::Kafka, "named-direct-kafka", &["prepared"]),
+    (Backend::Kafka, "named-diskless-direct-kafka", &["committed"]),
+];
+/// The jobs with a `SqlSink` that are replaced while they run. A `clean` one has no rejected rows.
+pub(crate) const SQL_TAKEOVERS: [(&str, &[&str]); 4] = [
+    ("named-direct-sqlx", &DIRECT_STEPS),
+    ("named-direct-sqlx-clean", &DIRECT_STEPS),
+    ("named-diskless-direct-sqlx-clean", DISKLESS_DIRECT_STEPS),
+    ("named-diskless-direct-sqlx-state", DISKLESS_DIRECT_STEPS),
+];
 
 /// The case and step of each job that runs on a backend.
 pub(crate) fn jobs(release: Release, backend: Backend) -> Vec<(&'static str, &'static str)> {
@@ -100,7 +121,8 @@ pub(crate) fn jobs(release: Release, backend: Backend) -> Vec<(&'static str, &'s
         let listed = match release {
             Release::Fifth => F88EB99,
             Release::Sixth => FC7AFD28,
-            _ => OF_38E495B8,
+            Release::Seventh => OF_38E495B8,
+            _ => AD0744AE,
         };
         listed.iter().filter(|(own, ..)| *own == backend).map(|(_, case, steps)| (*case, steps.to_vec())).collect()
     } else {

@@ -2,7 +2,7 @@
 
 use std::{fs, os::unix::process::ExitStatusExt as _, path::Path, process::Command};
 
-use ratified_tests::process::copy_dir;
+use ratified_tests::{poll, process::copy_dir};
 
 use crate::{
     Api, Backend, Programs, Release, Scenario, avro, cases, cdc, client, etcd, ingest, input,
@@ -10,7 +10,7 @@ use crate::{
     postgres,
     process::{Coordinator, Process, ratifyd, run},
     pulsar, python,
-    scenario::{TRANSACTIONS, expect_stop, unfinished},
+    scenario::{TRANSACTIONS, expect_stop, has_stored_stop, unfinished},
     server::Server,
 };
 
@@ -30,6 +30,9 @@ impl Scenario {
             }
             Server::Postgres(server) => {
                 postgres::create_tables(server, &input::rows(dir));
+                if self.has_kind("direct-sqlx-tenant") {
+                    postgres::create_namesakes(server);
+                }
                 for job in self.jobs().iter().filter(|job| job.uses_sqlx()) {
                     postgres::create_letter_table(server, &job.identifier());
                 }
@@ -72,6 +75,9 @@ impl Scenario {
             Server::S3(server) if self.has_kind("bucket") => server.move_in(dir, "inbox"),
             Server::S3(server) if self.release == Release::Seventh => ingest::start_undeclared(programs, dir, server),
             Server::None if self.release == Release::Seventh => client::start(programs, &dir.join("client")).await,
+            Server::None if self.release == Release::Eighth => {
+                client::start_standbys(programs, &dir.join("client")).await
+            }
             Server::None | Server::S3(_) | Server::Nats(_) | Server::Iceberg(_) => {}
         }
     }
@@ -171,6 +177,15 @@ async fn complete(job: &Job, command: impl Fn() -> Command) {
     match job.kind() {
         "gap" => drop(run(command().env("COMMAND", "accept"))),
         "direct-sqlx-escaped" => expect_stop(command().env("FIRST_START", "1"), "DELETE FROM").await,
+        "paused" | "resumed" => {
+            let parked = Process::start(command().env("FIRST_START", "1"));
+            poll::until_some("a job to park", || has_stored_stop(command()).then_some(())).await;
+            drop(parked);
+            run(command().env("COMMAND", "pause"));
+            if job.kind() == "resumed" {
+                run(command().env("COMMAND", "resume"));
+            }
+        }
         // The destination returns to the first commit.
         "restored" | "earlier-state" => {
             expect_kill(job, command().env("FIRST_START", "1").env("KILL_AT", "acked").env("KILL_SKIP", "0")).await;
@@ -200,6 +215,12 @@ async fn kill(job: &Job, command: impl Fn() -> Command) {
         "pruned" => {
             expect_kill(job, &mut killed_at("acked")).await;
             last.env("KILL_SKIP", "0").env("KILL_AT", "applied");
+        }
+        // The second commit goes to the control tables of another schema.
+        "direct-sqlx-moved" => {
+            expect_kill(job, killed_at("acked").env("KILL_SKIP", "0")).await;
+            run(command().env("SCHEMA", "moved").env("COMMAND", "accept"));
+            last.env("SCHEMA", "moved").env("KILL_SKIP", "0").env_remove("FIRST_START");
         }
         "replayed" => {
             run(&mut command());

@@ -36,7 +36,7 @@ impl Job {
     }
 
     pub(crate) fn has_dead_letters(&self) -> bool {
-        self.is_named() && self.kind() != "migration"
+        self.is_named() && !["direct-sqlx-clean", "migration"].contains(&self.kind())
     }
 
     pub(crate) fn captures_changes(&self) -> bool {
@@ -189,8 +189,11 @@ pub(crate) async fn outputs(jobs: impl Iterator<Item = &Job>, server: &Server, p
                 | "pruned"
                 | "table-state"
                 | "direct-sqlx"
+                | "direct-sqlx-clean"
                 | "direct-sqlx-escaped"
-                | "direct-sqlx-state",
+                | "direct-sqlx-moved"
+                | "direct-sqlx-state"
+                | "direct-sqlx-tenant",
                 Server::Postgres(server) | Server::Cdc(server),
             ) => lines(&server.sql(&format!("SELECT line FROM output WHERE job = '{name}' ORDER BY id"))),
             ("direct-deletes", Server::Cdc(server)) => lines(&server.sql("SELECT line FROM versioned")),

@@ -49,12 +49,14 @@ pub enum Release {
     Sixth,
     /// Commit 38e495b8, version 0.6.0.
     Seventh,
+    /// Commit ad0744ae, version 0.7.0.
+    Eighth,
 }
 
 impl Release {
     /// Every earlier release, oldest first.
-    pub const ALL: [Self; 7] =
-        [Self::First, Self::Second, Self::Third, Self::Fourth, Self::Fifth, Self::Sixth, Self::Seventh];
+    pub const ALL: [Self; 8] =
+        [Self::First, Self::Second, Self::Third, Self::Fourth, Self::Fifth, Self::Sixth, Self::Seventh, Self::Eighth];
 
     /// The release's commit.
     pub fn commit(self) -> &'static str {
@@ -66,6 +68,7 @@ impl Release {
             Self::Fifth => "f88eb99",
             Self::Sixth => "fc7afd28",
             Self::Seventh => "38e495b8",
+            Self::Eighth => "ad0744ae",
         }
     }
 
@@ -85,6 +88,7 @@ impl Release {
             Self::Fifth => &[Local, Postgres, PostgresStore, S3, Kafka, Cdc, Delta, Pulsar, Sqlite, Parquet, Commands],
             Self::Sixth => &[Local, Postgres, S3, Kafka, Iceberg, Parquet],
             Self::Seventh => &[Local, Postgres, S3, Pulsar],
+            Self::Eighth => &[Local, Postgres, Kafka],
         }
     }
 

@@ -23,6 +23,16 @@ pub(crate) fn create_tables(server: &Postgres, rows: &[String]) {
     ));
 }
 
+/// Creates a table and a view that are also named `output`. A query of `public.output` returns their rows.
+pub(crate) fn create_namesakes(server: &Postgres) {
+    server.sql(
+        "CREATE SCHEMA tenant;
+         CREATE TABLE tenant.output () INHERITS (public.output);
+         CREATE SCHEMA moved;
+         CREATE VIEW moved.output AS SELECT * FROM public.output",
+    );
+}
+
 pub(crate) fn create_letter_table(server: &Postgres, name: &str) {
     server.sql(&format!("CREATE TABLE {name} (id bigserial, position text, content text, reason text)"));
 }

@@ -124,6 +124,7 @@ impl Scenario {
         match (self.release, &self.server) {
             (Release::Seventh, Server::S3(server)) => ingest::resume_undeclared(programs, dir, server),
             (Release::Seventh, Server::None) => client::resume(programs, &dir.join("client")).await,
+            (Release::Eighth, Server::None) => client::resume_standbys(programs, &dir.join("client")).await,
             _ => {}
         }
         if self.has_backup() {
@@ -169,6 +170,16 @@ impl Scenario {
                 expect_stop(&mut command(), "DELETE FROM").await;
                 server.sql("DELETE FROM ratified_sqlx_markers WHERE name LIKE 'escaped/%'");
             }
+            // Only the row `moved/CLIENT` shows that the position in the default schema is outdated.
+            ("direct-sqlx-moved", _) => {
+                expect_stop(&mut command(), "other control tables").await;
+                run(command().env("COMMAND", "accept"));
+            }
+            ("paused", _) => {
+                expect_stop(&mut command(), "paused: fixture").await;
+                run(command().env("COMMAND", "resume"));
+            }
+            ("resumed", _) => assert!(has_stored_stop(command()), "{} has lost its last stop", job.name),
             ("direct-target", _) => expect_stop(command().env("TARGET_ID", "another"), "recreated").await,
             (_, Server::Pulsar(server)) if pulsar::reads_avro(job) => pulsar::produce_avro(server, 2, &[]),
             // The job reaches this number only with the counts in its stored position.
@@ -178,10 +189,10 @@ impl Scenario {
             _ => {}
         }
         let mut process = Process::start(&mut command());
-        if ["group", "shared"].contains(&job.kind()) {
-            // A consumer group has no end, so it is stopped after the last row.
+        if ["group", "shared", "stream"].contains(&job.kind()) {
+            // A consumer group or a stream has no end, so it is stopped after the last row.
             let expected = input::expected(self.dir.path(), job).0;
-            poll::until_some("a group to publish its last row", || {
+            poll::until_some("a job to publish its last row", || {
                 process.assert_running();
                 let published: BTreeSet<_> = job.published("out").into_iter().collect();
                 expected.iter().all(|row| published.contains(row)).then_some(())
@@ -253,6 +264,11 @@ pub(crate) async fn expect_stop(command: &mut Command, reason: &str) {
     let mut process = Process::start(command);
     assert!(!process.wait().await.success(), "{command:?} did not stop");
     assert!(process.log().contains(reason), "{command:?} did not stop with {reason:?}");
+}
+
+/// Whether `status` shows the error that has parked the job.
+pub(crate) fn has_stored_stop(mut command: Command) -> bool {
+    run(command.env("COMMAND", "status")).contains("the login has expired")
 }
 
 /// Lists a job's unfinished transactions. An embedded coordinator's store is read from a copy.

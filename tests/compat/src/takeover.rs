@@ -1,14 +1,15 @@
 //! A rolling upgrade of jobs that commit directly: the new release takes over from an old process that is still running.
 
-use std::process::Command;
+use std::{path::Path, process::Command};
 
-use ratified_servers::launcher::Signal;
+use ratified_servers::{Postgres, launcher::Signal};
 use ratified_tests::poll;
 use tempfile::TempDir;
 
 use crate::{
     Api, Backend, Programs, Release, Scenario, cases, input,
     job::{self, Job},
+    postgres,
     process::{Coordinator, Process},
     scenario::expect_stop,
     server::Server,
@@ -31,7 +32,10 @@ impl Scenario {
         scenario.set_up_server(old, Coordinator::start(&old.ratifyd, &dir.join("data"), &[]).await).await;
         let coordinator = Coordinator::start(&new.ratifyd, &dir.join("data"), &[]).await;
         let empty = Coordinator::start(&old.ratifyd, &dir.join("empty"), &[]).await;
-        let mut jobs = scenario.jobs();
+        let mut jobs = match &scenario.server {
+            Server::Postgres(server) => sql_jobs(server, dir),
+            _ => scenario.jobs(),
+        };
         jobs.retain(|job| cases::is_direct(release, job.case) && !["first", "lost"].contains(&&*job.step));
         jobs.retain(|job| !["direct-deletes", "migration", "pruned"].contains(&job.kind()));
         for job in &jobs {
@@ -61,6 +65,19 @@ impl Scenario {
         }
         jobs.len()
     }
+}
+
+/// Creates the jobs with a `SqlSink`, and their dead-letter tables.
+fn sql_jobs(server: &Postgres, dir: &Path) -> Vec<Job> {
+    let mut jobs = Vec::new();
+    for (case, steps) in cases::SQL_TAKEOVERS {
+        for step in steps {
+            let job = Job::new(dir, case, step);
+            postgres::create_letter_table(server, &job.identifier());
+            jobs.push(job);
+        }
+    }
+    jobs
 }
 
 fn one_commit(command: &mut Command) -> &mut Command {

@@ -118,6 +118,22 @@ mod local {
         assert_eq!(scenario.resume(&current(), Api::Original).await, 3);
         assert!(!has_heartbeat());
     }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn positions_pauses_and_standby_clients_of_ad0744ae_resume() {
+        let scenario = Scenario::load(Release::Eighth, Backend::Local).await;
+        for (path, text) in [
+            ("named-paused-finished/out/.claims", r#""paused":"#),
+            ("named-diskless-resumed-finished/out/.claims", r#""resumed":"#),
+            ("named-diskless-resumed-finished/out/.claims", r#""has_parked":true"#),
+            ("data", "(paused) fixture"),
+            ("client/data", "(closed)"),
+            ("client/data", "(stopped) lost commit"),
+        ] {
+            assert!(scenario.holds(path, text), "{text}");
+        }
+        assert_eq!(scenario.resume(&current(), Api::Original).await, 4);
+    }
 }
 
 mod postgres {
@@ -197,6 +213,15 @@ mod postgres {
             assert!(scenario.holds("server", &format!("ratified_sqlx_{row}")), "{row}");
         }
         assert_eq!(scenario.resume(&current(), Api::Original).await, 4);
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn sql_jobs_of_ad0744ae_finish_exactly_once() {
+        let scenario = Scenario::load(Release::Eighth, Backend::Postgres).await;
+        for row in ["table@tenant/output", "moved/named-"] {
+            assert!(scenario.holds("server", &format!("public.ratified_sqlx_markers VALUES ('{row}")), "{row}");
+        }
+        assert_eq!(scenario.resume(&current(), Api::Original).await, 6);
     }
 }
 
@@ -279,6 +304,13 @@ mod kafka {
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
     async fn killed_jobs_of_fc7afd28_finish_exactly_once() {
         assert_eq!(resume(Release::Sixth, Backend::Kafka).await, 6);
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn killed_jobs_of_ad0744ae_finish_exactly_once() {
+        let scenario = Scenario::load(Release::Eighth, Backend::Kafka).await;
+        assert!(scenario.holds("server", r#""starts":"#));
+        assert_eq!(scenario.resume(&current(), Api::Original).await, 2);
     }
 }
 

@@ -1,8 +1,11 @@
 //! Runs the programs of earlier releases, which `build-release` has put into `DIR`.
 //!
-//! * `compat generate DIR [NAME...]` writes the fixtures that do not exist yet, or only those of them that are named.
-//! * `compat campaign DIR` upgrades interrupted jobs and a live cluster, using the whole earthquake data.
-//! * `compat takeover DIR [RELEASE...]` replaces running jobs of 0.3.0 and later that commit directly, and starts the old program again.
+//! * `compat generate DIR [NAME...]` writes the fixtures that do not exist yet.
+//! * `compat campaign DIR [NAME...]` upgrades interrupted jobs and a live cluster, using the whole earthquake data.
+//! * `compat takeover DIR [NAME...]` replaces running jobs of 0.3.0 and later that commit directly, and starts the old
+//!   program again.
+//!
+//! A name selects a release or a backend, as in `ad0744ae postgres`.
 
 use std::{env, error::Error, io, path::Path};
 
@@ -14,11 +17,9 @@ const FIXTURE_ROWS: usize = 20;
 async fn main() -> Result<(), Box<dyn Error>> {
     match env::args().collect::<Vec<_>>().as_slice() {
         [_, command, dir, names @ ..] if command == "generate" => generate(Path::new(dir), names).await,
-        [_, command, dir] if command == "campaign" => campaign(Path::new(dir), &current()?).await,
-        [_, command, dir, commits @ ..] if command == "takeover" => {
-            take_over(Path::new(dir), commits, &current()?).await
-        }
-        _ => return Err("usage: compat generate DIR [NAME...], or compat campaign|takeover DIR".into()),
+        [_, command, dir, names @ ..] if command == "campaign" => campaign(Path::new(dir), names, &current()?).await,
+        [_, command, dir, names @ ..] if command == "takeover" => take_over(Path::new(dir), names, &current()?).await,
+        _ => return Err("usage: compat generate|campaign|takeover DIR [NAME...]".into()),
     }
     Ok(())
 }
@@ -27,14 +28,31 @@ fn current() -> io::Result<Programs> {
     Ok(Programs::in_dir(&env::current_exe()?.with_file_name("")))
 }
 
-async fn take_over(dir: &Path, commits: &[String], new: &Programs) {
-    for release in [Release::Fourth, Release::Fifth, Release::Sixth, Release::Seventh] {
+fn is_release(name: &str) -> bool {
+    Release::ALL.iter().any(|release| release.commit() == name)
+}
+
+/// The named releases, or all if none is named.
+fn releases(names: &[String]) -> impl Iterator<Item = Release> {
+    let takes_all = !names.iter().any(|name| is_release(name));
+    Release::ALL.into_iter().filter(move |release| takes_all || names.iter().any(|name| name == release.commit()))
+}
+
+/// The named backends, or all if none is named.
+fn backends(all: &[Backend], names: &[String]) -> impl Iterator<Item = Backend> {
+    let takes_all = names.iter().all(|name| is_release(name));
+    all.iter().copied().filter(move |backend| takes_all || names.contains(&format!("{backend:?}").to_lowercase()))
+}
+
+async fn take_over(dir: &Path, names: &[String], new: &Programs) {
+    for release in releases(names).filter(|release| *release >= Release::Fourth) {
         let commit = release.commit();
-        if !commits.is_empty() && !commits.iter().any(|named| named == commit) {
-            continue;
-        }
         let old = Programs::in_dir(&dir.join(commit));
-        for backend in [Backend::Kafka, Backend::Cdc, Backend::Sqlite, Backend::Pulsar] {
+        let mut direct = vec![Backend::Kafka, Backend::Cdc, Backend::Sqlite, Backend::Pulsar];
+        if release >= Release::Eighth {
+            direct.push(Backend::Postgres);
+        }
+        for backend in backends(&direct, names) {
             let jobs = Scenario::take_over(release, backend, &old, new).await;
             println!("{commit}, {backend:?}: {jobs} running jobs were replaced, and finished exactly once");
         }
@@ -42,11 +60,8 @@ async fn take_over(dir: &Path, commits: &[String], new: &Programs) {
 }
 
 async fn generate(dir: &Path, names: &[String]) {
-    let is_named = |backend: Backend| names.is_empty() || names.contains(&format!("{backend:?}").to_lowercase());
-    for release in Release::ALL {
-        for &backend in
-            release.backends().iter().filter(|backend| is_named(**backend) && !release.fixture(**backend).exists())
-        {
+    for release in releases(names) {
+        for backend in backends(release.backends(), names).filter(|backend| !release.fixture(*backend).exists()) {
             let old = Programs::in_dir(&dir.join(release.commit()));
             Scenario::interrupt(release, backend, &old, FIXTURE_ROWS).await.save(&old);
             println!("wrote {}", release.fixture(backend).display());
@@ -54,10 +69,10 @@ async fn generate(dir: &Path, names: &[String]) {
     }
 }
 
-async fn campaign(dir: &Path, new: &Programs) {
-    for release in Release::ALL {
+async fn campaign(dir: &Path, names: &[String], new: &Programs) {
+    for release in releases(names) {
         let (commit, old) = (release.commit(), Programs::in_dir(&dir.join(release.commit())));
-        for &backend in release.backends() {
+        for backend in backends(release.backends(), names) {
             for api in [Api::Original, Api::Named] {
                 let jobs = Scenario::interrupt(release, backend, &old, usize::MAX).await.resume(new, api).await;
                 println!(
@@ -66,12 +81,12 @@ async fn campaign(dir: &Path, new: &Programs) {
             }
         }
         let mixed = Programs { job: old.job.clone(), ..new.clone() };
-        for backend in [Backend::Local, Backend::Postgres] {
+        for backend in backends(&[Backend::Local, Backend::Postgres], names) {
             let jobs =
                 Scenario::interrupt(release, backend, &old, usize::MAX).await.resume(&mixed, Api::Original).await;
             println!("{commit}, {backend:?}: {jobs} old jobs finished exactly once on the new coordinator");
         }
-        if release.backends().contains(&Backend::Etcd) {
+        if backends(release.backends(), names).any(|backend| backend == Backend::Etcd) {
             rolling_upgrade(release, &old, new).await;
             println!("{commit}: old jobs finished exactly once through a rolling upgrade and rollback");
         }

@@ -1,5 +1,7 @@
 //! The programs that store the formats which release 38e495b8 added.
 
+mod since_ad0744ae;
+
 use std::time::Duration;
 
 use ratified::{Client, Recovered, TxnError, job::Page, prelude::*};
@@ -20,7 +22,7 @@ pub(super) async fn run(case: &str) {
         "standby" => finish(lines().sink(files()).standby(true).standby_timeout(Duration::from_secs(2))).await,
         "direct-sqlx" | "direct-sqlx-state" | "direct-sqlx-escaped" => insert_with_sqlx(case).await,
         "client" => client().await.unwrap_or_else(|error| panic!("{error}")),
-        other => panic!("unknown case named-{other}"),
+        other => since_ad0744ae::run(other).await,
     }
 }
 
