@@ -24,7 +24,7 @@ use crate::{
     boxed::boxed,
     connector::{
         Slot, TxnContext,
-        direct::Positions,
+        direct::{CommittedPosition, Positions},
         erased::{Batch, DynSink, Handle, Rejected},
     },
 };
@@ -61,7 +61,16 @@ impl DynJobSink {
         let (transactions, report) = recovery.into_transactions(opened, [], drive).await?;
         let report = OpenReport { earlier_destination, ..report };
         let tracks_position = transactions.sink.capabilities().services.tracks_position;
-        Ok(Self { transactions, progress, report, lineage, sealed: None, tracks_position })
+        let mut sink = Self { transactions, progress, report, lineage, sealed: None, tracks_position };
+        sink.share_position();
+        Ok(sink)
+    }
+
+    /// Passes the committed position to the sink's next transactions.
+    fn share_position(&mut self) {
+        if self.tracks_position {
+            self.transactions.committed = Some(Arc::new(CommittedPosition(self.position().map(Arc::from))));
+        }
     }
 
     /// Returns once the transaction is decided. It is published in the background.
@@ -126,6 +135,7 @@ impl DynJobSink {
     /// Hands a decided transaction to the background task, which calls [`staged::publish`].
     fn enqueue(&mut self, txn: TxnContext, handle: Option<Handle>, encoded: Vec<u8>, position: &[u8]) -> TxnId {
         self.progress.decided(position);
+        self.share_position();
         let txn_id = txn.txn_id;
         let course = Course::Apply(Acked::NotYet);
         self.transactions.queue.enqueue([QueuedCommit { txn, handle, encoded, course, timer: PendingTimer::start() }]);

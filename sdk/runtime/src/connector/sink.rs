@@ -84,6 +84,8 @@ pub struct TxnContext {
     pub is_single_batch: bool,
     /// Another sink of the job holds the open transaction that will decide this one.
     pub(crate) is_beside_decider: bool,
+    /// Set from `begin` on, if the sink tracks the position.
+    pub(crate) committed: Option<Arc<super::direct::CommittedPosition>>,
     /// Set for `decide`, if the sink tracks the position.
     pub(crate) positions: Option<Arc<super::direct::Positions>>,
 }
@@ -101,6 +103,7 @@ impl TxnContext {
             record: None,
             is_single_batch: false,
             is_beside_decider: false,
+            committed: None,
             positions: None,
         }
     }

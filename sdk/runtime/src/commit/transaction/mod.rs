@@ -23,6 +23,7 @@ use crate::{
     client::retry::{Limit, Retrier},
     connector::{
         CommitOrder, Decider, TxnContext,
+        direct::CommittedPosition,
         erased::{Batch, DynSink, DynWriter, Handle},
     },
     ids::IdSource,
@@ -59,6 +60,8 @@ pub(crate) struct Transactions {
     writer: Option<SyncWrapper<Box<dyn DynWriter>>>,
     /// Set if the writer commits directly.
     pub(crate) decider: Option<Decider<()>>,
+    /// Set if the sink tracks the position.
+    pub(crate) committed: Option<Arc<CommittedPosition>>,
     keep_alive: KeepAlive,
     ids: IdSource,
     open: Option<OpenTxn>,
@@ -110,6 +113,7 @@ impl Transactions {
             sink,
             writer,
             decider,
+            committed: None,
             keep_alive,
             ids,
             open: None,
@@ -257,6 +261,7 @@ impl Transactions {
             self.decider = decider;
         }
         self.attach_record(txn).await?;
+        txn.committed.clone_from(&self.committed);
         let mut retrier = self.step_retrier(WriterCall::Begin);
         loop {
             match writer_of(&mut self.writer)?.begin(txn).await {

@@ -84,7 +84,7 @@ use ratified_protocol::TxnId;
 pub use self::{
     adapter::{Direct, DirectHandle},
     committer::DirectCommitter,
-    positions::Positions,
+    positions::{CommittedPosition, Positions},
     writer::DirectWriter,
 };
 pub use super::author::Spool;
@@ -118,7 +118,12 @@ pub struct MarkerSummary {
     pub targets: Vec<String>,
 }
 
-impl Marker<'_> {
+impl<'a> Marker<'a> {
+    /// A marker without positions, for a test that calls [`DirectSink::commit`] itself.
+    pub const fn new(key: &'a str, previous: Option<&'a str>, value: &'a str) -> Self {
+        Self { key, previous, value, positions: None }
+    }
+
     /// `None` unless this is the value of a marker.
     pub fn summary_of(value: &str) -> Option<MarkerSummary> {
         let state: state::State = serde_json::from_str(value).ok()?;
@@ -226,6 +231,12 @@ pub trait DirectSink: Send + Sync + 'static {
     async fn begin_if_unchanged(&self, key: &str, marker: &str, target_id: Option<&str>) -> Option<Self::Transaction> {
         let _ = (key, marker, target_id);
         None
+    }
+
+    /// Reports the position from which a deciding transaction continues, before its first write. It is called only if
+    /// the sink [tracks the position](Capabilities::tracks_position). The default does nothing.
+    fn begins_at(&self, transaction: &mut Self::Transaction, position: &CommittedPosition) {
+        let _ = (transaction, position);
     }
 
     /// Like [`write`](Self::write), inside a savepoint. A job calls this after a rejection, and then finds each rejected record

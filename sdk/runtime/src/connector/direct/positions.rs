@@ -1,5 +1,7 @@
 //! The positions before and after a direct commit.
 
+use std::sync::Arc;
+
 use serde::de::DeserializeOwned;
 
 use crate::connector::position::{Checkpoint, PositionError, decode_position};
@@ -23,7 +25,25 @@ impl Positions {
     /// # Errors
     /// `P` is not the type of the source's position.
     pub fn decode<P: DeserializeOwned>(&self) -> Result<(Option<P>, P), PositionError> {
-        let previous = Checkpoint::of_commit(self.previous.as_deref())?.map(|stored| decode_position(stored.position));
-        Ok((previous.transpose()?, decode_position(Checkpoint::decode(&self.next)?.position)?))
+        Ok((decode_committed(self.previous.as_deref())?, decode_position(Checkpoint::decode(&self.next)?.position)?))
     }
+}
+
+/// A client's position when a transaction begins. See [`DirectSink::begins_at`](super::DirectSink::begins_at).
+/// The default is the start of the input.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct CommittedPosition(pub(crate) Option<Arc<[u8]>>);
+
+impl CommittedPosition {
+    /// The position, or `None` at the start of the input.
+    ///
+    /// # Errors
+    /// `P` is not the type of the source's position.
+    pub fn decode<P: DeserializeOwned>(&self) -> Result<Option<P>, PositionError> {
+        decode_committed(self.0.as_deref())
+    }
+}
+
+fn decode_committed<P: DeserializeOwned>(bytes: Option<&[u8]>) -> Result<Option<P>, PositionError> {
+    Checkpoint::of_commit(bytes)?.map(|stored| decode_position(stored.position)).transpose()
 }

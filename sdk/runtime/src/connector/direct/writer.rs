@@ -76,10 +76,13 @@ impl<S: DirectSink> Direct<S> {
     async fn begin_live(&self, txn: &TxnContext) -> Result<(Open<S>, DirectHandle), SinkError> {
         let (markers, client) = (self.markers.clone(), txn.client.clone());
         let _writing = self.markers.writing.lock().await;
-        let (base, transaction) = match self.begin_after_own_write(txn).await {
+        let (base, mut transaction) = match self.begin_after_own_write(txn).await {
             Some(begun) => begun,
             None => (self.read_base(txn).await?, self.sink().begin_deciding(client.as_str()).await?),
         };
+        if let Some(position) = &txn.committed {
+            self.sink().begins_at(&mut transaction, position);
+        }
         let handle =
             self.handle(Some(base.state.id), base.state.target.clone(), Mode::Direct { revision: base.state.revision });
         markers.local(&client, |local| local.open = Some(txn.txn_id));
