@@ -168,7 +168,7 @@ pub mod job {
 pub mod testkit {
     pub use ratified_runtime::{job::JobOutput, testkit::*};
     #[cfg(feature = "sql")]
-    pub use ratified_sqlx::check_driver;
+    pub use ratified_sqlx::{HandlerCheck, HandlerMistake, check_driver, check_handler};
 
     #[cfg(feature = "embedded")]
     pub use crate::{

@@ -79,6 +79,10 @@ async fn book(db: &mut PgConnection, payment: &Payment) -> Result<(), BoxError> 
     Ok(())
 }
 
+fn balances(pool: &PgPool) -> SqlSink<PgPool, Payment> {
+    SqlSink::each(pool, "balances", |db, payment: &Payment| Box::pin(book(db, payment))).overwrites(false)
+}
+
 fn job(pool: &PgPool, http: Client, url: Url) -> JobBuilder<impl JobSource + use<>, impl TwoPhaseSink + use<>> {
     let pages = PagedSource::new(move |cursor| fetch(http.clone(), url.clone(), cursor));
     // The last page is fetched again. Comparing only these fields lets the API add others.
@@ -86,7 +90,7 @@ fn job(pool: &PgPool, http: Client, url: Url) -> JobBuilder<impl JobSource + use
     Job::named("payments")
         .source(pages.follow(true).poll_interval(Duration::from_secs(1)))
         .parse(|item| Ok(Payment::deserialize(item)?))
-        .sink(SqlSink::each(pool, "balances", |db, payment: &Payment| Box::pin(book(db, payment))).overwrites(false))
+        .sink(balances(pool))
         .dead_letters(SqlSink::dead_letters(pool, "rejects"))
         .state_in_destination()
         .require_position(true) // the first deploy runs `seek --to start`

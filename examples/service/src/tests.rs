@@ -1,4 +1,4 @@
-//! A retry test: the real job meets a failing API and loses its database connection.
+//! A test of the handler, and one in which the real job meets a failing API and loses its database connection.
 
 use std::sync::{
     Arc,
@@ -6,10 +6,27 @@ use std::sync::{
 };
 
 use axum::extract::RawQuery;
-use ratified::job::{Command, CommandOptions, SeekTarget};
+use ratified::{
+    job::{Command, CommandOptions, SeekTarget},
+    testkit::check_handler,
+};
 use ratified_servers::Postgres;
 
 use super::*;
+
+#[tokio::test]
+async fn the_handler_depends_only_on_its_payments() -> anyhow::Result<()> {
+    let database = Postgres::start();
+    database.sql(include_str!("../schema.sql"));
+    let pool = PgPool::connect(&database.url()).await?;
+    // Customers repeat, and the overflow is a dead letter.
+    let samples = [("ada", 1), ("bob", 20), ("ada", 300), ("bob", i64::MAX), ("bob", -5)];
+    check_handler(samples.map(|(name, cents)| Payment { customer: name.to_owned(), cents }), || balances(&pool))
+        .reset(|| sqlx::query("TRUNCATE balances").execute(&pool))
+        .read(|| sqlx::query_as::<_, (String, i64)>("SELECT * FROM balances ORDER BY customer").fetch_all(&pool))
+        .await?;
+    Ok(())
+}
 
 /// Ends the session that books the second payment, once. A rollback does not undo `nextval`.
 const LOSE_CONNECTION: &str = "

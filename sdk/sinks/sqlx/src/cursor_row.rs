@@ -21,7 +21,7 @@ pub struct CursorMove<P> {
     pub next: P,
 }
 
-/// Whether the cursor row had the previous position. Write it as `Box::pin(async move { ...; Ok(updated == 1) })`.
+/// Whether the database has the expected position. Write it as `Box::pin(async move { ...; Ok(updated == 1) })`.
 pub type CursorFuture<'a> = Pin<Box<dyn Future<Output = Result<bool, BoxError>> + Send + 'a>>;
 
 pub(crate) type MoveRow<C> = Box<dyn for<'a> Fn(&'a mut C, &'a Positions) -> HandlerFuture<'a> + Send + Sync>;
@@ -35,6 +35,7 @@ impl<D: Driver, R: Send + Sync + 'static> SqlSink<D, R> {
     ///
     /// * A commit without records also succeeds if the row already has `next`. The function is then called again, with `next` as both.
     /// * `seek`, `accept`, `reset` and `redrive` do not call the function. After you have moved the job, set the row yourself.
+    /// * If the other program locks the row before its other statements, do the same in [`on_begin`](Self::on_begin).
     /// * The sink must be the first one of `Job::named` or `JobSink::named`.
     #[must_use]
     pub fn cursor_row<P, F>(mut self, compare_and_set: F) -> Self

@@ -3,7 +3,7 @@
 use async_trait::async_trait;
 use ratified_runtime::{
     Capabilities, SinkError,
-    direct::{DirectSink, Marker},
+    direct::{CommittedPosition, DirectSink, Marker},
 };
 use siphasher::sip::SipHasher13;
 use tokio::time::timeout;
@@ -11,7 +11,7 @@ use tokio::time::timeout;
 use crate::{
     Driver, SqlSink, SqlTransaction,
     failure::Failure,
-    handler::guarded,
+    on_begin::Prologue,
     sink::DEFAULT_TIMEOUT,
     statements::{Expected, Kind, Scope, Statements as _, bytes, text},
     transaction::{Open, SHARED_TEMPORARY_TABLE},
@@ -26,6 +26,14 @@ fn lock(marker: &str, table: &str) -> i64 {
     (SipHasher13::new().hash(format!("{marker}/{table}").as_bytes()) >> 1).cast_signed()
 }
 
+/// Outside the handler, no record is to blame.
+fn without_record(mut failure: Failure) -> Failure {
+    if failure.kind == Kind::Record {
+        failure.kind = Kind::Permanent;
+    }
+    failure
+}
+
 impl<D: Driver, R: Send + Sync + 'static> SqlSink<D, R> {
     async fn open<'t>(&self, transaction: &'t mut SqlTransaction<D>) -> Result<&'t mut Open<D>, SinkError> {
         let SqlTransaction { name, open, .. } = transaction;
@@ -38,6 +46,35 @@ impl<D: Driver, R: Send + Sync + 'static> SqlSink<D, R> {
         Ok(open.insert(Open::begin(self.control.clone(), scope, turn, None).await?))
     }
 
+    /// Also runs what must precede the first record, outside the savepoint of any batch.
+    pub(crate) async fn open_for_records<'t>(
+        &self,
+        transaction: &'t mut SqlTransaction<D>,
+    ) -> Result<&'t mut Open<D>, SinkError> {
+        let prologue = std::mem::replace(&mut transaction.prologue, Prologue { position: None, has_run: true });
+        let open = self.open(transaction).await?;
+        if !prologue.has_run
+            && let Err(failure) = self.run_prologue(open, prologue.position.as_ref()).await
+        {
+            return Err(open.fail(without_record(failure)).await);
+        }
+        Ok(open)
+    }
+
+    async fn run_prologue(&self, open: &mut Open<D>, position: Option<&CommittedPosition>) -> Result<(), Failure> {
+        self.handler.invalidation.replace_token(&mut open.connection).await?;
+        let Some(position) = position else { return Ok(()) };
+        for check in &self.on_begin {
+            self.handler.caller(self.timeout).run::<D>(check(open.connection.inner()?, position)).await?;
+        }
+        Ok(())
+    }
+
+    /// The position of `redrive` counts letters, so the program never sees it.
+    fn is_redrive(&self, transaction: &SqlTransaction<D>) -> bool {
+        self.control.job().is_some_and(|job| transaction.name == format!("{}.redrive", job.name))
+    }
+
     async fn scope(&self, name: &str) -> Result<Scope, SinkError> {
         // These may need a connection, so they precede the one that the transaction holds.
         self.control.checked_table().await?;
@@ -47,6 +84,7 @@ impl<D: Driver, R: Send + Sync + 'static> SqlSink<D, R> {
         self.isolation_check.get_or_try_init(|| self.check_isolation()).await?;
         let table = &self.control.home().await?.spelling;
         let tables = self.control.tables().await?;
+        self.handler.invalidation.create_row(&self.control).await?;
         Ok(Scope {
             schema: tables.schema.clone(),
             markers: tables.markers.clone(),
@@ -96,7 +134,12 @@ impl<D: Driver, R: Send + Sync + 'static> DirectSink for SqlSink<D, R> {
     }
 
     async fn begin(&self, key: &str) -> Result<SqlTransaction<D>, SinkError> {
-        Ok(SqlTransaction { name: self.control.marker_name(key), open: None, attachments: None })
+        Ok(SqlTransaction {
+            name: self.control.marker_name(key),
+            open: None,
+            prologue: Prologue::default(),
+            attachments: None,
+        })
     }
 
     async fn begin_deciding(&self, key: &str) -> Result<SqlTransaction<D>, SinkError> {
@@ -121,8 +164,14 @@ impl<D: Driver, R: Send + Sync + 'static> DirectSink for SqlSink<D, R> {
         Some(transaction)
     }
 
+    fn begins_at(&self, transaction: &mut SqlTransaction<D>, position: &CommittedPosition) {
+        if !self.is_redrive(transaction) {
+            transaction.prologue.position = Some(position.clone());
+        }
+    }
+
     async fn write(&self, transaction: &mut SqlTransaction<D>, records: &[R]) -> Result<(), SinkError> {
-        let open = self.open(transaction).await?;
+        let open = self.open_for_records(transaction).await?;
         match self.handler.apply(open, records, self.timeout).await {
             Ok(()) => Ok(()),
             Err(failure) => Err(self.fail(open, failure).await),
@@ -134,7 +183,7 @@ impl<D: Driver, R: Send + Sync + 'static> DirectSink for SqlSink<D, R> {
         transaction: &mut SqlTransaction<D>,
         records: &[R],
     ) -> Result<Result<(), SinkError>, SinkError> {
-        let open = self.open(transaction).await?;
+        let open = self.open_for_records(transaction).await?;
         open.run("SAVEPOINT ratified_batch").await?;
         match self.handler.apply(open, records, self.timeout).await {
             Ok(()) => open.run("RELEASE SAVEPOINT ratified_batch").await.map(Ok),
@@ -151,7 +200,7 @@ impl<D: Driver, R: Send + Sync + 'static> DirectSink for SqlSink<D, R> {
 
     async fn flush(&self, transaction: &mut SqlTransaction<D>) -> Result<(), SinkError> {
         match &mut transaction.open {
-            Some(open) => open.flush(self.timeout).await,
+            Some(open) => open.flush(self.timeout).await.inspect_err(|_| self.handler.invalidation.mark_stale()),
             None => Ok(()),
         }
     }
@@ -169,34 +218,45 @@ impl<D: Driver, R: Send + Sync + 'static> DirectSink for SqlSink<D, R> {
         if !objects.is_empty() {
             self.open(&mut transaction).await?;
         }
-        // The position of `redrive` counts letters.
-        let is_redrive = self.control.job().is_some_and(|job| transaction.name == format!("{}.redrive", job.name));
-        if let Some((move_row, positions)) = self.move_row.as_ref().zip(marker.positions)
-            && !is_redrive
-        {
+        let positions = marker.positions.filter(|_| !self.is_redrive(&transaction));
+        let notifications = self.after_commit.prepare(positions)?;
+        if let Some((move_row, positions)) = self.move_row.as_ref().zip(positions) {
             let open = self.open(&mut transaction).await?;
             open.guard_again().await?;
-            let moved = async { guarded::<D, _>(move_row(open.connection.inner()?, positions), self.timeout).await };
-            if let Err(mut failure) = moved.await {
-                if failure.kind == Kind::Record {
-                    failure.kind = Kind::Permanent;
-                }
+            let moved = async {
+                self.handler.caller(self.timeout).run::<D>(move_row(open.connection.inner()?, positions)).await
+            };
+            if let Err(failure) = moved.await {
+                return Err(open.fail(without_record(failure)).await);
+            }
+        }
+        if !notifications.is_empty() && self.handler.invalidation.is_due() {
+            // The last record may have been undone, and `after_commit` must not find it in the program's cache.
+            let open = self.open(&mut transaction).await?;
+            if let Err(failure) = self.handler.caller(self.timeout).run::<D>(async { Ok(()) }).await {
+                open.guard_again().await?;
                 return Err(open.fail(failure).await);
             }
         }
         self.flush(&mut transaction).await?;
         let change = self.control.change(&transaction.name, marker.previous, marker.value).await?;
-        match transaction.open {
+        let result = match transaction.open {
             Some(open) => open.commit(&objects, &change, marker).await,
             None => self.control.commit_alone(&change, marker).await,
-        }
+        };
+        self.after_commit.finish(notifications, marker, result.is_ok());
+        result
     }
 
     async fn marker(&self, key: &str) -> Result<Option<String>, SinkError> {
-        self.control.marker(&self.control.marker_name(key)).await
+        let value = self.control.marker(&self.control.marker_name(key)).await?;
+        self.after_commit.settle(key, value.as_deref());
+        Ok(value)
     }
 
     async fn evict(&self, key: &str) -> Result<(), SinkError> {
+        // Each opening of a client comes here. Its last owner may have been a command, or a version without a cache.
+        self.handler.invalidation.mark_stale();
         let table = &self.control.home().await?.spelling;
         self.control.evict(lock(&self.control.marker_name(key), table)).await
     }

@@ -10,7 +10,7 @@ use std::{
 use futures_util::FutureExt as _;
 use ratified_runtime::BoxError;
 
-use crate::{Driver, failure::Failure, statements::Kind, transaction::Open};
+use crate::{Driver, failure::Failure, invalidation::Invalidation, statements::Kind, transaction::Open};
 
 /// The result of a handler. Write it as `Box::pin(async move { ...; Ok(()) })`.
 pub type HandlerFuture<'a> = Pin<Box<dyn Future<Output = Result<(), BoxError>> + Send + 'a>>;
@@ -22,7 +22,12 @@ impl<'a, Db, F: Fn(Db) -> HandlerFuture<'a>> StartCheck<'a, Db> for F {}
 
 type Call<C, T> = Box<dyn for<'a> Fn(&'a mut C, &'a T) -> HandlerFuture<'a> + Send + Sync>;
 
-pub(crate) enum Handler<D: Driver, R> {
+pub(crate) struct Handler<D: Driver, R> {
+    pub(crate) function: Function<D, R>,
+    pub(crate) invalidation: Invalidation,
+}
+
+pub(crate) enum Function<D: Driver, R> {
     Each(Call<D::Connection, R>),
     Batch(Call<D::Connection, [R]>, BatchSizes),
 }
@@ -51,13 +56,36 @@ impl BatchSizes {
     }
 }
 
+/// What surrounds each call of the program's code in a transaction.
+#[derive(Clone, Copy)]
+pub(crate) struct Caller<'a> {
+    timeout: Duration,
+    invalidation: &'a Invalidation,
+}
+
+impl Caller<'_> {
+    pub(crate) async fn run<D: Driver>(self, work: impl Future<Output = Result<(), BoxError>>) -> Result<(), Failure> {
+        let work = async {
+            self.invalidation.notify_if_due();
+            work.await
+        };
+        // A rollback follows each failure, at least to a savepoint.
+        guarded::<D, _>(work, self.timeout).await.inspect_err(|_| self.invalidation.mark_stale())
+    }
+}
+
 impl<D: Driver, R: Sync> Handler<D, R> {
+    pub(crate) const fn caller(&self, timeout: Duration) -> Caller<'_> {
+        Caller { timeout, invalidation: &self.invalidation }
+    }
+
     pub(crate) async fn apply(&self, open: &mut Open<D>, records: &[R], timeout: Duration) -> Result<(), Failure> {
-        match self {
-            Self::Batch(handler, sizes) => in_slices(handler, sizes, open, records, timeout).await,
-            Self::Each(handler) => {
+        let caller = self.caller(timeout);
+        match &self.function {
+            Function::Batch(handler, sizes) => in_slices(handler, sizes, open, records, caller).await,
+            Function::Each(handler) => {
                 for (index, record) in records.iter().enumerate() {
-                    call(handler, open, record, timeout).await.map_err(|failure| of_record(failure, index))?;
+                    call(handler, open, record, caller).await.map_err(|failure| of_record(failure, index))?;
                 }
                 Ok(())
             }
@@ -76,7 +104,7 @@ async fn in_slices<D: Driver, R: Sync>(
     sizes: &BatchSizes,
     open: &mut Open<D>,
     records: &[R],
-    timeout: Duration,
+    caller: Caller<'_>,
 ) -> Result<(), Failure> {
     let mut remaining = records;
     while !remaining.is_empty() {
@@ -86,7 +114,7 @@ async fn in_slices<D: Driver, R: Sync>(
         if has_savepoint {
             open.connection.run("SAVEPOINT ratified_slice").await?;
         }
-        match call(handler, open, slice, timeout).await {
+        match call(handler, open, slice, caller).await {
             Ok(()) => {
                 sizes.succeeded(slice.len());
                 remaining = rest;
@@ -115,11 +143,11 @@ async fn call<D: Driver, T: Sync + ?Sized>(
     handler: &Call<D::Connection, T>,
     open: &mut Open<D>,
     input: &T,
-    timeout: Duration,
+    caller: Caller<'_>,
 ) -> Result<(), Failure> {
     open.calls += 1;
     let connection = open.connection.inner()?;
-    guarded::<D, _>(async { handler(connection, input).await }, timeout).await
+    caller.run::<D>(async { handler(connection, input).await }).await
 }
 
 /// Runs the user's code, and turns a panic or a timeout into a failure.

@@ -1,8 +1,10 @@
 //! Runs your own SQL exactly once on PostgreSQL, MySQL or MariaDB, with the [driver](Driver) that you already have. See [`SqlSink`].
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
+mod after_commit;
 mod attachments;
 mod check;
+mod check_handler;
 mod connection;
 mod control;
 mod cursor_row;
@@ -15,9 +17,11 @@ mod handler;
 mod home;
 mod identity;
 mod inserts;
+mod invalidation;
 mod lease;
 mod letters;
 mod mysql;
+mod on_begin;
 mod postgres;
 mod sink;
 mod statements;
@@ -28,6 +32,7 @@ mod transaction;
 pub use self::drivers::sqlx09::{SqlxDatabase, SqlxSink, SqlxTransaction, control_tables};
 pub use self::{
     check::check_driver,
+    check_handler::{HandlerCheck, HandlerMistake, check_handler},
     cursor_row::{CursorFuture, CursorMove},
     driver::{Driver, DriverError, ServerError},
     handler::{HandlerFuture, StartCheck},

@@ -13,9 +13,12 @@ use tokio::sync::{Mutex, OnceCell};
 
 use crate::{
     Driver, HandlerFuture, Isolation, StartCheck,
+    after_commit::AfterCommit,
     control::Control,
     cursor_row::MoveRow,
-    handler::{BatchSizes, Handler},
+    handler::{BatchSizes, Function, Handler},
+    invalidation::Invalidation,
+    on_begin::OnBegin,
     store::Store,
 };
 
@@ -48,8 +51,20 @@ const WRITE_TIME: Duration = Duration::from_millis(500);
 /// # }
 /// ```
 ///
-/// The handler may run several times for a record, but only one run commits. It must therefore have no effect outside its
-/// connection.
+/// The handler may run several times for a record, but only one run commits. It must therefore **read and write only
+/// through `db`**, never through the pool. Clear its caches in [`on_invalidate`](Self::on_invalidate), notify others in
+/// [`after_commit`](Self::after_commit), and test it with [`check_handler`](fn@crate::check_handler).
+///
+/// | Your function takes | The handler runs |
+/// |---|---|
+/// | `&mut PgConnection` or `&mut MySqlConnection` | `save(db, order).await?` |
+/// | `impl Executor` or `impl Acquire` | `save(&mut *db, order).await?` |
+/// | sqlx's `&mut Transaction` | `let mut tx = db.begin().await?; save(&mut tx, order).await?; tx.commit().await?` |
+/// | A pool | `save(db, order).await?`, after you have changed that parameter to a connection |
+/// | `&self`, with a pool inside | `store.save(db, order).await?`, with a new parameter. Clone `store` before `Box::pin` |
+/// | tokio-postgres's `&Transaction`, or with deadpool `&Client` | `save(db, order).await?` |
+/// | `&impl tokio_postgres::GenericClient` | The same. With deadpool, `save(&***db, order).await?` |
+/// | A slice of records | The same, in [`batch`](Self::batch) |
 ///
 /// | The handler's error | The job |
 /// |---|---|
@@ -63,6 +78,8 @@ pub struct SqlSink<D: Driver, R> {
     pub(crate) control: Arc<Control<D>>,
     pub(crate) handler: Handler<D, R>,
     pub(crate) move_row: Option<MoveRow<D::Connection>>,
+    pub(crate) on_begin: Vec<OnBegin<D::Connection>>,
+    pub(crate) after_commit: AfterCommit,
     pub(crate) timeout: Duration,
     pub(crate) isolation: Option<Isolation>,
     is_only_writer: bool,
@@ -85,7 +102,7 @@ impl<D: Driver, R: Send + Sync + 'static> SqlSink<D, R> {
     {
         Self::new(
             Arc::new(Control::new(pool, table)),
-            Handler::Each(Box::new(move |connection, input| handler(D::lend(connection), input))),
+            Function::Each(Box::new(move |connection, input| handler(D::lend(connection), input))),
         )
     }
 
@@ -98,15 +115,17 @@ impl<D: Driver, R: Send + Sync + 'static> SqlSink<D, R> {
     {
         Self::new(
             Arc::new(Control::new(pool, table)),
-            Handler::Batch(Box::new(move |connection, input| handler(D::lend(connection), input)), BatchSizes::new()),
+            Function::Batch(Box::new(move |connection, input| handler(D::lend(connection), input)), BatchSizes::new()),
         )
     }
 
-    fn new(control: Arc<Control<D>>, handler: Handler<D, R>) -> Self {
+    fn new(control: Arc<Control<D>>, function: Function<D, R>) -> Self {
         Self {
             control,
-            handler,
+            handler: Handler { function, invalidation: Invalidation::default() },
             move_row: None,
+            on_begin: Vec::new(),
+            after_commit: AfterCommit::default(),
             timeout: DEFAULT_TIMEOUT,
             isolation: None,
             is_only_writer: false,
@@ -240,7 +259,7 @@ impl<D: Driver, R: Send + Sync + 'static> SqlSink<D, R> {
             .declared
             .clone()
             .target(self.control.home.get().map_or(&self.control.table, |home| &home.spelling))
-            .tracks_position(self.move_row.is_some())
+            .tracks_position(self.move_row.is_some() || !self.on_begin.is_empty() || self.after_commit.is_used())
             .notices(self.notices.clone())
             .record_content(json_content::<serde_json::Value>)
             .on_job(move |job| for_job.join(job))
@@ -276,7 +295,7 @@ impl<D: Driver> SqlSink<D, DeadLetter> {
     pub fn dead_letters(pool: &D, table: &str) -> Direct<Self> {
         let control = Arc::new(Control::new(pool, table).of_letters());
         let shared = control.clone();
-        let insert = Handler::Each(Box::new(move |connection: &mut D::Connection, letter: &DeadLetter| {
+        let insert = Function::Each(Box::new(move |connection: &mut D::Connection, letter: &DeadLetter| {
             let control = shared.clone();
             Box::pin(async move { control.insert_letter(connection, letter).await })
         }));

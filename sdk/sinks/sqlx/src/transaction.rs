@@ -42,6 +42,7 @@ const NOT_TRANSACTIONAL: &str = "the handler has written a table that cannot rol
 pub struct SqlTransaction<D: Driver> {
     pub(crate) name: String,
     pub(crate) open: Option<Open<D>>,
+    pub(crate) prologue: crate::on_begin::Prologue,
     /// Set if the transaction decides a checkpoint.
     pub(crate) attachments: Option<Arc<Attachments<D>>>,
 }

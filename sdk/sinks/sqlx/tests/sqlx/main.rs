@@ -30,6 +30,8 @@ macro_rules! driver_tests {
 mod adoption;
 mod apis;
 mod bank;
+mod callbacks;
+mod check_handler;
 mod conformance;
 mod contract;
 mod driver_checks;
