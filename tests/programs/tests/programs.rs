@@ -105,6 +105,26 @@ fn a_standby_of_38e495b8_continues_a_paged_source() {
     assert_eq!(numbers, Vec::from_iter(0..10));
 }
 
+#[test]
+fn check_client_of_ad0744ae_passes_an_exact_program_and_fails_one_that_repeats_work() {
+    let program = env!("CARGO_BIN_EXE_features-ad0744ae");
+    run_embedded(program, &["client"], &tempdir().unwrap(), &[]);
+    let output = Command::new(program).arg("repeating-client").output().unwrap();
+    let log = String::from_utf8_lossy(&output.stderr);
+    assert!(!output.status.success() && log.contains("2 batches are published"), "{log}");
+}
+
+#[test]
+fn a_parked_stream_of_ad0744ae_pauses_and_resumes() {
+    let dir = tempdir().unwrap();
+    let states = run_embedded(env!("CARGO_BIN_EXE_features-ad0744ae"), &["parking"], &dir, &[]);
+    assert_eq!(states, "parked\npaused: new login\nended\n");
+    let output = String::from_utf8(files(&dir, "out").concat()).unwrap();
+    let mut numbers: Vec<u64> = output.lines().map(|line| line.parse().unwrap()).collect();
+    numbers.sort_unstable();
+    assert_eq!(numbers, Vec::from_iter(1..=6));
+}
+
 mod pulsar {
     use ratified_servers::Pulsar;
     use serde_json::json;
@@ -292,6 +312,33 @@ mod postgres {
         }
         assert_eq!(server.sql("SELECT * FROM orders"), "1|a|5");
         assert_eq!(server.sql("SELECT * FROM balances; SELECT content FROM rejects"), "a|11\nb,1");
+    }
+
+    #[test]
+    fn the_readme_job_and_the_sql_sinks_of_ad0744ae_apply_each_row_once() {
+        let dir = tempdir().unwrap();
+        let server = Postgres::start();
+        server.sql(
+            "CREATE TABLE orders (id bigint, customer text, cents bigint);
+             CREATE TABLE balances AS SELECT 'a' AS customer, 0::bigint AS cents;
+             CREATE TABLE progress AS SELECT 1::bigint AS cursor;
+             CREATE TABLE amounts (cents bigint CHECK (cents > 0));
+             CREATE TABLE rejects (position text, content text, reason text, job text)",
+        );
+        fs::write(dir.path().join("orders.csv"), "id,customer,cents\n1,a,5\n2,b,many\n").unwrap();
+        fs::write(dir.path().join("amounts.csv"), "cents\n5\n-1\n6\n").unwrap();
+        for last_event in ["3", "5"] {
+            let variables = [("DATABASE_URL", &*server.url()), ("LAST_EVENT", last_event)];
+            run_embedded(env!("CARGO_BIN_EXE_readme-ad0744ae"), &[], &dir, &variables);
+            run_embedded(env!("CARGO_BIN_EXE_features-ad0744ae"), &["sql"], &dir, &variables);
+            run_embedded(env!("CARGO_BIN_EXE_features-ad0744ae"), &["driver"], &dir, &variables);
+            assert_eq!(server.sql("SELECT * FROM progress"), last_event);
+        }
+        assert_eq!(server.sql("SELECT * FROM orders"), "1|a|5");
+        // The events 2 to 5.
+        assert_eq!(server.sql("SELECT * FROM balances"), "a|14");
+        assert_eq!(server.sql("SELECT * FROM amounts ORDER BY cents"), "5\n6");
+        assert_eq!(server.sql("SELECT job, content FROM rejects"), "amounts|-1");
     }
 
     #[test]
