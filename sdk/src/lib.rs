@@ -50,8 +50,8 @@
 //!
 //! * Files: `csv`, `gzip`, `zstd`, `object_store`, `parquet`.
 //! * Tables: `postgres`, `cdc`, `delta`, `iceberg`.
-//! * Your own SQL: `sqlx-postgres` and `sqlx-mysql` for sqlx 0.9, `sqlx08-postgres`, `sqlx08-mysql`, `deadpool-postgres`, and `sql` for
-//!   another driver.
+//! * Your own SQL: `sqlx-postgres` and `sqlx-mysql` for sqlx 0.9, `sqlx08-postgres`, `sqlx08-mysql`, `deadpool-postgres`,
+//!   `tokio-postgres`, and `sql` for another driver.
 //! * Streams: `kafka`, `kafka-tls`, `kafka-tls-vendored`, `kafka-oidc`, `kafka-gssapi`, `avro`, `pulsar`, `topic`, `nats`.
 //! * `cli` for a job's commands, `embedded` for an in-process coordinator, `prometheus` for a metrics endpoint, `testkit`
 //!   for testing sinks and jobs.

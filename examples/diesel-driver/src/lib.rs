@@ -59,11 +59,16 @@ impl Driver for Diesel {
     }
     fn classify(error: &(dyn std::error::Error + 'static)) -> Option<DriverError> {
         match error.downcast_ref()? {
-            Error::DatabaseError(Kind::UnableToSendCommand, details) => {
-                let is_too_long =
-                    ["error encoding", "error parsing"].iter().any(|text| details.message().starts_with(text));
-                Some(if is_too_long { DriverError::TooManyParameters } else { DriverError::Unavailable })
-            }
+            // diesel gives this kind to every error of tokio-postgres that is not the server's.
+            Error::DatabaseError(Kind::UnableToSendCommand, details) => Some(match details.message() {
+                "connection closed" | "error communicating with the server" => DriverError::Unavailable,
+                // The task of the connection has ended.
+                text if text.starts_with("channel") => DriverError::Unavailable,
+                "error encoding message to server" | "error parsing response from server" => {
+                    DriverError::TooManyParameters
+                }
+                _ => DriverError::Other,
+            }),
             Error::DatabaseError(_, details) => {
                 let mut error = ServerError::new(details.sqlstate()?.to_string(), details.message());
                 error.table = details.table_name().map(Into::into);
@@ -71,7 +76,8 @@ impl Driver for Diesel {
                 Some(error.into())
             }
             Error::SerializationError(_) => Some(DriverError::InvalidValue),
-            _ => None,
+            Error::RollbackErrorOnCommit { commit_error, .. } => Self::classify(&**commit_error),
+            _ => Some(DriverError::Other),
         }
     }
 }

@@ -185,7 +185,7 @@ impl<D: Driver, R: Send + Sync + 'static> DirectSink for SqlSink<D, R> {
     ) -> Result<Result<(), SinkError>, SinkError> {
         let open = self.open_for_records(transaction).await?;
         open.run("SAVEPOINT ratified_batch").await?;
-        match self.handler.apply(open, records, self.timeout).await {
+        match self.handler.apply_and_find_cause(open, records, self.timeout).await {
             Ok(()) => open.run("RELEASE SAVEPOINT ratified_batch").await.map(Ok),
             Err(failure) if failure.kind == Kind::Record => {
                 if !open.undo_batch(&failure).await? {

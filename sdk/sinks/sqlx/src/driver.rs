@@ -14,6 +14,7 @@ use crate::dialect::Dialect;
 /// | `sqlx-postgres`, `sqlx-mysql` | That of sqlx 0.9 | `&mut PgConnection` or `&mut MySqlConnection` |
 /// | `sqlx08-postgres`, `sqlx08-mysql` | That of sqlx 0.8.4 or a later 0.8 | The same |
 /// | `deadpool-postgres` | That of deadpool-postgres 0.15 | `&deadpool_postgres::Client` |
+/// | `tokio-postgres` | `TokioPostgres`, which takes a connect function | `&tokio_postgres::Transaction` |
 ///
 /// For another driver, copy `examples/diesel-driver`, and test it with `ratified::testkit::check_driver`.
 ///
@@ -87,6 +88,8 @@ pub enum DriverError {
     TooManyParameters,
     /// A mistake of the program has left the connection unusable. The job stops.
     Misuse,
+    /// Any other error of the driver, such as a missing row. The job stops, whatever the sources of this error are.
+    Other,
 }
 
 /// The fields of a server's error. Set those that the driver reports.

@@ -1,6 +1,6 @@
 //! Decides what an error of the driver or of a handler means for the job. No I/O.
 
-use std::{error::Error, fmt::Display, io, iter::successors};
+use std::{error::Error, fmt::Display, io};
 
 use ratified_runtime::{BoxError, Cause, SinkError};
 
@@ -8,6 +8,33 @@ use crate::{
     Driver, DriverError,
     statements::{Kind, Statements},
 };
+
+/// The messages of conflicts between transactions, and their codes in the drivers' `Debug` output.
+const CONFLICTS: [&str; 10] = [
+    "deadlock detected",
+    "could not serialize access",
+    "could not obtain lock",
+    "canceling statement due to",
+    "cached plan must not change",
+    "1213 (40001)",
+    "1205 (HY000)",
+    "Deadlock found",
+    "E40P01",
+    "E40001",
+];
+/// Precedes a server's message in the text of sqlx's error.
+const SQLX_PREFIX: &str = "error returned from database: ";
+
+/// What an error has among its sources.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Origin {
+    /// Only errors of the program, which may have turned the driver's error into text.
+    Program,
+    /// A connection that was lost or refused.
+    Outage,
+    /// Another error of the driver, or one of the sink.
+    Known,
+}
 
 pub(crate) struct Failure {
     pub(crate) kind: Kind,
@@ -18,11 +45,26 @@ pub(crate) struct Failure {
     pub(crate) column_query: Option<String>,
     /// See [`Statements::is_conflict`].
     pub(crate) is_conflict: bool,
+    pub(crate) origin: Origin,
+    /// The statement was rejected because a transaction is open or has failed.
+    pub(crate) is_in_transaction: bool,
 }
 
 impl Failure {
     pub(crate) fn new(kind: Kind, message: impl Display) -> Self {
-        Self { kind, cause: Cause::new(message.to_string()), index: None, column_query: None, is_conflict: false }
+        Self::with_cause(kind, Cause::new(message.to_string()))
+    }
+
+    const fn with_cause(kind: Kind, cause: Cause) -> Self {
+        Self {
+            kind,
+            cause,
+            index: None,
+            column_query: None,
+            is_conflict: false,
+            origin: Origin::Known,
+            is_in_transaction: false,
+        }
     }
 
     /// Adds the record's index to an error.
@@ -33,40 +75,55 @@ impl Failure {
         }
     }
 
-    /// The handler's own verdict counts first, and then the first known error among the sources.
+    /// The handler's verdict counts, unless it blames a record for what has happened to the transaction. Without a verdict, the
+    /// first known error among the sources counts.
     pub(crate) fn of<D: Driver>(error: impl Into<BoxError>) -> Self {
-        let cause = Cause::new(error);
-        let mut chain = successors(Some(cause.as_error() as &dyn Error), |error| (*error).source());
-        let mut column_query = None;
-        let mut is_conflict = false;
-        let kind = if cause.is_temporary() {
-            Kind::Temporary
-        } else if cause.is_invalid_record() {
-            Kind::Record
-        } else {
-            match chain.find_map(|error| D::classify(error).or_else(|| outage(error))) {
-                Some(DriverError::Server(error)) => {
-                    column_query = D::Dialect::required_column(&error);
-                    is_conflict = D::Dialect::is_conflict(&error);
-                    D::Dialect::classify(&error)
-                }
-                Some(DriverError::Unavailable) => Kind::Temporary,
-                Some(DriverError::InvalidValue) => Kind::Record,
-                Some(DriverError::TooManyParameters) => Kind::TooManyParameters,
-                Some(DriverError::Misuse) => Kind::Misuse,
-                None => Kind::Permanent,
-            }
-        };
-        // sqlx appends the line in PostgreSQL's own source, which would read as a line of the input.
-        let text = cause.to_string();
-        match text.rsplit_once(" at line ") {
-            Some((message, line))
-                if kind == Kind::Record && !cause.is_invalid_record() && line.parse::<u32>().is_ok() =>
-            {
-                Self { column_query, is_conflict, ..Self::new(kind, message) }
-            }
-            _ => Self { kind, cause, index: None, column_query, is_conflict },
+        let mut failure = Self::of_sources::<D>(Cause::new(error));
+        let is_of_transaction = matches!(
+            failure.kind,
+            Kind::Temporary | Kind::ReadOnly | Kind::SavepointLost | Kind::Swallowed | Kind::TooLarge
+        );
+        if failure.cause.is_temporary() {
+            failure.kind = Kind::Temporary;
+        } else if failure.cause.is_invalid_record() && !is_of_transaction {
+            failure.kind = Kind::Record;
+            failure.column_query = None;
+        } else if failure.kind == Kind::Record
+            // sqlx appends the line in PostgreSQL's own source, which would read as a line of the input.
+            && let Some((message, line)) = failure.cause.to_string().rsplit_once(" at line ")
+            && line.parse::<u32>().is_ok()
+        {
+            failure.cause = Cause::new(message);
         }
+        failure
+    }
+
+    fn of_sources<D: Driver>(cause: Cause) -> Self {
+        let found = cause.chain().find_map(|error| D::classify(error).or_else(|| outage(error, &cause)));
+        match found {
+            Some(DriverError::Server(error)) => Self {
+                column_query: D::Dialect::required_column(&error),
+                is_conflict: D::Dialect::is_conflict(&error),
+                is_in_transaction: matches!(error.sqlstate.as_str(), "25001" | "25P02"),
+                ..Self::with_cause(D::Dialect::classify(&error), cause)
+            },
+            Some(DriverError::Unavailable) => {
+                Self { origin: Origin::Outage, ..Self::with_cause(Kind::Temporary, cause) }
+            }
+            Some(DriverError::InvalidValue) => Self::with_cause(Kind::Record, cause),
+            Some(DriverError::TooManyParameters) => Self::with_cause(Kind::TooManyParameters, cause),
+            Some(DriverError::Misuse) => Self::with_cause(Kind::Misuse, cause),
+            Some(DriverError::Other) => Self::with_cause(Kind::Permanent, cause),
+            None if quotes_conflict_of_sqlx(&cause.to_string()) => Self::with_cause(Kind::Temporary, cause),
+            None => Self { origin: Origin::Program, ..Self::with_cause(Kind::Permanent, cause) },
+        }
+    }
+
+    /// Whether the program's text mentions a conflict. The text may quote a record, so this counts only if the transaction has
+    /// failed too.
+    pub(crate) fn mentions_conflict(&self) -> bool {
+        let text = self.cause.to_string();
+        self.origin == Origin::Program && CONFLICTS.iter().any(|conflict| text.contains(conflict))
     }
 
     /// The error of one of the sink's own statements, for which no record is to blame.
@@ -79,9 +136,25 @@ impl Failure {
     }
 }
 
-fn outage(error: &(dyn Error + 'static)) -> Option<DriverError> {
-    use io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, HostUnreachable, TimedOut, UnexpectedEof};
+/// This needs no failed transaction as evidence, because a dropped `db.begin()` has already rolled the failure back.
+fn quotes_conflict_of_sqlx(text: &str) -> bool {
+    text.split_once(SQLX_PREFIX)
+        .is_some_and(|(_, message)| CONFLICTS.iter().any(|conflict| message.starts_with(conflict)))
+}
 
-    let outages = [BrokenPipe, ConnectionAborted, ConnectionReset, HostUnreachable, TimedOut, UnexpectedEof];
-    outages.contains(&error.downcast_ref::<io::Error>()?.kind()).then_some(DriverError::Unavailable)
+fn outage(error: &(dyn Error + 'static), whole: &Cause) -> Option<DriverError> {
+    use io::ErrorKind as Io;
+
+    let is_outage = match error.downcast_ref::<io::Error>()?.kind() {
+        Io::BrokenPipe
+        | Io::ConnectionAborted
+        | Io::ConnectionRefused
+        | Io::ConnectionReset
+        | Io::HostUnreachable
+        | Io::TimedOut => true,
+        // A decoder reports a truncated record in the same way.
+        Io::UnexpectedEof => !whole.is_invalid_record(),
+        _ => false,
+    };
+    is_outage.then_some(DriverError::Unavailable)
 }

@@ -1,6 +1,7 @@
 //! Finds the control tables that have a job's position, and the name under which they know its table.
 //!
-//! 1. The control tables in the search path, or in the default database, are used if their marker is for this table.
+//! 1. The control tables in the search path, or in the default database, are used if their marker is for this table,
+//!    unless a [rebuilt table](crate::rebuilds) has replaced it.
 //! 2. Otherwise any other readable ones with such a marker are. The job keeps using them, so it also fences an older copy.
 //! 3. Otherwise this is a first start, unless another marker is for a table that may have become this one.
 
@@ -13,11 +14,12 @@ use crate::{
     Driver,
     control::Control,
     identity::{Recorded, Relation, Table, Token, tokens_in},
+    rebuilds::{Live, move_positions},
     statements::{LETTERS, MARKERS, Statements, qualified, text},
 };
 
 /// Precedes the client in the name of the row that [`Control::note_move`] writes.
-const MOVED: &str = "moved/";
+pub(crate) const MOVED: &str = "moved/";
 
 #[derive(Debug)]
 pub(crate) struct Home {
@@ -78,8 +80,10 @@ impl<D: Driver> Control<D> {
         if let Some(recorded) = &in_default {
             match recorded.relation(own, &namesakes, D::Dialect::QUOTE) {
                 Relation::Same { spelling } => {
-                    let doubtful = self.later_home(recorded, own, &namesakes, &job.name).await?;
-                    return Ok(Home { spelling: spelling.unwrap_or(home.spelling), doubtful, ..home });
+                    let live = Live { job: &job.name, recorded, table: own, namesakes: &namesakes };
+                    return self
+                        .confirm_home(&live, Home { spelling: spelling.unwrap_or(home.spelling), ..home })
+                        .await;
                 }
                 // Another tenant's job has these control tables. With another target, this one stops before it fences that job.
                 Relation::Namesake { spelling } if spelling == self.table && recorded.control.schema != own.schema => {
@@ -91,7 +95,13 @@ impl<D: Driver> Control<D> {
 
         let mut others = self.recorded_elsewhere(default.as_ref(), &job.name).await?;
         // A backup of the control tables may match too.
-        others.sort_by_key(|other| (other.marker.commits.last().copied(), other.control.schema == own.schema));
+        others.sort_by_key(|other| {
+            (
+                other.written_id() == Some(own.id.as_str()),
+                other.marker.commits.last().copied(),
+                other.control.schema == own.schema,
+            )
+        });
         for other in others.into_iter().rev() {
             let relation = other.relation(own, &namesakes, D::Dialect::QUOTE);
             let schema = other.control.schema;
@@ -112,17 +122,44 @@ impl<D: Driver> Control<D> {
         Ok(home)
     }
 
-    /// The schema of control tables with a newer position, if the table was moved away and is back.
-    async fn later_home(
-        &self,
-        here: &Recorded,
-        own: &Table,
-        namesakes: &[Table],
-        job: &ClientName,
-    ) -> Result<Option<String>, SinkError> {
-        if self.marker_in(&here.control.schema, &format!("{MOVED}{job}")).await?.is_none() {
-            return Ok(None);
+    /// Checks that no other control tables have a position that fits the table better than that in the default ones.
+    async fn confirm_home(&self, live: &Live<'_>, mut home: Home) -> Result<Home, SinkError> {
+        let default = &live.recorded.control.schema;
+        // One request finds both. A row without a schema shows that the job has left these control tables before.
+        let query = format!(
+            "SELECT '', '', '' FROM {} WHERE name = {}; {}",
+            qualified::<D::Dialect>(default, MARKERS),
+            text::<D::Dialect>(&format!("{MOVED}{}", live.job)),
+            D::Dialect::ALL_CONTROL
+        );
+        let (moves, controls): (Vec<_>, _) =
+            self.catalog(&query).await?.into_iter().partition(|row| row.schema.is_empty());
+        if !moves.is_empty() {
+            home.doubtful = self.later_home(live).await?;
         }
+        if home.doubtful.is_none()
+            && let Some(rebuilt) = self.rebuilt_at(live, controls).await?
+        {
+            if let Relation::Same { spelling: Some(spelling) } =
+                rebuilt.relation(live.table, live.namesakes, D::Dialect::QUOTE)
+            {
+                home.spelling = spelling;
+            }
+            let schema = rebuilt.control.schema;
+            tracing::warn!(
+                job = %live.job,
+                "the table was rebuilt in the schema {schema:?}, which still has its position. Before you drop or reuse that \
+                 schema, stop its jobs and run: {}",
+                move_positions::<D::Dialect>(&schema, default)
+            );
+            home.elsewhere = Some(schema);
+        }
+        Ok(home)
+    }
+
+    /// The schema of control tables with a newer position, if the table was moved away and is back.
+    async fn later_home(&self, live: &Live<'_>) -> Result<Option<String>, SinkError> {
+        let Live { job, recorded: here, table: own, namesakes } = *live;
         let mut others = self.recorded_elsewhere(Some(&here.control), job).await?;
         others.retain(|other| {
             other.marker.commits.last() > here.marker.commits.last()
@@ -177,7 +214,7 @@ impl<D: Driver> Control<D> {
         Ok(found)
     }
 
-    async fn recorded(&self, control: Table, job: &ClientName) -> Result<Option<Recorded>, SinkError> {
+    pub(crate) async fn recorded(&self, control: Table, job: &ClientName) -> Result<Option<Recorded>, SinkError> {
         let value = self.marker_in(&control.schema, job.as_str()).await?;
         let Some(marker) = value.as_deref().and_then(Marker::summary_of) else { return Ok(None) };
         Ok(Some(Recorded { tokens: self.token_rows(&control.schema).await?, control, marker }))
@@ -249,7 +286,7 @@ impl<D: Driver> Control<D> {
 }
 
 /// Control tables that the role may not read, or that were dropped meanwhile, have nothing.
-fn if_readable<T>(read: Result<Option<T>, SinkError>) -> Result<Option<T>, SinkError> {
+pub(crate) fn if_readable<T>(read: Result<Option<T>, SinkError>) -> Result<Option<T>, SinkError> {
     match read {
         Err(SinkError::Rejected(_)) => Ok(None),
         other => other,

@@ -3,7 +3,11 @@
 //! A marker has the program's spelling of the table. In PostgreSQL, a token row also has the table's id, which survives a move to
 //! another schema. Without a valid id, an unqualified spelling means the schema of the control tables.
 
-use ratified_runtime::direct::MarkerSummary;
+use ratified_runtime::{TxnId, direct::MarkerSummary};
+
+/// A marker with fewer commits still lists its first one.
+const MIN_KEPT_COMMITS: usize = 64;
+const DAY_MILLIS: u128 = 86_400_000;
 
 /// A table's name as a program spells it.
 #[derive(Debug, PartialEq, Eq)]
@@ -123,6 +127,34 @@ impl Recorded {
             Some(_) => Relation::Unrelated,
             None => Relation::Gone,
         }
+    }
+
+    /// The id of the table that the job last wrote, unless a restore has changed all ids. Empty if that table was replaced.
+    pub(crate) fn written_id(&self) -> Option<&str> {
+        self.marker.target_id.as_ref()?;
+        match tokens_in(&self.tokens).find(|(_, token)| self.is_current(token)) {
+            Some((_, token)) => (token.control_id == self.control.id).then_some(token.table_id),
+            None => Some(""),
+        }
+    }
+
+    /// The token row and the spelling under which a job wrote this table before it was renamed.
+    pub(crate) fn former_name(&self, own: &Table, quote: char) -> Option<(&str, &str)> {
+        self.tokens.iter().find_map(|(row, value)| {
+            let (_, spelling) = row.split_once('/')?;
+            let token = Token::parse(value)?;
+            let is_own = token.table_id == own.id && token.control_id == self.control.id;
+            (is_own && Name::parse(spelling, quote).table != own.name).then_some((row.as_str(), spelling))
+        })
+    }
+
+    /// Whether this may be a rebuild of the live job, and neither its backup nor a job that ended long before its recent commits.
+    pub(crate) fn ran_beside(&self, live: &Self) -> bool {
+        // An id begins with its time, in 48 bits.
+        let millis = |txn: &TxnId| u128::from_be_bytes(*txn.as_bytes()) >> 80;
+        let Some((last, oldest)) = self.marker.commits.last().zip(live.marker.commits.first()) else { return false };
+        let margin = if live.marker.commits.len() < MIN_KEPT_COMMITS { 0 } else { DAY_MILLIS };
+        self.marker.id != live.marker.id && millis(last) + margin > millis(oldest)
     }
 
     /// Before the job's first output, only a spelling with a single row identifies a table.

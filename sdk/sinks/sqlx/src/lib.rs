@@ -22,7 +22,9 @@ mod lease;
 mod letters;
 mod mysql;
 mod on_begin;
+mod pipelined;
 mod postgres;
+mod rebuilds;
 mod sink;
 mod statements;
 mod store;
@@ -30,6 +32,8 @@ mod transaction;
 
 #[cfg(feature = "sqlx")]
 pub use self::drivers::sqlx09::{SqlxDatabase, SqlxSink, SqlxTransaction, control_tables};
+#[cfg(feature = "tokio-postgres")]
+pub use self::drivers::tokio_client::{TokioPostgres, TokioPostgresConnection};
 pub use self::{
     check::check_driver,
     check_handler::{HandlerCheck, HandlerMistake, check_handler},

@@ -65,6 +65,10 @@ CREATE TABLE IF NOT EXISTS ratified_sqlx_state (name VARBINARY(700), part INT, v
     const RECORDS_ESCAPES: bool = true;
     const AFTER_ROLLBACK: &'static str = "; SHOW WARNINGS";
 
+    fn probe(_: bool) -> &'static str {
+        "SHOW ERRORS;"
+    }
+
     fn session(_: Option<&str>) -> String {
         "SELECT 'on' FROM DUAL WHERE @@autocommit".to_owned()
     }
@@ -100,6 +104,10 @@ CREATE TABLE IF NOT EXISTS ratified_sqlx_state (name VARBINARY(700), part INT, v
 
     fn required(change: &str) -> String {
         format!("{change}; {}", fail_unless("ROW_COUNT() = 1"))
+    }
+
+    fn replace_unread(_: &str, _: &str, _: &str, _: &str) -> Option<String> {
+        None
     }
 
     fn find_table(name: &str) -> String {
@@ -175,9 +183,8 @@ CREATE TABLE IF NOT EXISTS ratified_sqlx_state (name VARBINARY(700), part INT, v
         let Scope { markers, escaped, .. } = scope;
         format!(
             "DELETE FROM {markers} WHERE name = {escaped}; \
-             {}; \
+             {change}; \
              COMMIT; SET autocommit = {}, SESSION wait_timeout = @ratified_timeout; SET @ratified_timeout = NULL; DO RELEASE_LOCK({})",
-            Self::required(change),
             u8::from(scope.guards_session),
             lock_name(scope.lock, &scope.schema)
         )

@@ -1,11 +1,14 @@
 //! PostgreSQL's statements and error codes.
+//!
+//! The handler's transaction reads no row of a control table. At SERIALIZABLE, a read takes a predicate lock on a page or on the
+//! whole table, and unrelated jobs would abort each other. The checks therefore commit first, in the same request.
 
 use ratified_runtime::author::sql_tables::staged_queries;
 
 use crate::{
     ServerError,
     dialect::Postgres,
-    statements::{Expected, Isolation, Kind, MARKERS, Scope, Statements, qualified, text},
+    statements::{Expected, Isolation, Kind, MARKERS, Scope, Statements, bytes, qualified, text},
 };
 
 const NO_COMMIT: &str = "a handler of SqlSink must not commit";
@@ -19,15 +22,21 @@ fn guard_cursor() -> String {
     )
 }
 
-/// The timeouts free the locks of a dead host.
-fn protections(Scope { lock, idle_timeout, .. }: &Scope) -> String {
+/// The timeouts free the locks of a dead host. An eviction finds the session by its advisory lock and its lock on the markers.
+fn protections(Scope { markers, lock, idle_timeout, .. }: &Scope) -> String {
     format!(
         "SET LOCAL idle_in_transaction_session_timeout = {timeout}; SET LOCAL tcp_user_timeout = {timeout}; \
          SET LOCAL tcp_keepalives_idle = 20; SET LOCAL tcp_keepalives_interval = 10; {DURABLY}; SELECT FROM pg_advisory_xact_lock_shared({lock}); \
-         {guard}",
+         SELECT FROM {markers} WHERE false; {guard}",
         guard = guard_cursor(),
         timeout = i32::try_from(idle_timeout.as_millis()).unwrap_or(i32::MAX)
     )
+}
+
+/// Begins the handler's transaction. It inherits the mode from before the setting, which a rollback then cannot undo.
+fn chain(scope: &Scope) -> String {
+    let setting = if scope.guards_session { "SET default_transaction_read_only = on;" } else { "" };
+    format!("{setting} COMMIT AND CHAIN; {}", protections(scope))
 }
 
 impl Statements for Postgres {
@@ -63,6 +72,10 @@ CREATE TABLE IF NOT EXISTS ratified_sqlx_state (name text, part int, value bytea
         format!("SELECT name FROM pg_settings WHERE name = {name} AND source = 'client'")
     }
 
+    fn probe(suspects_conflict: bool) -> &'static str {
+        if suspects_conflict { "SELECT FROM pg_backend_pid();" } else { "" }
+    }
+
     fn commit_guard() -> String {
         guard_cursor() + ";"
     }
@@ -89,6 +102,17 @@ CREATE TABLE IF NOT EXISTS ratified_sqlx_state (name text, part int, value bytea
 
     fn required(change: &str) -> String {
         format!("WITH changed AS ({change} RETURNING 1) SELECT (1 / count(*))::text FROM changed")
+    }
+
+    /// The search for a conflicting key takes no predicate lock. A missing row is inserted empty, which fails the statement.
+    fn replace_unread(table: &str, name: &str, previous: &str, value: &str) -> Option<String> {
+        let [previous, value] = [previous, value].map(|text| bytes::<Self>(text.as_bytes()));
+        Some(format!(
+            "WITH changed AS (INSERT INTO {table} AS marker VALUES ({}, '') ON CONFLICT (name) DO UPDATE SET value = {value} \
+             WHERE marker.value = {previous} RETURNING octet_length(value) AS size) \
+             SELECT (1 / count(*))::text FROM changed WHERE size > 0",
+            text::<Self>(name)
+        ))
     }
 
     fn find_table(name: &str) -> String {
@@ -127,15 +151,12 @@ CREATE TABLE IF NOT EXISTS ratified_sqlx_state (name text, part int, value bytea
         format!("BEGIN ISOLATION LEVEL READ COMMITTED; {DURABLY}")
     }
 
-    /// The chained transaction inherits the mode from before the setting, which a rollback then cannot undo.
     fn begin(scope: &Scope) -> String {
-        let guard =
-            if scope.guards_session { "; SET default_transaction_read_only = on; COMMIT AND CHAIN" } else { "" };
-        format!("BEGIN {}{guard}", scope.isolation.map_or("", Isolation::clause))
+        format!("BEGIN {}", scope.isolation.map_or("", Isolation::clause))
     }
 
     fn guard(scope: &Scope) -> String {
-        format!("{}; SELECT 'escaped' FROM {} WHERE name = {}", protections(scope), scope.markers, scope.escaped)
+        format!("SELECT 'escaped' FROM {} WHERE name = {}; {}", scope.markers, scope.escaped, chain(scope))
     }
 
     fn begin_if(scope: &Scope, Expected { condition, role }: &Expected) -> (String, bool) {
@@ -146,19 +167,19 @@ CREATE TABLE IF NOT EXISTS ratified_sqlx_state (name text, part int, value bytea
             scope.markers,
             scope.escaped
         );
-        (format!("{}; {}; {check}", Self::begin(scope), protections(scope)), true)
+        (format!("{}; {check}; {}", Self::begin(scope), chain(scope)), true)
     }
 
     fn commit(scope: &Scope, change: &str) -> String {
         let restore = if scope.guards_session { "RESET default_transaction_read_only;" } else { "" };
-        format!("{}; {restore} COMMIT", Self::required(change))
+        format!("{change}; {restore} COMMIT")
     }
 
     fn is_conflict(error: &ServerError) -> bool {
         error.sqlstate == "22012"
     }
 
-    /// The jobs of other tenants take the same advisory lock, but their guard has read another marker table.
+    /// The jobs of other tenants take the same advisory lock, but their guard has locked another marker table.
     fn evictions(lock: i64, schema: &str) -> String {
         format!(
             "SELECT format('SELECT FROM pg_terminate_backend(%s)', pid) FROM pg_locks WHERE locktype = 'advisory' \
@@ -182,6 +203,7 @@ CREATE TABLE IF NOT EXISTS ratified_sqlx_state (name text, part int, value bytea
         match (code, code.get(..2).unwrap_or_default()) {
             ("34000", _) if error.message.contains("ratified_guard") => Kind::Ended,
             ("42704", _) if error.message.contains(NO_COMMIT) => Kind::CommitPrevented,
+            ("57014", _) if error.message.contains("PgCopyIn dropped") => Kind::CopyDropped,
             ("25P02", _) => Kind::Swallowed,
             ("25P01" | "3B001", _) => Kind::Ended,
             ("25006", _) => Kind::ReadOnly,

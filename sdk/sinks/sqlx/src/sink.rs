@@ -240,7 +240,7 @@ impl<D: Driver, R: Send + Sync + 'static> SqlSink<D, R> {
         R: Serialize + DeserializeOwned,
     {
         let spool = Spool::store(Store(self.control.clone()));
-        Direct::new(self.record_content(json_content)).write_ahead(spool)
+        Direct::new(self.record_content(json_content)).write_ahead(spool).spool_in_destination(true)
     }
 
     /// Like [`write_ahead`](Self::write_ahead), for a job's `dead_letters`. The sink gets a marker apart from the output's.

@@ -18,6 +18,8 @@ pub(crate) const LETTERS: &str = "letters/";
 
 /// The number of MySQL's warning about an incomplete rollback.
 pub(crate) const NOT_UNDONE: &str = "1196";
+/// The number of MySQL's error for a lock timeout, which leaves the transaction intact.
+pub(crate) const LOCK_TIMEOUT: &str = "1205";
 
 /// The isolation level of a handler's transaction. See [`SqlSink::isolation`](crate::SqlSink::isolation).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -63,6 +65,8 @@ pub enum Kind {
     TableExists,
     /// The handler's COMMIT was turned into a rollback.
     CommitPrevented,
+    /// The handler has dropped a COPY, and this is the response to that.
+    CopyDropped,
     /// The connection is useless.
     Misuse,
     Permanent,
@@ -140,6 +144,10 @@ pub trait Statements: 'static {
         String::new()
     }
 
+    /// Precedes a rollback, to find a conflict whose error the handler has not kept. It returns [`LOCK_TIMEOUT`], or fails in an
+    /// aborted transaction if a conflict is suspected. It is empty, or ends with a semicolon.
+    fn probe(suspects_conflict: bool) -> &'static str;
+
     /// Returns a row if a session setting must, and can, keep statements outside the transaction from committing.
     fn session(login_setting: Option<&str>) -> String;
     /// The requests that prepare a text of any size, and an expression for it.
@@ -151,6 +159,9 @@ pub trait Statements: 'static {
     fn counted(change: &str) -> String;
     /// Runs `change`, and fails unless it affects one row.
     fn required(change: &str) -> String;
+    /// Replaces a row's value, and fails like `required` unless it was `previous`. `None` if an UPDATE does that without making
+    /// the transaction depend on other rows.
+    fn replace_unread(table: &str, name: &str, previous: &str, value: &str) -> Option<String>;
 
     /// Returns the table's quoted name, and then its storage engine if that has no transactions.
     fn find_table(name: &str) -> String;
@@ -174,7 +185,7 @@ pub trait Statements: 'static {
     fn begin_if(scope: &Scope, expected: &Expected) -> (String, bool);
     /// Runs deferred checks, still under the handler's role. It may return [`NOT_UNDONE`].
     const FLUSH: &'static str;
-    /// Runs `change`, fails unless it affects one row, commits and restores the session.
+    /// Runs a [required](Self::required) change, commits and restores the session.
     fn commit(scope: &Scope, change: &str) -> String;
     /// Whether `commit` has failed because of that row count.
     fn is_conflict(error: &ServerError) -> bool;

@@ -50,14 +50,16 @@ impl<D: Driver> Store<D> {
 pub(crate) async fn replace<D: Driver>(connection: &mut Connection<D>, object: &Object) -> Result<(), Failure> {
     let Object { table, name, content } = object;
     let name = text::<D::Dialect>(name);
-    let rows = format!("FROM {table} WHERE name = {name}");
-    // In InnoDB, deleting nothing locks a gap in which other jobs insert.
-    if !connection.run(format!("SELECT name {rows}")).await?.0.is_empty() {
-        connection.run(format!("DELETE {rows}")).await?;
-    }
     let mut parts = content.chunks(PART_BYTES);
-    for number in 0..parts.len().max(1) {
-        let part = bytes::<D::Dialect>(parts.next().unwrap_or_default());
+    let first = format!("{name}, 0, {}", bytes::<D::Dialect>(parts.next().unwrap_or_default()));
+    // The name is usually new. A DELETE, or a read at SERIALIZABLE, would lock a range in which other jobs insert.
+    if !connection.run(D::Dialect::counted(&D::Dialect::insert_if_absent(table, &first))).await?.has("1") {
+        connection
+            .run(format!("DELETE FROM {table} WHERE name = {name}; INSERT INTO {table} VALUES ({first})"))
+            .await?;
+    }
+    for (number, part) in (1..).zip(parts) {
+        let part = bytes::<D::Dialect>(part);
         connection.run(format!("INSERT INTO {table} VALUES ({name}, {number}, {part})")).await?;
     }
     Ok(())

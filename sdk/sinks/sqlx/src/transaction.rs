@@ -19,16 +19,20 @@ use crate::{
     attachments::{Attachments, Object},
     connection::Connection,
     control::Control,
-    failure::Failure,
+    failure::{Failure, Origin},
     handler::{StartCheck, guarded},
     inserts::Required,
     sink::DEFAULT_TIMEOUT,
-    statements::{Expected, Kind, NOT_UNDONE, Reply, Scope, Statements},
+    statements::{Expected, Kind, LOCK_TIMEOUT, NOT_UNDONE, Reply, Scope, Statements},
     store,
 };
 
 const SWALLOWED: &str = "the handler ignored a failed statement, which has aborted its transaction. Return the error, or run the \
-    statement in a nested transaction with db.begin()";
+    statement in a nested transaction with db.begin(). If it pipelines statements, await all and return the first one's error";
+const NO_DRIVER_ERROR: &str = "This error has no driver error among its sources, so the sink cannot classify it. If a statement \
+    has failed, keep its error: return it with `?`, as a #[source] field or under anyhow's context, and not as text. Otherwise \
+    return Cause::invalid_record or Cause::temporary";
+const COPY_DROPPED: &str = "the handler dropped a COPY without returning an error; call finish() on it";
 const ENDED: &str = "the handler ended its transaction, so nothing was written. Remove COMMIT and ROLLBACK from it and its \
     procedures, and return every error";
 const SAVEPOINT_LOST: &str = "the transaction was rolled back inside the handler's db.begin(), by a deadlock or by a ROLLBACK \
@@ -62,6 +66,8 @@ pub(crate) struct Open<D: Driver> {
     /// See [`Statements::ROLE`].
     restore_role: String,
     is_flushed: bool,
+    /// The handler is not called again. Unlike `is_flushed`, this stays set.
+    has_all_records: bool,
     has_savepoint: bool,
     acquired_at: Instant,
     turn: OwnedMutexGuard<Option<String>>,
@@ -105,6 +111,7 @@ impl<D: Driver> Open<D> {
             calls: 0,
             restore_role,
             is_flushed: false,
+            has_all_records: false,
             has_savepoint,
             acquired_at,
             turn,
@@ -112,15 +119,51 @@ impl<D: Driver> Open<D> {
     }
 
     /// Undoes the handler's statements, and fails if the handler has ended the transaction.
-    async fn roll_back(&mut self) -> Result<(), SinkError> {
-        if self.has_savepoint {
-            return self.run(&format!("ROLLBACK TO SAVEPOINT ratified_start{}", D::Dialect::AFTER_ROLLBACK)).await;
-        }
-        match self.connection.execute("CLOSE ratified_guard").await {
-            Err(failure) if failure.kind != Kind::Swallowed => Err(self.explain(failure).await),
+    async fn roll_back(&mut self, failure: &Failure) -> Result<(), SinkError> {
+        let reply = if self.has_savepoint {
+            self.undo(failure, &format!("ROLLBACK TO SAVEPOINT ratified_start{}", D::Dialect::AFTER_ROLLBACK)).await?
+        } else if self.undo(failure, "CLOSE ratified_guard").await?.is_some() {
             // An unrecognized pooler must not get this session back.
-            _ => self.run("ROLLBACK AND CHAIN").await,
+            Some(self.query("ROLLBACK AND CHAIN").await?)
+        } else {
+            None
+        };
+        let Some(reply) = reply else { return Ok(()) };
+        self.check_undone(&reply).await?;
+        self.check_required_column(failure).await
+    }
+
+    /// Runs the first statements after the handler's failure, and fails if they reveal another cause. `None` means that the
+    /// connection had to be closed instead.
+    async fn undo(&mut self, failure: &Failure, sql: &str) -> Result<Option<Reply>, SinkError> {
+        if self.connection.is_closed() {
+            return Ok(None);
         }
+        let may_be_conflict = failure.mentions_conflict();
+        let probe = if failure.origin == Origin::Program { D::Dialect::probe(may_be_conflict) } else { "" };
+        match self.connection.run(format!("{probe}{sql}")).await {
+            Ok(reply) if reply.has(LOCK_TIMEOUT) => {}
+            Ok(reply) => return Ok(Some(reply)),
+            Err(found) => match found.kind {
+                // If the handler has committed instead, the guard of the next transaction finds that.
+                Kind::Ended if may_be_conflict && D::Dialect::RECORDS_ESCAPES => {}
+                Kind::Swallowed if may_be_conflict => {}
+                Kind::Swallowed => return Ok(Some(Reply(Vec::new()))),
+                // This is the response to a COPY that the handler has dropped. sqlx is one response behind from now on.
+                Kind::CopyDropped | Kind::Record => {
+                    self.connection.close();
+                    return Ok(None);
+                }
+                _ => return Err(self.explain(found).await),
+            },
+        }
+        Err(self.blocked(failure))
+    }
+
+    /// The error for a temporary failure of the handler.
+    fn blocked(&mut self, failure: &Failure) -> SinkError {
+        self.connection.close();
+        SinkError::blocked_record(format!("database {}: {}", self.control.address, failure.cause))
     }
 
     /// Runs one of the sink's statements in the transaction.
@@ -152,9 +195,8 @@ impl<D: Driver> Open<D> {
     /// Undoes a rejected batch, and returns whether nothing of it is left. Fails if the table is to blame instead of a record.
     pub(crate) async fn undo_batch(&mut self, failure: &Failure) -> Result<bool, SinkError> {
         let check = D::Dialect::AFTER_ROLLBACK;
-        let reply = self
-            .query(&format!("ROLLBACK TO SAVEPOINT ratified_batch{check}; RELEASE SAVEPOINT ratified_batch"))
-            .await?;
+        let sql = format!("ROLLBACK TO SAVEPOINT ratified_batch{check}; RELEASE SAVEPOINT ratified_batch");
+        let Some(reply) = self.undo(failure, &sql).await? else { return Ok(false) };
         self.check_required_column(failure).await?;
         Ok(!reply.has(NOT_UNDONE))
     }
@@ -173,19 +215,21 @@ impl<D: Driver> Open<D> {
     }
 
     /// Gives up the transaction. Whatever the handler has returned, it may have ended the transaction before that.
-    pub(crate) async fn fail(&mut self, failure: Failure) -> SinkError {
+    pub(crate) async fn fail(&mut self, mut failure: Failure) -> SinkError {
         let index = failure.index;
-        if matches!(
-            failure.kind,
-            Kind::Record | Kind::ReadOnly | Kind::Permanent | Kind::TooManyParameters | Kind::TableExists
-        ) {
-            let check = async {
-                self.roll_back().await?;
-                self.check_required_column(&failure).await
-            };
-            if let Err(error) = check.await {
-                return Failure::locate(index, error);
+        let is_of_handler = self.calls > 0 && !self.has_all_records;
+        let is_general = failure.origin == Origin::Outage || failure.cause.retry_after().is_some();
+        match failure.kind {
+            Kind::Temporary if is_of_handler && !is_general => return self.blocked(&failure),
+            Kind::Record | Kind::ReadOnly | Kind::Permanent | Kind::TooManyParameters | Kind::TableExists => {
+                if let Err(error) = self.roll_back(&failure).await {
+                    return Failure::locate(index, error);
+                }
             }
+            _ => {}
+        }
+        if is_of_handler && failure.kind == Kind::Permanent && failure.origin == Origin::Program {
+            failure.cause = failure.cause.with_hint(NO_DRIVER_ERROR);
         }
         Failure::locate(index, self.explain(failure).await)
     }
@@ -195,6 +239,7 @@ impl<D: Driver> Open<D> {
         match failure.kind {
             Kind::Record => SinkError::invalid_record(failure.cause),
             Kind::Swallowed => SinkError::unusable(SWALLOWED),
+            Kind::CopyDropped => SinkError::unusable(COPY_DROPPED),
             Kind::CommitPrevented => SinkError::unusable(ENDED),
             Kind::Ended => match self.has_escaped().await {
                 Ok(false) => SinkError::unusable(ENDED),
@@ -239,6 +284,7 @@ impl<D: Driver> Open<D> {
             self.run(&self.restore_role.clone()).await?;
         }
         self.is_flushed = true;
+        self.has_all_records = true;
         Ok(())
     }
 
@@ -261,7 +307,11 @@ impl<D: Driver> Open<D> {
         for object in objects {
             store::replace(&mut self.connection, object).await.map_err(failed)?;
         }
-        let mut sql = D::Dialect::commit(&self.scope, change);
+        let name = self.control.marker_name(marker.key);
+        let without_read = marker
+            .previous
+            .and_then(|previous| D::Dialect::replace_unread(&self.scope.markers, &name, previous, marker.value));
+        let mut sql = D::Dialect::commit(&self.scope, &without_read.unwrap_or_else(|| D::Dialect::required(change)));
         if D::TRACKS_TRANSACTIONS {
             // The driver has yet to commit the transaction that it knows of.
             sql += "; START TRANSACTION";
@@ -297,9 +347,9 @@ where
     F: for<'a> StartCheck<'a, D::Db<'a>>,
 {
     let mut connection = control.connect().await?;
+    connection.begin("START TRANSACTION").await.map_err(|failure| control.failed(failure))?;
     let db = connection.inner().map_err(|failure| control.failed(failure))?;
     let work = async {
-        D::begin(db, "START TRANSACTION").await?;
         let checking = check(D::lend(db));
         checking.await
     };

@@ -3,21 +3,11 @@
 use std::error::Error;
 
 use async_trait::async_trait;
-use deadpool_postgres::{
-    Client, Pool, PoolError,
-    tokio_postgres::{SimpleQueryMessage, error::DbError, types::WrongType},
-};
+use deadpool_postgres::{Client, Pool, PoolError};
 use ratified_runtime::BoxError;
 
-use crate::{Driver, DriverError, ServerError, dialect::Postgres};
-
-/// tokio-postgres shows the kind of an error only in its text.
-const OUTAGES: [&str; 4] = [
-    "connection closed",
-    "error communicating with the server",
-    "error connecting to server",
-    "timeout waiting for server",
-];
+use super::tokio_common;
+use crate::{Driver, DriverError, dialect::Postgres};
 
 #[async_trait]
 impl Driver for Pool {
@@ -71,14 +61,7 @@ impl Driver for Pool {
     }
 
     async fn query(connection: &mut Client, sql: &str) -> Result<Vec<String>, BoxError> {
-        let mut values = Vec::new();
-        for message in connection.simple_query(sql).await? {
-            let SimpleQueryMessage::Row(row) = message else { continue };
-            for column in 0..row.len() {
-                values.push(row.try_get(column)?.unwrap_or_default().to_owned());
-            }
-        }
-        Ok(values)
+        tokio_common::query(connection, sql).await
     }
 
     async fn commit(connection: &mut Client) -> Result<(), BoxError> {
@@ -86,26 +69,9 @@ impl Driver for Pool {
     }
 
     fn classify(error: &(dyn Error + 'static)) -> Option<DriverError> {
-        if let Some(error) = error.downcast_ref::<DbError>() {
-            let fields = [error.routine(), error.where_(), error.schema(), error.table(), error.column()];
-            let [routine, context, schema, table, column] = fields.map(|field| field.map(str::to_owned));
-            let required = ServerError::new(error.code().code(), error.message());
-            return Some(ServerError { routine, context, schema, table, column, ..required }.into());
+        match error.downcast_ref() {
+            Some(PoolError::Timeout(_)) => Some(DriverError::Unavailable),
+            _ => tokio_common::classify(error),
         }
-        let text = error.to_string();
-        if OUTAGES.iter().any(|outage| text.starts_with(outage))
-            || matches!(error.downcast_ref(), Some(PoolError::Timeout(_)))
-        {
-            return Some(DriverError::Unavailable);
-        }
-        let source = error.source()?;
-        if text.starts_with("error serializing parameter") {
-            // A parameter of the wrong type would reject every record.
-            return (!source.is::<WrongType>()).then_some(DriverError::InvalidValue);
-        }
-        // The count overflows in the request, or already in the server's description of the statement.
-        let details = source.to_string();
-        (details.contains("value too large to transmit") || details.contains("parameters is not drained"))
-            .then_some(DriverError::TooManyParameters)
     }
 }

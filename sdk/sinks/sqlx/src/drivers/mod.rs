@@ -8,3 +8,7 @@ mod sqlx08;
 pub(crate) mod sqlx09;
 #[cfg(any(feature = "sqlx", feature = "sqlx08-mysql", feature = "sqlx08-postgres"))]
 mod sqlx_common;
+#[cfg(feature = "tokio-postgres")]
+pub(crate) mod tokio_client;
+#[cfg(any(feature = "deadpool-postgres", feature = "tokio-postgres"))]
+mod tokio_common;

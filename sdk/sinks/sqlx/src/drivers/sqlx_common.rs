@@ -5,6 +5,14 @@
 
 use crate::DriverError;
 
+/// The source of the first can be an unexpected end of file, which is no outage here.
+const WRONG_RESULTS: [&str; 4] = [
+    "error occurred while decoding",
+    "no rows returned by a query",
+    "no column found for name",
+    "column index out of bounds",
+];
+
 /// anyhow and `#[error(transparent)]` hide the type of sqlx's error, but neither its text nor its source.
 pub(super) fn classify_text(text: &str, [protocol, timed_out, io, encode]: [String; 4]) -> Option<DriverError> {
     match text.strip_prefix(&protocol) {
@@ -13,6 +21,7 @@ pub(super) fn classify_text(text: &str, [protocol, timed_out, io, encode]: [Stri
         Some(details) if details.contains("parameters") => Some(DriverError::Misuse),
         Some(_) => Some(DriverError::Unavailable),
         None if text == timed_out || text.starts_with(&io) => Some(DriverError::Unavailable),
+        None if WRONG_RESULTS.iter().any(|start| text.starts_with(start)) => Some(DriverError::Other),
         None => text.starts_with(&encode).then_some(DriverError::InvalidValue),
     }
 }

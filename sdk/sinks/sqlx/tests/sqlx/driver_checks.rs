@@ -7,7 +7,7 @@ use ratified_sqlx::{Driver, HandlerFuture, SqlxDatabase, SqlxTransaction};
 
 use crate::{
     bank::{Bank, Payment, booking, payments},
-    drivers::{Db, Deadpool, Diesel, MySql, MySql08, Pool, Postgres, Postgres08},
+    drivers::{Db, Deadpool, Diesel, MySql, MySql08, Pool, Postgres, Postgres08, Tokio},
 };
 
 /// Checks the driver, and starts a copy that takes over from the running one, and books the next payment.
@@ -39,6 +39,7 @@ async fn the_drivers_replace_each_other_on_postgresql() {
     deploy::<Postgres>(&bank).await;
     deploy::<Postgres08>(&bank).await;
     deploy::<Deadpool>(&bank).await;
+    deploy::<Tokio>(&bank).await;
     deploy::<Diesel>(&bank).await;
 
     // This is what tokio-postgres's own `transaction` would send.

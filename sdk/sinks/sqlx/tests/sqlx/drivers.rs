@@ -10,7 +10,7 @@ use diesel_async::pooled_connection::AsyncDieselConnectionManager;
 use futures_util::future::BoxFuture;
 use ratified::BoxError;
 use ratified_servers::SqlServer;
-use ratified_sqlx::{Driver, DriverError, HandlerFuture};
+use ratified_sqlx::{Driver, DriverError, HandlerFuture, TokioPostgres};
 
 use crate::bank::Server;
 
@@ -101,6 +101,33 @@ impl Db for Deadpool {
 
     fn prepared(db: &mut Self::Connection, sql: String, values: Vec<i64>) -> HandlerFuture<'_> {
         Box::pin(async move { Ok(db.execute_raw(&db.prepare_cached(&sql).await?, values).await.map(drop)?) })
+    }
+
+    fn nested<'a>(db: <Self::Driver as Driver>::Db<'a>, sql: &'a str, commits: bool) -> HandlerFuture<'a> {
+        let end = if commits { "RELEASE" } else { "ROLLBACK TO" };
+        Box::pin(async move { Ok(db.batch_execute(&format!("SAVEPOINT own; {sql}; {end} own")).await?) })
+    }
+}
+
+pub(crate) struct Tokio;
+
+impl Db for Tokio {
+    type Driver = TokioPostgres;
+    type Connection = <Self::Driver as Driver>::Connection;
+    const IS_POSTGRES: bool = true;
+
+    fn driver(url: &str, size: u32) -> Self::Driver {
+        TokioPostgres::new(url.parse().unwrap(), |config| async move { config.connect(tokio_postgres::NoTls).await })
+            .pool_size(size as usize)
+    }
+
+    fn prepared(db: &mut Self::Connection, sql: String, values: Vec<i64>) -> HandlerFuture<'_> {
+        let db = TokioPostgres::lend(db);
+        Box::pin(async move {
+            // The driver has no cache, and would close a dropped statement.
+            let statement = std::mem::ManuallyDrop::new(db.prepare(&sql).await?);
+            Ok(db.execute_raw(&*statement, values).await.map(drop)?)
+        })
     }
 
     fn nested<'a>(db: <Self::Driver as Driver>::Db<'a>, sql: &'a str, commits: bool) -> HandlerFuture<'a> {

@@ -1,7 +1,8 @@
 //! `SqlSink` on real servers with default settings. Their command-line clients read the results.
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "test code")]
 
-/// Runs generic cases on every driver. Starting a server is slow, so the cases of one test share it. CI omits the slow tests.
+/// Runs generic cases on every driver. Starting a server is slow, so the cases of one test share it. CI compiles only
+/// those of sqlx 0.9, and `scripts/campaign drivers` runs the others.
 macro_rules! on_every_driver {
     ($name:ident: $($case:ident),+ $(,)?) => {
         mod $name {
@@ -12,8 +13,10 @@ macro_rules! on_every_driver {
                 $(super::$case(Bank::<DB>::new(&server, stringify!($case))).await;)+
             }
 
-            driver_tests!(run: on_postgresql Postgres, on_mariadb MySql, slow_with_sqlx08_on_postgresql Postgres08,
-                slow_with_sqlx08_on_mariadb MySql08, slow_with_deadpool Deadpool, slow_with_diesel Diesel);
+            driver_tests!(run: on_postgresql Postgres, on_mariadb MySql);
+            #[cfg(feature = "_driver-tests")]
+            driver_tests!(run: slow_with_sqlx08_on_postgresql Postgres08,
+                slow_with_sqlx08_on_mariadb MySql08, slow_with_deadpool Deadpool, slow_with_diesel Diesel, slow_with_tokio_postgres Tokio);
         }
     };
 }
@@ -31,6 +34,7 @@ mod adoption;
 mod apis;
 mod bank;
 mod callbacks;
+mod causes;
 mod check_handler;
 mod conformance;
 mod contract;
@@ -42,6 +46,8 @@ mod handlers;
 mod kafka;
 mod migrations;
 mod outbox;
+mod rebuilds;
 mod replacing;
 mod sharing;
+mod stuck_records;
 mod switch;

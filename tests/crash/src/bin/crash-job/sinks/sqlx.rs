@@ -1,8 +1,9 @@
 //! `SqlSink`. The output's handler takes one record and applies a transfer. The dead letters' handler takes a batch.
 
+use deadpool_postgres::tokio_postgres::NoTls;
 use ratified::{BoxError, direct::Direct};
 use ratified_crash::job::{Api, OUT, Row, SqlDialect, Transfer, Workload};
-use ratified_sqlx::{Driver, HandlerFuture, SqlSink};
+use ratified_sqlx::{Driver, HandlerFuture, SqlSink, TokioPostgres};
 
 /// The smallest pool that the sink accepts. The output and the dead letters share it.
 const CONNECTIONS: u8 = 2;
@@ -35,7 +36,7 @@ macro_rules! pool {
 
 pool!(sqlx::PgPool, sqlx::MySqlPool => |db, sql| sqlx::Executor::execute(&mut *db, sqlx::AssertSqlSafe(sql)));
 pool!(sqlx08::PgPool, sqlx08::MySqlPool => |db, sql| sqlx08::Executor::execute(&mut *db, sql.as_str()));
-pool!(deadpool_postgres::Pool => |db, sql| db.batch_execute(&sql));
+pool!(deadpool_postgres::Pool, TokioPostgres => |db, sql| db.batch_execute(&sql));
 
 pub(super) async fn run(job: &Workload, url_template: &str, dialect: SqlDialect, driver: &str) -> Result<(), BoxError> {
     let url = url_template.replace("SCHEMA", job.spec.alias.as_ref().unwrap_or(&job.spec.name));
@@ -54,8 +55,12 @@ pub(super) async fn run(job: &Workload, url_template: &str, dialect: SqlDialect,
         ("sqlx08", SqlDialect::Postgres) => on_sqlx!(sqlx08, Postgres),
         ("sqlx08", SqlDialect::MySql) => on_sqlx!(sqlx08, MySql),
         ("deadpool", SqlDialect::Postgres) => {
-            let manager = deadpool_postgres::Manager::new(url.parse()?, deadpool_postgres::tokio_postgres::NoTls);
+            let manager = deadpool_postgres::Manager::new(url.parse()?, NoTls);
             run_on(job, deadpool_postgres::Pool::builder(manager).max_size(CONNECTIONS.into()).build()?).await
+        }
+        ("tokio-postgres", SqlDialect::Postgres) => {
+            let driver = TokioPostgres::new(url.parse()?, |config| async move { config.connect(NoTls).await });
+            run_on(job, driver.pool_size(CONNECTIONS.into())).await
         }
         _ => Err(format!("there is no driver {driver:?} for {dialect:?}").into()),
     }

@@ -1,0 +1,47 @@
+//! Finds the error behind "current transaction is aborted".
+//!
+//! After a pipelined statement fails, all later ones fail with that message. A handler that joins them returns whichever error it
+//! polls first, and drops the others. Only another call can show the real one.
+
+use std::time::Duration;
+
+use crate::{Driver, failure::Failure, handler::Handler, statements::Kind, transaction::Open};
+
+/// A record that gives only the consequence this often has a handler that ignores the error.
+const MAX_CALLS: usize = 32;
+
+impl<D: Driver, R: Sync> Handler<D, R> {
+    /// Like `apply`, directly after the savepoint `ratified_batch`.
+    pub(crate) async fn apply_and_find_cause(
+        &self,
+        open: &mut Open<D>,
+        records: &[R],
+        timeout: Duration,
+    ) -> Result<(), Failure> {
+        match self.apply(open, records, timeout).await {
+            Err(failure) if failure.kind == Kind::Swallowed => {}
+            result => return result,
+        }
+        self.invalidation.mark_stale();
+        open.connection.execute("ROLLBACK TO SAVEPOINT ratified_batch").await?;
+        for (index, record) in records.chunks(1).enumerate() {
+            let applied = self.repeat_while_aborted(open, record, timeout).await;
+            applied.map_err(|failure| Failure { index: Some(index), ..failure })?;
+        }
+        Ok(())
+    }
+
+    async fn repeat_while_aborted(&self, open: &mut Open<D>, record: &[R], timeout: Duration) -> Result<(), Failure> {
+        open.connection.execute("SAVEPOINT ratified_record").await?;
+        let mut calls = 1;
+        while let Err(failure) = self.apply(open, record, timeout).await {
+            if failure.kind != Kind::Swallowed || calls == MAX_CALLS {
+                return Err(failure);
+            }
+            self.invalidation.mark_stale();
+            open.connection.execute("ROLLBACK TO SAVEPOINT ratified_record").await?;
+            calls += 1;
+        }
+        open.connection.execute("RELEASE SAVEPOINT ratified_record").await
+    }
+}
