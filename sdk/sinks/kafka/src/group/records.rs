@@ -1,13 +1,16 @@
 //! Finds each partition's own position for a command, among the positions that leads have stored for it.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, ops::Range};
 
 use ratified_runtime::{
     Cause, ClientName,
     job::{SharedPositions, SplitRecords},
 };
 
-use crate::{KafkaPosition, source::offsets::Partition};
+use crate::{
+    KafkaPosition,
+    source::offsets::{Partition, seek_command},
+};
 
 /// The partition of each client that a command covers.
 pub(super) struct Partitions(pub(super) BTreeMap<ClientName, Partition>);
@@ -42,33 +45,53 @@ pub(super) fn newest_positions(positions: &[KafkaPosition]) -> BTreeMap<Partitio
     all.filter_map(|(partition, mut records)| Some((partition, records.pop()?.position))).collect()
 }
 
-/// The last offset that the destination has. `Ok(None)` if `committed` stays, and `Ok(Some(None))` if it has none.
-///
+/// Where a partition's output ends in the destination.
+enum End<'a> {
+    /// At its committed position.
+    Committed,
+    /// At this record, or `None` if the destination has no output of the partition.
+    At(Option<&'a Record>),
+    /// The output of these offsets may be lost, and later output follows.
+    Gap(Range<i64>),
+}
+
 /// `doubtful` are the offsets that diverged clients have committed.
 fn published_end<'a>(
-    (topic, number): &Partition,
+    number: i32,
     committed: Option<&KafkaPosition>,
     published: &'a [Record],
     doubtful: &[Record],
-) -> Result<Option<Option<&'a Record>>, Cause> {
+) -> End<'a> {
     let newest = published.last();
     let reached = |turn: u64| published.iter().rfind(|record| record.turn <= turn).map_or(0, |record| record.next);
     let Some(lost) = doubtful.iter().find(|record| record.next > reached(record.turn)) else {
-        let own = committed.map(|own| (own.turn(), own.offset(*number).unwrap_or(0)));
-        return Ok((newest.map(Record::order) > own).then_some(newest));
+        let own = committed.map(|own| (own.turn(), own.offset(number).unwrap_or(0)));
+        return if newest.map(Record::order) > own { End::At(newest) } else { End::Committed };
     };
-    let from = reached(lost.turn);
     if newest.is_none_or(|newest| newest.turn <= lost.turn || newest.next <= lost.next) {
         // A later turn that ends where the lost one did has no output of this partition.
         let is_kept = |record: &&Record| record.turn <= lost.turn || record.next < lost.next;
-        return Ok(Some(published.iter().rfind(is_kept)));
+        return End::At(published.iter().rfind(is_kept));
     }
-    Err(Cause::new(format!(
-        "the destination may lack the output of {topic} [{number}] from offset {from} to {}, but has later output. No \
-         command gives exact output. To continue with the gap, use `accept`. Only if the topic still has everything from \
-         offset {from} on, you can instead remove that later output and use `seek --to {topic}:{number}={from}`",
-        lost.next
-    )))
+    End::Gap(reached(lost.turn)..lost.next)
+}
+
+/// A seek accepts the loss in each partition that it does not name, so the remedy names all that must move.
+fn gap_error((topic, number): &Partition, gap: &Range<i64>, ends: &BTreeMap<&Partition, End<'_>>) -> Cause {
+    let seek = seek_command(ends.iter().filter_map(|((topic, number), end)| {
+        let next = match end {
+            End::Committed => return None,
+            End::At(record) => record.map_or(0, |record| record.next),
+            End::Gap(gap) => gap.start,
+        };
+        Some((&**topic, *number, next))
+    }));
+    Cause::new(format!(
+        "the destination may lack the output of {topic} [{number}] from offset {} to {}, but has later output. No \
+         command alone gives exact output. To continue without the lost output of any partition, use `accept`. Only if \
+         Kafka still has all records from the following offsets on, you can instead remove their output and use {seek}",
+        gap.start, gap.end
+    ))
 }
 
 impl SharedPositions<KafkaPosition> for Partitions {
@@ -104,19 +127,26 @@ impl SharedPositions<KafkaPosition> for Partitions {
         let diverged = splits.iter().filter(|split| split.has_diverged && !split.is_complete);
         let doubtful = by_partition(diverged.filter_map(|split| split.committed.as_ref()));
         let stored: Vec<_> = splits.iter().map(|split| (split.client.clone(), split.committed.clone())).collect();
-        let restore = |(split, own): (&SplitRecords<KafkaPosition>, Option<KafkaPosition>)| {
-            let Some(partition) = self.0.get(&split.client) else { return Ok(own) };
+        let resolved = self.resolve(&stored)?;
+        let mut ends = BTreeMap::new();
+        for (split, own) in splits.iter().zip(&resolved) {
+            let Some(partition) = self.0.get(&split.client) else { continue };
             let [published, doubtful] =
                 [&published, &doubtful].map(|all| all.get(partition).map_or(&[][..], Vec::as_slice));
+            ends.insert(partition, published_end(partition.1, own.as_ref(), published, doubtful));
+        }
+        let restore = |(split, own): (&SplitRecords<KafkaPosition>, Option<KafkaPosition>)| {
+            let Some(partition) = self.0.get(&split.client) else { return Ok(own) };
             // A diverged client accounts only for the output that the destination has.
             let history = if split.has_diverged { split.published.as_ref() } else { own.as_ref() };
-            Ok(match published_end(partition, own.as_ref(), published, doubtful)? {
-                Some(end) => end.map(|end| end.position.clone().succeeding(history)),
-                None if split.has_diverged => own.as_ref().map(|own| own.only(partition.1).succeeding(history)),
-                None => own,
-            })
+            match ends.get(partition) {
+                Some(End::Gap(gap)) => Err(gap_error(partition, gap, &ends)),
+                Some(End::At(end)) => Ok(end.map(|end| end.position.clone().succeeding(history))),
+                _ if split.has_diverged => Ok(own.as_ref().map(|own| own.only(partition.1).succeeding(history))),
+                _ => Ok(own),
+            }
         };
-        splits.iter().zip(self.resolve(&stored)?).map(restore).collect::<Result<_, _>>().map(Some)
+        splits.iter().zip(resolved).map(restore).collect::<Result<_, _>>().map(Some)
     }
 }
 

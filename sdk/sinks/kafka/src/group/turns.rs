@@ -56,6 +56,8 @@
 //! lies before later output of the same partition, the command stops and names the gap. A client whose destination is ahead
 //! of the coordinator has lost nothing.
 //!
+//! A partition that runs alone keeps the number of its last turn. Its output therefore hides a gap in that turn.
+//!
 //! # Commands
 //!
 //! A command sees each partition's true offset. Once it is confirmed, it fences the leads and stores every partition's own
