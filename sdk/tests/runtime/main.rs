@@ -64,4 +64,5 @@ mod streams;
 mod supervision;
 mod timers;
 mod topic;
+mod topic_gaps;
 mod urls;

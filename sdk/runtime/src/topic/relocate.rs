@@ -141,7 +141,8 @@ async fn find_gaps(log: &dyn Log, bounds: Bounds, position: &mut TopicPosition) 
     while from < bounds.next {
         if gaps.ranges().len() > MAX_GAPS {
             return Err(SinkError::rejected(format!(
-                "the topic has more than {MAX_GAPS} gaps before frame {from}; run `seek --to {from}` to skip that part"
+                "the topic has more than {MAX_GAPS} gaps before frame {from}; run `seek --to {from}` and then `accept`. \
+                 That also skips the intact messages before that frame"
             )));
         }
         let frames = match read_past_gaps(log, gaps, from, READ_WAIT).await {

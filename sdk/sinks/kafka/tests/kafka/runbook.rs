@@ -1,17 +1,21 @@
 //! The runbook's remedies for Kafka. Each test follows the text, and compares the output.
 
 use std::{
+    fs::File,
+    ops::Range,
     sync::{Mutex, mpsc},
     time::Duration,
 };
 
 use ratified::job::{Command, CommandOptions, Job, JobSource, SeekTarget, State};
 use ratified_kafka::{KafkaRecord, KafkaSink, KafkaSource, KafkaStep, Staging};
-use ratified_servers::Kafka;
+use ratified_servers::{Kafka, Postgres};
+use tokio::runtime::Runtime;
 
 use crate::{
     commands::{Numbers, Running, apply, printed, stop_of},
-    group::Fixture,
+    group::{Fixture, eventually},
+    sharing::TABLES,
     site::{Cluster, Judge, PATIENCE},
 };
 
@@ -99,6 +103,167 @@ async fn after_a_missed_commit_more_input_is_exact_and_an_abort_loses_or_duplica
     again(aborts).execute(Command::Seek(first_missing), CommandOptions::default()).await.unwrap();
     again(aborts).run().await.unwrap();
     assert_eq!(rows(aborts), ["2 0 2", "1 3 1 3"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn an_abort_in_the_marker_topic_repeats_only_a_commit_that_the_job_has_not_recorded() {
+    let site = Fixture::on(Cluster::of(Kafka::cluster(3)), 1).await;
+    let cluster = &site.cluster;
+    let names @ [waits, diskless, dies, seeks] = ["waits", "diskless", "dies", "seeks"];
+    for name in names {
+        cluster.markers_on(name, 2).await;
+        cluster.topic_on(name, &[0]).await;
+    }
+    let sink = |name: &str| {
+        KafkaSink::builder(cluster.reached(), [name]).prefix(name).transaction_timeout(Duration::from_secs(600))
+    };
+    let job = |name: &'static str, sink: KafkaSink| {
+        let source = KafkaSource::new(cluster.reached(), &site.input, name).unwrap().until_end().json();
+        let job = Job::named(name).source(source).map(move |number: u64| KafkaRecord::new(name, number.to_string()));
+        let job = job.sink(sink).checkpoint_interval(Duration::from_secs(60)).stop_on_signals(false);
+        if name == diskless { job.state_in_destination() } else { job.coordinator(site.url()) }
+    };
+    let again = |name| job(name, sink(name).build().unwrap());
+
+    site.put(0, 0..2);
+    let mut holds = Vec::new();
+    let mut held = |name| {
+        let (hold, hook) = Hold::at(KafkaStep::End);
+        holds.push(hold);
+        job(name, sink(name).on_step(hook).build().unwrap())
+    };
+    let running = [waits, diskless].map(|name| Running::start(held(name)));
+    let dying = Runtime::new().unwrap();
+    for name in [dies, seeks] {
+        dying.spawn(held(name).run());
+    }
+    holds.iter().for_each(Hold::wait);
+    // The held threads still commit, but no task is left to record the outcome.
+    dying.shutdown_background();
+    cluster.harm().stop(2);
+    drop(holds);
+    for name in names {
+        site.await_records(name, 2);
+    }
+    cluster.harm().start_again(2);
+    for name in names {
+        let markers = format!("{name}.markers");
+        let partition = sink(name).build().unwrap().partition_of(&name.parse().unwrap());
+        let start = Judge::new(&cluster.brokers).await_open(&markers, partition);
+        cluster.server().abort_hanging(&markers, partition.cast_unsigned(), start.cast_unsigned());
+    }
+    for job in running {
+        job.end().await;
+    }
+
+    site.put(0, 2..4);
+    let first_missing = Command::Seek(SeekTarget::At(format!("{}:0=2", site.input)));
+    again(seeks).execute(first_missing, CommandOptions::default().force(true)).await.unwrap();
+    for name in [waits, diskless] {
+        let error = again(name).run().await.unwrap_err().to_string();
+        assert!(error.contains("has no marker"), "{error}");
+        again(name).execute(Command::Accept, CommandOptions::default()).await.unwrap();
+    }
+    for name in names {
+        again(name).run().await.unwrap();
+    }
+    assert_eq!(names.map(|name| cluster.visible(name).join(" ")), ["0 1 2 3", "0 1 2 3", "0 1 0 1 2 3", "0 1 2 3"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_truncated_output_is_completed_by_a_seek_or_a_reload_and_accept_leaves_a_gap() {
+    let cluster = Cluster::start();
+    let mut sites = Vec::new();
+    let mut cuts = Vec::new();
+    for _ in 0..3 {
+        let site = Fixture::on(cluster.clone(), 1).await;
+        site.put(0, 0..2);
+        site.plain().run().await.unwrap();
+        site.expect_output(2);
+        let segment = cluster.server().data(0).join(format!("{}-0/{:020}.log", site.output, 0));
+        let segment = File::options().write(true).open(segment).unwrap();
+        cuts.push((segment.metadata().unwrap().len(), segment));
+        site.put(0, 2..7);
+        site.plain().run().await.unwrap();
+        site.put(0, 7..8);
+        sites.push(site);
+    }
+    cluster.harm().kill(0);
+    for (length, segment) in cuts {
+        segment.set_len(length).unwrap();
+    }
+    cluster.harm().start_again(0);
+    let [seeks, reloads, accepts] = [0, 1, 2].map(|index| &sites[index]);
+
+    let error = stop_of(reloads.plain()).await;
+    assert!(error.contains("the job's output reached offset") && error.contains("empty the destination"), "{error}");
+    cluster.empty_topic(&reloads.output, 1).await;
+    apply(reloads.plain(), Command::Seek(SeekTarget::Start)).await;
+
+    // The markers have survived, so they do not show where the output ends.
+    let rejected = seeks.plain().execute(Command::Seek(SeekTarget::Destination), CommandOptions::default()).await;
+    let error = rejected.unwrap_err().to_string();
+    assert!(error.contains("cannot tell how far"), "{error}");
+    apply(seeks.plain(), Command::Seek(SeekTarget::At(format!("{}:0=2", seeks.input)))).await;
+
+    apply(accepts.plain(), Command::Accept).await;
+    for site in &sites {
+        site.plain().run().await.unwrap();
+    }
+    seeks.expect_output(8);
+    reloads.expect_output(8);
+    assert_eq!(accepts.sorted_output(), [0, 1, 7]);
+}
+
+/// Runs copies of a group until they have loaded these numbers.
+async fn load(site: &Fixture, server: &Postgres, copies: usize, numbers: Range<u64>) {
+    let earlier = site.owners().await;
+    let running = Vec::from_iter((0..copies).map(|_| Running::start(site.to_table(server))));
+    eventually("all copies", async || copies == 1 || site.owners().await.difference(&earlier).count() == copies).await;
+    site.spread(numbers.clone(), 4);
+    let has_all = format!("SELECT array_agg(k) @> ARRAY{:?}::bigint[] FROM rows", Vec::from_iter(numbers));
+    running[0].until("the rows", || server.sql(&has_all) == "t").await;
+    futures_util::future::join_all(running.into_iter().map(Running::stop)).await;
+}
+
+/// Removes the output of offset 1, after a second copy has taken two of the four partitions and written offset 2.
+async fn lose_commits_of_first_lead(site: &Fixture, server: &Postgres) {
+    load(site, server, 1, 0..4).await;
+    let lead = server.sql("SELECT DISTINCT client FROM ratified.marker");
+    let of_lead = format!("client = '{lead}' OR sink LIKE '%:{lead}'");
+    let tables = ["marker", "staged"];
+    for table in tables {
+        server.sql(&format!("CREATE TABLE old_{table} AS SELECT * FROM ratified.{table} WHERE {of_lead}"));
+    }
+    load(site, server, 1, 4..8).await;
+    load(site, server, 2, 8..12).await;
+    for table in tables {
+        server.sql(&format!("DELETE FROM ratified.{table} WHERE {of_lead}"));
+        server.sql(&format!("INSERT INTO ratified.{table} TABLE old_{table}"));
+    }
+    server.sql("DELETE FROM rows WHERE k BETWEEN 4 AND 7");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_seek_for_a_groups_gap_restores_every_partition_and_accept_restores_none() {
+    for seeks in [true, false] {
+        let site = Fixture::new(4).await;
+        let server = Postgres::start();
+        server.sql(TABLES);
+        lose_commits_of_first_lead(&site, &server).await;
+        let execute = async |command| site.to_table(&server).execute(command, CommandOptions::default()).await;
+        let error = execute(Command::Seek(SeekTarget::Destination)).await.unwrap_err().to_string();
+        assert!(error.contains("from offset 1 to 2, but has later output"), "{error}");
+        let (accept, seek) = error.split_once("Only if").unwrap();
+        if seeks {
+            server.sql("DELETE FROM rows WHERE k >= 4");
+        }
+        execute(printed(if seeks { seek } else { accept })).await.unwrap();
+        load(&site, &server, 1, 12..16).await;
+        let rows = server.sql("SELECT k FROM rows ORDER BY k");
+        let expected = (0..16).filter(|number| seeks || !(4..8).contains(number));
+        assert_eq!(Vec::from_iter(rows.lines().map(|k| k.parse::<u64>().unwrap())), Vec::from_iter(expected));
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

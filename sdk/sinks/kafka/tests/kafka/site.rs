@@ -77,6 +77,16 @@ impl Cluster {
         self.topic("after-creation", 1, &[]);
     }
 
+    /// Creates the marker topic of a prefix with all its partitions on one node.
+    pub(crate) async fn markers_on(&self, prefix: &str, node: i32) {
+        let topic = format!("{prefix}.markers");
+        let nodes = [node];
+        let assignment = [&nodes[..]; 16];
+        let new = NewTopic::new(&topic, 16, TopicReplication::Variable(&assignment));
+        let new = new.set("min.insync.replicas", "1").set("cleanup.policy", "compact");
+        self.admin().create_topics([&new], &waiting()).await.unwrap().remove(0).unwrap();
+    }
+
     /// Brokers that are soon found again.
     pub(crate) fn reached(&self) -> Brokers {
         reach(&self.brokers)
@@ -200,6 +210,15 @@ impl Judge {
         wait_for("a transaction to end", end).1
     }
 
+    /// Waits until a partition has an open transaction, and returns its first offset.
+    pub(crate) fn await_open(&self, topic: &str, partition: i32) -> i64 {
+        let end = |consumer: &BaseConsumer| Some(consumer.fetch_watermarks(topic, partition, PATIENCE).ok()?.1);
+        wait_for("an open transaction", || {
+            let all = end(&self.all)?;
+            end(&self.committed).filter(|stable| *stable < all)
+        })
+    }
+
     /// The values of the first partition, once no transaction is open in it.
     pub(crate) fn read(&self, topic: &str) -> Vec<String> {
         self.records(topic, 0).iter().map(text).collect()
@@ -230,6 +249,8 @@ impl Judge {
             match self.committed.poll(PATIENCE).unwrap() {
                 Ok(message) => values.push(message.detach()),
                 Err(KafkaError::PartitionEOF(_)) => break,
+                // The consumer also reports a stopped broker that it does not need.
+                Err(KafkaError::MessageConsumption(RDKafkaErrorCode::BrokerTransportFailure)) => {}
                 Err(error) => panic!("{topic}: {error}"),
             }
         }

@@ -95,7 +95,8 @@ pub(super) fn stop(problem: &str, attempt: &Attempt, value: Option<&str>) -> Err
     };
     Error::Permanent(format!(
         "{problem}. The transaction has the output of {input}. To continue after it, add .accept_commit(\"{}\") to the \
-         sink. If consumers lack those rows, then also replay that input, which duplicates its other rows",
+         sink. If consumers lack those rows, also seek to the start of that input before you run the job. That \
+         duplicates the rows that they did receive",
         attempt.txn
     ))
 }

@@ -129,8 +129,8 @@ fn trim(rig: &Rig, partition: &str) {
     rig.broker.topic_admin("PUT", partition, "/subscription/keep", "");
 }
 
-/// Requires a stop that names the partition and the input, and follows its advice.
-fn stops_until_accepted(mut rig: Rig) {
+/// Requires a stop that names the partition and the input, and adds its `accept_commit` to the sink.
+fn accept_commit(rig: &mut Rig) {
     let error = rig.run(Fault::default()).unwrap_err().to_string();
     eprintln!("{error}");
     assert!(error.contains("partition-0") && error.contains("has since deleted") && !error.contains("restore"));
@@ -138,19 +138,36 @@ fn stops_until_accepted(mut rig: Rig) {
     let (from, to) = range.split_once(". ").unwrap().0.split_once(" to ").unwrap();
     assert!(from.contains("40") && to.contains("80"));
     rig.accepted = error.split("accept_commit(").nth(1).unwrap().split('"').nth(1).map(str::to_owned);
+}
+
+fn stops_until_accepted(mut rig: Rig) {
+    accept_commit(&mut rig);
     rig.run(Fault::default()).unwrap();
     rig.assert_rows_from(80);
 }
 
-#[test]
-fn an_unknowable_outcome_stops_the_job_until_it_is_accepted() {
+fn with_unknowable_outcome() -> Rig {
     let rig = Rig::new(&shared(), JOB);
     rig.run(kill_after(MARKER)).unwrap();
     for index in 0..2 {
         reload(&rig, &rig.partition(index));
         trim(&rig, &rig.partition(index));
     }
-    stops_until_accepted(rig);
+    rig
+}
+
+#[test]
+fn an_unknowable_outcome_stops_the_job_until_it_is_accepted() {
+    stops_until_accepted(with_unknowable_outcome());
+}
+
+#[test]
+fn a_seek_writes_the_rows_of_an_accepted_commit_again() {
+    let mut rig = with_unknowable_outcome();
+    accept_commit(&mut rig);
+    rig.seek(40);
+    rig.run(Fault::default()).unwrap();
+    rig.assert_rows_from(40);
 }
 
 /// These cases wait for all older transactions of the coordinator, so they cannot share a broker with other tests.

@@ -6,10 +6,12 @@ use std::{
     time::Duration,
 };
 
+use async_trait::async_trait;
 use magnetar_proto::pb::{BaseCommand, TxnAction};
 use ratified::{
     Barrier, CheckpointId, CoordinatorApi, Credential, EngineSinkBuilder, Snapshot,
     embedded::{Config, Coordinator, Handle},
+    job::{Command, CommandOptions, Read, Relocate, Relocation, SeekTarget, Source},
     prelude::*,
     pulsar::Compression,
 };
@@ -18,7 +20,7 @@ use serde_json::{Value, json};
 use tempfile::{TempDir, tempdir};
 use tokio::{runtime::Runtime, sync::Notify};
 
-use crate::{Broker, proxy::relay};
+use crate::{Broker, connect, proxy::relay};
 
 const CHECKPOINT: u64 = 40;
 const ROWS: u64 = 3 * CHECKPOINT;
@@ -49,6 +51,32 @@ struct Row {
 
 fn key(id: u64) -> String {
     format!("ключ {}", id % 7)
+}
+
+/// The job's input, with a `seek` to any position.
+struct Seekable(MemorySource<u64>);
+
+#[async_trait]
+impl Source for Seekable {
+    type Record = u64;
+    type Position = u64;
+
+    async fn seek(&mut self, position: Option<&u64>) -> Result<(), Cause> {
+        self.0.seek(position).await
+    }
+
+    async fn read(&mut self, max_records: usize) -> Result<Read<u64>, Cause> {
+        self.0.read(max_records).await
+    }
+
+    fn position(&self) -> u64 {
+        self.0.position()
+    }
+
+    async fn relocate(&mut self, request: &Relocate, _: Option<&u64>) -> Result<Option<Relocation<u64>>, Cause> {
+        let Relocate::At(position) = request else { return Ok(None) };
+        Ok(Some(Relocation::back(position.parse::<u64>().unwrap(), "repeats input")))
+    }
 }
 
 #[derive(Default)]
@@ -124,6 +152,17 @@ impl Rig {
                 written = Box::pin(self.write(self.sink(&pulsar)?)) => written,
             }
         })
+    }
+
+    /// Runs `seek` on a job with a disk.
+    pub(super) fn seek(&self, position: u64) {
+        let command = Command::Seek(SeekTarget::At(position.to_string()));
+        Runtime::new().unwrap().block_on(async {
+            let source = CustomSource::new(Seekable(MemorySource::new(0..ROWS)));
+            let sink = self.sink(&connect(&self.broker)).unwrap();
+            let job = Job::named("writer").source(source).map(|id| Row { id }).sink(sink);
+            job.state_dir(self.dir.path().join("state")).execute(command, CommandOptions::default()).await.unwrap();
+        });
     }
 
     fn rule(&self, fault: Fault, death: Arc<Notify>) -> impl Fn(&mut BaseCommand) -> bool + use<> {
