@@ -58,7 +58,8 @@ impl Dir {
 
     fn open_file(&self, name: &str, more: OFlags) -> io::Result<File> {
         let flags = OFlags::RDWR | OFlags::CREATE | OFlags::CLOEXEC | more;
-        Ok(openat(&self.file, name, flags, Mode::from_raw_mode(FILE_MODE))?.into())
+        // A mode has 16 bits on macOS.
+        Ok(openat(&self.file, name, flags, Mode::from_raw_mode(FILE_MODE as rustix::fs::RawMode))?.into())
     }
 
     pub(super) fn rename(&self, from: &str, to: &str) -> io::Result<()> {
