@@ -84,6 +84,9 @@ pub enum Choice {
     HandsOver,
     /// The pages arrive through a `StreamSource`.
     Stream,
+    /// Some records fail temporarily in the sink, several times in a row.
+    BlockedRecords,
+    TracksPosition,
 }
 
 /// A seed has one value of each row.
@@ -120,7 +123,7 @@ pub const EVENTS: &[Choice] = &[
 ];
 
 /// A seed has about half of these. They have their own dice, so that adding one changes no other choice of a seed.
-const OPTIONS: &[Choice] = &[Pause, Parks, HandsOver, Stream];
+const OPTIONS: &[Choice] = &[Pause, Parks, HandsOver, Stream, BlockedRecords, TracksPosition];
 
 /// A seed plus this number is the same seed without any of the options. Kept seeds use it to keep their course.
 pub(super) const WITHOUT_OPTIONS: u64 = 1_000_000_000;
@@ -134,6 +137,7 @@ const CONFLICTS: &[(Choice, &[Choice])] = &[
     (Consuming, &[Channel]),
     (CapacityLimit, &[Paged, Boundaries, Channel]),
     (BadDeploy, &[OneCopy, NoSteps, FlatMap, Flaky]),
+    (TracksPosition, &[Staged, Consuming, WriteAhead]),
     (Redrive, &[NoDeadLetters]),
     (Channel, &[Pause, Parks, HandsOver]),
     (Pause, &[OneCopy, RollingDeploy]),

@@ -3,7 +3,7 @@
 use async_trait::async_trait;
 use ratified_runtime::{
     Capabilities, ErrorScope, SinkError,
-    direct::{Direct, DirectSink, Marker, Spool},
+    direct::{CommittedPosition, Direct, DirectSink, Marker, Spool},
 };
 
 use super::{
@@ -22,6 +22,7 @@ pub(super) struct Transaction<R> {
     rows: Vec<R>,
     /// The database's count at `begin`.
     failovers: u64,
+    began_at: Option<CommittedPosition>,
 }
 
 fn marker_name<R: Row>(key: &str) -> String {
@@ -42,7 +43,11 @@ impl<R: Row> DirectSink for Table<R> {
     }
 
     async fn begin(&self, _: &str) -> Result<Transaction<R>, SinkError> {
-        self.link.read(|database| Transaction { rows: Vec::new(), failovers: database.failovers }).await
+        self.link.read(|database| Transaction { rows: Vec::new(), failovers: database.failovers, began_at: None }).await
+    }
+
+    fn begins_at(&self, transaction: &mut Transaction<R>, position: &CommittedPosition) {
+        transaction.began_at = Some(position.clone());
     }
 
     async fn write(&self, transaction: &mut Transaction<R>, rows: &[R]) -> Result<(), SinkError> {
@@ -69,6 +74,12 @@ impl<R: Row> DirectSink for Table<R> {
     }
 
     async fn commit(&self, transaction: Transaction<R>, marker: Marker<'_>) -> Result<(), SinkError> {
+        if let Some(Ok((previous, _))) = marker.positions.map(|positions| positions.decode::<u64>()) {
+            let began_at = transaction.began_at.as_ref().and_then(|position| position.decode().ok());
+            if began_at != Some(previous) {
+                self.link.sim.world.violate(format!("a commit follows {previous:?}, but began at {began_at:?}"));
+            }
+        }
         let name = marker_name::<R>(marker.key);
         let label = format!("compare and set {name}");
         let previous = marker.previous.map(Vec::from);

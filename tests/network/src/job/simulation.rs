@@ -58,6 +58,8 @@ pub(super) struct State {
     pub(super) is_calm: bool,
     pub(super) down_until: BTreeMap<Server, u64>,
     pub(super) is_sink_broken: bool,
+    /// How often each blocked record was written, by its id.
+    pub(super) blocked_writes: BTreeMap<u64, u32>,
     /// The last failover that lost a write.
     pub(super) lost_writes_at: Option<u64>,
     /// A failover has lost writes that the coordinator knows, or on which a running process has built.

@@ -16,6 +16,9 @@ use super::{
 const MAX_TRANSACTION_ROWS: usize = 7;
 const WRITE_TIME: Duration = Duration::from_millis(100);
 const SLOW_REJECTION_MS: u64 = 80;
+const BLOCKED_EVERY: u64 = 29;
+/// Enough for the job to start searching for the record.
+const BLOCKED_WRITES: u32 = 6;
 
 pub(super) trait Row: Clone + Serialize + DeserializeOwned + Send + Sync + 'static {
     const TABLE: &str;
@@ -75,9 +78,26 @@ impl<R: Row> Table<R> {
         if sim.has(Choice::CapacityLimit) && earlier + rows.len() > MAX_TRANSACTION_ROWS {
             return Err(SinkError::capacity("the transaction is too large"));
         }
+        if rows.iter().filter_map(R::record).any(|record| self.is_blocked(record)) {
+            self.link.life().met_fault = true;
+            return Err(SinkError::blocked_record("the record waits for its parent"));
+        }
         let Some(index) = self.find(rows, Defect::Write).await else { return Ok(()) };
         let error = SinkError::invalid_record("bad record at write");
         Err(if sim.one_in(2) { error.at_record(index) } else { error })
+    }
+
+    fn is_blocked(&self, record: Record) -> bool {
+        let sim = &self.link.sim;
+        // `skip` would pass the record, although the model expects its row.
+        let is_exempt = self.link.life().is_skipping || sim.state().is_calm;
+        if !sim.has(Choice::BlockedRecords) || is_exempt || !(record.id + 1).is_multiple_of(BLOCKED_EVERY) {
+            return false;
+        }
+        let mut state = sim.state();
+        let writes = state.blocked_writes.entry(record.id).or_default();
+        *writes += 1;
+        *writes <= BLOCKED_WRITES
     }
 
     pub(super) async fn check_flush(&self, rows: &[R]) -> Result<(), SinkError> {
@@ -110,6 +130,7 @@ impl<R: Row> Table<R> {
         capabilities.checkpoint_hint.write_time = sim.has(Choice::Savepoints).then_some(WRITE_TIME);
         let link = self.link.clone();
         capabilities = capabilities
+            .tracks_position(sim.has(Choice::TracksPosition))
             .state_store(move || state_store(&link))
             .record_content(|record: &Record| serde_json::to_vec(record).ok());
         let link = self.link.clone();
