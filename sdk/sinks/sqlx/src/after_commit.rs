@@ -18,8 +18,10 @@ impl<D: Driver, R: Send + Sync + 'static> SqlSink<D, R> {
     /// Calls `notify` after each commit, with its position. Other connections can then read the commit's rows.
     /// **A crash can skip the call**, so insert a message that must not be lost into an outbox table, through `db`.
     ///
-    /// `P` is the source's position, or the type that you give to `JobSink::commit_position`. Here, a channel notifies
-    /// subscribers, and lets a request wait until the job has reached its write:
+    /// `P` is the source's position, or the type that you give to `JobSink::commit_position`. A file has a `FilePosition`,
+    /// a `PagedSource` a `PagedPosition`, a `StreamSource` a `StreamPosition`, and a Kafka topic a `KafkaPosition`.
+    ///
+    /// Here, a channel notifies subscribers, and lets a request wait until the job has reached its write:
     ///
     /// ```no_run
     /// use std::time::Duration;
@@ -48,6 +50,7 @@ impl<D: Driver, R: Send + Sync + 'static> SqlSink<D, R> {
     /// ```
     ///
     /// * Only the copy that commits gets the call. With replicas, let requests poll a [`cursor_row`](Self::cursor_row).
+    /// * A start does not call it. To wait for input that an earlier process may have applied, read that row first.
     /// * It also follows a commit without output, and one whose response was lost. Commands do not call it.
     /// * Do not collect records for it in the handler, because a rollback can undo some of a transaction's records.
     /// * The job waits for it, so it must not block. A panic is logged, and the job continues.
@@ -60,8 +63,11 @@ impl<D: Driver, R: Send + Sync + 'static> SqlSink<D, R> {
     {
         let notify = Arc::new(notify);
         self.after_commit.callbacks.push(Box::new(move |positions| {
-            let (_, position) = positions.decode::<P>().map_err(|error| {
-                SinkError::unusable(format!("after_commit needs the type of the source's position: {error}"))
+            let (_, position) = positions.decode::<P>().map_err(|_| {
+                let given = std::any::type_name::<P>();
+                SinkError::unusable(format!(
+                    "after_commit needs the type of the source's position, but takes {given}; correct that parameter"
+                ))
             })?;
             let notify = notify.clone();
             Ok(Box::new(move || notify(&position)))

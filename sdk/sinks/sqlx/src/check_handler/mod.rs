@@ -221,10 +221,13 @@ impl<T: PartialEq + fmt::Debug> Expected<T> {
         if count < 2 {
             return Err(Finding::new(format!("the check needs at least 2 records, and has {count}"), Suspect::Samples));
         }
-        if self.states.iter().any(|state| Some(state) != self.states.first()) {
+        let mut what = if self.states.iter().all(|state| Some(state) == self.states.first()) {
+            "the records leave `read` unchanged".to_owned()
+        } else if count - self.letters.len() < 2 {
+            "the check needs at least 2 records that the handler accepts".to_owned()
+        } else {
             return Ok(());
-        }
-        let mut what = "the records leave `read` unchanged".to_owned();
+        };
         if let Some(reason) = self.letters.values().next() {
             what += &format!("; {} of {count} were rejected, the first with: {reason}", self.letters.len());
         }

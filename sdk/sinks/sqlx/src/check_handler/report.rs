@@ -81,8 +81,8 @@ impl Suspect {
             ],
             Self::Memory => [
                 "the handler keeps state in memory or in its session, which a restart loses",
-                "store that state through `db`. A cache must load missing entries through `db`, and be cleared in \
-                 on_invalidate",
+                "write every record before returning, and store that state through `db`. A cache must load missing \
+                 entries through `db`, and be cleared in on_invalidate",
             ],
             Self::OutsideWrite => [
                 "the handler writes through the pool, or has another effect outside its transaction",

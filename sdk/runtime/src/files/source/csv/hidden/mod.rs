@@ -25,7 +25,7 @@ use super::{
 /// A variant with `#[serde(other)]` accepts any number of tags. Rows with further tags repeat the discovery.
 const MAX_BINDINGS: usize = 256;
 
-/// The unused columns that a source has reported, in any of its files.
+/// The unused columns that a source has reported, in any of its files or variants.
 pub(super) type ReportedColumns = Arc<Mutex<BTreeSet<String>>>;
 
 /// The fields discovered for one file.
@@ -91,6 +91,7 @@ fn report_unused(path: &Path, reported: &ReportedColumns, binding: &mut Binding,
     if !names.is_empty() {
         tracing::warn!(
             path = %path.display(),
+            variant = binding.tags.last().map(|(_, tag)| tag.as_str()),
             columns = %list(names.into_iter()),
             "no field of the row's struct or variant reads these columns; if one should, set rename_column"
         );
