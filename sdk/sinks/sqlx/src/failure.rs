@@ -126,6 +126,12 @@ impl Failure {
         self.origin == Origin::Program && CONFLICTS.iter().any(|conflict| text.contains(conflict))
     }
 
+    /// Whether the program blames a record with the text of a tokio-postgres error, which is the same for every error
+    /// of the server.
+    pub(crate) fn may_hide_conflict(&self) -> bool {
+        self.kind == Kind::Record && self.origin == Origin::Program && self.cause.to_string().ends_with("db error")
+    }
+
     /// The error of one of the sink's own statements, for which no record is to blame.
     pub(crate) fn of_control(self, address: &str) -> SinkError {
         let message = format!("database {address}: {}", self.cause);

@@ -2,6 +2,8 @@
 //!
 //! After a pipelined statement fails, all later ones fail with that message. A handler that joins them returns whichever error it
 //! polls first, and drops the others. Only another call can show the real one.
+//!
+//! Further calls also distinguish a chance deadlock from a bad record, if the handler has kept only the text "db error".
 
 use std::time::Duration;
 
@@ -9,6 +11,16 @@ use crate::{Driver, failure::Failure, handler::Handler, statements::Kind, transa
 
 /// A record that gives only the consequence this often has a handler that ignores the error.
 const MAX_CALLS: usize = 32;
+/// A record that gives "db error" this often is taken to be invalid.
+const MAX_OPAQUE_CALLS: usize = 3;
+
+fn max_calls(failure: &Failure) -> usize {
+    match failure.kind {
+        Kind::Swallowed => MAX_CALLS,
+        _ if failure.may_hide_conflict() => MAX_OPAQUE_CALLS,
+        _ => 1,
+    }
+}
 
 impl<D: Driver, R: Sync> Handler<D, R> {
     /// Like `apply`, directly after the savepoint `ratified_batch`.
@@ -19,7 +31,7 @@ impl<D: Driver, R: Sync> Handler<D, R> {
         timeout: Duration,
     ) -> Result<(), Failure> {
         match self.apply(open, records, timeout).await {
-            Err(failure) if failure.kind == Kind::Swallowed => {}
+            Err(failure) if max_calls(&failure) > 1 => {}
             result => return result,
         }
         self.invalidation.mark_stale();
@@ -35,7 +47,7 @@ impl<D: Driver, R: Sync> Handler<D, R> {
         open.connection.execute("SAVEPOINT ratified_record").await?;
         let mut calls = 1;
         while let Err(failure) = self.apply(open, record, timeout).await {
-            if failure.kind != Kind::Swallowed || calls == MAX_CALLS {
+            if calls >= max_calls(&failure) {
                 return Err(failure);
             }
             self.invalidation.mark_stale();

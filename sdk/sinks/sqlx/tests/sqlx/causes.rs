@@ -195,3 +195,22 @@ async fn a_dropped_copy_keeps_the_verdict_of_the_handler() {
     assert_eq!((bank.totals(), bank.letters()), ([0, 9, 9], 1));
     assert!(bank.sql("SELECT reason FROM rejects").contains("no amount"));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_deadlock_behind_the_bare_text_of_tokio_postgres_makes_no_letter() {
+    let server = Tokio::start();
+    let bank = Bank::<Tokio>::new(&server, "bare_text");
+    let calls = AtomicUsize::new(0);
+    let sink = SqlSink::each(&bank.pool, "ledger", move |db, payment: &Payment| {
+        let deadlocks = payment.id == 7 && calls.fetch_add(1, Relaxed) < 3;
+        Box::pin(async move {
+            let result = match deadlocks {
+                true => Tokio::exec(db, "DO $$ BEGIN RAISE deadlock_detected; END $$".to_owned()).await,
+                false => book::<Tokio>(db, payment).await,
+            };
+            result.map_err(|error| Cause::invalid_record(error.to_string()).into())
+        })
+    });
+    bank.job(one_invalid(), sink).run().await.unwrap();
+    assert_eq!((bank.totals(), bank.letters()), ([9; 3], 1));
+}
