@@ -134,6 +134,8 @@ async fn prepare(fleet: &mut Fleet) -> Checked {
         Ok(_) => read_status(fleet).await?.problem.filter(|problem| !problem.contains(FAILING_STEP)),
         Err(error) => Some(error.to_string()),
     };
+    // A copy that met the loss just before a pause may have exited only during the command.
+    fleet.reap().await?;
     if let Some(problem) = problem {
         let Some(Advice::Reload(command)) = advice_in(&problem) else {
             return Err(format!("{RETURN:?} does not resolve the stop: {problem}"));
