@@ -142,6 +142,18 @@ need_mysql() {
   exit 1
 }
 
+# Puts a toolchain that can type-check for macOS first on PATH.
+need_macos_toolchain() {
+  local prefix="$TOOLS/rust-macos" version=1.96.0
+  PATH="$prefix/bin:$PATH"
+  [ -x "$prefix/bin/cargo" ] && return 0
+  say "installing Rust $version and its library for macOS from conda-forge"
+  micromamba create --quiet --yes --prefix "$prefix" --override-channels --channel conda-forge \
+    "rust=$version" "rust-std-aarch64-apple-darwin=$version" && return 0
+  echo "cannot install Rust for macOS; install micromamba, and check that it reaches conda-forge" >&2
+  exit 1
+}
+
 need_linters() {
   need_packages python3-venv shellcheck npm
   need_python "$TOOLS/python" scripts/lint/requirements.txt
