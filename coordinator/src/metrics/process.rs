@@ -11,6 +11,7 @@ use super::{counter, gauge};
 static STARTED: LazyLock<SystemTime> = LazyLock::new(SystemTime::now);
 
 /// What the operating system says about the process.
+#[cfg_attr(not(target_os = "linux"), allow(dead_code, reason = "only Linux reports these values"))]
 pub(super) struct Process {
     cpu_seconds: Counter,
     open_fds: Gauge,
