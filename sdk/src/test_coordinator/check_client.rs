@@ -5,7 +5,7 @@ use std::{
     panic::AssertUnwindSafe,
     path::{Path, PathBuf},
     thread,
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use futures_util::FutureExt as _;
@@ -14,9 +14,10 @@ use tokio::{sync::oneshot, time::timeout};
 
 use super::{
     Operation, TIMEOUT, TestCoordinator,
-    network::{Network, SecondCopy},
+    handover::{HOLD_LIMIT, Handover},
+    network::Network,
     proxy::DELAYS,
-    schedule::{Fault, Schedule},
+    schedule::{Fault, Schedule, Until},
 };
 
 const VARIABLE: &str = "RATIFIED_SCHEDULE";
@@ -56,6 +57,15 @@ impl TestProcess {
     }
 }
 
+/// What the copies did in one schedule.
+#[derive(Default)]
+struct Trace {
+    /// The requests of the first process.
+    requests: Vec<Operation>,
+    /// The second copy had staged work while the first was held.
+    has_second_staged: bool,
+}
+
 /// Tests a program that uses a [`Client`], with each fault at each of its requests.
 ///
 /// A first run learns the requests, of which there may be 100. Each schedule then gets a new coordinator, and these steps:
@@ -65,6 +75,13 @@ impl TestProcess {
 ///    outage past the deadline, a crash, another during recovery, a lost pending directory, and a second copy.
 /// 3. `program` runs again without faults, up to three times, until it succeeds.
 /// 4. `check` examines the destination, and panics or returns an error if it is wrong.
+///
+/// The second copy runs while a request of the first is held. In one schedule it runs to its end. In others it is held just
+/// before or after its first commit, while the fenced first copy continues. These find a fenced copy that removes or
+/// overwrites its successor's staged work.
+///
+/// A copy is held for at most two seconds, because the other may be waiting for its locks. The copies therefore do not
+/// overlap if the second needs longer to stage its work. Both run in one task, so a wait for a lock must not block the thread.
 ///
 /// A crash drops the program's future. Its destructors therefore run, and so do its detached tasks, which can no longer reach
 /// the coordinator. Use a `JoinSet` for tasks. Leave [`standby`](ClientBuilder::standby) off, or each restart waits for its
@@ -82,27 +99,37 @@ pub async fn check_client<D>(
     program: impl AsyncFn(&TestProcess, &D) -> Result<(), BoxError>,
     check: impl AsyncFn(&D) -> Result<(), BoxError>,
 ) {
-    let run = async |schedule: Option<Schedule>, requests: &mut Vec<Operation>| {
+    let run = async |schedule: Option<Schedule>, trace: &mut Trace| {
         let destination = setup().await.map_err(|error| format!("the setup failed: {error}"))?;
         let process = async |process: &TestProcess| caught(Box::pin(program(process, &destination))).await;
-        Box::pin(run_schedule(schedule, &process, requests)).await?;
+        Box::pin(run_schedule(schedule, &process, trace)).await?;
         caught(check(&destination)).await.map_err(|why| format!("the check failed: {why}"))
     };
-    let mut requests = Vec::new();
-    if let Err(why) = run(None, &mut requests).await {
+    let mut trace = Trace::default();
+    if let Err(why) = run(None, &mut trace).await {
         panic!("the test fails without any fault: {why}");
     }
-    let schedules = select_schedules(requests.len());
+    let schedules = select_schedules(trace.requests.len());
+    // An overlap adds nothing where the second copy had no work left, or waited for a lock.
+    let mut without_staging = Vec::new();
     for (number, schedule) in (1..).zip(&schedules) {
         eprintln!("schedule {schedule} ({number} of {})", schedules.len());
-        requests.clear();
-        if let Err(why) = run(Some(*schedule), &mut requests).await {
+        if without_staging.iter().any(|earlier| schedule.is_overlap_of(earlier)) {
+            eprintln!("  skipped: a second copy stages nothing at that point");
+            continue;
+        }
+        let mut trace = Trace::default();
+        if let Err(why) = run(Some(*schedule), &mut trace).await {
             let test = thread::current().name().filter(|name| *name != "main").unwrap_or("TEST").to_owned();
             panic!(
-                "schedule {schedule} failed. The first process sent these requests:\n{}\nThen {why}\n\
+                "schedule {schedule} failed. The first process sent these requests:\n{}\nThen {why}\n{}\
                  To run only this schedule: {VARIABLE}={schedule} cargo test {test}",
-                schedule.describe(&requests)
+                schedule.describe(&trace.requests),
+                schedule.advice()
             );
+        }
+        if !trace.has_second_staged {
+            without_staging.push(*schedule);
         }
     }
 }
@@ -127,16 +154,17 @@ fn select_schedules(requests: usize) -> Vec<Schedule> {
 async fn run_schedule(
     schedule: Option<Schedule>,
     program: &impl AsyncFn(&TestProcess) -> Result<(), String>,
-    requests: &mut Vec<Operation>,
+    trace: &mut Trace,
 ) -> Result<(), String> {
     let coordinator = TestCoordinator::start().await;
     let on_host = |host: &str| TestProcess::new(&coordinator.url(), DELAYS, coordinator.pending_dir().join(host));
     let fault = schedule.map(|schedule| schedule.fault);
-    let with_faults = async |second_copy: Option<SecondCopy>,
+    let with_faults = async |host: &str,
+                             handover: Option<Handover>,
                              fault_at: &mut (dyn FnMut(Operation) -> Option<Fault> + Send)| {
-        let mut network = Network::new(&coordinator, second_copy);
+        let mut network = Network::new(&coordinator, handover);
         let delays = if matches!(fault, Some(Fault::Outage(_) | Fault::Late)) { PAST_ANY_DEADLINE } else { DELAYS };
-        let process = TestProcess::new(&network.url(), delays, coordinator.pending_dir().join("first"));
+        let process = TestProcess::new(&network.url(), delays, coordinator.pending_dir().join(host));
         let result = tokio::select! {
             result = program(&process) => result,
             () = network.serve(fault_at) => Ok(()),
@@ -144,23 +172,35 @@ async fn run_schedule(
         network.close().await;
         result
     };
-    let mut scheduled = |operation| {
-        requests.push(operation);
-        schedule.filter(|schedule| schedule.request == requests.len()).and(fault)
-    };
     let (start_second, second_started) = oneshot::channel();
-    let first = with_faults(Some(start_second), &mut scheduled);
+    let (resume_first, first_resumed) = oneshot::channel();
+    let (end_first, first_ended) = oneshot::channel();
+    let first = async {
+        let mut scheduled = |operation| {
+            trace.requests.push(operation);
+            schedule.filter(|schedule| schedule.request == trace.requests.len()).and(fault)
+        };
+        let handover = Handover { wake_other: start_second, own_turn: first_resumed };
+        let result = with_faults("first", Some(handover), &mut scheduled).await;
+        drop(end_first);
+        result
+    };
     let second = async {
-        if let Ok(_running) = second_started.await {
-            // The first copy may fence this one.
-            let _ = program(&on_host("second")).await;
-        }
+        let (Ok(()), Some(Fault::OtherCopy(_, until))) = (second_started.await, fault) else { return };
+        let started = Instant::now();
+        let mut scheduled = |operation| {
+            trace.has_second_staged |= Until::Staged.fault_at(operation).is_some() && started.elapsed() < HOLD_LIMIT;
+            until.fault_at(operation)
+        };
+        let handover = Handover { wake_other: resume_first, own_turn: first_ended };
+        // The first copy may fence this one.
+        let _ = with_faults("second", Some(handover), &mut scheduled).await;
     };
     let (mut result, ()) = within_timeout(async { tokio::join!(first, second) }).await?;
 
     if fault == Some(Fault::TwoCrashes) {
         let mut at_finish = |operation| fault.filter(|_| operation == Operation::Finish);
-        result = within_timeout(with_faults(None, &mut at_finish)).await?;
+        result = within_timeout(with_faults("first", None, &mut at_finish)).await?;
     }
     if fault.is_some() {
         let process = on_host(if fault == Some(Fault::LostDirectory) { "new" } else { "first" });

@@ -2,6 +2,7 @@
 #![allow(clippy::expect_used, reason = "a test fails by a panic")]
 
 mod check_client;
+mod handover;
 mod network;
 mod operation;
 mod plan;

@@ -1,38 +1,28 @@
 //! Carries one process's requests to the coordinator in order, and applies a schedule's fault.
 
-use std::time::Duration;
-
-use tokio::{
-    sync::{mpsc, oneshot},
-    time::timeout,
-};
+use tokio::sync::mpsc;
 
 use super::{
     CoordinatorProxy, Operation,
+    handover::Handover,
     relay::{Intercepted, Message, Relay},
     schedule::{Fault, When},
 };
-
-/// The first copy continues after this time, because the second may be waiting for its locks.
-const HEAD_START: Duration = Duration::from_secs(2);
-
-/// Starts the second copy, which drops the inner sender when it has ended.
-pub(super) type SecondCopy = oneshot::Sender<oneshot::Sender<()>>;
 
 pub(super) struct Network {
     proxy: CoordinatorProxy,
     coordinator: Relay,
     arrivals: mpsc::UnboundedReceiver<Intercepted>,
     delayed: Option<Message>,
-    second_copy: Option<SecondCopy>,
+    handover: Option<Handover>,
 }
 
 impl Network {
-    pub(super) fn new(coordinator: &CoordinatorProxy, second_copy: Option<SecondCopy>) -> Self {
+    pub(super) fn new(coordinator: &CoordinatorProxy, handover: Option<Handover>) -> Self {
         let proxy = CoordinatorProxy::listen();
         let (interceptor, arrivals) = mpsc::unbounded_channel();
         proxy.relay.plan().interceptor = Some(interceptor);
-        Self { proxy, coordinator: coordinator.relay.clone(), arrivals, delayed: None, second_copy }
+        Self { proxy, coordinator: coordinator.relay.clone(), arrivals, delayed: None, handover }
     }
 
     pub(super) fn url(&self) -> String {
@@ -65,13 +55,13 @@ impl Network {
                 Some(Fault::Crash(When::After) | Fault::TwoCrashes | Fault::LostDirectory) => {
                     return self.deliver(request).await;
                 }
-                Some(Fault::SecondCopy(When::Before)) => {
-                    self.run_second_copy().await;
+                Some(Fault::OtherCopy(When::Before, _)) => {
+                    self.run_other_copy().await;
                     let _ = reply.send(self.coordinator.forward(request).await);
                 }
-                Some(Fault::SecondCopy(When::After)) => {
+                Some(Fault::OtherCopy(When::After, _)) => {
                     let response = self.coordinator.forward(request).await;
-                    self.run_second_copy().await;
+                    self.run_other_copy().await;
                     let _ = reply.send(response);
                 }
             }
@@ -89,10 +79,9 @@ impl Network {
         }
     }
 
-    async fn run_second_copy(&mut self) {
-        let (running, ended) = oneshot::channel();
-        if self.second_copy.take().is_some_and(|start| start.send(running).is_ok()) {
-            let _ = timeout(HEAD_START, ended).await;
+    async fn run_other_copy(&mut self) {
+        if let Some(handover) = self.handover.take() {
+            handover.run_other().await;
         }
     }
 

@@ -104,6 +104,7 @@ async fn each_bug_fails_at_its_schedule() {
     ] {
         let message = explore(Some(bug)).await.unwrap();
         assert!(message.contains(&format!("RATIFIED_SCHEDULE={schedule} cargo test")), "{bug:?}: {message}");
+        assert!(!message.contains("successor"), "{bug:?} is no mistake of overlapping copies: {message}");
     }
 }
 

@@ -10,6 +10,7 @@ mod jobs;
 mod kit;
 mod network;
 mod outcomes;
+mod overlaps;
 mod storage;
 
 use ratified::{
