@@ -4,6 +4,9 @@
 //! so an alert can link to `/ui#/stuck?olderThanMs=600000`. A token is kept until the tab closes, and its permissions determine
 //! the pages and buttons shown. "Stale" means that the coordinator has not responded for six seconds.
 //!
+//! The overview begins with the parked and paused jobs. It reads the same clients as the Jobs page, and says so if it cannot
+//! read them all.
+//!
 //! # The Jobs page
 //!
 //! The page shows each job's position, last commit, owner and pending transactions. It groups clients by name:
@@ -58,7 +61,7 @@ macro_rules! file {
     };
 }
 
-static FILES: [File; 23] = [
+static FILES: [File; 24] = [
     file!("index.html", HTML),
     file!("app.css", "text/css; charset=utf-8"),
     file!("icon.svg", "image/svg+xml"),
@@ -73,6 +76,7 @@ static FILES: [File; 23] = [
     file!("dom.js", SCRIPT),
     file!("filters.js", SCRIPT),
     file!("grouping.js", SCRIPT),
+    file!("interruptions.js", SCRIPT),
     file!("jobs.js", SCRIPT),
     file!("live.js", SCRIPT),
     file!("overview.js", SCRIPT),

@@ -1,10 +1,14 @@
 //! The dashboard in a real Chromium.
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "a failure here is a failed test")]
 
-use std::{env, fs, net::SocketAddr, path::PathBuf, process::Command};
+use std::{collections::BTreeMap, env, fs, net::SocketAddr, path::PathBuf, process::Command, time::Duration};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use futures_util::{StreamExt as _, stream};
+use ratified::{
+    job::{Command as JobCommand, CommandOptions, JobState},
+    prelude::{FileSink, Job, JsonLinesSource},
+};
 use ratified_tests::{
     binary,
     browser::{Browser, key},
@@ -168,26 +172,40 @@ async fn every_page_is_accessible_in_both_schemes_and_texts_of_others_stay_text(
     assert_eq!(browser.complaints().await, [""; 0]);
 }
 
+/// Restarts the coordinator with a token for each set of permissions, and returns the tokens.
+async fn require_tokens<const N: usize>(ratifyd: &mut Ratifyd, permissions: [&str; N]) -> [String; N] {
+    ratifyd.kill();
+    let mut entries = Vec::new();
+    let tokens = permissions.map(|permissions| {
+        let name = format!("viewer{}", entries.len());
+        let file = ratifyd.side_dir().join(&name);
+        let made = Command::new(binary::ratifyd()).args(["token", &name, "--out"]).arg(&file).output().unwrap();
+        // The printed entry may write the clients of its own name.
+        let entry = String::from_utf8(made.stdout).unwrap().replace("\nwrite", "\n# write");
+        entries.push(format!("{entry}\n{permissions}\n"));
+        fs::read_to_string(file).unwrap().trim().to_owned()
+    });
+    let table = ratifyd.side_dir().join("tokens.toml");
+    fs::write(&table, entries.concat()).unwrap();
+    ratifyd.configure(&Config::new().with("token_file", format!("{table:?}")));
+    ratifyd.start_again().await;
+    tokens
+}
+
 #[tokio::test]
 async fn a_token_shows_what_its_holder_may_see_and_do() {
     let mut ratifyd = Ratifyd::start(Config::new()).await;
     for client in ["orders.0", "billing"] {
         prepare(&ratifyd, client).await;
     }
-    ratifyd.kill();
-    let (table, token) = (ratifyd.side_dir().join("tokens.toml"), ratifyd.side_dir().join("viewer.token"));
-    let made = Command::new(binary::ratifyd()).args(["token", "viewer", "--out"]).arg(&token).output().unwrap();
-    fs::write(&table, format!("{}\nread = [\"orders.*\"]\n", String::from_utf8(made.stdout).unwrap())).unwrap();
-    ratifyd.configure(&Config::new().with("token_file", format!("{table:?}")));
-    ratifyd.start_again().await;
+    let [token] = require_tokens(&mut ratifyd, ["read = [\"orders.*\"]"]).await;
 
     let browser = Browser::start().await;
     browser.go(&format!("{}/ui#/clients", ratifyd.url())).await;
     browser.until("document.activeElement.id === 'token'").await;
     browser.press(&format!("rtf1_wrong{}", key::ENTER)).await;
     browser.until("document.getElementById('refused') !== null").await;
-    let token = fs::read_to_string(token).unwrap();
-    browser.press(&format!("{}{}", token.trim(), key::ENTER)).await;
+    browser.press(&format!("{token}{}", key::ENTER)).await;
     browser.until("document.querySelector('td') !== null").await;
     let shown = text(&browser, "body").await;
     assert!(shown.contains("orders.0") && !shown.contains("billing"), "{shown}");
@@ -262,17 +280,130 @@ async fn commit_position(client: &Session, n: u64, description: &str) {
 const JOB_ROWS: &str =
     "[...document.querySelectorAll('tr.job, tr.member')].map((row) => row.cells[0].textContent).join()";
 
+/// Sets the owner by which a job reports that it is parked or paused.
+async fn report_state(ratifyd: &Ratifyd, job: &str, owner: &str) {
+    let open = json!({"incarnation": uuid::Uuid::new_v4(), "owner": owner, "create": true});
+    ratifyd.raw().post(&format!("/v1/clients/{job}.standby/open"), open).await.ok(200);
+}
+
 #[tokio::test]
-async fn a_parked_job_shows_its_cause_as_text() {
+async fn each_parked_job_of_a_group_shows_its_cause_as_text() {
     let ratifyd = Ratifyd::start(Config::new()).await;
-    let raw = ratifyd.raw();
-    Session::open(&raw, "orders", 1).await;
-    let open = json!({"incarnation": uuid::Uuid::new_v4(), "owner": "(parked) <b>HTTP 401", "create": true});
-    raw.post("/v1/clients/orders.standby/open", open).await.ok(200);
+    Session::open(&ratifyd.raw(), "orders", 1).await;
+    for (job, owner) in [("orders", "(parked) <b>HTTP 401"), ("shard.1", "(paused) a"), ("shard.2", "(parked) b")] {
+        report_state(&ratifyd, job, owner).await;
+    }
     let browser = Browser::start().await;
-    visit(&browser, &ratifyd, "jobs").await;
-    let shown = text(&browser, "tr.job").await;
-    assert!(shown.contains("PARKED <b>HTTP 401"), "{shown}");
+    for (page, parts) in [
+        ("jobs", ["PARKED <b>HTTP 401", "PAUSED shard.1: a", "PARKED shard.2: b"]),
+        ("", ["2 jobs are parked.", "orders\tPARKED\t<b>HTTP 401", "shard.2\tPARKED\tb\nshard.1\tPAUSED\ta"]),
+    ] {
+        visit(&browser, &ratifyd, page).await;
+        let shown = text(&browser, "main").await;
+        assert!(parts.iter().all(|part| shown.contains(part)), "{shown}");
+    }
+}
+
+/// The text and the colours of each state that the page shows.
+const STATES: &str = "[...document.querySelectorAll('.standing')].map((state) => \
+    [state.textContent, getComputedStyle(state).color, getComputedStyle(state).backgroundColor])";
+
+/// Checks that PARKED and PAUSED share their colour with no other state on the page.
+async fn assert_distinct_colours(browser: &Browser) {
+    let states: Vec<[String; 3]> = serde_json::from_value(browser.run(&format!("return {STATES}")).await).unwrap();
+    let colours = BTreeMap::from_iter(states.iter().map(|[state, ink, fill]| {
+        let is_filled = fill != "rgba(0, 0, 0, 0)";
+        (state.as_str(), if is_filled { fill } else { ink })
+    }));
+    assert!(colours.contains_key("PREPARED"), "{colours:?}");
+    for stopped in ["PARKED", "PAUSED"] {
+        assert_eq!(colours.values().filter(|colour| **colour == colours[stopped]).count(), 1, "{colours:?}");
+    }
+}
+
+#[tokio::test]
+async fn the_overview_shows_a_parked_and_a_paused_job_until_they_run_again() {
+    let ratifyd = Ratifyd::start(Config::new()).await;
+    let dir = tempfile::tempdir().unwrap();
+    fs::write(dir.path().join("in.jsonl"), "1\n").unwrap();
+    let job = |name: &'static str| {
+        let table = dir.path().join("table");
+        Job::named(name)
+            .source(JsonLinesSource::<u64>::new(dir.path().join("in.jsonl")).follow(true))
+            .try_map(move |row| if name == "orders" && !table.exists() { Err("<b>no table".into()) } else { Ok(row) })
+            .sink(FileSink::json(dir.path().join(name)))
+            .coordinator(ratifyd.url())
+            .durable_dir(dir.path())
+            .checkpoint_interval(Duration::from_millis(20))
+            .park_on_error(true)
+            .standby_timeout(Duration::from_secs(3))
+            .stop_on_signals(false)
+    };
+    let [billing, orders] = ["billing", "orders"].map(job);
+    let billing_health = billing.health();
+    let operate = async {
+        let browser = Browser::start().await;
+        billing_health.wait_for(|state| *state == JobState::Active).await;
+        job("billing").execute(JobCommand::Pause, CommandOptions::default().reason("a migration")).await.unwrap();
+        prepare(&ratifyd, "healthy").await;
+        assert_parked_and_paused(&browser, &ratifyd).await;
+
+        visit(&browser, &ratifyd, "").await;
+        job("billing").execute(JobCommand::Resume, CommandOptions::default()).await.unwrap();
+        browser.until("document.querySelector('.parked') && !document.querySelector('.paused')").await;
+        fs::write(dir.path().join("table"), "").unwrap();
+        job("orders").execute(JobCommand::Resume, CommandOptions::default()).await.unwrap();
+        browser.until("!/parked|paused/i.test(document.querySelector('main').textContent)").await;
+        assert_eq!(browser.complaints().await, [""; 0]);
+    };
+    tokio::select! {
+        ended = Box::pin(billing.run()) => panic!("billing has ended: {ended:?}"),
+        ended = Box::pin(orders.run()) => panic!("orders has ended: {ended:?}"),
+        () = Box::pin(operate) => {}
+    }
+}
+
+async fn assert_parked_and_paused(browser: &Browser, ratifyd: &Ratifyd) {
+    visit(browser, ratifyd, "").await;
+    browser.until("document.querySelectorAll('.attention tbody tr').length === 2").await;
+    let shown = text(browser, ".page > :first-child").await;
+    for part in
+        ["1 job is parked.", "1 job is paused.", "orders\tPARKED\t", "<b>no table", "billing\tPAUSED\ta migration"]
+    {
+        assert!(shown.contains(part), "{part}: {shown}");
+    }
+    browser.run(&axe()).await;
+    for scheme in ["light", "dark"] {
+        browser.prefer(scheme).await;
+        for page in ["jobs", ""] {
+            visit(browser, ratifyd, page).await;
+            assert_distinct_colours(browser).await;
+        }
+        assert_eq!(barriers(browser).await, json!([]), "{scheme}");
+    }
+    browser.run("document.querySelector('.attention a').click()").await;
+    browser.until("document.title.startsWith('orders') && document.querySelector('.facts .parked') !== null").await;
+}
+
+#[tokio::test]
+async fn the_overview_says_which_jobs_a_token_cannot_see() {
+    let mut ratifyd = Ratifyd::start(Config::new()).await;
+    for job in ["orders", "billing"] {
+        report_state(&ratifyd, job, "(parked) HTTP 401").await;
+    }
+    let tokens = require_tokens(&mut ratifyd, ["metrics = true", "metrics = true\nread = [\"orders.*\"]"]).await;
+    let browser = Browser::start().await;
+    let expected = [("your token may not read any client", false), ("your permissions cover only orders.*", true)];
+    browser.go(&format!("{}/ui", ratifyd.url())).await;
+    for (token, (why, sees_orders)) in tokens.iter().zip(expected) {
+        browser.until("document.activeElement.id === 'token'").await;
+        browser.press(&format!("{token}{}", key::ENTER)).await;
+        browser.until("document.querySelector('.tiles') !== null").await;
+        let shown = text(&browser, "main").await;
+        assert!(shown.contains(&format!("Parked and paused jobs may be missing: {why}.")), "{shown}");
+        assert_eq!((shown.contains("orders\tPARKED"), shown.contains("billing")), (sees_orders, false), "{shown}");
+        browser.run("document.querySelector('#who button').click()").await;
+    }
 }
 
 #[tokio::test]

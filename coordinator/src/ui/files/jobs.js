@@ -4,6 +4,7 @@ import { Refused, serverNow } from "./api.js";
 import { MAX_CLIENTS, findTransactions, isTxnId, loadJobs } from "./directory.js";
 import { h } from "./dom.js";
 import { search } from "./filters.js";
+import { interruptions } from "./interruptions.js";
 import { ago, column, cut, empty, facts, none, notice, other, pager, standing, table, time, transaction } from "./parts.js";
 import { age, many, number } from "./text.js";
 
@@ -111,9 +112,9 @@ function lastCommits(job) {
 }
 
 function owners(job) {
-  const flags = job.members.find((member) => member.clientName.endsWith(".standby") && member.owner);
-  const [, state, cause] = /^\((paused|parked)\) (.*)$/s.exec(flags?.owner ?? "") ?? [];
-  if (state) return [standing(state.toUpperCase()), " ", other(cause)];
+  const stopped = interruptions(job).map(({ name, state, cause }) =>
+    h("div", { key: name }, standing(state), name === job.name ? " " : ` ${name}: `, other(cause)));
+  if (stopped.length > 0) return stopped;
   const names = new Set(working(job).map((member) => member.owner).filter(Boolean));
   return names.size > 1 ? many(names.size, "owner") : other([...names][0]);
 }

@@ -1,8 +1,11 @@
-// How the coordinator is, how it was in the last hour, and what waits the longest.
+// The jobs that need attention, the coordinator's last hour, and the oldest stuck transactions.
 
 import { ask, askIfAllowed } from "./api.js";
+import { MAX_CLIENTS, loadJobs } from "./directory.js";
 import { h } from "./dom.js";
-import { column, empty, problems, spark, standing, table, transaction } from "./parts.js";
+import { needingAttention } from "./interruptions.js";
+import { column, empty, notice, problems, spark, standing, table, transaction } from "./parts.js";
+import { mayRead } from "./rights.js";
 import { age, clock, many, number, plain } from "./text.js";
 import { since } from "./stuck.js";
 
@@ -15,18 +18,21 @@ export const overview = {
   async load(_, signal) {
     const now = await ask("/v1/overview", { signal });
     // The lists need every partition. Their failure must not hide the warnings that explain it.
-    const optional = (where, query) => now.ready && askIfAllowed(where, { query, signal }).catch((error) => {
+    const optional = (load) => now.ready && load().catch((error) => {
       if (!now.warnings.includes(error.message)) now.warnings.push(error.message);
       return null;
     });
-    const [stuck, events] = await Promise.all([
-      optional("/v1/stuck", { olderThanMs: 60_000, pageSize: 6 }),
-      optional("/v1/events", { pageSize: 8 }),
+    const [listing, stuck, events] = await Promise.all([
+      mayRead() && optional(() => loadJobs("", signal)),
+      optional(() => askIfAllowed("/v1/stuck", { query: { olderThanMs: 60_000, pageSize: 6 }, signal })),
+      optional(() => askIfAllowed("/v1/events", { query: { pageSize: 8 }, signal })),
     ]);
-    return { now, stuck, events };
+    return { now, listing, stuck, events };
   },
-  view: ({ now, stuck, events }) => [
+  view: ({ now, listing, stuck, events }) => [
     problems(now),
+    listing && needingAttention(listing.jobs),
+    unchecked(listing),
     tiles(now),
     h("p", { class: "note" }, [
       many(now.totals.clients, "client"),
@@ -38,6 +44,16 @@ export const overview = {
     h("div", { class: "halves" }, stuck && longest(stuck), events && changes(events)),
   ],
 };
+
+/** A job that the page cannot see must not pass for a healthy one. */
+function unchecked(listing) {
+  const hint = (why) => notice("hint", `Parked and paused jobs may be missing: ${why}.`);
+  if (!listing) return hint(mayRead() ? "the clients cannot be listed" : "your token may not read any client");
+  return [
+    listing.visible && hint(`your permissions cover only ${listing.visible.join(", ")}`),
+    listing.isCut && hint(`only the first ${number(MAX_CLIENTS)} clients are checked`),
+  ];
+}
 
 const sum = (counts) => Object.values(counts).reduce((all, count) => all + count, 0);
 
