@@ -298,7 +298,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "no copy runs the job {{ $labels.client }}"
-          description: Every copy is down, fenced or waiting. Read their logs, and restart one. Silence this for a day if the job was stopped on purpose.
+          description: Every copy is down, fenced or waiting. If status names a command that holds the job, wait for that command or end it; a restart does not help. Otherwise read the copies' logs, and restart one. Silence this for a day if the job was stopped on purpose.
           runbook: docs/operations/runbook.md#a-stalled-job
           run: JOB status
 
@@ -324,8 +324,13 @@ groups:
           run: JOB status
 
       # The lag of an unreachable source is unknown, so RatifiedJobNoProgress cannot see its input.
+      # A parked or paused job has its own alert, and a pause is often for the source's maintenance.
       - alert: RatifiedJobOutage
-        expr: group by (job, instance) (ratified_job_outage == 1 or ratified_sdk_source_unreachable > 0)
+        expr: >-
+          group by (job, instance) (
+            ratified_job_outage == 1
+            or (ratified_sdk_source_unreachable > 0 unless on (job, instance) (ratified_job_parked == 1 or ratified_job_paused == 1))
+          )
         for: 5m
         labels: {severity: critical}
         annotations:
@@ -335,6 +340,7 @@ groups:
           run: JOB status
 
       # An idle job has no lag. Raise both durations for a job whose checkpoint interval exceeds ten minutes.
+      # The lag covers a whole process, so it is ignored while any job of that process is parked or paused.
       - alert: RatifiedJobNoProgress
         expr: >-
           (
@@ -342,6 +348,7 @@ groups:
               ratified_sdk_source_lag_records > 0 or ratified_sdk_source_lag_bytes > 0 or ratified_sdk_source_lag_seconds > 0
             )
             unless on (job, instance) increase(ratified_sdk_job_records_in_total[5m]) > 0
+            unless on (job, instance) (ratified_job_parked == 1 or ratified_job_paused == 1)
           )
           or group by (job, instance) (ratified_sdk_oldest_pending_age_seconds > 300 and on (job, instance) ratified_job_fenced)
         for: 10m
@@ -352,7 +359,7 @@ groups:
           runbook: docs/operations/runbook.md#a-stalled-job
           run: JOB status
 
-      # A backlog that shrinks needs no operator.
+      # A backlog that shrinks needs no operator. This also fires for a parked or paused job, whose input can expire.
       - alert: RatifiedJobLagging
         expr: >-
           group by (job, instance) (
@@ -364,7 +371,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "the job at {{ $labels.instance }} lags and is not catching up"
-          description: The lag exceeds 15 minutes, a million records or 1 GiB. Unread input is lost when the source's retention ends.
+          description: The lag exceeds 15 minutes, a million records or 1 GiB. The job is too slow, blocked, parked or paused. Unread input is lost when the source's retention ends.
           runbook: docs/operations/runbook.md#a-stalled-job
           run: JOB status
 

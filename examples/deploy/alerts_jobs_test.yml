@@ -111,6 +111,35 @@ tests:
         exp_samples:
           - {labels: '{alertname="RatifiedJobPaused", severity="warning"}', value: 1}
 
+  - name: the lag and the source of a parked or paused job
+    interval: 1m
+    input_series:
+      - {series: 'ratified_job_parked{job="parked", instance="i", client="a"}', values: '1x40'}
+      - {series: 'ratified_sdk_source_lag_bytes{job="parked", instance="i"}', values: '0+1000x40'}
+      - {series: 'ratified_job_parked{job="parked-source-down", instance="i", client="a"}', values: '1x40'}
+      - {series: 'ratified_sdk_source_unreachable{job="parked-source-down", instance="i"}', values: '1x40'}
+      - {series: 'ratified_job_paused{job="paused", instance="i", client="a"}', values: '1x40'}
+      - {series: 'ratified_sdk_source_lag_bytes{job="paused", instance="i"}', values: '0+1000x40'}
+      - {series: 'ratified_job_paused{job="paused-source-down", instance="i", client="a"}', values: '1x40'}
+      - {series: 'ratified_sdk_source_unreachable{job="paused-source-down", instance="i"}', values: '1x40'}
+      - {series: 'ratified_job_paused{job="paused-far-behind", instance="i", client="a"}', values: '1x40'}
+      - {series: 'ratified_sdk_source_lag_seconds{job="paused-far-behind", instance="i"}', values: '0+60x40'}
+      - {series: 'ratified_job_paused{job="just-resumed", instance="i", client="a"}', values: '1x37 0x2'}
+      - {series: 'ratified_sdk_source_lag_bytes{job="just-resumed", instance="i"}', values: '0+1000x40'}
+      - {series: 'ratified_job_paused{job="stalled-after-resume", instance="i", client="a"}', values: '1x20 0x19'}
+      - {series: 'ratified_sdk_source_lag_bytes{job="stalled-after-resume", instance="i"}', values: '0+1000x40'}
+      - {series: 'ratified_job_paused{job="outage-beside-pause", instance="i", client="a"}', values: '1x40'}
+      - {series: 'ratified_job_outage{job="outage-beside-pause", instance="i", client="b"}', values: '1x40'}
+    promql_expr_test:
+      - expr: group by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 40m
+        exp_samples:
+          - {labels: '{alertname="RatifiedJobParked", job="parked"}', value: 1}
+          - {labels: '{alertname="RatifiedJobParked", job="parked-source-down"}', value: 1}
+          - {labels: '{alertname="RatifiedJobLagging", job="paused-far-behind"}', value: 1}
+          - {labels: '{alertname="RatifiedJobNoProgress", job="stalled-after-resume"}', value: 1}
+          - {labels: '{alertname="RatifiedJobOutage", job="outage-beside-pause"}', value: 1}
+
   - name: dead letters
     interval: 1m
     input_series:

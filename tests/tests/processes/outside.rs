@@ -59,6 +59,52 @@ fn alerts_are_told_when_they_should_and_not_before() {
     }
 }
 
+/// The panels that show one number.
+fn stat_panels() -> Vec<Value> {
+    let dashboard: Value = serde_json::from_str(&text("grafana.json")).unwrap();
+    dashboard["panels"].as_array().unwrap().iter().filter(|panel| panel["type"] == "stat").cloned().collect()
+}
+
+#[test]
+fn grafana_shows_no_old_or_missing_number_as_healthy() {
+    for panel in stat_panels() {
+        // A range query would keep the last value of a coordinator that is down.
+        assert_eq!(panel["targets"][0]["instant"], true, "{}", panel["title"]);
+        let missing = &panel["fieldConfig"]["defaults"]["mappings"][0]["options"]["result"];
+        assert!(panel["options"]["colorMode"] == "none" || missing["color"] == "gray", "{}", panel["title"]);
+    }
+}
+
+#[test]
+fn the_first_row_in_grafana_counts_stopped_jobs_and_coordinators() {
+    // All is well for ten minutes. The parked job's pods then disappear.
+    let series = [
+        (r#"up{job="ratifyd", instance="a"}"#, "1x30"),
+        (r#"up{job="ratifyd", instance="b"}"#, "1x10 0x20"),
+        (r#"ratified_job_active{client="healthy", instance="a"}"#, "1x30"),
+        (r#"ratified_job_active{client="healthy", instance="b"}"#, "0x30"),
+        (r#"ratified_job_active{client="gone"}"#, "1x10 stale"),
+        (r#"ratified_job_active{client="parked", instance="a"}"#, "1x10 0x5 stale"),
+        (r#"ratified_job_parked{client="parked", instance="a"}"#, "0x10 1x5 stale"),
+        (r#"ratified_job_parked{client="parked", instance="b"}"#, "0x10 1x5 stale"),
+        (r#"ratified_job_active{client="paused"}"#, "1x10 0x20"),
+        (r#"ratified_job_paused{client="paused"}"#, "0x10 1x20"),
+    ];
+    let mut checks = Vec::new();
+    for panel in stat_panels().iter().filter(|panel| panel["gridPos"]["y"] == 0) {
+        for (time, count) in [("5m", 0), ("30m", 1)] {
+            let samples = json!([{"labels": "{}", "value": count}]);
+            checks.push(json!({"expr": panel["targets"][0]["expr"], "eval_time": time, "exp_samples": samples}));
+        }
+    }
+    assert_eq!(checks.len(), 8);
+    let series = series.map(|(series, values)| json!({"series": series, "values": values}));
+    let test = json!({"tests": [{"interval": "1m", "input_series": series, "promql_expr_test": checks}]});
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&file, test.to_string()).unwrap();
+    promtool(&["test", "rules"], &[file.path()]);
+}
+
 #[test]
 fn each_alert_names_a_command_that_ratify_takes() {
     let rules = text("alerts.yml");
