@@ -108,17 +108,43 @@ const JOB_GAUGES: [(&str, Combine); 5] = [
 #[derive(Debug)]
 pub(crate) struct JobGauges {
     id: u64,
-    /// From the pipeline, and from a lag probe. The probe's values win.
-    levels: Mutex<(Levels, Levels)>,
+    readings: Mutex<Readings>,
+}
+
+/// For each gauge, the first of these sources that has a value wins.
+#[derive(Debug, Default)]
+struct Readings {
+    /// Set while the job is paused or parked.
+    stopped: Levels,
+    probed: Levels,
+    /// From the pipeline.
+    reported: Levels,
+    /// NaN for each kind of lag that the job has ever had.
+    unknown: Levels,
+}
+
+fn first_known(first: Levels, second: Levels) -> Levels {
+    let mut merged = first;
+    for (value, fallback) in merged.iter_mut().zip(second) {
+        *value = value.or(fallback);
+    }
+    merged
 }
 
 impl Default for JobGauges {
     fn default() -> Self {
-        Self { id: NEXT.fetch_add(1, Ordering::Relaxed), levels: Mutex::default() }
+        Self { id: NEXT.fetch_add(1, Ordering::Relaxed), readings: Mutex::default() }
     }
 }
 
 impl JobGauges {
+    /// For a parked source that runs its own splits. It has no probe, and a lag of 0 would be false.
+    pub(crate) fn of_unknown_lag() -> Self {
+        let gauges = Self::default();
+        gauges.update(|readings| readings.stopped = [Some(f64::NAN), None, None, None, None]);
+        gauges
+    }
+
     pub(crate) fn set(
         &self,
         lag_records: Option<u64>,
@@ -126,35 +152,50 @@ impl JobGauges {
         lag_time: Option<Duration>,
         state_bytes: u64,
     ) {
-        self.update(|(reported, _)| *reported = levels(lag_records, lag_bytes, lag_time, Some(state_bytes)));
+        self.update(|readings| readings.reported = levels(lag_records, lag_bytes, lag_time, Some(state_bytes)));
     }
 
     pub(crate) fn probed(&self, lag_records: Option<u64>, lag_bytes: Option<u64>, lag_time: Option<Duration>) {
-        self.update(|(_, probed)| *probed = levels(lag_records, lag_bytes, lag_time, None));
+        self.update(|readings| readings.probed = levels(lag_records, lag_bytes, lag_time, None));
+    }
+
+    /// Sets the lag of a paused or parked job. A missing value is unknown.
+    pub(crate) fn stopped(&self, lag_records: Option<u64>, lag_bytes: Option<u64>, lag_time: Option<Duration>) {
+        let measured = levels(lag_records, lag_bytes, lag_time, None);
+        self.update(|readings| readings.stopped = first_known(measured, readings.unknown));
+    }
+
+    pub(crate) fn resumed(&self) {
+        self.update(|readings| readings.stopped = Levels::default());
     }
 
     /// The last lag that was known would hide the input that has arrived since.
     pub(crate) fn source_unreachable(&self) {
-        self.update(|(reported, probed)| {
-            let unknown = |index: usize| reported.get(index)?.or(*probed.get(index)?).map(|_| f64::NAN);
-            *probed = [unknown(0), unknown(1), unknown(2), None, Some(1.0)];
+        self.update(|readings| {
+            let [records, bytes, time, ..] = readings.unknown;
+            readings.probed = [records, bytes, time, None, Some(1.0)];
         });
     }
 
     pub(crate) fn is_source_unreachable(&self) -> bool {
-        let (_, [.., unreachable]) = *self.levels.lock().unwrap_or_else(PoisonError::into_inner);
+        let [.., unreachable] = self.readings.lock().unwrap_or_else(PoisonError::into_inner).probed;
         unreachable.is_some()
     }
 
+    /// Forgets the values of the driver.
     pub(crate) fn clear(&self) {
-        self.update(|levels| *levels = Default::default());
+        self.update(|readings| {
+            readings.reported = Levels::default();
+            readings.probed = Levels::default();
+        });
     }
 
-    fn update(&self, change: impl FnOnce(&mut (Levels, Levels))) {
-        let mut both = self.levels.lock().unwrap_or_else(PoisonError::into_inner);
-        change(&mut both);
-        let (reported, mut merged) = *both;
-        merged.iter_mut().zip(reported).for_each(|(probed, reported)| *probed = probed.or(reported));
+    fn update(&self, change: impl FnOnce(&mut Readings)) {
+        let mut readings = self.readings.lock().unwrap_or_else(PoisonError::into_inner);
+        change(&mut readings);
+        let merged = first_known(readings.stopped, first_known(readings.probed, readings.reported));
+        let [records, bytes, time, ..] = first_known(merged, readings.unknown).map(|level| level.and(Some(f64::NAN)));
+        readings.unknown = [records, bytes, time, None, None];
         self.replace(Some(merged));
     }
 

@@ -87,7 +87,7 @@ pub(crate) use self::{
     reposition::{Revision, reposition},
     settings::{DynSinkBuilder, Settings},
     sink_call::until_sink_settles,
-    standby::{FlagStore, Flags, Heartbeat, LastStop, Nonce, Pause, Reading, Replicas, Role, Signs, Timing},
+    standby::{Beat, FlagStore, Flags, Heartbeat, LastStop, Nonce, Pause, Reading, Replicas, Role, Signs, Timing},
     transaction::WriterCall,
 };
 pub use self::{

@@ -6,7 +6,7 @@
 //! |---|---|---|
 //! | `command` | Each command that needs the job | A nonce. Its change makes the owner stand down, and a parked copy try again |
 //! | `pause` | `pause`, `reset` and `resume` | Whether the job is paused, and why |
-//! | `stop` | The copies | The last error that stopped the job |
+//! | `stop` | The copies, and `skip` while it has the job | The last error that stopped the job |
 
 use std::{sync::Arc, time::Duration};
 
@@ -67,6 +67,9 @@ pub(crate) enum Pause {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct LastStop {
     pub(crate) error: Interruption,
+    /// The error without its remedies. Release 0.7.0 writes none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) summary: Option<String>,
     /// Otherwise the copy has returned the error.
     pub(crate) has_parked: bool,
     /// The copy had passed its start checks, so the error is not one of its own configuration.
@@ -85,6 +88,13 @@ struct Stored<T> {
 /// Identifies the latest command.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Nonce(Option<Vec<u8>>);
+
+#[cfg(test)]
+impl Nonce {
+    pub(crate) fn numbered(number: u8) -> Self {
+        Self(Some(vec![number]))
+    }
+}
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Flags {

@@ -36,9 +36,13 @@ pub(crate) enum Role {
 pub(crate) struct Beat {
     version: Version<1>,
     pub(crate) owner: String,
-    beat: u64,
+    /// Counts the heartbeats of one record.
+    pub(crate) beat: u64,
     #[serde(default)]
     pub(crate) role: Role,
+    /// The name of a command. Releases before 0.8.0 write none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) command: Option<String>,
     /// Release 0.6.0 writes none. Takeovers do not depend on it, because clocks can differ.
     time: Option<WallTime>,
 }
@@ -61,6 +65,7 @@ pub(super) fn wall_time() -> WallTime {
 
 /// Beats until it is released. Dropping it leaves the record, as a crash does.
 pub(crate) struct Heartbeat {
+    role: Role,
     stop: oneshot::Sender<()>,
     removed: oneshot::Receiver<()>,
     _task: OwnedTask,
@@ -74,8 +79,14 @@ pub(super) struct Record {
 }
 
 impl Record {
-    pub(super) fn new(store: Arc<dyn ClaimStore>, key: String, owner: String, role: Role) -> Self {
-        Self { store, key, value: Beat { version: Version, owner, beat: 0, role, time: None } }
+    pub(super) fn new(
+        store: Arc<dyn ClaimStore>,
+        key: String,
+        owner: String,
+        role: Role,
+        command: Option<String>,
+    ) -> Self {
+        Self { store, key, value: Beat { version: Version, owner, beat: 0, role, command, time: None } }
     }
 
     pub(super) async fn beat(&mut self, limit: Duration) -> Result<(), SinkError> {
@@ -87,6 +98,7 @@ impl Record {
 
     /// Continues after a first beat.
     pub(super) fn keep_beating(mut self, timing: Timing) -> Heartbeat {
+        let role = self.value.role;
         let (stop, mut stopped) = oneshot::channel();
         let (report, removed) = oneshot::channel();
         let task = OwnedTask::spawn(async move {
@@ -107,13 +119,17 @@ impl Record {
                 let _ = report.send(());
             }
         });
-        Heartbeat { stop, removed, _task: task }
+        Heartbeat { role, stop, removed, _task: task }
     }
 }
 
 impl Heartbeat {
+    pub(crate) const fn role(&self) -> Role {
+        self.role
+    }
+
     pub(crate) async fn release(self) {
-        let Self { stop, removed, _task } = self;
+        let Self { stop, removed, _task, .. } = self;
         let _ = stop.send(());
         if !matches!(timeout(RELEASE_TIMEOUT, removed).await, Ok(Ok(()))) {
             tracing::warn!("cannot remove the job's heartbeat; a standby takes over after its timeout");

@@ -202,12 +202,17 @@ impl Replicas {
 
     /// Starts a heartbeat, whatever other processes do.
     pub(crate) async fn announce(&self, role: Role) -> Result<Heartbeat, RuntimeError> {
-        self.announce_as(new_key(), role).await
+        self.announce_as(new_key(), role, None).await
     }
 
-    async fn announce_as(&self, key: String, role: Role) -> Result<Heartbeat, RuntimeError> {
+    /// Starts the heartbeat of the command with this name.
+    pub(crate) async fn announce_command(&self, name: &str) -> Result<Heartbeat, RuntimeError> {
+        self.announce_as(new_key(), Role::Command, Some(name.to_owned())).await
+    }
+
+    async fn announce_as(&self, key: String, role: Role, command: Option<String>) -> Result<Heartbeat, RuntimeError> {
         let settings = &self.builder.settings;
-        let mut record = Record::new(self.store.clone(), key, settings.owner.to_string(), role);
+        let mut record = Record::new(self.store.clone(), key, settings.owner.to_string(), role, command);
         // A first write may have to create tables or topics.
         let written = record.beat(settings.open_deadline).await;
         let heartbeat = record.keep_beating(self.timing);
@@ -220,15 +225,20 @@ impl Replicas {
 
     /// Puts a heartbeat in `own` if this process is the only candidate for a free job. A cancelled call may leave one too.
     pub(crate) async fn try_take(&mut self, own: &mut Option<Heartbeat>) -> Result<(), RuntimeError> {
-        let key = new_key();
-        *own = Some(self.announce_as(key.clone(), Role::Owner).await?);
-        let read = self.read_except(Some(&key)).await;
-        if let Some(heartbeat) = own.take_if(|_| !self.is_free()) {
+        let read = self.become_candidate(own).await;
+        if read.is_ok() && self.is_free() {
+            self.begin_term().await;
+        } else if let Some(heartbeat) = own.take() {
             heartbeat.release().await;
-            return read;
         }
-        self.begin_term().await;
-        Ok(())
+        read
+    }
+
+    /// Puts an owner's heartbeat in `own`, and then reads the others. The heartbeat stays even if that reading fails.
+    pub(crate) async fn become_candidate(&mut self, own: &mut Option<Heartbeat>) -> Result<(), RuntimeError> {
+        let key = new_key();
+        *own = Some(self.announce_as(key.clone(), Role::Owner, None).await?);
+        self.read_except(Some(&key)).await
     }
 
     /// Removes the heartbeats of the last reading. A live process writes its own again.

@@ -15,9 +15,13 @@ use crate::{
 };
 
 const PERIOD: Duration = Duration::from_secs(5);
-const TIMEOUT: Duration = Duration::from_secs(60);
-/// A slow probe runs less often, so that it takes at most this part of the time.
+pub(in crate::job) const TIMEOUT: Duration = Duration::from_secs(60);
 const DUTY: u32 = 10;
+
+/// A slow probe runs less often, so that it takes at most a tenth of the time.
+pub(in crate::job) fn pause_after(probing: Duration) -> Duration {
+    (probing * DUTY).clamp(PERIOD, TIMEOUT)
+}
 
 pub(super) fn start(
     probe: Arc<dyn LagProbe<Position>>,
@@ -39,7 +43,7 @@ pub(super) fn start(
             match measured {
                 Ok(lag) => {
                     gauges.probed(lag.lag_records, lag.lag_bytes, lag.lag_time);
-                    pause = (started.elapsed() * DUTY).clamp(PERIOD, TIMEOUT);
+                    pause = pause_after(started.elapsed());
                     has_failed = false;
                 }
                 Err(error) if !std::mem::replace(&mut has_failed, true) => {

@@ -23,7 +23,7 @@ mod checkpointer;
 pub(super) mod config;
 mod feed;
 mod history;
-mod lag;
+pub(super) mod lag;
 mod outage;
 mod pace;
 mod policy;

@@ -17,7 +17,7 @@ use crate::{
 
 pub(in crate::job) struct Control {
     job: Arc<Definition>,
-    health: Health,
+    pub(super) health: Health,
     pub(super) activity: Arc<Activity>,
     replicas: OnceCell<Option<Replicas>>,
     view: Mutex<View>,

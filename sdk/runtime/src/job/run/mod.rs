@@ -1,13 +1,14 @@
 //! The life of a job's process.
 //!
 //! 1. `launch.rs` handles signals, and starts the embedded coordinator and the metrics server.
-//! 2. `splits.rs` runs the job, or each of its partitions. A replica first waits for its turn in `standby.rs`.
+//! 2. `splits.rs` runs the job, or each of its partitions. A replica takes turns, by the rules of `lifecycle/`.
 //! 3. `supervisor.rs` starts another attempt of the driver after each temporary failure.
 //! 4. `parking.rs` waits after a permanent one. `control.rs` tracks whether the job is parked or paused.
 //! 5. `outcome.rs` has the summary or the error that `main` prints.
 
 mod control;
 pub(super) mod launch;
+mod lifecycle;
 pub(super) mod outcome;
 mod parking;
 pub(super) mod positions;
@@ -17,6 +18,7 @@ pub(super) mod readiness;
 mod signals;
 pub(super) mod splits;
 mod standby;
+mod stopped_lag;
 mod supervisor;
 pub(super) mod switch;
 mod turn;

@@ -144,6 +144,11 @@ impl RunError {
         self.parts.as_ref().map_or_else(|| self.message.clone(), |parts| parts.on_one_line())
     }
 
+    /// The cause without its remedies.
+    pub(super) fn summary(&self) -> &str {
+        self.parts.as_ref().map_or(&self.message, |parts| &parts.cause)
+    }
+
     /// Names the job, in a program with several.
     pub(in crate::job) fn of_job(self, name: &ClientName) -> Self {
         Self { message: format!("job {name}: {}", self.message), ..self }

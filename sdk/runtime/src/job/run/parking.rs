@@ -5,28 +5,36 @@ use std::time::Duration;
 use ratified_protocol::Escaped;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::splits::Splits;
+use super::{
+    lifecycle::{FIRST_RETRY, Retry},
+    splits::Splits,
+};
 use crate::{
     boxed::boxed,
-    commit::{Flags, Interruption, LastStop, Nonce, Role, RuntimeError},
+    commit::{Interruption, LastStop, Role, RuntimeError, metrics::JobGauges},
     job::{JobError, JobState, RunError, checks::required_position::check_required_position},
 };
 
-const FIRST_RETRY: Duration = Duration::from_secs(30);
-const LONGEST_RETRY: Duration = Duration::from_secs(300);
 /// The destination may be what has failed, and an exit must not wait for it.
 const SAVE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// When a parked copy tries again.
-pub(super) struct Retry {
-    pub(super) at: Instant,
-    /// The last command before the failed attempt.
-    command: Nonce,
+/// Why a job has stopped. `status` shows the remedies only until the stop is resolved.
+pub(super) struct StopCause {
+    summary: String,
+    with_remedies: String,
 }
 
-impl Retry {
-    pub(super) fn is_due(&self, flags: &Flags) -> bool {
-        flags.command != self.command || Instant::now() >= self.at
+impl StopCause {
+    pub(super) fn new(summary: String) -> Self {
+        Self { with_remedies: summary.clone(), summary }
+    }
+
+    pub(super) fn of(error: &RunError) -> Self {
+        Self { summary: error.summary().to_owned(), with_remedies: error.on_one_line() }
+    }
+
+    pub(super) fn with_remedy(self, remedy: &str) -> Self {
+        Self { with_remedies: format!("{}. {remedy}", self.with_remedies), ..self }
     }
 }
 
@@ -35,8 +43,16 @@ impl Splits {
         Interruption::now(&self.job.options.settings.owner, cause)
     }
 
-    fn note_stop(&self, error: Interruption, has_parked: bool) -> u32 {
-        self.control.note_stop(LastStop { error, has_parked, was_ready: self.readiness.is_ready(), is_resolved: false })
+    fn note_stop(&self, cause: &StopCause, has_parked: bool) -> u32 {
+        let error = self.interruption(&cause.with_remedies);
+        let summary = Some(self.interruption(&cause.summary).cause);
+        self.control.note_stop(LastStop {
+            error,
+            summary,
+            has_parked,
+            was_ready: self.readiness.is_ready(),
+            is_resolved: false,
+        })
     }
 
     /// What precedes the source's `run`.
@@ -80,15 +96,14 @@ impl Splits {
         }
     }
 
-    /// Stores and logs the cause. `command` is the last one before the failed attempt.
-    pub(super) async fn note_parking(&self, cause: &str, command: Nonce) -> Retry {
-        let error = self.interruption(cause);
-        tracing::error!(job = %self.job.name, "the job is parked: {}", Escaped(&error.cause));
-        let earlier_stops = self.note_stop(error, true);
+    /// Stores and logs the cause. Returns the number of this copy's earlier stops without progress.
+    pub(super) async fn note_parking(&self, cause: &StopCause) -> u32 {
+        let shown = self.interruption(&cause.with_remedies).cause;
+        tracing::error!(job = %self.job.name, "the job is parked: {}", Escaped(&shown));
+        let earlier_stops = self.note_stop(cause, true);
         self.control.enter(JobState::Waiting);
         self.save_stop().await;
-        let delay = FIRST_RETRY.saturating_mul(2_u32.saturating_pow(earlier_stops)).min(LONGEST_RETRY);
-        Retry { at: Instant::now() + delay, command }
+        earlier_stops
     }
 
     pub(super) async fn save_stop(&self) {
@@ -107,6 +122,7 @@ impl Splits {
         if self.job.settings.parks && (is_source_down || is_shared) {
             self.readiness.set();
         }
+        let _lag = self.job.settings.parks.then(JobGauges::of_unknown_lag);
         self.wait_parked(error).await
     }
 
@@ -116,10 +132,9 @@ impl Splits {
         }
         let command = self.control.flags().command;
         let is_outage = error.is_temporary();
-        let mut retry = self.note_parking(&self.explain(error).await.on_one_line(), command).await;
-        if is_outage {
-            retry.at = Instant::now() + FIRST_RETRY;
-        }
+        let earlier_stops = self.note_parking(&StopCause::of(&self.explain(error).await)).await;
+        let delay = if is_outage { FIRST_RETRY } else { Retry::delay(earlier_stops) };
+        let retry = Retry::new(Instant::now() + delay, command);
         let poll = self.job.settings.standby_timing.command_poll();
         while timeout(poll, self.stop.stopped()).await.is_err() {
             if boxed(self.may_retry(&retry)).await.unwrap_or(false) {
@@ -139,7 +154,7 @@ impl Splits {
 
     async fn may_retry(&self, retry: &Retry) -> Result<bool, RuntimeError> {
         let flags = self.control.sync().await?;
-        if flags.paused().is_some() || !retry.is_due(&flags) {
+        if flags.paused().is_some() || !retry.is_due(&flags, Instant::now()) {
             return Ok(false);
         }
         let Some(mut replicas) = self.control.replicas().await? else { return Ok(true) };
@@ -156,14 +171,14 @@ impl Splits {
         }
         // A copy that was never ready has failed a start check, which must halt its rollout.
         if self.job.settings.parks && self.readiness.is_ready() {
-            let cause = format!("{}. This copy cannot read its source again, so restart it", error.on_one_line());
-            self.note_parking(&cause, Nonce::default()).await;
-            self.control.enter(JobState::Parked(self.interruption(&cause)));
+            let cause = StopCause::of(&error).with_remedy("This copy cannot read its source again, so restart it");
+            self.note_parking(&cause).await;
+            self.control.enter(JobState::Parked(self.interruption(&cause.with_remedies)));
             self.stop.stopped().await;
             return Ok(());
         }
         if self.control.has_turn() && !self.job.settings.parks {
-            self.note_stop(self.interruption(&error.on_one_line()), false);
+            self.note_stop(&StopCause::of(&error), false);
         }
         Err(error)
     }

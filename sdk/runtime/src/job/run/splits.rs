@@ -9,7 +9,7 @@ use super::{
     outcome::{RunError, Summary},
     prepare::prepare,
     progress_line::ProgressLine,
-    standby::Standby,
+    standby::take_turns,
     supervisor::Supervisor,
     turn::run_supervisor,
 };
@@ -160,7 +160,7 @@ impl Splits {
         };
         let supervisor = &mut counted.supervisor;
         let run = if takes_turns {
-            boxed(Standby::new(self).run(supervisor))
+            boxed(take_turns(self, supervisor))
         } else {
             boxed(run_supervisor(supervisor, self.job.settings.parks))
         };

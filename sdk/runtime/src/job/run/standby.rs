@@ -1,30 +1,26 @@
-//! A copy that stays up between its turns at the job. `commit/standby` has the protocol.
-//!
-//! 1. It runs the start checks if another copy is working.
-//! 2. It waits while the job is paused, this copy is parked, or another process has the job.
-//! 3. It takes its turn (`turn.rs`), and then returns to step 2.
-//!
-//! A single copy that parks follows the same steps. It takes its first turn from any other copy, and fencing ends it.
+//! Performs the actions of a copy's [`Lifecycle`], and shows its state. `commit/standby` has the heartbeat protocol.
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use ratified_protocol::{Escaped, TxnId};
+use ratified_protocol::Escaped;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{
-    parking::Retry,
+    lifecycle::{Action, Facts, Lifecycle, Notice, Observation, ParkingCause, Peers, Rules, Scan, State},
+    parking::StopCause,
     prepare::prepare,
     splits::Splits,
+    stopped_lag,
     supervisor::Supervisor,
-    turn::{Permit, TurnEnd, run_turn},
+    turn::{Permit, run_turn},
 };
 use crate::{
     boxed::boxed,
     client::retry::jittered,
-    commit::{Flags, Heartbeat, Inspection, Inspector, Nonce, Replicas, Role, RuntimeError, Timing},
-    connector::erased::{DynSink as _, DynSource, Position},
+    commit::{Heartbeat, Inspection, Inspector, Replicas, Role, RuntimeError},
+    connector::erased::{DynSink as _, Position},
     job::{
-        JobError, JobReport, JobState,
+        JobError, JobReport,
         checks::{
             deploy::check_beside_owner,
             required_position::{check_required_position, is_reset},
@@ -33,195 +29,170 @@ use crate::{
     },
 };
 
-/// What a waiting copy has logged last.
-#[derive(Debug, PartialEq, Eq)]
-enum Situation {
-    Waiting(Vec<String>),
-    Unreachable,
-    Paused,
-    Reset,
+/// Takes turns at the job until it ends.
+pub(super) async fn take_turns(
+    splits: &Splits,
+    supervisor: &mut Supervisor,
+) -> Result<Option<JobReport<Position>>, JobError> {
+    let settings = &splits.job.settings;
+    let source = supervisor.driver.source();
+    let rules = Rules {
+        owner: splits.job.options.settings.owner.to_string(),
+        is_standby: settings.is_standby,
+        parks: settings.parks,
+        can_repeat_input: Repeatability::of(source.lock().await.capabilities()).after_restart(),
+        timing: settings.standby_timing,
+    };
+    let lifecycle = Lifecycle::new(rules, splits.control.flags().command);
+    let probe = source.lock().await.lag_probe();
+    let gauges = supervisor.driver.reporter.gauges.clone();
+    let standby = Standby { splits, supervisor, replicas: None, heartbeat: None, logged: None };
+    tokio::select! {
+        biased;
+        result = boxed(standby.run(lifecycle)) => result,
+        never = boxed(stopped_lag::watch(splits, probe, &gauges)) => match never {},
+    }
 }
 
-pub(super) struct Standby<'a> {
+struct Standby<'a> {
     splits: &'a Splits,
-    timing: Timing,
+    supervisor: &'a mut Supervisor,
     /// `None` before the start, and for a single copy whose sink stores no claims.
     replicas: Option<Replicas>,
-    /// Set once the start has succeeded, with the job's last commit at that time.
-    started_after: Option<Option<TxnId>>,
-    has_had_turn: bool,
-    has_parked: bool,
-    /// The owner of the claim that a single copy has found at its first start, and may therefore replace.
-    predecessor: Option<String>,
     heartbeat: Option<Heartbeat>,
-    pause_heartbeat: Option<Heartbeat>,
-    /// The last command before this copy's latest attempt.
-    command: Nonce,
-    /// Set while this copy is parked.
-    retry: Option<Retry>,
-    /// `None` unless this copy has had to wait.
-    situation: Option<Situation>,
+    logged: Option<Notice>,
 }
 
-impl<'a> Standby<'a> {
-    pub(super) fn new(splits: &'a Splits) -> Self {
-        Self {
-            splits,
-            timing: splits.job.settings.standby_timing,
-            replicas: None,
-            started_after: None,
-            has_had_turn: false,
-            has_parked: false,
-            predecessor: None,
-            heartbeat: None,
-            pause_heartbeat: None,
-            command: splits.control.flags().command,
-            retry: None,
-            situation: None,
-        }
-    }
-
-    /// Takes turns until the job ends.
-    pub(super) async fn run(mut self, supervisor: &mut Supervisor) -> Result<Option<JobReport<Position>>, JobError> {
-        let result = boxed(self.take_turns(supervisor)).await;
-        release(&mut self.heartbeat).await;
-        release(&mut self.pause_heartbeat).await;
-        result
-    }
-
-    async fn take_turns(&mut self, supervisor: &mut Supervisor) -> Result<Option<JobReport<Position>>, JobError> {
+impl Standby<'_> {
+    async fn run(mut self, mut lifecycle: Lifecycle) -> Result<Option<JobReport<Position>>, JobError> {
         let splits = self.splits;
-        let source = supervisor.driver.source();
-        // A channel cannot return to the last commit, so it has only one turn.
-        let can_return = Repeatability::of(source.lock().await.capabilities()).after_restart();
+        let mut observation = Observation::Woke;
         loop {
-            let taken = tokio::select! {
+            let step = lifecycle.next(observation, &self.facts());
+            self.show(&lifecycle, step.notice);
+            let state = lifecycle.state();
+            // The next owner may need the source, such as its replication slot, as soon as the heartbeat is gone.
+            if matches!(step.action, Action::StandDown) {
+                self.supervisor.stand_down().await;
+            }
+            if let Some(heartbeat) = self.heartbeat.take_if(|heartbeat| !state.keeps_heartbeat(heartbeat.role())) {
+                heartbeat.release().await;
+            }
+            let action = match step.action {
+                Action::Return(result) => return result,
+                action => action,
+            };
+            observation = tokio::select! {
                 biased;
-                () = splits.stop.stopped() => return Ok(None),
-                taken = boxed(async { self.take(&mut **source.lock().await).await }) => taken,
+                () = splits.stop.stopped(), if state.is_cancellable() => Observation::Finished(None),
+                observed = boxed(self.perform(action, state)) => observed.unwrap_or_else(Observation::Failed),
             };
-            let permit = if can_return { self.permit() } else { None };
-            let end = match taken {
-                Ok(()) => boxed(run_turn(splits, supervisor, permit)).await,
-                Err(error) => TurnEnd::Failed(error),
-            };
-            match end {
-                TurnEnd::Finished(report) => return Ok(report),
-                TurnEnd::Failed(error) if !can_return && self.has_had_turn => return Err(error),
-                TurnEnd::Failed(error) => boxed(self.handle_failure(error, supervisor)).await?,
-                TurnEnd::Command => tracing::warn!(job = %splits.job.name, "this copy gives the job to a command"),
-                TurnEnd::Stalled(limit) => {
-                    let cause = format!(
-                        "no progress for {limit:?}, so the job was offered to another copy; read this one's log"
-                    );
-                    let mut retry = splits.note_parking(&cause, self.command.clone()).await;
-                    // The others may first have to wait out a claim that this copy could not release.
-                    retry.at = Instant::now() + self.timing.timeout + self.timing.period();
-                    self.retry = Some(retry);
-                }
-            }
-            supervisor.stand_down().await;
-            release(&mut self.heartbeat).await;
-            self.situation = Some(Situation::Waiting(Vec::new()));
         }
     }
 
-    fn permit(&self) -> Option<Permit> {
-        self.replicas.as_ref().map(|replicas| Permit { store: replicas.flags(), command: self.command.clone() })
+    fn facts(&self) -> Facts {
+        let Splits { control, readiness, stop, .. } = self.splits;
+        Facts {
+            now: Instant::now(),
+            flags: control.flags(),
+            is_ready: readiness.is_ready(),
+            is_stopping: stop.is_stopped(),
+        }
     }
 
-    /// Returns the error unless this copy waits for another turn.
-    async fn handle_failure(&mut self, error: JobError, supervisor: &mut Supervisor) -> Result<(), JobError> {
+    fn show(&mut self, lifecycle: &Lifecycle, notice: Option<Notice>) {
+        if let Some(health) = lifecycle.state().health() {
+            self.splits.control.enter(health);
+        }
+        if lifecycle.is_ready() {
+            self.splits.readiness.set();
+        }
+        let Some(notice) = notice else { return };
+        if self.logged.as_ref().is_none_or(|logged| !notice.repeats(logged)) {
+            self.log(&notice);
+        }
+        self.logged = Some(notice);
+    }
+
+    fn log(&self, notice: &Notice) {
+        let job = &self.splits.job.name;
+        match notice {
+            Notice::Waiting(owners) => {
+                let active = if owners.is_empty() { "another copy".to_owned() } else { owners.join(", ") };
+                tracing::warn!(%job, active = %Escaped(&active), "this copy waits as a standby");
+            }
+            Notice::Unreachable(error) => {
+                let destination = self.splits.job.sinks.capabilities().described().join(", ");
+                tracing::warn!(%job, ?destination, %error, "this standby cannot check the job; retrying");
+            }
+            Notice::Paused(reason) => {
+                tracing::warn!(%job, reason = %Escaped(reason), "the job is paused until `resume`")
+            }
+            Notice::Reset => tracing::warn!(
+                %job,
+                "the job was reset, so this standby does not take over; use `resume` or restart it to load the input again"
+            ),
+            Notice::TakesOver => tracing::warn!(%job, "this copy takes the job over"),
+            Notice::GivesWay => tracing::warn!(%job, "this copy gives the job to a command"),
+            Notice::Replaced => tracing::warn!(%job, "another process has taken the job; this copy becomes a standby"),
+        }
+    }
+
+    async fn perform(&mut self, action: Action, state: &State) -> Result<Observation, JobError> {
         let splits = self.splits;
-        let settings = &splits.job.settings;
-        if matches!(error, JobError::Runtime(RuntimeError::Fenced { .. } | RuntimeError::Contended { .. })) {
-            let is_by_command = |flags: Flags| flags.command != self.command || flags.paused().is_some();
-            if !settings.is_standby && !splits.control.sync().await.is_ok_and(is_by_command) {
-                return Err(error);
-            }
-            tracing::warn!(job = %splits.job.name, "another process has taken the job; this copy becomes a standby");
-            return Ok(());
-        }
-        // A stop during an outage leaves work unfinished, which the exit code must show.
-        let is_unfinished =
-            splits.stop.is_stopped() && (error.is_temporary() || matches!(error, JobError::StopIncomplete { .. }));
-        if !settings.parks || is_unfinished || self.is_bad_deploy().await {
-            return Err(error);
-        }
-        splits.readiness.set();
-        self.has_parked = true;
-        let error = splits.examine(error, supervisor).await;
-        let cause = splits.explain(error).await.on_one_line();
-        self.retry = Some(splits.note_parking(&cause, self.command.clone()).await);
-        Ok(())
-    }
-
-    /// Whether a new copy has failed beside a working one. Only its exit halts the rollout.
-    async fn is_bad_deploy(&mut self) -> bool {
-        if self.splits.readiness.is_ready() {
-            return false;
-        }
-        let Some(replicas) = &mut self.replicas else { return false };
-        // The failed check may have outlasted the last reading.
-        if replicas.read_all().await.is_err() {
-            return true;
-        }
-        if replicas.is_claimed() && replicas.beats().is_empty() {
-            // A copy that has ended can leave its claim, so only a commit shows that this one is alive.
-            let _ = timeout(self.timing.timeout, self.splits.stop.stopped()).await;
-            if replicas.read_all().await.is_ok() && replicas.is_free() {
-                return false;
-            }
-        }
-        self.has_working_owner()
-    }
-
-    fn has_working_owner(&self) -> bool {
-        let Some(replicas) = &self.replicas else { return false };
-        let flags = self.splits.control.flags();
-        // A copy with neither a standby nor parking has only its claim.
-        let has_owner =
-            !replicas.alive(Role::Owner).is_empty() || (replicas.is_claimed() && replicas.beats().is_empty());
-        has_owner && flags.parked().is_none() && flags.paused().is_none()
-    }
-
-    /// Waits for this copy's turn, and prepares its `open`.
-    async fn take(&mut self, source: &mut dyn DynSource) -> Result<(), JobError> {
-        let splits = self.splits;
-        let name = &splits.job.name;
-        splits.control.enter(JobState::Waiting);
-        loop {
-            match boxed(self.try_take(source)).await {
-                Ok(true) => break,
-                Ok(false) => splits.readiness.set(),
-                Err(error) if self.retry.is_some() || (error.is_temporary() && self.started_after.is_some()) => {
-                    if self.enter(Situation::Unreachable) {
-                        let destination = splits.job.sinks.capabilities().described().join(", ");
-                        tracing::warn!(job = %name, ?destination, %error, "this standby cannot check the job; retrying");
-                    }
+        Ok(match action {
+            // The start checks explain a failure.
+            Action::ReadHolder => Observation::Holder(self.read_holder().await.unwrap_or_default()),
+            Action::RunStartChecks => boxed(self.run_start_checks()).await?,
+            Action::ReadFlags => boxed(splits.control.sync()).await.map(|_| Observation::FlagsRead)?,
+            Action::ReadPeers(scan) => {
+                match (&mut self.replicas, scan) {
+                    (Some(replicas), Scan::All) => boxed(replicas.read_all()).await?,
+                    (Some(replicas), Scan::Least | Scan::WithHolder) => boxed(replicas.read()).await?,
+                    (None, _) => {}
                 }
-                Err(error) => return Err(error),
+                self.peers(scan).await?
             }
-            splits.control.enter(JobState::Waiting);
-            release(&mut self.heartbeat).await;
-            sleep(jittered(self.timing.poll() * 2 / 3)).await;
-        }
-        if self.situation.take().is_some() {
-            tracing::warn!(job = %name, "this copy takes the job over");
-        }
-        self.has_had_turn = true;
-        Ok(())
+            Action::Announce(scan) => {
+                if let Some(replicas) = &mut self.replicas {
+                    boxed(replicas.become_candidate(&mut self.heartbeat)).await?;
+                }
+                self.peers(scan).await?
+            }
+            Action::BeginTerm => {
+                if let Some(replicas) = &mut self.replicas {
+                    replicas.begin_term().await;
+                }
+                self.read_last_commit().await?
+            }
+            Action::ReadLastCommit => self.read_last_commit().await?,
+            Action::Prepare => boxed(self.prepare()).await?,
+            Action::RunTurn { revocable_after } => {
+                let store = self.replicas.as_ref().map(Replicas::flags);
+                let permit = store.zip(revocable_after).map(|(store, command)| Permit { store, command });
+                boxed(run_turn(splits, self.supervisor, permit)).await
+            }
+            Action::StoreStop(cause) => boxed(self.store_stop(cause)).await,
+            Action::Sleep => {
+                if matches!(state, State::Paused) {
+                    self.hold_back_old_copies().await;
+                }
+                sleep(jittered(splits.job.settings.standby_timing.poll() * 2 / 3)).await;
+                Observation::Woke
+            }
+            Action::Wait(duration) => {
+                let _ = timeout(duration, splits.stop.stopped()).await;
+                Observation::Woke
+            }
+            // `run` has handled these.
+            Action::StandDown | Action::Return(_) => Observation::Woke,
+        })
     }
 
-    /// A copy that could not take over must fail now, while the others still run.
-    async fn start(&mut self, source: &mut dyn DynSource) -> Result<(), JobError> {
+    async fn run_start_checks(&mut self) -> Result<Observation, JobError> {
         let splits = self.splits;
         let job = &splits.job;
         self.replicas = splits.control.replicas().await?;
-        if !job.settings.is_standby && !self.has_parked {
-            // The checks below explain a failure.
-            self.predecessor = self.glance().await.ok().and_then(|found| found.holder).map(|(_, holder)| holder);
-        }
         if let Some(replicas) = &mut self.replicas {
             boxed(replicas.read_first()).await?;
             let has_heartbeat = !replicas.active().is_empty();
@@ -229,135 +200,81 @@ impl<'a> Standby<'a> {
             // The checks could wait for the locks of a migration, or fail in the middle of it.
             let is_paused = splits.control.sync().await.is_ok_and(|flags| flags.paused().is_some());
             if is_taken && !is_paused && !splits.readiness.is_ready() {
-                boxed(check_beside_owner(job, source, &job.name, &job.sink_builder(None), has_heartbeat)).await?;
+                let mut source = self.supervisor.driver.source().lock_owned().await;
+                boxed(check_beside_owner(job, &mut **source, &job.name, &job.sink_builder(None), has_heartbeat))
+                    .await?;
             }
         }
-        self.started_after = Some(self.glance().await?.last_txn());
-        // The addresses have worked, so this copy waits out any later outage.
+        let last_commit = self.glance().await?.last_txn();
         splits.has_opened.store(true, Relaxed);
-        if job.settings.parks {
-            // The service must not wait for the source.
-            splits.readiness.set();
-        }
-        Ok(())
+        Ok(Observation::Started { last_commit })
     }
 
-    async fn try_take(&mut self, source: &mut dyn DynSource) -> Result<bool, JobError> {
-        let splits = self.splits;
-        if self.started_after.is_none() && self.retry.is_none() {
-            boxed(self.start(source)).await?;
-        }
-        if self.is_held_back().await? || self.started_after.is_none() || !self.is_free().await? {
-            return Ok(false);
-        }
-        // A command that starts after this reading revokes the turn.
-        let flags = splits.control.sync().await?;
-        self.command.clone_from(&flags.command);
-        // A candidate's heartbeat would delay a copy that an operator starts after a reset.
-        if flags.paused().is_some() || (self.situation == Some(Situation::Reset) && self.was_reset(&flags).await?) {
-            return Ok(false);
-        }
-        if !self.announce().await? || self.was_reset(&flags).await? {
-            return Ok(false);
-        }
-        splits.control.enter(JobState::Active);
-        // The position may have been lost while this copy waited.
-        boxed(check_required_position(&splits.job)).await?;
-        boxed(prepare(&splits.job, source, &splits.job.name, splits.job.sink_builder(None))).await.map(|()| true)
-    }
-
-    /// Whether the job is paused, or this copy is parked.
-    async fn is_held_back(&mut self) -> Result<bool, JobError> {
-        // While another copy works, `Control::watch` reads the flags often enough.
-        if self.has_working_owner() && self.retry.is_none() && self.pause_heartbeat.is_none() {
-            return Ok(false);
-        }
-        let flags = self.splits.control.sync().await?;
-        self.command.clone_from(&flags.command);
-        // Once another copy has made progress, this one must be able to take over from it.
-        self.retry.take_if(|retry| retry.is_due(&flags) || flags.parked().is_none());
-        let Some(pause) = flags.paused() else {
-            release(&mut self.pause_heartbeat).await;
-            return Ok(self.retry.is_some());
+    /// Summarizes the last reading.
+    async fn peers(&mut self, scan: Scan) -> Result<Observation, JobError> {
+        let Some(replicas) = &self.replicas else {
+            return Ok(Observation::Peers(Peers { is_free: true, ..Peers::default() }));
         };
-        if self.enter(Situation::Paused) {
-            tracing::warn!(job = %self.splits.job.name, reason = %Escaped(&pause.cause), "the job is paused until `resume`");
-        }
-        if self.pause_heartbeat.is_none()
-            && let Some(replicas) = &self.replicas
-        {
-            // A migration may have removed the destination for now.
-            self.pause_heartbeat = replicas.announce(Role::Paused).await.ok();
-        }
-        Ok(true)
-    }
-
-    async fn is_free(&mut self) -> Result<bool, JobError> {
-        let job = &self.splits.job;
-        let glance = self.glance();
-        let Some(replicas) = &mut self.replicas else { return Ok(true) };
-        let is_free = if job.settings.is_standby {
-            replicas.read().await?;
-            replicas.is_free()
-        } else if self.has_had_turn || self.has_parked {
-            // A retry must not fence the copy that a deploy has started since, even if that has no heartbeat.
-            replicas.read().await?;
-            let is_gone = |holder: &str| {
-                holder == job.options.settings.owner.as_str()
-                    || self.predecessor.as_deref() == Some(holder)
-                    || replicas.beats().iter().any(|beat| beat.owner == holder)
-            };
-            replicas.active().is_empty() && glance.await?.holder.is_none_or(|(_, holder)| is_gone(&holder))
-        } else {
-            replicas.read_all().await?;
-            replicas.alive(Role::Command).is_empty()
+        let mut peers = Peers {
+            is_free: replicas.is_free(),
+            is_claimed: replicas.is_claimed(),
+            has_beating_owner: !replicas.alive(Role::Owner).is_empty(),
+            has_command: !replicas.alive(Role::Command).is_empty(),
+            active: replicas.active(),
+            with_heartbeat: replicas.beats().into_iter().map(|beat| beat.owner).collect(),
+            holder: None,
         };
-        let owners = replicas.active();
-        let active = if owners.is_empty() { "another copy".to_owned() } else { owners.join(", ") };
-        if !is_free && self.enter(Situation::Waiting(owners)) {
-            tracing::warn!(job = %job.name, active = %Escaped(&active), "this copy waits as a standby");
+        if scan == Scan::WithHolder && peers.active.is_empty() {
+            peers.holder = self.read_holder().await?;
         }
-        Ok(is_free)
+        Ok(Observation::Peers(peers))
     }
 
-    /// Starts the owner's heartbeat. Returns `false` if another candidate has appeared.
-    async fn announce(&mut self) -> Result<bool, JobError> {
-        let Some(replicas) = &mut self.replicas else { return Ok(true) };
-        if self.splits.job.settings.is_standby {
-            replicas.try_take(&mut self.heartbeat).await?;
-        } else {
-            self.heartbeat = Some(replicas.announce(Role::Owner).await?);
-            replicas.begin_term().await;
-        }
-        Ok(self.heartbeat.is_some())
+    async fn read_holder(&mut self) -> Result<Option<String>, RuntimeError> {
+        Ok(self.glance().await?.holder.map(|(_, holder)| holder))
     }
 
-    /// Whether the last commit is a `reset` since this copy started. Only a new start or `resume` may load the input again.
-    async fn was_reset(&mut self, flags: &Flags) -> Result<bool, JobError> {
+    async fn read_last_commit(&mut self) -> Result<Observation, RuntimeError> {
         let found = self.glance().await?;
-        let last = found.last_txn();
-        let was_reset = is_reset(&found) && self.started_after != Some(last) && !flags.was_resumed_after(last);
-        if was_reset && self.enter(Situation::Reset) {
-            tracing::warn!(job = %self.splits.job.name, "the job was reset, so this standby does not take over; use `resume` or restart it to load the input again");
-        }
-        Ok(was_reset)
+        Ok(Observation::LastCommit { txn: found.last_txn(), is_reset: is_reset(&found) })
     }
 
-    fn glance(&self) -> impl Future<Output = Result<Inspection, RuntimeError>> + use<'a> {
-        let job = &self.splits.job;
+    fn glance(&self) -> impl Future<Output = Result<Inspection, RuntimeError>> + use<> {
+        let job = self.splits.job.clone();
         boxed(async move { Inspector::new(&job.sink_builder(None)).await?.glance(&job.name).await })
     }
 
-    /// Returns whether this is a change.
-    fn enter(&mut self, situation: Situation) -> bool {
-        let is_new = self.situation.as_ref() != Some(&situation);
-        self.situation = Some(situation);
-        is_new
+    async fn prepare(&mut self) -> Result<Observation, JobError> {
+        let job = &self.splits.job;
+        // The position may have been lost while this copy waited.
+        boxed(check_required_position(job)).await?;
+        let mut source = self.supervisor.driver.source().lock_owned().await;
+        boxed(prepare(job, &mut **source, &job.name, job.sink_builder(None))).await?;
+        Ok(Observation::Prepared)
     }
-}
 
-async fn release(heartbeat: &mut Option<Heartbeat>) {
-    if let Some(heartbeat) = heartbeat.take() {
-        heartbeat.release().await;
+    async fn store_stop(&mut self, cause: ParkingCause) -> Observation {
+        let splits = self.splits;
+        let cause = match cause {
+            ParkingCause::Error(error) => {
+                let error = splits.examine(error, self.supervisor).await;
+                StopCause::of(&splits.explain(error).await)
+            }
+            ParkingCause::Stall(limit) => {
+                StopCause::new(format!("no progress for {limit:?}, so the job was offered to another copy"))
+                    .with_remedy("Read this one's log")
+            }
+        };
+        Observation::StopStored { earlier_stops: splits.note_parking(&cause).await }
+    }
+
+    /// Copies of release 0.6.0 ignore a pause, but wait for any heartbeat.
+    async fn hold_back_old_copies(&mut self) {
+        if self.heartbeat.is_none()
+            && let Some(replicas) = &self.replicas
+        {
+            // A migration may have removed the destination for now.
+            self.heartbeat = boxed(replicas.announce(Role::Paused)).await.ok();
+        }
     }
 }

@@ -5,7 +5,7 @@ use std::{future::pending, panic::AssertUnwindSafe, time::Duration};
 use futures_util::FutureExt as _;
 use tokio::time::{Instant, sleep};
 
-use super::{splits::Splits, supervisor::Supervisor};
+use super::{lifecycle::Observation, splits::Splits, supervisor::Supervisor};
 use crate::{
     boxed::boxed,
     commit::{FlagStore, Nonce},
@@ -13,16 +13,6 @@ use crate::{
     error::Cause,
     job::{Ended, JobError, JobReport, StopHandle},
 };
-
-pub(super) enum TurnEnd {
-    /// The input has ended, or the process is stopping.
-    Finished(Option<JobReport<Position>>),
-    Failed(JobError),
-    /// A command needs the job.
-    Command,
-    /// The copy has made no progress for this time.
-    Stalled(Duration),
-}
 
 /// A turn lasts until the next command.
 #[derive(Clone)]
@@ -49,7 +39,7 @@ impl Permit {
 }
 
 /// Without a permit, only a stop request interrupts the turn.
-pub(super) async fn run_turn(splits: &Splits, supervisor: &mut Supervisor, permit: Option<Permit>) -> TurnEnd {
+pub(super) async fn run_turn(splits: &Splits, supervisor: &mut Supervisor, permit: Option<Permit>) -> Observation {
     let end_turn = StopHandle::new();
     let interruption = StopHandle::new();
     supervisor.driver.stop = end_turn.clone();
@@ -60,7 +50,7 @@ pub(super) async fn run_turn(splits: &Splits, supervisor: &mut Supervisor, permi
     let reason = tokio::select! {
         biased;
         () = splits.stop.stopped() => None,
-        result = &mut run => return result.map_or_else(TurnEnd::Failed, TurnEnd::Finished),
+        result = &mut run => return result.map_or_else(Observation::Failed, Observation::Finished),
         reason = interrupted => {
             interruption.stop();
             Some(reason)
@@ -69,8 +59,8 @@ pub(super) async fn run_turn(splits: &Splits, supervisor: &mut Supervisor, permi
     // A graceful stop commits what was read, so that no side effect of a step is repeated.
     end_turn.stop();
     match (run.await, reason) {
-        (result, None) => result.map_or_else(TurnEnd::Failed, TurnEnd::Finished),
-        (Ok(Some(report)), _) if report.ended == Ended::EndOfInput => TurnEnd::Finished(Some(report)),
+        (result, None) => result.map_or_else(Observation::Failed, Observation::Finished),
+        (Ok(Some(report)), _) if report.ended == Ended::EndOfInput => Observation::Finished(Some(report)),
         (Ok(_), Some(reason)) => reason,
         // The next turn meets a lasting error again.
         (Err(error), Some(reason)) => {
@@ -95,12 +85,12 @@ pub(super) async fn run_supervisor(
     })
 }
 
-async fn interrupted(splits: &Splits, permit: Option<Permit>, poll_interval: Duration) -> TurnEnd {
+async fn interrupted(splits: &Splits, permit: Option<Permit>, poll_interval: Duration) -> Observation {
     let Some(permit) = permit else { return pending().await };
     tokio::select! {
         biased;
-        () = permit.revoked(splits.job.settings.standby_timing.command_poll()) => TurnEnd::Command,
-        limit = stalled(splits, poll_interval) => TurnEnd::Stalled(limit),
+        () = permit.revoked(splits.job.settings.standby_timing.command_poll()) => Observation::Revoked,
+        limit = stalled(splits, poll_interval) => Observation::Stalled(limit),
     }
 }
 
