@@ -18,6 +18,7 @@ mod builder;
 mod channel;
 mod chaos;
 mod commands;
+mod confirmations;
 mod continuity;
 mod dead_letters;
 mod deliveries;

@@ -6,8 +6,9 @@ use std::{
     time::Duration,
 };
 
+use futures_util::{StreamExt as _, stream};
 use ratified::{
-    job::{Command, CommandOptions, Health, JobBuilder, JobState, Jobs, Page, SeekTarget, channel},
+    job::{Command, CommandOptions, Health, JobBuilder, JobState, Jobs, Page, SeekTarget, StreamSource, channel},
     prelude::*,
     testkit::MemorySink,
 };
@@ -106,6 +107,37 @@ async fn a_retry_fetches_a_corrected_page_and_the_first_seek_starts_a_job_that_r
     assert!(job().execute(Command::Resume, CommandOptions::default()).await.unwrap().is_applied);
     active(&health).await;
     assert_eq!(sink.visible(), [1, 2]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_quiet_stream_does_not_stay_parked() {
+    // One feed closes each idle connection. The other sends its headers only with the first event.
+    for (command, opens_without_events) in [(Command::Resume, true), (Command::Skip, true), (Command::Skip, false)] {
+        let sink = MemorySink::<u64>::new();
+        let has_poison = Arc::new(Mutex::new(true));
+        let job = || {
+            let has_poison = has_poison.clone();
+            let source = StreamSource::new(move |cursor: Option<u64>| {
+                let page = (cursor.is_none() && *has_poison.lock().unwrap()).then(|| Page::new(vec![POISON], 1));
+                async move {
+                    if page.is_none() && !opens_without_events {
+                        std::future::pending::<()>().await;
+                    }
+                    Ok(stream::iter(page.map(Ok::<_, Cause>)).chain(stream::pending()))
+                }
+            });
+            let job = Job::named("feed").source(source.timeout(Duration::from_secs(4)));
+            let job = job.try_map(|_| Err::<u64, _>("poison".into())).sink(sink.clone());
+            job.state_in_destination().park_on_error(true).stop_on_signals(false)
+        };
+        let running = job();
+        let health = running.health();
+        tokio::spawn(running.run());
+        parked(&health).await;
+        *has_poison.lock().unwrap() = command == Command::Skip;
+        assert!(job().execute(command, CommandOptions::default()).await.unwrap().is_applied);
+        active(&health).await;
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,6 +1,6 @@
 //! `pause`, `resume`, `status` and the other commands beside running replicas.
 
-use std::{fs, sync::Arc};
+use std::fs;
 
 use ratified::{
     CoordinatorApi,
@@ -8,9 +8,10 @@ use ratified::{
     prelude::*,
     testkit::MemorySink,
 };
-use tokio::sync::Notify;
 
 use crate::{
+    confirmations::Prompt,
+    stalls::Gauges,
     standby::{Service, services, until},
     support::site::{POISON, Running, Site},
 };
@@ -84,31 +85,57 @@ async fn a_dry_run_displaces_nobody_and_a_seek_or_reset_needs_no_stop() {
 }
 
 #[tokio::test]
-async fn a_replica_continues_after_a_command_is_killed_at_its_prompt_and_a_repeated_reset_pauses() {
+async fn a_replica_continues_after_a_command_is_killed_and_a_repeated_reset_pauses() {
     let [service, _] = services().await;
     let replica = service.start("first").await;
     service.write_next().await;
-    kill_reset_at_its_prompt(&service).await;
+    kill_reset_while_it_holds_the_job(&service).await;
     service.write_next().await;
 
-    kill_reset_at_its_prompt(&service).await;
+    kill_reset_while_it_holds_the_job(&service).await;
     service.replica("operator").execute(Command::Reset, CommandOptions::default()).await.unwrap();
     assert_eq!(service.full_status().await.pause.unwrap().cause, "the job was reset");
     replica.stop().await.unwrap();
 }
 
-async fn kill_reset_at_its_prompt(service: &Service) {
-    let prompt = Arc::new(Notify::new());
-    let shown = prompt.clone();
-    let options = CommandOptions::default().confirm(move |_| {
-        shown.notify_one();
-        false
-    });
+async fn kill_reset_while_it_holds_the_job(service: &Service) {
+    let nonce = || fs::read(service.site.path("out/.claims/load.standby/_command")).unwrap_or_default();
+    let before = nonce();
     tokio::select! {
         biased;
-        () = prompt.notified() => {}
-        result = service.replica("operator").execute(Command::Reset, options) => panic!("{result:?}"),
+        () = until(async || nonce() != before) => {}
+        result = service.replica("operator").execute(Command::Reset, CommandOptions::default()) => panic!("{result:?}"),
     }
+    until(async || service.full_status().await.active == Some(vec![])).await;
+}
+
+#[tokio::test]
+async fn a_standby_replaces_a_dead_owner_during_a_question_and_the_reset_then_pauses() {
+    let [service, _] = services().await;
+    let first = service.start("first").await;
+    service.write_next().await;
+    let second = service.start("second").await;
+    first.task.abort();
+    let prompt = Prompt::open(service.replica("operator"), Command::Reset).await;
+    service.write_next().await;
+    assert!(prompt.answer(true).await.unwrap().is_applied);
+    assert_eq!(service.full_status().await.pause.unwrap().cause, "the job was reset");
+    second.stop().await.unwrap();
+}
+
+#[tokio::test]
+async fn the_lag_of_a_paused_job_is_its_unread_input() {
+    let gauges = Gauges::default();
+    let _recording = metrics::set_default_local_recorder(&gauges);
+    let [service, _] = services().await;
+    let replica = service.start("first").await;
+    service.write_next().await;
+    service.execute(Command::Pause).await;
+    let length = || fs::metadata(service.site.path("in.csv")).unwrap().len();
+    let read = length();
+    service.site.append(1..100);
+    until(async || gauges.get("ratified_sdk_source_lag_bytes") >= (length() - read) as f64).await;
+    replica.stop().await.unwrap();
 }
 
 #[tokio::test]

@@ -61,10 +61,10 @@ async fn check_silence(result: Result<(), SinkError>) {
 }
 
 #[derive(Default)]
-struct Gauges(Mutex<BTreeMap<String, Arc<AtomicU64>>>);
+pub(crate) struct Gauges(Mutex<BTreeMap<String, Arc<AtomicU64>>>);
 
 impl Gauges {
-    fn get(&self, name: &str) -> f64 {
+    pub(crate) fn get(&self, name: &str) -> f64 {
         self.0.lock().unwrap().get(name).map_or(0.0, |bits| f64::from_bits(bits.load(SeqCst)))
     }
 }

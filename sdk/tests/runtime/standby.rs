@@ -1,6 +1,6 @@
 //! Replicas of one job take over from each other. Dropping a replica's task stands for a kill.
 
-use std::{fs, sync::mpsc, time::Duration};
+use std::{fs, time::Duration};
 
 use ratified::{
     job::{Command, CommandOptions, Readiness},
@@ -189,21 +189,15 @@ async fn redrive_takes_the_job_and_a_replica_resumes() {
 }
 
 #[tokio::test]
-async fn a_replica_neither_interrupts_a_reset_nor_loads_the_input_again() {
+async fn a_replica_does_not_load_the_input_again_after_the_reset_of_a_dead_owner() {
     for service in services().await {
         let first = service.start("first").await;
         service.write_next().await;
         let waiting = service.start("second").await;
         first.task.abort();
         let _ = first.task.await;
-
-        let (answer, prompt) = mpsc::channel();
-        let prompt = std::sync::Mutex::new(prompt);
-        let options = CommandOptions::default().confirm(move |_| prompt.lock().unwrap().recv().unwrap());
-        let reset = tokio::spawn(service.replica("operator").execute(Command::Reset, options));
-        service.wait_for_beats(6).await;
-        answer.send(true).unwrap();
-        assert!(reset.await.unwrap().unwrap().is_applied);
+        let reset = service.replica("operator").execute(Command::Reset, CommandOptions::default());
+        assert!(reset.await.unwrap().is_applied);
 
         // The waiting copy removes the dead owner's heartbeat when it finds the job free.
         until(async || service.heartbeats().is_empty()).await;

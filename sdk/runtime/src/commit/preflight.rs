@@ -3,6 +3,8 @@
 //! Every API runs them before `open`: the destination's identity, and then the sink's permissions and tables. `Job::named`
 //! adds its source, its state and its record type.
 
+use std::time::Duration;
+
 use ratified_protocol::{ClientName, Escaped};
 
 use super::{error::RuntimeError, inspect::Inspector, settings::DynSinkBuilder, sink_call::sink_call};
@@ -40,12 +42,25 @@ impl DynSinkBuilder {
     /// Checks the sink if another copy may be running, and then returns an inspector for further checks. Otherwise
     /// `open` goes first: it finishes pending commits, and explains a missing table as lost output.
     pub(crate) async fn check_before_takeover(&self, client: &ClientName) -> Result<Option<Inspector>, RuntimeError> {
+        self.check_before_takeover_within(client, self.settings.open_deadline).await
+    }
+
+    /// The same, with another deadline for the sink's start checks.
+    pub(crate) async fn check_before_takeover_within(
+        &self,
+        client: &ClientName,
+        deadline: Duration,
+    ) -> Result<Option<Inspector>, RuntimeError> {
         // The lock of a state directory excludes other copies.
         if self.authority.is_exclusive() {
             return Ok(None);
         }
         match self.running_copy(client).await {
-            Ok(Some(inspector)) => self.check_start(client).await.map(|()| Some(inspector)),
+            Ok(Some(inspector)) => {
+                let mut checker = self.clone();
+                checker.settings.open_deadline = deadline;
+                checker.check_start(client).await.map(|()| Some(inspector))
+            }
             // `open` explains a restored store, and needs no permission to list clients.
             Err(error @ RuntimeError::Coordinator(_)) if !error.is_temporary() => Ok(None),
             other => other,

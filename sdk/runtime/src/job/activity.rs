@@ -26,10 +26,15 @@ impl Activity {
     }
 
     /// The job has handled a read, and no server is known to be down.
-    pub(super) fn moved(&self, is_caught_up: bool) {
+    pub(super) fn moved(&self, is_source_idle: bool, has_uncommitted_input: bool) {
         let mut times = self.times();
         times.moved_at = Some(Instant::now());
-        times.idle_since = if is_caught_up { times.idle_since.or(times.moved_at) } else { None };
+        // An empty read changes nothing. A quiet stream has some whenever it reconnects.
+        if has_uncommitted_input {
+            times.idle_since = None;
+        } else if is_source_idle {
+            times.idle_since = times.idle_since.or(times.moved_at);
+        }
     }
 
     pub(super) fn committed(&self) {

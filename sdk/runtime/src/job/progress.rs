@@ -254,11 +254,11 @@ impl Reporter {
     }
 
     /// Notes that a read was handled. A source that waits out its own outage only looks idle.
-    pub(super) fn note_read(&self, is_caught_up: bool) {
+    pub(super) fn note_read(&self, is_source_idle: bool, has_uncommitted_input: bool) {
         if self.outage.is_some() || self.gauges.is_source_unreachable() {
             self.activity.interrupted();
         } else {
-            self.activity.moved(is_caught_up);
+            self.activity.moved(is_source_idle, has_uncommitted_input);
         }
     }
 

@@ -3,10 +3,7 @@
 use std::{
     io::{IsTerminal as _, Write as _, stderr, stdin, stdout},
     process::ExitCode,
-    sync::{
-        Arc, LazyLock,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::{Arc, LazyLock, Mutex, PoisonError},
 };
 
 use clap::Parser as _;
@@ -153,38 +150,38 @@ async fn execute(mut job: DynJob, command: Option<JobCommand>) -> Result<(), Run
         JobCommand::Pause(flags) => (Command::Pause, flags),
         JobCommand::Resume(flags) => (Command::Resume, flags),
     };
-    let (is_shown, is_status) = (Arc::new(AtomicBool::new(false)), command == Command::Status);
-    let options = CommandOptions::default()
+    let is_status = command == Command::Status;
+    let mut options = CommandOptions::default()
         .dry_run(flags.dry_run)
         .force(flags.force)
         .again(sends_again)
         .overwrite(flags.overwrite)
-        .forward(flags.forward);
-    let shown = is_shown.clone();
-    let options = options.reason(flags.reason.unwrap_or_default()).confirm(move |preview| {
+        .forward(flags.forward)
+        .reason(flags.reason.unwrap_or_default());
+    options.is_unattended = flags.yes;
+    let last_question = Arc::new(Mutex::new(None));
+    let question = last_question.clone();
+    let options = options.confirm(move |preview| {
         print(&CommandReport { notes: Vec::new(), ..preview.clone() }.to_string());
-        shown.store(true, Ordering::Relaxed);
-        flags.yes || ask()
+        let is_confirmed = flags.yes || ask();
+        *question.lock().unwrap_or_else(PoisonError::into_inner) = Some((preview.changes.clone(), is_confirmed));
+        is_confirmed
     });
-    let result = job.execute(command, options).await;
-    result.and_then(|mut report| {
-        let was_asked = is_shown.load(Ordering::Relaxed);
-        if was_asked {
-            report.changes.clear();
+    let mut report = job.execute(command, options).await?;
+    let last_question = last_question.lock().unwrap_or_else(PoisonError::into_inner).take();
+    let (shown, is_confirmed) = last_question.unwrap_or((Vec::new(), true));
+    // A running job can have changed the numbers since the preview.
+    report.changes.retain(|change| !shown.contains(change));
+    print(&report.to_string());
+    match report.undelivered {
+        _ if !is_confirmed => Err(RunError::setup("nothing was changed; confirm with y, or add --yes")),
+        0 if is_status => Ok(()),
+        0 => {
+            print(if report.is_applied { "done\n" } else { "nothing was changed\n" });
+            Ok(())
         }
-        print(&report.to_string());
-        match report.undelivered {
-            _ if was_asked && !report.is_applied => {
-                Err(RunError::setup("nothing was changed; confirm with y, or add --yes"))
-            }
-            0 if is_status => Ok(()),
-            0 => {
-                print(if report.is_applied { "done\n" } else { "nothing was changed\n" });
-                Ok(())
-            }
-            count => Err(RunError::setup(format!("{count} dead letters were not delivered; the lines above say why"))),
-        }
-    })
+        count => Err(RunError::setup(format!("{count} dead letters were not delivered; the lines above say why"))),
+    }
 }
 
 fn ask() -> bool {

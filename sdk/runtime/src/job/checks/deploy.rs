@@ -21,6 +21,8 @@ const MAX_READINGS: usize = 5;
 const PAUSE: Duration = Duration::from_millis(200);
 /// For a job that parks, whose service must start while the source is down.
 const SOURCE_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long such a job retries the checks of its sink before it checks whether its source is down.
+const FIRST_TRY: Duration = Duration::from_secs(2);
 const SAMPLE_RECORDS: usize = 64;
 
 /// The checks that do not disturb a running copy. Returns the result of [`DynSinkBuilder::before_switch`].
@@ -48,14 +50,16 @@ async fn check_takeover(
     has_heartbeat: bool,
     store: Option<Arc<dyn StateStore>>,
 ) -> Result<(), JobError> {
-    let beside_claim = match boxed(builder.check_before_takeover(&job.name)).await {
+    let deadline = builder.settings.open_deadline;
+    let first_try = if job.settings.parks { deadline.min(FIRST_TRY) } else { deadline };
+    let beside_claim = match boxed(builder.check_before_takeover_within(&job.name, first_try)).await {
         // A mirror's check reads its source, on which the service must not depend. `open` repeats that check.
         Err(error) if job.settings.parks && error.is_temporary() => {
             let found = boxed(Inspector::new(builder)).await?.glance(&job.name).await?;
-            return match boxed(check_resume(job, source, &found, store)).await {
-                Err(JobError::Source(cause)) if cause.is_temporary() => Ok(()),
-                _ => Err(error.into()),
-            };
+            match boxed(check_resume(job, source, &found, store.clone())).await {
+                Err(JobError::Source(cause)) if cause.is_temporary() => return Ok(()),
+                _ => boxed(builder.check_before_takeover(&job.name)).await?,
+            }
         }
         checked => checked?,
     };

@@ -14,6 +14,7 @@ use crate::job::DeadLetter;
 
 const MAX_INPUT_BYTES: u64 = 512 << 20;
 
+#[derive(Clone)]
 pub(super) struct Exported {
     pub(super) letter: DeadLetter,
     /// The column `job`, unless it is missing, empty or not text.

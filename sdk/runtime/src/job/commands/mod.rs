@@ -2,6 +2,8 @@
 
 #[cfg(feature = "cli")]
 pub(super) mod cli;
+mod confirmation;
+mod consent;
 mod delivered;
 mod exports;
 mod letter_owners;
@@ -38,6 +40,8 @@ pub use self::{
 /// Commands cover all partitions of a job, and can be repeated after a crash. They take the job from a copy that has a
 /// [standby](super::JobBuilder::standby) or [parks](super::JobBuilder::park_on_error), and a copy continues afterwards. Any other
 /// running job must be stopped first, as must one that reads a `channel` or a `KafkaGroup`. `Status` works beside any job.
+///
+/// The copies keep running while a command waits for its [confirmation](CommandOptions::confirm).
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Command {
@@ -55,6 +59,8 @@ pub enum Command {
     /// | A captured change | The failing changes of its source transaction |
     /// | An exceeded dead-letter budget | The rejected inputs, until the job is within its budget again |
     /// | A file that a directory source cannot read | The file, until it changes |
+    ///
+    /// Beside a working copy that has reported no failing input, the command does nothing.
     ///
     /// To find the input, the preview runs the job in transactions that it aborts, also in a dry run. The transform's side
     /// effects therefore happen, and decided commits are published. A `channel` delivers each input once, so its preview
@@ -153,6 +159,22 @@ pub enum SeekTarget {
     Next,
 }
 
+impl Command {
+    /// The name on the command line.
+    const fn name(&self) -> &'static str {
+        match self {
+            Self::Status => "status",
+            Self::Seek(_) => "seek",
+            Self::Skip => "skip",
+            Self::Redrive(_) => "redrive",
+            Self::Accept => "accept",
+            Self::Reset => "reset",
+            Self::Pause => "pause",
+            Self::Resume => "resume",
+        }
+    }
+}
+
 type Confirm = Arc<dyn Fn(&CommandReport) -> bool + Send + Sync>;
 
 /// How a [`Command`] is applied. By default it is applied without asking.
@@ -165,6 +187,8 @@ pub struct CommandOptions {
     is_forward: bool,
     reason: String,
     confirm: Option<Confirm>,
+    /// `confirm` only prints the preview, as for `--yes`.
+    pub(in crate::job) is_unattended: bool,
 }
 
 impl CommandOptions {
@@ -215,6 +239,9 @@ impl CommandOptions {
     }
 
     /// Shows the preview to `confirm`, which may block, and applies the command only if that returns `true`.
+    ///
+    /// A job with a standby or parking keeps running meanwhile. The command then plans again, and fails without a change
+    /// if its effect is of another kind, as when a forward `seek` has become a replay.
     #[must_use]
     pub fn confirm(mut self, confirm: impl Fn(&CommandReport) -> bool + Send + Sync + 'static) -> Self {
         self.confirm = Some(Arc::new(confirm));

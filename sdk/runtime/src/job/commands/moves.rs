@@ -4,6 +4,7 @@ use ratified_protocol::{ClientName, TxnId};
 
 use super::{
     Command, SeekTarget,
+    consent::{Consent, Effect, MoveKind},
     delivered::Memory,
     operator::{Operator, Part},
     shared::{Gaps, has_diverged, write_back},
@@ -49,6 +50,8 @@ pub(super) struct Move {
     pub(super) replays_after: Option<Option<TxnId>>,
     /// Whether the old position accounts for input that may be gone. The new one need not.
     forgets_input: bool,
+    /// Only the operator's `--forward` says that the move repeats nothing.
+    is_declared_forward: bool,
     /// The notes of the job under its other name.
     pub(super) notes: Option<Box<Notes>>,
 }
@@ -56,7 +59,26 @@ pub(super) struct Move {
 impl Move {
     pub(super) fn new(position: Vec<u8>, effect: impl Into<String>, repair: Option<Repair>) -> Self {
         let effect = effect.into();
-        Self { position, effect, repair, repeats: false, replays_after: None, forgets_input: false, notes: None }
+        Self {
+            position,
+            effect,
+            repair,
+            repeats: false,
+            replays_after: None,
+            forgets_input: false,
+            is_declared_forward: false,
+            notes: None,
+        }
+    }
+
+    fn kind(&self, part: &Part) -> MoveKind {
+        let replays = self.repeats || self.replays_after.is_some();
+        MoveKind {
+            replays,
+            lacks_input: replays && self.forgets_input,
+            accepts_difference: part.found.problem.is_some(),
+            declared_forward_from: self.is_declared_forward.then(|| unchanged(part)),
+        }
     }
 }
 
@@ -80,18 +102,18 @@ pub(super) fn repair(part: &Part, discards_pending: bool, adopts: Option<Publish
 impl Operator {
     pub(super) async fn relocate(
         &mut self,
-        mut inspector: Inspector,
-        mut parts: Vec<Part>,
+        inspector: &mut Inspector,
+        parts: &mut Vec<Part>,
         command: &Command,
     ) -> Result<(), JobError> {
         let pauses = *command == Command::Reset && self.pauses_at_reset();
-        let mut is_held = false;
         loop {
-            let plan = self.plan_all(&inspector, &mut parts, command).await?;
+            let plan = self.plan_all(inspector, parts, command).await?;
             if pauses {
                 self.report.changes.push(format!("{}: stays paused until `resume`", self.job.name));
+                self.effects.push(Effect::Pause);
             }
-            if !self.confirm(&inspector, &mut parts).await? {
+            if !self.confirm(inspector, parts).await? {
                 return Ok(());
             }
             // Parked copies would otherwise continue with only some of the partitions moved.
@@ -100,24 +122,22 @@ impl Operator {
                 .zip(&plan.moves)
                 .filter(|(part, planned)| part.source.is_some() && planned.is_some())
                 .count();
-            if !is_held && (pauses || (self.job.settings.parks && moved_sources > 1)) {
-                is_held = self.hold_copies().await?;
+            if !self.has_paused && (pauses || (self.job.settings.parks && moved_sources > 1)) {
+                self.has_paused = self.hold_copies().await?;
             }
-            let Applied::UntilLostCommit(client) = self.apply_all(&mut inspector, &mut parts, plan, command).await?
-            else {
+            let Applied::UntilLostCommit(client) = self.apply_all(inspector, parts, plan, command).await? else {
                 break;
             };
             // The job must go further back than the operator has confirmed, so that gets its own preview.
-            self.report.changes.clear();
-            self.report.is_applied = false;
+            self.discard_plan();
             self.report
                 .notes
                 .push(format!("the last commit of {client} has lost its staged data, so its input is read again"));
-            boxed(self.inspect_parts(&inspector, &mut parts, command)).await?;
+            boxed(self.inspect_parts(inspector, parts, command)).await?;
         }
         if pauses {
             self.store_pause("the job was reset").await?;
-        } else if is_held {
+        } else if self.has_paused {
             self.release_copies().await?;
         }
         Ok(())
@@ -160,7 +180,10 @@ impl Operator {
                 _ => self.plan_accept(inspector, part).await?,
             };
             let planned = self.plan_after_restore(part, planned).await?;
-            self.report.changes.extend(planned.iter().map(|planned| format!("{}: {}", part.client, planned.effect)));
+            if let Some(planned) = &planned {
+                self.report.changes.push(format!("{}: {}", part.client, planned.effect));
+                self.effects.push(Effect::Move(part.client.clone(), planned.kind(part)));
+            }
             moves.push(planned);
         }
         if self.report.changes.is_empty() {
@@ -316,11 +339,10 @@ impl Operator {
             // The target is the start, as is the end of an empty input. It must be stored all the same.
             relocation = Some(Relocation::back(None, "starts from the beginning"));
         }
-        if let Some(relocation) = &mut relocation
-            && relocation.is_unordered
-            && self.request.options.is_forward
-        {
-            if self.copies.as_ref().is_some_and(|copies| copies.had_owner) {
+        let is_declared_forward =
+            self.request.options.is_forward && relocation.as_ref().is_some_and(|relocation| relocation.is_unordered);
+        if let Some(relocation) = relocation.as_mut().filter(|_| is_declared_forward) {
+            if self.may_have_moved() {
                 return Err(JobError::Command(MAY_HAVE_PASSED.to_owned()));
             }
             relocation.repeats = false;
@@ -335,13 +357,23 @@ impl Operator {
         }
         let repeats = relocation.as_ref().is_some_and(|relocation| relocation.repeats);
         let planned = self.plan_move(part, "seek", relocation, is_start).await?;
-        let mut planned = resolving(part, planned, is_start);
+        let mut planned = resolving(part, planned.map(|planned| Move { is_declared_forward, ..planned }), is_start);
         if let Some(planned) = planned.as_mut().filter(|_| repeats)
             && self.job.rows().await == Rows::Appended
         {
             planned.effect += "; output that the destination still has is written a second time";
         }
         Ok(planned)
+    }
+
+    /// Whether the job has been running since the operator chose a position.
+    fn may_have_moved(&self) -> bool {
+        match self.consent {
+            Consent::Preview => true,
+            Consent::Inline | Consent::Pending => self.copies.as_ref().is_some_and(|copies| copies.had_owner),
+            // The confirmed effect has the position.
+            Consent::Given(_) => false,
+        }
     }
 
     async fn plan_accept(&mut self, inspector: &Inspector, part: &mut Part) -> Result<Option<Move>, JobError> {

@@ -1,4 +1,4 @@
-//! The steps that all commands share: inspect, refuse a running job, preview, confirm, and open on condition.
+//! The steps that all commands share: inspect, refuse a running job, and open on condition.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -6,7 +6,10 @@ use ratified_protocol::{ClientName, Escaped};
 
 use super::{
     Command, CommandOptions, CommandReport, SeekTarget, SharedPositions,
+    consent::{Consent, Effect},
+    exports::Exported,
     replicas::{Copies, why_copies_must_stop},
+    skip::Rehearsed,
 };
 use crate::{
     boxed::boxed,
@@ -107,6 +110,15 @@ pub(in crate::job) struct Operator {
     pub(super) report: CommandReport,
     pub(super) shared: Option<Arc<dyn SharedPositions<Position>>>,
     pub(super) copies: Option<Copies>,
+    pub(super) consent: Consent,
+    /// The kinds of the changes in the report.
+    pub(super) effects: Vec<Effect>,
+    /// The command has paused the job for its own duration.
+    pub(super) has_paused: bool,
+    /// The input of `redrive`, once it is read.
+    pub(super) letters: Option<Vec<Exported>>,
+    /// What the preview of `skip` has found.
+    pub(super) rehearsed: Vec<Rehearsed>,
 }
 
 impl Operator {
@@ -126,12 +138,20 @@ impl Operator {
             let client = split.as_ref().map_or(&name, |split| &split.client).clone();
             parts.push(Part::new(client, split, Some(source), decode_position));
         }
-        if let Some(client) = redrive_client(&name) {
-            let split = Some(Split::new(client.clone(), Default::default()));
-            parts.push(Part::new(client, split, None, decode_position));
-        }
-        let mut this =
-            Self { job, advisor, request: request.clone(), report: CommandReport::default(), shared, copies: None };
+        let mut this = Self {
+            job,
+            advisor,
+            request: request.clone(),
+            report: CommandReport::default(),
+            shared,
+            copies: None,
+            consent: Consent::default(),
+            effects: Vec::new(),
+            has_paused: false,
+            letters: None,
+            rehearsed: Vec::new(),
+        };
+        let parts = this.renewed(parts);
         match &request.command {
             Command::Status => this.status(parts).await?,
             command => {
@@ -143,6 +163,19 @@ impl Operator {
         let is_applied = this.report.is_applied;
         request.report.lock().unwrap_or_else(PoisonError::into_inner).merge(this.report);
         Ok(is_applied)
+    }
+
+    /// The parts with these sources and that of `redrive`, before any inspection.
+    pub(super) fn renewed(&self, parts: Vec<Part>) -> Vec<Part> {
+        let decode_position = self.job.source_type.decode_position;
+        let with_source = parts.into_iter().filter(|part| part.source.is_some());
+        let mut parts: Vec<_> =
+            with_source.map(|part| Part::new(part.client, part.split, part.source, decode_position)).collect();
+        if let Some(client) = redrive_client(&self.job.name) {
+            let split = Some(Split::new(client.clone(), Default::default()));
+            parts.push(Part::new(client, split, None, decode_position));
+        }
+        parts
     }
 
     async fn change_beside_copies(&mut self, command: &Command, parts: Vec<Part>) -> Result<(), JobError> {
@@ -160,20 +193,25 @@ impl Operator {
             let explain = |error| JobError::Command(format!("{error}. Stop all other copies too, because {why}"));
             self.refuse_running(&self.job.name, &found).map_err(explain)?;
         }
-        self.take_job(command).await?;
-        self.change(command, parts).await?;
-        if self.report.is_applied && self.copies.as_ref().is_some_and(|copies| copies.flags.paused().is_some()) {
+        boxed(self.change_with_consent(command, parts)).await?;
+        let was_paused = self.copies.as_ref().is_some_and(|copies| copies.flags.paused().is_some());
+        if self.report.is_applied && was_paused && !self.has_paused {
             self.report.notes.push("the job is still paused; use `resume` to continue".to_owned());
         }
         Ok(())
     }
 
-    async fn change(&mut self, command: &Command, mut parts: Vec<Part>) -> Result<(), JobError> {
-        let inspector = boxed(Inspector::for_command(&self.job.sink_builder(None))).await?;
-        boxed(self.inspect_parts(&inspector, &mut parts, command)).await?;
+    /// Plans the command, and applies it if [`confirm`](Self::confirm) agrees.
+    pub(super) async fn change(
+        &mut self,
+        command: &Command,
+        inspector: &mut Inspector,
+        parts: &mut Vec<Part>,
+    ) -> Result<(), JobError> {
+        boxed(self.inspect_parts(inspector, parts, command)).await?;
         match command {
-            Command::Redrive(path) => Box::pin(self.redrive(&inspector, parts, path)).await,
-            Command::Skip => Box::pin(self.skip(&inspector, parts)).await,
+            Command::Redrive(path) => Box::pin(self.redrive(inspector, parts, path)).await,
+            Command::Skip => Box::pin(self.skip(inspector, parts)).await,
             _ => Box::pin(self.relocate(inspector, parts, command)).await,
         }
     }
@@ -288,7 +326,7 @@ impl Operator {
     /// Settles a direct commit that a crash left undecided, as the job's next start would. The preview needs its outcome.
     async fn settle(&mut self, inspector: &Inspector, part: &mut Part) -> Result<(), JobError> {
         let Some(txn) = part.found.undecided else { return Ok(()) };
-        if self.request.options.is_dry_run {
+        if self.is_preview() {
             self.report
                 .notes
                 .push(format!("{txn} is undecided; the position moves if the destination has committed it"));
@@ -324,36 +362,6 @@ impl Operator {
         }
     }
 
-    /// Shows the preview, unless there is nothing to apply.
-    pub(super) async fn is_confirmed(&self) -> bool {
-        let options = &self.request.options;
-        if self.report.changes.is_empty() || options.is_dry_run {
-            return false;
-        }
-        let Some(confirm) = options.confirm.clone() else { return true };
-        let preview = self.report.clone();
-        tokio::task::spawn_blocking(move || confirm(&preview)).await.unwrap_or(false)
-    }
-
-    /// Shows the preview. Returns `true` if it is confirmed, and no part has changed since it was inspected.
-    pub(super) async fn confirm(&mut self, inspector: &Inspector, parts: &mut [Part]) -> Result<bool, JobError> {
-        if !self.is_confirmed().await {
-            return Ok(false);
-        }
-        let commits = |found: &Inspection| (found.last.as_ref().map(|last| last.txn_id), found.newest_record);
-        for part in &mut *parts {
-            let now = inspector.inspect(&part.client).await?;
-            self.refuse_running(&part.client, &now)?;
-            if commits(&now) != commits(&part.found) {
-                return Err(changed(&part.client));
-            }
-            part.found.item = now.item;
-        }
-        self.fence_leads(parts).await?;
-        self.report.is_applied = true;
-        Ok(true)
-    }
-
     /// Options that open a part only if it is as it was inspected, and record this effect with its next commit.
     pub(super) async fn conditional(
         &mut self,
@@ -368,10 +376,4 @@ impl Operator {
         settings.generation = None;
         Ok(builder)
     }
-}
-
-pub(super) fn changed(client: &ClientName) -> JobError {
-    JobError::Command(format!(
-        "{client} has committed since the preview, so nothing was changed; run the command again"
-    ))
 }

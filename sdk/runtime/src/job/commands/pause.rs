@@ -1,8 +1,11 @@
 //! `pause` and `resume`. They change only the job's flags, so they work while its source is down.
 
+use ratified_protocol::TxnId;
+
 use super::{
+    consent::{Consent, Effect},
     operator::Operator,
-    replicas::{Copies, Owner},
+    replicas::{Copies, Owner, describe_command},
 };
 use crate::{
     commit::{Interruption, Pause, Role, RuntimeError},
@@ -36,13 +39,14 @@ impl Operator {
                  crashed, add --force"
             )));
         }
-        self.wait_for_other_commands().await?;
-        let found = self.glance().await?;
-        self.refuse_running(&name, &found)?;
+        self.refuse_running(&name, &self.glance().await?)?;
         self.report.changes.push(format!("{name}: {PAUSE_EFFECT}"));
         if !self.is_confirmed().await {
             return Ok(());
         }
+        // Other commands and copies may have started during the question.
+        self.wait_for_other_commands().await?;
+        self.refuse_running(&name, &self.glance().await?)?;
         self.request_job().await?;
         self.store_pause("no reason was given").await?;
         let owner = self.wait_for_owner().await?;
@@ -98,16 +102,51 @@ impl Operator {
 
     /// Whether running copies would load the input again right after a `reset`. A job that was stopped for it needs no `resume`.
     pub(super) fn pauses_at_reset(&self) -> bool {
-        self.copies.as_ref().is_some_and(|copies| {
-            let is_running = self.request.options.is_dry_run && !copies.replicas.alive(Role::Owner).is_empty();
-            let may_have_copies = copies.had_owner || copies.follows_command || is_running;
-            self.job.settings.parks || copies.flags.paused().is_some() || (copies.yield_to_commands && may_have_copies)
-        })
+        let was_promised = matches!(&self.consent, Consent::Given(effects) if effects.contains(&Effect::Pause));
+        was_promised
+            || self.copies.as_ref().is_some_and(|copies| {
+                let is_running = self.is_preview() && !copies.replicas.alive(Role::Owner).is_empty();
+                let may_have_copies = copies.had_owner || copies.follows_command || is_running;
+                self.job.settings.parks
+                    || copies.flags.paused().is_some()
+                    || (copies.yield_to_commands && may_have_copies)
+            })
     }
 
     pub(super) async fn resume(&mut self) -> Result<(), JobError> {
-        let Copies { replicas, flags, .. } = self.required_copies()?;
-        let store = replicas.flags();
+        let Some(previewed) = self.plan_resume().await? else {
+            let note = match self.required_copies()?.replicas.alive(Role::Command).first() {
+                Some(beat) => format!("{} holds the job, which continues when that ends", describe_command(beat)),
+                None => "the job is neither paused nor parked".to_owned(),
+            };
+            self.report.notes.push(note);
+            return Ok(());
+        };
+        self.report.changes.push(format!("{}: resume: {}", self.job.name, previewed.effect));
+        if !self.is_confirmed().await {
+            return Ok(());
+        }
+        self.read_copies_again().await?;
+        let Some(plan) = self.plan_resume().await? else {
+            self.report.changes.clear();
+            self.report.notes.push("the job has continued since the preview".to_owned());
+            return Ok(());
+        };
+        let reason = |plan: &Resumption| plan.pause.as_ref().map(|pause| (pause.owner.clone(), pause.cause.clone()));
+        if plan.effect != previewed.effect || reason(&plan) != reason(&previewed) {
+            let why = "the job was paused or reset since the preview, so nothing was changed; see `status`";
+            return Err(JobError::Command(why.to_owned()));
+        }
+        let store = self.required_copies()?.replicas.flags();
+        store.note_command().await?;
+        store.set_pause(&Pause::Resumed(plan.last_commit)).await?;
+        self.report.is_applied = true;
+        Ok(())
+    }
+
+    /// `None` if nothing keeps the job from running.
+    async fn plan_resume(&self) -> Result<Option<Resumption>, JobError> {
+        let flags = &self.required_copies()?.flags;
         let found = self.glance().await?;
         let was_reset = match found.last_txn() {
             None => flags.paused().is_some() && has_reset_partition(&self.job).await?,
@@ -120,17 +159,17 @@ impl Operator {
         } else if flags.parked().is_some() {
             "the parked copies try again now"
         } else {
-            self.report.notes.push("the job is neither paused nor parked".to_owned());
-            return Ok(());
+            return Ok(None);
         };
         // Each copy would otherwise fail at once.
         check_required_position(&self.job).await?;
-        self.report.changes.push(format!("{}: resume: {effect}", self.job.name));
-        if self.is_confirmed().await {
-            store.note_command().await?;
-            store.set_pause(&Pause::Resumed(found.last_txn())).await?;
-            self.report.is_applied = true;
-        }
-        Ok(())
+        Ok(Some(Resumption { effect, pause: flags.paused().cloned(), last_commit: found.last_txn() }))
     }
+}
+
+struct Resumption {
+    effect: &'static str,
+    /// The pause that it ends.
+    pause: Option<Interruption>,
+    last_commit: Option<TxnId>,
 }

@@ -11,6 +11,7 @@ use std::{
 use ratified_protocol::ClientName;
 
 use super::{
+    consent::Effect,
     delivered::{Delivered, Memory, Verdict, identity, is_outdated},
     exports::{Exported, read_letters},
     letter_owners::Sorted,
@@ -32,8 +33,8 @@ use crate::{
 const BATCH: usize = 5000;
 const MAX_SHOWN: u64 = 20;
 
-struct Delivery {
-    source: Box<dyn DynSource>,
+struct Delivery<'a> {
+    source: &'a mut Box<dyn DynSource>,
     step: DynStep,
     find_letters: FindLetters,
     sink: DynJobSink,
@@ -48,7 +49,7 @@ impl Operator {
     pub(super) async fn redrive(
         &mut self,
         inspector: &Inspector,
-        mut parts: Vec<Part>,
+        parts: &mut [Part],
         path: &Path,
     ) -> Result<(), JobError> {
         let step = self.job.transformation().step;
@@ -57,7 +58,7 @@ impl Operator {
                 state already has the input of a rejected output, so write such a row to the destination yourself";
             return Err(JobError::Command(why.to_owned()));
         }
-        for part in &mut parts {
+        for part in &mut *parts {
             self.check_problem(part).await?;
         }
         let notes: Vec<_> = parts.iter().map(|part| part.found.lineage.notes.clone()).collect();
@@ -66,9 +67,7 @@ impl Operator {
         names.extend(notes.iter().flat_map(|notes| notes.earlier_names.clone()));
         let committed =
             parts.iter().filter(|part| part.source.is_some()).find_map(|part| part.position().ok().flatten());
-        let source = parts.first_mut().and_then(|part| part.source.take());
-        let (Some(mut source), Some(mut own)) = (source, parts.pop().filter(|part| part.client != self.job.name))
-        else {
+        let [Part { source: Some(source), .. }, .., own @ Part { source: None, .. }] = parts else {
             return Err(JobError::Command(
                 "the job has no partition, or its name is too long to append `.redrive`".to_owned(),
             ));
@@ -77,7 +76,7 @@ impl Operator {
         let memory = Memory::of(own.checkpoint()?.as_ref())?;
         let stored = own.checkpoint()?.map(|stored| stored.state.to_vec());
         let (mut state, mut delivered) =
-            (self.load_state(&own, stored.as_deref()).await?, StateCell::new(State::version(1).allow_missing()));
+            (self.load_state(own, stored.as_deref()).await?, StateCell::new(State::version(1).allow_missing()));
         state.restore(vec![&mut delivered]).await.map_err(JobError::State)?;
         let sorted = self.read_sorted(path, &names).await?;
         let sharing = sorted.describe(&self.job.name);
@@ -99,10 +98,11 @@ impl Operator {
         };
         self.report.changes.push(format!("{}: {effect}", self.job.name));
         self.report.changes.extend(sharing);
-        if !self.confirm(inspector, std::slice::from_mut(&mut own)).await? {
+        self.effects.push(Effect::Redrive(letters.iter().map(|letter| identity(letter).0).collect()));
+        if !self.confirm(inspector, std::slice::from_mut(own)).await? {
             return Ok(());
         }
-        let sink = self.conditional(&mut own, &effect, None).await?.open(own.client).await?;
+        let sink = self.conditional(own, &effect, None).await?.open(own.client.clone()).await?;
         let find_letters = self.job.sinks.items.find_letters;
         let mut delivery =
             Delivery { source, step, find_letters, sink, state, delivered, memory, failed: BTreeMap::new() };
@@ -115,10 +115,19 @@ impl Operator {
         Ok(())
     }
 
+    /// Reads the letters once, so that the command sends those that its preview has counted.
+    async fn read_letters(&mut self, path: &Path) -> Result<&[Exported], JobError> {
+        if self.letters.is_none() {
+            let owned = path.to_owned();
+            let read = tokio::task::spawn_blocking(move || read_letters(&owned)).await.map_err(io::Error::other);
+            let unreadable = |error| JobError::Command(format!("cannot read {}: {error}", path.display()));
+            self.letters = Some(read.flatten().map_err(unreadable)?);
+        }
+        Ok(self.letters.as_deref().unwrap_or_default())
+    }
+
     async fn read_sorted(&mut self, path: &Path, names: &[ClientName]) -> Result<Sorted, JobError> {
-        let owned = path.to_owned();
-        let read = tokio::task::spawn_blocking(move || read_letters(&owned)).await.map_err(io::Error::other).flatten();
-        let letters = read.map_err(|error| JobError::Command(format!("cannot read {}: {error}", path.display())))?;
+        let letters = self.read_letters(path).await?.to_vec();
         let unnamed = letters.iter().filter(|letter| letter.job.is_none());
         let commits: BTreeSet<_> = unnamed.filter_map(Exported::commit).collect();
         let owners = self.job.sinks.capabilities().services.commit_owners(&Vec::from_iter(commits)).await;
@@ -205,7 +214,7 @@ impl Operator {
     }
 }
 
-impl Delivery {
+impl Delivery<'_> {
     /// Commits the letters in order, and halves a batch that the sink rejects.
     async fn send_all(&mut self, letters: &[DeadLetter], batch: usize) -> Result<(), JobError> {
         let mut batches: Vec<_> = letters.chunks(batch).rev().collect();

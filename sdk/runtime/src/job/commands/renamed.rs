@@ -24,7 +24,7 @@ impl Operator {
         OtherName { client, mut found }: OtherName,
     ) -> Result<Option<Move>, JobError> {
         // The position depends on the outcome of pending commits.
-        if found.pending > 0 && !self.request.options.is_dry_run {
+        if found.pending > 0 && !self.is_preview() {
             let mut builder = self.job.sink_builder(None);
             builder.settings.action = Some(Action::now(builder.settings.owner.to_string(), "settle", ""));
             boxed(builder.require_unchanged(&client, &mut found, None)).await?;
@@ -60,7 +60,7 @@ impl Operator {
     /// A large snapshot is stored under its client's name.
     async fn copy_state(&self, part: &mut Part, from: &str, stored: &[u8]) -> Result<Vec<u8>, JobError> {
         let mut step = self.job.transformation().step;
-        if !step.properties.is_stateful || self.request.options.is_dry_run {
+        if !step.properties.is_stateful || self.is_preview() {
             return Ok(stored.to_vec());
         }
         let store = self.job.settings.config.state_store.clone();

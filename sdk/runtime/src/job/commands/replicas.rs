@@ -3,8 +3,10 @@
 //! 1. The command starts a heartbeat, so that no copy takes the job.
 //! 2. It changes the nonce. The owner then commits what it has read, and removes its heartbeat.
 //! 3. It fences an owner that keeps running, such as one of release 0.6.0.
-//! 4. It inspects the job, shows its preview and applies it.
+//! 4. It inspects the job, and plans or applies its change.
 //! 5. It removes its heartbeat. If it is killed instead, the copies continue after their timeout.
+//!
+//! `confirmation.rs` keeps the question to the operator outside these steps.
 
 use std::time::Duration;
 
@@ -17,7 +19,7 @@ use super::{
 };
 use crate::{
     boxed::boxed,
-    commit::{Flags, Heartbeat, Inspection, Inspector, Replicas, Role, RuntimeError},
+    commit::{Beat, Flags, Heartbeat, Inspection, Inspector, LastStop, Liveness, Replicas, Role, RuntimeError},
     job::{JobError, repeat::Repeatability},
 };
 
@@ -30,6 +32,8 @@ pub(super) struct Copies {
     /// As they were before the command.
     pub(super) flags: Flags,
     pub(super) heartbeat: Option<Heartbeat>,
+    /// The source lets a copy give the job up and continue.
+    can_yield: bool,
     /// A claim on the job is that of a copy which waits after it has lost its turn.
     pub(super) yield_to_commands: bool,
     /// A copy had the job when the command started.
@@ -46,6 +50,12 @@ pub(super) enum Owner {
     /// It is dead or frozen.
     Silent,
     Running,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Until {
+    Released,
+    NextBeat,
 }
 
 /// Why the copies of this job cannot give it up and continue, if that is so.
@@ -69,20 +79,56 @@ impl Operator {
         let has_traces = !replicas.beats().is_empty() || flags.paused().is_some() || flags.parked().is_some();
         let yield_to_commands = can_yield && (has_traces || !replicas.is_claimed());
         let follows_command = !replicas.alive(Role::Command).is_empty();
-        self.copies =
-            Some(Copies { replicas, flags, heartbeat: None, yield_to_commands, had_owner: false, follows_command });
+        self.copies = Some(Copies {
+            replicas,
+            flags,
+            heartbeat: None,
+            can_yield,
+            yield_to_commands,
+            had_owner: false,
+            follows_command,
+        });
         Ok(())
     }
 
-    /// Steps 1 to 3. A dry run displaces nobody.
+    /// For a command that has let time pass without holding the job.
+    pub(super) async fn read_copies_again(&mut self) -> Result<(), RuntimeError> {
+        let can_yield = self.copies.as_ref().is_some_and(|copies| copies.can_yield);
+        self.read_copies(can_yield).await
+    }
+
+    /// Whether a copy that gives way to commands has the job, and no error is known to stop it.
+    pub(super) fn has_working_owner(&self) -> bool {
+        self.copies.as_ref().is_some_and(|Copies { replicas, flags, yield_to_commands, .. }| {
+            let is_stopped = flags.paused().is_some() || flags.unresolved().is_some();
+            *yield_to_commands && !is_stopped && !replicas.alive(Role::Owner).is_empty()
+        })
+    }
+
+    /// Whether a working owner has reported no failing input, and proves to be alive. This does not disturb it.
+    pub(super) async fn is_healthy(&mut self) -> Result<bool, RuntimeError> {
+        if !self.has_working_owner() {
+            return Ok(false);
+        }
+        let found = self.glance().await?;
+        if found.lineage.notes.failing_input.is_some() {
+            return Ok(false);
+        }
+        // The input may have killed the owner a moment ago, without any error.
+        let is_running = matches!(found.holder, Some((Liveness::Running, _)));
+        Ok(is_running || self.watch_owner(Until::NextBeat).await? == Owner::Running)
+    }
+
+    /// Steps 1 to 3. A preview displaces nobody.
     pub(super) async fn take_job(&mut self, command: &Command) -> Result<(), JobError> {
+        let is_preview = self.is_preview();
         let Some(copies) = &mut self.copies else { return Ok(()) };
-        if self.request.options.is_dry_run {
+        if is_preview {
             // The rehearsal opens the job, so it must not meet the retry of a parked copy.
             if *command == Command::Skip
                 && (copies.flags.parked().is_some() || copies.replicas.alive(Role::Owner).is_empty())
             {
-                copies.heartbeat = Some(copies.replicas.announce(Role::Command).await?);
+                copies.heartbeat = Some(copies.replicas.announce_command(command.name()).await?);
                 self.wait_for_owner().await?;
             }
             return Ok(());
@@ -104,19 +150,18 @@ impl Operator {
     /// Steps 1 and 2.
     pub(super) async fn request_job(&mut self) -> Result<(), RuntimeError> {
         let Some(copies) = &mut self.copies else { return Ok(()) };
-        copies.heartbeat = Some(copies.replicas.announce(Role::Command).await?);
+        copies.heartbeat = Some(copies.replicas.announce_command(self.request.command.name()).await?);
         copies.replicas.flags().note_command().await
     }
 
     /// A `redrive` or a `skip` would keep writing after a pause. The heartbeat of a killed one runs out.
     pub(super) async fn wait_for_other_commands(&mut self) -> Result<(), RuntimeError> {
+        self.read_copies_again().await?;
         let Some(copies) = &mut self.copies else { return Ok(()) };
         let mut has_logged = false;
-        while !self.request.options.is_dry_run
-            && let Some(other) = copies.replicas.alive(Role::Command).pop()
-        {
+        while let Some(other) = copies.replicas.alive(Role::Command).pop() {
             if !std::mem::replace(&mut has_logged, true) {
-                tracing::warn!(process = ?other.owner, "waiting for another command to end");
+                tracing::warn!(command = ?describe_command(&other), "waiting for another command to end");
             }
             sleep(self.job.settings.standby_timing.command_poll()).await;
             boxed(copies.replicas.read_first()).await?;
@@ -124,8 +169,17 @@ impl Operator {
         Ok(())
     }
 
-    /// Waits long enough for a live owner to beat again.
+    /// Waits for the owner to release the job.
     pub(super) async fn wait_for_owner(&mut self) -> Result<Owner, RuntimeError> {
+        let owner = self.watch_owner(Until::Released).await?;
+        if let Some(copies) = &mut self.copies {
+            copies.had_owner = matches!(owner, Owner::Released | Owner::Running);
+        }
+        Ok(owner)
+    }
+
+    /// Waits at most long enough for a live owner to beat again.
+    async fn watch_owner(&mut self, until: Until) -> Result<Owner, RuntimeError> {
         let Some(copies) = self.copies.as_mut().filter(|copies| copies.yield_to_commands) else {
             return Ok(Owner::Absent);
         };
@@ -133,25 +187,33 @@ impl Operator {
         let deadline = Instant::now() + needed.min(LONGEST_WAIT);
         let before = copies.replicas.alive(Role::Owner);
         if !before.is_empty() {
-            tracing::warn!(job = %self.job.name, "waiting for the active copy to release the job");
+            match until {
+                Until::Released => {
+                    tracing::warn!(job = %self.job.name, "waiting for the active copy to release the job")
+                }
+                Until::NextBeat => tracing::warn!(job = %self.job.name, "waiting for the active copy's next heartbeat"),
+            }
         }
-        let owner = loop {
+        let is_later =
+            |beat: &Beat| before.iter().any(|earlier| earlier.owner == beat.owner && earlier.beat < beat.beat);
+        loop {
             boxed(copies.replicas.read_first()).await?;
             let alive = copies.replicas.alive(Role::Owner);
+            if until == Until::NextBeat && alive.iter().any(is_later) {
+                return Ok(Owner::Running);
+            }
             if alive.is_empty() || Instant::now() >= deadline {
                 let is_unchanged = copies.replicas.beats().iter().any(|beat| before.contains(beat));
-                break match (alive.is_empty(), is_unchanged) {
+                return Ok(match (alive.is_empty(), is_unchanged) {
                     (true, false) if before.is_empty() => Owner::Absent,
                     (true, false) => Owner::Released,
                     (true, true) => Owner::Silent,
                     (false, true) if needed <= LONGEST_WAIT => Owner::Silent,
                     (false, _) => Owner::Running,
-                };
+                });
             }
             sleep(RELEASE_POLL).await;
-        };
-        copies.had_owner = matches!(owner, Owner::Released | Owner::Running);
-        Ok(owner)
+        }
     }
 
     /// Opens and closes the job with all the checks of a start. That ends the owner's transaction, and finishes its commits.
@@ -167,10 +229,10 @@ impl Operator {
         *client == self.job.name && self.copies.as_ref().is_some_and(|copies| copies.yield_to_commands)
     }
 
-    /// Whether this is a dry run, during which a copy keeps committing this part.
+    /// Whether this is a preview, during which a copy keeps committing this part.
     pub(super) fn is_beside_owner(&self, part: &Part) -> bool {
         let has_owner = self.copies.as_ref().is_some_and(|copies| !copies.replicas.alive(Role::Owner).is_empty());
-        has_owner && self.request.options.is_dry_run && self.overrides_claim(&part.client)
+        has_owner && self.is_preview() && self.overrides_claim(&part.client)
     }
 
     pub(super) fn glance(&self) -> impl Future<Output = Result<Inspection, RuntimeError>> + use<> {
@@ -178,9 +240,23 @@ impl Operator {
         boxed(async move { Inspector::new(&job.sink_builder(None)).await?.glance(&job.name).await })
     }
 
+    /// Ends the parking after the input that caused it is passed. A quiet source may never let a copy prove its progress.
+    pub(super) async fn resolve_stop(&self) {
+        let Some(store) = self.copies.as_ref().map(|copies| copies.replicas.flags()) else { return };
+        let resolve = async {
+            match store.read().await?.unresolved() {
+                Some(stop) => store.set_stop(&LastStop { is_resolved: true, ..stop.clone() }).await,
+                None => Ok(()),
+            }
+        };
+        if let Err(error) = resolve.await {
+            tracing::debug!(%error, "cannot mark the last stop as resolved; the next copy that makes progress does");
+        }
+    }
+
     /// Step 5.
     pub(super) async fn release_job(&mut self) {
-        if let Some(heartbeat) = self.copies.take().and_then(|copies| copies.heartbeat) {
+        if let Some(heartbeat) = self.copies.as_mut().and_then(|copies| copies.heartbeat.take()) {
             heartbeat.release().await;
         }
     }
@@ -192,11 +268,13 @@ impl Operator {
             status.active = Some(replicas.alive(Role::Owner).into_iter().map(|beat| beat.owner).collect());
             let holders = replicas.beats().into_iter().filter(|beat| beat.role != Role::Paused);
             let named = holders.map(|beat| match beat.role {
-                Role::Command => (format!("a command of {}", beat.owner), beat.age()),
+                Role::Command => (describe_command(&beat), beat.age()),
                 _ => (beat.owner.clone(), beat.age()),
             });
             status.heartbeats = named.collect();
         }
+        status.held_by = replicas.alive(Role::Command).first().map(describe_command);
+        status.stop_summary = flags.stop.as_ref().and_then(|stop| stop.summary.clone());
         status.pause = flags.paused().cloned();
         status.is_parked = flags.parked().is_some();
         status.last_stop = flags.stop.as_ref().map(|stop| stop.error.clone());
@@ -205,5 +283,12 @@ impl Operator {
         if let Some(stop) = flags.unresolved().filter(|stop| last_command < Some(stop.error.time)) {
             status.problem.get_or_insert_with(|| stop.error.cause.clone());
         }
+    }
+}
+
+pub(super) fn describe_command(beat: &Beat) -> String {
+    match &beat.command {
+        Some(name) => format!("the command `{name}` of {}", beat.owner),
+        None => format!("a command of {}", beat.owner),
     }
 }

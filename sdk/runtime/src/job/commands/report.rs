@@ -47,6 +47,8 @@ pub struct ClientStatus {
     pub active: Option<Vec<String>>,
     /// The owners and commands that have a heartbeat, with its age. That of release 0.6.0 has no age, and counts as active.
     pub heartbeats: Vec<(String, Option<Duration>)>,
+    /// For a job with a standby or parking: the command that keeps the copies from running it, with its process.
+    pub held_by: Option<String>,
     /// Set while the job is paused.
     pub pause: Option<Interruption>,
     /// Whether the last stop has parked the job, and no copy has made progress since.
@@ -59,6 +61,21 @@ pub struct ClientStatus {
     pub problem: Option<String>,
     /// The last few commands, the newest first.
     pub actions: Vec<Action>,
+    pub(super) claim: Claim,
+    /// The cause of the last stop without its remedies.
+    pub(super) stop_summary: Option<String>,
+}
+
+/// What the claims in the destination say about a running copy.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Claim {
+    /// Its process runs on this host.
+    Live,
+    /// Its process is on another host, and may have crashed.
+    Unconfirmed,
+    Absent,
+    /// The destination is unreachable, or stores no claims.
+    Unknown,
 }
 
 impl CommandReport {
@@ -79,18 +96,35 @@ impl fmt::Display for CommandReport {
 }
 
 impl ClientStatus {
-    fn state(&self) -> Option<String> {
-        match &self.pause {
-            Some(Interruption { time, owner, cause }) => Some(format!("paused since {time} by {owner}: {cause}")),
-            None => self.is_parked.then(|| "parked; after a fix, `resume` retries at once".to_owned()),
+    fn state(&self) -> String {
+        if let Some(Interruption { time, owner, cause }) = &self.pause {
+            return format!("paused since {time} by {owner}: {cause}");
         }
+        if let Some(command) = &self.held_by {
+            return format!("held by {command}");
+        }
+        let has_problem = self.problem.is_some();
+        let is_beating = self.active.as_ref().is_some_and(|owners| !owners.is_empty());
+        let state = match self.claim {
+            _ if self.is_parked && has_problem => "parked; after a fix, `resume` retries at once",
+            _ if self.is_parked => "parked until a copy makes progress",
+            claim if (is_beating || claim == Claim::Live) && has_problem => "retrying",
+            claim if is_beating || claim == Claim::Live => "running",
+            // A claim with an expired heartbeat is that of a dead copy.
+            Claim::Unconfirmed if self.heartbeats.is_empty() => "running, unless its process has crashed",
+            _ if has_problem => "stopped",
+            Claim::Unknown => "unknown",
+            _ => "not running",
+        };
+        state.to_owned()
     }
 
+    /// The remedies of a current stop are shown as the problem, and those of an earlier one no longer apply.
     fn describe_stop(&self, Interruption { time, owner, cause }: &Interruption) -> String {
         if self.problem.as_ref() == Some(cause) {
             format!("{time} {owner}")
         } else {
-            format!("{time} {owner}: {cause}")
+            format!("{time} {owner}: {}", self.stop_summary.as_ref().unwrap_or(cause))
         }
     }
 }
@@ -106,7 +140,7 @@ impl fmt::Display for ClientStatus {
         });
         let heartbeats = Vec::from_iter(heartbeats).join(", ");
         let fields = [
-            ("state", self.state()),
+            ("state", Some(self.state())),
             ("position", Some(self.position.clone().unwrap_or_else(|| "the start".to_owned()))),
             ("lag", Some(if lags.is_empty() { "unknown".to_owned() } else { lags.join(", ") })),
             (

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use ratified_protocol::{ClientName, Told, TxnState};
 
 use super::{
+    confirmation::changed,
     moves::{Move, gone_before, refused, repair, resolving},
-    operator::{Operator, Part, changed},
+    operator::{Operator, Part},
     returns::{accept_partial, is_partial, loss_of, unknown_end},
 };
 use crate::{

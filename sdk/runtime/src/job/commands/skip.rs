@@ -2,11 +2,14 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
+use ratified_protocol::ClientName;
 use tokio::sync::Mutex;
 
 use super::{
+    confirmation::changed,
+    consent::Effect,
     moves::{Move, refused},
-    operator::{Operator, Part, changed},
+    operator::{Operator, Part},
 };
 use crate::{
     beginning::beginning,
@@ -41,6 +44,13 @@ impl Skip {
     }
 }
 
+/// What the rehearsals of one part have found after this checkpoint.
+pub(super) struct Rehearsed {
+    client: ClientName,
+    checkpoint: Option<Vec<u8>>,
+    found: Option<(Permissions, String)>,
+}
+
 /// The outcome of one run of the driver.
 struct Run {
     result: Result<(), JobError>,
@@ -49,7 +59,7 @@ struct Run {
 }
 
 impl Operator {
-    pub(super) async fn skip(&mut self, inspector: &Inspector, mut parts: Vec<Part>) -> Result<(), JobError> {
+    pub(super) async fn skip(&mut self, inspector: &Inspector, parts: &mut Vec<Part>) -> Result<(), JobError> {
         parts.retain(|part| part.source.is_some());
         // A rehearsal would fence the owner, which has recorded any input that it keeps retrying.
         if let Some(part) = parts.iter().find(|part| self.is_beside_owner(part)) {
@@ -60,24 +70,27 @@ impl Operator {
             return Ok(());
         }
         let mut skips = Vec::new();
-        for part in &mut parts {
+        for part in &mut *parts {
             self.check_problem(part).await?;
-            let skip = match self.plan_skip(inspector, part).await {
+            let skip = match self.plan_once(inspector, part).await {
                 Err(JobError::Source(error)) if !error.is_temporary() && !error.is_lost() => {
                     Some(Skip::File(self.plan_aside(part).await?.ok_or(JobError::Source(error))?))
                 }
                 planned => planned?,
             };
-            self.report.changes.extend(skip.iter().map(|skip| format!("{}: {}", part.client, skip.effect())));
+            if let Some(skip) = &skip {
+                self.report.changes.push(format!("{}: {}", part.client, skip.effect()));
+                self.effects.push(Effect::Skip(part.client.clone(), skip.effect().to_owned()));
+            }
             skips.push(skip);
         }
         if self.report.changes.is_empty() {
             self.report.notes.push("no input near the last commit stops the job".to_owned());
         }
-        if !self.confirm(inspector, &mut parts).await? {
+        if !self.confirm(inspector, parts).await? {
             return Ok(());
         }
-        self.dissolve(inspector, &mut parts).await?;
+        self.dissolve(inspector, parts).await?;
         for (part, skip) in parts.iter_mut().zip(skips) {
             match skip {
                 Some(Skip::File(planned)) => self.apply(part, planned, false).await?,
@@ -85,7 +98,25 @@ impl Operator {
                 None => {}
             }
         }
+        self.resolve_stop().await;
         Ok(())
+    }
+
+    /// Reuses the preview's result if the part has not moved since, because a rehearsal repeats the transform's side effects.
+    async fn plan_once(&mut self, inspector: &Inspector, part: &mut Part) -> Result<Option<Skip>, JobError> {
+        let checkpoint = part.encoded().map(<[u8]>::to_vec);
+        let is_current = |earlier: &Rehearsed| earlier.client == part.client && earlier.checkpoint == checkpoint;
+        if let Some(index) = self.rehearsed.iter().position(is_current) {
+            let found = self.rehearsed.swap_remove(index).found;
+            return Ok(found.map(|(permissions, effect)| Skip::Inputs(permissions, effect)));
+        }
+        let skip = self.plan_skip(inspector, part).await?;
+        let found = match &skip {
+            Some(Skip::Inputs(permissions, effect)) => Some((permissions.clone(), effect.clone())),
+            _ => None,
+        };
+        self.rehearsed.push(Rehearsed { client: part.client.clone(), checkpoint, found });
+        Ok(skip)
     }
 
     async fn plan_aside(&mut self, part: &mut Part) -> Result<Option<Move>, JobError> {

@@ -5,10 +5,11 @@ use std::{collections::BTreeSet, time::Duration};
 use super::{
     ClientStatus,
     operator::{Operator, Part},
+    report::Claim,
 };
 use crate::{
     boxed::boxed,
-    commit::{Inspection, Inspector, LACKS_CLAIMS, RuntimeError},
+    commit::{Inspection, Inspector, LACKS_CLAIMS, Liveness, RuntimeError},
     connector::erased::DynSink as _,
     job::{
         JobError, SourceProgress,
@@ -148,6 +149,12 @@ impl Operator {
                 }
             }
         }
+        let claim = match &found.holder {
+            Some((Liveness::Running, _)) => Claim::Live,
+            Some(_) => Claim::Unconfirmed,
+            None if inspector.is_none() || found.lacks_claims => Claim::Unknown,
+            None => Claim::Absent,
+        };
         ClientStatus {
             client,
             position: present.or_else(|| described(&found)),
@@ -157,6 +164,7 @@ impl Operator {
             owner: found.item.and_then(|item| Some((item.owner?, item.epoch))),
             active: None,
             heartbeats: Vec::new(),
+            held_by: None,
             pause: None,
             is_parked: false,
             last_stop: None,
@@ -164,6 +172,8 @@ impl Operator {
             destination: Some(found.lineage.destination).filter(|destination| !destination.is_empty()),
             problem,
             actions: found.lineage.actions,
+            claim,
+            stop_summary: None,
         }
     }
 }

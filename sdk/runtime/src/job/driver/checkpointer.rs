@@ -261,7 +261,7 @@ impl<'d> Checkpointer<'d> {
         if is_caught_up {
             self.reporter.caught_up();
         }
-        self.reporter.note_read(is_caught_up);
+        self.reporter.note_read(mark.is_idle, self.open.records_in > 0);
         self.reporter.report(self.open, mark.progress, self.state.bytes(), false);
     }
 

@@ -17,6 +17,7 @@ use crate::{
         JobError, StopHandle,
         batch::{Mark, ReadInfo, SharedSource},
         fingerprint::Fingerprints,
+        rejects::Allowance,
     },
 };
 
@@ -99,7 +100,8 @@ impl Reader {
     fn idle_at(&self, read_at: Instant) -> Idle {
         let since = self.idle.map_or(read_at, |idle| idle.since);
         let pause = self.poll_interval.unwrap_or_else(|| self.config.pause_after(read_at - since));
-        Idle { since, next_read: read_at + pause.min(LONGEST_PAUSE) }
+        let longest = if self.config.allowance.is_some() { Allowance::LONGEST_POLL_INTERVAL } else { LONGEST_PAUSE };
+        Idle { since, next_read: read_at + pause.min(longest) }
     }
 
     fn rate_limited(&mut self, now: Instant, wait: Duration) -> Idle {
@@ -113,6 +115,7 @@ impl Reader {
 
     /// `None` if a stop has interrupted the read. Its records were never part of a checkpoint.
     async fn read_until_stopped(&mut self) -> Result<Option<Inputs>, JobError> {
+        let started = Instant::now();
         let stop = self.stop.clone();
         if let Some(idle) = self.idle.filter(|idle| idle.next_read >= Instant::now())
             && tokio::time::timeout_at(idle.next_read, stop.stopped()).await.is_ok()
@@ -120,11 +123,15 @@ impl Reader {
             // A stop ends the pause between polls.
             return Ok(None);
         }
-        tokio::select! {
+        let read = tokio::select! {
             biased;
             read = self.read() => read.map(Some),
             () = stop.overdue(STOP_GRACE) => Ok(None),
+        };
+        if let Some(allowance) = &self.config.allowance {
+            allowance.note_wait(started.elapsed());
         }
+        read
     }
 
     async fn read(&mut self) -> Result<Inputs, JobError> {

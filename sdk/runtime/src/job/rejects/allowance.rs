@@ -20,6 +20,10 @@ const LARGE_LAG_BYTES: u64 = 1 << 20;
 /// A job stops within one checkpoint of its last commit, which may have been several times as large as a first one.
 const REHEARSED_CHECKPOINTS: u64 = 6;
 const MIN_REHEARSED_INPUTS: u64 = 10_000;
+/// An input that has stopped the job is already there. A rehearsal that has waited this long for a trickle of input has passed
+/// it, if it has also taken as many checkpoints as the job could have needed.
+const LONGEST_WAIT: Duration = Duration::from_secs(10);
+const CHECKPOINTS_OF_TRICKLE: u64 = 2;
 
 #[derive(Debug, Clone, Default)]
 pub(in crate::job) struct Permissions {
@@ -38,6 +42,12 @@ pub(in crate::job) struct Permissions {
 impl Permissions {
     pub(in crate::job) fn is_empty(&self) -> bool {
         self.inputs.is_empty() && self.failures_from.is_none() && !self.exceeds_budget
+    }
+
+    /// Whether a run with this many inputs has passed the place of each that is known to fail.
+    fn all_precede(&self, inputs: u64) -> bool {
+        let mut ordinals = self.inputs.iter().map(|input| input.ordinal).chain(self.failures_from);
+        ordinals.all(|ordinal| ordinal < inputs || ordinal == TIMER)
     }
 }
 
@@ -65,6 +75,8 @@ struct Progress {
     is_within_budget_again: bool,
     aborted_checkpoints: u64,
     idle_since: Option<Instant>,
+    /// The time spent waiting for the source.
+    waited: Duration,
 }
 
 #[derive(Debug)]
@@ -86,6 +98,9 @@ impl Passed {
 }
 
 impl Allowance {
+    /// A long poll interval must not delay the finding that the source is idle.
+    pub(in crate::job) const LONGEST_POLL_INTERVAL: Duration = Duration::from_secs(3);
+
     pub(in crate::job) fn new(permissions: Permissions, rehearsal: Option<Rehearsal>) -> Self {
         Self { permissions, rehearsal, progress: Mutex::default() }
     }
@@ -192,6 +207,10 @@ impl Allowance {
         self.progress().aborted_checkpoints += 1;
     }
 
+    pub(in crate::job) fn note_wait(&self, time: Duration) {
+        self.progress().waited += time;
+    }
+
     pub(in crate::job) fn has_aborted_checkpoints(&self) -> bool {
         self.progress().aborted_checkpoints > 0
     }
@@ -211,7 +230,11 @@ impl Allowance {
             _ => usual,
         };
         let has_seen_enough = progress.aborted_checkpoints >= REHEARSED_CHECKPOINTS && inputs >= MIN_REHEARSED_INPUTS;
+        let has_waited_enough = progress.aborted_checkpoints >= CHECKPOINTS_OF_TRICKLE
+            && progress.waited >= LONGEST_WAIT
+            && self.permissions.all_precede(inputs);
         progress.is_within_budget_again
+            || has_waited_enough
             || (has_seen_enough && self.permissions.is_empty())
             || progress.idle_since.is_some_and(|since| since.elapsed() >= idle_time)
     }

@@ -438,7 +438,7 @@ async fn a_parking_copy_becomes_ready_beside_the_owner_while_the_source_is_down(
     // Only the new copy loses its source, so that the owner keeps its claim.
     let mut stopped = Postgres::start();
     stopped.kill();
-    let (readiness, copy) = start(&stopped.url(), Duration::from_secs(3));
+    let (readiness, copy) = start(&stopped.url(), Duration::from_secs(3600));
     until(async || readiness.is_ready() || copy.is_finished()).await;
     assert!(readiness.is_ready(), "{:?}", copy.await);
     origin.sql("INSERT INTO t VALUES (2, 'b')");
