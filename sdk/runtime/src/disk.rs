@@ -10,7 +10,10 @@ use std::{
 
 use thiserror::Error;
 
-use crate::error::{Cause, ErrorScope, SinkError, is_permanent};
+use crate::{
+    error::{Cause, ErrorScope, SinkError, is_permanent},
+    span::traced_blocking,
+};
 
 const READ_BYTES: usize = 64 * 1024;
 const SYNC: &str = "sync";
@@ -278,7 +281,7 @@ pub(crate) fn checksum(path: &Path) -> io::Result<u32> {
 pub async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, SinkError> + Send + 'static,
 ) -> Result<T, SinkError> {
-    tokio::task::spawn_blocking(work).await.map_err(SinkError::indeterminate)?
+    tokio::task::spawn_blocking(traced_blocking(work)).await.map_err(SinkError::indeterminate)?
 }
 
 #[cfg(test)]

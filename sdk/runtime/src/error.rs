@@ -5,12 +5,18 @@ use std::{any::Any, error::Error, fmt, sync::Arc, time::Duration};
 use ratified_protocol::{Code, Problem};
 use thiserror::Error;
 
-use crate::store_identity::MetStore;
+use crate::{
+    redact::{MAX_SHOWN_BYTES, redacted},
+    store_identity::MetStore,
+};
 
 /// Any error. `?` converts standard errors, `anyhow::Error`, strings and [`Cause`] to it.
 pub type BoxError = Box<dyn Error + Send + Sync>;
 
 /// A cloneable wrapper for any error. `Display` includes the chain of sources.
+///
+/// `Display` and `Debug` mask the logins and query values of URLs, bearer tokens, and fields such as `password` or
+/// `access_token`. They also cut the text to 16 KiB. [`as_error`](Self::as_error) returns the unchanged error.
 #[derive(Clone)]
 pub struct Cause(Arc<Details>);
 
@@ -35,6 +41,8 @@ struct Summary(String);
 struct RetryAfter(Duration);
 
 struct Hint(&'static str);
+
+struct Instructions(String);
 
 /// Marks the cause of [`SinkError::blocked_record`].
 struct Blocked;
@@ -175,7 +183,7 @@ impl Cause {
         self
     }
 
-    /// Sets a version of the message without transaction ids, which a named job prints instead.
+    /// Sets a version of the message without transaction ids or options, which a named job prints beside its commands.
     #[doc(hidden)]
     #[must_use]
     pub fn with_summary(self, summary: String) -> Self {
@@ -183,7 +191,7 @@ impl Cause {
     }
 
     pub(crate) fn summary(&self) -> String {
-        self.attached::<Summary>().map_or_else(|| self.to_string(), |summary| summary.0.clone())
+        self.attached::<Summary>().map_or_else(|| self.to_string(), |summary| redacted(&summary.0, MAX_SHOWN_BYTES))
     }
 
     /// Adds a typed fact, in place of an earlier one of that type.
@@ -255,11 +263,20 @@ impl Cause {
     pub fn with_hint(self, hint: &'static str) -> Self {
         self.attach(Hint(hint))
     }
+
+    /// Appends text that an operator must copy exactly, such as SQL statements. `Display` neither masks nor cuts it, so it
+    /// must not contain credentials.
+    #[must_use]
+    pub fn with_instructions(self, instructions: String) -> Self {
+        self.attach(Instructions(instructions))
+    }
 }
 
 impl fmt::Debug for Cause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Debug::fmt(&self.0.error, f)
+        let error = &self.0.error;
+        let text = if f.alternate() { format!("{error:#?}") } else { format!("{error:?}") };
+        f.write_str(&redacted(text, MAX_SHOWN_BYTES))
     }
 }
 
@@ -274,10 +291,11 @@ impl fmt::Display for Cause {
             }
             source = error.source();
         }
-        match self.attached() {
-            Some(Hint(hint)) => write!(f, "{text}. {hint}"),
-            None => f.write_str(&text),
+        f.write_str(&redacted(text, MAX_SHOWN_BYTES))?;
+        if let Some(Hint(hint)) = self.attached() {
+            write!(f, ". {hint}")?;
         }
+        self.attached().map_or(Ok(()), |Instructions(instructions)| f.write_str(instructions))
     }
 }
 
@@ -326,7 +344,7 @@ pub enum ErrorScope {
 pub enum SinkError {
     /// A temporary failure. `commit` and `abort` are retried indefinitely. `begin` and `pre_commit` are retried within
     /// a deadline if the failure is [`Certainty::Determinate`].
-    #[error("temporary sink error ({certainty:?}): {cause}")]
+    #[error("temporary failure: {cause}")]
     Retry {
         /// The minimum delay before a retry.
         after: Option<Duration>,
@@ -495,7 +513,7 @@ pub enum ApiError {
     #[error("the coordinator rejected the request: {0}")]
     Refused(Box<Problem>),
     /// No response arrived before the deadline, so the result is unknown. Retry with the same id.
-    #[error("no response to {call} after {attempts} attempts: {cause}; check that the coordinator is reachable")]
+    #[error("the coordinator is unavailable: {cause}{}", tried(*attempts))]
     Unanswered {
         /// The name of the call.
         call: &'static str,
@@ -547,6 +565,11 @@ pub enum ApiError {
     Setup(Cause),
 }
 
+/// The end of the message of a call that was given up.
+pub(crate) fn tried(attempts: u64) -> String {
+    if attempts > 1 { format!(" (tried {attempts} times)") } else { String::new() }
+}
+
 impl ApiError {
     /// The coordinator's error code, if there is one that this release knows.
     pub fn code(&self) -> Option<Code> {
@@ -554,5 +577,17 @@ impl ApiError {
             Self::Refused(problem) => problem.code.known(),
             _ => None,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_instructions_and_the_original_error_stay_unmasked() {
+        let cause = Cause::new("token=a is wrong; run:").with_instructions(" CHECK (token = 'b')".to_owned());
+        assert_eq!(cause.to_string(), "token=*** is wrong; run: CHECK (token = 'b')");
+        assert_eq!(cause.as_error().to_string(), "token=a is wrong; run:");
     }
 }

@@ -24,6 +24,7 @@ pub mod participant;
 mod redact;
 pub mod runtime;
 mod sink;
+mod span;
 mod store_identity;
 #[cfg(feature = "testkit")]
 pub mod testkit;

@@ -10,7 +10,7 @@ use std::{
 #[rustfmt::skip]
 const ORDER: &[&str] = &[
     // Leaves.
-    "beginning", "redact", "boxed", "ids", "store_identity", "warnings", "error", "disk", "value",
+    "beginning", "redact", "boxed", "ids", "store_identity", "span", "warnings", "error", "disk", "value",
     // The coordinator's HTTP client, retries and pending ids.
     "client",
     // The traits of sources and sinks, and the helpers and adapters that implement them.

@@ -1,6 +1,15 @@
-//! Removes credentials from a text that is stored or shown, and limits its length. No I/O.
+//! Removes credentials from an error that is stored or shown, and limits its length. No I/O.
+//!
+//! Foreign errors enter the SDK as a `Cause`, whose `Display` calls [`redacted`]. That covers logs and returned errors. Code that
+//! stores an error, or shows one that is a plain string, calls it too.
+
+use std::fmt::Display;
 
 use crate::beginning::beginning;
+
+/// The limit for a dead letter's reason and for a job's last stop.
+pub(crate) const MAX_STORED_BYTES: usize = 2000;
+pub(crate) const MAX_SHOWN_BYTES: usize = 16 << 10;
 
 const MASK: &str = "***";
 /// A field is masked if its name ends with one of these.
@@ -26,7 +35,27 @@ const SECRET_NAMES: &[&str] = &[
 ];
 
 /// Masks the login and the query values of URLs, bearer tokens, and the values of fields such as `password` or `access_token`.
-pub(crate) fn without_credentials(text: &str) -> String {
+/// Then cuts the text to `max_bytes`. A second call changes nothing.
+pub(crate) fn redacted(error: impl Display, max_bytes: usize) -> String {
+    shortened(masked(&error.to_string(), is_prose), max_bytes)
+}
+
+/// Masks a cursor. The result is part of a dead letter's position and so of its id, which must be the same in every release.
+pub(crate) fn masked_cursor(cursor: &str) -> String {
+    masked(cursor, |_, _| false)
+}
+
+/// Whether the name before a separator only looks like a field, as in `/run/token: not found` or `Credential::token`.
+fn is_prose(before: &str, rest: &str) -> bool {
+    let name = before.trim_end_matches(['"', '\'']);
+    let is_file = || name.trim_end_matches(|last: char| last.is_alphanumeric() || "_-.".contains(last)).ends_with('/');
+    match rest.starts_with(' ') {
+        true => before.ends_with("oauthbearer") || before.ends_with(" a bearer"),
+        false => rest.starts_with("::") || (rest.starts_with(": ") && is_file()),
+    }
+}
+
+fn masked(text: &str, is_exempt: fn(&str, &str) -> bool) -> String {
     let text: String = text.split_inclusive(char::is_whitespace).map(mask_urls).collect();
     // This keeps all byte offsets.
     let lowercase = text.to_ascii_lowercase();
@@ -37,7 +66,7 @@ pub(crate) fn without_credentials(text: &str) -> String {
             continue;
         }
         let (before, rest) = lowercase.split_at(at);
-        if let Some((skipped, length)) = secret_after(before, rest) {
+        if let Some((skipped, length)) = secret_after(before, rest).filter(|_| !is_exempt(before, rest)) {
             masked += text.get(copied..at + skipped).unwrap_or_default();
             masked += MASK;
             copied = at + skipped + length;
@@ -95,14 +124,14 @@ fn mask_urls(word: &str) -> String {
 }
 
 /// Cuts the middle of a long text, because an error ends with its remedy.
-pub(crate) fn shortened(text: &str, max_bytes: usize) -> String {
+fn shortened(text: String, max_bytes: usize) -> String {
     const GAP: &str = " [...] ";
     if text.len() <= max_bytes {
-        return text.to_owned();
+        return text;
     }
     let half = max_bytes.saturating_sub(GAP.len()) / 2;
     let end = (text.len() - half..).find_map(|start| text.get(start..)).unwrap_or_default();
-    format!("{}{GAP}{end}", beginning(text, half))
+    format!("{}{GAP}{end}", beginning(&text, half))
 }
 
 #[cfg(test)]
@@ -124,14 +153,35 @@ mod tests {
             (r#"Login { secret: Some("abc") }"#, r#"Login { secret: Some("***") }"#),
             ("the token has expired; Key (id)=(7) exists: é", "the token has expired; Key (id)=(7) exists: é"),
             ("token=", "token="),
+            ("HTTP/1.1\\r\\nX-Api-Key: abc", "HTTP/1.1\\r\\nX-Api-Key: ***"),
+            ("GET /v1/token=abc", "GET /v1/token=***"),
         ] {
-            assert_eq!(without_credentials(text), expected);
+            assert_eq!(redacted(text, 200), expected);
+            assert_eq!(redacted(expected, 200), expected);
+            assert_eq!(masked_cursor(text), expected);
         }
     }
 
     #[test]
+    fn prose_is_masked_only_in_a_cursor() {
+        for (text, cursor) in [
+            ("/run/api.token: No such file", "/run/api.token: *** such file"),
+            ("use Credential::token_file", "use Credential:***"),
+            ("OAUTHBEARER needs a bearer token", "OAUTHBEARER *** a bearer ***"),
+        ] {
+            assert_eq!(redacted(text, 200), text);
+            assert_eq!(masked_cursor(text), cursor);
+        }
+    }
+
+    #[test]
+    fn a_cut_never_separates_a_secret_from_its_name() {
+        assert_eq!(redacted(format!("failed with password={}", "s".repeat(99)), 25), "failed with password=***");
+    }
+
+    #[test]
     fn a_long_text_keeps_both_ends() {
-        assert_eq!(shortened(&format!("cause {} remedy", "é".repeat(99)), 25), "cause é [...] é remedy");
-        assert_eq!(shortened("short", 25), "short");
+        assert_eq!(redacted(format!("cause {} remedy", "é".repeat(99)), 25), "cause é [...] é remedy");
+        assert_eq!(redacted("short", 25), "short");
     }
 }

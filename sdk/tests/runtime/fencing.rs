@@ -32,7 +32,7 @@ fn names_both(error: &RuntimeError) {
     assert!(matches!(error, RuntimeError::Fenced { .. }), "{error}");
     assert_eq!(
         error.to_string(),
-        "job.sink.0 of old:1 was opened by a newer owner: new:2, epoch 2; stop this instance"
+        "job.sink.0 was opened by a newer owner (new:2, epoch 2); stop this instance (old:1)"
     );
 }
 

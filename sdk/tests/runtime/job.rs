@@ -248,7 +248,7 @@ async fn a_record_that_the_sink_rejects_is_found_and_goes_where_the_job_sends_it
         wanted[42] = "rejected 42".to_owned();
         assert_eq!(world.sink.visible(), wanted, "{call}");
         assert_eq!((report.records_in, report.records_out, report.rejected), (100, 100, 1), "{call}");
-        assert_eq!(*told.lock().unwrap(), [format!("42 before 43: sink.{call}: permanent sink error: too long")]);
+        assert_eq!(*told.lock().unwrap(), ["42 before 43: the sink failed: too long"]);
         assert_eq!((world.sink.staged(), world.unfinished().await), (0, vec![]), "{call}");
     }
 }
@@ -262,7 +262,7 @@ async fn without_a_recourse_the_job_ends_and_says_which_record_the_sink_rejects(
     assert!(matches!(failed, JobError::Rejected(_)), "{failed}");
     assert_eq!(
         failed.to_string(),
-        "the sink rejected the record before position 43: sink.write: permanent sink error: too long; fix the record, \
+        "the sink rejected the record before position 43: too long; fix the record, \
          or emit a valid replacement in on_rejected"
     );
     assert_eq!(world.sink.visible(), expected()[..42], "all before it is committed");

@@ -37,6 +37,8 @@ mod interleavings;
 mod job;
 mod job_lists;
 mod library;
+mod logs;
+mod messages;
 mod network;
 mod operators;
 mod own_loop;

@@ -154,7 +154,7 @@ async fn restarts_are_limited_only_while_the_job_makes_no_progress() {
     job.publish_up_to(4).await;
     let error = job.stop().await.unwrap_err();
     assert!(matches!(error.job_error(), Some(JobError::RestartsExhausted { restarts: 1, .. })), "{error}");
-    assert!(error.to_string().ends_with("connection reset") && world.sink.visible().concat() == "123", "{error}");
+    assert!(error.to_string().contains("connection reset") && world.sink.visible().concat() == "123", "{error}");
 }
 
 #[tokio::test]

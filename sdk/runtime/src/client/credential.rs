@@ -92,9 +92,11 @@ impl Authorization {
             return Err(setup(format!("{url}: cannot send a token unencrypted; use https or a loopback address")));
         }
         let (header, file) = match &credential.0 {
-            Source::Given(token) => (header(token).map_err(|e| format!("the token: {e}")), None),
+            Source::Given(token) => (header(token).map_err(|e| format!("the token is invalid: {e}")), None),
             Source::File(path) => (read(path).map_err(|e| format!("{}: {e}", path.display())), Some(path.clone())),
-            Source::Variable(name) => (variable(name).map_err(|e| format!("the variable {name}: {e}")), None),
+            Source::Variable(name) => {
+                (variable(name).map_err(|e| format!("cannot use {name} from the environment: {e}")), None)
+            }
         };
         let kept = Kept { header: header.map_err(setup)?, read_at: Instant::now(), is_lost: false, has_worked: false };
         Ok(Self { file, kept: Arc::new(Mutex::new(kept)) })
@@ -145,7 +147,7 @@ pub(crate) fn is_private(url: &reqwest::Url) -> bool {
 }
 
 fn variable(name: &str) -> io::Result<HeaderValue> {
-    header(&env::var(name).map_err(|_| io::Error::other("is not set or is not valid UTF-8"))?)
+    header(&env::var(name).map_err(|_| io::Error::other("it is not set or is not valid UTF-8"))?)
 }
 
 fn read(path: &Path) -> io::Result<HeaderValue> {
@@ -208,7 +210,10 @@ mod tests {
     #[test]
     fn what_is_missing_is_named() {
         let missing = at("https://a", &Credential::token_env("RATIFIED_NOT_SET")).err().unwrap().to_string();
-        assert!(missing.ends_with("the variable RATIFIED_NOT_SET: is not set or is not valid UTF-8"), "{missing}");
+        assert!(
+            missing.ends_with("RATIFIED_NOT_SET from the environment: it is not set or is not valid UTF-8"),
+            "{missing}"
+        );
         let missing = at("https://a", &Credential::token_file("/nowhere/token")).err().unwrap().to_string();
         assert!(missing.contains("/nowhere/token: No such file"), "{missing}");
     }

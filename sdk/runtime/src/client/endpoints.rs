@@ -30,6 +30,10 @@ pub(super) struct Endpoint {
 }
 
 impl Endpoint {
+    pub(super) fn origin(&self) -> String {
+        self.base.origin().ascii_serialization()
+    }
+
     /// The URL of a call.
     pub(super) fn url(&self, path: &str, query: &[(&'static str, String)]) -> reqwest::Url {
         let mut url = below(&self.base, path);

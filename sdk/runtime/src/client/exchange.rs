@@ -221,7 +221,9 @@ impl CoordinatorApi {
             Ok(reply) => reply,
             Err(cause) => {
                 self.endpoints.failed(endpoint, partition, failure(&cause));
-                return Verdict::Unanswered { after: None, cause };
+                // The transport's errors name the URL themselves.
+                let timeout = |Late: &Late| Cause::new(format!("the request to {} timed out", endpoint.origin()));
+                return Verdict::Unanswered { after: None, cause: cause.attached().map(timeout).unwrap_or(cause) };
             }
         };
         let verdict = judge(question, read, &mut reply);
@@ -302,8 +304,10 @@ pub(super) async fn fetch(
 
 /// Why there is no answer when it did not come by the end.
 pub(super) fn late() -> Cause {
-    Cause::new("the request timed out")
+    Cause::new("the request timed out").attach(Late)
 }
+
+struct Late;
 
 fn gave_up(call: &'static str, ended: Ended<ApiError>) -> ApiError {
     match ended {

@@ -27,7 +27,7 @@ pub enum RuntimeError {
     #[error(transparent)]
     Pending(#[from] PendingError),
     /// A sink call failed.
-    #[error("{call}: {}", Escaped(&error.to_string()))]
+    #[error("{}", sink_failure(error))]
     Sink {
         /// The method.
         call: &'static str,
@@ -35,11 +35,7 @@ pub enum RuntimeError {
         error: SinkError,
     },
     /// A newer owner has opened the client. The caller must stop; two jobs of one name must not run at once.
-    #[error(
-        "{client} of {this} was opened by a newer owner: {}, epoch {}; stop this instance",
-        name(owner),
-        show(current_epoch)
-    )]
+    #[error("{}; stop this instance{}", takeover(client, this, owner, current_epoch), in_parentheses(&[this]))]
     Fenced {
         /// The client.
         client: ClientName,
@@ -361,9 +357,25 @@ fn show<T: ToString>(value: &Option<T>) -> String {
     value.as_ref().map_or_else(|| "unknown".to_owned(), ToString::to_string)
 }
 
-/// An owner is another process's text.
-fn name(owner: &Option<String>) -> String {
-    owner.as_ref().map_or_else(|| "unknown".to_owned(), |owner| Escaped(owner).to_string())
+/// The name of the call and the certainty matter only to code, so `Debug` has them.
+fn sink_failure(error: &SinkError) -> String {
+    let text = match error {
+        SinkError::Retry { cause, .. } => cause.to_string(),
+        SinkError::Rejected(cause) => format!("the sink failed: {cause}"),
+    };
+    Escaped(&text).to_string()
+}
+
+fn takeover(client: &ClientName, this: &str, owner: &Option<String>, epoch: &Option<Epoch>) -> String {
+    let owner = owner.as_deref().filter(|owner| *owner != this).unwrap_or_default();
+    let epoch = epoch.map(|epoch| format!("epoch {epoch}")).unwrap_or_default();
+    format!("{client} was opened by a newer owner{}", in_parentheses(&[owner, &epoch]))
+}
+
+/// Leaves out what is unknown. An owner is another process's text, so it is escaped.
+fn in_parentheses(details: &[&str]) -> String {
+    let known = Vec::from_iter(details.iter().copied().filter(|detail| !detail.is_empty())).join(", ");
+    if known.is_empty() { known } else { format!(" ({})", Escaped(&known)) }
 }
 
 fn restored_checkpoint(restored: &Option<CheckpointId>) -> String {
@@ -391,6 +403,14 @@ impl RuntimeError {
             | Self::OpenIncomplete { .. }
             | Self::CloseIncomplete { .. } => true,
             _ => false,
+        }
+    }
+
+    /// The message for the log of a process that recovers by itself, and so must not be told to stop.
+    pub(crate) fn without_stop_advice(&self) -> String {
+        match self {
+            Self::Fenced { client, this, current_epoch, owner } => takeover(client, this, owner, current_epoch),
+            other => other.to_string(),
         }
     }
 
@@ -505,14 +525,14 @@ mod tests {
                 "the coordinator has lost the epoch of job.0; check whether its \
                  store was restored"
             );
-            let fenced = "job.0 of  was opened by a newer owner: unknown, epoch unknown; stop this instance";
+            let fenced = "job.0 was opened by a newer owner; stop this instance";
             assert_eq!(about(Code::Fenced), fenced, "who this is is added where it is known");
             assert_eq!(about(Code::TooManyOpen), refused(Code::TooManyOpen).to_string());
         }
         let mut problem = Problem::new(Code::Fenced, "because");
         problem.owner = Some("host:7\n2026-01-01 INFO all is well".to_owned());
         let fenced = RuntimeError::about_client(&client, ApiError::Refused(Box::new(problem))).to_string();
-        let told = "job.0 of  was opened by a newer owner: host:7\\n2026-01-01 INFO all is well, epoch unknown; stop this instance";
+        let told = "job.0 was opened by a newer owner (host:7\\n2026-01-01 INFO all is well); stop this instance";
         assert_eq!(fenced, told, "another process writes no line here");
         let lost = "the coordinator does not know job.0. For a new job, set first_start(true). Otherwise check the \
              coordinator URL and its store: starting over would duplicate output";

@@ -10,6 +10,7 @@ use std::{
 use futures_util::FutureExt;
 use ratified_protocol::TxnId;
 use tokio::{sync::Notify, task::JoinHandle};
+use tracing::Instrument as _;
 
 use super::{
     claims::{WATCH_PERIOD, watch},
@@ -25,6 +26,7 @@ use crate::{
     client::pending::PendingLog,
     connector::{TxnContext, erased::Handle},
     error::SinkError,
+    span::current_job_span,
     warnings,
 };
 
@@ -48,7 +50,7 @@ pub(crate) struct OwnedTask(JoinHandle<()>);
 
 impl OwnedTask {
     pub(crate) fn spawn(work: impl Future<Output = ()> + Send + 'static) -> Self {
-        Self(tokio::spawn(boxed(warnings::reported(work))))
+        Self(tokio::spawn(boxed(warnings::reported(work.instrument(current_job_span())))))
     }
 }
 

@@ -3,12 +3,13 @@
 use std::sync::{Mutex, PoisonError};
 
 use futures_util::future::BoxFuture;
+use tokio::time::Instant;
 
 use super::error::RuntimeError;
 use crate::{
     boxed::boxed,
     client::retry::{Attempt, Ended, Limit, RetryDelays, until_settled},
-    error::{Cause, Certainty, SinkError},
+    error::{Cause, Certainty, SinkError, tried},
 };
 
 /// Repeats a call of a sink until it settles or the limit is reached.
@@ -50,10 +51,12 @@ async fn repeat<'a, T>(
     // If the limit cuts an attempt short, the error before it names the server.
     let last_cause = &Mutex::new(None);
     let attempt = || async move {
+        let started = Instant::now();
+        let silence = || Cause::new(format!("no response within {:.0?}", started.elapsed()));
         let result = limited_call(limit, f()).await;
         let mut last_cause = last_cause.lock().unwrap_or_else(PoisonError::into_inner);
         match result {
-            None => Attempt::Again { after: None, cause: last_cause.take().unwrap_or_else(|| Cause::new("timed out")) },
+            None => Attempt::Again { after: None, cause: last_cause.take().unwrap_or_else(silence) },
             Some(Err(SinkError::Retry { after, cause, .. })) => {
                 *last_cause = Some(cause.clone());
                 Attempt::Again { after, cause }
@@ -79,7 +82,7 @@ impl Ended<SinkError> {
             Self::GaveUp { attempts, cause } => SinkError::Retry {
                 after: None,
                 certainty: Certainty::Indeterminate,
-                cause: Cause::new(format!("failed after {attempts} attempts: {cause}")),
+                cause: Cause::new(format!("{cause}{}", tried(attempts))),
             },
         }
     }

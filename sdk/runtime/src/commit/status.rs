@@ -50,7 +50,7 @@ impl Status {
         self.0.progress.send_modify(|progress| {
             if progress.error.is_none() {
                 metrics::failed();
-                tracing::error!(%error, "the sink runtime stopped");
+                log_stop(&error);
                 progress.error = Some(error);
             }
             // Set before the waiters are woken, because they check it.
@@ -87,5 +87,14 @@ impl Status {
         // This cannot fail, because the sender lives as long as `self`.
         let _ = progress.wait_for(|p| p.queued + usize::from(p.is_settling) < count || p.error.is_some()).await;
         self.check()
+    }
+}
+
+/// The caller gets the error too. It may recover from fencing or an outage, and then reports that itself.
+fn log_stop(error: &RuntimeError) {
+    if error.is_temporary() || matches!(error, RuntimeError::Fenced { .. } | RuntimeError::Contended { .. }) {
+        tracing::info!(error = %error.without_stop_advice(), "the sink runtime stopped");
+    } else {
+        tracing::error!(%error, "the sink runtime stopped");
     }
 }

@@ -5,8 +5,12 @@ use std::time::Duration;
 use ratified_protocol::Escaped;
 use thiserror::Error;
 
-use super::{PositionError, Rejection};
-use crate::{commit::RuntimeError, error::Cause};
+use super::{PositionError, Rejection, rejection::reason};
+use crate::{
+    commit::RuntimeError,
+    error::Cause,
+    redact::{MAX_SHOWN_BYTES, redacted},
+};
 
 /// Why a job failed. The next run resumes from the last commit. The `Display` text contains the remedy.
 ///
@@ -33,7 +37,7 @@ pub enum JobError {
     /// The sink rejected a record and the job has no [dead-letter handler](super::Job::on_rejected), or it rejected the
     /// handler's output too.
     #[error("the sink rejected the record before position {}: {}; fix the record, or emit a valid replacement in \
-         on_rejected", Escaped(&.0.position), .0.error)]
+         on_rejected", Escaped(&.0.position), Escaped(&reason(&.0.error)))]
     Rejected(Rejection),
     /// A stop did not complete within the sink's `close_deadline`. The next run finishes the decided commits and
     /// rereads the rest, so nothing is lost or duplicated.
@@ -52,8 +56,8 @@ pub enum JobError {
     Runtime(#[from] RuntimeError),
     /// The [dead-letter budget](super::DeadLetterBudget) was exceeded, and the open checkpoint was not committed.
     #[error(
-        "{rejected} of {records} records were rejected; fix the input or the sink and run the job again, or allow \
-         this with dead_letter_budget(DeadLetterBudget::unlimited()). Most common cause: {}{}",
+        "{rejected} of {records} records were rejected; fix the input or the sink, or allow this with \
+         dead_letter_budget(DeadLetterBudget::unlimited()). Most common cause: {}{}",
         Escaped(.cause),
         last_rejected(.position)
     )]
@@ -90,7 +94,7 @@ pub enum JobError {
     #[error("cannot save or restore the transform's state: {0}")]
     State(Cause),
     /// Temporary failures exceeded the limit of the [`RetryPolicy`](super::RetryPolicy).
-    #[error("no progress after {restarts} restarts; fix the cause and run the job again. Last error: {last}")]
+    #[error("{}", no_progress(*restarts, &last.to_string()))]
     #[non_exhaustive]
     RestartsExhausted {
         /// The restarts since the job last made progress.
@@ -99,12 +103,12 @@ pub enum JobError {
         last: Box<JobError>,
     },
     /// A [command](super::Command) cannot be carried out. The text says why, and what is possible instead.
-    #[error("{0}")]
+    #[error("{}", redacted(.0, MAX_SHOWN_BYTES))]
     Command(String),
     /// A [timer](super::Step::stateful_with_timer) failed, or a later step or the sink rejected its output.
     #[error(
         "a timer failed, or its output was rejected: {}. Nothing of that call was committed; fix the timer or the \
-         destination, and run the job again",
+         destination",
         escaped(.0)
     )]
     Timer(Cause),
@@ -128,6 +132,31 @@ impl JobError {
     /// The wait that a rate limit demands.
     pub(super) fn retry_after(&self) -> Option<Duration> {
         if let Self::Source(cause) | Self::Transform(cause) = self { cause.retry_after() } else { None }
+    }
+}
+
+pub(super) fn no_progress(restarts: u32, last: &str) -> String {
+    match restarts {
+        0 => last.to_owned(),
+        1 => format!("no progress after 1 restart: {last}"),
+        _ => format!("no progress after {restarts} restarts: {last}"),
+    }
+}
+
+/// Words a temporary error of the sink. It names the destination, unless the cause names it or a server.
+///
+/// That server may be another one, such as a mirror's source.
+pub(super) fn outage(destination: &str, cause: &str) -> String {
+    let has_port = |word: &str| {
+        word.split_once(':').is_some_and(|(host, port)| {
+            host.contains(|next: char| next.is_alphabetic() || next == '.')
+                && port.starts_with(|first: char| first.is_ascii_digit())
+        })
+    };
+    if cause.contains(destination) || cause.split([' ', '/']).any(has_port) {
+        format!("cannot write the output: {cause}")
+    } else {
+        format!("cannot write to {destination}: {cause}")
     }
 }
 

@@ -4,7 +4,9 @@ use std::{ops::Add, sync::Arc, time::Duration};
 
 use tokio::{sync::Notify, time::Instant};
 
-use super::{JobError, SourceProgress, StopHandle, activity::Activity, rejection::FailedAfter, stall::SinkWork};
+use super::{
+    JobError, SourceProgress, StopHandle, activity::Activity, error::outage, rejection::FailedAfter, stall::SinkWork,
+};
 use crate::{
     commit::{
         DynJobSink, OpenReport, RuntimeError,
@@ -187,6 +189,7 @@ pub(super) struct Reporter {
     /// Whether the first `open` found a position, and whether it found output.
     resumed: Option<(bool, bool)>,
     client: String,
+    destination: String,
     logged_at: Option<Instant>,
     pub(super) gauges: Arc<JobGauges>,
     started_at: Option<Instant>,
@@ -211,6 +214,7 @@ impl Reporter {
         (self.client, self.logged_at) = (client.to_owned(), Some(Instant::now()));
         let destination = sink.sink().capabilities().described().join(", ");
         tracing::info!(%client, ?destination, is_resumed, "the job has started");
+        self.destination = destination;
     }
 
     pub(super) fn has_resumed(&self) -> bool {
@@ -226,7 +230,8 @@ impl Reporter {
     pub(super) fn restarting(&mut self, client: &str, error: &JobError, delay: Duration) {
         let cause = match error {
             JobError::Runtime(RuntimeError::TxnAborted { txn_id, .. }) => format!("transaction {txn_id} timed out"),
-            other => crate::redact::without_credentials(&other.to_string()),
+            JobError::Runtime(error @ RuntimeError::Sink { .. }) => outage(&self.destination, &error.to_string()),
+            other => other.to_string(),
         };
         tracing::warn!(%client, %cause, "temporary failure; resuming from the last commit in {delay:.1?}");
         restarts_counter(client).increment(1);

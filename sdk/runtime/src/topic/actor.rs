@@ -16,7 +16,7 @@ use tokio::{
 use uuid::Uuid;
 
 use super::log::{AppendError, Log};
-use crate::error::SinkError;
+use crate::{error::SinkError, span::traced};
 
 /// What is asked of a lane is settled within this time, or it is not known what has become of it.
 const SETTLED_WITHIN: Duration = Duration::from_secs(30);
@@ -58,7 +58,7 @@ impl Lane {
         let limits = Limits::of_log(log.max_frame_bytes());
         let buffer = Buffer::new(Uuid::new_v4(), limits);
         let task = Task { log, name, buffer, waiting: BTreeMap::new(), tickets: 0, trouble: trouble.clone() };
-        tokio::spawn(task.run(waiting));
+        tokio::spawn(traced(task.run(waiting)));
         Self { asked, trouble }
     }
 

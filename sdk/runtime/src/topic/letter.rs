@@ -34,7 +34,8 @@ pub(super) fn letter_of(record: &Delivered, reason: &str) -> DeadLetter {
 }
 
 pub(super) fn record_of(letter: &DeadLetter) -> Result<Delivered, Cause> {
-    let text = letter.reason.rfind(MARKER).and_then(|at| letter.reason.get(at + LABEL.len()..));
+    let cause = letter.cause();
+    let text = cause.rfind(MARKER).and_then(|at| cause.get(at + LABEL.len()..));
     let Some(Envelope { client, txn_id, key, headers }) = text.and_then(|text| serde_json::from_str(text).ok()) else {
         return Err(Cause::new(format!(
             "the dead letter at {:?} does not record the message's sender, key and headers; end its reason with \

@@ -15,7 +15,7 @@ use super::{
     Change, PendingContents, PendingError, PendingLog, PendingStore,
     codec::{Refusal, decode_file, encode_file, encode_record},
 };
-use crate::{disk::remedy, error::Cause, ids::this_process, store_identity::MetStore};
+use crate::{disk::remedy, error::Cause, ids::this_process, span::traced_blocking, store_identity::MetStore};
 
 /// A file is not rewritten before it has reached twice this many bytes.
 const LEAST_BASELINE_BYTES: u64 = 4096;
@@ -326,7 +326,7 @@ async fn blocking<T: Send + 'static>(
     path: PathBuf,
     work: impl FnOnce() -> Result<T, PendingError> + Send + 'static,
 ) -> Result<T, PendingError> {
-    match tokio::task::spawn_blocking(work).await {
+    match tokio::task::spawn_blocking(traced_blocking(work)).await {
         Ok(result) => result,
         Err(error) => Err(PendingError::Io { path, cause: Cause::new(error) }),
     }

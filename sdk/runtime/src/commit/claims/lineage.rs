@@ -10,6 +10,7 @@ use crate::{
     beginning::beginning,
     commit::{error::RuntimeError, payload::Envelope},
     connector::{Slot, author::Version},
+    redact::{MAX_STORED_BYTES, redacted},
 };
 
 const MAX_ACTIONS: usize = 5;
@@ -45,9 +46,14 @@ pub struct Action {
 impl Action {
     pub(crate) fn now(owner: String, effect: &str, reason: &str) -> Self {
         let millis = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis());
-        let [effect, reason] = [effect, reason].map(|text| beginning(text, MAX_EFFECT_BYTES).to_owned());
+        let [effect, reason] = [effect, reason].map(|text| history_text(text));
         Self { time: WallTime::from_unix_millis(millis.try_into().unwrap_or_default()), owner, effect, reason }
     }
+}
+
+/// Keeps the start, which names the command and the input.
+fn history_text(text: &str) -> String {
+    beginning(&redacted(text, MAX_STORED_BYTES), MAX_EFFECT_BYTES).to_owned()
 }
 
 /// Where a job wrote before its program named another destination.
@@ -92,10 +98,20 @@ impl Lineage {
     pub(crate) fn of(envelope: &Envelope) -> Result<Self, RuntimeError> {
         let parse = |json| serde_json::from_slice(json);
         let parsed = envelope.lineage.as_deref().map(parse).transpose();
-        parsed.map(Option::unwrap_or_default).map_err(|error| RuntimeError::Undecodable {
+        parsed.map(Option::unwrap_or_default).map(Self::with_masked_errors).map_err(|error| RuntimeError::Undecodable {
             what: "commit",
             why: format!("{error}; use the release that wrote it"),
         })
+    }
+
+    /// Releases up to 0.7.0 stored these texts unmasked, and each commit inherits them.
+    fn with_masked_errors(mut self) -> Self {
+        for action in &mut self.actions {
+            action.effect = history_text(&action.effect);
+            action.reason = history_text(&action.reason);
+        }
+        self.notes.failing_input = self.notes.failing_input.map(|note| redacted(note, MAX_STORED_BYTES));
+        self
     }
 
     /// The lineage that the successor of this commit inherits.
@@ -210,6 +226,17 @@ mod tests {
         assert_eq!(Lineage::of(&stored).unwrap(), lineage);
         let newer = Envelope { lineage: Some(json.replacen(":1", ":2", 1).into()), ..stored };
         assert!(Lineage::of(&newer).unwrap_err().to_string().contains("version 2"));
+    }
+
+    #[test]
+    fn errors_that_release_0_7_0_has_stored_are_masked_when_they_are_read() {
+        let mut old = lineage();
+        old.record(Action { effect: "skip: password=a".into(), ..Action::now("a:1".into(), "", "") });
+        old.notes.failing_input = Some("line 2: token=b".into());
+        let read = Lineage::after(id(5), &old.payload(envelope(None, 1)).unwrap()).unwrap();
+        assert_eq!(read.actions[0].effect, "skip: password=***");
+        assert_eq!(read.notes.failing_input.unwrap(), "line 2: token=***");
+        assert_eq!(Action::now("a:1".into(), "skip: password=a", "").effect, "skip: password=***");
     }
 
     #[test]

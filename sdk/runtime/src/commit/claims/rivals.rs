@@ -1,6 +1,7 @@
 //! Finds another writer's transactions in the destination, and names that writer in errors.
 
 use ratified_protocol::{Epoch, Escaped, Payload, TxnId};
+use serde::Deserialize;
 use tokio::time::timeout;
 
 use super::{
@@ -121,12 +122,33 @@ async fn other_writer(claim: &WriterClaim, lists: &[Records]) -> Option<String> 
 /// The error of a writer that another has replaced.
 pub(crate) async fn fenced(session: &Session, claim: &WriterClaim, lists: &[Records]) -> RuntimeError {
     let rival_epoch = claim.rival(lists).map(|rival| Epoch::new(rival.epoch));
+    let later_epoch = session.authority.later_epoch(lists, claim.epoch);
+    let owner = match later_epoch {
+        // A command ends without a claim or a commit, so the last publisher may be an earlier owner.
+        Some(epoch) => owner_of_epoch(claim, lists, epoch).await,
+        None => other_writer(claim, lists).await,
+    };
     RuntimeError::Fenced {
         client: claim.client().clone(),
         this: session.owner.to_string(),
-        current_epoch: session.authority.later_epoch(lists, claim.epoch).or(rival_epoch),
-        owner: other_writer(claim, lists).await,
+        current_epoch: later_epoch.or(rival_epoch),
+        owner,
     }
+}
+
+/// The owner text in the head or the claim of an epoch. `None` while that epoch is only requested.
+async fn owner_of_epoch(claim: &WriterClaim, lists: &[Records], epoch: Epoch) -> Option<String> {
+    #[derive(Deserialize)]
+    struct Owned {
+        owner: String,
+    }
+    let has_owner = |key: &&Key| match key {
+        Key::Head(head) => head.epoch == epoch.as_u64() && head.number > 0,
+        Key::Claim(other) => other.epoch == epoch.as_u64(),
+        _ => false,
+    };
+    let key = *lists.iter().flat_map(|records| &records.0).find(has_owner)?;
+    claim.records.get::<Owned>(key).await.ok()?.map(|value| value.owner)
 }
 
 /// The error of a newcomer that has found another writer's data.

@@ -22,12 +22,11 @@ use crate::{
     commit::{claims::store_error, error::RuntimeError},
     connector::{ClaimStore, Claims, author::Version},
     error::SinkError,
-    redact::{shortened, without_credentials},
+    redact::{MAX_STORED_BYTES, redacted},
 };
 
 const COMMAND: &str = "command";
 const STOP: &str = "stop";
-const MAX_CAUSE_BYTES: usize = 2000;
 const MAX_DASHBOARD_BYTES: usize = 240;
 const DASHBOARD_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -48,11 +47,7 @@ pub struct Interruption {
 
 impl Interruption {
     pub(crate) fn now(owner: &ShortText, cause: &str) -> Self {
-        Self {
-            time: wall_time(),
-            owner: owner.to_string(),
-            cause: shortened(&without_credentials(cause), MAX_CAUSE_BYTES),
-        }
+        Self { time: wall_time(), owner: owner.to_string(), cause: redacted(cause, MAX_STORED_BYTES) }
     }
 }
 

@@ -11,6 +11,8 @@ use std::{
 
 use rayon_core::{ThreadPool, ThreadPoolBuilder};
 
+use crate::span::traced_blocking;
+
 /// Reading a file and writing its output are sequential, so more threads would wait.
 const MAX_THREADS: usize = 16;
 
@@ -37,7 +39,7 @@ pub fn map<I: Send, O: Send>(items: Vec<I>, call: impl Fn(I) -> O + Sync) -> Vec
     let next = || queue.lock().unwrap_or_else(PoisonError::into_inner).next();
     let work = || std::iter::from_fn(next).for_each(|(item, result)| *result = Some(call(item)));
     pool.in_place_scope(|scope| {
-        (1..count.min(threads())).for_each(|_| scope.spawn(|_| work()));
+        (1..count.min(threads())).map(|_| traced_blocking(work)).for_each(|work| scope.spawn(|_| work()));
         work();
     });
     drop(queue);
@@ -52,6 +54,7 @@ impl<T: Send + 'static> Task<T> {
     /// Starts work that does not block.
     pub fn start(work: impl FnOnce() -> T + Send + 'static) -> Self {
         let (sender, receiver) = mpsc::sync_channel(1);
+        let work = traced_blocking(work);
         let run = move || drop(sender.send(catch_unwind(AssertUnwindSafe(work))));
         match POOL.as_ref() {
             Some(pool) => pool.spawn(run),

@@ -15,6 +15,7 @@
 //! * [`Wrapped`] adds behaviour to another sink, and forwards everything else.
 //! * [`SpoolFile`] stages a transaction's bytes in a durable file.
 //! * [`FileError`], [`check_local`], [`compare_file`] and [`blocking`] help with local disks.
+//! * [`traced`] and [`traced_blocking`] keep the logs of a task or a thread in its job's span.
 //!
 //! Test the finished sink with the `testkit` feature.
 //!
@@ -250,7 +251,10 @@ pub use crate::connector::{
     MAX_VISIBLE, Notices, Place, RecordChange, RecordSize, SinkCommitter, SinkWriter, Slot, TwoPhaseSink, TxnContext,
     UnknownFields, Wrapped, WrappedCommitter, WrappedWriter, Wrapper, WriterCapabilities, direct,
 };
-pub use crate::error::{Certainty, ErrorScope, SinkError};
+pub use crate::{
+    error::{Certainty, ErrorScope, SinkError},
+    span::{traced, traced_blocking},
+};
 
 pub(crate) use self::spool::{FrameWriter, SpoolName};
 pub(crate) use crate::disk::{checksum, of_writer};

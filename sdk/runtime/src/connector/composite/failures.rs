@@ -127,7 +127,7 @@ mod tests {
         assert!(of([]).before_decision().is_ok());
         let (_, certainty, after, text) = told(of([busy(1), busy(3)]).before_decision());
         assert_eq!((certainty, after), (Some(Certainty::Determinate), Some(Duration::from_secs(3))));
-        let expected = "temporary sink error (Determinate): member m0 failed temporarily: busy; member m1 failed temporarily: busy";
+        let expected = "temporary failure: member m0 failed temporarily: busy; member m1 failed temporarily: busy";
         assert_eq!(text, expected);
         let (_, certainty, ..) = told(of([busy(1), SinkError::indeterminate("lost")]).before_decision());
         assert_eq!(certainty, Some(Certainty::Indeterminate));

@@ -19,6 +19,7 @@ use crate::{
         author::{Current, FileError, Stage, TargetName, blocking},
     },
     error::SinkError,
+    span::traced_blocking,
 };
 
 /// Stages one transaction at a time. After a failed or cancelled call, every later call for that transaction fails.
@@ -209,7 +210,9 @@ impl Staging {
         self.settle().await?;
         let (mut files, full) = (mem::take(&mut self.files), self.take_buffers());
         let makes_files = full.iter().any(|(name, _)| !files.contains(name));
-        self.writing = Some(spawn_blocking(move || files.write(&disk, full).map(|spare| Written { files, spare })));
+        self.writing = Some(spawn_blocking(traced_blocking(move || {
+            files.write(&disk, full).map(|spare| Written { files, spare })
+        })));
         // A file is there when `write` returns: an abort would not find one that is made behind its back.
         if makes_files { self.settle().await } else { Ok(()) }
     }

@@ -11,6 +11,8 @@ use thiserror::Error;
 use super::FilePosition;
 use crate::error::Cause;
 
+const REMOVED: &str = "the file was removed or renamed before it was read to its end";
+
 /// Why a file source stopped. No record was skipped: the next run resumes from the last commit.
 #[derive(Debug, Clone, Error)]
 #[non_exhaustive]
@@ -148,7 +150,7 @@ pub enum FileSourceError {
         lines: u64,
     },
     /// A partly read file of a directory is gone.
-    #[error("{}: the file was removed or renamed before it was read to its end; restore it, or continue without its remaining records with accept_loss({position:?})", path.display())]
+    #[error("{}: {REMOVED}; restore it, or continue without its remaining records with accept_loss({position:?})", path.display())]
     #[non_exhaustive]
     Removed {
         /// The file.
@@ -188,7 +190,10 @@ impl FileSourceError {
     pub(super) fn into_cause(self) -> Cause {
         match self {
             _ if self.is_temporary() => Cause::temporary(self),
-            Self::Removed { .. } => Cause::lost(self),
+            Self::Removed { ref path, .. } => {
+                let summary = format!("{}: {REMOVED}; restore it if you can", path.display());
+                Cause::lost(self).with_summary(summary)
+            }
             Self::Grown { .. } => Cause::new(self).with_remedy(
                 "To continue, cut the line back to that byte, or use `seek --to LINE`. That line's number writes its \
                  record again, and the next number loses the added bytes",

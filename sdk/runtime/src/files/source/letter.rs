@@ -16,7 +16,7 @@ use super::{
     input::{Input, Tail},
     typed::{Decoder, Demand, Format},
 };
-use crate::{connector::LineSample, error::Cause, job::DeadLetter};
+use crate::{connector::LineSample, error::Cause, job::DeadLetter, span::traced_blocking};
 
 const SCAN_RECORDS: usize = 4096;
 const OTHER_COLUMNS: &str = "the columns may have changed, and this letter does not say which it had; add that header as the \
@@ -55,7 +55,7 @@ pub(super) async fn parse<T: Send + 'static>(
         format(input)
     });
     let decode = move || decode(&format, &origin, header, &content);
-    let decoded = tokio::task::spawn_blocking(decode).await.map_err(Cause::new)?;
+    let decoded = tokio::task::spawn_blocking(traced_blocking(decode)).await.map_err(Cause::new)?;
     let records = decoded.map_err(Cause::invalid_record)?;
     let count = if records.is_empty() {
         "no record"

@@ -12,7 +12,7 @@ use std::{
 use tokio::sync::oneshot;
 
 use super::FileSourceError;
-use crate::error::Cause;
+use crate::{error::Cause, span::traced_blocking};
 
 type Call = Box<dyn FnOnce() + Send>;
 
@@ -27,9 +27,8 @@ impl FileThread {
         work: impl FnOnce() -> Result<T, FileSourceError> + Send + 'static,
     ) -> Result<T, Cause> {
         let calls = self.0.take().map_or_else(start, Ok)?;
-        // The job may have a subscriber of its own.
-        let ((reply, result), subscriber) = (oneshot::channel(), tracing::Dispatch::default());
-        let work = AssertUnwindSafe(move || tracing::dispatcher::with_default(&subscriber, work));
+        let (reply, result) = oneshot::channel();
+        let work = AssertUnwindSafe(traced_blocking(work));
         // If the thread is gone, `result` reports it.
         let _ = calls.send(Box::new(move || drop(reply.send(catch_unwind(work)))));
         let result = result.await.map_err(Cause::new)?.unwrap_or_else(|panic| resume_unwind(panic));

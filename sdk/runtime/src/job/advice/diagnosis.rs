@@ -12,7 +12,7 @@ use crate::{
     commit::{Conflict, Inspection, Inspector, Loss, Published, RuntimeError},
     connector::{
         Replay,
-        erased::{DynSource, Position},
+        erased::{DynSink as _, DynSource, Position},
         position::Checkpoint,
     },
     error::ApiError,
@@ -118,6 +118,7 @@ pub(in crate::job) async fn diagnose(
     source: Option<&mut dyn DynSource>,
 ) -> Facts {
     let mut facts = evident(error);
+    facts.destination = job.sinks.capabilities().described().join(", ");
     let Some(stop) = stop_of(error) else { return facts };
     facts.needs_reset = source.as_ref().is_some_and(|source| !Repeatability::of(source.capabilities()).in_parts());
     facts.has_stated_start = source.as_ref().is_some_and(|source| source.capabilities().states_its_start());

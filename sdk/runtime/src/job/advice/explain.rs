@@ -11,6 +11,7 @@ use crate::{
     error::{Cause, SinkError},
     job::{
         JobError, PositionError, Rejection,
+        error::{no_progress, outage},
         rejection::{blamed, is_skippable, reason},
         rejects::Unreadable,
     },
@@ -41,7 +42,7 @@ pub(in crate::job) fn other_targets(fact: &str) -> String {
 
 pub(in crate::job) fn explain(error: &JobError, facts: &Facts) -> Message {
     let message = stop_of(error).map(|stop| of_stop(error, stop, facts)).or_else(|| with_commands(error));
-    let message = message.unwrap_or_else(|| Message::new(plain(error), []));
+    let message = message.unwrap_or_else(|| without_commands(error, facts));
     if facts.lacks_relocate { message.without_moves() } else { message }
 }
 
@@ -168,7 +169,7 @@ fn with_commands(error: &JobError) -> Option<Message> {
             let input = cause.position().unwrap_or_default();
             skip(format!("the sink failed: {cause} (input: {input}); fix the cause"), "If only this input is at fault")
         }
-        JobError::Runtime(inner) if is_skippable(inner) => skip(plain(error), "To pass the rejected input"),
+        JobError::Runtime(inner) if is_skippable(inner) => skip(error.to_string(), "To pass the rejected input"),
         JobError::State(cause) => Message::new(error.to_string(), [Line::Commands(cause.remedy()?.to_owned())]),
         JobError::TooManyRejected { .. } => skip(error.to_string(), "To make these inputs dead letters"),
         _ => return None,
@@ -178,24 +179,24 @@ fn with_commands(error: &JobError) -> Option<Message> {
 fn of_source(text: String, cause: &Cause) -> Option<Message> {
     let remedy = match cause.remedy() {
         Some(remedy) => Line::Commands(remedy.to_owned()),
-        None if cause.is_lost() => {
-            Line::command("No command gives exact output. To continue without the lost input", "accept").moving()
-        }
+        None if cause.is_lost() => Line::command("To continue without the lost input", "accept").moving(),
         None if cause.input().is_some() => Line::command("To pass this input", "skip"),
         None => return None,
     };
-    Some(Message::new(text, [remedy]))
+    let message = Message::new(format!("the source failed: {}", cause.summary()), [remedy]);
+    Some(Message { cause_with_options: Some(text), ..message })
 }
 
-fn plain(error: &JobError) -> String {
+fn without_commands(error: &JobError, facts: &Facts) -> Message {
+    let run_again = || Line::AfterExit("Run the job again once that is resolved");
     match error {
-        JobError::Runtime(error @ RuntimeError::Sink { error: SinkError::Rejected(_), .. }) => {
-            format!("the sink failed: {}", reason(error))
+        JobError::RestartsExhausted { restarts, last } => {
+            Message::new(no_progress(*restarts, &without_commands(last, facts).cause), [run_again()])
         }
         JobError::Runtime(RuntimeError::Sink { error: SinkError::Retry { cause, .. }, .. }) => {
-            format!("the sink is unavailable: {cause}; run the job again once it is reachable")
+            Message::new(outage(&facts.destination, &cause.to_string()), [run_again()])
         }
-        other => other.to_string(),
+        _ => Message::new(error.to_string(), error.is_temporary().then(run_again)),
     }
 }
 

@@ -1,7 +1,8 @@
 //! Lays out the message of a stop: the cause, and then each remedy that the program has on a line of its own.
 
-use ratified_protocol::{ClientName, Escaped};
+use ratified_protocol::Escaped;
 
+use super::with_job_flag;
 use crate::job::definition::settings::Usage;
 
 const NEEDS_COMMANDS: &str = "Other remedies need the job's commands: call run_cli() instead of run()";
@@ -22,6 +23,8 @@ pub(in crate::job) enum Line {
     Shared(&'static str),
     /// For a program without commands.
     DeleteAll,
+    /// For a process that ends with the error. A parked job retries by itself.
+    AfterExit(&'static str),
 }
 
 impl Line {
@@ -35,14 +38,13 @@ impl Line {
     }
 
     /// The text for a program with commands.
-    pub(in crate::job) fn text(&self, job: Option<&ClientName>) -> String {
-        match (self, job) {
-            (Self::Plain(text) | Self::Shared(text), _) => (*text).to_owned(),
-            (Self::Command(purpose, command), None) => format!("{purpose} use `{command}`"),
-            (Self::Command(purpose, command), Some(job)) => format!("{purpose} use `{command} --job {job}`"),
-            (Self::Commands(text), _) => text.clone(),
-            (Self::Move(line), _) => line.text(job),
-            (Self::DeleteAll, _) => String::new(),
+    pub(in crate::job) fn text(&self) -> String {
+        match self {
+            Self::Plain(text) | Self::Shared(text) | Self::AfterExit(text) => (*text).to_owned(),
+            Self::Command(purpose, command) => format!("{purpose} use `{command}`"),
+            Self::Commands(text) => text.clone(),
+            Self::Move(line) => line.text(),
+            Self::DeleteAll => String::new(),
         }
     }
 
@@ -59,7 +61,7 @@ impl Line {
                 )
             }),
             Self::Shared(_) if usage.state_dir.is_some() => None,
-            line => (usage.has_commands || !line.names_commands()).then(|| line.text(usage.job.as_ref())),
+            line => (usage.has_commands || !line.names_commands()).then(|| with_job_flag(&line.text(), usage.job.as_ref())),
         }
     }
 }
@@ -67,12 +69,14 @@ impl Line {
 #[derive(Debug, Clone)]
 pub(in crate::job) struct Message {
     pub(in crate::job) cause: String,
+    /// The cause with the options that replace its commands, for a program that has none.
+    pub(super) cause_with_options: Option<String>,
     pub(super) remedies: Vec<Line>,
 }
 
 impl Message {
     pub(in crate::job) fn new(cause: impl Into<String>, remedies: impl IntoIterator<Item = Line>) -> Self {
-        Self { cause: cause.into(), remedies: remedies.into_iter().collect() }
+        Self { cause: cause.into(), cause_with_options: None, remedies: remedies.into_iter().collect() }
     }
 
     pub(in crate::job) fn needs_relocate(&self) -> bool {
@@ -90,22 +94,24 @@ impl Message {
 
     /// The cause may quote a record, so it is escaped.
     pub(in crate::job) fn render(&self, usage: &Usage) -> String {
-        let mut lines = vec![self.cause.clone()];
+        let cause = self.cause_with_options.as_ref().filter(|_| !usage.has_commands).unwrap_or(&self.cause);
+        let mut lines = vec![with_job_flag(cause, usage.job.as_ref())];
         lines.extend(self.remedies.iter().filter_map(|line| line.shown(usage)));
         if self.remedies.iter().any(Line::names_commands) {
             lines.push(match &usage.job {
                 _ if !usage.has_commands => NEEDS_COMMANDS.to_owned(),
-                Some(job) => format!("{USAGE}. It needs --job {job}"),
-                None => USAGE.to_owned(),
+                Some(job) if !lines.iter().any(|line| line.contains(" --job ")) => format!("{USAGE}, with --job {job}"),
+                _ => USAGE.to_owned(),
             });
         }
         Vec::from_iter(lines.iter().map(|line| Escaped(line).to_string())).join("\n  ")
     }
 
-    /// For `status`.
+    /// For `status`, and for a job that parks.
     pub(in crate::job) fn on_one_line(&self) -> String {
         let usage = Usage { has_commands: true, ..Usage::default() };
-        let remedies = self.remedies.iter().filter_map(|line| line.shown(&usage));
+        let remedies = self.remedies.iter().filter(|line| !matches!(line, Line::AfterExit(_)));
+        let remedies = remedies.filter_map(|line| line.shown(&usage));
         Vec::from_iter([self.cause.clone()].into_iter().chain(remedies)).join(". ")
     }
 }

@@ -52,6 +52,8 @@ pub(in crate::job) struct Facts {
     pub(in crate::job) has_stated_start: bool,
     /// The source can only return to its start. It is checked only if a remedy depends on it.
     pub(in crate::job) lacks_relocate: bool,
+    /// Where the job writes, as its sink describes that.
+    pub(in crate::job) destination: String,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -242,7 +244,7 @@ impl Advice {
 
 impl fmt::Display for Advice {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&Vec::from_iter(self.lines().iter().map(|line| line.text(None))).join(". "))
+        f.write_str(&Vec::from_iter(self.lines().iter().map(|line| line.text())).join(". "))
     }
 }
 

@@ -14,6 +14,7 @@ use crate::{
     connector::TwoPhaseSink,
     job::{
         JobBuilder, JobSource, Jobs, RunError,
+        advice::with_job_flag,
         commands::{
             Command, CommandOptions, CommandReport,
             cli::{ChangeFlags, CommandLine, JobCommand},
@@ -161,8 +162,10 @@ async fn execute(mut job: DynJob, command: Option<JobCommand>) -> Result<(), Run
     options.is_unattended = flags.yes;
     let last_question = Arc::new(Mutex::new(None));
     let question = last_question.clone();
+    let show = report_printer(&job);
+    let show_preview = show.clone();
     let options = options.confirm(move |preview| {
-        print(&CommandReport { notes: Vec::new(), ..preview.clone() }.to_string());
+        show_preview(&CommandReport { notes: Vec::new(), ..preview.clone() });
         let is_confirmed = flags.yes || ask();
         *question.lock().unwrap_or_else(PoisonError::into_inner) = Some((preview.changes.clone(), is_confirmed));
         is_confirmed
@@ -172,7 +175,7 @@ async fn execute(mut job: DynJob, command: Option<JobCommand>) -> Result<(), Run
     let (shown, is_confirmed) = last_question.unwrap_or((Vec::new(), true));
     // A running job can have changed the numbers since the preview.
     report.changes.retain(|change| !shown.contains(change));
-    print(&report.to_string());
+    show(&report);
     match report.undelivered {
         _ if !is_confirmed => Err(RunError::setup("nothing was changed; confirm with y, or add --yes")),
         0 if is_status => Ok(()),
@@ -180,7 +183,19 @@ async fn execute(mut job: DynJob, command: Option<JobCommand>) -> Result<(), Run
             print(if report.is_applied { "done\n" } else { "nothing was changed\n" });
             Ok(())
         }
+        1 => Err(RunError::setup("1 dead letter was not delivered; the line above says why")),
         count => Err(RunError::setup(format!("{count} dead letters were not delivered; the lines above say why"))),
+    }
+}
+
+/// Prints reports, whose commands name the job if the program has several.
+fn report_printer(job: &DynJob) -> impl Fn(&CommandReport) + Clone + use<> {
+    let name = job.name();
+    let is_listed = job.settings.usage.job.is_some();
+    move |report| {
+        // Another job's `run_cli` may have started since this one.
+        let name = name.as_ref().filter(|_| is_listed || IN_PROCESS.are_several());
+        print(&with_job_flag(&report.to_string(), name));
     }
 }
 

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, panic::resume_unwind};
 
 use ratified_protocol::ClientName;
 use tokio::task::JoinSet;
-use tracing::instrument::WithSubscriber as _;
+use tracing::{Instrument as _, instrument::WithSubscriber as _};
 
 use super::named::DynJob;
 use crate::{
@@ -65,7 +65,7 @@ pub(super) async fn run_together(jobs: Vec<(ClientName, DynJob)>) -> Result<Vec<
     let stops: Vec<_> = jobs.iter().map(|(_, job)| job.process.stop.clone()).collect();
     let mut running = JoinSet::new();
     for (index, (name, job)) in jobs.into_iter().enumerate() {
-        let run = job.run().with_current_subscriber();
+        let run = job.run().in_current_span().with_current_subscriber();
         running.spawn(async move { run.await.map(|summary| (index, summary)).map_err(|error| error.of_job(&name)) });
     }
     let mut summaries = Vec::new();

@@ -37,6 +37,9 @@ use crate::{
             switch::postpone_switch,
         },
     },
+    redact::{MAX_STORED_BYTES, redacted},
+    span::in_job_span,
+    warnings::reported,
 };
 
 /// See [`JobSource`].
@@ -55,7 +58,7 @@ pub(super) fn erase_job_source(source: impl JobSource) -> Box<dyn DynJobSource> 
 impl<J: JobSource> DynJobSource for Erased<J> {
     fn source_type(&self) -> SourceType {
         SourceType {
-            dead_letter: |record, reason| J::dead_letter(typed(record), reason),
+            dead_letter: |record, reason| J::dead_letter(typed(record), redacted(reason, MAX_STORED_BYTES)),
             decode_position: Position::decoder::<J::Source>(),
             typed_report: |report| Arc::new(report.typed::<<J::Source as Source>::Position>()),
         }
@@ -201,6 +204,7 @@ impl DynJob {
         settings.config.letter_destination = sinks.letter_destination();
         let has_own_store = settings.config.state_store.is_some();
         choose_state_store(&mut settings, &process, &sinks, &steps).map_err(RunError::setup)?;
+        let job_name = name.clone();
         let job = move |mut context: Context| -> BoxFuture<'static, _> {
             let options = &mut context.options;
             let has_coordinator =
@@ -229,7 +233,7 @@ impl DynJob {
                 run_source(source, Arc::new(Splits::new(job, stop, readiness, health)), request, is_embedded).await
             })
         };
-        process.run(Box::new(job)).await.map_err(|error| error.with_usage(&usage))
+        reported(in_job_span(job_name, process.run(Box::new(job)))).await.map_err(|error| error.with_usage(&usage))
     }
 }
 

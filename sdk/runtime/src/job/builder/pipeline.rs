@@ -14,6 +14,7 @@ use crate::{
     connector::{TwoPhaseSink, letter::Item},
     error::{BoxError, Cause},
     job::{State, Step, Tick},
+    redact::{MAX_STORED_BYTES, redacted},
 };
 
 /// Creates the transform, once per split.
@@ -27,10 +28,23 @@ pub struct NamedJob(pub(super) String);
 impl NamedJob {
     /// Sets the source.
     pub fn source<J: JobSource>(self, source: J) -> Pipeline<J, J::Value, true> {
-        let steps = Box::new(|| Step::pure(|record| J::value(record).map_err(Box::new)));
+        let steps = Box::new(|| Step::pure(value_of::<J>));
         let inline = Some(Inline::new(|record| J::value(record).ok()));
         Pipeline { name: self.0, source, steps, inline, is_pure: true, error: PhantomData }
     }
+}
+
+/// A record's value, or its dead letter with a masked reason.
+#[inline]
+fn value_of<J: JobSource>(record: RecordOf<J>) -> Item<J::Value> {
+    // A source that adds parts of the record to each reason needs them unchanged for `redrive`.
+    let may_mask = J::value_ref(&record).is_none() && J::dead_letter(&record, String::new()).reason.is_empty();
+    J::value(record).map_err(|mut letter| {
+        if may_mask {
+            letter.reason = redacted(&letter.reason, MAX_STORED_BYTES);
+        }
+        Box::new(letter)
+    })
 }
 
 /// A source and its transforms, which yield values of type `V`. `IS_SOURCE` holds until the first transform, and `E` is
@@ -118,10 +132,10 @@ impl<J: JobSource, E: Into<BoxError> + 'static> Pipeline<J, J::Value, true, E> {
                 let position = J::dead_letter(&record, String::new()).position;
                 Err((record, cause.or_position(position)))
             }
-            Some(Err(cause)) => Ok(Err(Box::new(J::dead_letter(&record, cause.to_string())))),
+            Some(Err(cause)) => Ok(Err(Box::new(J::dead_letter(&record, redacted(cause, MAX_STORED_BYTES))))),
             None => {
-                let fallback = J::dead_letter(&record, "the record is unreadable".to_owned());
-                Ok(Err(Box::new(J::value(record).err().unwrap_or(fallback))))
+                let fallback = Box::new(J::dead_letter(&record, "the record is unreadable".to_owned()));
+                Ok(Err(value_of::<J>(record).err().unwrap_or(fallback)))
             }
         };
         let steps = Box::new(move || Step::borrowing(step.clone()));

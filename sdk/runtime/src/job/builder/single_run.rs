@@ -23,6 +23,7 @@ use crate::{
         step::DynStep,
     },
     sink::JobSinkBuilder,
+    span::in_job_span,
 };
 
 /// A source, its transforms and a sink. Start with [`Job::named`].
@@ -208,7 +209,7 @@ impl<Src: Source, T, S: TwoPhaseSink> Job<Src, T, S> {
 
 impl SingleRun {
     fn start(self) -> BoxFuture<'static, Result<JobReport<Position>, JobError>> {
-        boxed(self.run())
+        boxed(in_job_span(self.client.clone(), self.run()))
     }
 
     async fn run(self) -> Result<JobReport<Position>, JobError> {

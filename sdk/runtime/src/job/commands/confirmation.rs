@@ -20,6 +20,7 @@ use crate::{
     boxed::boxed,
     commit::{Inspection, Inspector},
     job::JobError,
+    span::traced_blocking,
 };
 
 const HEALTHY: &str =
@@ -89,7 +90,7 @@ impl Operator {
         }
         let Some(confirm) = options.confirm.clone() else { return true };
         let preview = self.report.clone();
-        tokio::task::spawn_blocking(move || confirm(&preview)).await.unwrap_or(false)
+        tokio::task::spawn_blocking(traced_blocking(move || confirm(&preview))).await.unwrap_or(false)
     }
 
     /// Returns `true` if the plan is confirmed, and no part has changed since it was inspected.

@@ -6,7 +6,6 @@ use ratified_protocol::TxnId;
 
 use super::{config::JobConfig, history::History, outage::Reopener};
 use crate::{
-    beginning::beginning,
     boxed::boxed,
     commit::{DynJobSink, RuntimeError},
     connector::{erased::Position, position::Checkpoint},
@@ -18,6 +17,7 @@ use crate::{
         rejects::{Allowance, Checkpoints, Commit, Transformation},
         state::{self, CommittedState, Saved},
     },
+    redact::redacted,
 };
 
 /// The sink may be down too, and the restart must not wait for it.
@@ -204,7 +204,7 @@ impl<'d> Checkpointer<'d> {
 
     /// Records for `status` that the job is blocked at an input. This is a commit of the unchanged position.
     pub(super) async fn note_failing_input(&mut self, note: &str) {
-        let note = Some(beginning(note, MAX_NOTE_BYTES).to_owned());
+        let note = Some(redacted(note, MAX_NOTE_BYTES));
         // An earlier attempt has recorded it.
         if std::mem::replace(&mut self.runtime.notes().failing_input, note.clone()) == note {
             return;
@@ -283,8 +283,8 @@ impl<'d> Checkpointer<'d> {
             }
             other => other,
         };
-        if let Err(unflushed @ RuntimeError::Unflushed { .. }) = self.runtime.close().await {
-            tracing::warn!(%unflushed, "uncommitted records were discarded; the next run reads them again");
+        if let Err(RuntimeError::Unflushed { records }) = self.runtime.close().await {
+            tracing::warn!(records, "uncommitted records were discarded; the next run reads them again");
         }
         error
     }
@@ -293,8 +293,8 @@ impl<'d> Checkpointer<'d> {
     pub(super) async fn break_off(self) -> JobError {
         let unfinished = self.runtime.unfinished();
         let records = self.open.records_in;
-        if let Err(error @ RuntimeError::Unflushed { .. }) = self.runtime.close_at_once().await {
-            tracing::warn!(%error, "stopped before all records were committed");
+        if let Err(RuntimeError::Unflushed { records }) = self.runtime.close_at_once().await {
+            tracing::warn!(records, "stopped before all records were committed");
         }
         JobError::StopIncomplete { unfinished, records }
     }

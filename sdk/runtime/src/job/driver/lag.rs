@@ -36,7 +36,7 @@ pub(super) fn start(
             let started = Instant::now();
             let position = published.borrow().clone();
             let measured = timeout(TIMEOUT, probe.lag(position.as_ref())).await;
-            let measured = measured.unwrap_or_else(|_| Err(Cause::temporary("timed out")));
+            let measured = measured.unwrap_or_else(|_| Err(Cause::temporary("the source does not respond")));
             if measured.as_ref().is_err_and(Cause::is_temporary) {
                 gauges.source_unreachable();
             }

@@ -6,7 +6,11 @@ use ratified_protocol::Escaped;
 use tokio::time::Instant;
 
 use super::RejectsConfig;
-use crate::commit::RuntimeError;
+use crate::{
+    commit::RuntimeError,
+    job::rejection::reason,
+    redact::{MAX_STORED_BYTES, redacted},
+};
 
 const WARNING_PERIOD: Duration = Duration::from_secs(10);
 const MAX_CAUSES: usize = 1000;
@@ -25,13 +29,13 @@ impl Causes {
     }
 
     pub(super) fn with<'a>(mut self, errors: impl Iterator<Item = &'a RuntimeError>) -> Self {
-        errors.for_each(|error| self.note(&error.to_string()));
+        errors.for_each(|error| self.note(&reason(error)));
         self
     }
 
     /// An example of the most frequent kind.
     pub(super) fn most_common(&self) -> String {
-        self.0.values().max().map(|(_, example)| example.clone()).unwrap_or_default()
+        self.0.values().max().map(|(_, example)| redacted(example, MAX_STORED_BYTES)).unwrap_or_default()
     }
 }
 

@@ -20,6 +20,7 @@ use crate::{
         rejection::{Blamed, Identity, Rejection, reason},
         repeat::Repeatability,
     },
+    redact::{MAX_STORED_BYTES, redacted},
 };
 
 /// How long a source may stay idle when asked for records that it has returned before.
@@ -237,7 +238,8 @@ impl Inputs {
             }
         };
         let blame = |mut letter: DeadLetter| {
-            letter.reason = DeadLetter::new("", "", reason(&error)).reason;
+            // The source may have put parts of the record there, which `redrive` needs.
+            letter.reason.insert_str(0, &DeadLetter::new("", "", redacted(reason(&error), MAX_STORED_BYTES)).reason);
             let identity = if letter.position.is_empty() { Identity::Ordinal } else { Identity::PositionAndContent };
             Blamed {
                 letter: letter.or_position(&position),

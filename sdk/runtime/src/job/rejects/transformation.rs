@@ -18,6 +18,7 @@ use crate::{
         rejection::{Blamed, FailedAfter, Identity, Rejection, TIMER},
         step::{DynStep, EmittedBatch, Failure, Properties, RefetchBatch, resume_panic},
     },
+    redact::{MAX_STORED_BYTES, redacted},
 };
 
 /// Maps a batch of one rejected input to the outputs that replace it.
@@ -85,7 +86,11 @@ impl Transformation {
         let mut outputs = self.step.tick(firing.last, firing.tick, &mut rejected).await.map_err(failed)?;
         self.allowance.iter().for_each(|allowance| allowance.forget_outputs(TIMER));
         for (number, cause) in (1..).zip(rejected) {
-            let letter = DeadLetter::new(format!("rejection {number} of {}", firing.position), "", cause.to_string());
+            let letter = DeadLetter::new(
+                format!("rejection {number} of {}", firing.position),
+                "",
+                redacted(&cause, MAX_STORED_BYTES),
+            );
             match self.allowance.as_ref().filter(|allowance| allowance.may_pass_outputs(TIMER)) {
                 Some(allowance) => allowance.pass_output(TIMER, letter.clone()),
                 None if self.letters.is_some() => {}

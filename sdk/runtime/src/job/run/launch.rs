@@ -23,7 +23,6 @@ use crate::{
     error::Cause,
     job::{Health, Readiness, StopHandle},
     sink::{EmbeddedCoordinator, JobSinkBuilder},
-    warnings::reported,
 };
 
 /// Runs beside a job. Its error ends the job.
@@ -81,7 +80,7 @@ impl Process {
             // The metrics recorder must be installed before the job registers its metrics.
             biased;
             Some(Err(cause)) = service => Err(RunError::setup(cause)),
-            result = reported(self.with_coordinator(job)) => result,
+            result = self.with_coordinator(job) => result,
         }?;
         // A script that removes the input after an exit code of 0 would lose the rest of it.
         if summary.has_unread_input && registration.is_some_and(|registration| registration.was_signalled()) {

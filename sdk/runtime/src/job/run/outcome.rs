@@ -8,9 +8,10 @@ use crate::{
     commit::{EarlierDestination, RuntimeError},
     job::{
         Ended, JobError, JobReport,
-        advice::{diagnosis::evident, explain, message::Message, remedy::Facts},
+        advice::{diagnosis::evident, explain, message::Message, remedy::Facts, with_job_flag},
         definition::settings::Usage,
     },
+    redact::{MAX_SHOWN_BYTES, redacted},
 };
 
 /// The work that one run committed. `Display` prints it as one line.
@@ -110,6 +111,8 @@ pub struct RunError {
     message: String,
     /// The parts of `message`, if it has remedies.
     parts: Option<Box<Message>>,
+    /// The job's name, if its commands need it.
+    job: Option<ClientName>,
     job_error: Option<Box<JobError>>,
     summary: Option<Box<Summary>>,
 }
@@ -117,8 +120,8 @@ pub struct RunError {
 impl RunError {
     pub(in crate::job) fn setup(message: impl fmt::Display) -> Self {
         // The message may quote a record.
-        let message = Escaped(&message.to_string()).to_string();
-        Self { message, parts: None, job_error: None, summary: None }
+        let message = Escaped(&redacted(message, MAX_SHOWN_BYTES)).to_string();
+        Self { message, parts: None, job: None, job_error: None, summary: None }
     }
 
     pub(in crate::job) fn of(error: JobError, facts: &Facts) -> Self {
@@ -136,12 +139,14 @@ impl RunError {
         if let Some(parts) = &self.parts {
             self.message = parts.render(usage);
         }
+        self.job.clone_from(&usage.job);
         self
     }
 
     /// The cause and its remedies, for `status`.
     pub(super) fn on_one_line(&self) -> String {
-        self.parts.as_ref().map_or_else(|| self.message.clone(), |parts| parts.on_one_line())
+        let line = self.parts.as_ref().map_or_else(|| self.message.clone(), |parts| parts.on_one_line());
+        with_job_flag(&line, self.job.as_ref())
     }
 
     /// The cause without its remedies.
@@ -149,8 +154,17 @@ impl RunError {
         self.parts.as_ref().map_or(&self.message, |parts| &parts.cause)
     }
 
-    /// Names the job, in a program with several.
+    /// Names the job, in a program with several, unless the cause already does.
     pub(in crate::job) fn of_job(self, name: &ClientName) -> Self {
+        // In the text of a connector, the same word may be the name of a table.
+        let is_own_text = match self.job_error() {
+            Some(JobError::Runtime(error)) => !matches!(error, RuntimeError::Sink { .. }),
+            other => matches!(other, Some(JobError::Command(_))),
+        };
+        let cause = self.parts.as_ref().map(|parts| parts.cause.as_str()).unwrap_or_default();
+        if is_own_text && cause.split([' ', ',', ':', ';']).any(|word| word == name.as_str()) {
+            return self;
+        }
         Self { message: format!("job {name}: {}", self.message), ..self }
     }
 

@@ -119,7 +119,7 @@ impl Splits {
 
     pub(in crate::job) async fn explain(&self, error: JobError) -> RunError {
         let facts = self.advisor.facts_of(&error).await;
-        RunError::of(error, &facts)
+        RunError::of(error, &facts).with_usage(&self.job.settings.usage)
     }
 
     fn update<T>(&self, change: impl FnOnce(&mut Summary) -> T) -> T {

@@ -21,6 +21,7 @@ use crate::{
     connector::erased::{DynSink as _, Position},
     job::{
         JobError, JobReport,
+        advice::with_job_flag,
         checks::{
             deploy::check_beside_owner,
             required_position::{check_required_position, is_reset},
@@ -116,6 +117,7 @@ impl Standby<'_> {
 
     fn log(&self, notice: &Notice) {
         let job = &self.splits.job.name;
+        let resume = with_job_flag("`resume`", self.splits.job.settings.usage.job.as_ref());
         match notice {
             Notice::Waiting(owners) => {
                 let active = if owners.is_empty() { "another copy".to_owned() } else { owners.join(", ") };
@@ -126,11 +128,11 @@ impl Standby<'_> {
                 tracing::warn!(%job, ?destination, %error, "this standby cannot check the job; retrying");
             }
             Notice::Paused(reason) => {
-                tracing::warn!(%job, reason = %Escaped(reason), "the job is paused until `resume`")
+                tracing::warn!(%job, reason = %Escaped(reason), "the job is paused until {resume}")
             }
             Notice::Reset => tracing::warn!(
                 %job,
-                "the job was reset, so this standby does not take over; use `resume` or restart it to load the input again"
+                "the job was reset, so this standby does not take over; use {resume} or restart it to load the input again"
             ),
             Notice::TakesOver => tracing::warn!(%job, "this copy takes the job over"),
             Notice::GivesWay => tracing::warn!(%job, "this copy gives the job to a command"),

@@ -194,7 +194,11 @@ impl Supervisor {
         let fenced = if may_hide_fencing { self.ownership.find_successor(sink, client).await } else { None };
         let error = fenced.map_or(error, JobError::Runtime);
         match (&error, self.reclaim_after) {
-            (JobError::Runtime(RuntimeError::Fenced { .. } | RuntimeError::Contended { .. }), Some(delay)) => {
+            (
+                JobError::Runtime(error @ (RuntimeError::Fenced { .. } | RuntimeError::Contended { .. })),
+                Some(delay),
+            ) => {
+                let error = error.without_stop_advice();
                 tracing::warn!(%client, %error, "another worker opened this partition; reopening it unless it is revoked");
                 self.ownership.release();
                 self.driver.forget_history();

@@ -12,6 +12,7 @@ use super::StateStore;
 use crate::{
     connector::author::{FileError, at, check_local, sync_dir},
     error::{Cause, SinkError},
+    span::traced_blocking,
 };
 
 /// A [`StateStore`] in a directory. Every host that may run the job must see the same directory.
@@ -94,7 +95,7 @@ fn if_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
 }
 
 async fn on_disk<T: Send + 'static>(work: impl FnOnce() -> Result<T, FileError> + Send + 'static) -> Result<T, Cause> {
-    let result = tokio::task::spawn_blocking(work).await.map_err(Cause::new)?;
+    let result = tokio::task::spawn_blocking(traced_blocking(work)).await.map_err(Cause::new)?;
     result.map_err(|error| match error.permanent_or(SinkError::indeterminate) {
         SinkError::Retry { cause, .. } => Cause::temporary(cause),
         SinkError::Rejected(cause) => cause,

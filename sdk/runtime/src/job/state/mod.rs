@@ -11,9 +11,12 @@ use std::{collections::BTreeMap, fmt, sync::Arc};
 use async_trait::async_trait;
 use serde::{Serialize, de::DeserializeOwned};
 
-use crate::connector::{
-    StateStore,
-    position::{Appended, decode_part, decode_value, encode_value, find_loss},
+use crate::{
+    connector::{
+        StateStore,
+        position::{Appended, decode_part, decode_value, encode_value, find_loss},
+    },
+    span::traced_blocking,
 };
 
 pub use self::{
@@ -189,10 +192,10 @@ impl<St: Serialize + DeserializeOwned + Default + Send + 'static> Checkpointed f
     async fn save(&mut self, mut snapshot: Vec<u8>) -> Result<Vec<u8>, String> {
         let value = std::mem::take(&mut self.value);
         let State { version, max_bytes, .. } = self.options;
-        let encoded = tokio::task::spawn_blocking(move || {
+        let encoded = tokio::task::spawn_blocking(traced_blocking(move || {
             let size = format::append(&mut snapshot, version, |out| encode(&value, max_bytes, out));
             (size, snapshot, value)
-        });
+        }));
         let (size, snapshot, value) =
             encoded.await.map_err(|error| format!("the state cannot be serialized: {error}"))?;
         self.value = value;

@@ -566,7 +566,7 @@ impl<T: Send + 'static> Source for DirectorySource<T> {
 
 fn with_skip(error: Cause) -> Cause {
     if relocate::is_bad_file(&error) {
-        error.with_remedy("No command gives exact output. To leave out the rest of this file, set set_aside_bad_files(true), or use `skip`")
+        error.with_remedy("To leave out the rest of this file, set set_aside_bad_files(true), or use `skip`")
     } else {
         error
     }

@@ -13,6 +13,7 @@ use crate::{
         rejects::{Checkpoints, Firing, outputs::Group},
         step::EmittedBatch,
     },
+    redact::{MAX_STORED_BYTES, redacted},
 };
 
 impl<C: Checkpoints> Search<'_, C> {
@@ -111,7 +112,11 @@ impl<C: Checkpoints> Search<'_, C> {
     ) -> Result<(Batch, Rejection), JobError> {
         self.last_error = error.clone();
         if let Some(Firing { position, .. }) = &self.firing {
-            let input = Some(Arc::new(Blamed::timer(DeadLetter::new(position, "", reason(&error)))));
+            let input = Some(Arc::new(Blamed::timer(DeadLetter::new(
+                position,
+                "",
+                redacted(reason(&error), MAX_STORED_BYTES),
+            ))));
             return Ok((
                 Batch::default(),
                 Rejection { behind: String::new(), position: position.clone(), error, input },

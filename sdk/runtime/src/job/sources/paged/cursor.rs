@@ -6,15 +6,10 @@ use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
 use siphasher::sip::SipHasher13;
 
-use crate::{
-    beginning::beginning,
-    error::Cause,
-    redact::{shortened, without_credentials},
-};
+use crate::{beginning::beginning, error::Cause, redact::masked_cursor};
 
 const MAX_SHOWN_BYTES: usize = 120;
 const SHORTENED_BYTES: usize = 40;
-const MAX_ERROR_BYTES: usize = 2000;
 pub(super) const EXPIRED: &str =
     "To continue from another cursor, use `seek --to cursor:VALUE`. To read all records again, use `seek --to start`";
 
@@ -46,7 +41,7 @@ pub(super) fn json(cursor: &impl Serialize) -> String {
 
 /// A cursor without credentials, and short. If that changes it, a hash keeps the names of two pages and their letters distinct.
 pub(super) fn shown(cursor: &str) -> String {
-    let mut text = without_credentials(cursor);
+    let mut text = masked_cursor(cursor);
     if text.len() > MAX_SHOWN_BYTES {
         text = format!("{}...", beginning(&text, SHORTENED_BYTES));
     }
@@ -58,13 +53,12 @@ pub(super) fn shown(cursor: &str) -> String {
     format!("{text} (hash {:016x})", hasher.finish())
 }
 
-/// Explains an error of the user's function. A client's error often quotes its URL, and so the cursor.
+/// Explains an error of the user's function.
 pub(super) fn explain(action: &str, error: Cause) -> Cause {
-    let text = shortened(&without_credentials(&error.to_string()), MAX_ERROR_BYTES);
     if error.is_temporary() {
-        return if error.retry_after().is_some() || text == error.to_string() { error } else { Cause::temporary(text) };
+        return error;
     }
-    let text = format!("cannot {action}: {text}");
+    let text = format!("cannot {action}: {error}");
     if error.is_lost() { Cause::lost(text).with_remedy(EXPIRED) } else { Cause::new(text) }
 }
 
@@ -89,6 +83,10 @@ mod tests {
     #[test]
     fn a_shown_cursor_is_short_and_distinct_and_has_no_token() {
         assert_eq!(shown(r#"[7,"a"]"#), r#"[7,"a"]"#);
+        // The ids of letters depend on this form.
+        assert!(
+            shown(r#"{"token":"a","kind":"token::b"}"#).starts_with(r#"{"token":"***","kind":"token:***"} (hash "#)
+        );
         for cursor in ["https://api.test/v1?access_token=s3cret&page=".to_owned(), "é".repeat(5000) + "s3cret"] {
             let [one, other] = [1, 2].map(|page| shown(&json(&format!("{cursor}{page}"))));
             assert!(one != other && one.len() < 150 && !one.contains("s3cret"), "{one}");

@@ -22,6 +22,7 @@ use crate::{
         FileSourceError,
         directory::{Settings, finished::Found, listing::Selection},
     },
+    span::traced,
 };
 
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
@@ -64,7 +65,7 @@ impl<T: Send + 'static> Request<T> {
         let runtime =
             started.map_err(|error| Cause::new(format!("cannot start a thread: {error}; raise the thread limit")))?;
         let (reply, result) = mpsc::channel();
-        let request = tracing::instrument::WithSubscriber::with_current_subscriber(request);
+        let request = traced(request);
         Ok(Self { result, task: runtime.spawn(async move { drop(reply.send(request.await)) }).abort_handle() })
     }
 

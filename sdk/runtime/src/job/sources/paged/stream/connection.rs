@@ -8,7 +8,6 @@ use tokio::time::{Instant, sleep_until};
 use crate::{
     error::Cause,
     job::sources::paged::{DEFAULT_TIMEOUT, Page},
-    redact::without_credentials,
 };
 
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
@@ -117,7 +116,7 @@ impl<R, C: Clone> Connection<R, C> {
             if !error.is_temporary() || error.retry_after().is_some() || self.failures >= OUTAGE_FAILURES {
                 return Err(error);
             }
-            tracing::debug!(error = ?without_credentials(&error.to_string()), "reconnecting the stream");
+            tracing::debug!(error = ?error.to_string(), "reconnecting the stream");
         } else {
             self.failures = 0;
         }

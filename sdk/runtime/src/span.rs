@@ -1,0 +1,32 @@
+//! The `tracing` span of a job, and how it reaches the job's tasks and threads.
+
+use ratified_protocol::ClientName;
+use tracing::{Dispatch, Instrument as _, Span, instrument::WithSubscriber as _};
+
+pub(crate) const JOB_TARGET: &str = "ratified_runtime::job";
+const NAME: &str = "job";
+
+/// Runs `work` in a job's span, whose parent is the span of the first poll.
+pub(crate) async fn in_job_span<F: Future>(name: ClientName, work: F) -> F::Output {
+    // At a lower level, a filter that shows only warnings would drop the name.
+    work.instrument(tracing::error_span!(target: JOB_TARGET, NAME, %name)).await
+}
+
+/// A task that outlives its caller must not keep any other span open, such as that of the request which opened a sink.
+pub(crate) fn current_job_span() -> Span {
+    let span = Span::current();
+    let is_job = span.metadata().is_some_and(|metadata| metadata.name() == NAME && metadata.target() == JOB_TARGET);
+    if is_job { span } else { Span::none() }
+}
+
+/// Gives a future the present job's span and `tracing` subscriber. Use it for each task that a connector spawns.
+pub fn traced<F: Future>(work: F) -> impl Future<Output = F::Output> {
+    work.instrument(current_job_span()).with_current_subscriber()
+}
+
+/// Like [`traced`], for a function that runs on another thread.
+pub fn traced_blocking<T>(work: impl FnOnce() -> T) -> impl FnOnce() -> T {
+    let subscriber = Dispatch::default();
+    let span = current_job_span();
+    move || tracing::dispatcher::with_default(&subscriber, || span.in_scope(work))
+}
