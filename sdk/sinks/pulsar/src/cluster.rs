@@ -101,7 +101,7 @@ impl Pulsar {
 
     pub(crate) fn token(&self) -> Result<Option<String>> {
         let token = self.credential.as_ref().map(author::token).transpose();
-        token.map_err(|cause| Error::Permanent(format!("cannot read the Pulsar token: {cause}")))
+        token.map_err(|cause| Error::Permanent(format!("cannot read the token for Pulsar: {cause}")))
     }
 }
 

@@ -68,8 +68,9 @@ impl<S: Source> Instance<S> {
                 _ => self.run_together(partitions, stop).await,
             };
             match result {
-                Err(error) if is_fenced(&error) => {
-                    tracing::warn!(%error, "another copy opened a partition; reopening it unless it is revoked");
+                Err(JobError::Runtime(RuntimeError::Fenced { client, .. } | RuntimeError::Contended { client })) => {
+                    // The error's text advises stopping this copy, which is wrong here.
+                    tracing::warn!(%client, "another copy opened a partition; reopening it unless it is revoked");
                     let _ = timeout(jittered(RECLAIM_DELAY), stop.stopped()).await;
                 }
                 result => result?,

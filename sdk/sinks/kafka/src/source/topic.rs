@@ -491,5 +491,8 @@ fn reject_group(settings: &Settings, topic: &str, offsets: &BTreeMap<i32, GroupO
 }
 
 fn loss(what: &str, name: Option<&str>) -> Cause {
-    Cause::lost(name.map_or_else(|| what.to_owned(), |name| format!("{what}. Its name in accept_loss_at is {name:?}")))
+    let Some(name) = name else { return Cause::lost(what) };
+    // A program with commands has `accept` instead.
+    let option = format!(". To continue without those messages, set accept_loss_at({name:?})");
+    Cause::lost(what).with_instructions(option).with_summary(what.to_owned())
 }

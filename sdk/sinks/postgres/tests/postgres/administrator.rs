@@ -1,6 +1,6 @@
 //! What an administrator, a failover or a restore does behind the sink's back is told, exactly and loudly.
 
-use ratified::{Committed, SinkCommitter, SinkError, SinkWriter, TwoPhaseSink};
+use ratified::{Certainty, Committed, SinkCommitter, SinkError, SinkWriter, TwoPhaseSink};
 
 use ratified_postgres::Staging;
 use ratified_servers::Postgres;
@@ -119,9 +119,10 @@ async fn one_prepared_transaction_too_many_ends_the_writer_with_the_setting_to_c
     let mut handle = writer.begin(&txn(2)).await.unwrap();
     writer.write(&txn(2), &mut handle, vec![number(2)]).await.unwrap();
     for _ in 0..2 {
-        let error = writer.pre_commit(&txn(2), &mut handle).await.unwrap_err().to_string();
+        let error = writer.pre_commit(&txn(2), &mut handle).await.unwrap_err();
+        assert!(matches!(error, SinkError::Retry { certainty: Certainty::Indeterminate, .. }), "{error:?}");
         let expected = "hint: Increase max_prepared_transactions (currently 1).";
-        assert!(error.contains("(Indeterminate)") && error.contains(expected), "{error}");
+        assert!(error.to_string().contains(expected), "{error}");
     }
     assert_eq!(committer.commit(&txn(1), &first).await.unwrap(), Committed::Now);
     let handle = stage(&mut writer, &txn(3), &[3]).await;

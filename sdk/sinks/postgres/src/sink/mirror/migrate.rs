@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use ratified_runtime::SinkError;
+use ratified_runtime::{Cause, SinkError};
 use tokio_postgres::error::SqlState;
 
 use super::{
@@ -242,5 +242,6 @@ pub(super) fn stop(mut reasons: Vec<&str>, remedy: &str, steps: &[&Step]) -> Sin
         rest = format!(" BEGIN;{rest} COMMIT;");
     }
     let run = if steps.is_empty() { "" } else { "To fix it by hand, run this in the target and restart the job:" };
-    SinkError::unusable(format!("{}{more}. {remedy}{run}{first}{rest}", reasons.join("; ")))
+    let cause = Cause::new(format!("{}{more}. {remedy}{run}", reasons.join("; ")));
+    SinkError::unusable(cause.with_instructions(format!("{first}{rest}")))
 }

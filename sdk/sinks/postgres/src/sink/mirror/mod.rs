@@ -306,10 +306,17 @@ async fn connect_aside(settings: &Settings) -> Result<Session, SinkError> {
 }
 
 fn target_error(error: SinkError) -> Cause {
-    let text = format!("the mirror's target: {error}");
-    if matches!(error, SinkError::Retry { .. }) { Cause::temporary(text) } else { Cause::new(text) }
+    match error {
+        // The cause is already masked, and may end with statements that must stay exact.
+        SinkError::Rejected(cause) => Cause::new("the mirror's target").with_instructions(format!(": {cause}")),
+        SinkError::Retry { cause, .. } => Cause::temporary(format!("the mirror's target: {cause}")),
+        other => Cause::new(other),
+    }
 }
 
 fn source_error(cause: Cause) -> SinkError {
-    if cause.is_temporary() { SinkError::determinate(cause) } else { SinkError::unusable(cause) }
+    match cause.is_temporary() {
+        true => SinkError::determinate(format!("the mirror waits for its source database: {cause}")),
+        false => SinkError::unusable(cause),
+    }
 }
