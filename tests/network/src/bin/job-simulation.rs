@@ -14,11 +14,11 @@ use std::{
 use clap::Parser;
 use ratified_network::job::{
     self, Outcome,
-    choices::{self, Choice},
+    choices::{self, Choice, Choices},
 };
 use tracing_subscriber::filter::LevelFilter;
 
-/// One seed in this many runs twice, to check that it replays exactly.
+/// One seed in this many runs twice, to check that `--trace` replays it exactly.
 const REPLAY_PERIOD: u64 = 25;
 const SHOWN_PAIRS: usize = 10;
 const PROGRESS_PERIOD: usize = 5000;
@@ -40,87 +40,136 @@ struct Args {
     /// Run only these seeds
     #[arg(long, value_delimiter = ',')]
     only: Vec<u64>,
-    /// Run only the seeds that have all these choices, such as Failover,Standbys
-    #[arg(long, value_delimiter = ',', value_parser = |name: &str| serde_json::from_value::<Choice>(name.into()))]
+    /// Give every seed these choices, such as Failover,Standbys
+    #[arg(long, value_delimiter = ',', value_parser = parse_choice)]
     with: Vec<Choice>,
-    /// Run only the seeds that have none of these choices
-    #[arg(long, value_delimiter = ',', value_parser = |name: &str| serde_json::from_value::<Choice>(name.into()))]
+    /// Give no seed these choices
+    #[arg(long, value_delimiter = ',', value_parser = parse_choice)]
     without: Vec<Choice>,
+    /// Give every seed exactly these choices
+    #[arg(long, value_delimiter = ',', value_parser = parse_choice, conflicts_with_all = ["with", "without"])]
+    choices: Vec<Choice>,
     /// Stop after this many seeds have failed
     #[arg(long, default_value_t = 10)]
     max_failures: usize,
     /// Replay this seed, and print each event, write and warning
     #[arg(long)]
     trace: Option<u64>,
-    /// Run this seed, and print its outcome as JSON
+    /// Print the outcome of --trace as JSON in the last line
     #[arg(long, hide = true)]
-    child: Option<u64>,
+    json: bool,
+    /// Print nothing else
+    #[arg(long, hide = true)]
+    quiet: bool,
+}
+
+fn parse_choice(name: &str) -> serde_json::Result<Choice> {
+    serde_json::from_value(name.into())
+}
+
+/// Everything that determines a run.
+struct Case {
+    seed: u64,
+    choices: Choices,
+}
+
+impl Args {
+    fn case(&self, seed: u64) -> Option<Case> {
+        let choices = if self.choices.is_empty() {
+            choices::draw(seed, &self.with, &self.without)?
+        } else {
+            self.choices.iter().copied().collect()
+        };
+        choices::are_complete(&choices).then_some(Case { seed, choices })
+    }
+}
+
+impl Case {
+    fn replay_arguments(&self) -> String {
+        let names = Vec::from_iter(self.choices.iter().map(|choice| format!("{choice:?}")));
+        format!("--trace {} --choices {}", self.seed, names.join(","))
+    }
+
+    fn run_in_child(&self, flags: &str) -> Outcome {
+        let script = format!("ulimit -t {CPU_LIMIT_SECONDS} && exec \"$0\" {} --json {flags}", self.replay_arguments());
+        let program = std::env::current_exe().expect("this program");
+        let output = Command::new("sh").args(["-c", &script]).arg(program).output().expect("a child process");
+        let stdout = String::from_utf8_lossy(&output.stdout);
+        serde_json::from_str(stdout.lines().last().unwrap_or_default()).unwrap_or_else(|_| {
+            let violation = format!("it ended with {}: {}", output.status, String::from_utf8_lossy(&output.stderr));
+            Outcome { violation: Some(violation), ..Outcome::default() }
+        })
+    }
+
+    fn check(&self) -> Outcome {
+        let mut outcome = self.run_in_child("--quiet");
+        if outcome.violation.is_none() && self.seed.is_multiple_of(REPLAY_PERIOD) && self.run_in_child("") != outcome {
+            outcome.violation = Some("its replay differs".to_owned());
+        }
+        outcome
+    }
 }
 
 fn main() -> ExitCode {
     let args = Args::parse();
-    let has_passed = if let Some(seed) = args.trace {
-        run_here(seed, true).violation.is_none()
-    } else if let Some(seed) = args.child {
-        // Without a subscriber, a job prints its warnings.
-        tracing_subscriber::fmt().with_max_level(LevelFilter::OFF).init();
-        println!("{}", serde_json::to_string(&run_here(seed, false)).expect("JSON"));
-        true
-    } else {
-        campaign(&args)
+    let seeds = match args.trace {
+        Some(seed) => vec![seed],
+        None if args.only.is_empty() => Vec::from_iter(args.base..args.base.saturating_add(args.seeds)),
+        None => args.only.clone(),
     };
+    let mut cases = Vec::from_iter(seeds.into_iter().filter_map(|seed| args.case(seed)));
+    if cases.is_empty() {
+        eprintln!("no seed fits: the choices conflict, or lack a value of a row in choices.rs");
+        return ExitCode::FAILURE;
+    }
+    let has_passed = if args.trace.is_some() { trace(cases.remove(0), &args) } else { campaign(&cases, &args) };
     if has_passed { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// The main thread may already have drawn the keys of its hash maps.
-fn run_here(seed: u64, is_verbose: bool) -> Outcome {
-    let thread = thread::Builder::new().stack_size(16 << 20).spawn(move || job::run(seed, is_verbose));
-    thread.expect("a thread").join().expect("no panic")
-}
-
-fn run_in_child(seed: u64) -> Outcome {
-    let script = format!("ulimit -t {CPU_LIMIT_SECONDS} && exec \"$0\" --child {seed}");
-    let program = std::env::current_exe().expect("this program");
-    let output = Command::new("sh").args(["-c", &script]).arg(program).output().expect("a child process");
-    serde_json::from_slice(&output.stdout).unwrap_or_else(|_| {
-        let violation = format!("it ended with {}: {}", output.status, String::from_utf8_lossy(&output.stderr));
-        Outcome { violation: Some(violation), ..Outcome::default() }
-    })
-}
-
-fn check(seed: u64) -> Outcome {
-    let mut outcome = run_in_child(seed);
-    if outcome.violation.is_none() && seed.is_multiple_of(REPLAY_PERIOD) && run_in_child(seed) != outcome {
-        outcome.violation = Some("two runs differ".to_owned());
+fn trace(case: Case, args: &Args) -> bool {
+    let is_verbose = !args.quiet;
+    if args.quiet {
+        // Without a subscriber, a job prints its warnings.
+        tracing_subscriber::fmt().with_max_level(LevelFilter::OFF).init();
     }
-    outcome
+    // The main thread may already have drawn the keys of its hash maps.
+    let thread =
+        thread::Builder::new().stack_size(16 << 20).spawn(move || job::run(case.seed, case.choices, is_verbose));
+    let outcome = thread.expect("a thread").join().expect("no panic");
+    if args.json {
+        println!("{}", serde_json::to_string(&outcome).expect("JSON"));
+    }
+    outcome.violation.is_none()
 }
 
-fn campaign(args: &Args) -> bool {
-    let is_wanted = |seed: &u64| {
-        let chosen = choices::of_seed(*seed);
-        args.with.iter().all(|choice| chosen.contains(choice))
-            && !args.without.iter().any(|choice| chosen.contains(choice))
-    };
-    let range = args.base..args.base.saturating_add(args.seeds);
-    let seeds = if args.only.is_empty() { range.clone().filter(is_wanted).collect() } else { args.only.clone() };
+fn campaign(cases: &[Case], args: &Args) -> bool {
     let started = Instant::now();
     let mut tally =
-        Tally { pairs: choices::valid_pairs().into_iter().map(|pair| (pair, 0)).collect(), finished: 0, failures: 0 };
-    tally.run(&seeds, args.max_failures);
-    let covers_pairs = args.only.is_empty() && args.with.is_empty() && args.without.is_empty();
-    if covers_pairs
+        Tally { pairs: choices::valid_pairs().into_iter().map(|pair| (pair, 0)).collect(), ..Tally::default() };
+    tally.run(cases, args.max_failures);
+    let covers_pairs =
+        args.only.is_empty() && args.with.is_empty() && args.without.is_empty() && args.choices.is_empty();
+    // A short run misses some pairs by chance, so it may add seeds that have them.
+    let mut spare_seeds = (args.base + args.seeds..).take(cases.len() / 2);
+    while covers_pairs
         && tally.failures == 0
         && let (0, missing) = tally.rarest()
     {
-        // A short run can miss a pair by chance, so it may add a tenth more seeds that allow one.
-        let may_fill_gap = |seed: &u64| choices::pairs(&choices::of_seed(*seed)).any(|pair| missing.contains(&pair));
-        let later = (range.end..u64::MAX).take(100 * seeds.len());
-        tally.run(&Vec::from_iter(later.filter(may_fill_gap).take(seeds.len() / 10)), args.max_failures);
+        let extra = Vec::from_iter(
+            group(&missing)
+                .iter()
+                .zip(&mut spare_seeds)
+                .filter_map(|(with, seed)| Some(Case { seed, choices: choices::draw(seed, with, &[])? })),
+        );
+        if extra.is_empty() {
+            break;
+        }
+        tally.run(&extra, args.max_failures);
     }
-    println!("{} seeds in {:.0?}, {} failed", tally.finished, started.elapsed(), tally.failures);
-    if tally.failures > 0 || !covers_pairs {
-        return tally.failures == 0 && tally.finished > 0;
+    let Tally { finished, failures, digest, .. } = tally;
+    println!("{finished} seeds in {:.0?}, {failures} failed, digest {digest:016x}", started.elapsed());
+    if failures > 0 || !covers_pairs {
+        return failures == 0;
     }
     let (fewest, rarest) = tally.rarest();
     let examples = &rarest[..rarest.len().min(SHOWN_PAIRS)];
@@ -128,26 +177,41 @@ fn campaign(args: &Args) -> bool {
     fewest > 0
 }
 
+/// Combines pairs that can occur in one seed.
+fn group(pairs: &[(Choice, Choice)]) -> Vec<Vec<Choice>> {
+    let mut groups: Vec<Vec<Choice>> = Vec::new();
+    for (one, other) in pairs {
+        match groups.iter_mut().find(|group| choices::are_compatible(group.iter().chain([one, other]))) {
+            Some(group) => group.extend([one, other]),
+            None => groups.push(vec![*one, *other]),
+        }
+    }
+    groups
+}
+
+#[derive(Default)]
 struct Tally {
     /// The number of seeds in which each valid pair has occurred.
     pairs: BTreeMap<(Choice, Choice), u64>,
     finished: usize,
     failures: usize,
+    /// Combines the hashes of all seeds, so that two builds can be compared.
+    digest: u64,
 }
 
 impl Tally {
-    fn run(&mut self, seeds: &[u64], max_failures: usize) {
+    fn run(&mut self, cases: &[Case], max_failures: usize) {
         let next = AtomicUsize::new(0);
-        let take_seed = || seeds.get(next.fetch_add(1, Ordering::Relaxed)).copied();
+        let take_case = || cases.get(next.fetch_add(1, Ordering::Relaxed));
         thread::scope(|threads| {
             let (sender, outcomes) = mpsc::channel();
             // A seed spends some of its time waiting for its process and its blocking thread.
             for sender in vec![sender; 2 * thread::available_parallelism().map_or(1, usize::from)] {
                 threads
-                    .spawn(move || std::iter::from_fn(take_seed).all(|seed| sender.send((seed, check(seed))).is_ok()));
+                    .spawn(move || std::iter::from_fn(take_case).all(|case| sender.send((case, case.check())).is_ok()));
             }
-            for (seed, outcome) in outcomes {
-                self.add(seed, outcome);
+            for (case, outcome) in outcomes {
+                self.add(case, outcome);
                 if self.failures >= max_failures.max(1) {
                     break;
                 }
@@ -155,15 +219,19 @@ impl Tally {
         });
     }
 
-    fn add(&mut self, seed: u64, outcome: Outcome) {
+    fn add(&mut self, case: &Case, outcome: Outcome) {
         self.finished += 1;
+        self.digest ^= outcome.hash;
         for pair in choices::pairs(&outcome.covered) {
             *self.pairs.get_mut(&pair).expect("a valid pair") += 1;
         }
         if let Some(violation) = outcome.violation {
             self.failures += 1;
-            println!("seed {seed} failed: {violation}\n{}", outcome.events.join("\n"));
-            println!("Replay it with: cargo run -p ratified-network --bin job-simulation -- --trace {seed}\n");
+            println!("seed {} failed: {violation}\n{}", case.seed, outcome.events.join("\n"));
+            println!(
+                "Replay it with: cargo run -p ratified-network --bin job-simulation -- {}\n",
+                case.replay_arguments()
+            );
         }
         if self.finished.is_multiple_of(PROGRESS_PERIOD) {
             println!("{} seeds so far, {} failed", self.finished, self.failures);

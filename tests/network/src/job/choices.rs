@@ -1,6 +1,6 @@
 //! The choices of a seed, and the pairs of them that can occur together.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, sync::LazyLock};
 
 use serde::{Deserialize, Serialize};
 
@@ -11,6 +11,10 @@ use crate::entropy::Dice;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[allow(missing_docs, reason = "ROWS and EVENTS group the values, and most need no explanation")]
 pub enum Choice {
+    NamedJob,
+    /// A program that reads the input itself, and writes to a `JobSink`.
+    OwnLoop,
+
     Coordinator,
     StateInDestination,
 
@@ -52,6 +56,8 @@ pub enum Choice {
     /// The sink limits the size of a transaction.
     CapacityLimit,
     BrokenSink,
+    /// A series of bad records exceeds the dead-letter budget.
+    ExceededBudget,
 
     DeadLetters,
     NoDeadLetters,
@@ -68,9 +74,13 @@ pub enum Choice {
     BadDeploy,
     Kill,
     Freeze,
+    /// A copy is frozen just before a write, while a successor or a command overtakes it.
+    Race,
     LostResponse,
     LateResponse,
     Outage,
+    /// An outage, a freeze or a network partition that outlasts the job's deadlines.
+    LongFault,
     /// The database loses its last writes.
     Failover,
     Status,
@@ -79,6 +89,9 @@ pub enum Choice {
     Redrive,
     Reset,
     Pause,
+    DryRun,
+    /// The operator confirms a command late, or never.
+    SlowPrompt,
 
     Parks,
     HandsOver,
@@ -87,10 +100,16 @@ pub enum Choice {
     /// Some records fail temporarily in the sink, several times in a row.
     BlockedRecords,
     TracksPosition,
+    BeginIfUnchanged,
+    /// The pages overlap.
+    SkipSeen,
+    /// The deadlines are a few seconds, so that ordinary faults outlast them.
+    ShortDeadlines,
 }
 
 /// A seed has one value of each row.
 pub const ROWS: &[&[Choice]] = &[
+    &[NamedJob, OwnLoop],
     &[Coordinator, StateInDestination],
     &[Replayable, Paged, Boundaries, Channel],
     &[RecordCopies, NoRecordCopies],
@@ -98,7 +117,7 @@ pub const ROWS: &[&[Choice]] = &[
     &[Staged, Consuming, Direct, Savepoints, WriteAhead],
     &[Appends, Overwrites, Adds],
     &[NoSteps, FlatMap, Stateful, LargeState, Timer, Flaky, StatefulThenFlaky],
-    &[NoRejections, RareRejections, LateSlowRejections, CapacityLimit, BrokenSink],
+    &[NoRejections, RareRejections, LateSlowRejections, CapacityLimit, BrokenSink, ExceededBudget],
     &[DeadLetters, NoDeadLetters],
     &[DefaultSizes, TinySizes],
     &[OneCopy, RollingDeploy, Standbys],
@@ -110,9 +129,11 @@ pub const EVENTS: &[Choice] = &[
     BadDeploy,
     Kill,
     Freeze,
+    Race,
     LostResponse,
     LateResponse,
     Outage,
+    LongFault,
     Failover,
     Status,
     Seek,
@@ -120,71 +141,118 @@ pub const EVENTS: &[Choice] = &[
     Redrive,
     Reset,
     Pause,
+    DryRun,
+    SlowPrompt,
 ];
 
-/// A seed has about half of these. They have their own dice, so that adding one changes no other choice of a seed.
-const OPTIONS: &[Choice] = &[Pause, Parks, HandsOver, Stream, BlockedRecords, TracksPosition];
-
-/// A seed plus this number is the same seed without any of the options. Kept seeds use it to keep their course.
-pub(super) const WITHOUT_OPTIONS: u64 = 1_000_000_000;
+/// A seed has about half of these.
+const OPTIONS: &[Choice] =
+    &[Parks, HandsOver, Stream, BlockedRecords, TracksPosition, BeginIfUnchanged, SkipSeen, ShortDeadlines];
 
 /// The pairs that do not exist, or that the SDK documents as unsupported.
 const CONFLICTS: &[(Choice, &[Choice])] = &[
     // A paged source always copies its records, and one that follows its API has no end.
     (Paged, &[NoRecordCopies, InputEnds]),
-    (Stream, &[Replayable, Boundaries, Channel, NoRecordCopies, InputEnds, CapacityLimit]),
+    (Stream, &[Replayable, Boundaries, Channel, SkipSeen]),
+    (SkipSeen, &[Replayable, Boundaries, Channel]),
     // These need to read an input again, or to end a checkpoint at any input.
     (Consuming, &[Channel]),
     (CapacityLimit, &[Paged, Boundaries, Channel]),
+    (ExceededBudget, &[NoDeadLetters, Boundaries]),
     (BadDeploy, &[OneCopy, NoSteps, FlatMap, Flaky]),
     (TracksPosition, &[Staged, Consuming, WriteAhead]),
+    (BeginIfUnchanged, &[Staged, Consuming, WriteAhead]),
     (Redrive, &[NoDeadLetters]),
     (Channel, &[Pause, Parks, HandsOver]),
     (Pause, &[OneCopy, RollingDeploy]),
     (HandsOver, &[OneCopy, RollingDeploy]),
+    (Race, &[OneCopy]),
+    // A `JobSink` has no source, steps, dead letters or commands.
+    (OwnLoop, &[Paged, Boundaries, Channel, RecordCopies, Parks, HandsOver]),
+    (OwnLoop, &[FlatMap, Stateful, LargeState, Timer, Flaky, StatefulThenFlaky]),
+    (OwnLoop, &[DeadLetters, RareRejections, LateSlowRejections, CapacityLimit]),
+    (OwnLoop, &[Failover, Status, Seek, Skip, Reset, Pause, DryRun, SlowPrompt]),
 ];
 
-fn are_in_conflict(one: Choice, other: Choice) -> bool {
-    let lists = |first, second| CONFLICTS.iter().any(|(choice, others)| *choice == first && others.contains(&second));
-    lists(one, other) || lists(other, one)
+/// Choices, in the order of their declaration.
+pub type Choices = BTreeSet<Choice>;
+
+impl Choice {
+    const fn bit(self) -> u128 {
+        1 << self as u32
+    }
+
+    /// The bits of the choices that exclude this one.
+    fn conflicts(self) -> u128 {
+        static BY_CHOICE: LazyLock<[u128; 128]> = LazyLock::new(|| {
+            let of_rows = ROWS.iter().flat_map(|row| row.iter().map(|choice| (*choice, *row)));
+            let mut bits = [0; 128];
+            for (one, others) in CONFLICTS.iter().copied().chain(of_rows) {
+                for other in others.iter().filter(|other| **other != one) {
+                    bits[one as usize] |= other.bit();
+                    bits[*other as usize] |= one.bit();
+                }
+            }
+            bits
+        });
+        BY_CHOICE[self as usize]
+    }
+
+    /// How often a value is drawn, relative to the others of its row.
+    const fn weight(self) -> usize {
+        if matches!(self, NamedJob) { 9 } else { 1 }
+    }
+
+    /// Each row, event and option has its own dice, so that adding one changes no other choice of a seed.
+    fn dice(self, seed: u64) -> Dice {
+        format!("{self:?}").bytes().fold(Dice::new(seed), |mut dice, byte| Dice::new(dice.draw() ^ u64::from(byte)))
+    }
 }
 
-/// The choices of a seed, and the kinds of event that it allows.
-pub fn of_seed(seed: u64) -> BTreeSet<Choice> {
-    draw(seed).0
+/// Whether these choices can occur together, and leave a value for each row.
+pub fn are_compatible<'a>(choices: impl IntoIterator<Item = &'a Choice>) -> bool {
+    let mut excluded = 0;
+    for choice in choices {
+        if excluded & choice.bit() != 0 {
+            return false;
+        }
+        excluded |= choice.conflicts();
+    }
+    ROWS.iter().all(|row| row.iter().any(|value| excluded & value.bit() == 0))
 }
 
-/// Also returns the dice for the rest of the seed.
-pub(super) fn draw(seed: u64) -> (BTreeSet<Choice>, Dice) {
-    let mut dice = Dice::new(seed % WITHOUT_OPTIONS);
-    let mut chosen = BTreeSet::new();
-    let fits = |chosen: &BTreeSet<Choice>, next: Choice| !chosen.iter().any(|choice| are_in_conflict(*choice, next));
+/// Adds a seed's other choices to those in `with`. Returns `None` if that is impossible without those in `without`.
+pub fn draw(seed: u64, with: &[Choice], without: &[Choice]) -> Option<Choices> {
+    let fits = |chosen: &Choices, next: &Choice| !without.contains(next) && are_compatible(chosen.iter().chain([next]));
+    let mut chosen = Choices::from_iter(with.iter().copied());
     for row in ROWS {
-        let valid: Vec<_> = row.iter().copied().filter(|value| fits(&chosen, *value)).collect();
-        chosen.insert(dice.pick(&valid));
+        let valid = row.iter().filter(|value| fits(&chosen, value));
+        let weighted: Vec<_> = valid.flat_map(|value| vec![*value; value.weight()]).collect();
+        if weighted.is_empty() {
+            return None;
+        }
+        chosen.insert(row[0].dice(seed).pick(&weighted));
     }
-    for event in EVENTS.iter().filter(|event| !OPTIONS.contains(event)) {
-        if dice.one_in(2) && fits(&chosen, *event) {
-            chosen.insert(*event);
+    for choice in EVENTS.iter().chain(OPTIONS) {
+        if choice.dice(seed).one_in(2) && fits(&chosen, choice) {
+            chosen.insert(*choice);
         }
     }
-    let mut option_dice = Dice::new(!seed);
-    for option in OPTIONS {
-        if seed < WITHOUT_OPTIONS && option_dice.one_in(2) && fits(&chosen, *option) {
-            chosen.insert(*option);
-        }
-    }
-    (chosen, dice)
+    Some(chosen)
+}
+
+/// Whether a job can run with exactly these choices.
+pub fn are_complete(choices: &Choices) -> bool {
+    are_compatible(choices) && ROWS.iter().all(|row| row.iter().any(|value| choices.contains(value)))
 }
 
 /// Every pair of these values, the lesser first.
-pub fn pairs(values: &BTreeSet<Choice>) -> impl Iterator<Item = (Choice, Choice)> {
+pub fn pairs(values: &Choices) -> impl Iterator<Item = (Choice, Choice)> {
     values.iter().flat_map(|first| values.range(first..).skip(1).map(|second| (*first, *second)))
 }
 
 /// The pairs that a campaign must cover.
 pub fn valid_pairs() -> Vec<(Choice, Choice)> {
     let all = ROWS.iter().copied().flatten().chain(EVENTS).chain(OPTIONS).copied().collect();
-    let share_row = |one, other| ROWS.iter().any(|row| row.contains(&one) && row.contains(&other));
-    pairs(&all).filter(|&(one, other)| !share_row(one, other) && !are_in_conflict(one, other)).collect()
+    pairs(&all).filter(|(one, other)| are_compatible([one, other])).collect()
 }

@@ -15,6 +15,10 @@ pub(super) struct Database {
     /// The writes that the replica may lack, the oldest first.
     unreplicated: Vec<Undo>,
     replicates_next_row: bool,
+    /// Counts all writes, including the lost ones.
+    pub(super) writes: u64,
+    /// Counts the commands that may have moved the job. They do not update the cursor row.
+    pub(super) moves: u64,
     /// A failover ends the open transactions.
     pub(super) failovers: u64,
     pub(super) rows_at_failover: usize,
@@ -51,6 +55,7 @@ impl Database {
     }
 
     pub(super) fn apply(&mut self, write: Write) {
+        self.writes += 1;
         let mut undo = Undo { rows: self.rows.len(), letters: self.letters.len(), objects: Vec::new() };
         for (name, value) in write.objects {
             undo.objects.push((name.clone(), self.replace(name, value)));

@@ -9,9 +9,13 @@ use ratified_runtime::{
 use super::{
     choices::Choice,
     database::{Database, Write},
+    input::Origin,
     link::{Link, Objects},
+    simulation::Checked,
     table::{Row, Table},
 };
+
+const CURSOR: &str = "cursor";
 
 pub(super) fn direct<R: Row>(link: &Link) -> Direct<Table<R>> {
     let spool = Objects { link: link.clone(), prefix: format!("{}/spool/", R::TABLE) };
@@ -23,6 +27,39 @@ pub(super) struct Transaction<R> {
     /// The database's count at `begin`.
     failovers: u64,
     began_at: Option<CommittedPosition>,
+}
+
+impl<R: Row> Transaction<R> {
+    fn begin(database: &Database) -> Self {
+        Self { rows: Vec::new(), failovers: database.failovers, began_at: None }
+    }
+
+    /// The positions must be those before and after the transaction's rows.
+    fn check_positions(&self, previous: Option<u64>, next: u64) -> Checked {
+        let began_at = self.began_at.as_ref().and_then(|position| position.decode().ok());
+        if began_at != Some(previous) {
+            return Err(format!("a commit follows {previous:?}, but began at {began_at:?}"));
+        }
+        let inputs = previous.unwrap_or(0)..next;
+        let mut records = self.rows.iter().filter_map(R::record);
+        match records.find(|record| record.origin == Origin::Input && !inputs.contains(&record.id)) {
+            Some(record) => Err(format!("a commit of the inputs {inputs:?} has {record:?}")),
+            None => Ok(()),
+        }
+    }
+}
+
+/// A sink that tracks the position keeps it in a row, as for another program. Each commit must continue from that row, unless a
+/// command has moved the job.
+fn move_cursor(link: &Link, database: &Database, previous: Option<u64>, next: u64) -> (String, Option<Vec<u8>>) {
+    let stored: Option<(u64, u64)> = database.get(CURSOR).map(|json| serde_json::from_slice(&json).expect("JSON"));
+    if let Some((position, moves)) = stored
+        && moves == database.moves
+        && previous.unwrap_or(0) != position
+    {
+        link.sim.world.violate(format!("a commit follows {previous:?}, but the cursor row has {position}"));
+    }
+    (CURSOR.to_owned(), Some(serde_json::to_vec(&(next, database.moves)).expect("JSON")))
 }
 
 fn marker_name<R: Row>(key: &str) -> String {
@@ -43,7 +80,16 @@ impl<R: Row> DirectSink for Table<R> {
     }
 
     async fn begin(&self, _: &str) -> Result<Transaction<R>, SinkError> {
-        self.link.read(|database| Transaction { rows: Vec::new(), failovers: database.failovers, began_at: None }).await
+        self.link.read(Transaction::begin).await
+    }
+
+    async fn begin_if_unchanged(&self, key: &str, marker: &str, _: Option<&str>) -> Option<Transaction<R>> {
+        if !self.link.sim.has(Choice::BeginIfUnchanged) {
+            return None;
+        }
+        let is_unchanged =
+            |database: &Database| database.get(&marker_name::<R>(key)).as_deref() == Some(marker.as_bytes());
+        self.link.read(|database| is_unchanged(database).then(|| Transaction::begin(database))).await.ok()?
     }
 
     fn begins_at(&self, transaction: &mut Transaction<R>, position: &CommittedPosition) {
@@ -74,11 +120,10 @@ impl<R: Row> DirectSink for Table<R> {
     }
 
     async fn commit(&self, transaction: Transaction<R>, marker: Marker<'_>) -> Result<(), SinkError> {
-        if let Some(Ok((previous, _))) = marker.positions.map(|positions| positions.decode::<u64>()) {
-            let began_at = transaction.began_at.as_ref().and_then(|position| position.decode().ok());
-            if began_at != Some(previous) {
-                self.link.sim.world.violate(format!("a commit follows {previous:?}, but began at {began_at:?}"));
-            }
+        // The position of a paged source is not a number.
+        let positions = marker.positions.and_then(|positions| positions.decode::<u64>().ok());
+        if let Some(Err(violation)) = positions.map(|(previous, next)| transaction.check_positions(previous, next)) {
+            self.link.sim.world.violate(violation);
         }
         let name = marker_name::<R>(marker.key);
         let label = format!("compare and set {name}");
@@ -86,6 +131,7 @@ impl<R: Row> DirectSink for Table<R> {
         let value = Vec::from(marker.value);
         let conflict = marker.conflict();
         let one_in = if transaction.rows.is_empty() { 100 } else { 12 };
+        let link = self.link.clone();
         let commit = move |database: &mut Database| {
             if database.failovers != transaction.failovers {
                 return Err(SinkError::indeterminate("the connection was closed"));
@@ -93,7 +139,9 @@ impl<R: Row> DirectSink for Table<R> {
             if database.get(&name) != previous {
                 return Err(conflict);
             }
-            database.apply(Write { objects: vec![(name, Some(value))], ..R::insert(transaction.rows) });
+            let mut objects = vec![(name, Some(value))];
+            objects.extend(positions.map(|(previous, next)| move_cursor(&link, database, previous, next)));
+            database.apply(Write { objects, ..R::insert(transaction.rows) });
             Ok(())
         };
         if !self.link.sim.strikes(Choice::LateResponse, one_in) {
@@ -102,12 +150,13 @@ impl<R: Row> DirectSink for Table<R> {
         // The caller times out while the server is still working.
         let link = self.link.clone();
         link.until_running().await;
-        link.life().met_fault = true;
+        link.sim.disturb(link.sim.max_commit_delay_ms());
+        let timeout = link.fault("the commit has timed out");
         tokio::spawn(async move {
             link.sim.world.linger(link.sim.max_commit_delay_ms()).await;
             link.apply(&format!("late {label}"), commit)
         });
-        Err(SinkError::indeterminate("the commit has timed out"))
+        Err(SinkError::indeterminate(timeout))
     }
 
     async fn marker(&self, key: &str) -> Result<Option<String>, SinkError> {

@@ -1,67 +1,65 @@
 //! The running copies of the job, and the process manager that restarts them.
 
-use std::{future::poll_fn, task::Poll};
-
-use futures_util::future::BoxFuture;
-use ratified_runtime::job::{Ended, Health, Interruption, JobState, Readiness, RunError, StopHandle, Summary};
+use ratified_runtime::job::{Ended, Interruption, JobState, StopHandle};
 use tokio::task::JoinHandle;
 
 use super::{
     choices::Choice,
     link::Link,
-    program::{self, STATE_VERSION},
+    own_loop,
+    program::{self, Exit, Handles, STATE_VERSION},
+    race,
     simulation::{Checked, Sim, sleep_ms},
     stops::{Advice, Remedy, is_fenced, predict, predict_parking},
 };
 
-/// The job's `close_deadline`, the longest freeze, and the time to release a heartbeat.
-const STOP_LIMIT_MS: u64 = 60_000;
+/// The job's `close_deadline`, and the time to release a heartbeat.
+const STOP_LIMIT_MS: u64 = 50_000;
 pub(super) const POLL_MS: u64 = 50;
 
 /// A copy of the job. Dropping it kills it.
 pub(super) struct Process {
     pub(super) link: Link,
-    pub(super) stop: StopHandle,
-    pub(super) readiness: Readiness,
-    pub(super) health: Health,
+    handles: Handles,
     was_ready: bool,
     /// The last parking that the operator has seen.
     parking: Option<Interruption>,
-    pub(super) task: JoinHandle<Result<Summary, RunError>>,
+    pub(super) task: JoinHandle<Exit>,
 }
 
 impl Process {
     pub(super) fn start(sim: &Sim, state_version: u32) -> Self {
         let link = Link::new(sim, "copy");
         sim.log(format!("{} starts", link.name));
-        let program = program::build(&link, state_version);
-        let (stop, readiness, health) = program.handles();
-        let task = tokio::spawn(run_as(link.clone(), program.run()));
-        Self { link, stop, readiness, health, was_ready: false, parking: None, task }
+        let (handles, main) = if sim.has(Choice::OwnLoop) {
+            own_loop::start(&link)
+        } else {
+            program::build(&link, state_version).start()
+        };
+        let task = tokio::spawn(link.clone().run(main));
+        Self { link, handles, was_ready: false, parking: None, task }
+    }
+
+    pub(super) const fn stop(&self) -> &StopHandle {
+        &self.handles.stop
+    }
+
+    pub(super) fn is_ready(&self) -> bool {
+        (self.handles.is_ready)()
+    }
+
+    pub(super) fn state(&self) -> JobState {
+        (self.handles.state)()
     }
 }
 
 impl Drop for Process {
     fn drop(&mut self) {
+        if !self.task.is_finished() {
+            self.link.sim.disturb(0);
+        }
         self.link.life().is_dead = true;
         self.task.abort();
-    }
-}
-
-/// Polls the main task only while its process is not frozen. Background tasks stop at their next I/O.
-async fn run_as<T>(link: Link, mut main: BoxFuture<'static, T>) -> T {
-    loop {
-        link.until_running().await;
-        let until_frozen =
-            poll_fn(
-                |context| {
-                    if link.frozen_for_ms() > 0 { Poll::Ready(None) } else { main.as_mut().poll(context).map(Some) }
-                },
-            );
-        if let Some(result) = until_frozen.await {
-            link.life().is_dead = true;
-            return result;
-        }
     }
 }
 
@@ -103,22 +101,22 @@ impl Fleet {
         while let Some(index) = self.copies.iter().position(|copy| copy.task.is_finished()) {
             let mut copy = self.copies.remove(index);
             let name = &copy.link.name;
-            match (&mut copy.task).await.map_err(|panic| format!("{name}: {panic}"))? {
-                Ok(summary) => {
-                    self.sim.log(format!("{name} exits: {summary}"));
-                    if summary.ended == Ended::EndOfInput && self.sim.input.borrow().has_ended {
-                        self.has_finished = true;
-                    } else if !copy.stop.is_stopped() {
-                        return Err(format!("{name} has exited before the end of its input"));
-                    }
-                }
-                Err(error) => {
-                    self.sim.log(format!("{name} fails: {error}"));
-                    let must_stay = self.sim.has(Choice::Parks) && copy.was_ready && !copy.stop.is_stopped();
-                    if must_stay && !is_fenced(&error) {
+            let Exit { result, text } = (&mut copy.task).await.map_err(|panic| format!("{name}: {panic}"))?;
+            let was_asked_to_stop = copy.stop().is_stopped();
+            self.sim.log(format!("{name} {}: {text}", if result.is_ok() { "exits" } else { "fails" }));
+            if copy.state() != JobState::Ended {
+                return Err(format!("{name} has exited, but reports that it is {}", copy.state()));
+            }
+            match result {
+                Ok(Ended::EndOfInput) if self.sim.input.borrow().has_ended => self.has_finished = true,
+                Ok(_) if was_asked_to_stop => {}
+                Ok(_) => return Err(format!("{name} has exited before the end of its input")),
+                Err(None) => return Err(format!("{name} cannot start: {text}")),
+                Err(Some(error)) => {
+                    if self.sim.has(Choice::Parks) && copy.was_ready && !was_asked_to_stop && !is_fenced(&error) {
                         return Err(format!("{name} has exited instead of parking"));
                     }
-                    match predict(&copy.link, &error, copy.stop.is_stopped())? {
+                    match predict(&copy, &error, &text)? {
                         Remedy::Restart => {}
                         Remedy::RepairSink => self.sim.state().is_sink_broken = false,
                         Remedy::Follow(advice) => advised = Some(advice),
@@ -133,15 +131,15 @@ impl Fleet {
     fn read_parkings(&mut self) -> Checked<Option<Advice>> {
         let mut advised = None;
         for copy in &mut self.copies {
-            copy.was_ready |= copy.readiness.is_ready();
-            let JobState::Parked(error) = copy.health.state() else { continue };
+            copy.was_ready |= copy.is_ready();
+            let JobState::Parked(error) = copy.state() else { continue };
             if error.owner != copy.link.name || copy.parking.replace(error.clone()).as_ref() == Some(&error) {
                 continue;
             }
             self.sim.log(format!("{} parks: {}", error.owner, error.cause));
             match predict_parking(&copy.link, &error.cause)? {
                 None => {}
-                Some(Remedy::Restart) => copy.stop.stop(),
+                Some(Remedy::Restart) => copy.stop().stop(),
                 // Only the slow retry, or another copy, continues the job.
                 Some(Remedy::RepairSink) => self.sim.state().is_sink_broken = false,
                 Some(Remedy::Follow(advice)) => advised = Some(advice),
@@ -150,18 +148,21 @@ impl Fleet {
         Ok(advised)
     }
 
-    pub(super) fn is_paused(&self) -> bool {
-        self.copies
-            .iter()
-            .any(|copy| matches!(copy.health.state(), JobState::Paused(_)) && copy.link.frozen_for_ms() == 0)
+    /// Whether every copy is ready, and is working or waiting.
+    pub(super) fn is_steady(&self) -> bool {
+        self.copies.iter().all(|copy| {
+            matches!(copy.state(), JobState::Active | JobState::Waiting) && copy.is_ready() && !copy.stop().is_stopped()
+        })
     }
 
     /// Stops all copies gracefully. An error that needs a command recurs at the next start.
     pub(super) async fn stop_all(&mut self) -> Checked {
+        race::end(&self.sim);
         for copy in &self.copies {
-            copy.stop.stop();
+            copy.stop().stop();
         }
-        let deadline = self.sim.world.now_ms() + STOP_LIMIT_MS;
+        let frozen_for = self.copies.iter().map(|copy| copy.link.frozen_for_ms()).max().unwrap_or(0);
+        let deadline = self.sim.world.now_ms() + frozen_for + STOP_LIMIT_MS;
         while let Some(copy) = self.copies.first() {
             if self.sim.world.now_ms() > deadline {
                 return Err(format!("{} ignores its stop request", copy.link.name));

@@ -1,5 +1,7 @@
 //! The records of the input and of the output, and which of them are bad.
 
+use std::ops::Range;
+
 use serde::{Deserialize, Serialize};
 
 use crate::entropy::Dice;
@@ -48,13 +50,13 @@ pub(super) struct Defects {
     /// The kinds that this job can meet.
     pub(super) kinds: Vec<Defect>,
     pub(super) one_in: u64,
-    /// Earlier inputs are good, or were corrected in the source.
-    pub(super) first_id: u64,
+    /// Other inputs are good, or were corrected in the source.
+    pub(super) ids: Range<u64>,
 }
 
 impl Defects {
     pub(super) fn of(&self, record: Record) -> Option<Defect> {
-        if self.kinds.is_empty() || record.id < self.first_id || record.origin == Origin::Redrive {
+        if self.kinds.is_empty() || !self.ids.contains(&record.id) || record.origin == Origin::Redrive {
             return None;
         }
         let mut dice = Dice::new(self.seed ^ (record.id * 3 + record.origin as u64));

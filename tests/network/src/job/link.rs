@@ -1,19 +1,24 @@
 //! One process's connection to the servers. All its I/O passes here, so this is where it is frozen or killed.
 
 use std::{
-    future::pending,
+    future::{pending, poll_fn},
     sync::{Arc, Mutex, MutexGuard},
+    task::Poll,
+    time::Duration,
 };
 
 use async_trait::async_trait;
 use axum::body::{Body, to_bytes};
+use futures_util::future::BoxFuture;
 use ratified_runtime::{Cause, SinkError, job::StateStore, transport::HttpTransport};
+use tokio::{sync::Notify, time::timeout};
 use tower_service::Service as _;
 
 use super::{
     choices::Choice,
     database::Database,
     input::{Record, letter_subject},
+    race,
     simulation::{Sim, State, sleep_ms},
 };
 
@@ -32,6 +37,7 @@ pub(super) struct Link {
     pub(super) name: String,
     pub(super) started_ms: u64,
     life: Arc<Mutex<Life>>,
+    woken: Arc<Notify>,
 }
 
 /// What has happened to a process.
@@ -39,7 +45,11 @@ pub(super) struct Link {
 pub(super) struct Life {
     pub(super) is_dead: bool,
     pub(super) is_skipping: bool,
-    pub(super) frozen_until_ms: u64,
+    /// The process is a command that must only show its preview.
+    pub(super) is_preview: bool,
+    frozen_until_ms: u64,
+    /// Until then, the process reaches no server.
+    pub(super) cut_off_until_ms: u64,
     /// A request has failed or was delayed.
     pub(super) met_fault: bool,
     pub(super) met_bad_record: bool,
@@ -51,7 +61,7 @@ impl Link {
         let mut state = sim.state();
         state.processes += 1;
         let name = format!("{role}-{}", state.processes);
-        Self { sim: sim.clone(), name, started_ms: sim.world.now_ms(), life: Arc::default() }
+        Self { sim: sim.clone(), name, started_ms: sim.world.now_ms(), life: Arc::default(), woken: Arc::default() }
     }
 
     pub(super) fn life(&self) -> MutexGuard<'_, Life> {
@@ -60,8 +70,28 @@ impl Link {
 
     pub(super) fn note_bad_record(&self, record: Record) {
         self.life().met_bad_record = true;
-        if self.life().is_skipping {
+        let life = self.life().clone();
+        if life.is_skipping && !life.is_preview {
             self.sim.state().model.skipped.insert((record.id, record.origin));
+        }
+    }
+
+    pub(super) fn is_copy(&self) -> bool {
+        self.name.starts_with("copy")
+    }
+
+    pub(super) fn freeze(&self, duration_ms: u64) {
+        let mut life = self.life();
+        life.frozen_until_ms = self.sim.world.now_ms() + duration_ms;
+        life.met_fault = true;
+    }
+
+    pub(super) fn wake(&self) {
+        if self.frozen_for_ms() > 0 && !self.life().is_dead {
+            self.sim.log(format!("{} wakes", self.name));
+            self.sim.disturb(0);
+            self.life().frozen_until_ms = 0;
+            self.woken.notify_waiters();
         }
     }
 
@@ -71,11 +101,31 @@ impl Link {
 
     pub(super) async fn until_running(&self) {
         while self.frozen_for_ms() > 0 {
-            sleep_ms(self.frozen_for_ms()).await;
+            let _ = timeout(Duration::from_millis(self.frozen_for_ms()), self.woken.notified()).await;
         }
         if self.life().is_dead {
             pending::<()>().await;
         }
+    }
+
+    /// Polls the process's main task only while it is not frozen. Background tasks stop at their next I/O.
+    pub(super) async fn run<T>(self, mut main: BoxFuture<'static, T>) -> T {
+        loop {
+            self.until_running().await;
+            let until_frozen = poll_fn(|context| match self.frozen_for_ms() {
+                0 => main.as_mut().poll(context).map(Some),
+                _ => Poll::Ready(None),
+            });
+            if let Some(result) = until_frozen.await {
+                self.life().is_dead = true;
+                return result;
+            }
+        }
+    }
+
+    async fn before_write(&self, label: &str) {
+        race::before_write(self, label);
+        self.until_running().await;
     }
 
     async fn travel(&self) {
@@ -83,7 +133,8 @@ impl Link {
         self.until_running().await;
     }
 
-    fn fault(&self, what: &str) -> Cause {
+    pub(super) fn fault(&self, what: &str) -> Cause {
+        self.sim.disturb(0);
         self.life().met_fault = true;
         self.sim.world.note(format!("  {}: {what}", self.name));
         Cause::temporary(what)
@@ -92,7 +143,8 @@ impl Link {
     /// After an error, `handle` may or may not have run.
     pub(super) async fn request<T>(&self, server: Server, handle: impl Future<Output = T>) -> Result<T, Cause> {
         self.travel().await;
-        if self.sim.is_down(server) || self.sim.strikes(Choice::LostResponse, 240) {
+        let is_cut_off = self.life().cut_off_until_ms > self.sim.world.now_ms();
+        if is_cut_off || self.sim.is_down(server) || self.sim.strikes(Choice::LostResponse, 240) {
             return Err(self.fault("the request was lost"));
         }
         let response = handle.await;
@@ -101,7 +153,9 @@ impl Link {
         }
         if self.sim.strikes(Choice::LateResponse, 100) {
             self.fault("the response is late");
-            sleep_ms(self.sim.pick(&[100, 300, 1000, 3000])).await;
+            let delay = self.sim.pick(&[100, 300, 1000, 3000]);
+            self.sim.disturb(delay);
+            sleep_ms(delay).await;
         }
         self.travel().await;
         if self.sim.strikes(Choice::LostResponse, 120) {
@@ -116,7 +170,10 @@ impl Link {
     }
 
     pub(super) async fn write<T>(&self, label: &str, change: impl FnOnce(&mut Database) -> T) -> Result<T, SinkError> {
-        let handle = async { self.apply(label, change) };
+        let handle = async {
+            self.before_write(label).await;
+            self.apply(label, change)
+        };
         self.request(Server::Database, handle).await.map_err(SinkError::indeterminate)
     }
 
@@ -141,11 +198,15 @@ impl Link {
         if !rows.is_empty() {
             state.writer.clone_from(&self.name);
         }
+        let must_not_publish = self.is_copy() && state.pauses.forbids_output;
         drop(state);
         if rows.is_empty() && letters == 0 {
             self.note_write(label);
         } else {
             self.note_write(&format!("{label}, with {letters} letters and rows {rows:?}"));
+            if must_not_publish {
+                self.sim.world.violate(format!("{} has written output during a pause", self.name));
+            }
         }
         result
     }
@@ -170,6 +231,7 @@ impl HttpTransport for Link {
         request.headers_mut().insert(http::header::HOST, http::HeaderValue::from_static("coordinator"));
         let handle = async {
             if request.method() != http::Method::GET {
+                self.before_write(request.uri().path()).await;
                 self.note_write(request.uri().path());
             }
             let Ok(response) = router.call(request.map(Body::new)).await;

@@ -4,19 +4,27 @@
 //! 2. `schedule.rs` produces input and random events, while `fleet.rs` restarts the copies that exit.
 //! 3. `stops.rs` must predict each exit. `operator.rs` then runs the command that the error advises.
 //! 4. After the last event, the job must catch up in bounded time, and its output must equal that of `model.rs`.
+//! 5. `health.rs` checks that the copies and `status` report a working job.
 //!
 //! `cargo run -p ratified-network --bin job-simulation -- --seeds 500` runs seeds, and `--trace SEED` replays one.
 
 pub mod choices;
+mod command;
 mod database;
 mod direct_sink;
 mod executor;
+mod faults;
 mod fleet;
+mod health;
 mod input;
 mod link;
 mod model;
 mod operator;
+mod own_loop;
+mod pauses;
+mod previews;
 mod program;
+mod race;
 mod schedule;
 mod simulation;
 mod sources;
@@ -24,18 +32,16 @@ mod staged_sink;
 mod stops;
 mod table;
 
-use std::collections::BTreeSet;
-
 use serde::{Deserialize, Serialize};
 
-use self::{choices::Choice, simulation::Simulation};
+use self::{choices::Choices, executor::Executor, simulation::Simulation};
 use crate::{clock::set_thread_time, entropy::seed_thread};
 
 /// The result of one seed.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Outcome {
     /// The seed's choices, and the kinds of event that occurred.
-    pub covered: BTreeSet<Choice>,
+    pub covered: Choices,
     /// The events, exits and commands, each with its time.
     pub events: Vec<String>,
     /// The hash of all events and requests.
@@ -46,15 +52,18 @@ pub struct Outcome {
 
 /// Runs one seed. It is repeatable only as the first thing that a process does, because Tokio seeds each runtime from a
 /// process-wide counter.
-pub fn run(seed: u64, is_verbose: bool) -> Outcome {
-    seed_thread(seed % choices::WITHOUT_OPTIONS);
-    let (sim, frontend) = Simulation::new(seed, is_verbose);
+pub fn run(seed: u64, choices: Choices, is_verbose: bool) -> Outcome {
+    seed_thread(seed);
     set_thread_time(0);
-    executor::run(sim.world.clone(), async {
+    // Both generators are seeded before any library draws a number, because that may depend on its features.
+    let executor = Executor::new();
+    let _ = uuid::Uuid::new_v4();
+    let (sim, frontend) = Simulation::new(seed, choices, is_verbose);
+    executor.run(sim.world.clone(), async {
         if let Some(frontend) = frontend {
             tokio::spawn(crate::coordinator::run_behind(frontend, sim.world.clone()));
         }
-        if let Err(violation) = schedule::run(&sim).await {
+        if let Err(violation) = schedule::run(&sim, seed).await {
             sim.world.violate(violation);
         }
         let state = sim.state();

@@ -168,6 +168,11 @@ impl Model {
         found
     }
 
+    /// The position before which no output is missing.
+    pub(super) fn reached(&self, database: &Database) -> u64 {
+        self.compare(database).reached.0
+    }
+
     /// Checks that the output of all inputs before this position is visible.
     pub(super) fn check_reached(&self, database: &Database, position: u64) -> Checked {
         let (reached, difference) = self.compare(database).reached;

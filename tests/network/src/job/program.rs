@@ -2,14 +2,14 @@
 
 use std::{sync::Arc, time::Duration};
 
-use futures_util::future::BoxFuture;
+use futures_util::{FutureExt as _, future::BoxFuture};
 use ratified_runtime::{
-    ApiOptions, BoxError, Cause, CoordinatorApi, TwoPhaseSink,
+    ApiOptions, BoxError, Cause, CoordinatorApi, JobSinkBuilder, TwoPhaseSink,
     job::{
-        Command, CommandOptions, CommandReport, CustomSource, DeadLetter, Health, Job, JobBuilder, JobSource, Pipeline,
-        Readiness, RunError, State, StopHandle, Summary, Tick,
+        Command, CommandOptions, CommandReport, CustomSource, DeadLetter, DeadLetterBudget, Ended, Job, JobBuilder,
+        JobError, JobSource, JobState, Pipeline, RunError, State, StopHandle, Summary, Tick,
     },
-    protocol::ShortText,
+    protocol::{ShortText, TimeoutMs},
 };
 use serde::{Deserialize, Serialize};
 
@@ -18,20 +18,37 @@ use super::{
     direct_sink::direct,
     input::{Defect, Origin, Record},
     link::{Link, Server},
+    simulation::Sim,
     sources::{self, Log},
     staged_sink::Staged,
     table::state_store,
 };
 
-const STANDBY_TIMEOUT: Duration = Duration::from_secs(6);
+pub(super) const STANDBY_TIMEOUT: Duration = Duration::from_secs(6);
+const SHORT_DEADLINE: Duration = Duration::from_secs(5);
+const DEFAULT_OPEN_DEADLINE: Duration = Duration::from_secs(60);
 const TIMER_PERIOD: Duration = Duration::from_secs(2);
 const LARGE_STATE_BYTES: usize = 17_000;
+const SMALL_BUDGET_RECORDS: u64 = 6;
 pub(super) const STATE_VERSION: u32 = 1;
+
+/// How a copy's program has returned.
+pub(super) struct Exit {
+    pub(super) result: Result<Ended, Option<JobError>>,
+    /// The summary or the error, as the program would print it.
+    pub(super) text: String,
+}
+
+/// What a process manager can do with a copy.
+pub(super) struct Handles {
+    pub(super) stop: StopHandle,
+    pub(super) is_ready: Box<dyn Fn() -> bool + Send>,
+    pub(super) state: Box<dyn Fn() -> JobState + Send>,
+}
 
 /// A `JobBuilder` without its types.
 pub(super) trait Program {
-    fn handles(&self) -> (StopHandle, Readiness, Health);
-    fn run(self: Box<Self>) -> BoxFuture<'static, Result<Summary, RunError>>;
+    fn start(self: Box<Self>) -> (Handles, BoxFuture<'static, Exit>);
     fn execute(
         self: Box<Self>,
         command: Command,
@@ -40,12 +57,19 @@ pub(super) trait Program {
 }
 
 impl<J: JobSource, S: TwoPhaseSink> Program for JobBuilder<J, S> {
-    fn handles(&self) -> (StopHandle, Readiness, Health) {
-        (self.stop_handle(), self.readiness(), self.health())
-    }
-
-    fn run(self: Box<Self>) -> BoxFuture<'static, Result<Summary, RunError>> {
-        Box::pin(JobBuilder::run(*self))
+    fn start(self: Box<Self>) -> (Handles, BoxFuture<'static, Exit>) {
+        let readiness = self.readiness();
+        let health = self.health();
+        let handles = Handles {
+            stop: self.stop_handle(),
+            is_ready: Box::new(move || readiness.is_ready()),
+            state: Box::new(move || health.state()),
+        };
+        let exit = |result: Result<Summary, RunError>| match result {
+            Ok(summary) => Exit { result: Ok(summary.ended), text: summary.to_string() },
+            Err(error) => Exit { result: Err(error.job_error().cloned()), text: error.to_string() },
+        };
+        (handles, Box::pin(JobBuilder::run(*self).map(exit)))
     }
 
     fn execute(
@@ -54,6 +78,31 @@ impl<J: JobSource, S: TwoPhaseSink> Program for JobBuilder<J, S> {
         options: CommandOptions,
     ) -> BoxFuture<'static, Result<CommandReport, RunError>> {
         Box::pin(JobBuilder::execute(*self, command, options))
+    }
+}
+
+pub(super) fn open_deadline(sim: &Sim) -> Duration {
+    if sim.has(Choice::ShortDeadlines) { SHORT_DEADLINE } else { DEFAULT_OPEN_DEADLINE }
+}
+
+pub(super) fn coordinator_api(link: &Link) -> CoordinatorApi {
+    let mut options = ApiOptions::default();
+    if link.sim.has(Choice::ShortDeadlines) {
+        options = options.request_timeout(SHORT_DEADLINE / 2).call_deadline(SHORT_DEADLINE);
+    }
+    CoordinatorApi::with_transport("http://coordinator", options, Arc::new(link.clone())).expect("a URL")
+}
+
+pub(super) fn sink_options(link: &Link) -> impl Fn(JobSinkBuilder<()>) -> JobSinkBuilder<()> + Send + Sync + use<> {
+    let Link { sim, name, .. } = link.clone();
+    move |options| {
+        let owner = ShortText::try_from(name.clone()).expect("a short name");
+        let options = options.owner(owner).direct_commit(!sim.has(Choice::WriteAhead));
+        if !sim.has(Choice::ShortDeadlines) {
+            return options;
+        }
+        let timeout = TimeoutMs::try_from(SHORT_DEADLINE.as_millis() as u64).expect("a timeout");
+        options.open_deadline(SHORT_DEADLINE).close_deadline(SHORT_DEADLINE).transaction_timeout(timeout)
     }
 }
 
@@ -123,8 +172,7 @@ async fn look_up(link: Link, record: Record) -> Result<Record, BoxError> {
     if !link.life().is_skipping {
         link.request(Server::Lookup, async {}).await?;
         if !sim.state().is_calm && sim.one_in(25) {
-            link.life().met_fault = true;
-            return Err(Cause::temporary("the lookup has failed").into());
+            return Err(link.fault("the lookup has failed").into());
         }
     }
     validate(&link, record, Defect::Step)
@@ -159,17 +207,17 @@ fn configure<J: JobSource, S: TwoPhaseSink>(
         job = job.dead_letters(letters);
     }
     if sim.has(Choice::Coordinator) {
-        let api = CoordinatorApi::with_transport("http://coordinator", ApiOptions::default(), Arc::new(link.clone()));
-        job = job.coordinator_api(api.expect("a URL")).state_store(state_store(link));
+        job = job.coordinator_api(coordinator_api(link)).state_store(state_store(link));
     } else {
         job = job.state_in_destination();
     }
     if sim.has(Choice::TinySizes) {
         job = job.checkpoint_records(5).batch_records(2).replay_buffer_bytes(600);
     }
-    let owner = ShortText::try_from(link.name.clone()).expect("a short name");
-    let commits_directly = !sim.has(Choice::WriteAhead);
-    job = job.sink_options(move |options| options.owner(owner).direct_commit(commits_directly));
+    if sim.has(Choice::ExceededBudget) {
+        job = job.dead_letter_budget(DeadLetterBudget::default().max_percent(25).min_records(SMALL_BUDGET_RECORDS));
+    }
+    job = job.sink_options(sink_options(link));
     job = job.standby(sim.has(Choice::Standbys)).standby_timeout(STANDBY_TIMEOUT);
     if sim.has(Choice::HandsOver) {
         job = job.hand_over_after(STANDBY_TIMEOUT / 2);

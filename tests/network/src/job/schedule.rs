@@ -1,22 +1,24 @@
 //! One seed's input and events, and the checks after the last of them.
 
-use ratified_runtime::job::{Command, JobState};
-
 use super::{
     choices::{Choice, EVENTS},
+    faults,
     fleet::{Fleet, POLL_MS, Process},
+    health,
     input::TRANSACTION_INPUTS,
-    link::Server,
-    operator,
+    operator::{self, run_until_output, supervise},
+    previews,
     program::STATE_VERSION,
+    race,
     simulation::{Checked, Sim, sleep_ms},
 };
+use crate::entropy::Dice;
 
 /// The job must catch up within this time after the last event, or after the last command that a stop has advised.
 const CATCH_UP_MS: u64 = 120_000;
 const MAX_FINAL_COMMANDS: u32 = 40;
 
-pub(super) async fn run(sim: &Sim) -> Checked {
+pub(super) async fn run(sim: &Sim, seed: u64) -> Checked {
     // These two strike single requests instead.
     let is_scheduled =
         |event: &Choice| sim.has(*event) && ![Choice::LostResponse, Choice::LateResponse].contains(event);
@@ -24,113 +26,56 @@ pub(super) async fn run(sim: &Sim) -> Checked {
     if sim.has(Choice::RollingDeploy) || events.is_empty() {
         events.push(Choice::Deploy);
     }
+    if sim.has(Choice::Race) {
+        // About half of the events are races.
+        events.extend(vec![Choice::Race; events.len() - 1]);
+    }
+    // With their own dice, a seed keeps its events when the job's requests change.
+    let mut dice = Dice::new(!seed);
     let mut fleet = Fleet::new(sim);
     fleet.start_missing_copies();
-    for _ in 0..2 + sim.world.roll(6) {
+    for _ in 0..dice.between(2, 8) {
         // Some events follow each other at once, and others meet a job that has resumed.
-        if !sim.one_in(3) {
+        if !dice.one_in(3) {
             run_until_output(&mut fleet).await?;
         }
-        produce(sim, sim.pick(&[1, 3, 8, 30]));
+        sim.produce(dice.pick(&[1, 3, 8, 30]));
         sim.after_requests(40).await;
         supervise(&mut fleet).await?;
-        inject(&mut fleet, sim.pick(&events)).await?;
+        inject(&mut fleet, dice.pick(&events)).await?;
         fleet.start_missing_copies();
     }
     finish(&mut fleet).await
-}
-
-fn produce(sim: &Sim, count: u64) {
-    sim.input.send_modify(|input| input.count += count);
-}
-
-/// Resolves the stops and restarts the copies. Returns whether that needed a command.
-async fn supervise(fleet: &mut Fleet) -> Checked<bool> {
-    let advised = fleet.reap().await?;
-    let needs_command = advised.is_some();
-    if let Some(advice) = advised {
-        operator::follow(fleet, advice).await?;
-    }
-    if fleet.is_paused() {
-        operator::resume(fleet).await?;
-    }
-    fleet.start_missing_copies();
-    Ok(needs_command)
-}
-
-/// Returns `false` if no row is written for ten seconds.
-async fn run_until_output(fleet: &mut Fleet) -> Checked<bool> {
-    let rows = fleet.sim.state().database.rows.len();
-    produce(&fleet.sim, TRANSACTION_INPUTS);
-    for _ in 0..10_000 / POLL_MS {
-        sleep_ms(POLL_MS).await;
-        supervise(fleet).await?;
-        if fleet.sim.state().database.rows.len() > rows {
-            return Ok(true);
-        }
-    }
-    Ok(false)
 }
 
 async fn inject(fleet: &mut Fleet, event: Choice) -> Checked {
     let sim = &fleet.sim.clone();
     sim.log(format!("{event:?}, after {} inputs", sim.input.borrow().count));
     match event {
+        // These count as covered only if they meet their preconditions.
         Choice::BadDeploy => return bad_deploy(fleet).await,
+        Choice::Race => return race::run(fleet).await,
+        Choice::SlowPrompt => return previews::leave_unconfirmed(fleet).await,
         Choice::Deploy if sim.has(Choice::OneCopy) => fleet.stop_all().await?,
         Choice::Deploy => {
             fleet.start_copy();
             sim.after_requests(60).await;
             if sim.has(Choice::Standbys) || sim.one_in(2) {
                 sim.log(format!("{} is asked to stop", fleet.copies[0].link.name));
-                fleet.copies[0].stop.stop();
+                fleet.copies[0].stop().stop();
             }
         }
         Choice::Kill => sim.log(format!("{} is killed", fleet.copies.remove(fleet.victim()).link.name)),
-        Choice::Freeze => freeze(fleet),
-        Choice::Outage => {
-            let server =
-                sim.pick(&[Server::Database, Server::Database, Server::Coordinator, Server::Source, Server::Lookup]);
-            let until = sim.world.now_ms() + sim.pick(&[50, 500, 2000, 9000]);
-            sim.log(format!("{server:?} is down until {until}"));
-            sim.state().down_until.insert(server, until);
-        }
-        Choice::Failover => fail_over(sim),
+        Choice::Freeze => faults::freeze(fleet, sim.pick(&[100, 400, 2000, 9000])),
+        Choice::Outage => faults::shut_down_server(sim, sim.pick(&[50, 500, 2000, 9000])),
+        Choice::LongFault => faults::outlast_deadlines(fleet).await?,
+        Choice::Failover => faults::fail_over(sim),
         Choice::BrokenSink => sim.state().is_sink_broken = true,
-        Choice::Status => operator::status(fleet).await?,
-        Choice::Pause => operator::pause(fleet).await?,
-        Choice::Seek => operator::seek(fleet).await?,
-        Choice::Skip => operator::skip(fleet).await?,
-        Choice::Redrive => operator::redrive(fleet).await?,
-        Choice::Reset => operator::start_over(fleet, &Command::Reset).await?,
-        other => panic!("{other:?} is not an event"),
+        Choice::DryRun => previews::dry_run(fleet).await?,
+        command => operator::perform(fleet, command).await?,
     }
     sim.state().covered.insert(event);
     Ok(())
-}
-
-fn freeze(fleet: &mut Fleet) {
-    let sim = &fleet.sim;
-    let link = &fleet.copies[fleet.victim()].link;
-    let until = sim.world.now_ms() + sim.pick(&[100, 400, 2000, 9000]);
-    sim.log(format!("{} is frozen until {until}", link.name));
-    link.life().frozen_until_ms = until;
-    link.life().met_fault = true;
-    if sim.has(Choice::RollingDeploy) {
-        fleet.start_copy();
-    }
-}
-
-fn fail_over(sim: &Sim) {
-    let max_writes = 1 + sim.world.roll(sim.pick(&[3, 10, 30]));
-    let lost = sim.state().database.fail_over(max_writes as usize);
-    sim.log(format!("the database loses {lost} writes"));
-    if lost > 0 {
-        let mut state = sim.state();
-        // A second failover can undo the repair of the first.
-        state.may_have_diverged |= sim.has(Choice::Coordinator) || state.lost_writes_at.is_some();
-        state.lost_writes_at = Some(sim.world.now_ms());
-    }
 }
 
 /// Beside a working owner, a copy that cannot read the state must exit before it is ready or has written anything.
@@ -143,25 +88,20 @@ async fn bad_deploy(fleet: &mut Fleet) -> Checked {
     // An owner has no claim while it restarts after a fault, and only a heartbeat then shows that it runs.
     let is_past_faults = sim.state().database.rows.last().is_some_and(|row| row.id >= first_calm_input);
     let writer = sim.state().writer.clone();
-    let is_steady = fleet.copies.iter().all(|copy| {
-        matches!(copy.health.state(), JobState::Active | JobState::Waiting)
-            && copy.readiness.is_ready()
-            && !copy.stop.is_stopped()
-    });
     if has_output
         && (is_past_faults || sim.has(Choice::Standbys))
-        && is_steady
+        && fleet.is_steady()
         && let Some(owner) = fleet.copies.iter().find(|copy| copy.link.name == writer)
     {
         sim.state().covered.insert(Choice::BadDeploy);
         let copy = Process::start(sim, STATE_VERSION + 1);
-        let has_passed = || copy.readiness.is_ready() || sim.state().last_writes.contains_key(&copy.link.name);
+        let has_passed = || copy.is_ready() || sim.state().last_writes.contains_key(&copy.link.name);
         let is_owner_failing = || owner.link.life().met_bad_record || owner.link.life().met_broken_sink;
         while !copy.task.is_finished() && !has_passed() {
             if sim.world.now_ms() > copy.link.started_ms + CATCH_UP_MS {
                 return Err(format!("{} hangs in its deploy check", copy.link.name));
             }
-            produce(sim, 1);
+            sim.produce(1);
             sim.world.linger(300).await;
         }
         if has_passed() && !is_owner_failing() {
@@ -194,6 +134,7 @@ async fn finish(fleet: &mut Fleet) -> Checked {
             deadline = sim.world.now_ms() + CATCH_UP_MS;
         }
     }
+    health::check_running(fleet).await?;
     // A copy that is still frozen must add nothing when it wakes.
     fleet.stop_all().await?;
     check_caught_up(fleet, end)

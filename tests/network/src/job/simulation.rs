@@ -1,7 +1,8 @@
 //! The state that all processes of one seed share.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
+    ops::Range,
     sync::{Arc, Mutex, MutexGuard},
     time::Duration,
 };
@@ -11,11 +12,13 @@ use ratified_coordinator::Frontend;
 use tokio::{sync::watch, time::timeout};
 
 use super::{
-    choices::{self, Choice},
+    choices::{self, Choice, Choices},
     database::Database,
-    input::{Defect, Defects, Record},
-    link::Server,
+    input::{Defect, Defects, Record, TRANSACTION_INPUTS},
+    link::{Link, Server},
     model::Model,
+    pauses::Pauses,
+    race::Race,
 };
 use crate::{
     entropy::Dice,
@@ -24,6 +27,9 @@ use crate::{
     world::{Shared, World},
 };
 
+/// A fault can make a command fail for this long after its end, because a copy that recovers opens the job again.
+pub(super) const SETTLE_MS: u64 = 3000;
+
 pub(super) type Sim = Arc<Simulation>;
 
 /// The error describes a broken rule.
@@ -31,7 +37,7 @@ pub(super) type Checked<T = ()> = Result<T, String>;
 
 pub(super) struct Simulation {
     pub(super) world: World,
-    pub(super) choices: BTreeSet<Choice>,
+    pub(super) choices: Choices,
     pub(super) coordinator: Option<Router>,
     pub(super) max_latency_ms: u64,
     pub(super) input: watch::Sender<Input>,
@@ -51,12 +57,16 @@ pub(super) struct Input {
 pub(super) struct State {
     pub(super) database: Database,
     pub(super) model: Model,
-    pub(super) covered: BTreeSet<Choice>,
+    pub(super) covered: Choices,
     pub(super) events: Vec<String>,
     pub(super) processes: u64,
     /// No response is lost or late, and no step fails temporarily.
     pub(super) is_calm: bool,
     pub(super) down_until: BTreeMap<Server, u64>,
+    /// When the latest fault has ended, or will end.
+    pub(super) disturbed_until: u64,
+    pub(super) race: Option<Race>,
+    pub(super) pauses: Pauses,
     pub(super) is_sink_broken: bool,
     /// How often each blocked record was written, by its id.
     pub(super) blocked_writes: BTreeMap<u64, u32>,
@@ -70,25 +80,38 @@ pub(super) struct State {
     pub(super) writer: String,
     /// The last position that the job has acknowledged to its source.
     pub(super) acknowledged: u64,
+    /// The time of the last `seek` or `reset`, and the furthest position with visible output before one.
+    moved_at: u64,
+    reached_before_move: u64,
+    /// The inputs of each commit that a `JobSink` has reported as decided.
+    pub(super) decided: Vec<Range<u64>>,
 }
 
 impl State {
-    pub(super) fn empty_destination(&mut self) {
+    /// Precedes the model's next pass.
+    pub(super) fn note_move(&mut self, now_ms: u64) {
+        self.moved_at = now_ms;
+        self.reached_before_move = self.reached_before_move.max(self.model.reached(&self.database));
+    }
+
+    pub(super) fn empty_destination(&mut self, now_ms: u64) {
+        self.note_move(now_ms);
         self.model.start_over(&self.database);
         self.database.truncate();
     }
 }
 
 impl Simulation {
-    pub(super) fn new(seed: u64, is_verbose: bool) -> (Sim, Option<Frontend>) {
-        let (choices, mut dice) = choices::draw(seed);
+    pub(super) fn new(seed: u64, choices: Choices, is_verbose: bool) -> (Sim, Option<Frontend>) {
+        let mut dice = Dice::new(seed);
         let world = Shared::new(Dice::new(dice.draw()), Mistake::None, Variant::Unsupervised, is_verbose);
         // The network simulation covers the coordinator's own faults.
         world.heal();
         let frontend = choices.contains(&Choice::Coordinator).then(crate::coordinator::frontend);
+        let must_occur = |choice: &Choice| choices::EVENTS.contains(choice) || *choice == Choice::ExceededBudget;
         let state = State {
             model: Model::new(choices.clone(), defects(&choices, dice.draw())),
-            covered: choices.iter().copied().filter(|choice| !choices::EVENTS.contains(choice)).collect(),
+            covered: choices.iter().copied().filter(|choice| !must_occur(choice)).collect(),
             ..State::default()
         };
         let sim = Self {
@@ -110,6 +133,27 @@ impl Simulation {
 
     pub(super) fn has(&self, choice: Choice) -> bool {
         self.choices.contains(&choice)
+    }
+
+    /// Whether `pause` works, and other commands take the job from its running copies.
+    pub(super) fn yields_to_commands(&self) -> bool {
+        let can_wait = self.has(Choice::Standbys) || self.has(Choice::Parks);
+        can_wait && !self.has(Choice::Channel) && !self.has(Choice::OwnLoop)
+    }
+
+    /// Notes a fault that lasts this long from now.
+    pub(super) fn disturb(&self, duration_ms: u64) {
+        let mut state = self.state();
+        state.disturbed_until = state.disturbed_until.max(self.world.now_ms() + duration_ms);
+    }
+
+    pub(super) fn produce(&self, count: u64) {
+        self.input.send_modify(|input| input.count += count);
+    }
+
+    /// `skip` reads up to a boundary, and no transaction of a source lasts forever.
+    pub(super) fn end_source_transaction(&self) {
+        self.input.send_modify(|input| input.count = input.count.next_multiple_of(TRANSACTION_INPUTS));
     }
 
     pub(super) fn defect(&self, record: Record) -> Option<Defect> {
@@ -150,6 +194,12 @@ impl Simulation {
         was_calm
     }
 
+    /// Waits until the frozen copies have woken, and all have recovered.
+    pub(super) async fn settle(&self) {
+        let settled_at = self.state().disturbed_until + SETTLE_MS;
+        sleep_ms(settled_at.saturating_sub(self.world.now_ms())).await;
+    }
+
     pub(super) fn max_commit_delay_ms(&self) -> u64 {
         30 * self.max_latency_ms
     }
@@ -161,25 +211,35 @@ impl Simulation {
     }
 
     /// A source may discard input that is acknowledged, so its output must be visible.
-    pub(super) fn acknowledge(&self, position: u64, process_start_ms: u64) {
+    pub(super) fn acknowledge(&self, position: u64, link: &Link) {
+        let was_delayed = link.life().met_fault;
         let mut state = self.state();
-        state.acknowledged = state.acknowledged.max(position);
-        if state.lost_writes_at >= Some(process_start_ms) {
-            return;
-        }
         if let Err(why) = state.model.check_reached(&state.database, position) {
-            self.world.violate(format!("position {position} is acknowledged, but {why}"));
+            // A copy that wakes after a `seek` or a `reset` acknowledges what it has published before.
+            if was_delayed && link.started_ms <= state.moved_at && position <= state.reached_before_move {
+                return;
+            }
+            if state.lost_writes_at < Some(link.started_ms) {
+                self.world.violate(format!("position {position} is acknowledged, but {why}"));
+            }
         }
+        state.acknowledged = state.acknowledged.max(position);
     }
 }
 
-fn defects(choices: &BTreeSet<Choice>, seed: u64) -> Defects {
+fn defects(choices: &Choices, seed: u64) -> Defects {
     let has = |choice| choices.contains(&choice);
     // A job that stops at each bad record would do little else.
     let spacing = if has(Choice::NoDeadLetters) || has(Choice::Boundaries) { 6 } else { 1 };
     if has(Choice::LateSlowRejections) {
         let kinds = vec![Defect::Write, Defect::Write, Defect::Write, Defect::Flush];
-        return Defects { seed, kinds, one_in: 6 * spacing, first_id: 20 };
+        return Defects { seed, kinds, one_in: 6 * spacing, ids: 20..u64::MAX };
+    }
+    if has(Choice::ExceededBudget) {
+        // The sink rejects only some inputs of a `flat_map`.
+        let is_of_sink = has(Choice::NoSteps) || (!has(Choice::FlatMap) && seed.is_multiple_of(2));
+        let kinds = vec![if is_of_sink { Defect::Write } else { Defect::Parse }];
+        return Defects { seed, kinds, one_in: 1, ids: 6..22 };
     }
     if !has(Choice::RareRejections) {
         return Defects::default();
@@ -193,7 +253,7 @@ fn defects(choices: &BTreeSet<Choice>, seed: u64) -> Defects {
     if (has(Choice::Flaky) || has(Choice::StatefulThenFlaky)) && can_repeat {
         kinds.push(Defect::Step);
     }
-    Defects { seed, kinds, one_in: 10 * spacing, first_id: 0 }
+    Defects { seed, kinds, one_in: 10 * spacing, ids: 0..u64::MAX }
 }
 
 pub(super) async fn sleep_ms(milliseconds: u64) {

@@ -20,11 +20,12 @@ use super::{
 };
 
 const PAGE_RECORDS: u64 = 5;
+const OVERLAP: u64 = 2;
 const PAGES_PER_CONNECTION: usize = 41;
 const MAX_READ: u64 = 16;
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-async fn fetch(link: &Link) -> Result<Input, Cause> {
+pub(super) async fn fetch(link: &Link) -> Result<Input, Cause> {
     link.request(Server::Source, async { *link.sim.input.borrow() }).await
 }
 
@@ -97,7 +98,7 @@ impl Source for Log {
         if !self.is_boundary(*position) {
             self.link.sim.world.violate(format!("the commit at {position} splits a transaction of the source"));
         }
-        self.link.sim.acknowledge(*position, self.link.started_ms);
+        self.link.sim.acknowledge(*position, &self.link);
         Ok(())
     }
 
@@ -128,17 +129,24 @@ impl Source for Log {
 }
 
 pub(super) fn paged(link: &Link) -> PagedSource<Record, u64> {
+    let skips_seen = link.sim.has(Choice::SkipSeen);
     let link = link.clone();
     let source = PagedSource::new(move |cursor: Option<u64>| {
         let link = link.clone();
         async move {
             let first = cursor.unwrap_or(0);
             let end = fetch(&link).await?.count.min(first + PAGE_RECORDS);
+            let records = (first..end).map(Record::input).collect();
+            if link.sim.has(Choice::SkipSeen) {
+                // As with an inclusive timestamp, the next page starts with the last records of this one.
+                return Ok(Page::new(records, (end > first + OVERLAP).then(|| end - OVERLAP)));
+            }
             // Some APIs have no cursor after their last page, which then grows.
             let has_cursor = end == first + PAGE_RECORDS || (end > first && first.is_multiple_of(2));
-            Ok(Page::new((first..end).map(Record::input).collect(), has_cursor.then_some(end)))
+            Ok(Page::new(records, has_cursor.then_some(end)))
         }
     });
+    let source = if skips_seen { source.skip_seen(|record| record.id) } else { source };
     source.follow(true).poll_interval(POLL_INTERVAL)
 }
 
@@ -167,7 +175,7 @@ pub(super) fn channel(link: &Link) -> ChannelSource<Record, u64> {
     let observer = link.clone();
     tokio::spawn(async move {
         while durable.changed().await.is_ok() {
-            observer.sim.acknowledge(durable.borrow().unwrap_or(0), observer.started_ms);
+            observer.sim.acknowledge(durable.borrow().unwrap_or(0), &observer);
         }
     });
     if link.sim.has(Choice::RecordCopies) { source.keep_copies() } else { source }

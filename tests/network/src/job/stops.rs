@@ -2,11 +2,13 @@
 
 use ratified_runtime::{
     RuntimeError,
-    job::{Command, JobError, RunError, SeekTarget},
+    job::{Command, JobError, SeekTarget},
 };
 
-use super::{choices::Choice, link::Link, simulation::Checked};
+use super::{choices::Choice, fleet::Process, link::Link, program::open_deadline, simulation::Checked};
 
+/// A call gives up when its next retry would come after the deadline.
+const LONGEST_RETRY_DELAY_MS: u64 = 7500;
 pub(super) const LOST_SNAPSHOT: &str = "is not in the state store";
 
 /// What the operator does about a stop.
@@ -28,17 +30,15 @@ pub(super) enum Advice {
     Reload(Command),
 }
 
-pub(super) fn is_fenced(error: &RunError) -> bool {
-    matches!(error.job_error(), Some(JobError::Runtime(RuntimeError::Fenced { .. } | RuntimeError::Contended { .. })))
+pub(super) fn is_fenced(error: &JobError) -> bool {
+    matches!(error, JobError::Runtime(RuntimeError::Fenced { .. } | RuntimeError::Contended { .. }))
 }
 
-pub(super) fn predict(link: &Link, error: &RunError, was_asked_to_stop: bool) -> Checked<Remedy> {
+pub(super) fn predict(copy: &Process, error: &JobError, text: &str) -> Checked<Remedy> {
+    let link = &copy.link;
     let sim = &link.sim;
     let life = link.life().clone();
     let state = sim.state();
-    let text = error.to_string();
-    let unexpected = || format!("unexpected stop of {}: {text}", link.name);
-    let cause = error.job_error().ok_or_else(unexpected)?;
     let saw_failover = state.lost_writes_at >= Some(link.started_ms);
 
     // Guarantee 5. A standby waits again instead, unless its source cannot return to another position.
@@ -49,8 +49,16 @@ pub(super) fn predict(link: &Link, error: &RunError, was_asked_to_stop: bool) ->
     }
 
     // A stop request ends the retries, and the next run finishes the work.
-    let is_unfinished = cause.is_temporary() || matches!(cause, JobError::StopIncomplete { .. });
-    if was_asked_to_stop && is_unfinished && (life.met_fault || has_rival || state.database.failovers > 0) {
+    let is_unfinished = error.is_temporary()
+        || matches!(error, JobError::StopIncomplete { .. } | JobError::Runtime(RuntimeError::CloseIncomplete { .. }));
+    if copy.stop().is_stopped() && is_unfinished && (life.met_fault || has_rival || state.database.failovers > 0) {
+        return Ok(Remedy::Restart);
+    }
+
+    // "Outages" in the deploy guide: a new copy exits if a server is unreachable until its deadline.
+    let next_retry_ms = sim.world.now_ms() + LONGEST_RETRY_DELAY_MS;
+    let is_overdue = u128::from(next_retry_ms - link.started_ms) >= open_deadline(sim).as_millis();
+    if error.is_temporary() && life.met_fault && is_overdue && !copy.is_ready() {
         return Ok(Remedy::Restart);
     }
 
@@ -60,7 +68,7 @@ pub(super) fn predict(link: &Link, error: &RunError, was_asked_to_stop: bool) ->
         return Ok(Remedy::Restart);
     }
     drop(state);
-    predict_permanent(link, &text)
+    predict_permanent(link, text)
 }
 
 /// `None` if the job needs no operator.
@@ -75,7 +83,7 @@ pub(super) fn predict_parking(link: &Link, cause: &str) -> Checked<Option<Remedy
 fn predict_permanent(link: &Link, text: &str) -> Checked<Remedy> {
     let sim = &link.sim;
     let life = link.life().clone();
-    let state = sim.state();
+    let mut state = sim.state();
     let unexpected = || format!("unexpected stop of {}: {text}", link.name);
     let saw_failover = state.lost_writes_at >= Some(link.started_ms);
 
@@ -102,6 +110,11 @@ fn predict_permanent(link: &Link, text: &str) -> Checked<Remedy> {
 
     if life.met_broken_sink && text.contains("the table is broken") {
         return Ok(Remedy::RepairSink);
+    }
+
+    if life.met_bad_record && sim.has(Choice::ExceededBudget) && text.contains("records were rejected") {
+        state.covered.insert(Choice::ExceededBudget);
+        return advice_in(text).map(Remedy::Follow).ok_or_else(unexpected);
     }
 
     // A job never splits a transaction of its source to divert a record.

@@ -1,0 +1,155 @@
+//! Runs a command in a process of its own, and repeats it if it is interrupted. It never stops a copy to make a command succeed.
+
+use std::{future::pending, sync::Arc, time::Duration};
+
+use ratified_runtime::job::{ClientStatus, Command, CommandOptions, CommandReport, RunError};
+use tokio::{sync::Notify, time::timeout};
+
+use super::{
+    choices::Choice,
+    executor,
+    link::Link,
+    pauses,
+    program::{self, STATE_VERSION},
+    race,
+    simulation::{Checked, SETTLE_MS, Sim, sleep_ms},
+};
+
+/// After this many attempts, the faults end.
+const DISTURBED_ATTEMPTS: u32 = 2;
+const COMMAND_LIMIT: Duration = Duration::from_secs(240);
+
+pub(super) type Response = Result<CommandReport, RunError>;
+
+/// The terminal in which a command asks for confirmation. Dropping it answers "no".
+pub(super) struct Prompt {
+    link: Link,
+    asked: Arc<Notify>,
+}
+
+impl Prompt {
+    pub(super) fn new(link: &Link) -> Self {
+        Self { link: link.clone(), asked: Arc::default() }
+    }
+
+    pub(super) fn attach(&self, options: CommandOptions) -> CommandOptions {
+        let link = self.link.clone();
+        let asked = self.asked.clone();
+        options.confirm(move |_| {
+            if link.life().is_dead {
+                return false;
+            }
+            asked.notify_one();
+            executor::ask()
+        })
+    }
+
+    pub(super) async fn opened(&self) {
+        self.asked.notified().await;
+        self.link.sim.log(format!("{} asks for confirmation", self.link.name));
+        self.link.sim.state().covered.insert(Choice::SlowPrompt);
+    }
+
+    pub(super) fn answer(&self, is_yes: bool) {
+        self.link.sim.log(format!("{} gets the answer {}", self.link.name, if is_yes { "yes" } else { "no" }));
+        executor::answer(is_yes);
+    }
+
+    /// Confirms each preview after a delay. It never returns.
+    async fn confirm_slowly(&self) {
+        let sim = &self.link.sim;
+        loop {
+            self.opened().await;
+            sleep_ms(sim.pick(&[200, 200, 1000, 7000])).await;
+            self.answer(true);
+        }
+    }
+}
+
+impl Drop for Prompt {
+    fn drop(&mut self) {
+        executor::answer(false);
+    }
+}
+
+/// Runs the command until `kill` is ready. Returns `None` if that comes first.
+pub(super) async fn run(
+    link: &Link,
+    command: &Command,
+    options: CommandOptions,
+    kill: impl Future<Output = ()>,
+) -> Checked<Option<Response>> {
+    let sim = &link.sim;
+    link.life().is_skipping = *command == Command::Skip;
+    let execution = link.clone().run(program::build(link, STATE_VERSION).execute(command.clone(), options));
+    let result = tokio::select! {
+        biased;
+        () = kill => None,
+        result = timeout(COMMAND_LIMIT, execution) => Some(result.map_err(|_| format!("{command:?} hangs"))?),
+    };
+    link.life().is_dead = true;
+    sim.log(match &result {
+        None => format!("{} {command:?} is killed", link.name),
+        Some(Ok(report)) => format!("{} {command:?}: {}", link.name, report.to_string().trim_end()),
+        Some(Err(error)) => format!("{} {command:?} fails: {error}", link.name),
+    });
+    if result.is_none() {
+        sim.disturb(0);
+    }
+    Ok(result)
+}
+
+async fn attempt(sim: &Sim, command: &Command, mut options: CommandOptions) -> Checked<Option<Response>> {
+    let link = Link::new(sim, "command");
+    let prompt = Prompt::new(&link);
+    if sim.has(Choice::SlowPrompt) && !sim.state().is_calm && sim.one_in(6) {
+        options = prompt.attach(options);
+    }
+    pauses::note_command(&link, command);
+    let kill = async {
+        tokio::select! {
+            biased;
+            () = async { if sim.strikes(Choice::Kill, 3) { sim.after_requests(120).await } else { pending().await } } => {}
+            () = prompt.confirm_slowly() => {}
+        }
+    };
+    let result = run(&link, command, options, kill).await?;
+    if matches!(command, Command::Seek(_) | Command::Accept | Command::Reset) {
+        sim.state().database.moves += 1;
+    }
+    if race::is_running(sim) && sim.one_in(3) {
+        race::end(sim);
+    }
+    Ok(result)
+}
+
+/// Returns the result of the first attempt that succeeds, or that fails although nothing has disturbed it.
+pub(super) async fn execute(sim: &Sim, command: &Command, options: CommandOptions) -> Checked<Response> {
+    for _ in 0..DISTURBED_ATTEMPTS {
+        let started = sim.world.now_ms();
+        match attempt(sim, command, options.clone()).await? {
+            Some(Ok(report)) if report.undelivered == 0 => return Ok(Ok(report)),
+            Some(response) if started > sim.state().disturbed_until + SETTLE_MS => return Ok(response),
+            _ => {}
+        }
+    }
+    race::end(sim);
+    let was_calm = sim.calm_down().await;
+    sim.settle().await;
+    let response = attempt(sim, command, options).await?.expect("no kill");
+    sim.state().is_calm = was_calm;
+    Ok(response)
+}
+
+pub(super) async fn apply(sim: &Sim, command: &Command) -> Checked {
+    let response = execute(sim, command, CommandOptions::default()).await?;
+    response.map(drop).map_err(|error| format!("{command:?} fails: {error}"))
+}
+
+pub(super) async fn read_status(sim: &Sim) -> Checked<ClientStatus> {
+    let response = execute(sim, &Command::Status, CommandOptions::default()).await?;
+    let mut status = response.map_err(|error| format!("status fails: {error}"))?.clients.remove(0);
+    // `Fleet::reap` checks the stops.
+    status.problem.take_if(|problem| status.last_stop.as_ref().is_some_and(|stop| stop.cause == *problem));
+    Ok(status)
+}
