@@ -1,6 +1,10 @@
 //! Runs a command in a process of its own, and repeats it if it is interrupted. It never stops a copy to make a command succeed.
 
-use std::{future::pending, sync::Arc, time::Duration};
+use std::{
+    future::pending,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 
 use ratified_runtime::job::{ClientStatus, Command, CommandOptions, CommandReport, RunError};
 use tokio::{sync::Notify, time::timeout};
@@ -8,6 +12,7 @@ use tokio::{sync::Notify, time::timeout};
 use super::{
     choices::Choice,
     executor,
+    input::TRANSACTION_INPUTS,
     link::Link,
     pauses,
     program::{self, STATE_VERSION},
@@ -24,21 +29,25 @@ pub(super) type Response = Result<CommandReport, RunError>;
 /// The terminal in which a command asks for confirmation. Dropping it answers "no".
 pub(super) struct Prompt {
     link: Link,
+    /// The changes of the last preview.
+    preview: Arc<Mutex<String>>,
     asked: Arc<Notify>,
 }
 
 impl Prompt {
     pub(super) fn new(link: &Link) -> Self {
-        Self { link: link.clone(), asked: Arc::default() }
+        Self { link: link.clone(), preview: Arc::default(), asked: Arc::default() }
     }
 
     pub(super) fn attach(&self, options: CommandOptions) -> CommandOptions {
         let link = self.link.clone();
         let asked = self.asked.clone();
-        options.confirm(move |_| {
+        let preview = self.preview.clone();
+        options.confirm(move |report| {
             if link.life().is_dead {
                 return false;
             }
+            *preview.lock().expect("no panic") = report.changes.join("; ");
             asked.notify_one();
             executor::ask()
         })
@@ -50,16 +59,21 @@ impl Prompt {
         self.link.sim.state().covered.insert(Choice::SlowPrompt);
     }
 
+    pub(super) fn preview(&self) -> String {
+        self.preview.lock().expect("no panic").clone()
+    }
+
     pub(super) fn answer(&self, is_yes: bool) {
         self.link.sim.log(format!("{} gets the answer {}", self.link.name, if is_yes { "yes" } else { "no" }));
         executor::answer(is_yes);
     }
 
-    /// Confirms each preview after a delay. It never returns.
-    async fn confirm_slowly(&self) {
+    /// Confirms each preview after a delay, during which more input arrives. It never returns.
+    pub(super) async fn confirm_slowly(&self) {
         let sim = &self.link.sim;
         loop {
             self.opened().await;
+            sim.produce(sim.pick(&[0, 3]) * TRANSACTION_INPUTS);
             sleep_ms(sim.pick(&[200, 200, 1000, 7000])).await;
             self.answer(true);
         }
@@ -88,6 +102,9 @@ pub(super) async fn run(
         result = timeout(COMMAND_LIMIT, execution) => Some(result.map_err(|_| format!("{command:?} hangs"))?),
     };
     link.life().is_dead = true;
+    if matches!(command, Command::Seek(_) | Command::Accept | Command::Reset) && !link.life().is_preview {
+        sim.state().database.moves += 1;
+    }
     sim.log(match &result {
         None => format!("{} {command:?} is killed", link.name),
         Some(Ok(report)) => format!("{} {command:?}: {}", link.name, report.to_string().trim_end()),
@@ -114,9 +131,6 @@ async fn attempt(sim: &Sim, command: &Command, mut options: CommandOptions) -> C
         }
     };
     let result = run(&link, command, options, kill).await?;
-    if matches!(command, Command::Seek(_) | Command::Accept | Command::Reset) {
-        sim.state().database.moves += 1;
-    }
     if race::is_running(sim) && sim.one_in(3) {
         race::end(sim);
     }

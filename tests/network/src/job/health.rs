@@ -37,8 +37,8 @@ pub(super) async fn check_paused(fleet: &Fleet) -> Checked {
 /// For a job that has caught up.
 pub(super) async fn check_running(fleet: &mut Fleet) -> Checked {
     let sim = &fleet.sim.clone();
-    // A `JobSink` reports no state. A quiet stream does not yet count as progress, so its job can stay parked.
-    if sim.has(Choice::OwnLoop) || sim.has(Choice::Stream) {
+    // A `JobSink` reports no state.
+    if sim.has(Choice::OwnLoop) {
         return Ok(());
     }
     let deadline = sim.world.now_ms().max(sim.state().disturbed_until) + REPORT_LIMIT_MS;

@@ -69,6 +69,7 @@ impl Link {
     }
 
     pub(super) fn note_bad_record(&self, record: Record) {
+        self.sim.world.note(format!("  {}: meets the bad {:?} {}", self.name, record.origin, record.id));
         self.life().met_bad_record = true;
         let life = self.life().clone();
         if life.is_skipping && !life.is_preview {

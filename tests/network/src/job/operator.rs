@@ -6,11 +6,13 @@ use ratified_runtime::job::{Command, CommandOptions, DeadLetter, SeekTarget};
 
 use super::{
     choices::Choice,
-    command::{apply, execute, read_status},
+    command::{self, Prompt, apply, execute, read_status},
     fleet::{Fleet, POLL_MS},
     input::{Origin, Record, TRANSACTION_INPUTS, first_number, letter_subject},
+    link::Link,
     pauses, race,
     simulation::{Checked, Sim, sleep_ms},
+    sources::REPEATS,
     stops::{Advice, LOST_SNAPSHOT, advice_in},
 };
 
@@ -135,6 +137,9 @@ async fn seek(fleet: &mut Fleet) -> Checked {
         apply(sim, &Command::Accept).await?;
         return start_over(fleet, &command).await;
     }
+    if !race::is_running(sim) && runs_beside_copies(sim) {
+        return seek_beside_copies(sim).await;
+    }
     prepare(fleet).await?;
     let end = sim.input.borrow().count;
     let target = end.saturating_sub(sim.world.roll(sim.pick(&[1, 15, 50])));
@@ -154,6 +159,32 @@ async fn seek(fleet: &mut Fleet) -> Checked {
         }
     }
     start_pass(sim, Some(target))
+}
+
+/// The job may pass the target while the command asks. There are no faults, because the model must know when the job has moved.
+async fn seek_beside_copies(sim: &Sim) -> Checked {
+    let was_calm = sim.calm_down().await;
+    sim.settle().await;
+    let target = (sim.input.borrow().count + 2 * TRANSACTION_INPUTS).saturating_sub(sim.world.roll(15));
+    let target = target - target % TRANSACTION_INPUTS;
+    let command = Command::Seek(SeekTarget::At(format!("cursor:{target}")));
+    let link = Link::new(sim, "command");
+    let prompt = Prompt::new(&link);
+    let asks = sim.has(Choice::SlowPrompt);
+    let options = if asks { prompt.attach(CommandOptions::default()) } else { CommandOptions::default() };
+    let response = command::run(&link, &command, options, prompt.confirm_slowly()).await?.expect("no kill");
+    sim.input.send_modify(|input| input.count = input.count.max(target));
+    sim.state().is_calm = was_calm;
+    match response.map_err(|error| error.to_string()) {
+        Ok(report) if !report.is_applied => Ok(()),
+        Ok(report) if asks && report.to_string().contains(REPEATS) && !prompt.preview().contains(REPEATS) => {
+            Err(format!("{command:?} replays input, but the operator has confirmed: {}", prompt.preview()))
+        }
+        Ok(_) => start_pass(sim, Some(target)),
+        Err(error) if asks && error.contains("has moved since the preview") => Ok(()),
+        Err(error) if sim.state().model.is_stateful() && error.contains("use `seek --to start`") => Ok(()),
+        Err(error) => Err(format!("{command:?} fails: {error}")),
+    }
 }
 
 fn start_pass(sim: &Sim, target: Option<u64>) -> Checked {

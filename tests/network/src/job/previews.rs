@@ -17,8 +17,6 @@ use super::{
 };
 
 const OUTPUT_LIMIT_MS: u64 = 10_000;
-/// While this is so, an open prompt holds the job.
-const COMMANDS_ASK_AFTER_TAKING_THE_JOB: bool = true;
 
 /// Chooses a command, and stops a job beside which it cannot run.
 async fn prepare(fleet: &mut Fleet) -> Checked<(Link, Command)> {
@@ -66,7 +64,7 @@ pub(super) async fn leave_unconfirmed(fleet: &mut Fleet) -> Checked {
     // The command is killed if this ends.
     let hesitate = async {
         prompt.opened().await;
-        if is_healthy && !keeps_writing(fleet).await && !COMMANDS_ASK_AFTER_TAKING_THE_JOB {
+        if is_healthy && !keeps_writing(fleet).await {
             sim.world.violate(format!("{command:?} holds a healthy job while it waits for an answer"));
         }
         sleep_ms(sim.pick(&[200, 1000, 7000])).await;

@@ -22,6 +22,8 @@ use super::{
 const PAGE_RECORDS: u64 = 5;
 const OVERLAP: u64 = 2;
 const PAGES_PER_CONNECTION: usize = 41;
+/// The effect of a move back.
+pub(super) const REPEATS: &str = "repeats input";
 const MAX_READ: u64 = 16;
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -113,7 +115,7 @@ impl Source for Log {
             _ => return Ok(None),
         };
         Ok(match target.cmp(committed.unwrap_or(&0)) {
-            Ordering::Less => Some(Relocation::back(target, "repeats input")),
+            Ordering::Less => Some(Relocation::back(target, REPEATS)),
             Ordering::Equal => None,
             Ordering::Greater => Some(Relocation::forward(target, "skips input")),
         })
