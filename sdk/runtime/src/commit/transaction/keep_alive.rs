@@ -2,11 +2,12 @@
 
 use std::{sync::Arc, time::Duration};
 
-use ratified_protocol::{ClientName, Epoch, TimeoutMs, TxnId};
+use ratified_protocol::{ClientName, EndReason, Epoch, TimeoutMs, Told, TxnId};
 use tokio::{sync::watch, time::Instant};
 
 use crate::commit::{
     decide::{KeptAlive, of_keep_alive},
+    error::RuntimeError,
     queue::OwnedTask,
     session::Session,
 };
@@ -71,8 +72,18 @@ impl Renewal {
                     tracing::warn!(%cause, "keep-alive request to the coordinator failed; the open transaction may time out");
                     tokio::time::sleep_until(end).await;
                 }
-                Err(error) => return self.session.status.fail(self.session.name_owners(error).await),
+                Err(error) => return self.session.status.fail(self.explain(error).await),
             }
         }
+    }
+
+    /// A successor settles a direct commit that is prepared, and aborts it with an ordinary request.
+    async fn explain(&self, error: RuntimeError) -> RuntimeError {
+        if matches!(error, RuntimeError::TxnAborted { end_reason: Some(Told::Known(EndReason::Client)), .. })
+            && let Some(fenced) = self.session.successor(&self.client, self.epoch).await
+        {
+            return fenced;
+        }
+        self.session.name_owners(error).await
     }
 }
