@@ -10,8 +10,9 @@ use super::{
     program::{self, Exit, Handles, STATE_VERSION},
     race,
     simulation::{Checked, Sim, sleep_ms},
-    stops::{Advice, Remedy, is_fenced, predict, predict_parking},
+    stops::{Advice, Remedy, is_fenced, is_loss, predict, predict_parking},
 };
+use crate::clock::START_UNIX_MS;
 
 /// The job's `close_deadline`, and the time to release a heartbeat.
 const STOP_LIMIT_MS: u64 = 50_000;
@@ -137,6 +138,11 @@ impl Fleet {
                 continue;
             }
             self.sim.log(format!("{} parks: {}", error.owner, error.cause));
+            // A copy that parks during a pause shows that only after the repair and `resume`.
+            let is_repaired = Some(error.time.as_unix_millis() - START_UNIX_MS) <= self.sim.state().repaired_at;
+            if is_repaired && is_loss(&error.cause) {
+                continue;
+            }
             match predict_parking(&copy.link, &error.cause)? {
                 None => {}
                 Some(Remedy::Restart) => copy.stop().stop(),

@@ -64,7 +64,7 @@ async fn prepare(fleet: &mut Fleet) -> Checked {
         };
         return reload(fleet, &command).await;
     }
-    fleet.sim.state().may_have_diverged = false;
+    fleet.sim.note_repair();
     Ok(())
 }
 
@@ -83,7 +83,7 @@ async fn reload(fleet: &mut Fleet, command: &Command) -> Checked {
         apply(sim, command).await?;
     }
     sim.state().acknowledged = 0;
-    sim.state().may_have_diverged = false;
+    sim.note_repair();
     Ok(())
 }
 

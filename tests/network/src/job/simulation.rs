@@ -74,6 +74,8 @@ pub(super) struct State {
     pub(super) lost_writes_at: Option<u64>,
     /// A failover has lost writes that the coordinator knows, or on which a running process has built.
     pub(super) may_have_diverged: bool,
+    /// When the operator last repaired that.
+    pub(super) repaired_at: Option<u64>,
     /// When each process last sent a request that can change something.
     pub(super) last_writes: BTreeMap<String, u64>,
     /// The process that wrote the last row.
@@ -145,6 +147,13 @@ impl Simulation {
     pub(super) fn disturb(&self, duration_ms: u64) {
         let mut state = self.state();
         state.disturbed_until = state.disturbed_until.max(self.world.now_ms() + duration_ms);
+    }
+
+    pub(super) fn note_repair(&self) {
+        let mut state = self.state();
+        if std::mem::take(&mut state.may_have_diverged) {
+            state.repaired_at = Some(self.world.now_ms());
+        }
     }
 
     pub(super) fn produce(&self, count: u64) {

@@ -34,6 +34,11 @@ pub(super) fn is_fenced(error: &JobError) -> bool {
     matches!(error, JobError::Runtime(RuntimeError::Fenced { .. } | RuntimeError::Contended { .. }))
 }
 
+/// Whether the job and its destination disagree about the last commit.
+pub(super) fn is_loss(message: &str) -> bool {
+    message.contains("the destination has lost output") || message.contains("the sink has unknown transactions")
+}
+
 pub(super) fn predict(copy: &Process, error: &JobError, text: &str) -> Checked<Remedy> {
     let link = &copy.link;
     let sim = &link.sim;
@@ -89,7 +94,7 @@ fn predict_permanent(link: &Link, text: &str) -> Checked<Remedy> {
 
     // Guarantee 10. With its state in the destination, the job resumes without a command. The exception is a failover that loses
     // a part of a commit which is still being written.
-    if text.contains("the destination has lost output") || text.contains("the sink has unknown transactions") {
+    if is_loss(text) {
         // An operator gives up no output before a restart has failed too.
         if saw_failover && (sim.has(Choice::StateInDestination) || advice_in(text).is_none()) {
             return Ok(Remedy::Restart);
