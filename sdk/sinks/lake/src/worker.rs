@@ -3,7 +3,10 @@
 use std::{sync::mpsc, thread};
 
 use futures_util::future::BoxFuture;
-use ratified_runtime::{SinkError, author::blocking};
+use ratified_runtime::{
+    SinkError,
+    author::{blocking, traced_blocking},
+};
 
 /// The thread ends when the last clone is dropped.
 #[derive(Clone)]
@@ -22,6 +25,7 @@ impl Worker {
         work: impl FnOnce() -> Result<T, SinkError> + Send + 'static,
     ) -> BoxFuture<'static, Result<T, SinkError>> {
         let (sender, result) = mpsc::channel();
+        let work = traced_blocking(work);
         let _ = self.0.send(Box::new(move || drop(sender.send(work()))));
         // Waiting in the blocking pool keeps a paused tokio clock from advancing.
         Box::pin(blocking(move || result.recv().map_err(|_| SinkError::unusable("the Parquet encoder panicked"))?))

@@ -14,7 +14,7 @@ use std::{
 };
 
 use metrics::Gauge;
-use ratified_runtime::Cause;
+use ratified_runtime::{Cause, author::traced_blocking};
 use rdkafka::{
     ClientContext, Offset, TopicPartitionList,
     config::RDKafkaLogLevel,
@@ -248,12 +248,12 @@ impl Member {
             .connect(&config, context, BaseConsumer::client)
             .and_then(|consumer| consumer.subscribe(&topics).map(|()| consumer))
             .map_err(|error| join_error(settings, &error))?;
-        let (settings, subscriber) = (settings.clone(), tracing::dispatcher::get_default(Clone::clone));
-        let run = move || {
-            tracing::dispatcher::with_default(&subscriber, || poll(&consumer, &settings));
+        let settings = settings.clone();
+        let run = traced_blocking(move || {
+            poll(&consumer, &settings);
             drop(consumer);
             drop(has_left);
-        };
+        });
         thread::Builder::new().name("ratified-kafka-group".to_owned()).spawn(run).map_err(Cause::new)?;
         Ok(Self { events, left })
     }

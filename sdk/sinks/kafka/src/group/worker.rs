@@ -7,11 +7,11 @@ use std::{
 };
 
 use ratified_runtime::{
+    author::traced,
     job::{JobError, Source, StopHandle},
     protocol::ShortText,
 };
 use tokio::task::JoinSet;
-use tracing::instrument::WithSubscriber as _;
 
 use super::{
     identity::Identity,
@@ -127,7 +127,7 @@ impl<S: Source> Worker<S> {
             };
             (unit, ended)
         };
-        self.tasks.spawn(task.with_current_subscriber());
+        self.tasks.spawn(traced(task));
     }
 }
 

@@ -7,7 +7,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use ratified_runtime::SinkError;
+use ratified_runtime::{
+    SinkError,
+    author::{traced, traced_blocking},
+};
 use rdkafka::message::Message as _;
 
 use super::{
@@ -91,15 +94,15 @@ impl Sweeper {
         let (due, sweeper, again) = (turn.due, self.clone(), Arc::downgrade(self));
         drop(turns);
         let (started, has_started) = tokio::sync::oneshot::channel();
-        let sweeping = tokio::task::spawn_blocking(move || {
+        let sweeping = tokio::task::spawn_blocking(traced_blocking(move || {
             let _ = started.send(());
             let _ = expired.recv();
             sweeper.sweep(partition).inspect_err(|error| {
                 let topic = sweeper.settings.staging_topic();
                 tracing::warn!(topic, partition, %error, "cannot delete finished rows; a later sweep or retention will");
             })
-        });
-        tokio::spawn(async move {
+        }));
+        let retry = async move {
             tokio::time::sleep_until(due.into()).await;
             drop(timer);
             if let Ok(Err(SinkError::Retry { .. })) = sweeping.await {
@@ -108,7 +111,8 @@ impl Sweeper {
                     sweeper.schedule(partition);
                 }
             }
-        });
+        };
+        tokio::spawn(traced(retry));
         Some(has_started)
     }
 

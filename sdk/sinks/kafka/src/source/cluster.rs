@@ -11,7 +11,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use ratified_runtime::Cause;
+use ratified_runtime::{Cause, author::traced_blocking};
 use rdkafka::{
     ClientConfig, ClientContext, Offset, Statistics, TopicPartitionList,
     config::RDKafkaLogLevel,
@@ -541,7 +541,7 @@ fn driver(error: DriverError) -> Cause {
 pub(super) async fn off_thread<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, Cause> + Send + 'static,
 ) -> Result<T, Cause> {
-    tokio::task::spawn_blocking(work).await.map_err(Cause::new)?
+    tokio::task::spawn_blocking(traced_blocking(work)).await.map_err(Cause::new)?
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use ratified_runtime::Cause;
+use ratified_runtime::{Cause, author::traced};
 use rdkafka::{Message as _, error::KafkaError as DriverError};
 use tokio::task::JoinHandle;
 
@@ -286,7 +286,7 @@ impl TopicReader {
         let Some(Open { cluster, looks, unread, .. }) = &mut self.open else { return Ok(()) };
         let Some(running) = &mut looks.running else {
             if Instant::now() >= looks.next {
-                looks.running = Some(tokio::spawn(cluster.look(self.progress.position(), LOOK_PATIENCE)));
+                looks.running = Some(tokio::spawn(traced(cluster.look(self.progress.position(), LOOK_PATIENCE))));
             }
             return Ok(());
         };

@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use ratified_runtime::Cause;
+use ratified_runtime::{Cause, author::traced};
 use tokio::{sync::Notify, task::JoinHandle, time::sleep};
 use tokio_postgres::error::SqlState;
 
@@ -55,7 +55,7 @@ impl Monitor {
     pub(super) fn start(settings: Settings) -> Self {
         metrics::describe_gauge!(RETAINED, "Bytes of WAL that the replication slot keeps on the source.");
         let signals = Arc::new(Signals::default());
-        Self { task: tokio::spawn(run(settings, signals.clone())), signals }
+        Self { task: tokio::spawn(traced(run(settings, signals.clone()))), signals }
     }
 
     pub(super) fn wal_end(&self) -> Lsn {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ratified_runtime::Cause;
+use ratified_runtime::{Cause, author::traced};
 use tokio::{task::JoinHandle, time::timeout};
 
 const WAIT: Duration = Duration::from_millis(100);
@@ -12,7 +12,7 @@ pub(super) struct Task<T>(JoinHandle<Result<T, Cause>>);
 
 impl<T: Send + 'static> Task<T> {
     pub(super) fn spawn(work: impl Future<Output = Result<T, Cause>> + Send + 'static) -> Self {
-        Self(tokio::spawn(Box::pin(work)))
+        Self(tokio::spawn(traced(Box::pin(work))))
     }
 
     /// Waits briefly for the result. It must not be called again after it has returned one.

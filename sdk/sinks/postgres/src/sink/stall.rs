@@ -18,7 +18,7 @@ use std::{
     time::Duration,
 };
 
-use ratified_runtime::SinkError;
+use ratified_runtime::{SinkError, author::traced};
 use tokio::{
     task::{AbortHandle, JoinHandle},
     time::{Instant, sleep, timeout},
@@ -43,9 +43,9 @@ pub(super) struct StallWatch(JoinHandle<()>);
 impl StallWatch {
     pub(super) fn start(settings: Arc<Settings>, session: &Session) -> Self {
         let connection = session.closer();
-        Self(tokio::spawn(async move {
+        Self(tokio::spawn(traced(async move {
             watch(&settings.stall_extension_ms, || probe(&settings), || roll_back(&settings, &connection)).await;
-        }))
+        })))
     }
 }
 

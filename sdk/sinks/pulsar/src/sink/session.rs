@@ -9,6 +9,7 @@ use std::{
     time::Duration,
 };
 
+use ratified_runtime::author::traced;
 use tokio::sync::OnceCell;
 
 use super::{
@@ -145,7 +146,7 @@ impl Session {
     pub(super) fn keep(self: &Arc<Self>, settings: &Settings, mut output: Output) {
         output.reset();
         *lock(&self.idle) = Some(output);
-        self.keeper.call_once(|| drop(tokio::spawn(keep_open(Arc::downgrade(self), settings.clone()))));
+        self.keeper.call_once(|| drop(tokio::spawn(traced(keep_open(Arc::downgrade(self), settings.clone())))));
     }
 }
 
