@@ -49,9 +49,12 @@ pub(crate) fn masked_cursor(cursor: &str) -> String {
 fn is_prose(before: &str, rest: &str) -> bool {
     let name = before.trim_end_matches(['"', '\'']);
     let is_file = || name.trim_end_matches(|last: char| last.is_alphanumeric() || "_-.".contains(last)).ends_with('/');
+    // An operator must be able to copy `seek --to TOPIC:0=7`, whatever the topic's name.
+    let is_offset =
+        || rest.get(1..).and_then(|rest| rest.split_once('=')).is_some_and(|(number, _)| number.parse::<u16>().is_ok());
     match rest.starts_with(' ') {
         true => before.ends_with("oauthbearer") || before.ends_with(" a bearer"),
-        false => rest.starts_with("::") || (rest.starts_with(": ") && is_file()),
+        false => rest.starts_with("::") || is_offset() || (rest.starts_with(": ") && is_file()),
     }
 }
 
@@ -166,6 +169,7 @@ mod tests {
     fn prose_is_masked_only_in_a_cursor() {
         for (text, cursor) in [
             ("/run/api.token: No such file", "/run/api.token: *** such file"),
+            ("seek --to refresh_token:0=7", "seek --to refresh_token:***"),
             ("use Credential::token_file", "use Credential:***"),
             ("OAUTHBEARER needs a bearer token", "OAUTHBEARER *** a bearer ***"),
         ] {
