@@ -221,7 +221,7 @@ fn an_outage_is_waited_out_after_the_start_but_is_returned_during_a_stop() {
 
 #[test]
 fn a_copy_does_not_load_the_input_again_after_a_reset_until_it_is_resumed() {
-    let txn = Some(TxnId::first());
+    let txn = Some(TxnId::last_of(1));
     let reset = || Observation::LastCommit { txn, is_reset: true };
     let mut copy = Copy::candidate(rules());
     copy.see(Observation::Peers(free()));
