@@ -30,9 +30,9 @@ const SQLX_PREFIX: &str = "error returned from database: ";
 pub(crate) enum Origin {
     /// Only errors of the program, which may have turned the driver's error into text.
     Program,
-    /// A connection that was lost or refused.
+    /// The driver's connection was lost or refused.
     Outage,
-    /// Another error of the driver, or one of the sink.
+    /// Another error of the driver, one of the sink, or a network error of the handler.
     Known,
 }
 
@@ -100,6 +100,8 @@ impl Failure {
 
     fn of_sources<D: Driver>(cause: Cause) -> Self {
         let found = cause.chain().find_map(|error| D::classify(error).or_else(|| outage(error, &cause)));
+        // The handler's request to another server may fail for one record only, which `skip` must be able to pass.
+        let is_of_driver = cause.chain().any(|error| D::classify(error).is_some());
         match found {
             Some(DriverError::Server(error)) => Self {
                 column_query: D::Dialect::required_column(&error),
@@ -107,6 +109,7 @@ impl Failure {
                 is_in_transaction: matches!(error.sqlstate.as_str(), "25001" | "25P02"),
                 ..Self::with_cause(D::Dialect::classify(&error), cause)
             },
+            Some(DriverError::Unavailable) if !is_of_driver => Self::with_cause(Kind::Temporary, cause),
             Some(DriverError::Unavailable) => {
                 Self { origin: Origin::Outage, ..Self::with_cause(Kind::Temporary, cause) }
             }
@@ -129,7 +132,9 @@ impl Failure {
     /// Whether the program blames a record with the text of a tokio-postgres error, which is the same for every error
     /// of the server.
     pub(crate) fn may_hide_conflict(&self) -> bool {
-        self.kind == Kind::Record && self.origin == Origin::Program && self.cause.to_string().ends_with("db error")
+        let text = self.cause.to_string();
+        let is_opaque = text.contains("db error") && !text.contains(SQLX_PREFIX);
+        self.kind == Kind::Record && self.origin == Origin::Program && is_opaque
     }
 
     /// The error of one of the sink's own statements, for which no record is to blame.

@@ -3,11 +3,14 @@
 //! After a pipelined statement fails, all later ones fail with that message. A handler that joins them returns whichever error it
 //! polls first, and drops the others. Only another call can show the real one.
 //!
-//! Further calls also distinguish a chance deadlock from a bad record, if the handler has kept only the text "db error".
+//! Further calls also distinguish a deadlock from a bad record, if the handler has kept only the text "db error". A deadlock
+//! either passes, or leaves another session waiting for a lock of an earlier record.
 
-use std::time::Duration;
+use std::{any::TypeId, time::Duration};
 
-use crate::{Driver, failure::Failure, handler::Handler, statements::Kind, transaction::Open};
+use tokio::time::Instant;
+
+use crate::{Driver, dialect::Postgres, failure::Failure, handler::Handler, statements::Kind, transaction::Open};
 
 /// A record that gives only the consequence this often has a handler that ignores the error.
 const MAX_CALLS: usize = 32;
@@ -45,15 +48,32 @@ impl<D: Driver, R: Sync> Handler<D, R> {
 
     async fn repeat_while_aborted(&self, open: &mut Open<D>, record: &[R], timeout: Duration) -> Result<(), Failure> {
         open.connection.execute("SAVEPOINT ratified_record").await?;
-        let mut calls = 1;
-        while let Err(failure) = self.apply(open, record, timeout).await {
+        for calls in 1.. {
+            let started = Instant::now();
+            let Err(failure) = self.apply(open, record, timeout).await else { break };
+            let duration = started.elapsed();
             if calls >= max_calls(&failure) {
                 return Err(failure);
             }
             self.invalidation.mark_stale();
             open.connection.execute("ROLLBACK TO SAVEPOINT ratified_record").await?;
-            calls += 1;
+            if failure.may_hide_conflict() && may_be_deadlocked(open, duration).await? {
+                return Err(Failure { kind: Kind::Temporary, ..failure });
+            }
         }
         open.connection.execute("RELEASE SAVEPOINT ratified_record").await
     }
+}
+
+/// Whether a call has lasted long enough for the server to detect a deadlock, and this transaction still blocks another.
+async fn may_be_deadlocked<D: Driver>(open: &mut Open<D>, call: Duration) -> Result<bool, Failure> {
+    if TypeId::of::<D::Dialect>() != TypeId::of::<Postgres>() {
+        return Ok(false);
+    }
+    let query = format!(
+        "SELECT 'blocked' FROM pg_locks WHERE interval '{} ms' >= current_setting('deadlock_timeout')::interval \
+         AND NOT granted AND pg_backend_pid() = ANY (pg_blocking_pids(pid)) LIMIT 1",
+        call.as_millis()
+    );
+    Ok(open.connection.run(query).await?.has("blocked"))
 }

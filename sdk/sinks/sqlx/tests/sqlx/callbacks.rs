@@ -33,6 +33,7 @@ async fn positions<DB: Db>() {
     let server = DB::start();
     a_second_switch_stops(Bank::<DB>::new(&server, "diskless"), false).await;
     a_second_switch_stops(Bank::<DB>::new(&server, "disk"), true).await;
+    the_lock_of_on_begin_precedes_the_handler(Bank::<DB>::new(&server, "lock_order")).await;
     a_loop_gets_each_position(Bank::<DB>::new(&server, "own_loop")).await;
     a_request_waits_for_its_write(Bank::<DB>::new(&server, "request")).await;
 }
@@ -147,6 +148,27 @@ async fn a_redrive_beside_the_job_invalidates<DB: Db>(bank: Bank<DB>) {
 }
 
 const LAST: &str = "SELECT coalesce(max(id), 0) FROM ledger";
+
+/// The second balance stands for the cursor row of the old program.
+async fn the_lock_of_on_begin_precedes_the_handler<DB: Db>(bank: Bank<DB>) {
+    const LOCK: &str = "SELECT cents FROM balances WHERE id = 2 FOR UPDATE";
+    let pool = bank.pool.clone();
+    let sink = SqlSink::each(&bank.pool, "ledger", move |db, payment: &Payment| {
+        let pool = pool.clone();
+        Box::pin(async move {
+            let attempt = DB::number(&mut pool.connection().await, format!("{LOCK} NOWAIT")).await;
+            assert!(attempt.is_err(), "the row is not locked at payment {}", payment.id);
+            book::<DB>(db, payment).await
+        })
+    });
+    let sink = sink.on_begin(|db, _: Option<&serde::de::IgnoredAny>| {
+        Box::pin(async move { Ok(DB::number(db, LOCK.to_owned()).await? == 0) })
+    });
+    let mut input = payments(0..6);
+    input[2].cents = 0;
+    bank.job(input, sink).checkpoint_records(3).run().await.unwrap();
+    assert_eq!((bank.totals(), bank.letters()), ([5; 3], 1));
+}
 
 /// The old program resumes after the last id in its output.
 async fn a_second_switch_stops<DB: Db>(bank: Bank<DB>, has_disk: bool) {

@@ -13,13 +13,15 @@ use ratified_sqlx::{Driver as _, Isolation, TokioPostgres};
 use tokio::sync::Barrier;
 
 use crate::{
-    bank::{Bank, Db, Payment, book, booking, payments},
+    bank::{Bank, Db, Payment, book, booking, payments, until},
     drivers::{Pool, Postgres, Tokio},
 };
 
 driver_tests!(run: on_postgresql Postgres, on_mariadb MySql);
 #[cfg(feature = "_driver-tests")]
 driver_tests!(run: slow_with_sqlx08_on_postgresql Postgres08, slow_with_tokio_postgres Tokio);
+#[cfg(feature = "_driver-tests")]
+driver_tests!(run: slow_with_sqlx08_on_mariadb MySql08, slow_with_deadpool Deadpool);
 
 async fn run<DB: Db>() {
     let server = DB::start();
@@ -208,9 +210,32 @@ async fn a_deadlock_behind_the_bare_text_of_tokio_postgres_makes_no_letter() {
                 true => Tokio::exec(db, "DO $$ BEGIN RAISE deadlock_detected; END $$".to_owned()).await,
                 false => book::<Tokio>(db, payment).await,
             };
-            result.map_err(|error| Cause::invalid_record(error.to_string()).into())
+            result.map_err(|error| Cause::invalid_record(format!("{error} while booking")).into())
         })
     });
     bank.job(one_invalid(), sink).run().await.unwrap();
     assert_eq!((bank.totals(), bank.letters()), ([9; 3], 1));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_deadlock_on_the_lock_of_an_earlier_record_is_not_blamed_on_a_record() {
+    let bank = Bank::<Tokio>::new(&Tokio::start(), "earlier_lock");
+    let lock = |id| format!("UPDATE balances SET cents = cents WHERE id = {id}");
+    let sink = SqlSink::each(&bank.pool, "ledger", move |db, payment: &Payment| {
+        Box::pin(async move {
+            let result = Tokio::exec(db, lock(payment.id)).await;
+            result.map_err(|error| Cause::invalid_record(error.to_string()).into())
+        })
+    });
+    let mut transaction = sink.begin("job").await.unwrap();
+    sink.try_write(&mut transaction, &payments(1..2)).await.unwrap().unwrap();
+    let mut other = bank.pool.connection().await;
+    // This session never looks for the deadlock, so the sink's is the victim.
+    let request = format!("BEGIN; SET LOCAL deadlock_timeout = '1h'; {}; {}; ROLLBACK", lock(2), lock(1));
+    let other = tokio::spawn(async move { Tokio::exec(&mut other, request).await });
+    until(|| bank.sql("SELECT count(*) FROM pg_locks WHERE NOT granted") == "1").await;
+
+    let result = sink.try_write(&mut transaction, &payments(2..3)).await;
+    assert!(matches!(result, Err(ratified::SinkError::Retry { .. })), "{result:?}");
+    other.await.unwrap().unwrap();
 }

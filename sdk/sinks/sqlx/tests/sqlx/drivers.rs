@@ -1,6 +1,7 @@
 //! The drivers behind one interface, so that each test is written once.
 
 use std::{
+    cell::Cell,
     collections::BTreeSet,
     error::Error,
     sync::{Arc, Mutex},
@@ -184,6 +185,11 @@ impl diesel::query_builder::QueryFragment<diesel::pg::Pg> for Cached {
     }
 }
 
+thread_local! {
+    /// The requests that sinks on this thread have sent through a [`Pool`], without those of their handlers.
+    pub(crate) static REQUESTS: Cell<usize> = const { Cell::new(0) };
+}
+
 /// A driver that lends its whole connection, which generic code can use for several statements.
 pub(crate) struct Pool<DB: Db> {
     pub(crate) driver: DB::Driver,
@@ -252,15 +258,19 @@ impl<DB: Db> Driver for Pool<DB> {
         db
     }
     async fn begin(db: &mut DB::Connection, sql: &str) -> Result<(), BoxError> {
+        REQUESTS.set(REQUESTS.get() + 1);
         DB::Driver::begin(db, sql).await
     }
     async fn execute(db: &mut DB::Connection, sql: &str) -> Result<(), BoxError> {
+        REQUESTS.set(REQUESTS.get() + 1);
         DB::Driver::execute(db, sql).await
     }
     async fn query(db: &mut DB::Connection, sql: &str) -> Result<Vec<String>, BoxError> {
+        REQUESTS.set(REQUESTS.get() + 1);
         DB::Driver::query(db, sql).await
     }
     async fn commit(db: &mut DB::Connection) -> Result<(), BoxError> {
+        REQUESTS.set(REQUESTS.get() + 1);
         DB::Driver::commit(db).await
     }
     fn classify(error: &(dyn Error + 'static)) -> Option<DriverError> {

@@ -2,7 +2,10 @@
 
 use ratified::prelude::*;
 
-use crate::bank::{Bank, Db, Payment, Sink, book, booking};
+use crate::{
+    bank::{Bank, Db, Payment, Sink, book, booking},
+    drivers::{Postgres, REQUESTS},
+};
 
 on_every_driver!(guards: a_clean_commit_is_one_transaction, a_handler_cannot_end_its_transaction, a_changed_destination_is_noticed);
 
@@ -27,6 +30,15 @@ async fn a_clean_commit_is_one_transaction<DB: Db>(bank: Bank<DB>) {
         let shared = "SELECT id FROM ledger l JOIN ratified_sqlx_markers m ON l.xmin = m.xmin";
         assert_eq!(bank.sql(shared), "1");
     }
+}
+
+#[tokio::test]
+async fn a_clean_commit_without_callbacks_takes_three_requests() {
+    let bank = Bank::<Postgres>::new(&Postgres::start(), "requests");
+    let mut sink = after_two_commits("loop", booking(&bank.pool)).await;
+    REQUESTS.set(0);
+    commit(&mut sink, 2).await.unwrap();
+    assert_eq!(REQUESTS.get(), 3);
 }
 
 async fn a_handler_cannot_end_its_transaction<DB: Db>(bank: Bank<DB>) {

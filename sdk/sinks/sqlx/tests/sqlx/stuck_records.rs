@@ -1,6 +1,6 @@
 //! A record that keeps failing temporarily is named, and only `skip` passes it.
 
-use std::time::Duration;
+use std::{io, time::Duration};
 
 use ratified::{
     client::RetryDelays,
@@ -19,8 +19,10 @@ fn waiting(bank: &Bank<Postgres>) -> Sink<Postgres> {
         Box::pin(async move {
             for payment in batch {
                 book::<Postgres>(db, payment).await?;
-                if matches!(payment.id, 7 | 8) {
-                    return Err(Cause::temporary("no account yet").into());
+                match payment.id {
+                    7 => return Err(Cause::temporary("no account yet").into()),
+                    8 => return Err(io::Error::new(io::ErrorKind::TimedOut, "no account yet").into()),
+                    _ => {}
                 }
             }
             Ok(())
