@@ -51,7 +51,7 @@ impl<D: Driver, R: Send + Sync + 'static> SqlSink<D, R> {
     ///
     /// * Only the copy that commits gets the call. With replicas, let requests poll a [`cursor_row`](Self::cursor_row).
     /// * A start does not call it. To wait for input that an earlier process may have applied, read that row first.
-    /// * It also follows a commit without output, and one whose response was lost. Commands do not call it.
+    /// * It also follows a commit without output, and one whose response was lost. Of the commands, only `skip` calls it.
     /// * Do not collect records for it in the handler, because a rollback can undo some of a transaction's records.
     /// * The job waits for it, so it must not block. A panic is logged, and the job continues.
     /// * Each call adds a callback. The sink must be the first one of `Job::named` or `JobSink::named`.

@@ -31,7 +31,7 @@ impl<D: Driver, R: Send + Sync + 'static> SqlSink<D, R> {
     /// the input.
     ///
     /// * A commit without records does not call it, so a job or a loop can always adopt the other program's position.
-    ///   Nor do commands, including `redrive`.
+    ///   Of the commands, only `skip` calls it.
     /// * The job retries after a temporary error. Any other error stops it, and never makes a dead letter.
     /// * At MySQL's REPEATABLE READ, the first plain read fixes the transaction's snapshot, so take locks before it.
     /// * Each call adds a check. The sink must be the first one of `Job::named` or `JobSink::named`.

@@ -154,7 +154,8 @@ impl<D: Driver, R: Send + Sync + 'static> SqlSink<D, R> {
     /// slower. Default: `false`.
     ///
     /// It applies to `Job::named` and its commands, and overrides the job's sizes of checkpoints and batches. The outputs of one
-    /// input still share a transaction, as do the changes of one captured transaction. With `JobSink`, commit after each input
+    /// input still share a transaction, as do the changes of one captured transaction. **So do the records of one
+    /// [`Page`](ratified_runtime::job::Page)**, so return pages of one record. With `JobSink`, commit after each input
     /// yourself.
     #[must_use]
     pub const fn transaction_per_input(mut self, is_enabled: bool) -> Self {

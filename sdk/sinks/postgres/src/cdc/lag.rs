@@ -45,6 +45,10 @@ impl LagProbe<CdcPosition> for WalLag {
             (&self.settings.slot, SourceProgress::default().lag_records(*self.snapshot_rows.borrow()));
         let slot = Slot::read(&session, name).await?;
         *idle = Some(session);
+        // A paused or parked job has no monitor, while its slot keeps growing.
+        if let Some(slot) = &slot {
+            super::monitor::report_retained_wal(name, slot);
+        }
         let committed = committed.map(CdcPosition::lsn).filter(|lsn| *lsn != Lsn::default());
         if slot.is_none() && committed.is_none() {
             return Ok(progress);

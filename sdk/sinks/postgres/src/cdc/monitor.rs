@@ -83,10 +83,14 @@ async fn run(settings: Settings, signals: Arc<Signals>) {
     }
 }
 
+pub(super) fn report_retained_wal(name: &str, slot: &Slot) {
+    metrics::gauge!(RETAINED, "slot" => name.to_owned()).set(slot.retained_bytes);
+}
+
 async fn watch(session: &Session, name: &str, signals: &Signals) -> Result<Infallible, Cause> {
     loop {
         if let Some(slot) = Slot::read(session, name).await? {
-            metrics::gauge!(RETAINED, "slot" => name.to_owned()).set(slot.retained_bytes);
+            report_retained_wal(name, &slot);
             signals.observe(&slot);
         }
         sleep(PERIOD).await;

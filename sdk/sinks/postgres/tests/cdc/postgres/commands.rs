@@ -68,7 +68,11 @@ async fn lag_counts_from_the_commit_however_far_the_source_has_read() {
     let mut reader = Reader::after_snapshot(&server).await;
     let committed = reader.position.clone();
     server.sql("INSERT INTO t SELECT n, repeat('x', 1000) FROM generate_series(1, 500) AS n");
+    let recorder = metrics_exporter_prometheus::PrometheusBuilder::new().build_recorder();
+    let recording = metrics::set_default_local_recorder(&recorder);
     assert!(probe.lag(None).await.unwrap().lag_bytes > Some(500_000));
+    drop(recording);
+    assert!(recorder.handle().render().contains("ratified_sdk_cdc_retained_wal_bytes{slot=\"s\"}"));
     reader.resume(&mut running).await.unwrap();
     reader.finish(&mut running).await.unwrap();
     assert!(probe.lag(committed.as_ref()).await.unwrap().lag_bytes > Some(500_000));
