@@ -46,7 +46,7 @@ pub struct Action {
 impl Action {
     pub(crate) fn now(owner: String, effect: &str, reason: &str) -> Self {
         let millis = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis());
-        let [effect, reason] = [effect, reason].map(|text| history_text(text));
+        let [effect, reason] = [effect, reason].map(history_text);
         Self { time: WallTime::from_unix_millis(millis.try_into().unwrap_or_default()), owner, effect, reason }
     }
 }
