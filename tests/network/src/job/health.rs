@@ -59,7 +59,8 @@ async fn compare_reports(fleet: &Fleet) -> Checked<Checked> {
     let active: Vec<_> = running(fleet).filter(is_active).map(|copy| copy.link.name.clone()).collect();
     // Without a standby, a copy that has nothing to commit does not notice its successor.
     let has_one_owner = active.len() == 1 || (active.len() > 1 && !sim.has(Choice::Standbys));
-    if !fleet.has_finished && !(has_one_owner && fleet.is_steady()) {
+    let is_settled = fleet.has_finished || (has_one_owner && fleet.is_steady());
+    if !is_settled {
         return Ok(Err(states(fleet)));
     }
     let response = execute(sim, &Command::Status, CommandOptions::default()).await?;
