@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use ratified_runtime::job::{ClientStatus, Command, CommandOptions, CommandReport, RunError};
+use ratified_runtime::job::{ClientStatus, Command, CommandOptions, CommandReport, RunError, SeekTarget};
 use tokio::{sync::Notify, time::timeout};
 
 use super::{
@@ -95,6 +95,9 @@ pub(super) async fn run(
 ) -> Checked<Option<Response>> {
     let sim = &link.sim;
     link.life().is_skipping = *command == Command::Skip;
+    if *command == Command::Seek(SeekTarget::Start) && !link.life().is_preview {
+        sim.state().has_dropped_commits = true;
+    }
     let execution = link.clone().run(program::build(link, STATE_VERSION).execute(command.clone(), options));
     let result = tokio::select! {
         biased;

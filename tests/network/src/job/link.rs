@@ -52,6 +52,8 @@ pub(super) struct Life {
     pub(super) cut_off_until_ms: u64,
     /// A request has failed or was delayed.
     pub(super) met_fault: bool,
+    /// The object with the staged rows of its open transaction.
+    pub(super) staged: Option<String>,
     pub(super) met_bad_record: bool,
     pub(super) met_broken_sink: bool,
 }

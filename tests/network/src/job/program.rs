@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use futures_util::{FutureExt as _, future::BoxFuture};
 use ratified_runtime::{
-    ApiOptions, BoxError, Cause, CoordinatorApi, JobSinkBuilder, TwoPhaseSink,
+    ApiOptions, BoxError, Cause, CoordinatorApi, JobSinkBuilder, Point, TwoPhaseSink,
     job::{
         Command, CommandOptions, CommandReport, CustomSource, DeadLetter, DeadLetterBudget, Ended, Job, JobBuilder,
         JobError, JobSource, JobState, Pipeline, RunError, State, StopHandle, Summary, Tick,
@@ -20,7 +20,7 @@ use super::{
     link::{Link, Server},
     simulation::Sim,
     sources::{self, Log},
-    staged_sink::Staged,
+    staged_sink::{Staged, note_decision},
     table::state_store,
 };
 
@@ -94,8 +94,15 @@ pub(super) fn coordinator_api(link: &Link) -> CoordinatorApi {
 }
 
 pub(super) fn sink_options(link: &Link) -> impl Fn(JobSinkBuilder<()>) -> JobSinkBuilder<()> + Send + Sync + use<> {
-    let Link { sim, name, .. } = link.clone();
+    let link = link.clone();
     move |options| {
+        let Link { sim, name, .. } = &link;
+        let observer = link.clone();
+        let options = options.on_point(move |point| {
+            if point == Point::Decided {
+                note_decision(&observer);
+            }
+        });
         let owner = ShortText::try_from(name.clone()).expect("a short name");
         let options = options.owner(owner).direct_commit(!sim.has(Choice::WriteAhead));
         if !sim.has(Choice::ShortDeadlines) {

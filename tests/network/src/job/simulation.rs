@@ -1,7 +1,7 @@
 //! The state that all processes of one seed share.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     ops::Range,
     sync::{Arc, Mutex, MutexGuard},
     time::Duration,
@@ -85,6 +85,10 @@ pub(super) struct State {
     /// The time of the last `seek` or `reset`, and the furthest position with visible output before one.
     moved_at: u64,
     reached_before_move: u64,
+    /// The staged objects whose commit a process has reported as decided.
+    pub(super) decided_objects: BTreeSet<String>,
+    /// `seek --to start` has dropped the pending commits, or may be doing so.
+    pub(super) has_dropped_commits: bool,
     /// The inputs of each commit that a `JobSink` has reported as decided.
     pub(super) decided: Vec<Range<u64>>,
 }

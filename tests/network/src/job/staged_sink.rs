@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     choices::Choice,
     database::{Database, Write},
+    input::Record,
     link::{Link, Objects},
     table::{Row, Table},
 };
@@ -17,6 +18,12 @@ use super::{
 /// The transaction's id is enough to find its rows.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(super) struct Handle {}
+
+/// Called when a process has passed the decision of its open transaction.
+pub(super) fn note_decision(link: &Link) {
+    let staged = link.life().staged.take();
+    link.sim.state().decided_objects.extend(staged);
+}
 
 /// Also serves as its own writer and committer.
 #[derive(Clone)]
@@ -83,6 +90,9 @@ impl<R: Row> SinkWriter for Staged<R> {
 
     async fn begin(&mut self, _: &TxnContext) -> Result<Handle, SinkError> {
         self.buffer.clear();
+        if R::TABLE == Record::TABLE {
+            self.table.link.life().staged = None;
+        }
         Ok(Handle {})
     }
 
@@ -105,7 +115,11 @@ impl<R: Row> SinkWriter for Staged<R> {
     async fn pre_commit(&mut self, txn: &TxnContext, _: &mut Handle) -> Result<(), SinkError> {
         self.table.check_flush(&self.buffer).await?;
         let json = serde_json::to_vec(&self.buffer).expect("rows");
-        self.table.link.set(Self::name("staged", txn), Some(json)).await
+        self.table.link.set(Self::name("staged", txn), Some(json)).await?;
+        if R::TABLE == Record::TABLE {
+            self.table.link.life().staged = Some(Self::name("staged", txn));
+        }
+        Ok(())
     }
 }
 
@@ -119,7 +133,22 @@ impl<R: Row> SinkCommitter for Staged<R> {
     }
 
     async fn abort(&self, txn: &TxnContext, _: Option<&Handle>) -> Result<(), SinkError> {
-        self.table.link.set(Self::name("staged", txn), None).await
+        let link = &self.table.link;
+        let name = Self::name("staged", txn);
+        link.life().staged.take_if(|staged| *staged == name);
+        let delete = |database: &mut Database| {
+            let existed = database.get(&name).is_some();
+            database.set(name.clone(), None);
+            existed
+        };
+        let existed = link.write(&format!("delete {name}"), delete).await?;
+        let state = link.sim.state();
+        // Guarantee 1. A failover can lose a decision, and `seek --to start` drops pending commits.
+        let is_final = state.lost_writes_at.is_none() && !state.has_dropped_commits;
+        if existed && is_final && state.decided_objects.contains(&name) {
+            link.sim.world.violate(format!("{} aborts {name}, which is decided", link.name));
+        }
+        Ok(())
     }
 
     async fn list_staged(&self, client: &ClientName) -> Result<Vec<TxnId>, SinkError> {
