@@ -112,6 +112,18 @@ async fn one_skip_passes_all_checkpoints_that_exceed_the_budget_and_no_later_one
 }
 
 #[tokio::test]
+async fn skip_passes_a_budget_that_only_a_smaller_checkpoint_exceeds() {
+    let site = Site::new();
+    site.load(1..=2).await.unwrap();
+    site.append(std::iter::repeat_n("x".to_owned(), 150).chain((1000..1400).map(|id| id.to_string())));
+    let job = || site.job().checkpoint_records(100).batch_records(50);
+    assert_names(&job().with_commands().run().await.unwrap_err(), "in.csv line");
+    site.job().execute(Command::Skip, apply()).await.unwrap();
+    job().run().await.unwrap();
+    assert_eq!((site.rows("out"), site.letters().len()), (Vec::from_iter((1..=2).chain(1000..1400)), 150));
+}
+
+#[tokio::test]
 async fn a_line_with_an_unmatched_quote_becomes_a_dead_letter() {
     let site = Site::new();
     fs::write(site.path("in.csv"), "note,id\nn,1\n\"open,2\nn,3\n").unwrap();

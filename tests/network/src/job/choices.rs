@@ -200,7 +200,12 @@ impl Choice {
 
     /// How often a value is drawn, relative to the others of its row.
     const fn weight(self) -> usize {
-        if matches!(self, NamedJob) { 9 } else { 1 }
+        match self {
+            NamedJob => 9,
+            // These take the most separate writes per commit, and so have the most races.
+            StateInDestination | Staged => 2,
+            _ => 1,
+        }
     }
 
     /// Each row, event and option has its own dice, so that adding one changes no other choice of a seed.

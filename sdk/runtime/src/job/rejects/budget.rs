@@ -132,6 +132,32 @@ impl DeadLetterBudget {
             _ => Verdict::Commit(RecentRejections { inputs: 0, rejected: 0, sink_streak }),
         }
     }
+
+    /// The stop that an earlier end of this checkpoint would cause. `rejected` has the index of each rejected input in
+    /// ascending order, and whether the sink has rejected it.
+    pub(super) fn find_earlier_stop(
+        self,
+        recent: RecentRejections,
+        whole: Tally,
+        rejected: impl Iterator<Item = (u64, bool)>,
+    ) -> Option<Verdict> {
+        let mut prefix = Tally { is_explained: whole.is_explained, ..Tally::default() };
+        let mut stop = None;
+        for (index, is_by_sink) in rejected {
+            prefix.rejected += 1;
+            prefix.rejected_by_sink += u64::from(is_by_sink);
+            // The share is highest directly after a rejection, but it applies only from a minimum size.
+            let minimum = self.min_records.saturating_sub(recent.inputs).max(index + 1);
+            for inputs in [index + 1, minimum].into_iter().filter(|inputs| *inputs <= whole.inputs) {
+                let tally = Tally { inputs, has_accepted_output: prefix.rejected < inputs, ..prefix };
+                let verdict = self.judge(recent, tally, Load::Established);
+                if matches!(verdict, Verdict::Stop { .. }) {
+                    stop = Some(verdict);
+                }
+            }
+        }
+        stop
+    }
 }
 
 #[cfg(test)]
@@ -164,6 +190,18 @@ mod tests {
         assert_eq!(stops_at(budget, (0..1000).map(|n| unreadable(u64::from(n % 5 > 0), 1))), None);
         assert_eq!(stops_at(budget, [unreadable(99, 99), unreadable(0, 1), unreadable(1, 2)]), None, "fixed input");
         assert_eq!(stops_at(DeadLetterBudget::unlimited(), [unreadable(500, 500)]), None);
+    }
+
+    #[test]
+    fn a_checkpoint_within_the_budget_can_start_with_a_part_that_exceeds_it() {
+        let stop = |bad: std::ops::Range<u64>| {
+            let whole = unreadable(bad.end - bad.start, 1000);
+            let rejected = bad.map(|index| (index, false));
+            DeadLetterBudget::default().find_earlier_stop(RecentRejections::default(), whole, rejected)
+        };
+        assert_eq!(stop(0..150), Some(Verdict::Stop { rejected: 150, records: 150 }));
+        assert_eq!(stop(0..95), Some(Verdict::Stop { rejected: 95, records: 100 }));
+        assert_eq!([stop(0..90), stop(50..200)], [None, None]);
     }
 
     #[test]

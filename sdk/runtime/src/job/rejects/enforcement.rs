@@ -1,6 +1,9 @@
 //! Applies the dead-letter budget to the open checkpoint.
 
-use std::{collections::BTreeMap, ops::Range};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+};
 
 use super::{
     Rejects, Timing,
@@ -40,8 +43,9 @@ impl Rejects {
             has_accepted_output: open.records_out > 0,
             ..Tally::default()
         };
-        let topics = self.topics(0..open.records_in as usize, &BTreeMap::new());
-        self.enforce(self.recent, (tally, topics), load, || self.diverted.1.clone())
+        let by_sink = BTreeMap::new();
+        let topics = self.topics(0..open.records_in as usize, &by_sink);
+        self.enforce(self.recent, (tally, topics), &by_sink, load, || self.diverted.1.clone())
     }
 
     pub(super) fn topics(&self, inputs: Range<usize>, by_sink: &BTreeMap<usize, RuntimeError>) -> Topics {
@@ -56,6 +60,7 @@ impl Rejects {
         &self,
         recent: RecentRejections,
         (tally, topics): (Tally, Topics),
+        by_sink: &BTreeMap<usize, RuntimeError>,
         load: Load,
         causes: impl FnOnce() -> Causes,
     ) -> Result<Option<RecentRejections>, JobError> {
@@ -63,10 +68,16 @@ impl Rejects {
         let finding = self.config.siblings.topics().judge(&topics, budget);
         // `skip` sees one partition at a time, so all that it finds would look like a burst.
         let is_burst = finding == Finding::Burst && self.config.allowance.is_none();
-        let verdict = match finding {
+        let mut verdict = match finding {
             Finding::Exceeded { rejected, records } => Verdict::Stop { rejected, records },
             _ => budget.judge(recent, self.config.siblings.add_to(Tally { is_burst, ..tally }), load),
         };
+        // The job may have stopped at a smaller checkpoint than `skip` takes.
+        if self.config.allowance.is_some() && matches!(verdict, Verdict::Commit(_)) {
+            let rejected: BTreeSet<&usize> = self.diverted.0.iter().chain(by_sink.keys()).collect();
+            let rejected = rejected.into_iter().map(|input| (*input as u64, by_sink.contains_key(input)));
+            verdict = budget.find_earlier_stop(recent, tally, rejected).unwrap_or(verdict);
+        }
         if let Some(allowance) = self.config.allowance.as_ref().filter(|allowance| !allowance.permissions.is_empty()) {
             let is_exceeded = matches!(verdict, Verdict::Stop { .. });
             if allowance.permissions.exceeds_budget

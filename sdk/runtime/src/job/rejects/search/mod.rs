@@ -454,7 +454,7 @@ impl<'a, C: Checkpoints> Search<'a, C> {
 
     fn check_budget(&self, end: usize, load: Load) -> Result<Option<RecentRejections>, JobError> {
         let recent = RecentRejections { sink_streak: self.rejects.recent.sink_streak, ..self.recent };
-        self.rejects.enforce(recent, (self.tally(end), self.topics(end)), load, || self.causes())
+        self.rejects.enforce(recent, (self.tally(end), self.topics(end)), &self.rejected, load, || self.causes())
     }
 
     async fn commit_piece(&mut self, recent: RecentRejections) -> Result<(), JobError> {
