@@ -133,7 +133,7 @@ impl Failure {
     /// of the server.
     pub(crate) fn may_hide_conflict(&self) -> bool {
         let text = self.cause.to_string();
-        let is_opaque = text.contains("db error") && !text.contains(SQLX_PREFIX);
+        let is_opaque = text.contains("db error") && !text.contains(SQLX_PREFIX) && !text.contains("ERROR: ");
         self.kind == Kind::Record && self.origin == Origin::Program && is_opaque
     }
 

@@ -1,26 +1,50 @@
-//! Finds the error behind "current transaction is aborted".
+//! Finds the real cause of a handler's error by calling the handler again.
 //!
-//! After a pipelined statement fails, all later ones fail with that message. A handler that joins them returns whichever error it
-//! polls first, and drops the others. Only another call can show the real one.
+//! After a pipelined statement fails, all later ones fail with "current transaction is aborted". A handler that joins them
+//! returns whichever error it polls first, and drops the others. Only another call can show the real one.
 //!
-//! Further calls also distinguish a deadlock from a bad record, if the handler has kept only the text "db error". A deadlock
-//! either passes, or leaves another session waiting for a lock of an earlier record.
+//! Further calls also distinguish a conflict from a bad record, if the handler has discarded PostgreSQL's message:
+//!
+//! * A deadlock either passes, or leaves another session waiting for a lock of an earlier record.
+//! * A serialization failure recurs as long as the snapshot lasts. It needs another transaction that has committed since.
 
 use std::{any::TypeId, time::Duration};
 
 use tokio::time::Instant;
 
-use crate::{Driver, dialect::Postgres, failure::Failure, handler::Handler, statements::Kind, transaction::Open};
+use crate::{
+    Driver,
+    dialect::Postgres,
+    failure::{Failure, Origin},
+    handler::Handler,
+    statements::{Kind, text},
+    transaction::Open,
+};
 
 /// A record that gives only the consequence this often has a handler that ignores the error.
 const MAX_CALLS: usize = 32;
-/// A record that gives "db error" this often is taken to be invalid.
+/// A record that is blamed this often without the server's message is taken to be invalid.
 const MAX_OPAQUE_CALLS: usize = 3;
+/// PostgreSQL's default. A quicker call has met no deadlock, so its verdict costs no further call.
+const DEADLOCK_TIMEOUT: Duration = Duration::from_secs(1);
+const MAY_BE_STALE: &str = "At this isolation level, that may be a serialization failure. Pass the driver's error itself to \
+    Cause::invalid_record, and not its text";
 
-fn max_calls(failure: &Failure) -> usize {
+fn is_postgres<D: Driver>() -> bool {
+    TypeId::of::<D::Dialect>() == TypeId::of::<Postgres>()
+}
+
+fn max_calls<D: Driver>(failure: &Failure, call: Duration) -> usize {
     match failure.kind {
         Kind::Swallowed => MAX_CALLS,
-        _ if failure.may_hide_conflict() => MAX_OPAQUE_CALLS,
+        // The rollback checks a message that the handler has kept.
+        Kind::Record if is_postgres::<D>() && failure.origin == Origin::Program && !failure.mentions_conflict() => {
+            if failure.may_hide_conflict() || call >= DEADLOCK_TIMEOUT {
+                MAX_OPAQUE_CALLS
+            } else {
+                1
+            }
+        }
         _ => 1,
     }
 }
@@ -33,12 +57,15 @@ impl<D: Driver, R: Sync> Handler<D, R> {
         records: &[R],
         timeout: Duration,
     ) -> Result<(), Failure> {
+        let started = Instant::now();
         match self.apply(open, records, timeout).await {
-            Err(failure) if max_calls(&failure) > 1 => {}
+            Err(failure) if max_calls::<D>(&failure, started.elapsed()) > 1 => {
+                if !self.roll_back_to(open, "ratified_batch").await? {
+                    return Err(failure);
+                }
+            }
             result => return result,
         }
-        self.invalidation.mark_stale();
-        open.connection.execute("ROLLBACK TO SAVEPOINT ratified_batch").await?;
         for (index, record) in records.chunks(1).enumerate() {
             let applied = self.repeat_while_aborted(open, record, timeout).await;
             applied.map_err(|failure| Failure { index: Some(index), ..failure })?;
@@ -52,28 +79,59 @@ impl<D: Driver, R: Sync> Handler<D, R> {
             let started = Instant::now();
             let Err(failure) = self.apply(open, record, timeout).await else { break };
             let duration = started.elapsed();
-            if calls >= max_calls(&failure) {
+            let limit = max_calls::<D>(&failure, duration);
+            if limit == 1 || !self.roll_back_to(open, "ratified_record").await? {
                 return Err(failure);
             }
-            self.invalidation.mark_stale();
-            open.connection.execute("ROLLBACK TO SAVEPOINT ratified_record").await?;
-            if failure.may_hide_conflict() && may_be_deadlocked(open, duration).await? {
+            if failure.kind == Kind::Record && may_be_deadlocked(open, duration).await? {
                 return Err(Failure { kind: Kind::Temporary, ..failure });
             }
+            if calls < limit {
+                continue;
+            }
+            if failure.may_hide_conflict() && has_stale_snapshot(open).await? {
+                return Err(Failure { kind: Kind::Temporary, cause: failure.cause.with_hint(MAY_BE_STALE), ..failure });
+            }
+            return Err(failure);
         }
         open.connection.execute("RELEASE SAVEPOINT ratified_record").await
+    }
+
+    /// Returns `false` if the handler has dropped a COPY, after which only a new connection can continue.
+    async fn roll_back_to(&self, open: &mut Open<D>, savepoint: &str) -> Result<bool, Failure> {
+        self.invalidation.mark_stale();
+        match open.connection.execute(&format!("ROLLBACK TO SAVEPOINT {savepoint}")).await {
+            Ok(()) => Ok(true),
+            Err(failure) if matches!(failure.kind, Kind::CopyDropped | Kind::Record) => {
+                open.connection.close();
+                Ok(false)
+            }
+            Err(failure) => Err(failure),
+        }
     }
 }
 
 /// Whether a call has lasted long enough for the server to detect a deadlock, and this transaction still blocks another.
 async fn may_be_deadlocked<D: Driver>(open: &mut Open<D>, call: Duration) -> Result<bool, Failure> {
-    if TypeId::of::<D::Dialect>() != TypeId::of::<Postgres>() {
-        return Ok(false);
-    }
     let query = format!(
         "SELECT 'blocked' FROM pg_locks WHERE interval '{} ms' >= current_setting('deadlock_timeout')::interval \
          AND NOT granted AND pg_backend_pid() = ANY (pg_blocking_pids(pid)) LIMIT 1",
         call.as_millis()
     );
     Ok(open.connection.run(query).await?.has("blocked"))
+}
+
+/// Whether the transaction keeps one snapshot, and another has committed since. Only a second connection can see that.
+async fn has_stale_snapshot<D: Driver>(open: &mut Open<D>) -> Result<bool, Failure> {
+    let own = "SELECT txid_current_snapshot()::text \
+        WHERE current_setting('transaction_isolation') IN ('repeatable read', 'serializable')";
+    let Some(snapshot) = open.connection.run(own).await?.0.pop() else { return Ok(false) };
+    let snapshot = format!("({})::txid_snapshot", text::<D::Dialect>(&snapshot));
+    let query = format!(
+        "SELECT 'stale' FROM (SELECT txid_snapshot_xip({snapshot}) UNION ALL SELECT generate_series(\
+         txid_snapshot_xmax({snapshot}), txid_snapshot_xmax(txid_current_snapshot()) - 1)) AS unseen (id) \
+         WHERE txid_status(id) = 'committed' LIMIT 1"
+    );
+    let reply = open.control.run(&query).await.map_err(|error| Failure::new(Kind::Temporary, error))?;
+    Ok(reply.has("stale"))
 }

@@ -59,7 +59,7 @@ impl<D: Driver> fmt::Debug for SqlTransaction<D> {
 
 pub(crate) struct Open<D: Driver> {
     pub(crate) connection: Connection<D>,
-    control: Arc<Control<D>>,
+    pub(crate) control: Arc<Control<D>>,
     scope: Scope,
     /// Of the handler.
     pub(crate) calls: u64,

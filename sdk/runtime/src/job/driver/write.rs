@@ -19,6 +19,7 @@ use crate::{
 impl Attempt<'_> {
     pub(super) async fn write(&mut self, mut read: ReadInfo, emitted: EmittedBatch) -> Result<(), JobError> {
         let open = self.checkpoints.open;
+        self.warn_of_shared_transaction(read.count);
         let (written, reported_bytes) =
             measure(self.checkpoints.sink().sink(), self.plan.traits.find_letters, &emitted.records);
         let rejected = self.rejects.receive(&mut read, &emitted, open.records_in, written.records_out)?;
@@ -58,6 +59,18 @@ impl Attempt<'_> {
         let arrival = Arrival { read_at: read.read_at, inputs: read.count, bytes: read.bytes.max(bytes), has_more };
         self.policy.received(Instant::now(), arrival);
         Ok(())
+    }
+
+    /// The job asks for one input at a time, but a page arrives whole.
+    fn warn_of_shared_transaction(&mut self, inputs: usize) {
+        let is_page = self.plan.config.is_per_input && inputs > 1 && !self.plan.source.has_boundaries;
+        if is_page && !mem::replace(&mut self.has_shared_transaction, true) {
+            tracing::warn!(
+                inputs,
+                "the sink asks for a transaction per input, but the records of a page commit together; return pages of \
+                 one record if they must not share a transaction"
+            );
+        }
     }
 
     async fn send(&mut self, records: Batch, has_sizes: bool) -> Result<(), JobError> {

@@ -99,7 +99,7 @@ impl Suspect {
                 "the handler reads through the pool and misses earlier records, or SET LOCAL, now() or a temporary \
                  table reaches later records",
                 "pass `db` to every function that the handler calls. If a record needs a transaction of its own, call \
-                 transaction_per_input(true)",
+                 transaction_per_input(true). The records of one Page still share a transaction",
             ],
             Self::Batch => [
                 "the handler treats a batch differently from its single records, as when a key repeats in it",

@@ -219,12 +219,20 @@ async fn a_deadlock_behind_the_bare_text_of_tokio_postgres_makes_no_letter() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_deadlock_on_the_lock_of_an_earlier_record_is_not_blamed_on_a_record() {
-    let bank = Bank::<Tokio>::new(&Tokio::start(), "earlier_lock");
-    let lock = |id| format!("UPDATE balances SET cents = cents WHERE id = {id}");
+    let server = Tokio::start();
+    a_deadlock_is_retried(Bank::new(&server, "as_text"), |error| Cause::invalid_record(error.to_string())).await;
+    a_deadlock_is_retried(Bank::new(&server, "discarded"), |_| Cause::invalid_record("cannot book")).await;
+}
+
+fn lock(id: i64) -> String {
+    format!("UPDATE balances SET cents = cents WHERE id = {id}")
+}
+
+async fn a_deadlock_is_retried(bank: Bank<Tokio>, verdict: fn(BoxError) -> Cause) {
     let sink = SqlSink::each(&bank.pool, "ledger", move |db, payment: &Payment| {
         Box::pin(async move {
             let result = Tokio::exec(db, lock(payment.id)).await;
-            result.map_err(|error| Cause::invalid_record(error.to_string()).into())
+            result.map_err(|error| verdict(error).into())
         })
     });
     let mut transaction = sink.begin("job").await.unwrap();
@@ -238,4 +246,24 @@ async fn a_deadlock_on_the_lock_of_an_earlier_record_is_not_blamed_on_a_record()
     let result = sink.try_write(&mut transaction, &payments(2..3)).await;
     assert!(matches!(result, Err(ratified::SinkError::Retry { .. })), "{result:?}");
     other.await.unwrap().unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_serialization_failure_behind_the_bare_text_is_not_blamed_on_a_record() {
+    let bank = Bank::<Tokio>::new(&Tokio::start(), "stale_snapshot");
+    let sink = SqlSink::each(&bank.pool, "ledger", |db, payment: &Payment| {
+        let statement = if payment.id == 0 { "SELECT 1 / 0".to_owned() } else { lock(payment.id) };
+        Box::pin(async move {
+            Tokio::exec(db, statement).await.map_err(|error| Cause::invalid_record(error.to_string()).into())
+        })
+    });
+    let sink = sink.isolation(Isolation::RepeatableRead);
+    let mut transaction = sink.begin("job").await.unwrap();
+    sink.try_write(&mut transaction, &payments(1..2)).await.unwrap().unwrap();
+    sink.try_write(&mut transaction, &payments(0..1)).await.unwrap().unwrap_err();
+
+    bank.sql(&lock(2));
+    let result = sink.try_write(&mut transaction, &payments(2..3)).await;
+    let Err(error @ ratified::SinkError::Retry { .. }) = result else { panic!("{result:?}") };
+    assert!(error.to_string().contains("may be a serialization failure"), "{error}");
 }
