@@ -93,7 +93,7 @@ fn job(pool: &PgPool, http: Client, url: Url) -> JobBuilder<impl JobSource + use
         .sink(balances(pool))
         .dead_letters(SqlSink::dead_letters(pool, "rejects"))
         .state_in_destination()
-        .require_position(true) // the first deploy runs `seek --to start`
+        .require_position(true) // the first deploy runs `seek --to initial`
         .standby(true)
         .park_on_error(true)
 }

@@ -28,6 +28,7 @@ mod direct;
 mod diskless;
 mod engine;
 mod engine_continuity;
+mod feeds;
 mod fencing;
 mod file_sink;
 mod files;

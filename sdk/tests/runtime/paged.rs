@@ -277,6 +277,38 @@ async fn skip_seen_stops_before_an_overlap_of_many_pages_and_continues_with_a_sm
 }
 
 #[tokio::test]
+async fn a_forward_seek_keeps_the_ids_of_skip_seen_and_a_replay_forgets_them() {
+    for (cursor, is_forward, repeated) in [(11, true, 0..0), (7, false, 4..10)] {
+        let site = Site::new();
+        let job = |end: u64| {
+            let source = PagedSource::new(move |cursor: Option<u64>| async move {
+                let ids = cursor.unwrap_or(0).saturating_sub(3)..end;
+                Ok(Page::new(ids.map(|id| Item { id }).collect(), end).has_more(false))
+            });
+            load(&site, source.skip_seen(|item| item.id))
+        };
+        job(10).run().await.unwrap();
+        let seek = Command::Seek(SeekTarget::At(format!("cursor:{cursor}")));
+        job(15).execute(seek, CommandOptions::default().forward(is_forward)).await.unwrap();
+        job(15).run().await.unwrap();
+        assert_eq!(site.rows("out"), Vec::from_iter((0..10).chain(repeated).chain(10..15)));
+    }
+}
+
+#[tokio::test]
+async fn the_records_of_a_last_page_may_gain_a_field() {
+    let site = Site::new();
+    for (end, extra) in [(2, None), (3, Some("new"))] {
+        let source = PagedSource::new(move |_: Option<u64>| async move {
+            Ok(Page::new((0..end).map(|id| serde_json::json!({"id": id, "extra": extra})).collect(), None))
+        });
+        let job = Job::named("api").source(source).map(|record| record["id"].clone());
+        job.sink(FileSink::json(site.path("out"))).state_dir(site.path("state")).run().await.unwrap();
+    }
+    assert_eq!(site.rows("out"), [0, 1, 2]);
+}
+
+#[tokio::test]
 async fn the_starting_cursor_is_committed_before_the_first_request() {
     let (site, api) = (Site::new(), Api::new(35));
     api.fault(|_, _| Err(Cause::new("HTTP 401")));

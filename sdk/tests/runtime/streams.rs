@@ -13,6 +13,7 @@ use ratified::{
     prelude::*,
     testkit::{MemorySink, SinkMethod},
 };
+use serde_json::{Value, json};
 
 use crate::{
     paged::{Item, load},
@@ -217,4 +218,169 @@ async fn a_cursor_is_limited_and_never_shown_with_its_token() {
     for text in [error, format!("{status} {status:?}"), site.lines("rejects").concat()] {
         assert!(text.contains("key=***") && !text.contains("s3cret"), "{text}");
     }
+}
+
+#[tokio::test]
+async fn status_shows_a_long_cursor_whole_and_seek_takes_it() {
+    let site = Site::new();
+    let cursor = |number: u64| format!(r#"[{{"topic":"{}","timestamp":{number}}}]"#, "edits".repeat(99));
+    let job = |end: u64| {
+        let source = StreamSource::new(move |after: Option<String>| async move {
+            let first = (0..end).find(|number| Some(cursor(*number)) == after).map_or(0, |number| number + 1);
+            let pages = (first..end).map(move |id| Page::new(vec![Item { id }], cursor(id)));
+            Ok(stream::iter(pages.chain([Page::new(Vec::new(), None).has_more(false)]).map(Ok::<_, Cause>)))
+        });
+        load(&site, source.until_end())
+    };
+    job(2).run().await.unwrap();
+    let status = job(2).execute(Command::Status, CommandOptions::default()).await.unwrap().to_string();
+    let shown = status.lines().find_map(|line| line.split_once("position     cursor ")).unwrap().1;
+    job(3).run().await.unwrap();
+    job(3).execute(seek_to(shown), CommandOptions::default()).await.unwrap();
+    job(3).run().await.unwrap();
+    assert_eq!(site.rows("out"), [0, 1, 2, 2]);
+}
+
+fn seek_to(cursor: impl std::fmt::Display) -> Command {
+    Command::Seek(SeekTarget::At(format!("cursor:{cursor}")))
+}
+
+#[tokio::test]
+async fn a_first_deploy_that_follows_the_error_starts_where_the_program_says() {
+    let site = Site::new();
+    let job = |start| load(&site, blocks(&[&[1], &[2], &[3]]).start_at(start)).require_position(true);
+    assert_error(job(1).run().await, "use `seek --to initial`");
+    let preview = job(1).execute(Command::Seek(SeekTarget::Start), CommandOptions::default().dry_run(true));
+    assert!(preview.await.unwrap().to_string().contains("`seek --to initial`"));
+    // A repeated command changes nothing, before or after the first run.
+    for (start, is_applied) in [(1, true), (0, false)] {
+        for is_applied in [is_applied, false] {
+            let report = job(start).execute(Command::Seek(SeekTarget::Initial), CommandOptions::default()).await;
+            assert_eq!(report.unwrap().is_applied, is_applied);
+        }
+        assert_error(job(start).run().await, "the end");
+    }
+    assert_eq!(site.rows("out"), [2, 3]);
+}
+
+#[tokio::test]
+async fn a_job_that_changes_to_a_stream_starts_where_the_program_says() {
+    let site = Site::new();
+    load(&site, MemorySource::new([Item { id: 7 }])).run().await.unwrap();
+    let job = || load(&site, blocks(&[&[1], &[2]]).start_at(1));
+    assert_error(job().run().await, "use `seek --to initial`");
+    job().execute(Command::Seek(SeekTarget::Initial), CommandOptions::default()).await.unwrap();
+    assert_error(job().run().await, "the end");
+    assert_eq!(site.rows("out"), [7, 2]);
+}
+
+#[tokio::test]
+async fn a_deploy_may_add_a_field_and_accept_passes_another_change_of_the_type() {
+    let site = Site::new();
+    let job = |end: u64, record: fn(u64) -> Value| {
+        let source = StreamSource::new(move |cursor: Option<u64>| async move {
+            let pages =
+                (cursor.unwrap_or(0)..end).map(move |id| Page::new(vec![record(id)], id).has_more(id + 1 < end));
+            Ok(stream::iter(pages.map(Ok::<_, Cause>)))
+        });
+        let job = Job::named("feed").source(source.until_end()).map(|record| record["id"].clone());
+        job.sink(FileSink::json(site.path("out"))).state_dir(site.path("state")).with_commands()
+    };
+    job(2, |id| json!({"id": id})).run().await.unwrap();
+    job(3, |id| json!({"id": id, "time": 7})).run().await.unwrap();
+    let renamed = || job(4, |id| json!({"id": id, "time_us": 7}));
+    assert_error(renamed().run().await, "`accept`");
+    // A rollback needs no command.
+    job(3, |id| json!({"id": id, "time": 7})).run().await.unwrap();
+    assert_error(renamed().run().await, "`accept`");
+    renamed().execute(Command::Accept, CommandOptions::default()).await.unwrap();
+    renamed().run().await.unwrap();
+    assert_eq!(site.rows("out"), [0, 1, 2, 3]);
+}
+
+#[tokio::test]
+async fn seek_knows_its_direction_if_cursors_increase() {
+    let site = Site::new();
+    let job = |ids: &'static [&[u64]]| {
+        let count = |seen: &mut u64, item: Item, emit: &mut Vec<u64>| {
+            *seen += 1;
+            emit.push(*seen * 10 + item.id);
+            Ok(())
+        };
+        let job =
+            Job::named("feed").source(blocks(ids).increasing(|number| *number)).stateful(State::version(1), count);
+        job.sink(FileSink::json(site.path("out"))).state_dir(site.path("state")).with_commands()
+    };
+    assert_error(job(&[&[1], &[2]]).run().await, "the end");
+    let job = || job(&[&[1], &[2], &[3], &[4]]);
+    assert_error(job().execute(seek_to(1), CommandOptions::default().forward(true)).await, "already includes");
+    job().execute(seek_to(3), CommandOptions::default()).await.unwrap();
+    assert_error(job().run().await, "the end");
+    assert_eq!(site.rows("out"), [11, 22, 34]);
+}
+
+#[tokio::test]
+async fn events_that_share_a_cursor_have_distinct_letters_and_outlive_the_previous_cursor() {
+    let site = Site::new();
+    let (source, cursors) = scripted(vec![
+        stream::iter([page(&[1], 1), page(&[1001], 2)]).boxed(),
+        stream::iter([Err(Cause::lost("expired").into())]).boxed(),
+        stream::iter([page(&[1001], 2), page(&[1002], 2), page(&[3], 3), last_error()]).boxed(),
+    ]);
+    assert_error(load(&site, source.increasing(|time| *time)).run().await, "the end");
+    assert_eq!((cursors.lock().unwrap().clone(), site.rows("out")), (vec![None, Some(1), Some(2)], vec![1, 3]));
+    let positions = Vec::from_iter(site.letters().into_iter().map(|letter| letter.position));
+    assert_eq!(positions, [1, 2].map(|number| format!("record {number} of the page with cursor 2")));
+}
+
+#[tokio::test]
+async fn a_wrong_order_stops_every_run_and_loses_nothing_once_it_is_corrected() {
+    let site = Site::new();
+    let feed = || {
+        StreamSource::new(async |cursor: Option<u64>| {
+            let pages = (cursor.unwrap_or(7) + 1..12).map(|id| page(&[id], id));
+            Ok(stream::iter(pages.chain([last_error()])))
+        })
+    };
+    assert_error(load(&site, feed().increasing(u64::to_string)).run().await, "cursor 10 follows cursor 9");
+    assert_error(load(&site, feed().increasing(u64::to_string)).run().await, "`accept`");
+    let corrected = || load(&site, feed().increasing(|id| *id));
+    corrected().execute(Command::Accept, CommandOptions::default()).await.unwrap();
+    assert_error(corrected().run().await, "the end");
+    assert_eq!(site.rows("out"), [8, 9, 10, 11]);
+}
+
+#[tokio::test]
+async fn only_the_marked_page_ends_a_finite_stream() {
+    let last = |ids: &[u64], cursor: Option<u64>| page(ids, cursor).map(|page| page.has_more(false));
+    let connections = || vec![stream::iter([page(&[1], 1)]).boxed(), stream::iter([last(&[2], Some(2))]).boxed()];
+    let site = Site::new();
+    let summary = load(&site, scripted(connections()).0.until_end()).run().await.unwrap();
+    assert_eq!((summary.ended, site.rows("out")), (ratified::job::Ended::EndOfInput, vec![1, 2]));
+    assert_error(load(&Site::new(), scripted(connections()).0).run().await, "too many connections");
+    let (without_cursor, _) = scripted(vec![stream::iter([last(&[3], None)]).boxed()]);
+    assert_error(load(&site, without_cursor.until_end()).run().await, "pass one to Page::new");
+}
+
+#[tokio::test(start_paused = true)]
+async fn quick_ends_without_a_page_are_an_outage_until_a_connection_lasts() {
+    let connections = (0..6).map(|_| stream::empty().boxed()).chain([stream::pending().boxed()]);
+    let (mut source, _) = scripted(connections.collect());
+    let probe = source.lag_probe().unwrap();
+    source.seek(None).await.unwrap();
+    let outage = loop {
+        source.read(10).await.unwrap();
+        if let Err(outage) = probe.lag(None).await {
+            break outage;
+        }
+    };
+    assert!(outage.is_temporary() && outage.to_string().contains("without any page"), "{outage}");
+    while probe.lag(None).await.is_err() {
+        source.read(10).await.unwrap();
+    }
+    tokio::time::advance(Duration::from_millis(100)).await;
+    assert_eq!(probe.lag(None).await.unwrap().lag_time, Some(Duration::ZERO));
+    // A blocked sink keeps the job from reading.
+    tokio::time::advance(Duration::from_secs(5)).await;
+    assert_eq!(probe.lag(None).await.unwrap().lag_time, Some(Duration::from_millis(5100)));
 }

@@ -21,6 +21,7 @@ mod faults_load;
 mod faults_pipeline;
 mod faults_stop;
 mod faults_storage;
+mod feed_alerts;
 mod outside;
 mod participants;
 mod ratify;

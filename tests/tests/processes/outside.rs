@@ -33,7 +33,7 @@ fn passes(package: &str, command: &mut Command) -> String {
     said
 }
 
-fn promtool(arguments: &[&str], files: &[&Path]) -> String {
+pub(crate) fn promtool(arguments: &[&str], files: &[&Path]) -> String {
     passes("prometheus", Command::new("promtool").args(arguments).args(files))
 }
 

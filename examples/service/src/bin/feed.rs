@@ -6,11 +6,14 @@
 
 use std::{env, process::ExitCode};
 
-use futures_util::{Stream, StreamExt as _};
+use futures_util::{Stream, TryStreamExt as _};
 use ratified::{job::Page, prelude::*};
 use serde::{Deserialize, Serialize};
 use sqlx::{PgConnection, PgPool};
-use tokio_tungstenite::{connect_async, tungstenite::Message};
+use tokio_tungstenite::{
+    connect_async,
+    tungstenite::{Message, protocol::frame::coding::CloseCode},
+};
 
 #[derive(Clone, Serialize, Deserialize)]
 enum Event {
@@ -39,12 +42,13 @@ async fn connect(cursor: Option<String>) -> Result<impl Stream<Item = Result<Pag
     let feed = env::var("FEED_URL").map_err(|_| Cause::new("FEED_URL is not set"))?;
     let (socket, _) =
         connect_async(format!("{feed}/{}", cursor.unwrap_or_default())).await.map_err(Cause::temporary)?;
-    Ok(socket.map(|message| match message? {
-        // An empty page shows that the connection is alive.
-        Message::Ping(_) | Message::Pong(_) | Message::Close(_) => Ok(Page::new(Vec::new(), None)),
+    Ok(socket.err_into().try_filter_map(async |message| match message {
+        Message::Close(Some(frame)) if frame.code != CloseCode::Normal => Err(format!("closed: {frame}").into()),
+        // A proxy can send pings while the feed behind it is dead, so they are no heartbeats.
+        Message::Ping(_) | Message::Pong(_) | Message::Close(_) => Result::<_, BoxError>::Ok(None),
         message => {
             let block: Block = serde_json::from_slice(&message.into_data()).map_err(Cause::new)?;
-            Ok(Page::new(block.events, block.cursor))
+            Ok(Some(Page::new(block.events, block.cursor)))
         }
     }))
 }

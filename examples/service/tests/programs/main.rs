@@ -97,7 +97,7 @@ impl Api {
     }
 
     fn first_deploy(&self, database: &Postgres) {
-        assert!(self.command(database).args(["seek", "--to", "start", "--yes"]).status().unwrap().success());
+        assert!(self.command(database).args(["seek", "--to", "initial", "--yes"]).status().unwrap().success());
     }
 
     fn replica(&self, database: &Postgres) -> (Process, SocketAddr) {

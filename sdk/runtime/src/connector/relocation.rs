@@ -84,17 +84,25 @@ pub struct Relocation<P> {
     pub repeats: bool,
     /// See [`unordered`](Self::unordered).
     pub(crate) is_unordered: bool,
+    /// Replaces `position` if the operator declares an unordered move to be forward.
+    pub(crate) position_if_forward: Option<P>,
 }
 
 impl<P> Relocation<P> {
     /// A move that repeats no input.
     pub fn forward(position: P, effect: impl Into<String>) -> Self {
-        Self { position: Some(position), effect: effect.into(), repeats: false, is_unordered: false }
+        Self { repeats: false, ..Self::back(position, effect) }
     }
 
     /// A move after which committed input is read again.
     pub fn back(position: impl Into<Option<P>>, effect: impl Into<String>) -> Self {
-        Self { position: position.into(), effect: effect.into(), repeats: true, is_unordered: false }
+        Self {
+            position: position.into(),
+            effect: effect.into(),
+            repeats: true,
+            is_unordered: false,
+            position_if_forward: None,
+        }
     }
 
     /// A move to a position that the source cannot compare with the committed one, such as an opaque cursor. It counts as a

@@ -156,7 +156,7 @@ impl PartitionRun {
 /// |---|---|
 /// | `acknowledge` | Discard records whose output is visible in the sink |
 /// | `check_position` | Fail a bad deploy without disturbing the running copy |
-/// | `describe` | Show positions to operators as text |
+/// | `describe`, `describe_in_full` | Show positions to operators as text |
 /// | `progress`, `lag_probe` | Report the lag and the bytes read |
 /// | `at_boundary` | Checkpoint only between the source's own transactions |
 /// | `relocate` | Support the commands `seek` and `accept` |
@@ -299,6 +299,11 @@ pub trait Source: Send + 'static {
     /// A position as a short text for operators, such as `orders.csv line 120`. Default: its `Debug` format.
     fn describe(&self, position: &Self::Position) -> String {
         format!("{position:?}")
+    }
+
+    /// The text for `status`. Implement it if [`describe`](Self::describe) shortens a value that an operator needs for `seek`.
+    fn describe_in_full(&self, position: &Self::Position) -> String {
+        self.describe(position)
     }
 
     /// Reports that all output before this position is visible, so the source may discard those records. Also called

@@ -105,6 +105,10 @@ pub enum Choice {
     SkipSeen,
     /// The deadlines are a few seconds, so that ordinary faults outlast them.
     ShortDeadlines,
+    /// The stream declares its cursors as increasing. Some inputs share one, and some connections start before theirs.
+    Increasing,
+    /// The stream marks the end of the input.
+    UntilEnd,
 }
 
 /// A seed has one value of each row.
@@ -148,12 +152,16 @@ pub const EVENTS: &[Choice] = &[
 /// A seed has about half of these.
 const OPTIONS: &[Choice] =
     &[Parks, HandsOver, Stream, BlockedRecords, TracksPosition, BeginIfUnchanged, SkipSeen, ShortDeadlines];
+/// A seed with `Stream` has about half of these. Each also implies a stream.
+pub(super) const STREAM_OPTIONS: &[Choice] = &[Increasing, UntilEnd];
 
 /// The pairs that do not exist, or that the SDK documents as unsupported.
 const CONFLICTS: &[(Choice, &[Choice])] = &[
     // A paged source always copies its records, and one that follows its API has no end.
     (Paged, &[NoRecordCopies, InputEnds]),
     (Stream, &[Replayable, Boundaries, Channel, SkipSeen]),
+    (Increasing, &[Replayable, Boundaries, Channel, SkipSeen]),
+    (UntilEnd, &[Replayable, Boundaries, Channel, SkipSeen]),
     (SkipSeen, &[Replayable, Boundaries, Channel]),
     // These need to read an input again, or to end a checkpoint at any input.
     (Consuming, &[Channel]),
@@ -238,8 +246,9 @@ pub fn draw(seed: u64, with: &[Choice], without: &[Choice]) -> Option<Choices> {
         }
         chosen.insert(row[0].dice(seed).pick(&weighted));
     }
-    for choice in EVENTS.iter().chain(OPTIONS) {
-        if choice.dice(seed).one_in(2) && fits(&chosen, choice) {
+    for choice in EVENTS.iter().chain(OPTIONS).chain(STREAM_OPTIONS) {
+        let applies = chosen.contains(&Stream) || !STREAM_OPTIONS.contains(choice);
+        if applies && choice.dice(seed).one_in(2) && fits(&chosen, choice) {
             chosen.insert(*choice);
         }
     }
@@ -258,6 +267,6 @@ pub fn pairs(values: &Choices) -> impl Iterator<Item = (Choice, Choice)> {
 
 /// The pairs that a campaign must cover.
 pub fn valid_pairs() -> Vec<(Choice, Choice)> {
-    let all = ROWS.iter().copied().flatten().chain(EVENTS).chain(OPTIONS).copied().collect();
+    let all = ROWS.iter().copied().flatten().chain(EVENTS).chain(OPTIONS).chain(STREAM_OPTIONS).copied().collect();
     pairs(&all).filter(|(one, other)| are_compatible([one, other])).collect()
 }

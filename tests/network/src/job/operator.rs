@@ -141,6 +141,10 @@ async fn seek(fleet: &mut Fleet) -> Checked {
         return seek_beside_copies(sim).await;
     }
     prepare(fleet).await?;
+    if sim.is_stream() && sim.state().lost_writes_at.is_none() {
+        // The model does not learn of this command, which must leave a job's position alone.
+        apply(sim, &Command::Seek(SeekTarget::Initial)).await?;
+    }
     let end = sim.input.borrow().count;
     let target = end.saturating_sub(sim.world.roll(sim.pick(&[1, 15, 50])));
     let target = target - target % TRANSACTION_INPUTS;

@@ -115,7 +115,7 @@ pub(super) fn sink_options(link: &Link) -> impl Fn(JobSinkBuilder<()>) -> JobSin
 
 pub(super) fn build(link: &Link, state_version: u32) -> Box<dyn Program> {
     let state = State::version(state_version);
-    if link.sim.has(Choice::Stream) {
+    if link.sim.is_stream() {
         add_steps(link, sources::stream(link), state)
     } else if link.sim.has(Choice::Paged) {
         add_steps(link, sources::paged(link), state)

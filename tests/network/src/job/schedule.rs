@@ -120,7 +120,7 @@ async fn finish(fleet: &mut Fleet) -> Checked {
     let end = (sim.input.borrow().count + 5).next_multiple_of(TRANSACTION_INPUTS);
     sim.input.send_modify(|input| {
         input.count = end;
-        input.has_ended = sim.has(Choice::InputEnds);
+        input.has_ended = sim.is_finite();
     });
     let mut deadline = sim.world.now_ms() + CATCH_UP_MS;
     let mut commands = 0;
@@ -143,7 +143,7 @@ async fn finish(fleet: &mut Fleet) -> Checked {
 fn check_caught_up(fleet: &Fleet, end: u64) -> Checked {
     let state = fleet.sim.state();
     state.model.check_complete(&state.database, end)?;
-    if fleet.sim.has(Choice::InputEnds) && !fleet.has_finished {
+    if fleet.sim.is_finite() && !fleet.has_finished {
         return Err("the job does not exit at the end of its input".to_owned());
     }
     // A paged source does not pass acknowledgements to its API.

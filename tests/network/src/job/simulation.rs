@@ -141,6 +141,15 @@ impl Simulation {
         self.choices.contains(&choice)
     }
 
+    pub(super) fn is_stream(&self) -> bool {
+        self.has(Choice::Stream) || choices::STREAM_OPTIONS.iter().any(|option| self.has(*option))
+    }
+
+    /// Whether the job ends with its input.
+    pub(super) fn is_finite(&self) -> bool {
+        self.has(Choice::InputEnds) || self.has(Choice::UntilEnd)
+    }
+
     /// Whether `pause` works, and other commands take the job from its running copies.
     pub(super) fn yields_to_commands(&self) -> bool {
         let can_wait = self.has(Choice::Standbys) || self.has(Choice::Parks);

@@ -154,19 +154,40 @@ pub(super) fn paged(link: &Link) -> PagedSource<Record, u64> {
 
 /// Sends each input as a page, and closes each connection after some. Every third input gets its cursor from an empty page.
 pub(super) fn stream(link: &Link) -> StreamSource<Record, u64> {
+    let is_increasing = link.sim.has(Choice::Increasing);
+    let is_finite = link.sim.has(Choice::UntilEnd);
     let link = link.clone();
     let source = StreamSource::new(move |cursor: Option<u64>| {
-        let bursts = stream::try_unfold((link.clone(), cursor.unwrap_or(0)), async |(link, first)| {
-            link.sim.input.subscribe().wait_for(|input| input.count > first).await.map_err(Cause::new)?;
-            let end = fetch(&link).await?.count.min(first + PAGE_RECORDS);
-            let pages = (first..end).flat_map(|id| {
-                [Page::new(vec![Record::input(id)], (id % 3 > 0).then_some(id + 1)), Page::new(Vec::new(), id + 1)]
-            });
-            Ok::<_, Cause>(Some((stream::iter(pages.map(Ok::<_, Cause>)), (link, end))))
+        let cursor = cursor.unwrap_or(0);
+        // This includes the first cursor, which has no previous one at which the source could resume.
+        let starts_early = is_increasing && (cursor / TRANSACTION_INPUTS).is_multiple_of(2);
+        let first = if starts_early { cursor.saturating_sub(2 * OVERLAP) } else { cursor };
+        let bursts = stream::try_unfold((link.clone(), first), async |(link, first)| {
+            let pages = next_burst(&link, first).await?;
+            let next = first + pages.len() as u64 / 2;
+            Ok::<_, Cause>(Some((stream::iter(pages).map(Ok::<_, Cause>), (link, next))))
         });
         std::future::ready(Ok(bursts.try_flatten().take(PAGES_PER_CONNECTION)))
     });
+    let source = if is_increasing { source.increasing(|cursor| *cursor) } else { source };
+    let source = if is_finite { source.until_end() } else { source };
     source.timeout(POLL_INTERVAL * 50)
+}
+
+/// Two pages for each of the next inputs, or the page that marks the end.
+async fn next_burst(link: &Link, first: u64) -> Result<Vec<Page<Record, u64>>, Cause> {
+    link.sim.input.subscribe().wait_for(|input| input.count > first || input.has_ended).await.map_err(Cause::new)?;
+    let end = fetch(link).await?.count.min(first + PAGE_RECORDS);
+    if end <= first {
+        return Ok(vec![Page::new(Vec::new(), None).has_more(false)]);
+    }
+    let pages = (first..end).flat_map(|id| {
+        let starts_group = id.is_multiple_of(TRANSACTION_INPUTS);
+        // The first two inputs of a group share a cursor. The operator seeks only between groups.
+        let cursor = if starts_group && link.sim.has(Choice::Increasing) { id + 2 } else { id + 1 };
+        [Page::new(vec![Record::input(id)], (!starts_group).then_some(cursor)), Page::new(Vec::new(), cursor)]
+    });
+    Ok(pages.collect())
 }
 
 /// Starts the producer too. It ends with the job.

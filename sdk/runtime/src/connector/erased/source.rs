@@ -57,6 +57,7 @@ pub(crate) trait DynSource: Send {
     fn measure(&self, records: &Batch) -> BatchSize;
     fn split_records(&mut self, is_split: bool);
     fn describe(&self, position: &Position) -> String;
+    fn describe_in_full(&self, position: &Position) -> String;
     async fn acknowledge(&mut self, position: &Position) -> Result<(), Cause>;
     fn exclude(&mut self, own: &OwnFiles);
     fn lag_probe(&self) -> Option<Arc<dyn LagProbe<Position>>>;
@@ -182,6 +183,10 @@ impl<Src: Source> DynSource for Erased<Src> {
         self.0.describe(position.typed())
     }
 
+    fn describe_in_full(&self, position: &Position) -> String {
+        self.0.describe_in_full(position.typed())
+    }
+
     async fn acknowledge(&mut self, position: &Position) -> Result<(), Cause> {
         self.0.acknowledge(position.typed()).await
     }
@@ -200,8 +205,13 @@ impl<Src: Source> DynSource for Erased<Src> {
         committed: Option<&Position>,
     ) -> Result<Option<Relocation<Position>>, Cause> {
         let Some(moved) = self.0.relocate(request, committed.map(Position::typed)).await? else { return Ok(None) };
-        let Relocation { position, effect, repeats, is_unordered } = moved;
-        Ok(Some(Relocation { position: position.map(Position::new), effect, repeats, is_unordered }))
+        Ok(Some(Relocation {
+            position: moved.position.map(Position::new),
+            effect: moved.effect,
+            repeats: moved.repeats,
+            is_unordered: moved.is_unordered,
+            position_if_forward: moved.position_if_forward.map(Position::new),
+        }))
     }
 
     async fn can_replay(&mut self, from: Option<&Position>, to: &Position) -> Result<Replay, Cause> {

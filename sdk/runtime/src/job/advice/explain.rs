@@ -113,7 +113,7 @@ fn of_conflict(conflict: Conflict) -> Vec<Line> {
                 "If the job has run before, restore its name, its database address, or the tables or directory with its state",
             ),
             Line::Commands("If the position is lost, or the job replaces another program, seek to the position of the first missing record".into()).moving(),
-            Line::command("Only if this is its first deploy, or it was reset", "seek --to start"),
+            Line::command("Only if this is its first deploy, or it was reset", "seek --to initial"),
         ],
         Conflict::InputGone => vec![
             Line::Plain("Restore those files if you can"),
@@ -160,7 +160,7 @@ fn with_commands(error: &JobError) -> Option<Message> {
         JobError::Position(PositionError::Stored { .. }) => {
             let purpose = "To give the job another kind of source";
             let remedies = [
-                Line::command(purpose, "seek --to start"),
+                Line::command(purpose, "seek --to initial"),
                 Line::command("To skip its present input", "seek --to end").moving(),
             ];
             Message::new(error.to_string(), remedies.into_iter().chain([Line::DeleteAll]))

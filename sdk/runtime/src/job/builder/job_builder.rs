@@ -284,8 +284,8 @@ impl<J: JobSource, S: TwoPhaseSink> JobBuilder<J, S> {
     /// A new name, a wrong database or dropped control tables otherwise look like a first start, and the job applies all its
     /// input again. With this call, it stops before it reads or writes anything.
     ///
-    /// Run `seek --to start`, or another `seek`, once before the first run and after a `reset`. Do not repeat it at each deploy,
-    /// because it makes the job read its input again. A job that has already committed needs no command. A consumer group needs
+    /// Run `seek --to initial`, or another `seek`, once before the first run and after a `reset`. Do not repeat it at each deploy,
+    /// because it would then also replace a lost position. A job that has already committed needs no command. A consumer group needs
     /// a position for at least one partition.
     pub const fn require_position(mut self, is_required: bool) -> Self {
         self.job.settings.requires_position = is_required;

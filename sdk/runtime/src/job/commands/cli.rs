@@ -21,7 +21,7 @@ pub enum JobCommand {
     /// Move the position, to replay or to skip input
     #[command(mut_arg("forward", |arg| arg.hide(false)))]
     Seek {
-        /// start, end, destination (its last commit), next (a new file), an RFC 3339 time, or a position such as a line number
+        /// start, end, initial (where the program says), destination (its last commit), next (a new file), an RFC 3339 time, or a position such as a line number
         #[arg(long, value_name = "TARGET", value_parser = parse_target)]
         to: SeekTarget,
         /// How the change is confirmed.
@@ -105,6 +105,7 @@ fn parse_target(text: &str) -> Result<SeekTarget, String> {
         "end" => SeekTarget::End,
         "destination" => SeekTarget::Destination,
         "next" => SeekTarget::Next,
+        "initial" => SeekTarget::Initial,
         _ if is_date => match chrono::DateTime::parse_from_rfc3339(text) {
             Ok(time) => SeekTarget::Time(time.into()),
             Err(error) => return Err(format!("{error}; write a time with its zone, such as 2026-03-01T00:00:00Z")),

@@ -18,6 +18,7 @@ mod renamed;
 mod replicas;
 mod report;
 mod returns;
+mod seek;
 mod shared;
 mod skip;
 mod status;
@@ -106,7 +107,7 @@ pub enum Command {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum SeekTarget {
-    /// The oldest input that still exists. A transform's state starts empty.
+    /// The oldest input that still exists, whatever the source's starting option says. A transform's state starts empty.
     ///
     /// A job that has lost its stored position starts over by itself if its main destination is new, such as a deleted
     /// directory or a recreated table. Old dead letters and markers do not prevent that. The job still stops in these cases:
@@ -157,6 +158,12 @@ pub enum SeekTarget {
     ///
     /// For a file with sampled lines, `accept` skips every line that the job may already have loaded, and continues after them.
     Next,
+    /// Where the program starts a job that has no position: at the source's `start_at`, at the offsets of an adopted consumer
+    /// group, or else at the oldest input. Use it at the first deploy of a job with
+    /// [`require_position`](super::JobBuilder::require_position). The next run chooses the position.
+    ///
+    /// It changes nothing if the job has a position, unless another kind of source has stored that.
+    Initial,
 }
 
 impl Command {

@@ -4,7 +4,7 @@ use ratified_protocol::{ClientName, TxnId};
 
 use super::{
     Command, SeekTarget,
-    consent::{Consent, Effect, MoveKind},
+    consent::{Effect, MoveKind},
     delivered::Memory,
     operator::{Operator, Part},
     shared::{Gaps, has_diverged, write_back},
@@ -13,7 +13,7 @@ use crate::{
     boxed::boxed,
     commit::{Inspector, Loss, Notes, Published, Repair, RuntimeError},
     connector::{
-        Replay, Rows,
+        Replay,
         erased::{DynSink as _, Position},
         position::{Checkpoint, RecentRejections},
     },
@@ -31,10 +31,6 @@ use crate::{
     },
 };
 
-const MAY_HAVE_PASSED: &str = "the job was running, so it may have passed this cursor since you chose it. Run `pause`, compare the cursor \
-    with `status`, and repeat the command with --forward";
-const OVERLAP: &str = "the file is not new: it has records that were already written. To continue after those, use `accept`. Only if it is a new \
-     delivery, to write all its records, use `seek --to start`";
 pub(super) const IN_DOUBT: &str =
     "a dead letter that may have been redriven before is sent only with `redrive --again`";
 
@@ -51,7 +47,7 @@ pub(super) struct Move {
     /// Whether the old position accounts for input that may be gone. The new one need not.
     forgets_input: bool,
     /// Only the operator's `--forward` says that the move repeats nothing.
-    is_declared_forward: bool,
+    pub(super) is_declared_forward: bool,
     /// The notes of the job under its other name.
     pub(super) notes: Option<Box<Notes>>,
 }
@@ -152,6 +148,7 @@ impl Operator {
     ) -> Result<Plan, JobError> {
         let mut moves: Vec<Option<Move>> = Vec::new();
         let has_records = parts.iter().any(|part| part.found.newest_record.is_some());
+        let has_started = parts.iter().any(|part| part.source.is_some() && matches!(part.position(), Ok(Some(_))));
         let gaps = match command {
             Command::Seek(SeekTarget::Destination) => Some(Gaps::Filled),
             Command::Accept if parts.iter().any(Part::is_behind) => Some(Gaps::Kept),
@@ -176,6 +173,7 @@ impl Operator {
                 _ if part.source.is_none() && part.found.other_job.is_none() => {
                     plan_doubt(part, moves.iter().flatten().any(|planned| planned.repeats))?
                 }
+                (Command::Seek(SeekTarget::Initial), ..) => self.plan_initial(part, has_started).await?,
                 (Command::Seek(target), ..) => self.plan_seek(part, target).await?,
                 _ => self.plan_accept(inspector, part).await?,
             };
@@ -193,7 +191,11 @@ impl Operator {
                 let why = format!("the destination has no commit of {}, so give seek a position", part.client);
                 return Err(JobError::Command(why));
             }
-            let why = if *command == Command::Accept { "nothing is lost" } else { "the job is already there" };
+            let why = match command {
+                Command::Accept => "nothing is lost",
+                Command::Seek(SeekTarget::Initial) if has_started => "the job already has a position",
+                _ => "the job is already there",
+            };
             self.report.notes.push(why.to_owned());
         }
         Ok(Plan { moves, is_shared_return })
@@ -312,70 +314,6 @@ impl Operator {
         async move { loading.await.map_err(JobError::State) }
     }
 
-    pub(super) async fn plan_seek(&mut self, part: &mut Part, target: &SeekTarget) -> Result<Option<Move>, JobError> {
-        let request = match target {
-            SeekTarget::End => Relocate::End,
-            SeekTarget::Time(time) => Relocate::Time(*time),
-            SeekTarget::At(text) => Relocate::At(text.clone()),
-            SeekTarget::Next => Relocate::Next,
-            SeekTarget::Start | SeekTarget::Destination => Relocate::Start,
-        };
-        // Another kind of source may have stored the position. Any move may then repeat input.
-        let (committed, is_start) = (part.position().ok(), request == Relocate::Start);
-        let mut relocation = match &mut part.source {
-            Some(source) => {
-                source.relocate(&request, committed.as_ref().and_then(Option::as_ref)).await.map_err(refused)?
-            }
-            None => None,
-        };
-        let is_stopped = part.found.problem.is_some()
-            || part.found.undecided.is_some()
-            || part.lacks_state
-            || part.other_name.is_some();
-        if is_start && relocation.is_none() && (committed.is_none() || is_stopped) {
-            relocation = Some(Relocation::back(None, "starts from the beginning"));
-        }
-        if relocation.is_none() && part.lacks_state && self.job.settings.requires_position {
-            // The target is the start, as is the end of an empty input. It must be stored all the same.
-            relocation = Some(Relocation::back(None, "starts from the beginning"));
-        }
-        let is_declared_forward =
-            self.request.options.is_forward && relocation.as_ref().is_some_and(|relocation| relocation.is_unordered);
-        if let Some(relocation) = relocation.as_mut().filter(|_| is_declared_forward) {
-            if self.may_have_moved() {
-                return Err(JobError::Command(MAY_HAVE_PASSED.to_owned()));
-            }
-            relocation.repeats = false;
-            relocation.effect += "; --forward declares that it repeats none";
-        }
-        if committed.is_none() {
-            relocation.iter_mut().for_each(|relocation| relocation.repeats = true);
-        }
-        let is_overlap = request == Relocate::Next && relocation.as_ref().is_some_and(|relocation| relocation.repeats);
-        if is_overlap && self.job.rows().await != Rows::Keyed {
-            return Err(JobError::Command(OVERLAP.to_owned()));
-        }
-        let repeats = relocation.as_ref().is_some_and(|relocation| relocation.repeats);
-        let planned = self.plan_move(part, "seek", relocation, is_start).await?;
-        let mut planned = resolving(part, planned.map(|planned| Move { is_declared_forward, ..planned }), is_start);
-        if let Some(planned) = planned.as_mut().filter(|_| repeats)
-            && self.job.rows().await == Rows::Appended
-        {
-            planned.effect += "; output that the destination still has is written a second time";
-        }
-        Ok(planned)
-    }
-
-    /// Whether the job has been running since the operator chose a position.
-    fn may_have_moved(&self) -> bool {
-        match self.consent {
-            Consent::Preview => true,
-            Consent::Inline | Consent::Pending => self.copies.as_ref().is_some_and(|copies| copies.had_owner),
-            // The confirmed effect has the position.
-            Consent::Given(_) => false,
-        }
-    }
-
     async fn plan_accept(&mut self, inspector: &Inspector, part: &mut Part) -> Result<Option<Move>, JobError> {
         if part.found.other_job.is_some() {
             let effect = "accept: keeps the position, and writes later output to this job's tables or topics";
@@ -409,7 +347,7 @@ impl Operator {
         relocation: Option<Relocation<Position>>,
         starts_over: bool,
     ) -> Result<Option<Move>, JobError> {
-        let Some(Relocation { position, mut effect, repeats, is_unordered }) = relocation else { return Ok(None) };
+        let Some(Relocation { position, mut effect, repeats, is_unordered, .. }) = relocation else { return Ok(None) };
         if repeats || starts_over {
             effect += &gone_before(part, position.as_ref().filter(|_| !starts_over)).await;
         }

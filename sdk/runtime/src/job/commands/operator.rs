@@ -291,9 +291,10 @@ impl Operator {
         };
         part.other_name = boxed(other_name(&self.job, source)).await?;
         match (&part.other_name, command) {
-            (Some(other), Command::Skip | Command::Redrive(_) | Command::Seek(SeekTarget::Next)) => {
-                Err(other.error(&part.client).into())
-            }
+            (
+                Some(other),
+                Command::Skip | Command::Redrive(_) | Command::Seek(SeekTarget::Next | SeekTarget::Initial),
+            ) => Err(other.error(&part.client).into()),
             _ => Ok(()),
         }
     }

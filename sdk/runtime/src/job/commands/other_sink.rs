@@ -38,9 +38,10 @@ impl Operator {
         part.lacks_state = true;
         match command {
             Command::Accept if part.other_sink.is_some() => Ok(()),
-            Command::Accept | Command::Skip | Command::Redrive(_) | Command::Seek(SeekTarget::Next) => {
-                Err(error.into())
-            }
+            Command::Accept
+            | Command::Skip
+            | Command::Redrive(_)
+            | Command::Seek(SeekTarget::Next | SeekTarget::Initial) => Err(error.into()),
             Command::Seek(_) | Command::Reset | Command::Status | Command::Pause | Command::Resume => Ok(()),
         }
     }

@@ -107,7 +107,7 @@ pub(super) async fn operate_group<S: Source<Position = KafkaPosition>>(
         let pinned = plans.get(&topic).and_then(|plan| plan.start_of(number));
         parts.push(KafkaSource::partition(&settings, topic, number, pinned), client, Role::Successor);
     }
-    if parts.operate(&job).await? && matches!(command, Command::Seek(_) | Command::Accept) {
+    if parts.operate(&job).await? && (sets_offsets(&command) || command == Command::Accept) {
         update_plans(api, &settings, plans, is_pending).await?;
         release_offsets(&plain).await;
     }
@@ -128,7 +128,7 @@ pub(crate) async fn operate_source<S: Source<Position = KafkaPosition>>(
     if !job.has_coordinator() {
         source.handover.shared = Arc::new(inherit_output(&job, &settings, &command).await?);
         let is_applied = job.operate(vec![(wrap(source), Split::new(name.clone(), StopHandle::default()))]).await?;
-        if is_applied && matches!(command, Command::Seek(_)) {
+        if is_applied && sets_offsets(&command) {
             release_offsets(&settings).await;
         }
         return Ok(());
@@ -160,10 +160,15 @@ pub(crate) async fn operate_source<S: Source<Position = KafkaPosition>>(
     } else if let Some((source, _)) = parts.parts.pop() {
         job.run(source).await?;
     }
-    if matches!(command, Command::Seek(_)) && load_roster(api, name.as_str()).await?.last_commit(name.as_str()) != own {
+    if sets_offsets(&command) && load_roster(api, name.as_str()).await?.last_commit(name.as_str()) != own {
         release_offsets(&settings).await;
     }
     Ok(())
+}
+
+/// `seek --to initial` leaves the offsets to the job's next start, which may take those of the consumer group.
+fn sets_offsets(command: &Command) -> bool {
+    matches!(command, Command::Seek(target) if *target != SeekTarget::Initial)
 }
 
 /// Gives a `KafkaSource` that has never committed the positions of a group that only the destination knows.
@@ -171,8 +176,12 @@ async fn inherit_output<S>(job: &Runner<S>, settings: &Settings, command: &Comma
     let group = group_of(job.name());
     let mut shared = Shared { group: group.to_owned(), ..Shared::default() };
     // The others do not depend on the present position.
-    let is_relative =
-        matches!(command, Command::Seek(SeekTarget::At(_) | SeekTarget::Destination) | Command::Accept | Command::Skip);
+    let is_relative = matches!(
+        command,
+        Command::Seek(SeekTarget::At(_) | SeekTarget::Destination | SeekTarget::Initial)
+            | Command::Accept
+            | Command::Skip
+    );
     let positions = job.positions(worker::owner());
     if !is_relative || positions.has_committed(job.name()).await? {
         return Ok(shared);
@@ -242,7 +251,7 @@ fn check_takeover<S>(job: &Runner<S>, command: &Command, stop: impl FnOnce() -> 
              state and repeat all output with `seek --to start`"
                 .to_owned(),
         )),
-        Command::Seek(target) if *target != SeekTarget::Destination => Ok(()),
+        Command::Seek(target) if !matches!(target, SeekTarget::Destination | SeekTarget::Initial) => Ok(()),
         _ => Err(JobError::Command(stop())),
     }
 }

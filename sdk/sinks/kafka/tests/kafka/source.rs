@@ -389,3 +389,33 @@ async fn a_job_without_a_disk_continues_a_group_into_a_destination_with_rows() {
     run(source(&cluster, &topic).continue_group()).await.unwrap();
     assert_eq!(server.sql("TABLE copied ORDER BY id"), "0\n1\n2");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_first_deploy_with_a_required_position_starts_where_the_program_says() {
+    use ratified::{
+        job::{Command, CommandOptions, SeekTarget},
+        prelude::Job,
+        testkit::MemorySink,
+    };
+    use ratified_kafka::StartAt;
+
+    let cluster = Cluster::shared();
+    let topic = cluster.topic("initial", 1, &[]);
+    produce(&cluster, &topic, 0, How::Plain, &numbered("a", 3));
+    reset_offsets(&cluster, &topic, &format!("readers of {topic}"), &[(0, 1)]);
+    let starts: [(fn(KafkaSource) -> KafkaSource, &[i64]); 2] =
+        [(KafkaSource::adopt_group, &[1, 2]), (|source| source.start_at(StartAt::Latest), &[])];
+    for (start, expected) in starts {
+        let sink = MemorySink::new().store_claims(true);
+        let job = || {
+            let job =
+                Job::named("heir").source(start(source(&cluster, &topic)).until_end()).map(|record| record.offset);
+            job.sink(sink.clone()).state_in_destination().require_position(true).with_commands()
+        };
+        let error = job().run().await.unwrap_err().to_string();
+        assert!(error.contains("`seek --to initial`"), "{error}");
+        job().execute(Command::Seek(SeekTarget::Initial), CommandOptions::default()).await.unwrap();
+        job().run().await.unwrap();
+        assert_eq!(sink.visible(), expected);
+    }
+}

@@ -36,7 +36,7 @@ async fn two_copies_book_each_payment_once<DB: Db>(bank: Bank<DB>) {
     produce(input.clone()).await;
     bank.sql("ALTER TABLE rejects ADD job text");
     assert!(job().run().await.unwrap_err().to_string().contains("has no stored position"));
-    job().execute(Command::Seek(SeekTarget::Start), CommandOptions::default()).await.unwrap();
+    job().execute(Command::Seek(SeekTarget::Initial), CommandOptions::default()).await.unwrap();
     let first = start();
     until(|| bank.totals()[0] >= 300 || first.1.is_finished()).await;
     let second = start();

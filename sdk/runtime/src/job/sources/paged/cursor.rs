@@ -45,6 +45,16 @@ pub(super) fn shown(cursor: &str) -> String {
     if text.len() > MAX_SHOWN_BYTES {
         text = format!("{}...", beginning(&text, SHORTENED_BYTES));
     }
+    with_hash_if_changed(text, cursor)
+}
+
+/// The text of a position with its whole cursor, which is still masked.
+pub(super) fn unshortened(position: &impl fmt::Display, cursor: Option<&impl Serialize>) -> String {
+    let cursor = json(&cursor);
+    position.to_string().replace(&shown(&cursor), &with_hash_if_changed(masked_cursor(&cursor), &cursor))
+}
+
+fn with_hash_if_changed(text: String, cursor: &str) -> String {
     if text == cursor {
         return text;
     }
@@ -69,7 +79,9 @@ pub(super) fn parse_cursor<C: DeserializeOwned>(text: &str) -> Result<C, Cause> 
         return Err(Cause::new("the cursor is empty; write `--to cursor:VALUE`"));
     }
     if text.contains(" (hash ") || text.contains("=***") {
-        return Err(Cause::new("`status` has shortened or masked this cursor; pass its full value"));
+        return Err(Cause::new(
+            "this cursor is shortened or masked; pass its full value. `status` shows that, except for credentials",
+        ));
     }
     // `status` shows a string in quotes.
     let parsed = serde_json::from_str(text).or_else(|error| C::deserialize(Value::from(text)).map_err(|_| error));

@@ -1,6 +1,7 @@
 //! A paged API, or a stream of pages, as the source of a job.
 
 mod cursor;
+mod digest;
 mod kept;
 mod page;
 mod record;
@@ -72,9 +73,9 @@ type Fetch<R, C> = Box<dyn Fn(Option<C>) -> BoxFuture<'static, Result<Page<R, C>
 ///
 /// The source keeps up to 32 MiB of uncommitted pages. If a job restarts within a larger checkpoint, it fetches them again.
 ///
-/// Keep a cursor below 16 KiB. Each commit stores it, and a commit above 64 KiB stops the job. Logs, `status` and dead letters show
-/// at most 120 bytes of it, and mask the query values of a URL and fields such as `access_token`. To hide a short opaque cursor, wrap
-/// it in a struct with a field `token`.
+/// Keep a cursor below 16 KiB. Each commit stores it, and a commit above 64 KiB stops the job. `status` shows the whole cursor,
+/// and logs and dead letters at most 120 bytes. All mask the query values of a URL and fields such as `access_token`. To hide an opaque
+/// cursor, wrap it in a struct with a field `token`.
 ///
 #[doc = include_str!("recipes.md")]
 pub struct PagedSource<R, C = String> {
@@ -126,7 +127,7 @@ impl<R: Serialize + 'static, C: PartialEq + 'static> PagedSource<R, C> {
     }
 
     /// Starts after this cursor if the job has no position. The job commits it before the first request, so it can be the present time.
-    /// `seek --to start` ignores it.
+    /// `seek --to initial` keeps it, and `seek --to start` ignores it.
     #[must_use]
     pub fn start_at(mut self, cursor: C) -> Self {
         self.start = Some(cursor);
@@ -162,7 +163,7 @@ impl<R: Serialize + 'static, C: PartialEq + 'static> PagedSource<R, C> {
     }
 
     /// Identifies the records of a last page that has no next cursor. By default, the source compares whole records when it
-    /// fetches that page again, so an edited record stops the job.
+    /// fetches that page again, so an edited record stops the job. The records may gain a few fields.
     #[must_use]
     pub fn id<I: Serialize>(mut self, id: impl Fn(&R) -> I + Send + Sync + 'static) -> Self {
         self.identify = Box::new(move |record| serde_json::to_value(id(record)).unwrap_or_default());
@@ -173,7 +174,7 @@ impl<R: Serialize + 'static, C: PartialEq + 'static> PagedSource<R, C> {
     /// changes or has a new token each time. To get each edit of a record, include its version: `|issue| (issue.id, issue.updated_at)`.
     ///
     /// Each commit stores hashes of the last 2,000 ids, in up to 24 KB. A page with more records, or a null id, stops the job.
-    /// `seek --to cursor:VALUE` forgets the ids, and so does a change of `id`'s result.
+    /// `seek --to cursor:VALUE` keeps the ids only with `--forward`. A change of `id`'s result forgets them.
     ///
     /// **A record that returns after 2,000 others can be duplicated.** The source also keeps one older id for each of 200 pages, and
     /// stops if one returns. That detects a cursor that goes back too far with pages of the same size, but not a single old record.
@@ -329,6 +330,10 @@ where
 
     fn describe(&self, position: &PagedPosition<C>) -> String {
         position.to_string()
+    }
+
+    fn describe_in_full(&self, position: &PagedPosition<C>) -> String {
+        cursor::unshortened(position, position.cursor())
     }
 
     async fn acknowledge(&mut self, position: &PagedPosition<C>) -> Result<(), Cause> {

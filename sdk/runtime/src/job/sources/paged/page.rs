@@ -1,13 +1,13 @@
 //! A page, the position between two pages, and the rule that leads from one position to the next.
 
-use std::{fmt, hash::Hasher as _};
+use std::fmt;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use siphasher::sip::SipHasher13;
 
 use super::{
     cursor::{PageName, json, shown},
+    digest::{Identify, digest, has_digest},
     seen::{MAX_IDS, Seen},
 };
 use crate::{connector::author::Version, error::Cause};
@@ -17,7 +17,7 @@ use crate::{connector::author::Version, error::Cause};
 pub struct Page<R, C = String> {
     pub(super) records: Vec<R>,
     pub(super) next: Option<C>,
-    has_more: Option<bool>,
+    pub(super) has_more: Option<bool>,
 }
 
 impl<R, C> Page<R, C> {
@@ -35,7 +35,7 @@ impl<R, C> Page<R, C> {
     /// makes a following source wait.
     ///
     /// `false` saves the request for an empty last page. It is required if the API returns a new cursor with every empty page.
-    /// A stream ignores this.
+    /// In a stream with [`until_end`](super::StreamSource::until_end), `false` marks the last page. Other streams ignore this.
     #[must_use]
     pub const fn has_more(mut self, has_more: bool) -> Self {
         self.has_more = Some(has_more);
@@ -83,9 +83,6 @@ impl<C: Serialize> fmt::Display for PagedPosition<C> {
         }
     }
 }
-
-/// Maps a record to the value that identifies it.
-pub(super) type Identify<'a, R> = &'a dyn Fn(&R) -> Value;
 
 /// What reading a page leads to.
 #[derive(Debug, PartialEq, Eq)]
@@ -187,7 +184,8 @@ impl<C: Serialize + Clone + PartialEq> PagedPosition<C> {
     }
 
     fn check_beginning<R>(&self, page: &Page<R, C>, identify: Identify<'_, R>) -> Result<(), Cause> {
-        if self.within(&page.records, self.read, identify) != *self {
+        let is_unchanged = |read: &[R]| has_digest(read, identify, self.digest);
+        if self.read > 0 && !page.records.get(..self.read).is_some_and(is_unchanged) {
             let why = format!(
                 "{} no longer starts with the {} records that were read. Return a cursor after the last record, or set \
                  PagedSource::id if records can be edited, or PagedSource::skip_seen if they can move. That prevents the next stop",
@@ -225,31 +223,6 @@ impl<C: Serialize + Clone + PartialEq> PagedPosition<C> {
 
 fn digest_of_last<R, C>(page: &Page<R, C>, identify: Identify<'_, R>) -> u64 {
     digest(page.records.rchunks(1).next().unwrap_or_default(), identify)
-}
-
-pub(super) fn digest<R>(records: &[R], identify: Identify<'_, R>) -> u64 {
-    let mut hasher = SipHasher13::new();
-    records.iter().for_each(|record| hash(&identify(record), &mut hasher));
-    if records.is_empty() { 0 } else { hasher.finish() }
-}
-
-/// The digest is stored, so it must not depend on the order of a map. Null fields are left out, so that a record type can
-/// gain an optional field.
-fn hash(value: &Value, hasher: &mut SipHasher13) {
-    match value {
-        Value::Array(items) => items.iter().for_each(|item| hash(item, hasher)),
-        Value::Object(members) => {
-            let mut members = Vec::from_iter(members.iter().filter(|(_, value)| !value.is_null()));
-            members.sort_by_key(|(name, _)| *name);
-            for (name, value) in members {
-                hasher.write(name.as_bytes());
-                hasher.write(b":");
-                hash(value, hasher);
-            }
-        }
-        scalar => hasher.write(scalar.to_string().as_bytes()),
-    }
-    hasher.write(&[0]);
 }
 
 #[cfg(test)]

@@ -85,7 +85,11 @@ fn to_cursor<C: Cursor>(from: &PagedPosition<C>, cursor: C) -> Option<Relocation
     match (&from.cursor, from.read) {
         _ if to == *from => None,
         _ if !from.seen.is_empty() => {
-            Some(Relocation::unordered(to, format!("{}, and forgets the ids of skip_seen", unordered(from))))
+            // A replay must write the remembered records again, but the overlap after a later cursor must not.
+            let mut with_ids = to.clone();
+            with_ids.seen = from.seen.clone();
+            let effect = format!("{}, and keeps the ids of skip_seen only with --forward", unordered(from));
+            Some(Relocation { position_if_forward: Some(with_ids), ..Relocation::unordered(to, effect) })
         }
         (None, 0) => Some(Relocation::forward(to, "skips the records before this cursor")),
         (cursor, 0) if *cursor == to.cursor => Some(Relocation::forward(to, "keeps the cursor")),

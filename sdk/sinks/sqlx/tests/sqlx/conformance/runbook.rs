@@ -226,7 +226,7 @@ pub(super) async fn a_renamed_job<T: Target>(site: Site<T>) {
 }
 
 pub(super) async fn a_required_position<T: Target>(site: Site<T>) {
-    const STOP: &[&str] = &["has no stored position", "`seek --to start`"];
+    const STOP: &[&str] = &["has no stored position", "`seek --to initial`"];
     let job = || site.job().require_position(true);
     assert_stops(job(), STOP).await;
     assert!(execute(job(), Command::Status).await.to_string().contains(STOP[0]));
@@ -236,7 +236,7 @@ pub(super) async fn a_required_position<T: Target>(site: Site<T>) {
     execute(job(), Command::Reset).await;
     site.append(0..2, 1);
     assert_stops(job(), STOP).await;
-    execute(job(), TO_START).await;
+    execute(job(), Command::Seek(SeekTarget::Initial)).await;
     job().run().await.unwrap();
     assert_eq!(site.ids(), [0, 1]);
 

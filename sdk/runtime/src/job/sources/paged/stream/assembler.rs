@@ -1,69 +1,50 @@
 //! Turns the pages of a stream into batches that end at a cursor. No I/O.
 
-use std::{fmt, mem, sync::Arc};
+use std::{fmt, mem, slice, sync::Arc};
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
+use serde_json::Value;
 
+use super::{
+    order::{Admission, Order},
+    position::{Group, StreamPosition},
+};
 use crate::{
-    connector::author::Version,
     error::Cause,
     job::sources::paged::{
         DEFAULT_PAGE_BYTES, Page, PagedRecord,
         cursor::{PageName, json, shown},
+        digest::{digest, has_digest},
         kept::Fetched,
-        page::digest,
         record::json_bytes,
     },
 };
 
 const MAX_CURSOR_BYTES: usize = 16 << 10;
-const UNIQUE_CURSORS: &str = "a reconnect between them would lose or repeat records, so give that cursor only to the page after which the feed resumes";
+const UNIQUE_CURSORS: &str = "a reconnect between them would lose or repeat records. If cursors only grow, call \
+    StreamSource::increasing. Otherwise give that cursor only to the page after which the feed resumes";
+const CHECK_ORDER: &str = "StreamSource::increasing declares that cursors only grow. Check its key, and parse a number that \
+    is given as text. If the feed is not in order, remove that call";
 pub(super) const NEEDS_CURSOR: &str = "a job can commit only at a cursor, so pass one to Page::new";
-
-/// The position of a [`StreamSource`](super::StreamSource).
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct StreamPosition<C = String> {
-    version: Version<1>,
-    cursor: Option<C>,
-    /// Counts the pages with records, because a cursor returns when a chain undoes a block.
-    pages: u64,
-    /// Identifies the last page. It is unknown after `start_at` and `seek`.
-    digest: Option<u64>,
-    /// Unread records have this cursor too. It is stored, because a restart would otherwise skip them.
-    pub(super) is_shared: bool,
-}
-
-impl<C> StreamPosition<C> {
-    pub(super) const fn at(cursor: Option<C>) -> Self {
-        Self { version: Version, cursor, pages: 0, digest: None, is_shared: false }
-    }
-
-    /// The cursor after the last page.
-    pub const fn cursor(&self) -> Option<&C> {
-        self.cursor.as_ref()
-    }
-}
-
-impl<C: Serialize> fmt::Display for StreamPosition<C> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match &self.cursor {
-            Some(cursor) => write!(f, "cursor {}", shown(&json(cursor))),
-            None => f.write_str("the start"),
-        }
-    }
-}
-
-impl<C: fmt::Debug> fmt::Debug for StreamPosition<C> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "StreamPosition {{ cursor: {}, pages: {} }}", shown(&format!("{:?}", self.cursor)), self.pages)
-    }
-}
 
 pub(super) type Batch<R, C> = Fetched<R, StreamPosition<C>>;
 
-pub(super) struct Assembler<R> {
+/// What follows a page.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Flow {
+    Continue,
+    /// See [`Admission::Reconnect`].
+    Reconnect,
+    /// It was the last page of a finite stream.
+    End,
+}
+
+pub(super) struct Assembler<R, C> {
     pub(super) max_bytes: usize,
     pub(super) is_required: Box<dyn Fn(&R) -> bool + Send + Sync>,
+    pub(super) is_finite: bool,
+    /// Set if cursors only grow.
+    pub(super) order: Option<Order<C>>,
     /// The records of this connection that wait for a cursor.
     pending: Vec<R>,
     pending_bytes: usize,
@@ -73,61 +54,68 @@ pub(super) struct Assembler<R> {
     last_page: Option<usize>,
 }
 
-impl<R: Serialize> Assembler<R> {
+impl<R, C> Assembler<R, C> {
     pub(super) fn new() -> Self {
         Self {
             max_bytes: DEFAULT_PAGE_BYTES,
             is_required: Box::new(|_| false),
+            is_finite: false,
+            order: None,
             pending: Vec::new(),
             pending_bytes: 0,
             is_first: true,
             last_page: None,
         }
     }
+}
 
+impl<R: Serialize, C: Serialize + PartialEq> Assembler<R, C> {
     pub(super) const fn needs_cursor(&self) -> bool {
         !self.pending.is_empty()
     }
 
+    /// The cursor at which a connection starts.
+    pub(super) fn resume_cursor<'a>(&self, at: &'a StreamPosition<C>) -> Option<&'a C> {
+        self.order.as_ref().and_then(|order| order.previous(at)).or(at.cursor())
+    }
+
     /// The next connection repeats the records after the last cursor, or has other ones.
     pub(super) fn disconnect(&mut self) {
+        self.drop_pending();
+        self.is_first = true;
+        if let Some(order) = &mut self.order {
+            order.disconnect();
+        }
+    }
+
+    fn drop_pending(&mut self) {
         self.pending.clear();
         self.pending_bytes = 0;
-        self.is_first = true;
     }
 
     /// After an error, the batch is valid only if that error commits first.
-    pub(super) fn add<C: Serialize + PartialEq>(
-        &mut self,
-        page: Page<R, C>,
-        batch: &mut Batch<R, C>,
-    ) -> Result<(), Cause> {
+    pub(super) fn add(&mut self, page: Page<R, C>, batch: &mut Batch<R, C>) -> Result<Flow, Cause> {
         let has_records = !page.records.is_empty();
         if has_records {
             self.hold(page.records, &batch.end).map_err(Cause::after_commit)?;
         }
         let text = json(&page.next);
-        if page.next.is_none() || text == "\"\"" {
-            return Ok(());
-        }
         if text.len() > MAX_CURSOR_BYTES {
             let why = format!("the page after {} has a cursor of {} bytes", batch.end, text.len());
             return Err(Cause::new(format!("{why}; shorten it to {MAX_CURSOR_BYTES} bytes as JSON")).after_commit());
         }
-        if page.next == batch.end.cursor {
-            return self.repeat_cursor(has_records, &mut batch.end);
+        let flow = match page.next.filter(|_| text != "\"\"") {
+            Some(cursor) => self.complete(cursor, text, has_records, batch)?,
+            None => Flow::Continue,
+        };
+        if flow == Flow::Reconnect || !self.is_finite || page.has_more != Some(false) {
+            return Ok(flow);
         }
-        self.is_first = false;
-        batch.end.cursor = page.next;
-        self.last_page = Some(batch.records.len());
-        batch.end.pages += u64::from(self.needs_cursor());
-        batch.bytes += mem::take(&mut self.pending_bytes) + text.len();
-        let name = PageName::With(text.into());
-        for (index, value) in self.pending.drain(..).enumerate() {
-            let is_required = (self.is_required)(&value);
-            batch.records.push(PagedRecord { value: Arc::new(value), page: name.clone(), index, is_required });
+        if self.needs_cursor() {
+            let why = format!("the stream ends with records after {} that have no cursor; {NEEDS_CURSOR}", batch.end);
+            return Err(Cause::new(why).after_commit());
         }
-        Ok(())
+        Ok(Flow::End)
     }
 
     fn hold(&mut self, records: Vec<R>, after: &dyn fmt::Display) -> Result<(), Cause> {
@@ -142,25 +130,88 @@ impl<R: Serialize> Assembler<R> {
         Ok(())
     }
 
-    /// Ends a batch.
-    pub(super) fn finish<C>(&mut self, batch: &mut Batch<R, C>) {
-        if let Some(start) = self.last_page.take() {
-            batch.end.digest = Some(identify(batch.records.iter().skip(start).map(PagedRecord::value)));
+    /// Gives the pending records their cursor, which `text` has as JSON.
+    fn complete(&mut self, cursor: C, text: String, has_records: bool, batch: &mut Batch<R, C>) -> Result<Flow, Cause> {
+        let Some(order) = &mut self.order else {
+            if batch.end.cursor() == Some(&cursor) {
+                self.repeat_cursor(has_records, &mut batch.end)?;
+            } else {
+                batch.end.cursor = Some(cursor);
+                batch.end.group = None;
+                self.append_pending(0, text, batch);
+            }
+            return Ok(Flow::Continue);
+        };
+        match order.admit(&self.pending, &cursor, &text, &mut batch.end) {
+            Admission::Drop => self.drop_pending(),
+            Admission::Extend { skipped } => {
+                batch.end.cursor = Some(cursor);
+                self.append_pending(skipped, text, batch);
+            }
+            Admission::Advance { skipped } => {
+                let previous = batch.end.cursor.replace(cursor);
+                batch.end.group = Some(Group::after(previous));
+                self.append_pending(skipped, text, batch);
+            }
+            Admission::Reconnect => return Ok(Flow::Reconnect),
+            Admission::OutOfOrder => {
+                batch.end.is_shared = true;
+                let why = format!("a new page with cursor {} follows {}; {CHECK_ORDER}", shown(&text), batch.end);
+                return Err(unread_page(why));
+            }
+        }
+        Ok(Flow::Continue)
+    }
+
+    /// Moves the pending records into the batch as one page, except for the first `skipped`.
+    fn append_pending(&mut self, skipped: usize, text: String, batch: &mut Batch<R, C>) {
+        self.pending.drain(..skipped);
+        self.is_first = false;
+        self.last_page = Some(batch.records.len());
+        batch.end.has_other_records = false;
+        batch.end.pages += u64::from(self.needs_cursor());
+        batch.bytes += mem::take(&mut self.pending_bytes) + text.len();
+        // Pages that share a cursor continue the numbering, so that their dead letters have distinct positions.
+        let first_index = batch.end.group.as_ref().map_or(0, |group| group.records);
+        if let Some(group) = &mut batch.end.group {
+            group.records += self.pending.len();
+        }
+        let name = PageName::With(text.into());
+        for (index, value) in (first_index..).zip(self.pending.drain(..)) {
+            let is_required = (self.is_required)(&value);
+            batch.records.push(PagedRecord { value: Arc::new(value), page: name.clone(), index, is_required });
         }
     }
 
-    fn repeat_cursor<C: Serialize>(&mut self, has_records: bool, at: &mut StreamPosition<C>) -> Result<(), Cause> {
-        let is_last_page = || at.digest.is_none_or(|digest| digest == identify(self.pending.iter()));
-        if self.is_first && self.needs_cursor() && (has_records || at.digest.is_some()) && is_last_page() {
+    /// Ends a batch.
+    pub(super) fn finish(&mut self, batch: &mut Batch<R, C>) {
+        let Some(page) = self.last_page.take().and_then(|start| batch.records.get(start..)) else { return };
+        batch.end.digest = Some(page_digest(page.iter().map(PagedRecord::value)));
+        if let Some((group, last)) = batch.end.group.as_mut().zip(page.last()) {
+            group.last = digest(slice::from_ref(last.value()), &to_value);
+        }
+    }
+
+    /// Handles a page with an unchanged cursor in a stream without a declared order.
+    fn repeat_cursor(&mut self, has_records: bool, at: &mut StreamPosition<C>) -> Result<(), Cause> {
+        let is_last_page = || match at.digest {
+            Some(digest) => has_digest(&[ends(self.pending.iter())], &Value::clone, digest),
+            None => has_records,
+        };
+        if self.is_first && self.needs_cursor() && is_last_page() {
             // The feed starts at its cursor instead of after it.
-            self.disconnect();
+            self.drop_pending();
             self.is_first = false;
+            at.has_other_records = false;
             Ok(())
         } else if self.is_first && self.needs_cursor() {
-            Err(Cause::new(format!(
-                "the stream starts with a page that has {at} again, but other records. If it repeats the last page, skip it in your \
-                 function. If its records are new, give it another cursor, or none"
-            )))
+            at.has_other_records = at.digest.is_some();
+            let why = format!(
+                "the stream starts with a page that has {at} again, but other records. If they are new, give that page another \
+                 cursor or none, or call StreamSource::increasing"
+            );
+            let remedy = "If it is the last page again, and only the record type has changed, use `accept`";
+            Err(Cause::new(why).with_remedy(remedy).after_commit())
         } else if !has_records {
             // A heartbeat.
             Ok(())
@@ -169,48 +220,89 @@ impl<R: Serialize> Assembler<R> {
             Err(Cause::new(format!("two pages have {at}; {UNIQUE_CURSORS}")))
         } else {
             at.is_shared = true;
-            Err(shared_cursor(at))
+            Err(self.shared_cursor(at))
         }
+    }
+
+    /// The stop at a position that has unread records at or before its cursor.
+    pub(super) fn shared_cursor(&self, at: &StreamPosition<C>) -> Cause {
+        unread_page(match self.order {
+            Some(_) => format!("a page at or before {at} is not committed; {CHECK_ORDER}"),
+            None => format!("two pages have {at}, and only the first is committed; {UNIQUE_CURSORS}"),
+        })
     }
 }
 
-pub(super) fn shared_cursor(at: &dyn fmt::Display) -> Cause {
-    let why = format!("two pages have {at}, and only the first is committed; {UNIQUE_CURSORS}");
+fn unread_page(why: String) -> Cause {
     let remedy =
-        "Then use `accept` to continue after this cursor, which may skip the second page, or `seek --to cursor:VALUE`";
+        "Then use `accept` to continue after this cursor, which may skip that page, or `seek --to cursor:VALUE`";
     Cause::new(why).with_remedy(remedy).after_commit()
 }
 
-/// A page can be large, so only its size and its ends count.
-fn identify<'a, R: Serialize + 'a>(mut records: impl DoubleEndedIterator<Item = &'a R> + ExactSizeIterator) -> u64 {
-    digest(&[(records.len(), records.next(), records.next_back())], &|ends| {
-        serde_json::to_value(ends).unwrap_or_default()
-    })
+pub(super) fn to_value<R: Serialize>(record: &R) -> Value {
+    serde_json::to_value(record).unwrap_or_default()
+}
+
+/// A page can be large, so only its size and its ends identify it.
+fn ends<'a, R: Serialize + 'a>(mut records: impl DoubleEndedIterator<Item = &'a R> + ExactSizeIterator) -> Value {
+    to_value(&(records.len(), records.next(), records.next_back()))
+}
+
+pub(super) fn page_digest<'a, R: Serialize + 'a>(
+    records: impl DoubleEndedIterator<Item = &'a R> + ExactSizeIterator,
+) -> u64 {
+    digest(&[ends(records)], &Value::clone)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// The records and the position after these pages of a connection from cursor 5.
-    fn assemble(pages: &[(&[u8], Option<u8>)]) -> Result<(Vec<u8>, String), Cause> {
-        let start = StreamPosition { digest: Some(identify([1, 2].iter())), ..StreamPosition::at(Some(5)) };
+    type Pages<'a> = &'a [(&'a [u8], Option<u8>)];
+
+    /// The records and the position after these pages of one connection.
+    fn assemble_from(
+        assembler: &mut Assembler<u8, u8>,
+        start: StreamPosition<u8>,
+        pages: Pages<'_>,
+    ) -> Result<(Vec<u8>, StreamPosition<u8>), Cause> {
         let mut batch = Batch { end: start.clone(), start, records: Vec::new(), bytes: 0, has_more: false };
-        let mut assembler = Assembler::new();
+        assembler.disconnect();
         for (records, cursor) in pages {
-            assembler.add(Page::<u8, u8>::new(records.to_vec(), *cursor), &mut batch)?;
+            if assembler.add(Page::new(records.to_vec(), *cursor), &mut batch)? != Flow::Continue {
+                break;
+            }
         }
-        batch.end.digest = None;
-        Ok((batch.records.iter().map(|record| *record.value).collect(), json(&batch.end)))
+        assembler.finish(&mut batch);
+        Ok((batch.records.iter().map(|record| *record.value).collect(), batch.end))
+    }
+
+    fn after_page(records: &[u8], cursor: u8) -> StreamPosition<u8> {
+        StreamPosition { digest: Some(page_digest(records.iter())), ..StreamPosition::at(Some(cursor)) }
+    }
+
+    fn assemble(pages: Pages<'_>) -> Result<(Vec<u8>, StreamPosition<u8>), Cause> {
+        assemble_from(&mut Assembler::new(), after_page(&[1, 2], 5), pages)
+    }
+
+    fn increasing() -> Assembler<u8, u8> {
+        Assembler { order: Some(Order::new(Box::new(u8::cmp))), ..Assembler::new() }
+    }
+
+    /// The new records of a second connection, after a first from cursor 4 that has read 1, 2 and 3 up to cursor 7.
+    fn resume(pages: Pages<'_>) -> (Vec<u8>, Option<u8>) {
+        let first: Pages<'_> = &[(&[1, 2], Some(7)), (&[3], Some(7))];
+        let (_, position) = assemble_from(&mut increasing(), StreamPosition::at(Some(4)), first).unwrap();
+        let mut assembler = increasing();
+        assert_eq!(assembler.resume_cursor(&position), Some(&4));
+        let (records, end) = assemble_from(&mut assembler, position, pages).unwrap();
+        (records, assembler.resume_cursor(&end).copied())
     }
 
     #[test]
     fn a_batch_ends_at_a_cursor_which_may_return() {
         let pages = assemble(&[(&[1], None), (&[], Some(6)), (&[], Some(6)), (&[2], Some(5)), (&[3], None)]);
-        assert_eq!(
-            pages.unwrap(),
-            (vec![1, 2], r#"{"version":1,"cursor":5,"pages":2,"digest":null,"is_shared":false}"#.to_owned())
-        );
+        assert_eq!(pages.unwrap(), (vec![1, 2], StreamPosition { pages: 2, ..after_page(&[2], 5) }));
     }
 
     #[test]
@@ -224,5 +316,40 @@ mod tests {
         }
         assert!(assemble(&[(&[1], Some(5))]).is_err() && assemble(&[(&[0, 1], Some(5))]).is_err());
         assert!(assemble(&[(&[1], None), (&[], Some(5))]).is_err());
+    }
+
+    #[test]
+    fn an_increasing_stream_drops_exactly_the_counted_records() {
+        let overlap: Pages<'_> =
+            &[(&[9], Some(3)), (&[9], Some(4)), (&[1, 2], Some(7)), (&[3], Some(7)), (&[4], Some(7))];
+        assert_eq!(resume(overlap), (vec![4], Some(4)));
+        assert_eq!(resume(&[(&[1], Some(5)), (&[2, 3, 4], Some(7))]), (vec![4], Some(4)), "smaller pages");
+        assert_eq!(resume(&[(&[1, 2, 3, 4], Some(8))]), (vec![4], Some(7)), "a larger page");
+    }
+
+    #[test]
+    fn a_feed_that_lacks_the_counted_records_is_read_from_the_last_cursor() {
+        assert_eq!(resume(&[(&[4, 5, 6, 7], Some(8))]), (vec![], Some(7)));
+        assert_eq!(resume(&[(&[4], Some(8))]), (vec![], Some(7)));
+    }
+
+    #[test]
+    fn a_position_from_before_the_declaration_has_read_one_page_of_its_cursor() {
+        let pages: Pages<'_> = &[(&[9], Some(4)), (&[1, 2], Some(5)), (&[3], Some(5)), (&[4], Some(6))];
+        let read = |start| assemble_from(&mut increasing(), start, pages).unwrap().0;
+        assert_eq!(read(after_page(&[1, 2], 5)), [3, 4]);
+        assert_eq!(read(after_page(&[], 5)), [1, 2, 3, 4]);
+        assert_eq!(read(StreamPosition::at(Some(5))), [4]);
+    }
+
+    #[test]
+    fn a_step_back_within_a_connection_is_dropped_only_if_its_cursor_was_read() {
+        let read = |back: u8| {
+            let pages: Pages<'_> =
+                &[(&[1], Some(2)), (&[2], Some(4)), (&[1], Some(back)), (&[2], Some(4)), (&[3], Some(6))];
+            assemble_from(&mut increasing(), StreamPosition::at(None), pages).map(|(records, _)| records)
+        };
+        assert_eq!(read(2).unwrap(), [1, 2, 3]);
+        assert!(read(3).unwrap_err().to_string().contains("a new page with cursor 3 follows cursor 4"));
     }
 }

@@ -17,6 +17,8 @@ const OUTAGE_FAILURES: u32 = 5;
 /// A connection that lasts this long has worked, also without a page.
 const STABLE: Duration = Duration::from_secs(10);
 const SUSPICIOUS_ATTEMPTS: u32 = 16;
+const ENDS_AT_ONCE: &str = "the feed accepts each connection, and ends it without any page. Check the credentials and the \
+    request. If the server gives a reason, as in a close frame, return it as an error";
 
 pub(super) type Pages<R, C> = BoxStream<'static, Result<Page<R, C>, Cause>>;
 type Opening<R, C> = BoxFuture<'static, Result<Pages<R, C>, Cause>>;
@@ -43,12 +45,24 @@ pub(super) struct Connection<R, C> {
     attempts: u32,
     /// How many of the last ones have failed.
     failures: u32,
+    /// The present connection has sent a page.
+    has_page: bool,
+    /// How many connections in a row have ended quickly, with neither a page nor an error.
+    empty_ends: u32,
 }
 
 impl<R, C: Clone> Connection<R, C> {
     pub(super) fn new(open: Open<R, C>) -> Self {
-        let state = State::Closed { until: None };
-        Self { open, timeout: DEFAULT_TIMEOUT, state, heard_at: Instant::now(), attempts: 0, failures: 0 }
+        Self {
+            open,
+            timeout: DEFAULT_TIMEOUT,
+            state: State::Closed { until: None },
+            heard_at: Instant::now(),
+            attempts: 0,
+            failures: 0,
+            has_page: false,
+            empty_ends: 0,
+        }
     }
 
     /// Cancelling this loses nothing.
@@ -64,10 +78,12 @@ impl<R, C: Clone> Connection<R, C> {
                 State::Opening(opening) => {
                     let pages = opening.await.map_err(Ending::Failed)?;
                     self.state = State::Open { pages, since: Instant::now() };
+                    self.has_page = false;
                 }
                 State::Open { pages, .. } => {
                     let page = pages.next().await.ok_or(Ending::Routine)?;
                     self.heard_at = Instant::now();
+                    self.has_page |= page.is_ok();
                     return page.map_err(Ending::Failed);
                 }
             }
@@ -95,6 +111,34 @@ impl<R, C: Clone> Connection<R, C> {
         }
     }
 
+    fn is_stable(&self) -> bool {
+        matches!(self.state, State::Open { since, .. } if since.elapsed() >= STABLE.min(self.timeout))
+    }
+
+    /// The reason why the feed counts as down, although no call has failed.
+    ///
+    /// This is only reported. As an error of `read`, it could stop a program whose stream ends whenever it has caught up.
+    pub(super) fn outage(&mut self) -> Option<Cause> {
+        if self.has_page || self.is_stable() {
+            if self.empty_ends >= OUTAGE_FAILURES {
+                tracing::warn!("the stream works again");
+            }
+            self.empty_ends = 0;
+        }
+        (self.empty_ends >= OUTAGE_FAILURES).then(|| Cause::temporary(ENDS_AT_ONCE))
+    }
+
+    pub(super) const fn forget_outage(&mut self) {
+        self.empty_ends = 0;
+    }
+
+    fn note_empty_end(&mut self) {
+        self.empty_ends = self.empty_ends.saturating_add(1);
+        if self.empty_ends == OUTAGE_FAILURES {
+            tracing::warn!("the source is unreachable: {ENDS_AT_ONCE}");
+        }
+    }
+
     pub(super) const fn note_progress(&mut self) {
         self.attempts = 0;
         self.failures = 0;
@@ -106,9 +150,14 @@ impl<R, C: Clone> Connection<R, C> {
 
     /// Schedules the next connection, and returns the error if the job must handle it.
     pub(super) fn reconnect(&mut self, ending: Ending, has_lost_records: bool) -> Result<(), Cause> {
-        let was_stable = matches!(self.state, State::Open { since, .. } if since.elapsed() >= STABLE.min(self.timeout));
+        let was_stable = self.is_stable();
         if was_stable && !has_lost_records {
             self.note_progress();
+        }
+        if was_stable {
+            self.forget_outage();
+        } else if !self.has_page && matches!(ending, Ending::Routine) {
+            self.note_empty_end();
         }
         self.close();
         if let Ending::Failed(error) = ending {

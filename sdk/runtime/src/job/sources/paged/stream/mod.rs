@@ -3,6 +3,9 @@
 mod assembler;
 mod connection;
 mod lag;
+mod order;
+mod position;
+mod relocate;
 
 use std::{fmt, sync::Arc, time::Duration};
 
@@ -14,17 +17,17 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-pub use self::assembler::StreamPosition;
+pub use self::position::StreamPosition;
 use self::{
-    assembler::{Assembler, Batch, NEEDS_CURSOR, shared_cursor},
+    assembler::{Assembler, Batch, Flow, NEEDS_CURSOR},
     connection::{Connection, Ending},
     lag::Lag,
+    order::Order,
 };
 use super::{
     Cursor, Page, PagedRecord, Record,
-    cursor::{explain, parse_cursor},
+    cursor::{explain, unshortened},
     kept::Kept,
-    relocate::{IGNORES_START, unordered},
 };
 use crate::{
     error::{BoxError, Cause},
@@ -37,6 +40,7 @@ const MAX_READ_PAGES: usize = 4096;
 const MAX_READ_BYTES: usize = 1 << 20;
 /// Records wait for a cursor for at most this many timeouts.
 const CURSOR_TIMEOUTS: u32 = 10;
+const SEEK_TO_CURSOR: &str = "To continue from another cursor, use `seek --to cursor:VALUE`";
 
 /// Follows a live feed, such as a WebSocket, a gRPC stream or server-sent events. One async function maps a cursor to the stream of
 /// [`Page`]s after it. It gets `None` if the job has neither a position nor [`start_at`](Self::start_at).
@@ -59,8 +63,11 @@ const CURSOR_TIMEOUTS: u32 = 10;
 /// * A page commits whole, and a rejected record is one dead letter. An empty page moves the cursor.
 /// * A page without a cursor commits together with the next page that has one.
 /// * A cursor may return to an earlier value, as when a chain undoes a block.
+/// * **If cursors are numbers or times, call [`increasing`](Self::increasing).** The feed may then resume before its cursor, and pages
+///   may share a cursor. The next two rules apply without that call.
 /// * Some feeds start at their cursor instead of after it. The source skips a connection's first page if it repeats the last page, or
-///   has the cursor of `start_at` or `seek`. If a feed repeats more than that, filter it in your function.
+///   has the cursor of `start_at` or `seek`. Any earlier page is duplicated. The records may have gained a few fields since the
+///   last page was read. After another change of their type, the job stops until `accept`.
 /// * Any other page with records and an unchanged cursor stops the job. Give no cursor to a server-sent event that has no id of its own.
 /// * A cursor above 16 KiB as JSON stops the job. Cursors are shown like those of a [`PagedSource`](super::PagedSource).
 ///
@@ -71,19 +78,23 @@ const CURSOR_TIMEOUTS: u32 = 10;
 /// | The function or its stream | The job |
 /// |---|---|
 /// | Ends, or is silent for the [`timeout`](Self::timeout) | Reconnects after 50 ms to 5 s |
-/// | Returns [`Cause::temporary`], or an error that is not a `Cause` | The same. From the fifth failure in a row, it logs an outage and follows its retry policy |
+/// | Ends within 10 s and without any page, five times in a row | Keeps reconnecting. It logs an outage, and sets `ratified_sdk_source_unreachable` |
+/// | Returns [`Cause::temporary`], or an error that is not a `Cause` | Reconnects. From the fifth failure in a row, it logs an outage and follows its retry policy |
 /// | Returns [`Cause::rate_limited`] | Reconnects after that time |
 /// | Returns [`Cause::lost`], for an expired cursor | Stops. `seek --to cursor:VALUE` sets another |
 /// | Returns any other `Cause` | Stops |
 ///
+/// Return the reason of an abnormal close as an error, so that the log shows it. If your stream ends whenever it has caught up, end it
+/// with an empty page.
+///
 /// A reconnect meets a malformed message again. To make it a dead letter instead, return its text as the record, and decode that in the
 /// job's `parse` step.
 ///
-/// The lag metric is the time since the job last had to wait for a page. It grows behind a slow sink and during an outage, but not
+/// The lag metric is the time since the job last had to wait for a page. It grows behind a slow sink and during an outage, and is 0
 /// if the feed itself is slow or silent. `status` shows no lag.
 pub struct StreamSource<R, C = String> {
     connection: Connection<R, C>,
-    assembler: Assembler<R>,
+    assembler: Assembler<R, C>,
     start: Option<C>,
     kept: Kept<R, StreamPosition<C>>,
     /// After the last page that the job has read.
@@ -92,6 +103,8 @@ pub struct StreamSource<R, C = String> {
     received: StreamPosition<C>,
     /// Follows the kept pages.
     error: Option<Cause>,
+    /// The last page of a finite stream follows the kept pages.
+    has_ended: bool,
     commits_start: bool,
     /// How long records have waited for a cursor, without the time in which the job did not read.
     cursor_wait: Duration,
@@ -102,7 +115,7 @@ pub struct StreamSource<R, C = String> {
 }
 
 impl<R: Serialize + 'static, C: Clone + PartialEq + 'static> StreamSource<R, C> {
-    /// Creates a source that never ends.
+    /// Creates a source that never ends, unless you call [`until_end`](Self::until_end).
     pub fn new<F, S, E>(open: impl Fn(Option<C>) -> F + Send + Sync + 'static) -> Self
     where
         F: Future<Output = Result<S, Cause>> + Send + 'static,
@@ -118,6 +131,7 @@ impl<R: Serialize + 'static, C: Clone + PartialEq + 'static> StreamSource<R, C> 
             position: StreamPosition::at(None),
             received: StreamPosition::at(None),
             error: None,
+            has_ended: false,
             commits_start: false,
             cursor_wait: Duration::ZERO,
             waited: Duration::ZERO,
@@ -127,15 +141,66 @@ impl<R: Serialize + 'static, C: Clone + PartialEq + 'static> StreamSource<R, C> 
     }
 
     /// Starts after this cursor if the job has no position. The job commits it before it connects, so it can be the present time.
-    /// **Set it if the feed takes no cursor to mean "now".** `seek --to start` ignores it.
+    /// **Set it if the feed takes no cursor to mean "now".** `seek --to initial` keeps it, and `seek --to start` ignores it.
     #[must_use]
     pub fn start_at(mut self, cursor: C) -> Self {
         self.start = Some(cursor);
         self
     }
 
-    /// Sets the time without a page after which the source reconnects. Return an empty page for each heartbeat. Records that get no
-    /// cursor for ten times as long stop the job. Default: 60 seconds.
+    /// Declares that cursors only grow, as numbers and times do. `key` maps a cursor to a value that can be compared, such as
+    /// `|id| *id`. Parse a number that is given as text, because "100" sorts before "99".
+    ///
+    /// ```
+    /// # use ratified::{Cause, job::{Page, StreamSource}};
+    /// # async fn events_since(_: Option<u64>) -> Result<futures_util::stream::Empty<Result<Page<u8, u64>, Cause>>, Cause> { Ok(futures_util::stream::empty()) }
+    /// # let now_in_ms = 0;
+    /// let source = StreamSource::new(events_since).increasing(|time| *time).start_at(now_in_ms);
+    /// ```
+    ///
+    /// * The feed may resume at or before its cursor. The source drops what it has already read.
+    /// * Several events may share a cursor. To get all of them, the source reconnects at the **previous** cursor, and drops as many
+    ///   records as it has read since. The feed must repeat them in the same order. Call [`start_at`](Self::start_at) too, because
+    ///   the first cursor has no previous one.
+    /// * In both cases, return one page for each event, and end the stream instead of reconnecting inside it.
+    /// * `seek` knows whether it skips or repeats records, and needs no `--forward`. Like `start_at`, it starts after all events
+    ///   that have its cursor.
+    /// * A new event with an earlier cursor stops the job. At the start of a connection, it looks like a repeat and is dropped.
+    ///
+    /// If the previous cursor has expired, the source reconnects at the last one. You can add this call to a running job.
+    #[must_use]
+    pub fn increasing<K: Ord>(mut self, key: impl Fn(&C) -> K + Send + Sync + 'static) -> Self {
+        self.assembler.order = Some(Order::new(Box::new(move |one, other| key(one).cmp(&key(other)))));
+        self
+    }
+
+    /// Ends the job after a page with [`has_more(false)`](Page::has_more), for a backfill. A stream that ends without such a page
+    /// may have been cut, so the source reconnects.
+    ///
+    /// ```
+    /// # use futures_util::TryStreamExt as _;
+    /// # use ratified::{Cause, job::{Page, StreamSource}};
+    /// # struct Event { id: u64, text: String }
+    /// # async fn connect(_: Option<u64>) -> Result<futures_util::stream::Empty<Result<Event, Cause>>, Cause> { Ok(futures_util::stream::empty()) }
+    /// let backfill = StreamSource::new(|cursor: Option<u64>| async move {
+    ///     Ok(connect(cursor).await?.map_ok(|event| match event.id {
+    ///         ..=5000 => Page::new(vec![event.text], event.id),
+    ///         _ => Page::new(Vec::new(), None).has_more(false),
+    ///     }))
+    /// });
+    /// let backfill = backfill.until_end();
+    /// ```
+    ///
+    /// The end is not stored. A later run connects at the last cursor, so the stream must then mark its end again.
+    #[must_use]
+    pub const fn until_end(mut self) -> Self {
+        self.assembler.is_finite = true;
+        self
+    }
+
+    /// Sets the time without a page after which the source reconnects. Return an empty page for each heartbeat of the feed, but not
+    /// for a ping of the transport, which a proxy may answer alone. Records that get no cursor for ten times as long stop the job.
+    /// Default: 60 seconds.
     #[must_use]
     pub const fn timeout(mut self, timeout: Duration) -> Self {
         self.connection.timeout = timeout;
@@ -163,27 +228,10 @@ impl<R: Record, C: Cursor> StreamSource<R, C> {
     /// Waits briefly for a page, and keeps all that are ready. Returns whether the feed has no more.
     async fn receive(&mut self, max_records: usize) -> bool {
         let started = Instant::now();
-        let first = timeout(READ_WAIT, self.connection.next(self.received.cursor())).await;
+        let first = timeout(READ_WAIT, self.connection.next(self.assembler.resume_cursor(&self.received))).await;
         let waited = started.elapsed();
-        let mut next = first.ok().or_else(|| self.connection.check_silence().err().map(Err));
-        let start = self.received.clone();
-        let mut batch = Batch { end: start.clone(), start, records: Vec::new(), bytes: 0, has_more: true };
-        let mut ending = None;
-        for count in 1.. {
-            match next {
-                Some(Ok(page)) => self.error = self.assembler.add(page, &mut batch).err(),
-                Some(Err(ended)) => ending = Some(ended),
-                None => batch.has_more = false,
-            }
-            let is_full =
-                batch.records.len() >= max_records || batch.bytes >= MAX_READ_BYTES || count >= MAX_READ_PAGES;
-            if is_full || !batch.has_more || ending.is_some() || self.error.is_some() {
-                break;
-            }
-            // Tokio's budget would make a backlog look like the end of the feed.
-            next = unconstrained(self.connection.next(batch.end.cursor())).now_or_never();
-        }
-        self.assembler.finish(&mut batch);
+        let first = first.ok().or_else(|| self.connection.check_silence().err().map(Err));
+        let (batch, flow, mut ending) = self.take_ready_pages(first, max_records);
         self.waited = if batch.has_more && ending.is_none() { Duration::ZERO } else { self.waited + waited };
         let has_moved = batch.end != batch.start;
         let is_drained = !batch.has_more || (!has_moved && ending.is_some());
@@ -201,8 +249,9 @@ impl<R: Record, C: Cursor> StreamSource<R, C> {
             );
             ending = Some(Ending::Failed(Cause::new(why)));
         }
-        if self.error.is_some() {
-            // The stream cannot continue without the page that was refused.
+        self.has_ended = flow == Flow::End;
+        // After an error, the stream cannot continue without the page that was refused.
+        if self.error.is_some() || flow != Flow::Continue {
             self.disconnect();
         } else if let Some(ending) = ending {
             self.reconnect(ending);
@@ -210,17 +259,60 @@ impl<R: Record, C: Cursor> StreamSource<R, C> {
         is_drained && self.waited >= READ_WAIT && self.connection.is_working()
     }
 
+    /// Assembles `next` and the pages that follow it without a wait.
+    fn take_ready_pages(
+        &mut self,
+        mut next: Option<Result<Page<R, C>, Ending>>,
+        max_records: usize,
+    ) -> (Batch<R, C>, Flow, Option<Ending>) {
+        let start = self.received.clone();
+        let mut batch = Batch { end: start.clone(), start, records: Vec::new(), bytes: 0, has_more: true };
+        let mut flow = Flow::Continue;
+        let mut ending = None;
+        for count in 1.. {
+            match next {
+                Some(Ok(page)) => match self.assembler.add(page, &mut batch) {
+                    Ok(next_flow) => flow = next_flow,
+                    Err(error) => self.error = Some(error),
+                },
+                Some(Err(ended)) => ending = Some(ended),
+                None => batch.has_more = false,
+            }
+            let is_full =
+                batch.records.len() >= max_records || batch.bytes >= MAX_READ_BYTES || count >= MAX_READ_PAGES;
+            if is_full || !batch.has_more || ending.is_some() || self.error.is_some() || flow != Flow::Continue {
+                break;
+            }
+            // Tokio's budget would make a backlog look like the end of the feed.
+            next = unconstrained(self.connection.next(self.assembler.resume_cursor(&batch.end))).now_or_never();
+        }
+        self.assembler.finish(&mut batch);
+        (batch, flow, ending)
+    }
+
     fn reconnect(&mut self, mut ending: Ending) {
         let has_lost_records = self.assembler.needs_cursor();
         self.assembler.disconnect();
+        // On a quiet feed, the previous cursor can expire long before the last one.
+        if matches!(&ending, Ending::Failed(error) if error.is_lost())
+            && let Some(order) = self.assembler.order.as_mut().filter(|order| order.previous(&self.received).is_some())
+        {
+            order.ignore_previous(true);
+            self.connection.close();
+            return;
+        }
         if has_lost_records && matches!(ending, Ending::Routine) {
             ending = Ending::Failed(Cause::temporary(format!(
                 "the stream has stopped after records without a cursor; {NEEDS_CURSOR}"
             )));
         }
-        let error = self.connection.reconnect(ending, has_lost_records).err();
-        self.error =
-            error.map(|error| explain(&format!("read the stream from {}", self.received), error).after_commit());
+        self.error = self.connection.reconnect(ending, has_lost_records).err().map(|error| self.explain(error));
+    }
+
+    fn explain(&self, error: Cause) -> Cause {
+        let error = explain(&format!("read the stream from {}", self.received), error).after_commit();
+        // Without a cursor, such a feed may start at the present.
+        if error.is_lost() && self.start.is_some() { error.with_remedy(SEEK_TO_CURSOR) } else { error }
     }
 }
 
@@ -246,7 +338,11 @@ where
         if !self.kept.has_unread() && self.received != self.position {
             self.disconnect();
             self.error = None;
+            self.has_ended = false;
             self.received = self.position.clone();
+            if let Some(order) = &mut self.assembler.order {
+                order.ignore_previous(false);
+            }
             // The feed may send other records now. With this, the job reuses nothing from its first read of them.
             self.commits_start |= self.bytes_read > 0 && position.is_some();
         }
@@ -256,13 +352,11 @@ where
     /// Returns whole pages, whatever their size.
     async fn read(&mut self, max_records: usize) -> Result<Read<PagedRecord<R>>, Cause> {
         if self.position.is_shared {
-            return Err(shared_cursor(&self.position));
+            return Err(self.error.take().unwrap_or_else(|| self.assembler.shared_cursor(&self.position)));
         }
-        let is_caught_up = !self.kept.has_unread() && self.error.is_none() && self.receive(max_records).await;
-        let mut caught_up_at = self.lag.caught_up_at();
-        if is_caught_up || caught_up_at.is_none() {
-            *caught_up_at = Some(Instant::now());
-        }
+        let needs_pages = !self.kept.has_unread() && self.error.is_none() && !self.has_ended;
+        let is_caught_up = needs_pages && self.receive(max_records).await;
+        self.lag.note_read(is_caught_up || self.has_ended, self.connection.outage());
         let mut records = Vec::new();
         if let Some(batch) = self.kept.next() {
             self.position = batch.end.clone();
@@ -270,6 +364,8 @@ where
             records.clone_from(&batch.records);
         } else if let Some(error) = self.error.take() {
             return Err(error);
+        } else if self.has_ended {
+            return Ok(Read::End);
         }
         // A source that is still connecting must not look idle, because that ends an outage and the search of `skip`.
         Ok(if records.is_empty() && is_caught_up { Read::Idle } else { Read::Records(records) })
@@ -281,6 +377,7 @@ where
 
     fn capabilities(&self) -> SourceCapabilities {
         SourceCapabilities::default()
+            .bounded(self.assembler.is_finite)
             .poll_interval(Duration::ZERO)
             .commits_start(self.commits_start)
             .has_explicit_start(self.start.is_some())
@@ -298,7 +395,9 @@ where
     fn clear_cache(&mut self) {
         self.kept = Kept::new();
         self.error = None;
-        *self.lag.caught_up_at() = None;
+        self.has_ended = false;
+        self.connection.forget_outage();
+        self.lag.clear();
     }
 
     fn progress(&self) -> SourceProgress {
@@ -313,6 +412,10 @@ where
         position.to_string()
     }
 
+    fn describe_in_full(&self, position: &StreamPosition<C>) -> String {
+        unshortened(position, position.cursor())
+    }
+
     async fn acknowledge(&mut self, position: &StreamPosition<C>) -> Result<(), Cause> {
         self.kept.acknowledge(position);
         Ok(())
@@ -323,27 +426,7 @@ where
         request: &Relocate,
         committed: Option<&StreamPosition<C>>,
     ) -> Result<Option<Relocation<StreamPosition<C>>>, Cause> {
-        match request {
-            Relocate::Start if self.start.is_some() => {
-                Ok(Some(Relocation::back(StreamPosition::at(None), IGNORES_START)))
-            }
-            Relocate::Start => Ok(committed.map(|_| Relocation::back(None, "reads without a cursor"))),
-            Relocate::PastFailure => Ok(None),
-            Relocate::PastLoss => Ok(committed.filter(|from| from.is_shared).map(|from| {
-                let mut to = from.clone();
-                to.is_shared = false;
-                Relocation::forward(to, "continues after a cursor that unread records have too")
-            })),
-            Relocate::At(text) => {
-                let to = StreamPosition::at(Some(parse_cursor(text)?));
-                Ok(match committed.filter(|from| from.cursor().is_some()) {
-                    None => Some(Relocation::forward(to, "skips the records before this cursor")),
-                    Some(from) if from.cursor() == to.cursor() => None,
-                    Some(from) => Some(Relocation::unordered(to, unordered(from))),
-                })
-            }
-            _ => Err(Cause::new("a stream seeks to the start or to a cursor; write `--to cursor:VALUE`")),
-        }
+        self.plan_move(request, committed)
     }
 
     async fn parse_letter(&mut self, letter: &DeadLetter) -> Result<PagedRecord<R>, Cause> {
