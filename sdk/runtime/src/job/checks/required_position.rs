@@ -69,7 +69,9 @@ pub(in crate::job) const RESET: &str = "reset:";
 /// Whether the last command was `reset`, and nothing has been read since.
 pub(in crate::job) fn is_reset(found: &Inspection) -> bool {
     let was_last = found.lineage.actions.first().is_some_and(|action| action.effect.starts_with(RESET));
-    was_last && found.position.as_ref().is_none_or(Vec::is_empty)
+    // A copy that is blocked at its first input records that in a commit without a position.
+    let has_run = found.lineage.notes.failing_input.is_some();
+    was_last && !has_run && found.position.as_ref().is_none_or(Vec::is_empty)
 }
 
 pub(in crate::job) async fn has_reset_partition(job: &Definition) -> Result<bool, RuntimeError> {
