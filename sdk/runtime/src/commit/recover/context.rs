@@ -90,4 +90,21 @@ impl OpenContext {
         }
         rivals::ahead(&self.session, claim, self.place(), foreign).await
     }
+
+    /// The error that explains unknown data without a lost state: a later owner, or an outage that could hide one.
+    pub(crate) async fn successor_or_outage(&self, client: &ClientName, epoch: Epoch) -> Option<RuntimeError> {
+        let session = &self.session;
+        if let Some(fenced) = session.successor(client, epoch).await {
+            return Some(fenced);
+        }
+        // That lookup also finds nothing if it fails.
+        let claim = session.claim()?;
+        match claim.records.list().await {
+            Ok(lists) if session.authority.later_epoch(&lists, epoch).is_some() => {
+                Some(rivals::fenced(session, &claim, &lists).await)
+            }
+            Ok(_) => None,
+            Err(error) => error.is_temporary().then_some(error),
+        }
+    }
 }

@@ -216,8 +216,8 @@ fn check_preview(claim: &WriterClaim, repair: &Repair, lists: &[Records]) -> Res
 
 /// The error for another writer's data, which may be a successor's.
 async fn displaced(context: &OpenContext, claim: &WriterClaim, foreign: Foreign) -> RuntimeError {
-    match context.session.successor(claim.client(), claim.epoch).await {
-        Some(fenced) => fenced,
+    match context.successor_or_outage(claim.client(), claim.epoch).await {
+        Some(error) => error,
         None => context.unknown_data(claim, foreign).await,
     }
 }

@@ -121,9 +121,9 @@ impl Recovery {
                 // A successor may have committed since this process got its epoch.
                 if self.is_job()
                     && let Some(own) = clients.first()
-                    && let Some(fenced) = self.context.session.successor(&client, own.owner.epoch).await
+                    && let Some(error) = self.context.successor_or_outage(&client, own.owner.epoch).await
                 {
-                    return Err(fenced);
+                    return Err(error);
                 }
                 let reader = WriterClaim::reader(&self.context.session, &client);
                 Err(self.context.unknown_data(&reader, Foreign { published: visible, staged }).await)
