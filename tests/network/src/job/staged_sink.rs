@@ -19,10 +19,13 @@ use super::{
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(super) struct Handle {}
 
-/// Called when a process has passed the decision of its open transaction.
+/// Called when a process begins to publish a decided transaction.
 pub(super) fn note_decision(link: &Link) {
     let staged = link.life().staged.take();
-    link.sim.state().decided_objects.extend(staged);
+    // With a coordinator, several commits can wait, so the last staged transaction may be a later one.
+    if link.sim.has(Choice::StateInDestination) {
+        link.sim.state().decided_objects.extend(staged);
+    }
 }
 
 /// Also serves as its own writer and committer.
@@ -152,6 +155,8 @@ impl<R: Row> SinkCommitter for Staged<R> {
     }
 
     async fn list_staged(&self, client: &ClientName) -> Result<Vec<TxnId>, SinkError> {
+        // An `open` follows, which may publish the commit of another process.
+        self.table.link.life().staged = None;
         self.list("staged", client).await
     }
 

@@ -48,7 +48,9 @@ pub(super) fn predict(copy: &Process, error: &JobError, text: &str) -> Checked<R
 
     // Guarantee 5. A standby waits again instead, unless its source cannot return to another position.
     let has_rival = state.last_writes.iter().any(|(name, at)| *name != link.name && *at >= link.started_ms);
-    let may_exit = !sim.has(Choice::Standbys) || sim.has(Choice::Channel);
+    // A `JobSink` that is closed may notice its successor only then.
+    let is_closing = sim.has(Choice::OwnLoop) && copy.stop().is_stopped();
+    let may_exit = !sim.has(Choice::Standbys) || sim.has(Choice::Channel) || is_closing;
     if is_fenced(error) && may_exit && (has_rival || saw_failover) {
         return Ok(Remedy::Restart);
     }
@@ -61,9 +63,7 @@ pub(super) fn predict(copy: &Process, error: &JobError, text: &str) -> Checked<R
     }
 
     // "Outages" in the deploy guide: a new copy exits if a server is unreachable until its deadline.
-    let next_retry_ms = sim.world.now_ms() + LONGEST_RETRY_DELAY_MS;
-    let is_overdue = u128::from(next_retry_ms - link.started_ms) >= open_deadline(sim).as_millis();
-    if error.is_temporary() && life.met_fault && is_overdue && !copy.is_ready() {
+    if error.is_temporary() && life.met_fault && has_passed_deadline(link) && !copy.is_ready() {
         return Ok(Remedy::Restart);
     }
 
@@ -76,10 +76,18 @@ pub(super) fn predict(copy: &Process, error: &JobError, text: &str) -> Checked<R
     predict_permanent(link, text)
 }
 
+fn has_passed_deadline(link: &Link) -> bool {
+    let next_retry_ms = link.sim.world.now_ms() + LONGEST_RETRY_DELAY_MS;
+    u128::from(next_retry_ms - link.started_ms) >= open_deadline(&link.sim).as_millis()
+}
+
 /// `None` if the job needs no operator.
 pub(super) fn predict_parking(link: &Link, cause: &str) -> Checked<Option<Remedy>> {
     let has_stalled = link.sim.has(Choice::HandsOver) && cause.starts_with("no progress for");
-    if has_stalled || cause.starts_with("cannot read the job's state") {
+    // A new copy parks instead of exiting if a server is unreachable until its deadline.
+    let is_outage = cause.starts_with("the coordinator is unavailable") || cause.starts_with("cannot write to");
+    let has_missed_start = is_outage && link.life().met_fault && has_passed_deadline(link);
+    if has_stalled || has_missed_start || cause.starts_with("cannot read the job's state") {
         return Ok(None);
     }
     predict_permanent(link, cause).map(Some)
@@ -97,6 +105,10 @@ fn predict_permanent(link: &Link, text: &str) -> Checked<Remedy> {
     if is_loss(text) {
         // An operator gives up no output before a restart has failed too.
         if saw_failover && (sim.has(Choice::StateInDestination) || advice_in(text).is_none()) {
+            return Ok(Remedy::Restart);
+        }
+        // A copy can report the loss only after the operator has repaired it.
+        if saw_failover && !state.may_have_diverged && state.repaired_at >= Some(link.started_ms) {
             return Ok(Remedy::Restart);
         }
         if state.may_have_diverged {
