@@ -13,6 +13,7 @@ use crate::outside::promtool;
 const SAMPLES: usize = 20;
 const SAMPLE_PERIOD: Duration = Duration::from_secs(8);
 
+type Connect = fn() -> Pages;
 type Pages = BoxStream<'static, Result<Page<u64, u64>, Cause>>;
 
 /// The job's series, after its first connection has sent one event and later ones behave like `reconnect`.
@@ -42,7 +43,7 @@ async fn scrape(name: &str, reconnect: fn() -> Pages) -> Vec<Value> {
 async fn a_dead_feed_pages_and_a_quiet_one_does_not() {
     let heartbeat = || stream::iter([Ok(Page::new(Vec::new(), None))]).boxed();
     let outage = json!([{"labels": r#"{alertname="RatifiedJobOutage"}"#, "value": 1}]);
-    let feeds: [(&str, fn() -> Pages, bool); 4] = [
+    let feeds: [(&str, Connect, bool); 4] = [
         ("quiet", || stream::pending().boxed(), false),
         ("polled", heartbeat, false),
         ("closing", || stream::empty().boxed(), true),

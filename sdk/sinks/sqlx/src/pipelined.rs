@@ -35,16 +35,11 @@ fn is_postgres<D: Driver>() -> bool {
 }
 
 fn max_calls<D: Driver>(failure: &Failure, call: Duration) -> usize {
+    // The rollback checks a message that the handler has kept.
+    let lacks_message = is_postgres::<D>() && failure.origin == Origin::Program && !failure.mentions_conflict();
     match failure.kind {
         Kind::Swallowed => MAX_CALLS,
-        // The rollback checks a message that the handler has kept.
-        Kind::Record if is_postgres::<D>() && failure.origin == Origin::Program && !failure.mentions_conflict() => {
-            if failure.may_hide_conflict() || call >= DEADLOCK_TIMEOUT {
-                MAX_OPAQUE_CALLS
-            } else {
-                1
-            }
-        }
+        Kind::Record if lacks_message && (failure.may_hide_conflict() || call >= DEADLOCK_TIMEOUT) => MAX_OPAQUE_CALLS,
         _ => 1,
     }
 }
