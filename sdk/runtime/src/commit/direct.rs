@@ -87,7 +87,8 @@ pub(super) async fn commit(
     if let Some(record) = &mut sealed.txn.record {
         claim.ledger().undecided.insert(sealed.txn.txn_id, payload.clone());
         let value = claim.commit_value(&session, payload.clone());
-        *record = Arc::new((**record).clone().prepared(value, is_recorded));
+        let holds_position = session.authority.coordinator().is_none();
+        *record = Arc::new((**record).clone().prepared(value, is_recorded).holding_position(holds_position));
     }
 
     if let Err(error) = prepare(&session, &claim, limit, &sealed.txn, payload).await {
@@ -152,8 +153,11 @@ async fn resolve_failure(
     if let Some(fenced) = session.successor(&txn.client, txn.epoch).await {
         return Err(fenced);
     }
-    if settle(session, Limit::Never, txn, payload).await? == Outcome::Committed {
-        return Ok(());
+    match settle(session, Limit::Never, txn, payload).await {
+        Ok(Outcome::Committed) => return Ok(()),
+        Ok(_) => {}
+        // A successor may have pruned the commit from the marker while this process was frozen.
+        Err(error) => return Err(session.successor(&txn.client, txn.epoch).await.unwrap_or(error)),
     }
     withdraw(claim, txn.txn_id).await;
     if !transactions.abort_staged(txn, &sealed.handle, limit).await? {

@@ -65,6 +65,8 @@ pub struct CommitRecord {
     /// Known once the transaction is prepared.
     value: Option<Vec<u8>>,
     is_complete: bool,
+    /// No coordinator has the job's position, so a start continues from this record.
+    holds_position: bool,
 }
 
 #[derive(Debug, Error)]
@@ -76,7 +78,16 @@ impl CommitRecord {
     #[doc(hidden)]
     pub fn new(claim: String, txn: TxnId, predecessor: Option<TxnId>) -> Self {
         let obsolete = predecessor.into_iter().collect();
-        Self { claim, txn, predecessor, accounted: predecessor, obsolete, value: None, is_complete: false }
+        Self {
+            claim,
+            txn,
+            predecessor,
+            accounted: predecessor,
+            obsolete,
+            value: None,
+            is_complete: false,
+            holds_position: false,
+        }
     }
 
     /// Tolerates the records of these earlier transactions, and removes them.
@@ -91,6 +102,14 @@ impl CommitRecord {
     #[must_use]
     pub fn prepared(self, value: Vec<u8>, is_complete: bool) -> Self {
         Self { value: Some(value), is_complete, ..self }
+    }
+
+    pub(crate) fn holding_position(self, holds_position: bool) -> Self {
+        Self { holds_position, ..self }
+    }
+
+    pub(crate) const fn holds_position(&self) -> bool {
+        self.holds_position
     }
 
     /// The key of the owner's claim.

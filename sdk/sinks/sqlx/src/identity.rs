@@ -5,8 +5,6 @@
 
 use ratified_runtime::{TxnId, direct::MarkerSummary};
 
-/// A marker with fewer commits still lists its first one.
-const MIN_KEPT_COMMITS: usize = 64;
 const DAY_MILLIS: u128 = 86_400_000;
 
 /// A table's name as a program spells it.
@@ -153,7 +151,7 @@ impl Recorded {
         // An id begins with its time, in 48 bits.
         let millis = |txn: &TxnId| u128::from_be_bytes(*txn.as_bytes()) >> 80;
         let Some((last, oldest)) = self.marker.commits.last().zip(live.marker.commits.first()) else { return false };
-        let margin = if live.marker.commits.len() < MIN_KEPT_COMMITS { 0 } else { DAY_MILLIS };
+        let margin = if live.marker.has_earlier_commits { DAY_MILLIS } else { 0 };
         self.marker.id != live.marker.id && millis(last) + margin > millis(oldest)
     }
 

@@ -9,7 +9,7 @@ use ratified_runtime::{
 use super::{
     choices::Choice,
     database::{Database, Write},
-    input::Origin,
+    input::{Origin, Record},
     link::{Link, Objects},
     simulation::Checked,
     table::{Row, Table},
@@ -60,6 +60,21 @@ fn move_cursor(link: &Link, database: &Database, previous: Option<u64>, next: u6
         link.sim.world.violate(format!("a commit follows {previous:?}, but the cursor row has {position}"));
     }
     (CURSOR.to_owned(), Some(serde_json::to_vec(&(next, database.moves)).expect("JSON")))
+}
+
+/// A marker that holds the job's position lists its last two direct commits. Any other keeps all that a short run makes.
+///
+/// The model and `stops.rs` then show that no frozen copy and no spool needs the others.
+fn check_listed_commits(link: &Link, is_of_output: bool, marker: Marker<'_>) -> Checked {
+    let previous = marker.previous.and_then(Marker::summary_of).unwrap_or_default();
+    let next = Marker::summary_of(marker.value).unwrap_or_default();
+    if next.id != previous.id || next.commits == previous.commits {
+        return Ok(());
+    }
+    let holds_position = is_of_output && link.sim.has(Choice::StateInDestination) && !link.sim.has(Choice::WriteAhead);
+    let count = next.commits.len();
+    let is_right = if holds_position { count <= 2 } else { count > previous.commits.len() || count >= 128 };
+    if is_right { Ok(()) } else { Err(format!("a marker lists {count} commits after {}", previous.commits.len())) }
 }
 
 fn marker_name<R: Row>(key: &str) -> String {
@@ -123,6 +138,9 @@ impl<R: Row> DirectSink for Table<R> {
         // The position of a paged source is not a number.
         let positions = marker.positions.and_then(|positions| positions.decode::<u64>().ok());
         if let Some(Err(violation)) = positions.map(|(previous, next)| transaction.check_positions(previous, next)) {
+            self.link.sim.world.violate(violation);
+        }
+        if let Err(violation) = check_listed_commits(&self.link, R::TABLE == Record::TABLE, marker) {
             self.link.sim.world.violate(violation);
         }
         let name = marker_name::<R>(marker.key);

@@ -127,6 +127,11 @@ impl<'a> Chain<'a> {
         let how = match self.session.committer.commit(txn, handle).await {
             // Consumers have removed the output since.
             Err(error) if error.is_lost() && was_done => Committed::Already,
+            Err(error) if error.is_lost() => {
+                // A successor may have pruned the commit's marker while this process was frozen.
+                self.check().await?;
+                return Err(Loss::Unpublishable.error(error));
+            }
             result => result.map_err(|error| Loss::Unpublishable.error(error))?,
         };
         // A proxy can hide a failover, so the predecessor's records are checked again before they are replaced.

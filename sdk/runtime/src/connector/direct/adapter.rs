@@ -22,6 +22,8 @@ use crate::{
 
 const MIN_KEPT: usize = 64;
 const DEFAULT_KEPT: usize = 128;
+/// The direct commits that a marker lists if it has the job's position: the new one, and the one that it follows.
+const KEPT_WITH_POSITION: usize = 2;
 /// Twice the half messages that can be in flight.
 const MIN_KEPT_CONCURRENT: usize = 2000;
 /// With the claims, this keeps a marker under 1 MiB.
@@ -42,12 +44,25 @@ const MAX_KEPT: usize = 20_000;
 /// * `reset` removes the commits and claims from the marker. Delete its row yourself when you retire the job.
 ///
 /// Sinks of one client that share a marker table also share its list of commits.
+///
+/// # The list of commits
+///
+/// Each commit rewrites the marker, so the list adds to the destination's log. It has 128 commits or more, unless the job keeps
+/// its state in the destination. The marker then holds the position too, and lists only the last two direct commits:
+///
+/// | Who could ask about an older commit | Why it need not be listed |
+/// |---|---|
+/// | The next owner | It starts at the marker's position, so nothing earlier is unsettled |
+/// | A frozen copy that wakes | Its commit counts as expired, never as aborted. The copy then finds that it is fenced |
+/// | A spool, as of dead letters | Spooled commits stay in the list as long as in any other marker |
+/// | A coordinator or a checkpoint that was restored | Such a job has neither |
 pub struct Direct<S: DirectSink> {
     pub(super) markers: Arc<Markers<S>>,
     pub(super) write_ahead: Option<WriteAhead<S::Record>>,
     pub(super) has_trial: bool,
     pub(super) is_spool_inside: bool,
-    kept: usize,
+    /// Set by `keep_commits`.
+    kept: Option<usize>,
 }
 
 impl<S: DirectSink> Direct<S> {
@@ -58,7 +73,7 @@ impl<S: DirectSink> Direct<S> {
             write_ahead: None,
             has_trial: false,
             is_spool_inside: false,
-            kept: DEFAULT_KEPT,
+            kept: None,
         }
     }
 
@@ -114,10 +129,11 @@ impl<S: DirectSink> Direct<S> {
     }
 
     /// The number of recent commits that a marker proves, from 64 to 20,000. An engine cannot restore a checkpoint that
-    /// is older. Default: 128. Half messages keep at least 2,000.
+    /// is older. Default: 128, or [fewer](Self#the-list-of-commits) for a job that keeps its state in the destination. Half
+    /// messages keep at least 2,000.
     #[must_use]
     pub fn keep_commits(mut self, count: usize) -> Self {
-        self.kept = count.clamp(MIN_KEPT, MAX_KEPT);
+        self.kept = Some(count.clamp(MIN_KEPT, MAX_KEPT));
         self
     }
 
@@ -168,9 +184,13 @@ impl<S: DirectSink> Direct<S> {
     /// The state after a commit. The spool of a pruned commit is removed first, so that nothing can apply it again.
     pub(super) async fn with_commit(&self, txn: &TxnContext, mut state: State, tag: u32) -> Result<State, SinkError> {
         let least = if txn.commit_order == CommitOrder::Concurrent { MIN_KEPT_CONCURRENT } else { MIN_KEPT };
-        let pruned = state.add(Commit { txn: txn.txn_id, tag }, self.kept.max(least));
+        let pruned = state.add(Commit { txn: txn.txn_id, tag }, self.kept.unwrap_or(DEFAULT_KEPT).max(least));
         if let Some(ahead) = self.write_ahead.as_ref().filter(|_| pruned.iter().any(|commit| commit.tag != 0)) {
             ahead.spool.remove_all(&txn.client, |txn, tag| pruned.contains(&Commit { txn, tag })).await?;
+        }
+        let holds_position = tag == 0 && txn.record.as_ref().is_some_and(|record| record.holds_position());
+        if holds_position && self.kept.is_none() {
+            state.prune_direct(KEPT_WITH_POSITION);
         }
         Ok(state)
     }

@@ -112,6 +112,8 @@ pub struct MarkerSummary {
     pub id: u128,
     /// The recent commits, ascending.
     pub commits: Vec<TxnId>,
+    /// Whether the client has earlier commits too.
+    pub has_earlier_commits: bool,
     /// The [target id](DirectSink::target_id) at the last direct commit.
     pub target_id: Option<String>,
     /// The [targets](Capabilities::targets) of the last run. Empty unless the job keeps its state in the destination.
@@ -130,6 +132,7 @@ impl<'a> Marker<'a> {
         Some(MarkerSummary {
             id: state.id.as_u128(),
             commits: state.txns(),
+            has_earlier_commits: state.has_pruned(),
             targets: state.targets(),
             target_id: state.target,
         })

@@ -125,6 +125,23 @@ impl State {
         pruned
     }
 
+    /// Prunes the direct commits before the last `kept`. A spooled commit stays, because its spool may still exist.
+    pub(super) fn prune_direct(&mut self, kept: usize) {
+        let mut excess = self.commits.iter().filter(|commit| commit.tag == 0).count().saturating_sub(kept);
+        self.commits.retain(|commit| {
+            let is_pruned = commit.tag == 0 && excess > 0;
+            if is_pruned {
+                excess -= 1;
+                self.pruned = self.pruned.max(Some(commit.txn));
+            }
+            !is_pruned
+        });
+    }
+
+    pub(super) const fn has_pruned(&self) -> bool {
+        self.pruned.is_some()
+    }
+
     /// Removes all commits. The new id keeps their handles from being settled as aborted.
     pub(super) fn forget_commits(&mut self) {
         (self.id, self.pruned, self.commits) = (Uuid::new_v4(), None, Vec::new());
@@ -188,4 +205,25 @@ fn unpack<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Commit>, D::
         Some(Commit { txn: TxnId::from_bytes(*txn).ok()?, tag: u32::from_be_bytes(tag.try_into().ok()?) })
     };
     bytes.chunks(COMMIT_BYTES).map(|bytes| commit(bytes).ok_or_else(|| D::Error::custom("invalid commit"))).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn commit(number: u8, tag: u32) -> Commit {
+        Commit { txn: format!("01920000-0000-7000-8000-{number:012x}").parse().unwrap(), tag }
+    }
+
+    #[test]
+    fn a_pruned_direct_commit_is_expired_and_spooled_ones_stay() {
+        let mut state = State::new("job");
+        for added in [commit(1, 0), commit(1, 7), commit(3, 0), commit(5, 0), commit(6, 0)] {
+            state.add(added, 128);
+            state.prune_direct(2);
+        }
+        let direct = [1, 3, 4, 5, 6, 7].map(|number| state.proof(commit(number, 0)));
+        let expected = [Proof::Expired, Proof::Expired, Proof::Absent, Proof::Present, Proof::Present, Proof::Absent];
+        assert_eq!((direct, state.proof(commit(1, 7))), (expected, Proof::Present));
+    }
 }
