@@ -85,7 +85,7 @@ async fn lock(dir: &Path) -> Result<File, BoxError> {
             Err(TryLockError::Error(error)) => return Err(error.into()),
         }
     }
-    Err("another job is running in it; stop that job, or choose another directory".into())
+    Err("another job is running in it, or a command waits at its prompt; stop that process first. Each job needs one directory of its own".into())
 }
 
 /// The store's commits are only as durable as the directories above it.

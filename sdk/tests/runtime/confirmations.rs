@@ -93,6 +93,25 @@ async fn an_open_question_does_not_disturb_the_owner() {
 }
 
 #[tokio::test]
+async fn a_preview_works_beside_an_owner_with_a_state_directory() {
+    let site = Site::new();
+    let job = || {
+        let source = CsvSource::<Row>::new(site.path("in.csv")).follow(true);
+        let job = Job::named("load").source(source).map(|row| row.id).sink(FileSink::json(site.path("out")));
+        job.state_dir(site.path("state")).park_on_error(true).stop_on_signals(false)
+    };
+    site.append(0..1);
+    let running = Running::start(job());
+    site.until_rows(1).await;
+    let prompt = Prompt::open(job(), Command::Seek(SeekTarget::Start)).await;
+    site.append(1..2);
+    site.until_rows(2).await;
+    assert!(!prompt.answer(false).await.unwrap().is_applied);
+    running.stop().await.unwrap();
+    assert_eq!(site.rows("out"), [0, 1]);
+}
+
+#[tokio::test]
 async fn a_forward_seek_that_has_become_a_replay_changes_nothing() {
     for service in services().await {
         let replica = service.start("first").await;

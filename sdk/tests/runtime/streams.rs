@@ -351,6 +351,42 @@ async fn a_wrong_order_stops_every_run_and_loses_nothing_once_it_is_corrected() 
 }
 
 #[tokio::test]
+async fn accept_passes_an_event_that_is_out_of_order() {
+    let site = Site::new();
+    let job = || {
+        let feed = StreamSource::new(async |cursor: Option<u64>| {
+            let ids = [1, 5, 3, 6].into_iter().skip_while(move |id| Some(*id) < cursor);
+            Ok(stream::iter(ids.map(|id| page(&[id], id)).chain([last_error()])))
+        });
+        load(&site, feed.increasing(|id| *id))
+    };
+    assert_error(job().run().await, "cursor 3 follows cursor 5");
+    job().execute(Command::Accept, CommandOptions::default()).await.unwrap();
+    assert_error(job().run().await, "the end");
+    assert_eq!(site.rows("out"), [1, 5, 6]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_feed_that_stays_behind_stops_the_job_but_a_short_replay_does_not() {
+    for (start, stop) in [(30, "the end"), (1000, "only earlier cursors")] {
+        let live = stream::iter(1..100).then(async |id| {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            page(&[id], id)
+        });
+        let (source, _) = scripted(vec![live.chain(stream::iter([last_error()])).boxed()]);
+        let mut source = source.increasing(|id| *id).start_at(start);
+        source.seek(None).await.unwrap();
+        let error = loop {
+            if let Err(error) = source.read(10).await {
+                break error;
+            }
+        };
+        assert!(!error.is_temporary() && error.to_string().contains(stop), "{error}");
+        assert_eq!(source.position().cursor(), Some(&start.max(99)));
+    }
+}
+
+#[tokio::test]
 async fn only_the_marked_page_ends_a_finite_stream() {
     let last = |ids: &[u64], cursor: Option<u64>| page(ids, cursor).map(|page| page.has_more(false));
     let connections = || vec![stream::iter([page(&[1], 1)]).boxed(), stream::iter([last(&[2], Some(2))]).boxed()];

@@ -192,7 +192,7 @@ impl Operator {
                 return Err(JobError::Command(why));
             }
             let why = match command {
-                Command::Accept => "nothing is lost",
+                Command::Accept => "found no loss to accept; if the job stops again, use the remedy in its error",
                 Command::Seek(SeekTarget::Initial) if has_started => "the job already has a position",
                 _ => "the job is already there",
             };

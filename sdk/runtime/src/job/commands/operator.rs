@@ -242,9 +242,10 @@ impl Operator {
             } else {
                 self.refuse_running(&part.client, &part.found)?;
                 self.settle(inspector, part).await?;
+                // This opens the pending file, which an owner on this host would have locked.
+                let builder = self.job.sink_builder(part.split.as_ref());
+                part.found.has_other_store |= builder.authority.was_replaced(&builder, &part.client).await?;
             }
-            let builder = self.job.sink_builder(part.split.as_ref());
-            part.found.has_other_store |= builder.authority.was_replaced(&builder, &part.client).await?;
             self.check_name(part, command).await?;
             if let Some(source) = &mut part.source {
                 source.restore_sample(part.found.lineage.notes.sample.as_ref());

@@ -25,6 +25,8 @@ const UNIQUE_CURSORS: &str = "a reconnect between them would lose or repeat reco
     StreamSource::increasing. Otherwise give that cursor only to the page after which the feed resumes";
 const CHECK_ORDER: &str = "StreamSource::increasing declares that cursors only grow. Check its key, and parse a number that \
     is given as text. If the feed is not in order, remove that call";
+const SAME_ORDER: &str = " in another order, and one of them is not committed. Add a sequence number to the cursor, or make \
+    the feed keep its order";
 pub(super) const NEEDS_CURSOR: &str = "a job can commit only at a cursor, so pass one to Page::new";
 
 pub(super) type Batch<R, C> = Fetched<R, StreamPosition<C>>;
@@ -77,6 +79,11 @@ impl<R: Serialize, C: Serialize + PartialEq> Assembler<R, C> {
     /// The cursor at which a connection starts.
     pub(super) fn resume_cursor<'a>(&self, at: &'a StreamPosition<C>) -> Option<&'a C> {
         self.order.as_ref().and_then(|order| order.previous(at)).or(at.cursor())
+    }
+
+    /// See [`Order::pages_behind`].
+    pub(super) fn pages_behind(&self) -> u64 {
+        self.order.as_ref().map_or(0, |order| order.pages_behind)
     }
 
     /// The next connection repeats the records after the last cursor, or has other ones.
@@ -132,6 +139,10 @@ impl<R: Serialize, C: Serialize + PartialEq> Assembler<R, C> {
 
     /// Gives the pending records their cursor, which `text` has as JSON.
     fn complete(&mut self, cursor: C, text: String, has_records: bool, batch: &mut Batch<R, C>) -> Result<Flow, Cause> {
+        if self.order.as_ref().is_some_and(|order| order.direction(&cursor, &batch.end).is_lt()) {
+            // A replay is checked against the position's digests.
+            self.finish(batch);
+        }
         let Some(order) = &mut self.order else {
             if batch.end.cursor() == Some(&cursor) {
                 self.repeat_cursor(has_records, &mut batch.end)?;
@@ -158,6 +169,10 @@ impl<R: Serialize, C: Serialize + PartialEq> Assembler<R, C> {
                 batch.end.is_shared = true;
                 let why = format!("a new page with cursor {} follows {}; {CHECK_ORDER}", shown(&text), batch.end);
                 return Err(unread_page(why));
+            }
+            Admission::Reordered => {
+                batch.end.is_shared = true;
+                return Err(unread_page(format!("the feed has repeated the events at {}{SAME_ORDER}", batch.end)));
             }
         }
         Ok(Flow::Continue)
@@ -228,6 +243,7 @@ impl<R: Serialize, C: Serialize + PartialEq> Assembler<R, C> {
     pub(super) fn shared_cursor(&self, at: &StreamPosition<C>) -> Cause {
         unread_page(match self.order {
             Some(_) => format!("a page at or before {at} is not committed; {CHECK_ORDER}"),
+            None if at.group.is_some() => format!("a page at or before {at} is not committed"),
             None => format!("two pages have {at}, and only the first is committed; {UNIQUE_CURSORS}"),
         })
     }
@@ -331,6 +347,32 @@ mod tests {
     fn a_feed_that_lacks_the_counted_records_is_read_from_the_last_cursor() {
         assert_eq!(resume(&[(&[4, 5, 6, 7], Some(8))]), (vec![], Some(7)));
         assert_eq!(resume(&[(&[4], Some(8))]), (vec![], Some(7)));
+    }
+
+    #[test]
+    fn a_late_event_is_not_counted_as_a_repeat() {
+        for late in [&[8][..], &[8, 9], &[8, 9, 10, 11]] {
+            let pages: Pages<'_> = &[(late, Some(6)), (&[1, 2], Some(7)), (&[3], Some(7)), (&[4], Some(7))];
+            assert_eq!(resume(pages).0, [4]);
+        }
+    }
+
+    #[test]
+    fn the_last_record_corrects_the_count() {
+        let first: Pages<'_> = &[(&[1, 2, 2, 3], Some(7))];
+        let read = |pages: Pages<'_>| {
+            let mut assembler = increasing();
+            let (_, position) = assemble_from(&mut assembler, StreamPosition::at(Some(4)), first).unwrap();
+            let (before, position) = assemble_from(&mut assembler, position, pages)?;
+            let (after, _) = assemble_from(&mut assembler, position, pages)?;
+            Ok::<_, Cause>([before, after].concat())
+        };
+        assert_eq!(read(&[(&[2, 2, 3], Some(7)), (&[4], Some(7))]).unwrap(), [4], "one is deleted");
+        assert_eq!(read(&[(&[3, 4], Some(7)), (&[5], Some(8))]).unwrap(), [4, 5], "three are deleted");
+        assert_eq!(read(&[(&[3, 3, 3, 3], Some(7)), (&[3], Some(7))]).unwrap(), [3], "equal records");
+        assert_eq!(read(&[(&[11, 12, 12, 13], Some(7)), (&[4], Some(7))]).unwrap(), [4], "all have changed");
+        let reordered = read(&[(&[4, 1, 2, 2], Some(7)), (&[3], Some(7))]).unwrap_err();
+        assert!(reordered.to_string().contains("at cursor 7 in another order"), "{reordered}");
     }
 
     #[test]

@@ -40,6 +40,8 @@ const MAX_READ_PAGES: usize = 4096;
 const MAX_READ_BYTES: usize = 1 << 20;
 /// Records wait for a cursor for at most this many timeouts.
 const CURSOR_TIMEOUTS: u32 = 10;
+const STAYS_BEHIND: &str = "its cursors may have started again, or the job's may be in the future. If the feed only repeats \
+    that much, raise timeout";
 const SEEK_TO_CURSOR: &str = "To continue from another cursor, use `seek --to cursor:VALUE`";
 
 /// Follows a live feed, such as a WebSocket, a gRPC stream or server-sent events. One async function maps a cursor to the stream of
@@ -108,6 +110,8 @@ pub struct StreamSource<R, C = String> {
     commits_start: bool,
     /// How long records have waited for a cursor, without the time in which the job did not read.
     cursor_wait: Duration,
+    /// How long the source has waited for pages that were all before its position.
+    behind_wait: Duration,
     /// The time spent waiting for pages since the last full read. Even a backlog arrives with short gaps.
     waited: Duration,
     bytes_read: u64,
@@ -134,6 +138,7 @@ impl<R: Serialize + 'static, C: Clone + PartialEq + 'static> StreamSource<R, C> 
             has_ended: false,
             commits_start: false,
             cursor_wait: Duration::ZERO,
+            behind_wait: Duration::ZERO,
             waited: Duration::ZERO,
             bytes_read: 0,
             lag: Arc::default(),
@@ -165,7 +170,8 @@ impl<R: Serialize + 'static, C: Clone + PartialEq + 'static> StreamSource<R, C> 
     /// * In both cases, return one page for each event, and end the stream instead of reconnecting inside it.
     /// * `seek` knows whether it skips or repeats records, and needs no `--forward`. Like `start_at`, it starts after all events
     ///   that have its cursor.
-    /// * A new event with an earlier cursor stops the job. At the start of a connection, it looks like a repeat and is dropped.
+    /// * A new event with an earlier cursor stops the job. At the start of a connection, it looks like a repeat and is dropped. If
+    ///   the feed stays behind the job for the [`timeout`](Self::timeout), as after a reset of its ids, the job stops too.
     ///
     /// If the previous cursor has expired, the source reconnects at the last one. You can add this call to a running job.
     #[must_use]
@@ -231,6 +237,7 @@ impl<R: Record, C: Cursor> StreamSource<R, C> {
         let first = timeout(READ_WAIT, self.connection.next(self.assembler.resume_cursor(&self.received))).await;
         let waited = started.elapsed();
         let first = first.ok().or_else(|| self.connection.check_silence().err().map(Err));
+        let pages_behind = self.assembler.pages_behind();
         let (batch, flow, mut ending) = self.take_ready_pages(first, max_records);
         self.waited = if batch.has_more && ending.is_none() { Duration::ZERO } else { self.waited + waited };
         let has_moved = batch.end != batch.start;
@@ -248,6 +255,11 @@ impl<R: Record, C: Cursor> StreamSource<R, C> {
                 self.cursor_wait
             );
             ending = Some(Ending::Failed(Cause::new(why)));
+        }
+        self.behind_wait = if pages_behind > 0 { self.behind_wait + waited } else { Duration::ZERO };
+        if self.assembler.pages_behind() > pages_behind && self.behind_wait > self.connection.timeout {
+            let why = format!("it has sent only earlier cursors for {:.0?}; {STAYS_BEHIND}", self.behind_wait);
+            ending = Some(Ending::Failed(Cause::new(why).with_remedy(SEEK_TO_CURSOR)));
         }
         self.has_ended = flow == Flow::End;
         // After an error, the stream cannot continue without the page that was refused.

@@ -6,8 +6,9 @@
 //! 1. The position has the previous cursor, and counts the records after it.
 //! 2. Each connection starts at that previous cursor.
 //! 3. Pages up to the previous cursor are dropped, and then as many records as the position has counted.
+//! 4. The digest of the last counted record shows whether the feed has divided, lost or reordered those records.
 
-use std::{cmp::Ordering, collections::VecDeque};
+use std::{cmp::Ordering, collections::VecDeque, slice};
 
 use serde::Serialize;
 use siphasher::sip::SipHasher13;
@@ -16,7 +17,7 @@ use super::{
     assembler::{page_digest, to_value},
     position::{Group, StreamPosition},
 };
-use crate::job::sources::paged::digest::has_digest;
+use crate::job::sources::paged::digest::{digest, has_digest};
 
 /// A stream that goes back within one connection is recognized up to this many pages.
 const REMEMBERED_CURSORS: usize = 1 << 16;
@@ -32,16 +33,48 @@ pub(super) enum Admission {
     Extend { skipped: usize },
     /// The same for a later cursor.
     Advance { skipped: usize },
-    /// The feed has not repeated the counted records, so the next connection starts at the position's own cursor.
+    /// The feed has not repeated the counted records. The next connection has a lower count, or starts at the position's cursor.
     Reconnect,
     /// It is new, but has an earlier cursor.
     OutOfOrder,
+    /// It has the last counted record, so a new record was dropped in its place.
+    Reordered,
+}
+
+/// What a connection has repeated since the previous cursor.
+#[derive(Debug, Clone, Copy, Default)]
+struct Replay {
+    /// The records before the position's cursor. They are either counted ones in smaller pages, or late events.
+    earlier: usize,
+    /// The records at the position's cursor.
+    own: usize,
+    /// The value of `own` after the last counted record.
+    last_found: Option<usize>,
+}
+
+impl Replay {
+    /// How many records of the next page are counted ones, if the count and the digest agree that they end there.
+    fn end_in<R: Serialize, C>(&self, records: &[R], group: &Group<C>) -> Option<usize> {
+        let end = group.records.checked_sub(self.earlier + self.own)?;
+        has_digest(records.get(end.checked_sub(1)?..end)?, &to_value, group.last).then_some(end)
+    }
+
+    /// Lowers the count if the feed has deleted counted records, and new ones were dropped in their place.
+    fn corrects_count<C>(&self, group: &mut Group<C>) -> bool {
+        let Some(records) = self.last_found.filter(|found| *found < self.own) else { return false };
+        group.records = records;
+        true
+    }
 }
 
 pub(super) struct Order<C> {
     pub(super) compare: Compare<C>,
-    /// How many of the counted records this connection has repeated. `None` once it has reached the position.
-    repeated: Option<usize>,
+    /// `None` once this connection has reached the position.
+    replay: Option<Replay>,
+    /// The digest of the last counted record, if the replay has not had it.
+    unseen_last: Option<u64>,
+    /// The latest pages of this connection that are all before the position.
+    pub(super) pages_behind: u64,
     /// The feed cannot repeat the records after the previous cursor, for example because that has expired.
     ignores_previous: bool,
     /// Hashes of the latest cursors.
@@ -49,8 +82,9 @@ pub(super) struct Order<C> {
 }
 
 impl<C> Order<C> {
-    pub(super) const fn new(compare: Compare<C>) -> Self {
-        Self { compare, repeated: Some(0), ignores_previous: false, recent: VecDeque::new() }
+    pub(super) fn new(compare: Compare<C>) -> Self {
+        let replay = Some(Replay::default());
+        Self { compare, replay, unseen_last: None, pages_behind: 0, ignores_previous: false, recent: VecDeque::new() }
     }
 
     /// The cursor at which a connection starts, if that is not the position's own.
@@ -62,8 +96,13 @@ impl<C> Order<C> {
         self.ignores_previous = ignores;
     }
 
-    pub(super) const fn disconnect(&mut self) {
-        self.repeated = Some(0);
+    pub(super) fn disconnect(&mut self) {
+        self.replay = Some(Replay::default());
+        self.pages_behind = 0;
+    }
+
+    pub(super) fn direction(&self, cursor: &C, at: &StreamPosition<C>) -> Ordering {
+        at.cursor().map_or(Ordering::Greater, |current| (self.compare)(cursor, current))
     }
 
     /// `text` is the cursor as JSON.
@@ -74,28 +113,32 @@ impl<C> Order<C> {
         text: &str,
         at: &mut StreamPosition<C>,
     ) -> Admission {
-        let direction = at.cursor().map_or(Ordering::Greater, |current| (self.compare)(cursor, current));
+        let direction = self.direction(cursor, at);
         let hash = SipHasher13::new().hash(text.as_bytes());
         if direction.is_le() && records.is_empty() {
             // A heartbeat.
             return Admission::Drop;
         }
-        if direction.is_lt() && self.repeated.is_none() {
+        if direction.is_lt() && self.replay.is_none() {
             if !self.recent.contains(&hash) {
                 return Admission::OutOfOrder;
             }
             // The client library has reconnected by itself.
-            self.repeated = Some(0);
+            self.disconnect();
         }
-        let admission = match (direction, self.repeated) {
-            (Ordering::Less, _) => self.pass_earlier(records.len(), cursor, at),
-            (Ordering::Equal, Some(repeated)) => self.pass_equal::<R>(records.len(), repeated, at),
-            (Ordering::Equal, None) => Admission::Extend { skipped: 0 },
-            (Ordering::Greater, Some(repeated)) => self.pass_later(records, repeated, at),
+        if direction.is_ge() {
+            self.pages_behind = 0;
+        }
+        let admission = match (direction, self.replay) {
+            (Ordering::Less, _) => self.pass_earlier(records, cursor, at),
+            (Ordering::Equal, Some(replay)) => self.pass_equal(records, replay, at),
+            (Ordering::Equal, None) => self.extend(records, 0),
+            (Ordering::Greater, Some(replay)) => self.pass_later(records, replay, at),
             (Ordering::Greater, None) => Admission::Advance { skipped: 0 },
         };
         if matches!(admission, Admission::Advance { .. }) {
-            self.repeated = None;
+            self.replay = None;
+            self.unseen_last = None;
             self.ignores_previous = false;
             if self.recent.len() == REMEMBERED_CURSORS {
                 self.recent.pop_front();
@@ -105,42 +148,77 @@ impl<C> Order<C> {
         admission
     }
 
-    fn pass_earlier(&mut self, records: usize, cursor: &C, at: &StreamPosition<C>) -> Admission {
-        // The feed may divide the counted records into other pages this time.
-        if self.previous(at).is_some_and(|previous| (self.compare)(cursor, previous).is_gt()) {
-            self.repeated = self.repeated.map(|repeated| repeated + records);
+    fn pass_earlier<R: Serialize>(&mut self, records: &[R], cursor: &C, at: &StreamPosition<C>) -> Admission {
+        self.pages_behind += 1;
+        let follows_previous = self.previous(at).is_some_and(|previous| (self.compare)(cursor, previous).is_gt());
+        if let Some((replay, group)) = self.replay.as_mut().zip(at.group.as_ref()).filter(|_| follows_previous) {
+            if replay.end_in(records, group).is_some() {
+                replay.own = group.records;
+            }
+            replay.earlier += records.len();
         }
         Admission::Drop
     }
 
-    fn pass_equal<R: Serialize>(&mut self, records: usize, repeated: usize, at: &mut StreamPosition<C>) -> Admission {
-        let counted = match (&at.group, at.digest) {
-            (Some(group), _) => group.records,
+    fn pass_equal<R: Serialize>(&mut self, records: &[R], mut replay: Replay, at: &mut StreamPosition<C>) -> Admission {
+        let group = match (&mut at.group, at.digest) {
+            (Some(group), _) => group,
             // `start_at` and `seek` start after all records of their cursor.
             (None, None) => return Admission::Drop,
             // Before the program called `increasing`, a cursor had a single page.
-            (None, Some(digest)) => {
-                let counted = if digest == page_digest::<R>([].iter()) { 0 } else { records };
-                at.group = Some(Group { records: counted, ..Group::after(None) });
-                counted
+            (group @ None, Some(digest)) => {
+                let counted = if digest == page_digest::<R>([].iter()) { 0 } else { records.len() };
+                group.insert(Group { records: counted, ..Group::after(None) })
             }
         };
-        let skipped = counted.saturating_sub(repeated).min(records);
-        self.repeated = Some(repeated + records).filter(|repeated| *repeated < counted);
-        if skipped == records { Admission::Drop } else { Admission::Extend { skipped } }
+        let divided_end = if replay.earlier > 0 { replay.end_in(records, group) } else { None };
+        let missing = divided_end.unwrap_or(group.records.saturating_sub(replay.own));
+        let repeats = records.get(..missing).unwrap_or(records);
+        if let Some(index) = repeats.iter().rposition(|record| has_exact_digest(record, group.last)) {
+            replay.last_found = Some(replay.own + index + 1);
+        }
+        replay.own += repeats.len();
+        if missing > records.len() {
+            self.replay = Some(replay);
+            return Admission::Drop;
+        }
+        if divided_end.is_none() && replay.corrects_count(group) {
+            return Admission::Reconnect;
+        }
+        self.replay = None;
+        // A record may differ in each connection, as with a time of receipt. The count therefore holds until it is disproved.
+        self.unseen_last = (replay.last_found.is_none() && missing > 0).then_some(group.last);
+        match records.get(missing..) {
+            Some([]) | None => Admission::Drop,
+            Some(new) => self.extend(new, missing),
+        }
     }
 
-    fn pass_later<R: Serialize>(&mut self, records: &[R], repeated: usize, at: &StreamPosition<C>) -> Admission {
-        let Some(group) = at.group.as_ref().filter(|group| self.previous(at).is_some() && repeated < group.records)
-        else {
+    fn extend<R: Serialize>(&self, new: &[R], skipped: usize) -> Admission {
+        let is_reordered = self.unseen_last.is_some_and(|last| new.iter().any(|record| has_exact_digest(record, last)));
+        if is_reordered { Admission::Reordered } else { Admission::Extend { skipped } }
+    }
+
+    fn pass_later<R: Serialize>(&mut self, records: &[R], replay: Replay, at: &mut StreamPosition<C>) -> Admission {
+        let has_previous = self.previous(at).is_some();
+        let Some(group) = at.group.as_mut().filter(|group| replay.own < group.records) else {
             return Admission::Advance { skipped: 0 };
         };
+        if replay.corrects_count(group) {
+            return Admission::Reconnect;
+        }
+        if !has_previous || replay.last_found.is_some() {
+            return Admission::Advance { skipped: 0 };
+        }
         // The feed has either joined the counted records with later ones, or it no longer has them.
-        let skipped = group.records - repeated;
-        if records.get(skipped - 1..skipped).is_some_and(|last| has_digest(last, &to_value, group.last)) {
+        if let Some(skipped) = replay.end_in(records, group) {
             return Admission::Advance { skipped };
         }
         self.ignores_previous = true;
         Admission::Reconnect
     }
+}
+
+fn has_exact_digest<R: Serialize>(record: &R, expected: u64) -> bool {
+    digest(slice::from_ref(record), &to_value) == expected
 }

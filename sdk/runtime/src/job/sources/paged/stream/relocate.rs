@@ -60,6 +60,10 @@ fn past_stop<C: Clone>(from: &StreamPosition<C>) -> Move<C> {
     let mut to = from.clone();
     if from.is_shared {
         to.is_shared = false;
+        // A connection from the previous cursor would meet the same page again.
+        if to.group.take().is_some() {
+            to.digest = None;
+        }
         Some(Relocation::forward(to, "continues after a cursor that unread records have too"))
     } else if from.has_other_records {
         to.has_other_records = false;
