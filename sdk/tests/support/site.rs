@@ -130,6 +130,7 @@ pub(crate) fn advised(error: &RunError) -> Vec<Command> {
     let command = |text| match text {
         "seek --to destination" => Command::Seek(SeekTarget::Destination),
         "seek --to start" => Command::Seek(SeekTarget::Start),
+        "seek --to initial" => Command::Seek(SeekTarget::Initial),
         "seek --to end" => Command::Seek(SeekTarget::End),
         "seek --to next" => Command::Seek(SeekTarget::Next),
         "accept" => Command::Accept,
