@@ -40,8 +40,7 @@ struct Block {
 
 async fn connect(cursor: Option<String>) -> Result<impl Stream<Item = Result<Page<Event>, BoxError>>, Cause> {
     let feed = env::var("FEED_URL").map_err(|_| Cause::new("FEED_URL is not set"))?;
-    let (socket, _) =
-        connect_async(format!("{feed}/{}", cursor.unwrap_or_default())).await.map_err(Cause::temporary)?;
+    let (socket, _) = connect_async(feed + "/" + &cursor.unwrap_or_default()).await.map_err(Cause::temporary)?;
     Ok(socket.err_into().try_filter_map(async |message| match message {
         Message::Close(Some(frame)) if frame.code != CloseCode::Normal => Err(format!("closed: {frame}").into()),
         // A proxy can send pings while the feed behind it is dead, so they are no heartbeats.
