@@ -390,6 +390,8 @@ async fn a_job_without_a_disk_continues_a_group_into_a_destination_with_rows() {
     assert_eq!(server.sql("TABLE copied ORDER BY id"), "0\n1\n2");
 }
 
+type Configure = fn(KafkaSource) -> KafkaSource;
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_first_deploy_with_a_required_position_starts_where_the_program_says() {
     use ratified::{
@@ -403,7 +405,7 @@ async fn a_first_deploy_with_a_required_position_starts_where_the_program_says()
     let topic = cluster.topic("initial", 1, &[]);
     produce(&cluster, &topic, 0, How::Plain, &numbered("a", 3));
     reset_offsets(&cluster, &topic, &format!("readers of {topic}"), &[(0, 1)]);
-    let starts: [(fn(KafkaSource) -> KafkaSource, &[i64]); 2] =
+    let starts: [(Configure, &[i64]); 2] =
         [(KafkaSource::adopt_group, &[1, 2]), (|source| source.start_at(StartAt::Latest), &[])];
     for (start, expected) in starts {
         let sink = MemorySink::new().store_claims(true);
