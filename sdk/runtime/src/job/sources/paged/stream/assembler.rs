@@ -25,8 +25,8 @@ const UNIQUE_CURSORS: &str = "a reconnect between them would lose or repeat reco
     StreamSource::increasing. Otherwise give that cursor only to the page after which the feed resumes";
 const CHECK_ORDER: &str = "StreamSource::increasing declares that cursors only grow. Check its key, and parse a number that \
     is given as text. If the feed is not in order, remove that call";
-const SAME_ORDER: &str = " in another order, and one of them is not committed. Add a sequence number to the cursor, or make \
-    the feed keep its order";
+const SAME_ORDER: &str = " in another order, so one of them may not be committed. Add a sequence number to the cursor, or \
+    make the feed keep its order";
 pub(super) const NEEDS_CURSOR: &str = "a job can commit only at a cursor, so pass one to Page::new";
 
 pub(super) type Batch<R, C> = Fetched<R, StreamPosition<C>>;
@@ -367,12 +367,14 @@ mod tests {
             let (after, _) = assemble_from(&mut assembler, position, pages)?;
             Ok::<_, Cause>([before, after].concat())
         };
-        assert_eq!(read(&[(&[2, 2, 3], Some(7)), (&[4], Some(7))]).unwrap(), [4], "one is deleted");
+        assert_eq!(read(&[(&[2, 2, 3], Some(7)), (&[4], Some(8))]).unwrap(), [4], "one is deleted");
         assert_eq!(read(&[(&[3, 4], Some(7)), (&[5], Some(8))]).unwrap(), [4, 5], "three are deleted");
         assert_eq!(read(&[(&[3, 3, 3, 3], Some(7)), (&[3], Some(7))]).unwrap(), [3], "equal records");
         assert_eq!(read(&[(&[11, 12, 12, 13], Some(7)), (&[4], Some(7))]).unwrap(), [4], "all have changed");
-        let reordered = read(&[(&[4, 1, 2, 2], Some(7)), (&[3], Some(7))]).unwrap_err();
-        assert!(reordered.to_string().contains("at cursor 7 in another order"), "{reordered}");
+        for first in [[4, 1, 2, 2], [3, 1, 2, 2]] {
+            let reordered = read(&[(&first, Some(7)), (&[3], Some(7))]).unwrap_err();
+            assert!(reordered.to_string().contains("at cursor 7 in another order"), "{reordered}");
+        }
     }
 
     #[test]

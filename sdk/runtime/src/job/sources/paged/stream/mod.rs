@@ -165,7 +165,7 @@ impl<R: Serialize + 'static, C: Clone + PartialEq + 'static> StreamSource<R, C> 
     ///
     /// * The feed may resume at or before its cursor. The source drops what it has already read.
     /// * Several events may share a cursor. To get all of them, the source reconnects at the **previous** cursor, and drops as many
-    ///   records as it has read since. The feed must repeat them in the same order. Call [`start_at`](Self::start_at) too, because
+    ///   records as it has read since. Another order stops the job. Call [`start_at`](Self::start_at) too, because
     ///   the first cursor has no previous one.
     /// * In both cases, return one page for each event, and end the stream instead of reconnecting inside it.
     /// * `seek` knows whether it skips or repeats records, and needs no `--forward`. Like `start_at`, it starts after all events

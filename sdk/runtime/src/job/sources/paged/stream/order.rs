@@ -37,7 +37,7 @@ pub(super) enum Admission {
     Reconnect,
     /// It is new, but has an earlier cursor.
     OutOfOrder,
-    /// It has the last counted record, so a new record was dropped in its place.
+    /// The last counted record has moved, so a new record may have been dropped.
     Reordered,
 }
 
@@ -182,8 +182,9 @@ impl<C> Order<C> {
             self.replay = Some(replay);
             return Admission::Drop;
         }
-        if divided_end.is_none() && replay.corrects_count(group) {
-            return Admission::Reconnect;
+        // The records after it are either counted ones in another order, or new ones in place of deleted ones.
+        if divided_end.is_none() && replay.last_found.is_some_and(|found| found < replay.own) {
+            return Admission::Reordered;
         }
         self.replay = None;
         // A record may differ in each connection, as with a time of receipt. The count therefore holds until it is disproved.
