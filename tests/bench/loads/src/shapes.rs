@@ -82,7 +82,7 @@ impl<S: Text> Shape for Wide<S> {
 #[derive(Deserialize, Serialize)]
 pub(crate) struct Event {
     id: i64,
-    pub(crate) uuid: String,
+    uuid: String,
     at_ms: i64,
     kind: String,
     url: String,

@@ -1,12 +1,9 @@
-"""Inputs, plain appends and independent reads for compare-lake.
+"""Inputs and independent reads for compare-lake.
 
 A table is two arguments: a catalog URL and a name for Iceberg, or an empty string and a directory for Delta Lake.
-Each command imports only the libraries it needs, so that the others do not count as its time and memory.
 """
 
-import json
 import sys
-import time
 from collections.abc import Iterator
 
 import pyarrow as pa
@@ -50,41 +47,6 @@ def generate(path: str, rows: int) -> None:
             writer.write_table(table)
 
 
-def produce(brokers: str, topic: str, rows: int) -> None:
-    from confluent_kafka import Producer
-
-    producer = Producer({"bootstrap.servers": brokers, "enable.idempotence": True, "compression.type": "lz4"})
-    encode = json.JSONEncoder(separators=(",", ":"), default=lambda value: value.isoformat()).encode
-    for table in purchases(rows):
-        for row in table.to_pylist():
-            producer.produce(topic, encode(row).encode())
-        producer.flush()
-
-
-def append(catalog: str, name: str, path: str, commit_rows: int) -> None:
-    """Creates the table, appends the file, and prints the seconds that this took after the imports."""
-    file = pq.ParquetFile(path)
-    commits = (pa.table(batch) for batch in file.iter_batches(commit_rows))
-    if catalog:
-        import pyiceberg.io.pyarrow  # noqa: F401
-        from pyiceberg.catalog.rest import RestCatalog
-
-        start = time.monotonic()
-        client = RestCatalog("peer", uri=catalog)
-        client.create_namespace_if_not_exists(name.split(".")[0])
-        iceberg = client.create_table(name, file.schema_arrow)
-        for rows in commits:
-            iceberg.append(rows)
-    else:
-        from deltalake import DeltaTable, write_deltalake
-
-        start = time.monotonic()
-        delta = DeltaTable.create(name, file.schema_arrow)
-        for rows in commits:
-            write_deltalake(delta, rows, mode="append")
-    print(time.monotonic() - start)
-
-
 def verify(catalog: str, name: str, rows: int) -> None:
     """Fails unless the table has every row once. Prints the number of data files."""
     if catalog:
@@ -106,10 +68,6 @@ if __name__ == "__main__":
     match sys.argv[1:]:
         case ["generate", path, count]:
             generate(path, int(count))
-        case ["produce", brokers, topic, count]:
-            produce(brokers, topic, int(count))
-        case ["append", catalog, name, path, count]:
-            append(catalog, name, path, int(count))
         case ["verify", catalog, name, count]:
             verify(catalog, name, int(count))
         case _:

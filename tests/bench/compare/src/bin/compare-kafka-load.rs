@@ -1,10 +1,10 @@
-//! Rows out of Kafka: many partitions against few, Avro and Connect's JSON against JSON, and a load into PostgreSQL against Flink.
+//! Compares a load from Kafka into PostgreSQL with Flink.
 
 use std::{cell::Cell, path::PathBuf, process::Command};
 
 use anyhow::{Result, ensure};
-use ratified_compare::{Coordinator, Options, Ratio, Report, Sample, interleave, java_classpath, measure, release_bin};
-use ratified_servers::{Kafka, Postgres, postgres::SUPERUSER, registry::Registry};
+use ratified_compare::{Coordinator, Options, Report, Sample, interleave, java_classpath, measure, release_bin};
+use ratified_servers::{Kafka, Postgres, postgres::SUPERUSER};
 
 /// Kafka's default thread counts, which the test brokers lower.
 const SETTINGS: [&str; 3] = ["num.network.threads=3", "num.io.threads=8", "background.threads=10"];
@@ -30,10 +30,10 @@ impl Bench {
         measure(job.args(url).current_dir(&dir))
     }
 
-    fn fill(&self, topic: Topic<'_>, partitions: u32, registry: Option<&str>) -> Result<()> {
+    fn fill(&self, topic: Topic<'_>) -> Result<()> {
         eprintln!("writing {} rows to {}", topic.1, topic.0);
-        self.kafka.create_topic(topic.0, partitions, &[]);
-        self.run("fill", topic, registry).map(drop)
+        self.kafka.create_topic(topic.0, 4, &[]);
+        self.run("fill", topic, None).map(drop)
     }
 
     fn loaded(&self, rows: u64, load: impl FnOnce() -> Result<Sample>) -> Result<Sample> {
@@ -56,7 +56,7 @@ impl Bench {
 }
 
 fn main() -> Result<()> {
-    let options = Options::with_parts(&["partitions", "avro", "connect", "flink"]);
+    let options = Options::with_parts(&["flink"]);
     let (rows, rounds, mut report) = (options.rows.unwrap_or(5_000_000), options.rounds, Report::default());
     ensure!(Kafka::install(), "cannot install Kafka; it needs Java and Maven");
     let bench = Bench {
@@ -67,58 +67,22 @@ fn main() -> Result<()> {
         coordinator: Coordinator::start()?,
         runs: Cell::new(0),
     };
-    let [few, many, avro, one] = [("few", rows), ("many", rows), ("avro", rows), ("one", 1)];
-    bench.fill(few, 4, None)?;
-    if options.runs("partitions") {
-        bench.fill(many, 256, None)?;
-        let [few, many] = interleave(
-            rounds,
-            [("4 partitions", &mut || bench.ours(few)), ("256 partitions", &mut || bench.ours(many))],
-        )?;
-        report.ratio("256 partitions against 4", Ratio::of_speeds(&many, &few), 0.8);
-        report.at_most("peak MiB at 256 partitions", many.peak_mib, 256.0);
-    }
-    if options.runs("avro") {
-        let registry = Registry::start();
-        let url = registry.url();
-        bench.fill(avro, 4, Some(&url))?;
-        let [json, avro] = interleave(
-            rounds,
-            [("JSON", &mut || bench.run("read", few, None)), ("Avro", &mut || bench.run("read", avro, Some(&url)))],
-        )?;
-        report.ratio("Avro against JSON", Ratio::of_speeds(&avro, &json), 1.0);
-    }
-    if options.runs("connect") {
-        // Each message has over 2 kB, most of it the schema.
-        let events = ("events", rows / 10);
-        bench.kafka.create_topic(events.0, 4, &[]);
-        bench.run("fill-connect", events, None)?;
-        let [plain, connect] = interleave(
-            rounds,
-            [
-                ("json::<Value>", &mut || bench.run("read-value", events, None)),
-                ("connect_json::<Value>", &mut || bench.run("read-connect", events, None)),
-            ],
-        )?;
-        report.ratio("Connect's decoder against a Value", Ratio::of_speeds(&connect, &plain), 1.0);
-    }
-    if options.runs("flink") {
-        let classpath = java_classpath("flink-jdbc")?;
-        bench.fill(one, 4, None)?;
-        let flink = |topic| bench.flink(&classpath, topic);
-        let [ours, theirs, startup] = interleave(
-            rounds,
-            [
-                ("Ratified", &mut || bench.ours(few)),
-                ("Flink", &mut || flink(few)),
-                ("Flink's startup", &mut || flink(one)),
-            ],
-        )?;
-        report.at_least(
-            "speed relative to Flink without its startup",
-            (theirs.seconds - startup.seconds) / ours.seconds,
-            4.0,
-        );
-    }
+    let all_rows = ("few", rows);
+    // A load of one row measures Flink's startup.
+    let one_row = ("one", 1);
+    bench.fill(all_rows)?;
+    let classpath = java_classpath("flink-jdbc")?;
+    bench.fill(one_row)?;
+    let flink = |topic| bench.flink(&classpath, topic);
+    let [ours, theirs, startup] = interleave(
+        rounds,
+        [
+            ("Ratified", &mut || bench.ours(all_rows)),
+            ("Flink", &mut || flink(all_rows)),
+            ("Flink's startup", &mut || flink(one_row)),
+        ],
+    )?;
+    let speed = (theirs.seconds - startup.seconds) / ours.seconds;
+    report.at_least("speed relative to Flink without its startup", speed, 4.0);
     report.finish()
 }

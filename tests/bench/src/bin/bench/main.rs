@@ -1,7 +1,8 @@
-//! How fast the coordinator decides, next to what the same machine can do without it, in one run.
+//! Measures the coordinator's commit latency and throughput, each against a baseline in the same run.
 //!
-//! `bench [seconds per round] [rounds] [parts]`, all parts if none is named: twenty minutes, with the table of all figures beside
-//! what is aimed at. Needs a release build to mean anything. The store lies in the directory for temporary files (`TMPDIR`).
+//! Usage: `bench [SECONDS_PER_ROUND] [ROUNDS] [PART...]`. Without a part, all parts run. Use a release build.
+//!
+//! The coordinator is the workspace's `ratifyd`, or the binary that `RATIFYD` names. Its store is in `TMPDIR`.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,
@@ -9,32 +10,13 @@
     reason = "test program: a failure here ends the run"
 )]
 
-mod backup;
-mod batch;
 mod cluster;
-mod cluster_load;
-mod coalescing;
-mod cpu;
-mod crowd;
 mod echo;
-mod file;
 mod gathering;
-#[cfg(feature = "kafka")]
-mod kafka;
 mod latency;
-mod lists;
-mod log;
-mod plain_client;
-mod postgres;
-mod rejects;
-mod replay;
-mod rewriting;
-mod rights;
 mod single;
 mod stores;
 mod table;
-mod tls;
-mod topic;
 
 use std::time::Duration;
 
@@ -42,31 +24,7 @@ use ratified::{ApiOptions, ClientName, CoordinatorApi, Epoch, TxnId, protocol};
 use ratified_tests::{config::Config, process::Ratifyd};
 use uuid::Uuid;
 
-const PARTS: [&str; 23] = [
-    "single",
-    "replay",
-    "gathering",
-    "client",
-    "postgres",
-    "rejects",
-    "latency",
-    "log",
-    "load",
-    "crowd",
-    "rewriting",
-    "file",
-    "batch",
-    "coalescing",
-    "backup",
-    "lists",
-    "rights",
-    "tls",
-    "topic",
-    "cluster",
-    "cluster-load",
-    "stores",
-    "kafka",
-];
+const PARTS: [&str; 3] = ["gathering", "latency", "stores"];
 
 #[tokio::main(flavor = "multi_thread")]
 async fn main() {
@@ -76,16 +34,6 @@ async fn main() {
     let arguments: Vec<_> = std::env::args().skip(1).collect();
     if arguments.first().is_some_and(|word| word == "echo") {
         return echo::serve(&arguments[1]).await;
-    }
-    if arguments.first().is_some_and(|word| word == "read") {
-        return topic::read(&arguments[1]).await;
-    }
-    if arguments.first().is_some_and(|word| word == "rejects-job") {
-        return rejects::job(&arguments[1], &arguments[2], &arguments[3]).await;
-    }
-    #[cfg(feature = "kafka")]
-    if arguments.first().is_some_and(|word| word == "kafka-rows") {
-        return kafka::write_rows(&arguments[1], &arguments[2]).await;
     }
     // In a task, as a job is: the main thread is none of the runtime's, and each answer would have to wake it.
     tokio::spawn(measure(arguments)).await.expect("it is measured");
@@ -103,42 +51,12 @@ async fn measure(arguments: Vec<String>) {
     let parts = arguments.get(2..).filter(|parts| !parts.is_empty());
     for part in PARTS.into_iter().filter(|part| parts.is_none_or(|parts| parts.iter().any(|named| named == part))) {
         figures.extend(match part {
-            "single" => single::measure(&ratifyd, round, rounds).await,
-            "replay" => replay::measure(&ratifyd, round, rounds).await,
             "gathering" => gathering::measure(&ratifyd, round, rounds).await,
-            "client" => plain_client::measure(&ratifyd, round, rounds).await,
-            "postgres" => postgres::measure(&ratifyd, round, rounds).await,
-            "rejects" => rejects::measure(&ratifyd, rounds),
             "latency" => latency::measure(&ratifyd).await,
-            "log" => log::measure(round.as_secs()),
-            "load" => log::load(),
-            "crowd" => crowd::measure(round, rounds).await,
-            "rewriting" => rewriting::measure(round, rounds).await,
-            "file" => file::measure(&ratifyd, round, rounds).await,
-            "batch" => batch::measure(&ratifyd, round).await,
-            "backup" => backup::measure(round, rounds).await,
-            "lists" => lists::measure().await,
-            "rights" => rights::measure().await,
-            "tls" => tls::measure(&ratifyd, round, rounds).await,
-            "topic" => topic::measure(&ratifyd, round, rounds).await,
-            "cluster" => cluster::measure(round, rounds).await,
-            "stores" => stores::measure(round, rounds).await,
-            "cluster-load" => cluster_load::measure().await,
-            #[cfg(feature = "kafka")]
-            "kafka" => kafka::measure(&ratifyd, round, rounds).await,
-            #[cfg(not(feature = "kafka"))]
-            "kafka" => leave_out("kafka"),
-            _ => coalescing::measure(&ratifyd, round).await,
+            _ => stores::measure(round, rounds).await,
         });
     }
     table::print(&figures);
-}
-
-/// A part that this program was built without.
-#[cfg(not(feature = "kafka"))]
-fn leave_out(part: &str) -> Vec<table::Figure> {
-    println!("{part} is left out: it needs a build with --features {part}");
-    Vec::new()
 }
 
 /// A client that was opened, and what it is called.

@@ -1,4 +1,4 @@
-//! One coordinator on PostgreSQL against one on etcd: rate and peak memory, under the load of the part `cluster`.
+//! One coordinator on PostgreSQL against one on etcd: rate and peak memory, under the load of 512 callers.
 
 use std::time::{Duration, Instant};
 
@@ -20,8 +20,8 @@ pub(crate) async fn measure(round: Duration, rounds: u64) -> Vec<Figure> {
     let etcd = Etcd::start(MEMBERS);
     let postgres = Postgres::start_with(&[("max_prepared_transactions", "0")]);
     let config = Config::new().with("store", "\"postgres\"").with("postgres_url", format!("{:?}", postgres.url()));
-    let on_postgres = Site::new("PostgreSQL".to_owned(), vec![Ratifyd::start(config).await]).await;
-    let on_etcd = Site::over(&etcd, 1).await;
+    let on_postgres = Site::new(Ratifyd::start(config).await).await;
+    let on_etcd = Site::over(&etcd).await;
     println!("decisions of one coordinator, on PostgreSQL and on {MEMBERS} members of etcd:");
     let postgres_mb = peak_mb_after_fixed_work(&on_postgres).await;
     let etcd_mb = peak_mb_after_fixed_work(&on_etcd).await;
@@ -49,7 +49,7 @@ async fn peak_mb_after_fixed_work(site: &Site) -> f64 {
         let began = Instant::now();
         decisions += single::decide_for(&site.callers, STEP).await * began.elapsed().as_secs_f64();
     }
-    let status = std::fs::read_to_string(format!("/proc/{}/status", site.nodes[0].pid())).expect("it runs");
+    let status = std::fs::read_to_string(format!("/proc/{}/status", site.node.pid())).expect("it runs");
     let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.split_whitespace().next());
     peak.and_then(|kib| kib.parse::<f64>().ok()).expect("a peak in KiB") * 1024.0 / 1e6
 }

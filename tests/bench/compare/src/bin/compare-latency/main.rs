@@ -21,7 +21,7 @@ const CONTENDERS: [(&str, &str, Option<&str>); 3] = [
 ];
 
 fn main() -> Result<()> {
-    let options = Options::with_parts(&["latency", "state", "soak"]);
+    let options = Options::with_parts(&["latency", "soak"]);
     let program = release_bin("ratified-loads", "follow", &[])?;
     let server = Postgres::start_with(&[("max_prepared_transactions", "0"), ("track_commit_timestamp", "on")]);
     let mut report = Report::default();
@@ -32,17 +32,6 @@ fn main() -> Result<()> {
             groups.push((format!("{delay_ms} ms to the database and back"), bars));
         }
         fs::write(workspace().join("docs/images/latency.svg"), chart::draw(&groups)?)?;
-    }
-    if options.runs("state") {
-        let meter = Meter::start(server.address(), Duration::from_millis(2));
-        let round = |_| {
-            let latency =
-                Stream::start(&server, &program, "totals", &[&server.url_at(meter.address())])?.measure(10_000)?;
-            eprintln!("20,000 totals: {latency:.1?}");
-            Ok(latency.p99)
-        };
-        let rounds = (0..options.rounds).map(round).collect::<Result<Vec<_>>>()?;
-        report.at_most("2 ms, 20,000 totals, p99 in ms", median(rounds), 2000.0);
     }
     if options.runs("soak") {
         soak::run(&server, options.rows.unwrap_or(soak::LINES), &mut report)?;

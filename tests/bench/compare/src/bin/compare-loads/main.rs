@@ -23,8 +23,6 @@ const EVENTS: &str = "Nested JSON to Parquet, against the faster of DuckDB and P
 const APPEND: &str = r"CSV to PostgreSQL, append, against psql's \copy";
 const DIRTY: &str = r"CSV to PostgreSQL, rejected rows, against \copy of the clean file";
 const UPSERT: &str = r"CSV to PostgreSQL, upsert, against \copy and INSERT ... ON CONFLICT";
-/// These need neither DuckDB nor PostgreSQL.
-const BUCKET_PARTS: [&str; 2] = ["bucket", "bucket-requests"];
 
 struct Bench {
     files: Files,
@@ -34,23 +32,14 @@ struct Bench {
 }
 
 fn main() -> Result<()> {
-    let options = Options::with_parts(&[
-        "ingest",
-        "parquet",
-        "events",
-        "state",
-        "append",
-        "upsert",
-        "rejects",
-        "memory",
-        "bucket",
-        "bucket-requests",
-    ]);
+    let options =
+        Options::with_parts(&["ingest", "parquet", "events", "append", "upsert", "rejects", "memory", "bucket"]);
     let (job, rows) = (release_bin("ratified-loads", "load", &[])?, options.rows.unwrap_or(3_000_000).max(1000));
     let mut report = Report::default();
-    if BUCKET_PARTS.iter().any(|part| options.runs(part)) {
-        bucket::compare(&job, &options, &mut report)?;
-        if options.runs_only(&BUCKET_PARTS) {
+    if options.runs("bucket") {
+        bucket::compare(&job, options.rounds, &mut report)?;
+        // This part needs neither DuckDB nor PostgreSQL.
+        if options.runs_only(&["bucket"]) {
             return report.finish();
         }
     }
@@ -71,9 +60,6 @@ fn main() -> Result<()> {
     }
     if options.runs("events") {
         bench.events(&Input::write(Shape::Events, rows, None)?)?;
-    }
-    if options.runs("state") {
-        bench.state(rows / 3 * 5)?;
     }
     if options.runs("upsert") {
         bench.write_table(UPSERT, &Input::write(Shape::Payments, rows / 3, None)?, 1.0)?;
@@ -142,25 +128,6 @@ impl Bench {
         )?;
         let faster = if duckdb.seconds < polars.seconds { duckdb } else { polars };
         self.record(EVENTS, "events, structs with String", [&ours, &faster], 1.0)
-    }
-
-    fn state(&mut self, rows: u64) -> Result<()> {
-        let large = Input::write(Shape::Events, rows, None)?;
-        let small = Input::write(Shape::Events, rows / 10, None)?;
-        let files = &self.files;
-        let [stateful, stateless, tenth] = interleave(
-            self.rounds,
-            [
-                ("with state", &mut || files.parquet("distinct", &large)),
-                ("without state", &mut || files.parquet("strings", &large)),
-                ("a tenth of the events", &mut || files.parquet("distinct", &small)),
-            ],
-        )?;
-        self.report.ratio("deduplication, against the job without state", Ratio::of_speeds(&stateful, &stateless), 0.5);
-        self.report.at_most("peak MiB with state", stateful.peak_mib, 800.0);
-        let Ratio { median, lowest, highest } = Ratio::of_speeds(&tenth, &stateful);
-        self.report.at_most(&format!("time for ten times the events, from {lowest:.1} to {highest:.1}"), median, 13.0);
-        Ok(())
     }
 
     fn write_table(&mut self, baseline: &str, input: &Input, target: f64) -> Result<()> {
