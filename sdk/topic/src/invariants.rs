@@ -6,8 +6,8 @@ use ratified_protocol::{Outcome, TxnId};
 
 use crate::{
     frame::{Data, End, Frame, Item, Position, Prepared},
-    name::LaneName,
-    state::LaneState,
+    lane_name::LaneName,
+    lane_state::LaneState,
 };
 
 /// Validates an untrimmed log from its first frame. Keeps every transaction in memory.

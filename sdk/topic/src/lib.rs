@@ -11,30 +11,19 @@
 //! progress, and periodic checkpoints store the lane's state. A delayed or resent frame is stored at most once. A replayed
 //! commit is proven by its outcome in the lane, or by the checkpoint of the trim that removed it. That proof never expires.
 
-mod ahead;
-mod backlog;
-mod buffer;
-mod chunk;
-mod draft;
+mod committed_reader;
 pub mod frame;
-mod gaps;
-mod intent;
 pub mod invariants;
-mod judge;
-mod lane;
-mod name;
-mod reader;
-mod state;
-mod telling;
+mod lane_name;
+mod lane_state;
+mod transaction_buffer;
 mod trim;
 
-pub use backlog::Backlog;
-pub use buffer::{Buffer, Command, Heard, Pace};
-pub use chunk::{Batch, Chunk, Chunks, TooLarge};
+pub use committed_reader::{Backlog, Cursor, Delivered, Gaps, Next, Order, Reader, ReaderError};
 pub use frame::{Damaged, Frame, Message, Place, Position};
-pub use gaps::Gaps;
-pub use intent::{Intent, Limits, Refusal, Settled, StagedAt, Ticket};
-pub use name::{LaneError, LaneName};
-pub use reader::{Cursor, Delivered, Next, Order, Reader, ReaderError};
-pub use state::{Consumed, LaneState, Ongoing};
+pub use lane_name::{LaneError, LaneName};
+pub use lane_state::{Consumed, LaneState, Ongoing};
+pub use transaction_buffer::{
+    Batch, Buffer, Chunk, Chunks, Command, Heard, Intent, Limits, Pace, Refusal, Settled, StagedAt, Ticket, TooLarge,
+};
 pub use trim::{Trim, TrimStep};

@@ -7,8 +7,8 @@ use ratified_protocol::Outcome;
 
 use crate::{
     frame::{Damaged, Frame, Item, Position},
-    intent::{Intent, Refusal, Settled},
-    name::LaneName,
+    lane_name::LaneName,
+    transaction_buffer::{Intent, Refusal, Settled},
 };
 
 /// Finds out how far a log may be trimmed: by the least of what transactions without outcome, named consumers and the caller need,

@@ -7,7 +7,7 @@ use ratified_protocol::{Epoch, Outcome, TxnId};
 use serde::{Deserialize, Serialize};
 
 use super::Damaged;
-use crate::state::LaneState;
+use crate::lane_state::LaneState;
 
 /// The position of a frame, from 1. Positions ascend across lanes, are never reused and may skip numbers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]

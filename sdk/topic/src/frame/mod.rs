@@ -13,13 +13,12 @@ mod item;
 pub(crate) mod tests;
 
 use bytes::Bytes;
+pub use item::{Data, End, Item, Message, Place, Position, Prepared};
 use serde::{Serialize, de::DeserializeOwned};
 use thiserror::Error;
 use uuid::Uuid;
 
-use crate::state::{Consumed, LaneState};
-
-pub use item::{Data, End, Item, Message, Place, Position, Prepared};
+use crate::lane_state::{Consumed, LaneState};
 
 const VERSION: u8 = 1;
 const HEADER_BYTES: usize = 45;

@@ -3,7 +3,7 @@ use std::fmt::Write as _;
 use ratified_protocol::{Epoch, Outcome, TxnId};
 
 use super::*;
-use crate::state::Fact;
+use crate::lane_state::Fact;
 
 pub(crate) fn id(counter: u64) -> FrameId {
     FrameId { writer: Uuid::from_u128(0x0102_0304_0506_0708_090a_0b0c_0d0e_0f10), counter }

@@ -10,18 +10,13 @@
     reason = "a test harness: a failure here is a failed test"
 )]
 
-mod desk;
-mod fault;
-mod log;
-mod owner;
-mod reading;
+mod faults;
+mod invariants;
+mod model;
 mod rng;
-mod trimming;
-mod truth;
-mod world;
 
-use fault::Fault;
-use world::World;
+use faults::defects::Fault;
+use model::World;
 
 /// Seeds of each run of the tests.
 const SEEDS: u64 = 400;

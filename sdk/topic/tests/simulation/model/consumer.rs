@@ -1,29 +1,27 @@
 //! A named consumer that keeps its place with what it was told, dies, and goes on from there.
 
 use ratified_protocol::TxnId;
-use ratified_topic::{Cursor, Frame, Intent, LaneName, Next, Order, Position, Reader, Settled, Ticket, frame::Item};
+use ratified_topic::{Cursor, Intent, LaneName, Next, Order, Position, Reader, Settled, Ticket};
 
+use super::{buffers::Desk, coordinator::Truth, log::Log};
 use crate::{
-    desk::Desk,
-    fault::{self, Fault},
-    log::Log,
+    faults::defects::{self, Fault},
     rng::Rng,
-    truth::Truth,
 };
 
 pub(crate) struct Reading {
     fault: Option<Fault>,
-    order: Order,
+    pub(crate) order: Order,
     /// It remembers next to nothing of what is ahead.
     is_forgetful: bool,
-    reader: Reader,
+    pub(crate) reader: Reader,
     desk: Desk,
-    told: Vec<(TxnId, u64)>,
+    pub(crate) told: Vec<(TxnId, u64)>,
     /// What survives: the place, and how much was told by then.
     saved: (Cursor, usize),
     asked: Option<Ticket>,
     /// Nothing before this has no outcome.
-    decided: Position,
+    pub(crate) decided: Position,
     pub(crate) is_named: bool,
 }
 
@@ -85,7 +83,7 @@ impl Reading {
                     frames.remove(0);
                 }
                 if self.fault == Some(Fault::PassesUndecided) && self.order == Order::Position {
-                    frames.iter_mut().for_each(|(at, _, bytes)| *bytes = fault::all_aborted(*at, bytes));
+                    frames.iter_mut().for_each(|(at, _, bytes)| *bytes = defects::all_aborted(*at, bytes));
                 }
                 self.reader.read(log.first, frames).map_err(|error| error.to_string())?;
             }
@@ -96,29 +94,6 @@ impl Reading {
             }
         }
         if self.order == Order::Position { self.passes_only_what_is_decided(log, truth) } else { Ok(()) }
-    }
-
-    fn passes_only_what_is_decided(&mut self, log: &Log, truth: &Truth) -> Result<(), String> {
-        let told = self.reader.cursor().at;
-        for frame in log.frames.iter().filter(|frame| frame.at >= self.decided && frame.at < told) {
-            for item in Frame::decode(&frame.bytes).unwrap().items {
-                if let Item::Data(data) = item
-                    && !truth.is_decided(&data.txn_id)
-                {
-                    return Err(format!("{} has no outcome, and was passed at {}", data.txn_id, frame.at));
-                }
-            }
-        }
-        self.decided = self.decided.max(told);
-        Ok(())
-    }
-
-    /// Whether what was told is what was committed, in this order.
-    pub(crate) fn judge(&self, log: &Log, truth: &Truth) -> Result<(), String> {
-        match self.order {
-            Order::Commit => truth.compare(&self.told),
-            Order::Position => truth.compare_by_position(&self.told, log),
-        }
     }
 
     /// Whether everything was read.

@@ -3,10 +3,8 @@
 use ratified_protocol::{Epoch, TxnId};
 use thiserror::Error;
 
-use crate::{
-    frame::{Data, Encoded, Item, Message},
-    intent::Limits,
-};
+use super::limits::Limits;
+use crate::frame::{Data, Encoded, Item, Message};
 
 /// What an item has beside its messages, at most: its kind, an id, an epoch, an index, a count.
 pub(crate) const ITEM_BYTES: usize = 64;

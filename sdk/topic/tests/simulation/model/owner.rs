@@ -3,15 +3,14 @@
 use std::collections::BTreeMap;
 
 use ratified_protocol::{ClientName, Epoch, TxnId};
-use ratified_topic::{Chunks, Intent, LaneName, Message, Refusal, Settled, Ticket};
+use ratified_topic::{Chunks, Intent, LaneName, Message, Settled, Ticket};
 
-use crate::{
-    desk::{Desk, limits},
-    fault::Fault,
+use super::{
+    buffers::{Desk, limits},
+    coordinator::{State, Truth},
     log::Log,
-    rng::Rng,
-    truth::{State, Truth},
 };
+use crate::{faults::defects::Fault, invariants::applied, rng::Rng};
 
 pub(crate) fn lane(client: usize) -> LaneName {
     LaneName::Client(format!("client.{client}").parse::<ClientName>().unwrap())
@@ -162,26 +161,6 @@ impl Owner {
         }
         Ok(())
     }
-}
-
-fn applied(txn_id: TxnId, settled: &Settled, truth: &mut Truth) -> Result<(), String> {
-    let txn = truth.txns.get_mut(&txn_id).unwrap();
-    match (txn.state, settled) {
-        (_, Settled::NotWritten) => {}
-        (State::Committed(_), Settled::CommittedNow) => {
-            txn.committed_now += 1;
-            txn.is_applied = true;
-            if txn.committed_now > 1 {
-                return Err(format!("{txn_id} was committed twice"));
-            }
-        }
-        (State::Committed(_), Settled::CommittedBefore) | (State::Aborted, Settled::Done) => txn.is_applied = true,
-        (State::Committed(_), Settled::Refused(refusal @ (Refusal::Lost | Refusal::Aborted))) => {
-            return Err(format!("{txn_id} was committed, and is said to be lost: {refusal}"));
-        }
-        (state, settled) => return Err(format!("{state:?} {txn_id} has become {settled:?}")),
-    }
-    Ok(())
 }
 
 fn commit_without_looking(

@@ -5,12 +5,10 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use ratified_protocol::{Outcome, TxnId};
 
+use super::{Next, commit_order::list_at, frame_cache::Cache, gaps::Gaps};
 use crate::{
     frame::{Damaged, Data, End, Frame, Item, Place, Position, Prepared},
-    gaps::Gaps,
-    name::LaneName,
-    reader::{Cache, Next},
-    telling::list_at,
+    lane_name::LaneName,
 };
 
 /// How many outcomes are remembered, if nothing else is said. Beyond them only those of transactions that had begun by then.

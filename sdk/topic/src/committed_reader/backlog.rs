@@ -4,11 +4,8 @@ use std::collections::BTreeMap;
 
 use ratified_protocol::{Outcome, TxnId};
 
-use crate::{
-    frame::{Damaged, End, Frame, Item, Place, Position},
-    reader::{Cursor, Order},
-    telling::list_at,
-};
+use super::{Cursor, Order, commit_order::list_at};
+use crate::frame::{Damaged, End, Frame, Item, Place, Position};
 
 /// The count so far. Supply consecutive frames from the cursor on.
 #[derive(Debug)]

@@ -2,13 +2,16 @@
 
 use ratified_protocol::{Epoch, Outcome, TxnId};
 
-use crate::{
+use super::{
     chunk::Chunk,
-    draft::{Asked, Draft},
+    lane_view::Lane,
+    limits::Limits,
+    next_frame::{Asked, Draft},
+    request::{Intent, Refusal, Settled, StagedAt},
+};
+use crate::{
     frame::{Encoded, End, Item, Position, Prepared},
-    intent::{Intent, Limits, Refusal, Settled, StagedAt},
-    lane::Lane,
-    state::{Fact, LaneState},
+    lane_state::{Fact, LaneState},
 };
 
 /// What is to be done about something that was asked for.

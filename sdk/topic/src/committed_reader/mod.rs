@@ -1,24 +1,31 @@
 //! What is told of a topic, in one of two orders: each committed transaction at its outcome, whole, so that what is open or prepared
 //! costs a reader nothing and keeps nobody waiting; or every message where it stands, up to the first without outcome.
 
-use std::collections::{BTreeMap, VecDeque};
+mod backlog;
+mod commit_order;
+mod frame_cache;
+mod gaps;
+mod log_order;
+
+use std::collections::VecDeque;
 
 use bytes::Bytes;
 use ratified_protocol::{ClientName, Outcome, TxnId};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+pub use self::{backlog::Backlog, gaps::Gaps};
+use self::{
+    commit_order::Telling,
+    frame_cache::Cache,
+    log_order::{Ahead, Verdict},
+};
 use crate::{
-    ahead::{Ahead, Verdict},
-    buffer::Pace,
     frame::{Damaged, Frame, Item, Message, Place, Position},
-    gaps::Gaps,
-    name::LaneName,
-    telling::Telling,
+    lane_name::LaneName,
+    transaction_buffer::Pace,
 };
 
-/// Bytes of frames that are kept, since what they hold is often told soon after they were read.
-const CACHE_BYTES: usize = 16 * 1024 * 1024;
 /// Bytes of frames that a reader by position keeps until it comes to them, if nothing else is said; others are read again.
 const QUEUED_BYTES: usize = 4 * 1024 * 1024;
 /// How many frames are asked for at once.
@@ -251,7 +258,7 @@ impl Reader {
 
     fn missing(&self) -> Vec<Position> {
         let wanted = self.telling.as_ref().map(|telling| telling.wanted(MAX_WANTED)).unwrap_or_default();
-        wanted.into_iter().filter(|at| !self.cache.frames.contains_key(at)).collect()
+        wanted.into_iter().filter(|at| !self.cache.contains(*at)).collect()
     }
 
     fn tell(&mut self, at: Position, bytes: &Bytes) -> Result<(), ReaderError> {
@@ -311,32 +318,6 @@ impl Reader {
         if is_over {
             self.current = None;
             self.queued -= self.frames.pop_front().map_or(0, |(_, _, bytes)| bytes.len());
-        }
-    }
-}
-
-/// The newest frames that were read, up to a number of bytes.
-#[derive(Debug, Default)]
-pub(crate) struct Cache {
-    frames: BTreeMap<Position, Bytes>,
-    oldest: VecDeque<Position>,
-    bytes: usize,
-}
-
-impl Cache {
-    pub(crate) fn get(&self, at: Position) -> Option<Bytes> {
-        self.frames.get(&at).cloned()
-    }
-
-    pub(crate) fn put(&mut self, at: Position, frame: Bytes) {
-        self.bytes += frame.len();
-        match self.frames.insert(at, frame) {
-            Some(before) => self.bytes -= before.len(),
-            None => self.oldest.push_back(at),
-        }
-        while self.bytes > CACHE_BYTES {
-            let Some(oldest) = self.oldest.pop_front() else { return };
-            self.bytes -= self.frames.remove(&oldest).map_or(0, |frame| frame.len());
         }
     }
 }

@@ -5,11 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use ratified_protocol::TxnId;
 
+use super::{
+    lane_view::Lane,
+    request::{Intent, Ticket},
+};
 use crate::{
     frame::{Encoded, FrameId, FrameWriter, Item, Position},
-    intent::{Intent, Ticket},
-    lane::Lane,
-    state::{Fact, LaneState},
+    lane_state::{Fact, LaneState},
 };
 
 /// Something that was asked for and is not settled.

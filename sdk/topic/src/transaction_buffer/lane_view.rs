@@ -4,10 +4,13 @@ use std::collections::{BTreeMap, VecDeque};
 
 use ratified_protocol::{Outcome, TxnId};
 
+use super::{
+    limits::Limits,
+    request::{Settled, StagedAt},
+};
 use crate::{
     frame::{Frame, FrameId, Place, Position},
-    intent::{Limits, Settled, StagedAt},
-    state::{Fact, LaneState},
+    lane_state::{Fact, LaneState},
 };
 
 /// How many outcomes are remembered, so that a repeated commit need not look for them in the log.
@@ -57,7 +60,7 @@ impl Writing {
 
     /// Whether one frame more can still be listed.
     pub(crate) const fn takes_a_frame(&self, limits: &Limits) -> bool {
-        self.listed_bytes + 2 * DISTANCE_BYTES + crate::chunk::ITEM_BYTES <= limits.max_item_bytes
+        self.listed_bytes + 2 * DISTANCE_BYTES + super::chunk::ITEM_BYTES <= limits.max_item_bytes
     }
 }
 

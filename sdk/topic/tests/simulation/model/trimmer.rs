@@ -2,7 +2,8 @@
 
 use ratified_topic::{Frame, LaneName, Position, Refusal, Settled, Ticket, Trim, TrimStep, frame::Item};
 
-use crate::{desk::Desk, fault::Fault, log::Log, rng::Rng};
+use super::{buffers::Desk, log::Log};
+use crate::{faults::defects::Fault, rng::Rng};
 
 pub(crate) struct Trimming {
     fault: Option<Fault>,

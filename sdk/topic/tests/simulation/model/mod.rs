@@ -1,30 +1,36 @@
 //! Everything together, one event after the other.
 
-use ratified_topic::{Frame, Order, invariants::Invariants};
+pub(crate) mod buffers;
+pub(crate) mod consumer;
+pub(crate) mod coordinator;
+pub(crate) mod log;
+pub(crate) mod owner;
+pub(crate) mod trimmer;
 
-use crate::{
-    fault::Fault,
+use ratified_topic::Order;
+
+use self::{
+    consumer::Reading,
+    coordinator::{State, Truth},
     log::Log,
-    owner::{Owner, lane},
-    reading::Reading,
-    rng::Rng,
-    trimming::Trimming,
-    truth::{State, Truth},
+    owner::Owner,
+    trimmer::Trimming,
 };
+use crate::{faults::defects::Fault, rng::Rng};
 
 /// Events with trouble, and most events without it until everything is well.
 const TROUBLED: u32 = 2500;
 const QUIET: u32 = 30_000;
-const CLIENTS: usize = 2;
+pub(crate) const CLIENTS: usize = 2;
 
 pub(crate) struct World {
     fault: Option<Fault>,
     rng: Rng,
-    log: Log,
-    truth: Truth,
+    pub(crate) log: Log,
+    pub(crate) truth: Truth,
     /// The last of each client is its owner, the others do not know yet that they are not.
     owners: Vec<Vec<Owner>>,
-    readings: Vec<Reading>,
+    pub(crate) readings: Vec<Reading>,
     trimming: Option<Trimming>,
     is_calm: bool,
 }
@@ -159,22 +165,5 @@ impl World {
             && !self.truth.txns.values().any(|txn| is_undecided(txn.state))
             && self.truth.unapplied().is_empty()
             && self.readings.iter().all(|reading| reading.is_done(&self.log))
-    }
-
-    fn judge(&self) -> Result<(), String> {
-        let mut invariants = Invariants::default();
-        for frame in &self.log.frames {
-            invariants.take(frame.at, &frame.lane, &Frame::decode(&frame.bytes).unwrap())?;
-        }
-        for reading in &self.readings {
-            reading.judge(&self.log, &self.truth)?;
-        }
-        for client in 0..CLIENTS {
-            let hanging = invariants.state(&lane(client)).map(|state| state.ongoing().clone()).unwrap_or_default();
-            if !hanging.is_empty() {
-                return Err(format!("nobody will ever end {:?}", hanging.keys()));
-            }
-        }
-        Ok(())
     }
 }
