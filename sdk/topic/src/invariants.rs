@@ -82,7 +82,7 @@ impl Lane {
         if number != 0 {
             return Err("a checkpoint is not the first item".to_owned());
         }
-        if *state != self.state.trimmed(state.trimmed_below()) || state.trimmed_below() > at {
+        if *state != self.state.with_trimmed_below(state.trimmed_below()) || state.trimmed_below() > at {
             return Err(format!("a checkpoint says {state:?}, and the lane {:?}", self.state));
         }
         Ok(())

@@ -44,26 +44,26 @@ pub struct LaneState {
 
 /// What an item does to a lane.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Fact {
+pub(crate) enum StateChange {
     Data(TxnId, Epoch),
     Prepared(TxnId),
-    End(TxnId, Outcome),
+    Marker(TxnId, Outcome),
     Fence(Epoch),
     /// Trimmed below this position.
-    Checkpoint(Position),
+    Snapshot(Position),
     Consumed(Consumed),
     Plain,
 }
 
-impl From<&Item> for Fact {
+impl From<&Item> for StateChange {
     fn from(item: &Item) -> Self {
         match item {
             Item::Data(data) => Self::Data(data.txn_id, data.epoch),
             Item::Prepared(prepared) => Self::Prepared(prepared.txn_id),
-            Item::End(end) => Self::End(end.txn_id, end.outcome),
+            Item::End(end) => Self::Marker(end.txn_id, end.outcome),
             Item::Plain(_) => Self::Plain,
             Item::Fence(epoch) => Self::Fence(*epoch),
-            Item::Checkpoint(state) => Self::Checkpoint(state.trimmed_below),
+            Item::Checkpoint(state) => Self::Snapshot(state.trimmed_below),
             Item::Seen(position) => Self::Consumed(Consumed::UpTo(*position)),
             Item::Gone => Self::Consumed(Consumed::Gone),
         }
@@ -92,12 +92,12 @@ impl LaneState {
     }
 
     /// The fence to store for a new owner.
-    pub(crate) fn fence_for(&self, owner: Epoch) -> Epoch {
+    pub(crate) fn fence_for_owner(&self, owner: Epoch) -> Epoch {
         Epoch::new(self.fence & !EPOCH_MASK | owner.as_u64().min(EPOCH_MASK))
     }
 
     /// The fence to store so that every epoch may write again. `None` if the resets are exhausted.
-    pub(crate) fn reset_fence(&self) -> Option<Epoch> {
+    pub(crate) fn fence_after_reset(&self) -> Option<Epoch> {
         (self.fence | EPOCH_MASK).checked_add(1).map(Epoch::new)
     }
 
@@ -122,33 +122,33 @@ impl LaneState {
     }
 
     /// The same state, trimmed below this position.
-    pub(crate) fn trimmed(&self, below: Position) -> Self {
+    pub(crate) fn with_trimmed_below(&self, below: Position) -> Self {
         Self { trimmed_below: self.trimmed_below.max(below), ..self.clone() }
     }
 
     /// Applies the lane's next frame.
     pub fn take(&mut self, at: Position, frame: &Frame) {
         for (item, number) in frame.items.iter().zip(0..) {
-            self.fold(Place { at, item: number }, item.into());
+            self.apply_change(Place { at, item: number }, item.into());
         }
     }
 
     /// Takes the next item. The outcome that it is, if it ended a transaction: only the first that follows its data does.
-    pub(crate) fn fold(&mut self, place: Place, fact: Fact) -> Option<(TxnId, Outcome)> {
+    pub(crate) fn apply_change(&mut self, place: Place, fact: StateChange) -> Option<(TxnId, Outcome)> {
         match fact {
-            Fact::Data(txn_id, epoch) => {
+            StateChange::Data(txn_id, epoch) => {
                 self.ongoing.entry(txn_id).or_insert(Ongoing { epoch, first: place.at, prepared: None });
             }
-            Fact::Prepared(txn_id) => {
+            StateChange::Prepared(txn_id) => {
                 if let Some(txn) = self.ongoing.get_mut(&txn_id) {
                     txn.prepared.get_or_insert(place);
                 }
             }
-            Fact::End(txn_id, outcome) => return self.ongoing.remove(&txn_id).map(|_| (txn_id, outcome)),
-            Fact::Fence(epoch) => self.fence = self.fence.max(epoch.as_u64()),
-            Fact::Checkpoint(trimmed_below) => self.trimmed_below = self.trimmed_below.max(trimmed_below),
-            Fact::Consumed(consumed) => self.consumed = consumed,
-            Fact::Plain => {}
+            StateChange::Marker(txn_id, outcome) => return self.ongoing.remove(&txn_id).map(|_| (txn_id, outcome)),
+            StateChange::Fence(epoch) => self.fence = self.fence.max(epoch.as_u64()),
+            StateChange::Snapshot(trimmed_below) => self.trimmed_below = self.trimmed_below.max(trimmed_below),
+            StateChange::Consumed(consumed) => self.consumed = consumed,
+            StateChange::Plain => {}
         }
         None
     }

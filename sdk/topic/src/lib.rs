@@ -1,15 +1,39 @@
 //! Transactions over any log with conditional appends. Applications use this crate through `ratified::topic`.
 //!
-//! It has no I/O, clock or randomness. A log is a sequence of [frames](frame), each in the lane of one client or consumer. A
-//! [`Buffer`] turns a lane's requests into log commands, a [`Reader`] delivers committed messages, and a [`Trim`] finds the data
-//! that can be removed.
+//! The design follows Pulsar's transaction buffer. The crate has no I/O, clock or randomness: each state machine
+//! returns its next command, and the caller executes it.
 //!
-//! **A frame is appended only directly after the lane's frame that its writer read last.** The writer's decisions therefore remain
-//! valid even if the frame arrives late or its response is lost.
+//! A log is a sequence of [frames](frame). A *frame* is a batch of items that is appended atomically. Each frame
+//! belongs to a *lane*: the frames of one client or of one named consumer.
 //!
-//! The design follows Pulsar's transaction buffer. A frame batches a lane's messages, prepares, outcomes, fences and
-//! progress, and periodic checkpoints store the lane's state. A delayed or resent frame is stored at most once. A replayed
-//! commit is proven by its outcome in the lane, or by the checkpoint of the trim that removed it. That proof never expires.
+//! **A frame is appended only directly after the lane's frame that its writer read last.** The writer's decisions
+//! therefore remain valid even if the frame arrives late or its response is lost. A delayed or resent frame is stored
+//! at most once.
+//!
+//! The life of a transaction:
+//!
+//! 1. Write. [`Chunks`] cuts its messages into chunks, and the lane's [`Buffer`] appends them. The transaction is then
+//!    *ongoing* (`transaction_buffer/`).
+//! 2. Prepare. The buffer appends a *prepare record*, which lists the frames that hold the chunks
+//!    (`transaction_buffer/validate.rs`).
+//! 3. End. Once the coordinator has decided, any process appends a commit or abort *marker*, [`frame::End`] (the same
+//!    file).
+//! 4. Read. A [`Reader`] delivers the messages of committed transactions, and skips aborted ones (`committed_reader/`).
+//! 5. Trim. A [`Trim`] finds the frames that no ongoing transaction or consumer needs (`trim.rs`).
+//!
+//! A periodic *snapshot* stores a lane's state, so that recovery need not replay the whole lane. The public API and the
+//! error messages call it a checkpoint. A repeated commit is proven by its marker, or by the snapshot of the trim that
+//! removed the marker. That proof never expires.
+
+// The files, from the callers down:
+//
+//   trim.rs               How much of the log can be removed
+//   committed_reader/     From frames to committed messages, in commit order or log order
+//   transaction_buffer/   From a lane's requests to appends, and the lane's recovery
+//   invariants.rs         Validates a whole log, for tests and diagnosis
+//   lane_state.rs         A lane's ongoing transactions, fence and consumer progress: the content of a snapshot
+//   lane_name.rs          The name of a lane
+//   frame/                The stored format
 
 mod committed_reader;
 pub mod frame;

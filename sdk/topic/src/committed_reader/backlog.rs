@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use ratified_protocol::{Outcome, TxnId};
 
-use super::{Cursor, Order, commit_order::list_at};
+use super::{Cursor, Order, commit_order::read_prepare_record};
 use crate::frame::{Damaged, End, Frame, Item, Place, Position};
 
 /// The count so far. Supply consecutive frames from the cursor on.
@@ -70,7 +70,7 @@ impl Backlog {
     /// # Errors
     /// The frame does not list the transaction.
     pub fn list(&mut self, txn_id: TxnId, list: Place, frame: &Frame) -> Result<(), Damaged> {
-        self.readable = self.readable.saturating_add(list_at(frame, list, txn_id)?.0.messages);
+        self.readable = self.readable.saturating_add(read_prepare_record(frame, list, txn_id)?.0.messages);
         Ok(())
     }
 

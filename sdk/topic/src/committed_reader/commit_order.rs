@@ -8,7 +8,7 @@ use crate::frame::{Damaged, End, Frame, Item, Message, Place, Position, Prepared
 
 /// See the module. Only what the transaction's list names is told, and all of it.
 #[derive(Debug)]
-pub(crate) struct Telling {
+pub(crate) struct TxnDelivery {
     pub(crate) client: ClientName,
     pub(crate) txn_id: TxnId,
     prepared: Place,
@@ -25,17 +25,17 @@ struct List {
     told_messages: u64,
 }
 
-impl Telling {
+impl TxnDelivery {
     /// Of the transaction that this ends.
     ///
     /// # Errors
     /// It was committed without having been prepared, which no writer does.
     pub(crate) fn new(client: ClientName, end: &End) -> Result<Self, Damaged> {
-        Ok(Self { client, txn_id: end.txn_id, prepared: end.list()?, list: None })
+        Ok(Self { client, txn_id: end.txn_id, prepared: end.prepare_record_position()?, list: None })
     }
 
     /// The next frames that are needed, at most so many.
-    pub(crate) fn wanted(&self, most: usize) -> Vec<Position> {
+    pub(crate) fn needed_frames(&self, most: usize) -> Vec<Position> {
         match &self.list {
             None => vec![self.prepared.at],
             Some(list) => list.frames.iter().take(most).copied().collect(),
@@ -43,7 +43,7 @@ impl Telling {
     }
 
     /// The first of them.
-    pub(crate) fn next(&self) -> Option<Position> {
+    pub(crate) fn next_needed_frame(&self) -> Option<Position> {
         match &self.list {
             None => Some(self.prepared.at),
             Some(list) => list.frames.front().copied(),
@@ -54,7 +54,7 @@ impl Telling {
     ///
     /// # Errors
     /// The frame does not hold what the list says.
-    pub(crate) fn take(&mut self, frame: Frame) -> Result<Vec<Message>, Damaged> {
+    pub(crate) fn extract_messages(&mut self, frame: Frame) -> Result<Vec<Message>, Damaged> {
         let Some(list) = &mut self.list else {
             self.list = Some(self.list_in(&frame)?);
             return Ok(Vec::new());
@@ -84,7 +84,7 @@ impl Telling {
     }
 
     fn list_in(&self, frame: &Frame) -> Result<List, Damaged> {
-        let (prepared, frames) = list_at(frame, self.prepared, self.txn_id)?;
+        let (prepared, frames) = read_prepare_record(frame, self.prepared, self.txn_id)?;
         let (chunks, messages) = (prepared.chunks, prepared.messages);
         Ok(List { frames: frames.into(), chunks, messages, told_chunks: 0, told_messages: 0 })
     }
@@ -94,7 +94,11 @@ impl Telling {
 ///
 /// # Errors
 /// There is no such list.
-pub(crate) fn list_at(frame: &Frame, place: Place, txn_id: TxnId) -> Result<(&Prepared, Vec<Position>), Damaged> {
+pub(crate) fn read_prepare_record(
+    frame: &Frame,
+    place: Place,
+    txn_id: TxnId,
+) -> Result<(&Prepared, Vec<Position>), Damaged> {
     let item = usize::try_from(place.item).ok().and_then(|item| frame.items.get(item));
     match item {
         Some(Item::Prepared(prepared)) if prepared.txn_id == txn_id => {

@@ -11,13 +11,13 @@ const CACHE_BYTES: usize = 16 * 1024 * 1024;
 
 /// The newest frames that were read, up to a number of bytes.
 #[derive(Debug, Default)]
-pub(crate) struct Cache {
+pub(crate) struct FrameCache {
     frames: BTreeMap<Position, Bytes>,
     oldest: VecDeque<Position>,
     bytes: usize,
 }
 
-impl Cache {
+impl FrameCache {
     pub(crate) fn get(&self, at: Position) -> Option<Bytes> {
         self.frames.get(&at).cloned()
     }

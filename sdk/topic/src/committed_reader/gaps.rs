@@ -49,7 +49,7 @@ impl Gaps {
     }
 
     /// The gaps other than the trimmed beginning.
-    pub(crate) fn inner(&self) -> Self {
+    pub(crate) fn without_trimmed_prefix(&self) -> Self {
         Self(self.0.iter().copied().filter(|(from, _)| *from > Position::new(1)).collect())
     }
 }

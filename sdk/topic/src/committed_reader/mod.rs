@@ -1,5 +1,12 @@
-//! What is told of a topic, in one of two orders: each committed transaction at its outcome, whole, so that what is open or prepared
-//! costs a reader nothing and keeps nobody waiting; or every message where it stands, up to the first without outcome.
+//! The committed reader: it turns a log's frames into the messages of committed transactions, in one of two orders.
+//!
+//! - In commit order, it delivers a whole transaction when it reaches the commit marker (`commit_order.rs`). An ongoing
+//!   transaction costs the reader nothing and blocks nothing.
+//! - In log order, it delivers each message at its own position, and reads ahead to find the markers (`log_order.rs`).
+//!   It stops before the first message of an ongoing transaction, which Pulsar calls the max read position.
+//!
+//! `frame_cache.rs` keeps recently read frames, `gaps.rs` has the lost ranges that a reader may skip, and `backlog.rs`
+//! counts the unread messages.
 
 mod backlog;
 mod commit_order;
@@ -16,9 +23,9 @@ use thiserror::Error;
 
 pub use self::{backlog::Backlog, gaps::Gaps};
 use self::{
-    commit_order::Telling,
-    frame_cache::Cache,
-    log_order::{Ahead, Verdict},
+    commit_order::TxnDelivery,
+    frame_cache::FrameCache,
+    log_order::{ReadAhead, Visibility},
 };
 use crate::{
     frame::{Damaged, Frame, Item, Message, Place, Position},
@@ -112,10 +119,10 @@ pub struct Reader {
     /// The first of them.
     current: Option<Frame>,
     /// In the order of positions.
-    ahead: Option<Ahead>,
-    telling: Option<Telling>,
+    read_ahead: Option<ReadAhead>,
+    current_txn: Option<TxnDelivery>,
     ready: VecDeque<Delivered>,
-    cache: Cache,
+    cache: FrameCache,
     gaps: Gaps,
 }
 
@@ -130,10 +137,10 @@ impl Reader {
             queued: 0,
             max_queued: QUEUED_BYTES,
             current: None,
-            ahead: (order == Order::Position).then(|| Ahead::new(begin)),
-            telling: None,
+            read_ahead: (order == Order::Position).then(|| ReadAhead::new(begin)),
+            current_txn: None,
             ready: VecDeque::new(),
-            cache: Cache::default(),
+            cache: FrameCache::default(),
             gaps: Gaps::default(),
         }
     }
@@ -142,8 +149,8 @@ impl Reader {
     /// whose beginning was trimmed is still delivered.
     #[must_use]
     pub fn skipping(mut self, gaps: Gaps) -> Self {
-        if let Some(ahead) = &mut self.ahead {
-            ahead.gaps = gaps.inner();
+        if let Some(ahead) = &mut self.read_ahead {
+            ahead.gaps = gaps.without_trimmed_prefix();
         }
         self.gaps = gaps;
         self
@@ -158,20 +165,20 @@ impl Reader {
     #[must_use]
     pub fn remembering(mut self, outcomes: usize, bytes: usize) -> Self {
         self.max_queued = bytes;
-        if let Some(ahead) = &mut self.ahead {
-            ahead.max_ends = outcomes;
+        if let Some(ahead) = &mut self.read_ahead {
+            ahead.max_markers = outcomes;
         }
         self
     }
 
     /// Whether everything decided before `end` was delivered; in [`Order::Position`], up to the first undecided message.
     pub fn is_behind(&self, end: Position) -> bool {
-        self.cursor.at >= end || self.ahead.as_ref().is_some_and(|ahead| ahead.waits_beyond(end))
+        self.cursor.at >= end || self.read_ahead.as_ref().is_some_and(|ahead| ahead.is_blocked_through(end))
     }
 
     /// The undecided transaction that blocks a reader in [`Order::Position`].
     pub fn waits_for(&self) -> Option<(&ClientName, TxnId)> {
-        let txn_id = self.ahead.as_ref()?.waits_for()?;
+        let txn_id = self.read_ahead.as_ref()?.blocking_txn()?;
         self.frames.front().map(|(_, lane, _)| (lane.name(), txn_id))
     }
 
@@ -192,7 +199,7 @@ impl Reader {
                 self.advance();
                 return Ok(Next::Tell(told));
             }
-            if let Some(at) = self.telling.as_ref().and_then(Telling::next) {
+            if let Some(at) = self.current_txn.as_ref().and_then(TxnDelivery::next_needed_frame) {
                 match self.cache.get(at) {
                     Some(bytes) => self.tell(at, &bytes)?,
                     None => return Ok(Next::Get(self.missing())),
@@ -228,11 +235,12 @@ impl Reader {
         }
         frames.iter().for_each(|(at, _, bytes)| self.cache.put(*at, bytes.clone()));
         let mut is_next = true;
-        if let Some(ahead) = &mut self.ahead {
+        if let Some(ahead) = &mut self.read_ahead {
             // Read for the outcomes in them; they are told in their turn.
-            let follows = |(last, ..): &(Position, _, _)| last.next() == ahead.seen() && self.queued < self.max_queued;
+            let follows =
+                |(last, ..): &(Position, _, _)| last.next() == ahead.scanned_to() && self.queued < self.max_queued;
             is_next = self.frames.back().is_none_or(follows);
-            ahead.take(at, &frames)?;
+            ahead.scan_for_markers(at, &frames)?;
         }
         if is_next {
             self.queued += frames.iter().map(|(_, _, bytes)| bytes.len()).sum::<usize>();
@@ -257,14 +265,14 @@ impl Reader {
     }
 
     fn missing(&self) -> Vec<Position> {
-        let wanted = self.telling.as_ref().map(|telling| telling.wanted(MAX_WANTED)).unwrap_or_default();
+        let wanted = self.current_txn.as_ref().map(|telling| telling.needed_frames(MAX_WANTED)).unwrap_or_default();
         wanted.into_iter().filter(|at| !self.cache.contains(*at)).collect()
     }
 
     fn tell(&mut self, at: Position, bytes: &Bytes) -> Result<(), ReaderError> {
         let frame = Frame::decode(bytes).map_err(|damaged| damaged.at(at))?;
-        let Some(telling) = &mut self.telling else { return Ok(()) };
-        let messages = telling.take(frame)?;
+        let Some(telling) = &mut self.current_txn else { return Ok(()) };
+        let messages = telling.extract_messages(frame)?;
         let (client, txn_id) = (telling.client.clone(), Some(telling.txn_id));
         self.deliver(messages, client, txn_id);
         Ok(())
@@ -276,23 +284,23 @@ impl Reader {
         let place = Place { at: *at, item: self.cursor.item };
         let number = usize::try_from(place.item).unwrap_or(usize::MAX);
         let Some(item) = self.current.as_ref().and_then(|frame| frame.items.get(number)) else { return Ok(None) };
-        match (item, &mut self.ahead) {
+        match (item, &mut self.read_ahead) {
             (Item::Plain(messages), _) => {
                 let (messages, client) = (messages.clone(), lane.name().clone());
                 self.deliver(messages, client, None);
             }
             (Item::End(end), None) if end.outcome == Outcome::Committed && !self.gaps.damages(end) => {
-                self.telling = Some(Telling::new(lane.name().clone(), end)?);
+                self.current_txn = Some(TxnDelivery::new(lane.name().clone(), end)?);
             }
-            (Item::Data(data), Some(ahead)) => match ahead.judge(place, data, &self.cache)? {
-                Verdict::Told => {
+            (Item::Data(data), Some(ahead)) => match ahead.check_visibility(place, data, &self.cache)? {
+                Visibility::Deliver => {
                     let (messages, client, txn_id) = (data.messages.clone(), lane.name().clone(), data.txn_id);
                     self.deliver(messages, client, Some(txn_id));
                 }
-                Verdict::Passed => {}
-                Verdict::Needs(next) => return Ok(Some(next)),
+                Visibility::Skip => {}
+                Visibility::Needs(next) => return Ok(Some(next)),
             },
-            (Item::Prepared(prepared), Some(ahead)) => ahead.pass(place, prepared)?,
+            (Item::Prepared(prepared), Some(ahead)) => ahead.check_complete(place, prepared)?,
             _ => {}
         }
         Ok(None)
@@ -307,11 +315,13 @@ impl Reader {
 
     /// Goes over what is told to its end, so that a place behind it needs nothing of it any more.
     fn advance(&mut self) {
-        if !self.ready.is_empty() || self.telling.as_ref().is_some_and(|telling| telling.next().is_some()) {
+        if !self.ready.is_empty()
+            || self.current_txn.as_ref().is_some_and(|telling| telling.next_needed_frame().is_some())
+        {
             return;
         }
         let Some((at, ..)) = self.frames.front() else { return };
-        (self.telling, self.skip) = (None, 0);
+        (self.current_txn, self.skip) = (None, 0);
         let item = self.cursor.item.saturating_add(1);
         let is_over = self.current.as_ref().is_some_and(|frame| frame.items.len() as u64 <= u64::from(item));
         self.cursor = if is_over { Cursor::before(at.next()) } else { Cursor { at: *at, item, skip: 0 } };

@@ -139,7 +139,7 @@ impl End {
     ///
     /// # Errors
     /// It was committed without having been prepared, which no writer does.
-    pub(crate) fn list(&self) -> Result<Place, Damaged> {
+    pub(crate) fn prepare_record_position(&self) -> Result<Place, Damaged> {
         let nowhere = || Damaged::new(format!("{} was committed without having been prepared", self.txn_id));
         self.prepared.ok_or_else(nowhere)
     }

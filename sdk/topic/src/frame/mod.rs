@@ -25,14 +25,14 @@ const HEADER_BYTES: usize = 45;
 const ITEMS_AT: usize = 41;
 const CHECKSUM_BYTES: usize = 4;
 /// What a frame has beside its items.
-pub(crate) const FRAME_BYTES: usize = HEADER_BYTES + CHECKSUM_BYTES;
+pub(crate) const FRAME_OVERHEAD_BYTES: usize = HEADER_BYTES + CHECKSUM_BYTES;
 
 const DATA: u8 = 1;
 const PREPARED: u8 = 2;
 const END: u8 = 3;
 const PLAIN: u8 = 4;
 const FENCE: u8 = 5;
-const CHECKPOINT: u8 = 6;
+const SNAPSHOT: u8 = 6;
 const SEEN: u8 = 7;
 const GONE: u8 = 8;
 
@@ -123,7 +123,7 @@ impl Frame {
 
     /// Whether these bytes are an intact frame of any version.
     pub fn has_checksum(bytes: &[u8]) -> bool {
-        let parts = bytes.split_last_chunk::<CHECKSUM_BYTES>().filter(|_| bytes.len() > FRAME_BYTES);
+        let parts = bytes.split_last_chunk::<CHECKSUM_BYTES>().filter(|_| bytes.len() > FRAME_OVERHEAD_BYTES);
         parts.is_some_and(|(body, checksum)| crc32fast::hash(body) == u32::from_be_bytes(*checksum))
     }
 
@@ -168,12 +168,12 @@ fn take<const N: usize>(rest: &mut &[u8]) -> Result<[u8; N], Damaged> {
 #[derive(Debug)]
 pub(crate) struct FrameWriter {
     bytes: Vec<u8>,
-    items: u32,
+    item_count: u32,
 }
 
 impl FrameWriter {
     pub(crate) fn new(id: FrameId, after: Option<Position>, checkpoint: Option<Position>) -> Self {
-        let mut bytes = Vec::with_capacity(FRAME_BYTES);
+        let mut bytes = Vec::with_capacity(FRAME_OVERHEAD_BYTES);
         bytes.push(VERSION);
         bytes.extend_from_slice(id.writer.as_bytes());
         bytes.extend_from_slice(&id.counter.to_be_bytes());
@@ -181,7 +181,7 @@ impl FrameWriter {
             bytes.extend_from_slice(&position.map_or(0, Position::as_u64).to_be_bytes());
         }
         bytes.extend_from_slice(&[0; 4]);
-        Self { bytes, items: 0 }
+        Self { bytes, item_count: 0 }
     }
 
     /// How long the frame is with what was pushed so far.
@@ -190,18 +190,18 @@ impl FrameWriter {
     }
 
     /// The number that the next item gets.
-    pub(crate) const fn items(&self) -> u32 {
-        self.items
+    pub(crate) const fn item_count(&self) -> u32 {
+        self.item_count
     }
 
-    pub(crate) fn push(&mut self, item: &Encoded) {
+    pub(crate) fn push(&mut self, item: &EncodedItem) {
         self.bytes.extend_from_slice(&item.0);
-        self.items += 1;
+        self.item_count += 1;
     }
 
     pub(crate) fn finish(mut self) -> Bytes {
         if let Some(count) = self.bytes.get_mut(ITEMS_AT..HEADER_BYTES) {
-            count.copy_from_slice(&self.items.to_be_bytes());
+            count.copy_from_slice(&self.item_count.to_be_bytes());
         }
         let checksum = crc32fast::hash(&self.bytes);
         self.bytes.extend_from_slice(&checksum.to_be_bytes());
@@ -211,23 +211,23 @@ impl FrameWriter {
 
 /// An item as it stands in a frame.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Encoded(Bytes);
+pub(crate) struct EncodedItem(Bytes);
 
-impl Encoded {
+impl EncodedItem {
     pub(crate) const fn len(&self) -> usize {
         self.0.len()
     }
 }
 
 impl Item {
-    pub(crate) fn encode(&self) -> Encoded {
+    pub(crate) fn encode(&self) -> EncodedItem {
         match self {
             Self::Data(data) => encode(DATA, data),
             Self::Prepared(prepared) => encode(PREPARED, prepared),
             Self::End(end) => encode(END, end),
             Self::Plain(messages) => encode(PLAIN, messages),
             Self::Fence(epoch) => encode(FENCE, epoch),
-            Self::Checkpoint(state) => encode(CHECKPOINT, state),
+            Self::Checkpoint(state) => encode(SNAPSHOT, state),
             Self::Seen(position) => encode(SEEN, position),
             Self::Gone => encode(GONE, &()),
         }
@@ -241,7 +241,7 @@ impl Item {
             END => Self::End(body(rest)?),
             PLAIN => Self::Plain(body(rest)?),
             FENCE => Self::Fence(body(rest)?),
-            CHECKPOINT => Self::Checkpoint(body(rest)?),
+            SNAPSHOT => Self::Checkpoint(body(rest)?),
             SEEN => Self::Seen(body(rest)?),
             GONE => Self::Gone,
             _ => {
@@ -251,9 +251,9 @@ impl Item {
     }
 }
 
-fn encode(kind: u8, what: &impl Serialize) -> Encoded {
+fn encode(kind: u8, what: &impl Serialize) -> EncodedItem {
     // Only sequences of unknown length cannot be written, and no item has one.
-    Encoded(postcard::to_extend(what, vec![kind]).unwrap_or_default().into())
+    EncodedItem(postcard::to_extend(what, vec![kind]).unwrap_or_default().into())
 }
 
 fn body<T: DeserializeOwned>(rest: &mut &[u8]) -> Result<T, Damaged> {

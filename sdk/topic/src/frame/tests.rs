@@ -3,7 +3,7 @@ use std::fmt::Write as _;
 use ratified_protocol::{Epoch, Outcome, TxnId};
 
 use super::*;
-use crate::lane_state::Fact;
+use crate::lane_state::StateChange;
 
 pub(crate) fn id(counter: u64) -> FrameId {
     FrameId { writer: Uuid::from_u128(0x0102_0304_0506_0708_090a_0b0c_0d0e_0f10), counter }
@@ -27,10 +27,10 @@ fn place(at: u64, item: u32) -> Place {
 /// One of each kind, with the bytes that it is for ever.
 fn items() -> Vec<(Item, &'static str)> {
     let mut state = LaneState::default();
-    state.fold(place(300, 1), Fact::Data(txn_id(), Epoch::new(2)));
-    state.fold(place(301, 0), Fact::Prepared(txn_id()));
-    state.fold(place(302, 0), Fact::Fence(Epoch::new(3)));
-    state.fold(place(303, 0), Fact::Checkpoint(Position::new(7)));
+    state.apply_change(place(300, 1), StateChange::Data(txn_id(), Epoch::new(2)));
+    state.apply_change(place(301, 0), StateChange::Prepared(txn_id()));
+    state.apply_change(place(302, 0), StateChange::Fence(Epoch::new(3)));
+    state.apply_change(place(303, 0), StateChange::Snapshot(Position::new(7)));
     let message = Message::new("b").with_key("k").with_header("h", "v");
     let data = Data { txn_id: txn_id(), epoch: Epoch::new(2), index: 1, messages: vec![message.clone()] };
     let prepared = Prepared { txn_id: txn_id(), chunks: 2, messages: 5, frames: vec![300, 1] };

@@ -4,10 +4,10 @@ use ratified_protocol::{Epoch, TxnId};
 use thiserror::Error;
 
 use super::limits::Limits;
-use crate::frame::{Data, Encoded, Item, Message};
+use crate::frame::{Data, EncodedItem, Item, Message};
 
 /// What an item has beside its messages, at most: its kind, an id, an epoch, an index, a count.
-pub(crate) const ITEM_BYTES: usize = 64;
+pub(crate) const ITEM_OVERHEAD_BYTES: usize = 64;
 /// What a length takes, at most, of anything that fits a frame.
 const LENGTH_BYTES: usize = 5;
 
@@ -27,8 +27,8 @@ pub struct Chunk {
     pub(crate) txn_id: TxnId,
     pub(crate) epoch: Epoch,
     pub(crate) index: u32,
-    pub(crate) messages: u64,
-    pub(crate) encoded: Encoded,
+    pub(crate) message_count: u64,
+    pub(crate) encoded: EncodedItem,
 }
 
 impl Chunk {
@@ -41,7 +41,7 @@ impl Chunk {
 /// Messages without a transaction, ready to be appended.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Batch {
-    pub(crate) encoded: Encoded,
+    pub(crate) encoded: EncodedItem,
 }
 
 impl Batch {
@@ -107,7 +107,7 @@ impl Chunks {
         self.chunks = self.chunks.saturating_add(1);
         self.messages = self.messages.saturating_add(count);
         let encoded = Item::Data(Data { txn_id, epoch, index, messages }).encode();
-        Chunk { txn_id, epoch, index, messages: count, encoded }
+        Chunk { txn_id, epoch, index, message_count: count, encoded }
     }
 }
 
@@ -129,7 +129,8 @@ struct Filling {
 
 impl Filling {
     fn push(&mut self, message: Message, limits: &Limits) -> Result<Option<Vec<Message>>, TooLarge> {
-        let (bytes, max_bytes) = (max_encoded_bytes(&message), limits.max_item_bytes.saturating_sub(ITEM_BYTES));
+        let (bytes, max_bytes) =
+            (max_encoded_bytes(&message), limits.max_item_bytes.saturating_sub(ITEM_OVERHEAD_BYTES));
         if bytes > max_bytes {
             return Err(TooLarge { max_bytes, bytes });
         }
@@ -169,18 +170,19 @@ mod tests {
 
     /// What a message may have as its payload alone.
     fn largest() -> usize {
-        limits().max_item_bytes - ITEM_BYTES - 11
+        limits().max_item_bytes - ITEM_OVERHEAD_BYTES - 11
     }
 
     #[test]
     fn a_message_is_taken_up_to_its_bound_and_one_beyond_it_leaves_the_others_alone() {
         let mut chunks = chunks();
         assert_eq!(chunks.push(Message::new(vec![1; 9])), Ok(None));
-        let (bytes, max_bytes) = (limits().max_item_bytes - ITEM_BYTES + 1, limits().max_item_bytes - ITEM_BYTES);
+        let (bytes, max_bytes) =
+            (limits().max_item_bytes - ITEM_OVERHEAD_BYTES + 1, limits().max_item_bytes - ITEM_OVERHEAD_BYTES);
         assert_eq!(chunks.push(Message::new(vec![1; largest() + 1])), Err(TooLarge { max_bytes, bytes }));
         let full = chunks.push(Message::new(vec![1; largest()])).unwrap().unwrap();
         let largest = chunks.take().unwrap();
-        assert_eq!((full.index, full.messages, largest.index, largest.messages), (0, 1, 1, 1));
+        assert_eq!((full.index, full.message_count, largest.index, largest.message_count), (0, 1, 1, 1));
         assert!(largest.bytes() <= limits().max_item_bytes, "{}", largest.bytes());
         assert_eq!((chunks.take(), chunks.chunks(), chunks.messages()), (None, 2, 2));
     }
@@ -191,8 +193,8 @@ mod tests {
         for _ in 0..4096 {
             assert_eq!(chunks.push(Message::new("")), Ok(None));
         }
-        assert_eq!(chunks.push(Message::new("")).unwrap().map(|chunk| chunk.messages), Some(4096));
-        assert_eq!(chunks.take().map(|chunk| chunk.messages), Some(1));
+        assert_eq!(chunks.push(Message::new("")).unwrap().map(|chunk| chunk.message_count), Some(4096));
+        assert_eq!(chunks.take().map(|chunk| chunk.message_count), Some(1));
     }
 
     #[test]

@@ -26,7 +26,7 @@ impl Limits {
     /// What a transaction takes in a checkpoint, at most.
     const ONGOING_BYTES: usize = 52;
     /// What a checkpoint has beside its transactions, and its frame beside it.
-    const CHECKPOINT_BYTES: usize = 1024;
+    const SNAPSHOT_OVERHEAD_BYTES: usize = 1024;
 
     /// The limits for a log with this maximum frame size.
     pub fn of_log(max_bytes: usize) -> Self {
@@ -35,7 +35,8 @@ impl Limits {
             max_frame_bytes,
             max_item_bytes: max_frame_bytes / 2,
             max_item_messages: 4096,
-            max_ongoing: 10_000.min(max_frame_bytes.saturating_sub(Self::CHECKPOINT_BYTES) / Self::ONGOING_BYTES),
+            max_ongoing: 10_000
+                .min(max_frame_bytes.saturating_sub(Self::SNAPSHOT_OVERHEAD_BYTES) / Self::ONGOING_BYTES),
             checkpoint_items: 10_000,
             checkpoint_bytes: 16 * 1024 * 1024,
         }

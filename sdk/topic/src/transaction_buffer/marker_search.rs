@@ -6,28 +6,28 @@ use ratified_protocol::{Outcome, TxnId};
 use super::{
     Buffer, Phase,
     log_command::Pace,
-    next_frame::Asked,
+    next_frame::QueuedRequest,
     request::{Intent, Refusal, Settled},
 };
 use crate::frame::{Damaged, Frame, Item, Position};
 
 impl Buffer {
-    pub(super) fn search(&mut self, frames: &[(Position, Bytes)]) -> Result<Pace, Damaged> {
-        let Some(Asked { intent: Intent::Commit(txn_id, _), .. }) = self.queue.front() else {
+    pub(super) fn search_for_marker(&mut self, frames: &[(Position, Bytes)]) -> Result<Pace, Damaged> {
+        let Some(QueuedRequest { request: Intent::Commit(txn_id, _), .. }) = self.queue.front() else {
             self.phase = Phase::Ready;
             return Ok(Pace::Now);
         };
         let txn_id = *txn_id;
         let Some((newest, _)) = frames.last() else {
-            self.phase = Phase::Behind;
+            self.phase = Phase::Stale;
             return Ok(Pace::Later);
         };
         let newest = *newest;
         let outcome = find_outcome(frames, &txn_id)?;
-        self.phase = if outcome.is_some() || Some(newest) >= self.lane.last() {
+        self.phase = if outcome.is_some() || Some(newest) >= self.lane.head_position() {
             Phase::Ready
         } else {
-            Phase::Searching(newest.next())
+            Phase::SearchingMarker(newest.next())
         };
         match outcome {
             Some(outcome) => {
@@ -35,11 +35,11 @@ impl Buffer {
                     Outcome::Committed => Settled::CommittedBefore,
                     Outcome::Aborted => Settled::Refused(Refusal::Aborted),
                 };
-                self.settled.extend(self.queue.pop_front().map(|asked| (asked.ticket, settled)));
+                self.responses.extend(self.queue.pop_front().map(|asked| (asked.id, settled)));
             }
             None => {
                 if let Some(asked) = self.queue.front_mut() {
-                    asked.scanned_to = Some(newest);
+                    asked.searched_to = Some(newest);
                 }
             }
         }

@@ -1,4 +1,16 @@
-//! The buffer of a lane: what is asked of it, and what is done about it next.
+//! The transaction buffer of one lane: it validates requests and batches them into conditional appends.
+//!
+//! A lane is the frames of one client or named consumer. The path of one request:
+//!
+//! 1. Queue. The caller submits it (`request.rs`). Messages arrive already encoded, in chunks (`chunk.rs`).
+//! 2. Refresh. If the buffer's view of the lane may be stale, it reads the lane's last frame and replays the frames
+//!    that it has missed (`recovery.rs`, `lane_view.rs`).
+//! 3. Validate. The request is checked against that view (`validate.rs`). A repeated commit may first have to find its
+//!    marker in the log (`marker_search.rs`).
+//! 4. Batch. Its item joins those of other requests in the next frame (`next_frame.rs`, `limits.rs`).
+//! 5. Append. The caller appends the frame, on condition that the lane's last frame is unchanged (`log_command.rs`).
+//! 6. Respond. The buffer applies the frame to its view and returns the responses. After a conflict or a lost
+//!    response it continues at step 2 instead.
 
 mod chunk;
 mod lane_view;
@@ -22,9 +34,9 @@ pub use self::{
     request::{Intent, Refusal, Settled, StagedAt, Ticket},
 };
 use self::{
-    lane_view::Lane,
-    next_frame::{Asked, Draft, Sent},
-    validate::{Judge, Verdict},
+    lane_view::LaneView,
+    next_frame::{InFlightFrame, NextFrame, QueuedRequest},
+    validate::{Action, Validator},
 };
 use crate::{
     frame::{Damaged, FrameId, Position},
@@ -34,13 +46,13 @@ use crate::{
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Phase {
     /// The lane may have frames that were not read.
-    Behind,
+    Stale,
     /// Reads from here until the frame at `until` was read.
-    Reading { from: Position, until: Position },
+    Replaying { from: Position, until: Position },
     /// Everything that was to be seen was read.
     Ready,
     /// Searches the lane for the outcome that the first of those who wait needs.
-    Searching(Position),
+    SearchingMarker(Position),
 }
 
 /// Appends to one lane, one frame at a time, and batches waiting requests into the next frame.
@@ -51,19 +63,19 @@ enum Phase {
 pub struct Buffer {
     limits: Limits,
     writer: Uuid,
-    counter: u64,
-    lane: Lane,
+    frame_counter: u64,
+    lane: LaneView,
     phase: Phase,
     /// Looks begun, and the newest complete one.
-    looks: u64,
-    looked: u64,
-    next: Position,
+    refreshes_started: u64,
+    last_completed_refresh: u64,
+    log_end: Position,
     /// It was looked at when it had no frame: what is there now was never read.
-    was_empty: bool,
-    queue: VecDeque<Asked>,
-    sent: Option<Sent>,
-    is_asking: bool,
-    settled: Vec<(Ticket, Settled)>,
+    was_seen_empty: bool,
+    queue: VecDeque<QueuedRequest>,
+    in_flight: Option<InFlightFrame>,
+    is_awaiting_log: bool,
+    responses: Vec<(Ticket, Settled)>,
 }
 
 impl Buffer {
@@ -72,17 +84,17 @@ impl Buffer {
         Self {
             limits,
             writer,
-            counter: 0,
-            lane: Lane::default(),
-            phase: Phase::Behind,
-            looks: 0,
-            looked: 0,
-            next: Position::default(),
-            was_empty: false,
+            frame_counter: 0,
+            lane: LaneView::default(),
+            phase: Phase::Stale,
+            refreshes_started: 0,
+            last_completed_refresh: 0,
+            log_end: Position::default(),
+            was_seen_empty: false,
             queue: VecDeque::new(),
-            sent: None,
-            is_asking: false,
-            settled: Vec::new(),
+            in_flight: None,
+            is_awaiting_log: false,
+            responses: Vec::new(),
         }
     }
 
@@ -98,90 +110,100 @@ impl Buffer {
 
     /// Queues a request. A transaction's requests run in order.
     pub fn ask(&mut self, ticket: Ticket, intent: Intent) {
-        self.queue.push_back(Asked { ticket, intent, looks: self.looks, scanned_to: None });
+        self.queue.push_back(QueuedRequest {
+            id: ticket,
+            request: intent,
+            refreshes_at_submit: self.refreshes_started,
+            searched_to: None,
+        });
     }
 
     /// The results since the last call.
     pub fn settled(&mut self) -> Vec<(Ticket, Settled)> {
-        std::mem::take(&mut self.settled)
+        std::mem::take(&mut self.responses)
     }
 
     /// The next command, unless a response is outstanding or the queue is empty.
     pub fn command(&mut self) -> Option<Command> {
-        if self.is_asking || (self.queue.is_empty() && self.sent.is_none()) {
+        if self.is_awaiting_log || (self.queue.is_empty() && self.in_flight.is_none()) {
             return None;
         }
         let command = match self.phase {
-            Phase::Behind => self.look(),
-            Phase::Reading { from, .. } | Phase::Searching(from) => Command::Read(from),
+            Phase::Stale => self.start_refresh(),
+            Phase::Replaying { from, .. } | Phase::SearchingMarker(from) => Command::Read(from),
             Phase::Ready => {
-                if self.sent.is_none() {
-                    self.fill();
+                if self.in_flight.is_none() {
+                    self.build_next_frame();
                 }
-                match (&self.sent, self.phase) {
+                match (&self.in_flight, self.phase) {
                     (Some(sent), _) => Command::Append { after: sent.after, frame: sent.bytes.clone() },
-                    (None, Phase::Behind) => self.look(),
-                    (None, Phase::Searching(from)) => Command::Read(from),
+                    (None, Phase::Stale) => self.start_refresh(),
+                    (None, Phase::SearchingMarker(from)) => Command::Read(from),
                     (None, _) => return None,
                 }
             }
         };
-        self.is_asking = true;
+        self.is_awaiting_log = true;
         Some(command)
     }
 
-    fn look(&mut self) -> Command {
-        self.looks += 1;
+    fn start_refresh(&mut self) -> Command {
+        self.refreshes_started += 1;
         Command::Look
     }
 
     /// Makes a frame of what waits, or finds what must be known before.
-    fn fill(&mut self) {
-        let id = FrameId { writer: self.writer, counter: self.counter };
-        let mut draft = Draft::new(id, &self.lane, self.limits.max_frame_bytes);
+    fn build_next_frame(&mut self) {
+        let id = FrameId { writer: self.writer, counter: self.frame_counter };
+        let mut draft = NextFrame::new(id, &self.lane, self.limits.max_frame_bytes);
         while let Some(asked) = self.queue.pop_front() {
-            let judge =
-                Judge { lane: &self.lane, limits: &self.limits, draft: &draft, looked: self.looked, next: self.next };
-            match judge.judge(&asked) {
-                Verdict::Settle(settled) => {
-                    self.close(&asked.intent, &settled);
-                    self.settled.push((asked.ticket, settled));
+            let judge = Validator {
+                lane: &self.lane,
+                limits: &self.limits,
+                next_frame: &draft,
+                last_completed_refresh: self.last_completed_refresh,
+                log_end: self.log_end,
+            };
+            match judge.validate(&asked) {
+                Action::Respond(settled) => {
+                    self.track_unwritten_request(&asked.request, &settled);
+                    self.responses.push((asked.id, settled));
                     continue;
                 }
-                Verdict::Put(item, fact) => {
-                    if draft.is_empty() && self.lane.is_checkpoint_due(&self.limits) {
-                        draft.checkpoint(&self.lane.state);
+                Action::Append(item, fact) => {
+                    if draft.is_empty() && self.lane.is_snapshot_due(&self.limits) {
+                        draft.push_snapshot(&self.lane.state);
                     }
-                    if draft.takes(&item) {
-                        draft.put(&item, fact);
-                        draft.note(asked);
+                    if draft.has_capacity_for(&item) {
+                        draft.push_item(&item, fact);
+                        draft.add_request(asked);
                         continue;
                     }
                 }
-                Verdict::Checkpoint(state) if draft.is_empty() => {
-                    draft.checkpoint(&state);
-                    draft.note(asked);
+                Action::AppendSnapshot(state) if draft.is_empty() => {
+                    draft.push_snapshot(&state);
+                    draft.add_request(asked);
                     continue;
                 }
-                Verdict::Look if draft.is_empty() => self.phase = Phase::Behind,
-                Verdict::Search(from) if draft.is_empty() => self.phase = Phase::Searching(from),
+                Action::Refresh if draft.is_empty() => self.phase = Phase::Stale,
+                Action::SearchMarker(from) if draft.is_empty() => self.phase = Phase::SearchingMarker(from),
                 _ => {}
             }
             self.queue.push_front(asked);
             break;
         }
         if !draft.is_empty() {
-            self.counter += 1;
-            self.sent = Some(draft.finish());
+            self.frame_counter += 1;
+            self.in_flight = Some(draft.finish());
         }
     }
 
     /// What follows for a transaction that takes messages from something that is settled without being written.
-    fn close(&mut self, intent: &Intent, settled: &Settled) {
+    fn track_unwritten_request(&mut self, intent: &Intent, settled: &Settled) {
         match (intent, settled) {
-            (Intent::Begin(txn_id, _), Settled::Done) => self.lane.begin(*txn_id),
-            (Intent::Data(chunk), _) => self.lane.close(&chunk.txn_id),
-            (Intent::Prepare { txn_id, .. }, _) => self.lane.close(txn_id),
+            (Intent::Begin(txn_id, _), Settled::Done) => self.lane.begin_txn(*txn_id),
+            (Intent::Data(chunk), _) => self.lane.close_txn(&chunk.txn_id),
+            (Intent::Prepare { txn_id, .. }, _) => self.lane.close_txn(txn_id),
             _ => {}
         }
     }
@@ -191,31 +213,31 @@ impl Buffer {
     /// # Errors
     /// The log is damaged or was replaced. The caller must stop.
     pub fn heard(&mut self, heard: Heard) -> Result<Pace, Damaged> {
-        self.is_asking = false;
+        self.is_awaiting_log = false;
         match heard {
-            Heard::Looked { first, next, last } => self.take_look(first, next, last),
-            Heard::Read(frames) => self.take_frames(&frames),
+            Heard::Looked { first, next, last } => self.handle_lane_head(first, next, last),
+            Heard::Read(frames) => self.handle_frames(&frames),
             Heard::Appended(at) => {
-                if self.lane.last() >= Some(at) {
+                if self.lane.head_position() >= Some(at) {
                     return Err(Damaged::rollback(at));
                 }
-                self.land(at);
+                self.complete_append(at);
                 Ok(Pace::Now)
             }
             Heard::Conflict => {
-                self.phase = Phase::Behind;
+                self.phase = Phase::Stale;
                 Ok(Pace::Now)
             }
-            Heard::NotAppended if self.sent.as_ref().is_some_and(|sent| !sent.may_have_landed) => {
-                for asked in self.sent.take().into_iter().flat_map(|sent| sent.asked) {
-                    self.close(&asked.intent, &Settled::NotWritten);
-                    self.settled.push((asked.ticket, Settled::NotWritten));
+            Heard::NotAppended if self.in_flight.as_ref().is_some_and(|sent| !sent.may_be_appended) => {
+                for asked in self.in_flight.take().into_iter().flat_map(|sent| sent.requests) {
+                    self.track_unwritten_request(&asked.request, &Settled::NotWritten);
+                    self.responses.push((asked.id, Settled::NotWritten));
                 }
                 Ok(Pace::Now)
             }
             Heard::Unknown | Heard::NotAppended => {
-                self.phase = Phase::Behind;
-                self.sent.iter_mut().for_each(|sent| sent.may_have_landed = true);
+                self.phase = Phase::Stale;
+                self.in_flight.iter_mut().for_each(|sent| sent.may_be_appended = true);
                 Ok(Pace::Later)
             }
             Heard::Unread => Ok(Pace::Later),
@@ -223,24 +245,24 @@ impl Buffer {
     }
 
     /// The frame under way stands in the log, at this position.
-    fn land(&mut self, at: Position) {
-        let Some(sent) = self.sent.take() else { return };
-        self.lane.take(at, sent.id, sent.bytes.len(), &sent.facts);
-        for asked in sent.asked {
-            let settled = match &asked.intent {
+    fn complete_append(&mut self, at: Position) {
+        let Some(sent) = self.in_flight.take() else { return };
+        self.lane.apply_changes(at, sent.id, sent.bytes.len(), &sent.changes);
+        for asked in sent.requests {
+            let settled = match &asked.request {
                 Intent::Data(chunk) => {
-                    self.lane.wrote(&chunk.txn_id, at, chunk.messages);
+                    self.lane.record_chunk(&chunk.txn_id, at, chunk.message_count);
                     Settled::Done
                 }
-                Intent::Prepare { txn_id, .. } => self.lane.prepared(txn_id),
+                Intent::Prepare { txn_id, .. } => self.lane.finish_prepare(txn_id),
                 Intent::Trim(_) => Settled::Trimmable(at),
-                Intent::Commit(txn_id, _) => match self.lane.end_of(txn_id) {
+                Intent::Commit(txn_id, _) => match self.lane.recent_outcome(txn_id) {
                     Some(Outcome::Committed) => Settled::CommittedNow,
                     _ => Settled::Refused(Refusal::Lost),
                 },
                 _ => Settled::Done,
             };
-            self.settled.push((asked.ticket, settled));
+            self.responses.push((asked.id, settled));
         }
     }
 }

@@ -4,61 +4,61 @@ use ratified_protocol::{Epoch, Outcome, TxnId};
 
 use super::{
     chunk::Chunk,
-    lane_view::Lane,
+    lane_view::LaneView,
     limits::Limits,
-    next_frame::{Asked, Draft},
+    next_frame::{NextFrame, QueuedRequest},
     request::{Intent, Refusal, Settled, StagedAt},
 };
 use crate::{
-    frame::{Encoded, End, Item, Position, Prepared},
-    lane_state::{Fact, LaneState},
+    frame::{EncodedItem, End, Item, Position, Prepared},
+    lane_state::{LaneState, StateChange},
 };
 
 /// What is to be done about something that was asked for.
-pub(crate) enum Verdict {
+pub(crate) enum Action {
     /// Nothing has to be written.
-    Settle(Settled),
+    Respond(Settled),
     /// This is appended.
-    Put(Encoded, Fact),
+    Append(EncodedItem, StateChange),
     /// This begins the next frame.
-    Checkpoint(Box<LaneState>),
+    AppendSnapshot(Box<LaneState>),
     /// The frame as it is goes first.
-    Wait,
+    WaitForNextFrame,
     /// The lane must be looked at anew.
-    Look,
+    Refresh,
     /// The lane must be searched for the outcome, from this position.
-    Search(Position),
+    SearchMarker(Position),
 }
 
 /// By what is decided.
-pub(crate) struct Judge<'a> {
-    pub(crate) lane: &'a Lane,
+pub(crate) struct Validator<'a> {
+    pub(crate) lane: &'a LaneView,
     pub(crate) limits: &'a Limits,
-    pub(crate) draft: &'a Draft,
+    pub(crate) next_frame: &'a NextFrame,
     /// The number of the newest look at the lane that is complete.
-    pub(crate) looked: u64,
+    pub(crate) last_completed_refresh: u64,
     /// The log has no frame from here on.
-    pub(crate) next: Position,
+    pub(crate) log_end: Position,
 }
 
-impl Judge<'_> {
-    pub(crate) fn judge(&self, asked: &Asked) -> Verdict {
-        match &asked.intent {
-            Intent::Fence(epoch) if self.lane.state.owner() >= *epoch => Verdict::Settle(Settled::Done),
-            Intent::Fence(epoch) => put(&Item::Fence(self.lane.state.fence_for(*epoch))),
-            Intent::CheckFence(epoch) => self.fenced(*epoch).map_or(Verdict::Settle(Settled::Done), refuse),
+impl Validator<'_> {
+    pub(crate) fn validate(&self, asked: &QueuedRequest) -> Action {
+        match &asked.request {
+            Intent::Fence(epoch) if self.lane.state.owner() >= *epoch => Action::Respond(Settled::Done),
+            Intent::Fence(epoch) => append(&Item::Fence(self.lane.state.fence_for_owner(*epoch))),
+            Intent::CheckFence(epoch) => self.fenced(*epoch).map_or(Action::Respond(Settled::Done), reject),
             Intent::ResetFence => self.reset_fence(asked),
-            Intent::Begin(txn_id, epoch) => Verdict::Settle(self.begin(txn_id, *epoch)),
+            Intent::Begin(txn_id, epoch) => Action::Respond(self.begin(txn_id, *epoch)),
             Intent::Data(chunk) => self.data(chunk),
             Intent::Prepare { txn_id, epoch, chunks, messages } => self.prepare(*txn_id, *epoch, (*chunks, *messages)),
             Intent::Commit(txn_id, staged) => self.commit(asked, txn_id, staged),
             Intent::Abort(txn_id) => self.abort(*txn_id),
-            Intent::List if !self.draft.is_empty() => Verdict::Wait,
-            Intent::List if self.looked <= asked.looks => Verdict::Look,
-            Intent::List => Verdict::Settle(Settled::Staged(self.lane.state.ongoing().keys().copied().collect())),
-            Intent::Plain(batch) => Verdict::Put(batch.encoded.clone(), Fact::Plain),
-            Intent::Seen(position) => put(&Item::Seen(*position)),
-            Intent::Gone => put(&Item::Gone),
+            Intent::List if !self.next_frame.is_empty() => Action::WaitForNextFrame,
+            Intent::List if self.last_completed_refresh <= asked.refreshes_at_submit => Action::Refresh,
+            Intent::List => Action::Respond(Settled::Staged(self.lane.state.ongoing().keys().copied().collect())),
+            Intent::Plain(batch) => Action::Append(batch.encoded.clone(), StateChange::Plain),
+            Intent::Seen(position) => append(&Item::Seen(*position)),
+            Intent::Gone => append(&Item::Gone),
             Intent::Trim(below) => self.trim(asked, *below),
         }
     }
@@ -67,11 +67,11 @@ impl Judge<'_> {
         if let Some(refusal) = self.fenced(epoch) {
             return Settled::Refused(refusal);
         }
-        if self.lane.knows(txn_id) || self.draft.parts(txn_id).is_some() {
+        if self.lane.is_known(txn_id) || self.next_frame.data_counts(txn_id).is_some() {
             return Settled::Refused(Refusal::Closed);
         }
-        if self.lane.taken() >= self.limits.max_ongoing {
-            return Settled::Refused(Refusal::Full(self.lane.taken()));
+        if self.lane.txn_count() >= self.limits.max_ongoing {
+            return Settled::Refused(Refusal::Full(self.lane.txn_count()));
         }
         Settled::Done
     }
@@ -81,74 +81,76 @@ impl Judge<'_> {
         (owner > epoch).then_some(Refusal::Fenced(owner))
     }
 
-    fn reset_fence(&self, asked: &Asked) -> Verdict {
+    fn reset_fence(&self, asked: &QueuedRequest) -> Action {
         let state = &self.lane.state;
-        if !self.draft.is_empty() {
-            Verdict::Wait
-        } else if self.looked <= asked.looks {
-            Verdict::Look
+        if !self.next_frame.is_empty() {
+            Action::WaitForNextFrame
+        } else if self.last_completed_refresh <= asked.refreshes_at_submit {
+            Action::Refresh
         } else if state.owner() < Epoch::FIRST {
-            Verdict::Settle(Settled::Done)
+            Action::Respond(Settled::Done)
         } else {
-            state.reset_fence().map_or(refuse(Refusal::Fenced(state.owner())), |fence| put(&Item::Fence(fence)))
+            state
+                .fence_after_reset()
+                .map_or(reject(Refusal::Fenced(state.owner())), |fence| append(&Item::Fence(fence)))
         }
     }
 
     /// What was ended, prepared or fenced takes no more: nobody would end it again.
-    fn data(&self, chunk: &Chunk) -> Verdict {
+    fn data(&self, chunk: &Chunk) -> Action {
         let txn_id = &chunk.txn_id;
-        if self.draft.is_closed_for(txn_id) {
-            return Verdict::Wait;
+        if self.next_frame.is_closed_for(txn_id) {
+            return Action::WaitForNextFrame;
         }
         if let Some(refusal) = self.fenced(chunk.epoch) {
-            return refuse(refusal);
+            return reject(refusal);
         }
-        let drafted = self.draft.parts(txn_id);
-        let Some(writing) = self.lane.writing(txn_id) else { return refuse(Refusal::Closed) };
+        let drafted = self.next_frame.data_counts(txn_id);
+        let Some(writing) = self.lane.open_txn(txn_id) else { return reject(Refusal::Closed) };
         if chunk.index != writing.chunks.saturating_add(drafted.unwrap_or_default().0) {
-            return refuse(Refusal::Closed);
+            return reject(Refusal::Closed);
         }
-        if !writing.takes_a_frame(self.limits) {
-            return refuse(Refusal::TooManyFrames);
+        if !writing.has_capacity_for_frame(self.limits) {
+            return reject(Refusal::TooManyFrames);
         }
         let ongoing = self.lane.state.ongoing();
         let is_new = drafted.is_none() && !ongoing.contains_key(txn_id);
-        if is_new && ongoing.len() + self.draft.transactions() >= self.limits.max_ongoing {
-            return refuse(Refusal::Full(ongoing.len()));
+        if is_new && ongoing.len() + self.next_frame.txn_count() >= self.limits.max_ongoing {
+            return reject(Refusal::Full(ongoing.len()));
         }
-        Verdict::Put(chunk.encoded.clone(), Fact::Data(*txn_id, chunk.epoch))
+        Action::Append(chunk.encoded.clone(), StateChange::Data(*txn_id, chunk.epoch))
     }
 
     /// Only what stands in the log whole is prepared.
-    fn prepare(&self, txn_id: TxnId, epoch: Epoch, made: (u32, u64)) -> Verdict {
-        if self.draft.is_closed_for(&txn_id) {
-            return Verdict::Wait;
+    fn prepare(&self, txn_id: TxnId, epoch: Epoch, made: (u32, u64)) -> Action {
+        if self.next_frame.is_closed_for(&txn_id) {
+            return Action::WaitForNextFrame;
         }
         if let Some(refusal) = self.fenced(epoch) {
-            return refuse(refusal);
+            return reject(refusal);
         }
-        let Some(writing) = self.lane.writing(&txn_id) else { return refuse(Refusal::Closed) };
-        let (chunks, messages) = self.draft.parts(&txn_id).unwrap_or_default();
+        let Some(writing) = self.lane.open_txn(&txn_id) else { return reject(Refusal::Closed) };
+        let (chunks, messages) = self.next_frame.data_counts(&txn_id).unwrap_or_default();
         if made != (writing.chunks.saturating_add(chunks), writing.messages.saturating_add(messages)) {
-            return refuse(Refusal::Closed);
+            return reject(Refusal::Closed);
         }
         let (chunks, messages) = made;
         if chunks == 0 {
-            return Verdict::Settle(Settled::Prepared(None));
+            return Action::Respond(Settled::Prepared(None));
         }
-        put(&Item::Prepared(Prepared { txn_id, chunks, messages, frames: writing.frames.clone() }))
+        append(&Item::Prepared(Prepared { txn_id, chunks, messages, frames: writing.frame_distances.clone() }))
     }
 
     /// A transaction that is not ongoing was committed before, if that can be read; else it is lost. That nothing is there to
     /// read is believed only once something could be appended behind it.
-    fn commit(&self, asked: &Asked, txn_id: &TxnId, staged: &StagedAt) -> Verdict {
-        if self.draft.is_closed_for(txn_id) {
-            return Verdict::Wait;
+    fn commit(&self, asked: &QueuedRequest, txn_id: &TxnId, staged: &StagedAt) -> Action {
+        if self.next_frame.is_closed_for(txn_id) {
+            return Action::WaitForNextFrame;
         }
-        let last = self.lane.last().unwrap_or_default();
+        let last = self.lane.head_position().unwrap_or_default();
         if let Some(txn) = self.lane.state.ongoing().get(txn_id) {
             if txn.prepared == Some(staged.prepared) {
-                return put(&Item::End(End {
+                return append(&Item::End(End {
                     txn_id: *txn_id,
                     outcome: Outcome::Committed,
                     prepared: txn.prepared,
@@ -156,43 +158,43 @@ impl Judge<'_> {
                 }));
             }
             if last >= staged.prepared.at {
-                return refuse(Refusal::StagedElsewhere);
+                return reject(Refusal::StagedElsewhere);
             }
         }
-        match self.lane.end_of(txn_id) {
-            Some(Outcome::Committed) => return Verdict::Settle(Settled::CommittedBefore),
-            Some(Outcome::Aborted) => return refuse(Refusal::Aborted),
+        match self.lane.recent_outcome(txn_id) {
+            Some(Outcome::Committed) => return Action::Respond(Settled::CommittedBefore),
+            Some(Outcome::Aborted) => return reject(Refusal::Aborted),
             None => {}
         }
         if staged.prepared.at < self.lane.state.trimmed_below() {
-            return Verdict::Settle(Settled::CommittedBefore);
+            return Action::Respond(Settled::CommittedBefore);
         }
-        if !self.draft.is_empty() {
-            return Verdict::Wait;
+        if !self.next_frame.is_empty() {
+            return Action::WaitForNextFrame;
         }
-        if self.looked <= asked.looks {
-            return Verdict::Look;
+        if self.last_completed_refresh <= asked.refreshes_at_submit {
+            return Action::Refresh;
         }
         if last < staged.prepared.at {
-            return if self.next <= staged.prepared.at { refuse(Refusal::Lost) } else { Verdict::Look };
+            return if self.log_end <= staged.prepared.at { reject(Refusal::Lost) } else { Action::Refresh };
         }
-        match asked.scanned_to {
-            Some(scanned) if scanned >= last => Verdict::Checkpoint(Box::new(self.lane.state.clone())),
-            Some(scanned) => Verdict::Search(scanned.next()),
-            None => Verdict::Search(staged.prepared.at),
+        match asked.searched_to {
+            Some(scanned) if scanned >= last => Action::AppendSnapshot(Box::new(self.lane.state.clone())),
+            Some(scanned) => Action::SearchMarker(scanned.next()),
+            None => Action::SearchMarker(staged.prepared.at),
         }
     }
 
     /// Also when nothing is here: messages may be on their way, and must find that they come too late.
-    fn abort(&self, txn_id: TxnId) -> Verdict {
-        if self.draft.is_closed_for(&txn_id) || self.draft.parts(&txn_id).is_some() {
-            return Verdict::Wait;
+    fn abort(&self, txn_id: TxnId) -> Action {
+        if self.next_frame.is_closed_for(&txn_id) || self.next_frame.data_counts(&txn_id).is_some() {
+            return Action::WaitForNextFrame;
         }
-        if self.lane.end_of(&txn_id).is_some() {
-            return Verdict::Settle(Settled::Done);
+        if self.lane.recent_outcome(&txn_id).is_some() {
+            return Action::Respond(Settled::Done);
         }
         let txn = self.lane.state.ongoing().get(&txn_id);
-        put(&Item::End(End {
+        append(&Item::End(End {
             txn_id,
             outcome: Outcome::Aborted,
             prepared: txn.and_then(|txn| txn.prepared),
@@ -201,28 +203,32 @@ impl Judge<'_> {
     }
 
     /// Every lane says before a trim that it knows of it. So none is cut whole: an empty lane would take what a dead writer sent.
-    fn trim(&self, asked: &Asked, below: Position) -> Verdict {
-        if !self.draft.is_empty() {
-            return Verdict::Wait;
+    fn trim(&self, asked: &QueuedRequest, below: Position) -> Action {
+        if !self.next_frame.is_empty() {
+            return Action::WaitForNextFrame;
         }
         // What says that it was trimmed must stand behind all that was.
-        if below > self.next {
-            return if self.looked <= asked.looks { Verdict::Look } else { refuse(Refusal::NeededFrom(self.next)) };
+        if below > self.log_end {
+            return if self.last_completed_refresh <= asked.refreshes_at_submit {
+                Action::Refresh
+            } else {
+                reject(Refusal::NeededFrom(self.log_end))
+            };
         }
         match self.lane.state.needed_from() {
-            Some(needed) if needed < below => refuse(Refusal::NeededFrom(needed)),
+            Some(needed) if needed < below => reject(Refusal::NeededFrom(needed)),
             _ if self.lane.state.trimmed_below() >= below => {
-                Verdict::Settle(Settled::Trimmable(self.lane.checkpoint.unwrap_or_default()))
+                Action::Respond(Settled::Trimmable(self.lane.last_snapshot.unwrap_or_default()))
             }
-            _ => Verdict::Checkpoint(Box::new(self.lane.state.trimmed(below))),
+            _ => Action::AppendSnapshot(Box::new(self.lane.state.with_trimmed_below(below))),
         }
     }
 }
 
-fn put(item: &Item) -> Verdict {
-    Verdict::Put(item.encode(), item.into())
+fn append(item: &Item) -> Action {
+    Action::Append(item.encode(), item.into())
 }
 
-const fn refuse(refusal: Refusal) -> Verdict {
-    Verdict::Settle(Settled::Refused(refusal))
+const fn reject(refusal: Refusal) -> Action {
+    Action::Respond(Settled::Refused(refusal))
 }

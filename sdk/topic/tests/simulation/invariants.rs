@@ -9,24 +9,25 @@ use ratified_protocol::TxnId;
 use ratified_topic::{Delivered, Frame, Order, Refusal, Settled, frame::Item, invariants::Invariants};
 
 use crate::model::{
-    CLIENTS, World,
-    consumer::Reading,
-    coordinator::{State, Truth},
+    CLIENTS, Simulation,
+    consumer::Consumer,
+    coordinator::{Coordinator, TxnState},
     log::Log,
-    owner::lane,
+    owner::client_lane,
 };
 
-impl World {
-    pub(crate) fn judge(&self) -> Result<(), String> {
+impl Simulation {
+    pub(crate) fn check_final_state(&self) -> Result<(), String> {
         let mut invariants = Invariants::default();
         for frame in &self.log.frames {
             invariants.take(frame.at, &frame.lane, &Frame::decode(&frame.bytes).unwrap())?;
         }
-        for reading in &self.readings {
-            reading.judge(&self.log, &self.truth)?;
+        for reading in &self.consumers {
+            reading.check_delivered(&self.log, &self.coordinator)?;
         }
         for client in 0..CLIENTS {
-            let hanging = invariants.state(&lane(client)).map(|state| state.ongoing().clone()).unwrap_or_default();
+            let hanging =
+                invariants.state(&client_lane(client)).map(|state| state.ongoing().clone()).unwrap_or_default();
             if !hanging.is_empty() {
                 return Err(format!("nobody will ever end {:?}", hanging.keys()));
             }
@@ -35,18 +36,18 @@ impl World {
     }
 }
 
-impl Reading {
+impl Consumer {
     /// Whether what was told is what was committed, in this order.
-    pub(crate) fn judge(&self, log: &Log, truth: &Truth) -> Result<(), String> {
+    pub(crate) fn check_delivered(&self, log: &Log, truth: &Coordinator) -> Result<(), String> {
         match self.order {
-            Order::Commit => truth.compare(&self.told),
-            Order::Position => truth.compare_by_position(&self.told, log),
+            Order::Commit => truth.check_commit_order(&self.delivered),
+            Order::Position => truth.check_log_order(&self.delivered, log),
         }
     }
 
-    pub(crate) fn passes_only_what_is_decided(&mut self, log: &Log, truth: &Truth) -> Result<(), String> {
+    pub(crate) fn check_max_read_position(&mut self, log: &Log, truth: &Coordinator) -> Result<(), String> {
         let told = self.reader.cursor().at;
-        for frame in log.frames.iter().filter(|frame| frame.at >= self.decided && frame.at < told) {
+        for frame in log.frames.iter().filter(|frame| frame.at >= self.checked_to && frame.at < told) {
             for item in Frame::decode(&frame.bytes).unwrap().items {
                 if let Item::Data(data) = item
                     && !truth.is_decided(&data.txn_id)
@@ -55,23 +56,23 @@ impl Reading {
                 }
             }
         }
-        self.decided = self.decided.max(told);
+        self.checked_to = self.checked_to.max(told);
         Ok(())
     }
 }
 
-impl Truth {
+impl Coordinator {
     /// Whether this may be told now.
-    pub(crate) fn may_be_told(&self, told: &Delivered) -> Result<(), String> {
+    pub(crate) fn check_committed(&self, told: &Delivered) -> Result<(), String> {
         let txn_id = told.txn_id.ok_or("a message without transaction")?;
         match self.txns[&txn_id].state {
-            State::Committed(_) => Ok(()),
+            TxnState::Committed(_) => Ok(()),
             state => Err(format!("phantom: {txn_id} is told and is {state:?}")),
         }
     }
 
     /// Whether what was told is what was committed: each transaction once, whole and in order.
-    pub(crate) fn compare(&self, told: &[(TxnId, u64)]) -> Result<(), String> {
+    pub(crate) fn check_commit_order(&self, told: &[(TxnId, u64)]) -> Result<(), String> {
         let mut by_txn: Vec<(TxnId, Vec<u64>)> = Vec::new();
         for (txn_id, number) in told {
             match by_txn.last_mut() {
@@ -80,7 +81,7 @@ impl Truth {
             }
         }
         by_txn.sort();
-        let committed = self.txns.iter().filter(|(_, txn)| matches!(txn.state, State::Committed(_)));
+        let committed = self.txns.iter().filter(|(_, txn)| matches!(txn.state, TxnState::Committed(_)));
         let committed: Vec<_> = committed.map(|(txn_id, txn)| (*txn_id, txn.messages.clone())).collect();
         if by_txn == committed {
             return Ok(());
@@ -91,11 +92,11 @@ impl Truth {
     }
 
     /// Whether what was told is what was committed, each message where it stands in the log.
-    pub(crate) fn compare_by_position(&self, told: &[(TxnId, u64)], log: &Log) -> Result<(), String> {
+    pub(crate) fn check_log_order(&self, told: &[(TxnId, u64)], log: &Log) -> Result<(), String> {
         let mut committed = Vec::new();
         for item in log.frames.iter().flat_map(|frame| Frame::decode(&frame.bytes).unwrap().items) {
             if let Item::Data(data) = item
-                && matches!(self.txns[&data.txn_id].state, State::Committed(_))
+                && matches!(self.txns[&data.txn_id].state, TxnState::Committed(_))
             {
                 let number = |payload: &[u8]| u64::from_be_bytes(payload.try_into().unwrap());
                 committed.extend(data.messages.iter().map(|message| (data.txn_id, number(&message.payload))));
@@ -109,19 +110,25 @@ impl Truth {
     }
 }
 
-pub(crate) fn applied(txn_id: TxnId, settled: &Settled, truth: &mut Truth) -> Result<(), String> {
+pub(crate) fn check_and_record_applied(
+    txn_id: TxnId,
+    settled: &Settled,
+    truth: &mut Coordinator,
+) -> Result<(), String> {
     let txn = truth.txns.get_mut(&txn_id).unwrap();
     match (txn.state, settled) {
         (_, Settled::NotWritten) => {}
-        (State::Committed(_), Settled::CommittedNow) => {
-            txn.committed_now += 1;
+        (TxnState::Committed(_), Settled::CommittedNow) => {
+            txn.commit_count += 1;
             txn.is_applied = true;
-            if txn.committed_now > 1 {
+            if txn.commit_count > 1 {
                 return Err(format!("{txn_id} was committed twice"));
             }
         }
-        (State::Committed(_), Settled::CommittedBefore) | (State::Aborted, Settled::Done) => txn.is_applied = true,
-        (State::Committed(_), Settled::Refused(refusal @ (Refusal::Lost | Refusal::Aborted))) => {
+        (TxnState::Committed(_), Settled::CommittedBefore) | (TxnState::Aborted, Settled::Done) => {
+            txn.is_applied = true
+        }
+        (TxnState::Committed(_), Settled::Refused(refusal @ (Refusal::Lost | Refusal::Aborted))) => {
             return Err(format!("{txn_id} was committed, and is said to be lost: {refusal}"));
         }
         (state, settled) => return Err(format!("{state:?} {txn_id} has become {settled:?}")),

@@ -9,17 +9,17 @@ use ratified_topic::{
 
 /// See the module.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Fault {
+pub(crate) enum Defect {
     /// Frames are appended whatever stands before them.
     AppendsUnconditionally,
     /// A frame without an answer is appended again, behind what is there now.
     RetriesBlindly,
     /// A frame that came too late is appended nevertheless: nobody looks for outcomes in between.
-    IgnoresEnds,
+    IgnoresMarkers,
     /// A transaction that is not to be seen is taken for lost.
-    BelievesAbsence,
+    TrustsStaleRead,
     /// A checkpoint stands behind what it does not know of.
-    CheckpointLast,
+    WritesSnapshotLast,
     /// Two committers both write the outcome.
     CommitsTwice,
     /// A trim takes what transactions without outcome need.
@@ -27,32 +27,32 @@ pub(crate) enum Fault {
     /// A trim takes messages that were committed and not yet told.
     TrimsUnread,
     /// A trim does not tell the lanes.
-    TrimsSilently,
+    TrimsWithoutSnapshots,
     /// A reader goes on although a frame is not to be seen yet.
-    PassesGaps,
+    SkipsMissingFrame,
     /// A reader by position takes what has no outcome for aborted.
-    PassesUndecided,
+    SkipsOngoing,
 }
 
-impl Fault {
+impl Defect {
     /// Each, and the seeds within which it is found: at least three times what it took.
     pub(crate) const ALL: [(Self, u64); 11] = [
         (Self::AppendsUnconditionally, 20),
         (Self::RetriesBlindly, 20),
-        (Self::IgnoresEnds, 20),
-        (Self::BelievesAbsence, 20),
-        (Self::CheckpointLast, 20),
+        (Self::IgnoresMarkers, 20),
+        (Self::TrustsStaleRead, 20),
+        (Self::WritesSnapshotLast, 20),
         (Self::CommitsTwice, 20),
         (Self::TrimsOngoing, 20),
         (Self::TrimsUnread, 20),
-        (Self::TrimsSilently, 20),
-        (Self::PassesGaps, 20),
-        (Self::PassesUndecided, 20),
+        (Self::TrimsWithoutSnapshots, 20),
+        (Self::SkipsMissingFrame, 20),
+        (Self::SkipsOngoing, 20),
     ];
 }
 
 /// The same frame, with its checkpoint at the end.
-pub(crate) fn checkpoint_last(bytes: &Bytes) -> Bytes {
+pub(crate) fn move_snapshot_last(bytes: &Bytes) -> Bytes {
     let mut frame = Frame::decode(bytes).unwrap();
     if matches!(frame.items[0], Item::Checkpoint(_)) {
         frame.items.rotate_left(1);
@@ -61,7 +61,7 @@ pub(crate) fn checkpoint_last(bytes: &Bytes) -> Bytes {
 }
 
 /// The same frame, with an outcome for each transaction that has messages in it.
-pub(crate) fn all_aborted(at: Position, bytes: &Bytes) -> Bytes {
+pub(crate) fn add_abort_markers(at: Position, bytes: &Bytes) -> Bytes {
     let mut frame = Frame::decode(bytes).unwrap();
     let ends = frame.items.iter().filter_map(|item| match item {
         Item::Data(data) => Some(data.txn_id),

@@ -7,7 +7,7 @@ use uuid::Uuid;
 
 use super::log::Log;
 use crate::{
-    faults::{defects::Fault, unreliable_log::carry_out},
+    faults::{defects::Defect, unreliable_log::execute_with_faults},
     rng::Rng,
 };
 
@@ -18,8 +18,8 @@ struct Lane {
 }
 
 /// See the module.
-pub(crate) struct Desk {
-    fault: Option<Fault>,
+pub(crate) struct Buffers {
+    defect: Option<Defect>,
     lanes: BTreeMap<LaneName, Lane>,
     tickets: Ticket,
 }
@@ -28,19 +28,19 @@ pub(crate) fn limits() -> Limits {
     Limits { checkpoint_items: 15, max_ongoing: 6, ..Limits::of_log(1 << 20) }
 }
 
-impl Desk {
-    pub(crate) fn new(fault: Option<Fault>) -> Self {
-        Self { fault, lanes: BTreeMap::new(), tickets: 0 }
+impl Buffers {
+    pub(crate) fn new(fault: Option<Defect>) -> Self {
+        Self { defect: fault, lanes: BTreeMap::new(), tickets: 0 }
     }
 
     fn lane(&mut self, lane: &LaneName, rng: &mut Rng) -> &mut Lane {
         self.lanes.entry(lane.clone()).or_insert_with(|| {
-            let writer = Uuid::from_u128(u128::from(rng.draw()));
+            let writer = Uuid::from_u128(u128::from(rng.next_u64()));
             Lane { buffer: Buffer::new(writer, limits()), heard: None }
         })
     }
 
-    pub(crate) fn ask(&mut self, lane: &LaneName, intent: Intent, rng: &mut Rng) -> Ticket {
+    pub(crate) fn submit(&mut self, lane: &LaneName, intent: Intent, rng: &mut Rng) -> Ticket {
         self.tickets += 1;
         let ticket = self.tickets;
         self.lane(lane, rng).buffer.ask(ticket, intent);
@@ -52,7 +52,7 @@ impl Desk {
     }
 
     /// One step of one lane: a command is carried out, or its answer heard.
-    pub(crate) fn act(
+    pub(crate) fn step(
         &mut self,
         log: &mut Log,
         rng: &mut Rng,
@@ -63,7 +63,7 @@ impl Desk {
         if let Some(heard) = lane.heard.take() {
             lane.buffer.heard(heard).map_err(|damaged| damaged.to_string())?;
         } else if let Some(command) = lane.buffer.command() {
-            lane.heard = Some(carry_out(self.fault, name, command, log, rng, is_calm));
+            lane.heard = Some(execute_with_faults(self.defect, name, command, log, rng, is_calm));
         }
         Ok(lane.buffer.settled())
     }

@@ -3,42 +3,42 @@
 use ratified_protocol::TxnId;
 use ratified_topic::{Cursor, Intent, LaneName, Next, Order, Position, Reader, Settled, Ticket};
 
-use super::{buffers::Desk, coordinator::Truth, log::Log};
+use super::{buffers::Buffers, coordinator::Coordinator, log::Log};
 use crate::{
-    faults::defects::{self, Fault},
+    faults::defects::{self, Defect},
     rng::Rng,
 };
 
-pub(crate) struct Reading {
-    fault: Option<Fault>,
+pub(crate) struct Consumer {
+    defect: Option<Defect>,
     pub(crate) order: Order,
     /// It remembers next to nothing of what is ahead.
     is_forgetful: bool,
     pub(crate) reader: Reader,
-    desk: Desk,
-    pub(crate) told: Vec<(TxnId, u64)>,
+    buffers: Buffers,
+    pub(crate) delivered: Vec<(TxnId, u64)>,
     /// What survives: the place, and how much was told by then.
     saved: (Cursor, usize),
     asked: Option<Ticket>,
     /// Nothing before this has no outcome.
-    pub(crate) decided: Position,
-    pub(crate) is_named: bool,
+    pub(crate) checked_to: Position,
+    pub(crate) is_registered: bool,
 }
 
-impl Reading {
-    pub(crate) fn new(order: Order, is_forgetful: bool, fault: Option<Fault>) -> Self {
+impl Consumer {
+    pub(crate) fn new(order: Order, is_forgetful: bool, fault: Option<Defect>) -> Self {
         let cursor = Cursor::before(Position::new(1));
         Self {
-            fault,
+            defect: fault,
             order,
             is_forgetful,
             reader: reader(order, is_forgetful, cursor),
-            desk: Desk::new(fault),
-            told: Vec::new(),
+            buffers: Buffers::new(fault),
+            delivered: Vec::new(),
             saved: (cursor, 0),
             asked: None,
-            decided: Position::new(1),
-            is_named: false,
+            checked_to: Position::new(1),
+            is_registered: false,
         }
     }
 
@@ -47,43 +47,49 @@ impl Reading {
         LaneName::Consumer(name.parse().unwrap())
     }
 
-    pub(crate) fn die(&mut self) {
+    pub(crate) fn crash_and_restart(&mut self) {
         self.reader = reader(self.order, self.is_forgetful, self.saved.0);
-        self.told.truncate(self.saved.1);
-        self.desk = Desk::new(self.fault);
+        self.delivered.truncate(self.saved.1);
+        self.buffers = Buffers::new(self.defect);
         self.asked = None;
     }
 
-    pub(crate) fn save(&mut self, rng: &mut Rng) {
-        self.saved = (self.reader.cursor(), self.told.len());
+    pub(crate) fn save_position(&mut self, rng: &mut Rng) {
+        self.saved = (self.reader.cursor(), self.delivered.len());
         if self.asked.is_none() {
-            self.asked = Some(self.desk.ask(&self.lane(), Intent::Seen(self.saved.0.at), rng));
+            self.asked = Some(self.buffers.submit(&self.lane(), Intent::Seen(self.saved.0.at), rng));
         }
     }
 
-    pub(crate) fn act(&mut self, log: &mut Log, truth: &Truth, rng: &mut Rng, is_calm: bool) -> Result<(), String> {
-        for (ticket, settled) in self.desk.act(log, rng, is_calm)? {
+    pub(crate) fn step(
+        &mut self,
+        log: &mut Log,
+        truth: &Coordinator,
+        rng: &mut Rng,
+        is_calm: bool,
+    ) -> Result<(), String> {
+        for (ticket, settled) in self.buffers.step(log, rng, is_calm)? {
             if self.asked == Some(ticket) {
                 self.asked = None;
-                self.is_named |= settled == Settled::Done;
+                self.is_registered |= settled == Settled::Done;
             }
         }
-        let horizon = log.horizon(rng, is_calm);
+        let horizon = log.draw_replica_end(rng, is_calm);
         match self.reader.next(1 + rng.below(4)).map_err(|error| error.to_string())? {
             Next::Tell(messages) => {
                 for message in messages {
-                    truth.may_be_told(&message)?;
+                    truth.check_committed(&message)?;
                     let number = u64::from_be_bytes(message.message.payload[..].try_into().unwrap());
-                    self.told.push((message.txn_id.unwrap(), number));
+                    self.delivered.push((message.txn_id.unwrap(), number));
                 }
             }
             Next::Read(from) => {
                 let mut frames = log.read(from, horizon, 5);
-                if self.fault == Some(Fault::PassesGaps) && horizon < log.next() && frames.len() > 1 {
+                if self.defect == Some(Defect::SkipsMissingFrame) && horizon < log.end() && frames.len() > 1 {
                     frames.remove(0);
                 }
-                if self.fault == Some(Fault::PassesUndecided) && self.order == Order::Position {
-                    frames.iter_mut().for_each(|(at, _, bytes)| *bytes = defects::all_aborted(*at, bytes));
+                if self.defect == Some(Defect::SkipsOngoing) && self.order == Order::Position {
+                    frames.iter_mut().for_each(|(at, _, bytes)| *bytes = defects::add_abort_markers(*at, bytes));
                 }
                 self.reader.read(log.first, frames).map_err(|error| error.to_string())?;
             }
@@ -93,12 +99,12 @@ impl Reading {
                 }
             }
         }
-        if self.order == Order::Position { self.passes_only_what_is_decided(log, truth) } else { Ok(()) }
+        if self.order == Order::Position { self.check_max_read_position(log, truth) } else { Ok(()) }
     }
 
     /// Whether everything was read.
     pub(crate) fn is_done(&self, log: &Log) -> bool {
-        self.reader.cursor().at >= log.next()
+        self.reader.cursor().at >= log.end()
     }
 }
 

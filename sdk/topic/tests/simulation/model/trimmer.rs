@@ -2,25 +2,25 @@
 
 use ratified_topic::{Frame, LaneName, Position, Refusal, Settled, Ticket, Trim, TrimStep, frame::Item};
 
-use super::{buffers::Desk, log::Log};
-use crate::{faults::defects::Fault, rng::Rng};
+use super::{buffers::Buffers, log::Log};
+use crate::{faults::defects::Defect, rng::Rng};
 
-pub(crate) struct Trimming {
-    fault: Option<Fault>,
+pub(crate) struct Trimmer {
+    defect: Option<Defect>,
     trim: Trim,
-    desk: Desk,
+    buffers: Buffers,
     asked: Option<Ticket>,
 }
 
-impl Trimming {
-    pub(crate) fn new(log: &Log, fault: Option<Fault>) -> Self {
-        Self { fault, trim: Trim::new(log.lanes(), log.next()), desk: Desk::new(fault), asked: None }
+impl Trimmer {
+    pub(crate) fn new(log: &Log, fault: Option<Defect>) -> Self {
+        Self { defect: fault, trim: Trim::new(log.lanes(), log.end()), buffers: Buffers::new(fault), asked: None }
     }
 
     /// Whether it is done.
-    pub(crate) fn act(&mut self, log: &mut Log, rng: &mut Rng, is_calm: bool) -> Result<bool, String> {
+    pub(crate) fn step(&mut self, log: &mut Log, rng: &mut Rng, is_calm: bool) -> Result<bool, String> {
         if self.asked.is_some() {
-            for (_, settled) in self.desk.act(log, rng, is_calm)? {
+            for (_, settled) in self.buffers.step(log, rng, is_calm)? {
                 self.asked = None;
                 self.trim.settled(&settled);
             }
@@ -29,11 +29,11 @@ impl Trimming {
         match self.trim.step() {
             TrimStep::Ask(lane, intent) => match self.shortcut(&lane, log) {
                 Some(settled) => self.trim.settled(&settled),
-                None => self.asked = Some(self.desk.ask(&lane, intent, rng)),
+                None => self.asked = Some(self.buffers.submit(&lane, intent, rng)),
             },
             TrimStep::Read(from) => {
-                let mut frames = log.read(from, log.horizon(rng, is_calm), 5);
-                if self.fault == Some(Fault::TrimsUnread) {
+                let mut frames = log.read(from, log.draw_replica_end(rng, is_calm), 5);
+                if self.defect == Some(Defect::TrimsUnread) {
                     for (_, _, bytes) in &mut frames {
                         let frame = Frame::decode(bytes).unwrap();
                         *bytes = Frame { items: vec![Item::Gone], ..frame }.encode();
@@ -52,10 +52,10 @@ impl Trimming {
     /// What a trim that does not ask the lane makes of it.
     fn shortcut(&mut self, lane: &LaneName, log: &Log) -> Option<Settled> {
         let last = log.frames.last()?.at;
-        match (self.fault, lane) {
-            (Some(Fault::TrimsOngoing), LaneName::Client(_)) => Some(Settled::Trimmable(last)),
+        match (self.defect, lane) {
+            (Some(Defect::TrimsOngoing), LaneName::Client(_)) => Some(Settled::Trimmable(last)),
             // It reads the lane, as it is now, and leaves no word.
-            (Some(Fault::TrimsSilently), _) => {
+            (Some(Defect::TrimsWithoutSnapshots), _) => {
                 let mut state = ratified_topic::LaneState::default();
                 for frame in log.frames.iter().filter(|frame| frame.lane == *lane) {
                     state.take(frame.at, &Frame::decode(&frame.bytes).unwrap());
