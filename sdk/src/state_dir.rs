@@ -78,12 +78,18 @@ pub(crate) async fn start_coordinator(config: Config) -> Result<Handle, StartErr
 async fn lock(dir: &Path) -> Result<File, BoxError> {
     create_durably(&std::path::absolute(dir)?)?;
     let file = File::options().append(true).create(true).open(dir.join("lock"))?;
+    let url = File::open(dir.join("url"));
     for _ in 0..LOCK_ATTEMPTS {
         match file.try_lock() {
             Ok(()) => return Ok(file),
-            Err(TryLockError::WouldBlock) => tokio::time::sleep(LOCK_PAUSE).await,
+            Err(TryLockError::WouldBlock) => {}
             Err(TryLockError::Error(error)) => return Err(error.into()),
         }
+        // This lock asks a command that waits at its prompt to give the directory up. It fails while that command tests it.
+        if let Ok(url) = &url {
+            let _ = url.try_lock_shared();
+        }
+        tokio::time::sleep(LOCK_PAUSE).await;
     }
     Err("another job is running in it, or a command waits at its prompt; stop that process first. Each job needs one directory of its own".into())
 }

@@ -11,6 +11,7 @@ use std::{
 };
 
 use ratified::{
+    Cause,
     job::{Command, CommandOptions, CommandReport, JobState, Page, RunError, SeekTarget},
     prelude::*,
     testkit::MemorySink,
@@ -109,6 +110,57 @@ async fn a_preview_works_beside_an_owner_with_a_state_directory() {
     assert!(!prompt.answer(false).await.unwrap().is_applied);
     running.stop().await.unwrap();
     assert_eq!(site.rows("out"), [0, 1]);
+}
+
+#[tokio::test]
+async fn an_open_question_does_not_keep_a_parking_job_from_starting_in_its_state_directory() {
+    let site = Site::new();
+    let job = || {
+        let source = CsvSource::<Row>::new(site.path("in.csv")).follow(true);
+        let job = Job::named("load").source(source).map(|row| row.id).sink(FileSink::json(site.path("out")));
+        job.state_dir(site.path("state")).park_on_error(true).stop_on_signals(false)
+    };
+    site.append(0..1);
+    let running = Running::start(job());
+    site.until_rows(1).await;
+    running.stop().await.unwrap();
+
+    let prompt = Prompt::open(job(), Command::Seek(SeekTarget::Start)).await;
+    site.append(1..2);
+    let running = Running::start(job());
+    site.until_rows(2).await;
+    let error = prompt.answer(true).await.unwrap_err();
+    assert!(error.to_string().contains("nothing was changed; run the command again"), "{error}");
+    running.stop().await.unwrap();
+    assert_eq!(site.rows("out"), [0, 1]);
+}
+
+#[tokio::test]
+async fn status_does_not_report_a_job_as_stopped_between_two_attempts() {
+    let site = Site::new();
+    let job = || {
+        let source =
+            PagedSource::new(|_: Option<u64>| async { Err::<Page<u64, u64>, _>(Cause::temporary("HTTP 503")) });
+        let job = Job::named("feed").source(source).sink(FileSink::json(site.path("out")));
+        job.state_dir(site.path("state")).stop_on_signals(false)
+    };
+    let status = async || job().execute(Command::Status, CommandOptions::default()).await.unwrap().to_string();
+    assert!(status().await.contains("not running"));
+
+    let failing = job();
+    let stop = failing.stop_handle();
+    fs::remove_file(site.path("state/url")).unwrap();
+    let running = tokio::spawn(failing.run());
+    until(async || site.path("state/url").exists()).await;
+    until(async || {
+        let status = status().await;
+        assert!(!status.contains("not running"), "{status}");
+        status.contains("starting or retrying") && status.contains("epoch")
+    })
+    .await;
+    stop.stop();
+    let _ = running.await.unwrap();
+    assert!(status().await.contains("not running"));
 }
 
 #[tokio::test]

@@ -165,10 +165,14 @@ impl DynJob {
         self.process.ignores_signals = true;
         self.process.idles_when_fenced = false;
         // A parked copy keeps its embedded coordinator running.
-        if command == Command::Status || self.settings.parks {
-            self.process.attach();
+        let may_attach = command == Command::Status || self.settings.parks;
+        let is_attached = may_attach && self.process.attach();
+        let request =
+            Arc::new(Request { command, options, is_attached, is_at_prompt: Arc::default(), report: Mutex::default() });
+        // Any other job may be restarting in a loop because of the error that this command resolves.
+        if self.settings.parks {
+            self.process.is_at_prompt = Some(request.is_at_prompt.clone());
         }
-        let request = Arc::new(Request { command, options, report: Mutex::default() });
         Box::pin(async move {
             self.launch(Some(request.clone())).await?;
             Ok(std::mem::take(&mut *request.report.lock().unwrap_or_else(PoisonError::into_inner)))

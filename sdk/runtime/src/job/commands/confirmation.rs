@@ -7,7 +7,7 @@
 //!
 //! A job without copies that wait is stopped anyway, and `--yes` needs no person. These commands plan only once.
 
-use std::mem;
+use std::{mem, sync::atomic::Ordering};
 
 use ratified_protocol::ClientName;
 
@@ -90,7 +90,10 @@ impl Operator {
         }
         let Some(confirm) = options.confirm.clone() else { return true };
         let preview = self.report.clone();
-        tokio::task::spawn_blocking(traced_blocking(move || confirm(&preview))).await.unwrap_or(false)
+        self.request.is_at_prompt.store(!options.is_unattended, Ordering::Relaxed);
+        let answer = tokio::task::spawn_blocking(traced_blocking(move || confirm(&preview))).await;
+        self.request.is_at_prompt.store(false, Ordering::Relaxed);
+        answer.unwrap_or(false)
     }
 
     /// Returns `true` if the plan is confirmed, and no part has changed since it was inspected.

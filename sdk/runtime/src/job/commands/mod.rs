@@ -248,7 +248,8 @@ impl CommandOptions {
     /// Shows the preview to `confirm`, which may block, and applies the command only if that returns `true`.
     ///
     /// A job with a standby or parking keeps running meanwhile. The command then plans again, and fails without a change
-    /// if its effect is of another kind, as when a forward `seek` has become a replay.
+    /// if its effect is of another kind, as when a forward `seek` has become a replay. It also fails if a stopped job
+    /// that parks starts in its state directory meanwhile.
     #[must_use]
     pub fn confirm(mut self, confirm: impl Fn(&CommandReport) -> bool + Send + Sync + 'static) -> Self {
         self.confirm = Some(Arc::new(confirm));

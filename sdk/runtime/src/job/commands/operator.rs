@@ -1,6 +1,6 @@
 //! The steps that all commands share: inspect, refuse a running job, and open on condition.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError, atomic::AtomicBool};
 
 use ratified_protocol::{ClientName, Escaped};
 
@@ -33,6 +33,10 @@ use crate::{
 pub(in crate::job) struct Request {
     pub(in crate::job) command: Command,
     pub(in crate::job) options: CommandOptions,
+    /// Another process has the state directory, and the command uses that process's coordinator.
+    pub(in crate::job) is_attached: bool,
+    /// The command is waiting for a person's confirmation.
+    pub(in crate::job) is_at_prompt: Arc<AtomicBool>,
     pub(in crate::job) report: Mutex<CommandReport>,
 }
 

@@ -74,6 +74,8 @@ pub(super) enum Claim {
     /// Its process is on another host, and may have crashed.
     Unconfirmed,
     Absent,
+    /// There is no claim, but a process has the state directory. A job releases its claim between two attempts.
+    DirectoryOnly,
     /// The destination is unreachable, or stores no claims.
     Unknown,
 }
@@ -112,6 +114,7 @@ impl ClientStatus {
             claim if is_beating || claim == Claim::Live => "running",
             // A claim with an expired heartbeat is that of a dead copy.
             Claim::Unconfirmed if self.heartbeats.is_empty() => "running, unless its process has crashed",
+            Claim::DirectoryOnly => "starting or retrying, unless a command has its state directory",
             _ if has_problem => "stopped",
             Claim::Unknown => "unknown",
             _ => "not running",

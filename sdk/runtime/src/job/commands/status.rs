@@ -155,6 +155,7 @@ impl Operator {
             Some((Liveness::Running, _)) => Claim::Live,
             Some(_) => Claim::Unconfirmed,
             None if inspector.is_none() || found.lacks_claims => Claim::Unknown,
+            None if self.request.is_attached && client == self.job.name => Claim::DirectoryOnly,
             None => Claim::Absent,
         };
         ClientStatus {

@@ -1,14 +1,15 @@
 //! The process around a job: its coordinator, signals, warnings and metrics server.
 
 use std::{
-    fs::{self, File, TryLockError},
+    fs,
     path::PathBuf,
-    sync::Arc,
+    sync::{Arc, atomic::AtomicBool},
 };
 
 use futures_util::future::{BoxFuture, OptionFuture};
 
 use super::{
+    directory_lock,
     outcome::{RunError, Summary},
     signals,
 };
@@ -31,6 +32,9 @@ pub type Service = BoxFuture<'static, Result<(), Cause>>;
 /// Starts a coordinator in a state directory. The returned service shuts it down once the handle is stopped.
 pub type EmbeddedLauncher = fn(PathBuf, StopHandle) -> BoxFuture<'static, Result<(CoordinatorApi, Service), Cause>>;
 
+const PROMPT_WITHDRAWN: &str =
+    "another process has started in the state directory, so nothing was changed; run the command again";
+
 type SinkOption = Box<dyn FnOnce(JobSinkBuilder<()>) -> JobSinkBuilder<()> + Send>;
 type StartJob = Box<dyn FnOnce(Context) -> BoxFuture<'static, Result<Summary, RunError>> + Send>;
 
@@ -46,6 +50,8 @@ pub(in crate::job) struct Process {
     pub(in crate::job) ignores_signals: bool,
     pub(in crate::job) idles_when_fenced: bool,
     pub(in crate::job) has_commands: bool,
+    /// For a command that gives the state directory up to a starting job: whether it waits at its prompt.
+    pub(in crate::job) is_at_prompt: Option<Arc<AtomicBool>>,
     pub(in crate::job) stop: StopHandle,
     pub(in crate::job) readiness: Readiness,
     pub(in crate::job) health: Health,
@@ -61,15 +67,16 @@ pub(in crate::job) struct Context {
 }
 
 impl Process {
-    /// Uses the coordinator of a job that is running in the state directory, if there is one.
-    pub(in crate::job) fn attach(&mut self) {
-        let Some(dir) = self.state_dir.as_ref().filter(|_| self.coordinator.is_none()) else { return };
-        let is_locked =
-            File::open(dir.join("lock")).is_ok_and(|lock| matches!(lock.try_lock(), Err(TryLockError::WouldBlock)));
-        if let Some(url) = fs::read_to_string(dir.join("url")).ok().filter(|_| is_locked) {
-            let options = ApiOptions::default().credential(Credential::token_file(dir.join("token")));
-            self.coordinator = Some(CoordinatorApi::with_options(&url, options).map_err(RunError::setup));
+    /// Uses the coordinator of a job that is running in the state directory, if there is one. Returns whether there is.
+    pub(in crate::job) fn attach(&mut self) -> bool {
+        let Some(dir) = self.state_dir.as_ref().filter(|_| self.coordinator.is_none()) else { return false };
+        if !directory_lock::is_in_use(dir) {
+            return false;
         }
+        let Ok(url) = fs::read_to_string(dir.join("url")) else { return false };
+        let options = ApiOptions::default().credential(Credential::token_file(dir.join("token")));
+        self.coordinator = Some(CoordinatorApi::with_options(&url, options).map_err(RunError::setup));
+        true
     }
 
     pub(in crate::job) async fn run(mut self, job: StartJob) -> Result<Summary, RunError> {
@@ -137,8 +144,15 @@ impl Process {
     async fn with_coordinator(mut self, job: StartJob) -> Result<Summary, RunError> {
         let (options, embedded) = self.start().await?;
         let Some(embedded) = embedded else { return self.run_job(job, options, false).await };
+        let prompt = self.state_dir.clone().zip(self.is_at_prompt.take());
+        let wanted = prompt.as_ref().map(|(dir, is_at_prompt)| directory_lock::wanted_during_prompt(dir, is_at_prompt));
         let result = tokio::select! {
             result = self.run_job(job, options, true) => result,
+            Some(()) = OptionFuture::from(wanted) => {
+                // The prompt's thread can keep the process from ending, and so from printing the error.
+                tracing::warn!("{PROMPT_WITHDRAWN}");
+                Err(RunError::setup(PROMPT_WITHDRAWN))
+            }
             cause = embedded.failed() => return Err(RunError::setup(cause)),
         };
         let closed = embedded.shut_down().await.map_err(RunError::setup);

@@ -7,6 +7,7 @@
 //! 5. `outcome.rs` has the summary or the error that `main` prints.
 
 mod control;
+mod directory_lock;
 pub(super) mod launch;
 mod lifecycle;
 pub(super) mod outcome;
