@@ -13,7 +13,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use thiserror::Error;
 use uuid::{Uuid, Variant};
 
-use crate::text;
+use crate::json::from_str as text;
 
 /// Longest client or participant name, in characters (all ASCII).
 pub const MAX_NAME_CHARS: usize = 200;

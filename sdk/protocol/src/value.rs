@@ -11,7 +11,10 @@ use bytes::Bytes;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use thiserror::Error;
 
-use crate::{ids::ParticipantName, strict::Texts, text};
+use crate::{
+    ids::ParticipantName,
+    json::{from_str as text, unique_keys::Texts},
+};
 
 /// Longest `timeoutMs` and `preparedTimeoutMs`: one week.
 pub const MAX_TIMEOUT_MS: u64 = 604_800_000;

@@ -3,7 +3,7 @@
 use ratified_protocol::{ClientName, StoreId};
 
 use crate::{
-    client::{ApiOptions, CoordinatorApi},
+    api::{ApiOptions, CoordinatorApi},
     commit::RuntimeError,
     connector::TwoPhaseSink,
     error::ApiError,

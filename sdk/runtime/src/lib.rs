@@ -6,6 +6,8 @@
 //! To read the code, start with `commit/mod.rs`. `module_order.rs` lists the modules, each of which uses only earlier ones.
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
+mod api;
+pub(crate) mod backoff;
 mod beginning;
 mod boxed;
 mod client;
@@ -21,6 +23,7 @@ pub mod job;
 #[cfg(test)]
 mod module_order;
 pub mod participant;
+pub mod pending;
 mod redact;
 pub mod runtime;
 mod sink;
@@ -30,7 +33,6 @@ mod store_identity;
 pub mod testkit;
 #[cfg(feature = "topic")]
 pub mod topic;
-mod transactions;
 pub mod value;
 mod warnings;
 
@@ -39,23 +41,21 @@ pub mod sinks {
     pub use crate::{connector::composite, files::sink as file};
 }
 
-pub use ratified_protocol as protocol;
-pub use ratified_protocol::{
-    CheckpointId, ClientName, Code, EndReason, Epoch, Generation, Outcome, ParticipantName, Problem, StoreId, Told,
-    TxnId, TxnState,
-};
-
 #[cfg(feature = "simulation")]
 #[doc(hidden)]
-pub use client::transport;
-pub use client::{
+pub use api::connection::transport;
+pub use api::{
     ApiOptions, AuditStart, Backup, BackupError, ClientQuery, CoordinatorApi, DryRun, EventQuery, ParticipantQuery,
     StuckQuery, TxnQuery,
-    credential::Credential,
-    pending,
-    retry::RetryDelays,
-    tls::{Tls, install_tls_provider},
-    trace::Tracer,
+    connection::{
+        credential::Credential,
+        tls::{Tls, install_tls_provider},
+        trace::Tracer,
+    },
+};
+pub use backoff::RetryDelays;
+pub use client::{
+    AbortedTxn, Client, ClientBuilder, CommittedTxn, LastCommit, OpenTxn, PreparedTxn, Recovered, TxnError, TxnOutcome,
 };
 pub use connector::{
     Capabilities, CheckpointHint, ClaimStore, Claims, CommitOrder, CommitRecord, Committed, Decider, MAX_VISIBLE,
@@ -64,12 +64,15 @@ pub use connector::{
 };
 pub use deprecated::*;
 pub use error::{ApiError, BoxError, Cause, Certainty, ErrorScope, SinkError};
+pub use pending;
+pub use ratified_protocol as protocol;
+pub use ratified_protocol::{
+    CheckpointId, ClientName, Code, EndReason, Epoch, Generation, Outcome, ParticipantName, Problem, StoreId, Told,
+    TxnId, TxnState,
+};
 pub use runtime::{
     Barrier, BarrierKind, EngineDriven, EngineSink, EngineSinkBuilder, JobSink, JobSinkBuilder, Lost, LostPolicy, Mode,
     OpenReport, Point, RuntimeError, SelfCheckpointing, SinkBuilder, SinkName, Snapshot, SnapshotElement,
     UnnamedPolicy, Worker,
 };
 pub use store_identity::MetStore;
-pub use transactions::{
-    AbortedTxn, Client, ClientBuilder, CommittedTxn, LastCommit, OpenTxn, PreparedTxn, Recovered, TxnError, TxnOutcome,
-};

@@ -1,329 +1,198 @@
-//! The coordinator, typed: one method per call of the protocol.
+//! [`Client`]: transactions for a program that stages and publishes its work itself.
+//!
+//! 1. `begin` persists a new id, and begins it at the coordinator with the client as its participant.
+//! 2. `commit` is retried until the outcome is known. The coordinator keeps the payload until step 3.
+//! 3. `finish` removes the id, and acknowledges the outcome.
+//!
+//! `recover` looks up every id that is pending locally or unfinished at the coordinator, and that no value in the program
+//! stands for.
 
-mod backup;
-pub(crate) mod credential;
-mod endpoints;
-mod exchange;
-mod gather;
-mod listings;
-mod operations;
-mod operators;
-pub mod pending;
-mod reply;
-pub(crate) mod retry;
-mod store;
-#[cfg(test)]
-mod tests;
-pub(crate) mod tls;
-pub(crate) mod trace;
-mod transactions;
-#[cfg_attr(not(feature = "simulation"), allow(unreachable_pub, reason = "public only under the `simulation` feature"))]
-pub mod transport;
+mod builder;
+mod end_txn;
+mod error;
+mod journal;
+mod keep_alive;
+mod payload;
+mod recovery;
+mod release;
+mod shared;
+mod standby;
+mod txn;
 
-use std::{sync::Arc, time::Duration};
+use std::{fmt, sync::Arc};
 
-use ratified_protocol::TraceParent;
-use tokio::time::Instant;
+use futures_util::future::BoxFuture;
+use ratified_protocol::{ClientName, Code, Outcome, TxnId};
 
-pub use backup::{Backup, BackupError};
-pub use listings::{ClientQuery, TxnQuery};
-pub use operators::{AuditStart, DryRun, EventQuery, ParticipantQuery, StuckQuery};
-pub(crate) use store::StoreTracker;
-
-use endpoints::{Endpoints, Gather, Way};
-
-use self::{
-    credential::{Authorization, Credential},
-    retry::{Limit, RetryDelays},
-    tls::Tls,
-    trace::Tracer,
-    transport::HttpTransport,
+pub use self::{
+    builder::ClientBuilder,
+    error::TxnError,
+    txn::{AbortedTxn, CommittedTxn, LastCommit, OpenTxn, PreparedTxn, Recovered},
 };
-use crate::{
-    error::{ApiError, Cause},
-    store_identity::MetStore,
-};
+use self::{release::Vacancy, shared::Shared};
+use crate::warnings::reported;
 
-/// Timeouts, retries, authentication and tracing for a [`CoordinatorApi`].
-#[derive(Debug, Clone)]
-#[non_exhaustive]
-pub struct ApiOptions {
-    /// The timeout of one attempt, excluding any long-poll wait. With several URLs, the client probes `/healthz` after
-    /// a tenth of this time, and fails over if the probe gets no response within a further fifth.
-    pub request_timeout: Duration,
-    /// How long a request is retried; 60 s by default. `commit`, `abort` and `ack` are retried indefinitely.
-    pub call_deadline: Duration,
-    /// The delays between attempts.
-    pub delays: RetryDelays,
-    /// Whether to batch this process's concurrent calls to a coordinator. A lone call is sent immediately.
-    pub gather: bool,
-    /// The bearer token to authenticate with.
-    pub credential: Option<Credential>,
-    /// Trusted certificate authorities and the client certificate.
-    pub tls: Tls,
-    /// The source of the `traceparent` header, if any.
-    pub tracer: Option<Tracer>,
-}
-
-impl Default for ApiOptions {
-    fn default() -> Self {
-        Self {
-            request_timeout: Duration::from_secs(10),
-            call_deadline: Duration::from_secs(60),
-            delays: RetryDelays::default(),
-            gather: true,
-            credential: None,
-            tls: Tls::default(),
-            tracer: None,
-        }
-    }
-}
-
-impl ApiOptions {
-    /// Sets the timeout of one attempt.
-    #[must_use]
-    pub fn request_timeout(mut self, timeout: Duration) -> Self {
-        self.request_timeout = timeout;
-        self
-    }
-
-    /// Sets how long a request is retried.
-    #[must_use]
-    pub fn call_deadline(mut self, deadline: Duration) -> Self {
-        self.call_deadline = deadline;
-        self
-    }
-
-    /// Sets the backoff between attempts.
-    #[must_use]
-    pub fn delays(mut self, delays: RetryDelays) -> Self {
-        self.delays = delays;
-        self
-    }
-
-    /// Enables or disables batching of concurrent calls.
-    ///
-    /// Concurrent calls go through `POST /v1/batch`. A lone call is sent immediately. Another request starts when 16 calls are
-    /// waiting or one has taken 250 ms, with at most four in flight.
-    #[must_use]
-    pub fn gather(mut self, gather: bool) -> Self {
-        self.gather = gather;
-        self
-    }
-
-    /// Sets the bearer token.
-    #[must_use]
-    pub fn credential(mut self, credential: Credential) -> Self {
-        self.credential = Some(credential);
-        self
-    }
-
-    /// Sets the TLS configuration for `https` URLs.
-    #[must_use]
-    pub fn tls(mut self, tls: Tls) -> Self {
-        self.tls = tls;
-        self
-    }
-
-    /// Propagates trace context. Calls from different spans are not batched together.
-    #[must_use]
-    pub fn tracer(mut self, tracer: Tracer) -> Self {
-        self.tracer = Some(tracer);
-        self
-    }
-}
-
-/// An HTTP client for a coordinator or a cluster. Clones share connections and the observed store identity.
+/// Commits transactions under a stable name, and finds their outcomes after a crash.
 ///
-/// With several URLs, a failed attempt moves to the next URL immediately and backs off only after all have failed.
-/// Requests for a client go directly to its partition's owner once a response has identified it.
-///
-/// It has one method for each request of the protocol. To commit transactions, use [`Client`](crate::Client).
+/// Clones share one client, and each task can have its own transactions. Every call is retried with backoff until the
+/// [deadline](ClientBuilder::deadline), and can be cancelled.
 ///
 /// ```no_run
-/// use ratified::{client::Credential, protocol::{ApiOptions, CoordinatorApi, TxnQuery}};
+/// # use ratified::{BoxError, TxnId};
+/// # fn stage(_: TxnId) -> Result<String, BoxError> { Ok(String::new()) }
+/// # fn publish(_: String) -> Result<(), BoxError> { Ok(()) }
+/// # fn discard(_: TxnId) -> Result<(), BoxError> { Ok(()) }
+/// use ratified::{Client, client::Recovered};
 ///
-/// # async fn run() -> Result<(), ratified::ApiError> {
-/// let options = ApiOptions::default().credential(Credential::token_file("orders.token"));
-/// let api = CoordinatorApi::with_options("https://ratifyd-1:7117,https://ratifyd-2:7117", options)?;
-/// for txn in api.txns(&TxnQuery::default()).await?.items {
-///     println!("{} of {} is {}", txn.txn_id, txn.client_name, txn.state);
+/// # async fn run(url: &str) -> Result<(), BoxError> {
+/// let client = Client::named("orders").coordinator(url).pending_dir("orders.pending").open().await?;
+/// for txn in client.recover().await? {
+///     match txn {
+///         Recovered::Committed(txn) => { publish(txn.payload()?)?; txn.finish().await? }
+///         Recovered::Aborted(txn) => { discard(txn.id())?; txn.finish().await? }
+///         Recovered::Prepared(_) => unreachable!("this program never prepares"),
+///     }
 /// }
+/// let txn = client.begin().await?;
+/// let staged = stage(txn.id())?;
+/// let txn = txn.commit(&staged).await?;
+/// publish(txn.payload()?)?;
+/// txn.finish().await?;
 /// # Ok(())
 /// # }
 /// ```
 ///
-/// # Retries
-/// * Transport errors, 5xx, 429 (honouring `Retry-After`) and truncated or mismatched responses are retried until
-///   [`ApiOptions::call_deadline`]. `commit`, `abort` and `ack` are retried indefinitely, because a decision must be
-///   carried out.
-/// * A 4xx from a proxy fails immediately. `commit`, `abort` and `ack` retry it until the deadline and then leave the
-///   transaction pending.
-/// * Authentication and permission errors fail immediately. `commit`, `abort` and `ack` retry until the credential has
-///   the required permission.
-/// * Codes and states from a newer coordinator become [`ratified_protocol::Told::Unknown`] and are handled by HTTP
-///   status.
+/// `publish` and `discard` run again after a crash before `finish`, so they must be idempotent.
 ///
-/// Responses 408 and 425 are retried like 429. Any other 4xx from the coordinator itself fails the call. An unknown state never
-/// counts as an outcome.
-///
-/// # Failover
-/// A 429 does not move a request to the next URL. A coordinator that responds to neither a request nor `/healthz` within three
-/// tenths of `request_timeout` (10 s) is avoided for at least 60 s. The client follows `Ratified-Owner`, but never from `https`
-/// to `http`.
+/// To commit across two PostgreSQL databases, `stage` ends with `PREPARE TRANSACTION` in each, under a name that contains the id and the
+/// database. `publish` runs `COMMIT PREPARED`, and `discard` runs `ROLLBACK PREPARED`. A repeated call fails with SQLSTATE 42704, which
+/// both ignore. This does not need [`OpenTxn::prepare`]. See `docs/guides/client.md`.
 #[derive(Clone)]
-pub struct CoordinatorApi {
-    endpoints: Arc<Endpoints>,
-    options: ApiOptions,
-    authorization: Option<Authorization>,
-    store: StoreTracker,
-    limit: Limit,
+pub struct Client(Arc<Shared>);
+
+/// What the coordinator knows about a transaction id. See [`Client::outcome`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum TxnOutcome {
+    /// It was committed.
+    Committed,
+    /// It was aborted, timed out or was fenced.
+    Aborted,
+    /// It is open or prepared.
+    Undecided,
+    /// The client has not begun this id.
+    NotBegun,
+    /// The id is older than the retained outcomes. It may have been committed.
+    Expired,
 }
 
-impl std::fmt::Debug for CoordinatorApi {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("CoordinatorApi").field("urls", &self.endpoints.urls()).finish_non_exhaustive()
+impl Client {
+    /// Configures a client. The name must be the same after a restart, and no job or other program may use it.
+    pub fn named(name: impl fmt::Display) -> ClientBuilder {
+        ClientBuilder::new(name.to_string())
     }
-}
 
-impl CoordinatorApi {
-    /// Creates a client for one `http` or `https` URL, or a comma-separated list. Does not connect yet.
+    /// The client's name.
+    pub fn name(&self) -> &ClientName {
+        &self.0.name
+    }
+
+    /// Returns the unfinished transactions that the program does not hold, oldest first. Call it after `open`, and after an
+    /// error or a cancellation has dropped a transaction.
     ///
-    /// It reads no credentials from the environment. For a secured coordinator, pass
-    /// `ApiOptions::default().credential(Credential::token_file(path))` to [`Self::with_options`].
+    /// It repeats a commit that this process has started, and aborts a transaction that was dropped while it was open.
+    /// It drops an id that another copy has finished and that has since expired.
     ///
-    /// # Errors
-    /// [`ApiError::Setup`] if a URL is invalid.
-    pub fn new(urls: &str) -> Result<Self, ApiError> {
-        Self::with_options(urls, ApiOptions::default())
-    }
-
-    /// Like [`Self::new`], with options.
-    ///
-    /// # Errors
-    /// [`ApiError::Setup`] if a URL, the credential or a TLS file is invalid.
-    pub fn with_options(urls: &str, options: ApiOptions) -> Result<Self, ApiError> {
-        let gather = if options.gather { Gather::OfThisProcess } else { Gather::Off };
-        let transport = transport::production(&options.tls)?;
-        Self::by(urls, options, transport, gather)
-    }
-
-    /// A client with the credentials that `ratify` would use.
-    pub(crate) fn from_environment(urls: &str) -> Result<Self, ApiError> {
-        let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty());
-        let token = variable("RATIFY_TOKEN").map(|_| Credential::token_env("RATIFY_TOKEN"));
-        let credential = variable("RATIFY_TOKEN_FILE").map(Credential::token_file).or(token);
-        let mut options = ApiOptions { credential, ..ApiOptions::default() };
-        if let Some(ca) = variable("RATIFY_CA") {
-            options.tls = options.tls.add_ca(ca);
-        }
-        match (variable("RATIFY_CERT"), variable("RATIFY_KEY")) {
-            (Some(certificate), Some(key)) => options.tls = options.tls.identity(certificate, key),
-            (None, None) => {}
-            _ => return Err(ApiError::Setup(Cause::new("RATIFY_CERT and RATIFY_KEY must be set together"))),
-        }
-        Self::with_options(urls, options)
-    }
-
-    /// Like [`Self::with_options`], with a custom transport.
+    /// A fenced copy gets only its aborted transactions, because it may have staged their work after its successor looked.
     ///
     /// # Errors
-    /// [`ApiError::Setup`] if a URL or the credential is invalid.
-    #[cfg(any(test, feature = "simulation"))]
-    #[doc(hidden)]
-    pub fn with_transport(
-        urls: &str,
-        options: ApiOptions,
-        transport: Arc<dyn HttpTransport>,
-    ) -> Result<Self, ApiError> {
-        let gather = if options.gather { Gather::OfClones } else { Gather::Off };
-        Self::by(urls, options, transport, gather)
+    /// [`TxnError::OutcomeLost`] after a restore, [`TxnError::Fenced`] if a fenced copy has nothing to discard, or the
+    /// coordinator is unavailable. All transactions stay pending.
+    pub async fn recover(&self) -> Result<Vec<Recovered>, TxnError> {
+        reported(recovery::recover(&self.0)).await
     }
 
-    /// A client without URLs, whose calls fail at once. [`Runner::coordinator`](crate::job::Runner::coordinator) returns
-    /// it for a job that has no coordinator.
-    pub(crate) fn without_urls() -> Self {
-        let way =
-            Way { transport: Arc::new(transport::Absent), gather: Gather::Off, tls: Tls::default(), has_secret: false };
-        Self {
-            endpoints: Arc::new(Endpoints::none(way)),
-            options: ApiOptions::default(),
-            authorization: None,
-            store: StoreTracker::default(),
-            limit: Limit::Until(Instant::now()),
+    /// Of the ids whose work you find staged, returns those that are aborted. A fenced copy leaves such work if it dies before
+    /// it has called [`recover`](Self::recover). Any copy may call this at any time, and it changes nothing.
+    ///
+    /// It never returns the id of another client. Nor does it return an expired one, which may have been committed.
+    ///
+    /// # Errors
+    /// As for [`outcome`](Self::outcome).
+    pub fn discardable(&self, staged: impl IntoIterator<Item = TxnId>) -> BoxFuture<'_, Result<Vec<TxnId>, TxnError>> {
+        // A future that held the caller's iterator might not be `Send`.
+        Box::pin(reported(recovery::discardable(self, Vec::from_iter(staged))))
+    }
+
+    /// Lets a [standby](ClientBuilder::standby) take over at once. This fences the client's clones, and aborts their open
+    /// transactions. A client that is only dropped is replaced after the standby timeout.
+    ///
+    /// # Errors
+    /// The coordinator is unavailable.
+    pub async fn close(self) -> Result<(), TxnError> {
+        let closed = reported(Vacancy::Closed.declare(&self.0.api(), self.name(), self.0.epoch)).await;
+        closed.map_err(|error| self.0.journal.explain(error))
+    }
+
+    /// Begins a transaction. Its id is on disk before this returns.
+    ///
+    /// # Errors
+    /// The client is fenced, the pending directory cannot be written, or the coordinator is unavailable.
+    pub async fn begin(&self) -> Result<OpenTxn, TxnError> {
+        reported(OpenTxn::begin(self.0.lease_new()?)).await
+    }
+
+    /// Repeats a commit that was cancelled or has ended in [`TxnError::OutcomeUnknown`], in this process or a later one.
+    ///
+    /// # Errors
+    /// As for [`OpenTxn::commit`]. A restart aborts an unprepared transaction whose commit had not reached the coordinator.
+    pub async fn retry_commit(&self, id: TxnId) -> Result<CommittedTxn, TxnError> {
+        match reported(recovery::resolve(self.0.lease(id)?)).await? {
+            Some(Recovered::Committed(txn)) => Ok(txn),
+            Some(Recovered::Prepared(txn)) => txn.commit().await,
+            Some(Recovered::Aborted(txn)) => Err(TxnError::Aborted { id, reason: txn.reason() }),
+            None => Err(TxnError::NotPending { id }),
         }
     }
 
-    fn by(
-        urls: &str,
-        options: ApiOptions,
-        transport: Arc<dyn HttpTransport>,
-        gather: Gather,
-    ) -> Result<Self, ApiError> {
-        let way = Way { transport, gather, tls: options.tls.clone(), has_secret: options.credential.is_some() };
-        let endpoints = Arc::new(Endpoints::parse(urls, way)?);
-        let authorization = options.credential.as_ref().map(|one| Authorization::new(one, &endpoints.bases()));
-        let (store, limit) = (StoreTracker::default(), Limit::Never);
-        Ok(Self { endpoints, options, authorization: authorization.transpose()?, store, limit })
+    /// Of the commits that this client knows, the one that began last. It never expires, so its payload can hold a source
+    /// position. Read it after [`recover`](Self::recover).
+    pub fn last_commit(&self) -> Option<LastCommit> {
+        self.0.last_commit()
     }
 
-    /// The span in which a call is made now.
-    fn trace(&self) -> Option<TraceParent> {
-        self.options.tracer.as_ref().and_then(Tracer::current)
-    }
-
-    /// The store identity and the greatest load counts observed so far.
-    pub fn known_store(&self) -> Option<MetStore> {
-        self.store.known()
-    }
-
-    /// Pins a previously observed store. Later requests fail if the coordinator has a different or rolled-back store.
+    /// Looks up any id of this client in the coordinator's preserver. This changes nothing.
     ///
     /// # Errors
-    /// [`ApiError::StoreChanged`] if `store` conflicts with what this client has observed. Stop the job.
-    pub fn expect_store(&self, store: &MetStore) -> Result<(), ApiError> {
-        self.store.expect(store)
-    }
-
-    /// The same calls with a tracker of its own: what a job knows about its store must not depend on its neighbours.
-    pub(crate) fn with_own_store(&self) -> Self {
-        Self { store: StoreTracker::default(), ..self.clone() }
-    }
-
-    /// The same calls for another Tokio runtime. A pooled connection only works while the runtime that has opened it runs.
-    pub(crate) fn with_own_connections(&self) -> Self {
-        match Self::with_options(&self.endpoints.urls().join(","), self.options.clone().gather(false)) {
-            Ok(own) => Self { store: self.store.clone(), ..own },
-            Err(error) => {
-                tracing::warn!(%error, "cannot connect separately for keep-alives; they stop while the program blocks");
-                self.clone()
-            }
+    /// The coordinator is unavailable, or has lost the client.
+    pub async fn outcome(&self, id: TxnId) -> Result<TxnOutcome, TxnError> {
+        match reported(self.0.api().get(self.name(), id, None)).await {
+            Ok(txn) => Ok(match recovery::state_of(&txn)?.outcome() {
+                Some(Outcome::Committed) => TxnOutcome::Committed,
+                Some(Outcome::Aborted) => TxnOutcome::Aborted,
+                None => TxnOutcome::Undecided,
+            }),
+            Err(error) if error.code() == Some(Code::TxnNotFound) => Ok(TxnOutcome::NotBegun),
+            Err(error) if error.code() == Some(Code::OutcomeExpired) => Ok(TxnOutcome::Expired),
+            Err(error) => Err(self.0.explain(id, error)),
         }
     }
 
-    /// The same calls, each of which ends at this instant, also those that are otherwise repeated for ever.
-    pub(crate) fn until(&self, end: Instant) -> Self {
-        self.within(Limit::Until(end))
-    }
-
-    pub(crate) fn within(&self, limit: Limit) -> Self {
-        Self { limit: self.limit.earlier(limit), ..self.clone() }
-    }
-
-    pub(crate) fn delays(&self) -> RetryDelays {
-        self.options.delays
-    }
-
-    /// The limit of a call that is repeated within a deadline.
-    pub(crate) fn within_deadline(&self) -> Limit {
-        self.limit.earlier(Instant::now().checked_add(self.options.call_deadline).map_or(Limit::Never, Limit::Until))
-    }
-
-    pub(crate) fn with_call_deadline(mut self, deadline: Option<Duration>) -> Self {
-        self.options.call_deadline = deadline.unwrap_or(self.options.call_deadline);
-        self
+    /// Drops an id that [`TxnError::OutcomeLost`] has named, once you have published or discarded its work yourself. It does
+    /// nothing for any other id.
+    ///
+    /// # Errors
+    /// The coordinator is unavailable, or the pending directory cannot be written.
+    pub async fn forget(&self, id: TxnId) -> Result<(), TxnError> {
+        match self.0.lease(id) {
+            Ok(lease) => reported(recovery::forget_if_lost(lease)).await,
+            Err(_) => Ok(()),
+        }
     }
 }
 
-/// The call over many clients.
-const MANY: &str = "/v1/batch";
+impl fmt::Debug for Client {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Client").field(self.name()).finish()
+    }
+}

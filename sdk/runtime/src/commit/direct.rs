@@ -63,7 +63,7 @@ use super::{
     transaction::{Sealed, Transactions},
 };
 use crate::{
-    client::retry::Limit,
+    backoff::Limit,
     connector::TxnContext,
     error::{ErrorScope, SinkError},
 };

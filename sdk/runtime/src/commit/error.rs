@@ -7,9 +7,9 @@ use thiserror::Error;
 
 use super::{loss::Loss, transaction::WriterCall};
 use crate::{
-    client::pending::PendingError,
     error::{ApiError, Cause, ErrorScope, SinkError},
     ids::IdSource,
+    pending::PendingError,
 };
 
 /// Why a runtime failed to open or stopped. Errors of `write`, `pre_commit` and background commits are sticky: every

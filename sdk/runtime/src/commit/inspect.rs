@@ -16,7 +16,8 @@ use super::{
     settings::{DynSinkBuilder, Settings},
 };
 use crate::{
-    client::{CoordinatorApi, retry::Limit},
+    api::CoordinatorApi,
+    backoff::Limit,
     connector::{Services, author::lost},
     error::SinkError,
 };

@@ -12,7 +12,7 @@ use super::{
     error::RuntimeError,
     recover::OpenContext,
 };
-use crate::client::{CoordinatorApi, pending::PendingContents};
+use crate::{api::CoordinatorApi, pending::PendingContents};
 
 /// Succeeds if neither the pending store nor the sink shows an earlier run. It does nothing unless it is awaited.
 pub(crate) type FirstStartProof<'a> = BoxFuture<'a, Result<(), RuntimeError>>;

@@ -17,7 +17,7 @@ use super::{
     opener::{ClientOpener, FirstStartProof},
     settings::DynSinkBuilder,
 };
-use crate::{client::CoordinatorApi, error::ApiError};
+use crate::{api::CoordinatorApi, error::ApiError};
 
 /// Shared by all attempts of one job.
 #[derive(Debug)]

@@ -23,9 +23,9 @@ use super::{
 };
 use crate::{
     boxed::boxed,
-    client::pending::PendingLog,
     connector::{TxnContext, erased::Handle},
     error::SinkError,
+    pending::PendingLog,
     span::current_job_span,
     warnings,
 };

@@ -39,7 +39,7 @@ use super::{
     opener::{ClientOpener, FirstStartProof},
     settings::DynSinkBuilder,
 };
-use crate::{boxed::boxed, client::CoordinatorApi, error::ApiError};
+use crate::{api::CoordinatorApi, boxed::boxed, error::ApiError};
 
 /// Makes `open` resolve a difference between the job and its destination, instead of reporting it.
 #[derive(Debug, Clone, Default)]

@@ -17,8 +17,8 @@ use super::{
     status::Status,
 };
 use crate::{
+    backoff::{Limit, RetryDelays},
     boxed::boxed,
-    client::retry::{Limit, RetryDelays},
     connector::{
         Committed, TxnContext,
         erased::{DynCommitter, Handle},

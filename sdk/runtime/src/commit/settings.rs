@@ -20,13 +20,11 @@ use super::{
     start_over,
 };
 use crate::{
+    backoff::{Limit, RetryDelays},
     boxed::boxed,
-    client::{
-        pending::PendingStore,
-        retry::{Limit, RetryDelays},
-    },
     connector::erased::DynSink,
     ids::this_process,
+    pending::PendingStore,
 };
 
 /// A [`SinkBuilder`](crate::SinkBuilder) without its types.

@@ -7,8 +7,8 @@ use tokio::time::Instant;
 
 use super::error::RuntimeError;
 use crate::{
+    backoff::{Attempt, Ended, Limit, RetryDelays, until_settled},
     boxed::boxed,
-    client::retry::{Attempt, Ended, Limit, RetryDelays, until_settled},
     error::{Cause, Certainty, SinkError, tried},
 };
 

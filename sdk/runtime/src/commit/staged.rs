@@ -14,10 +14,7 @@ use super::{
     decide::Course, error::RuntimeError, policy::Point, queue::QueuedCommit, session::Session,
     transaction::Transactions,
 };
-use crate::{
-    client::{pending::PendingLog, retry::Limit},
-    connector::TxnContext,
-};
+use crate::{backoff::Limit, connector::TxnContext, pending::PendingLog};
 
 /// Steps 3 and 4, which each authority performs in its own way.
 pub(super) async fn commit(

@@ -10,7 +10,7 @@ use super::{
     queue::{Queue, Sequence},
 };
 use crate::{
-    client::retry::Limit,
+    backoff::Limit,
     commit::{Envelope, Point, decode_handle, metrics, until_sink_settles},
     connector::{CommitOrder, Committed, SinkCommitter, TwoPhaseSink, TxnContext},
     error::{ApiError, SinkError},

@@ -20,7 +20,7 @@ use super::{
     writers::Writers,
 };
 use crate::{
-    client::CoordinatorApi,
+    api::CoordinatorApi,
     commit::{Observer, OwnedTask},
     connector::{SinkCommitter, TwoPhaseSink},
     error::SinkError,

@@ -84,19 +84,18 @@ use self::{
     queue::{Queue, Sequence},
     writers::Writers,
 };
+pub use self::{
+    builder::{HalfMessagesBuilder, HalfReport},
+    error::HalfError,
+    id::HalfId,
+};
 use crate::{
-    client::CoordinatorApi,
+    api::CoordinatorApi,
     commit::{Envelope, Observer, OwnedTask, Point, encode_handle, metrics},
     connector::{Slot, TwoPhaseSink, TxnContext},
     error::{ApiError, Cause},
     ids::IdSource,
     warnings::reported,
-};
-
-pub use self::{
-    builder::{HalfMessagesBuilder, HalfReport},
-    error::HalfError,
-    id::HalfId,
 };
 
 /// How many decisions, takeovers or checks are worked on at a time.

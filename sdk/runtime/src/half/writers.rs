@@ -6,7 +6,7 @@ use tokio::{sync::Semaphore, time::Instant};
 
 use super::HalfError;
 use crate::{
-    client::retry::{Limit, Retrier, RetryDelays},
+    backoff::{Limit, Retrier, RetryDelays},
     commit::metrics,
     connector::{SinkWriter, TwoPhaseSink, TxnContext},
     error::{Certainty, SinkError},

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::client::retry::RetryDelays;
+use crate::backoff::RetryDelays;
 
 /// How a job restarts after a temporary failure. By default it restarts without limit, after [delays](RetryDelays) of
 /// 0.1 to 10 seconds before jitter.

@@ -4,7 +4,7 @@ use ratified_protocol::{ClientName, Code, Decision, Outcome, TxnId};
 
 use super::{ParticipantError, ParticipantPoint, Shared, about, branch::Stage};
 use crate::{
-    client::retry::Limit,
+    backoff::Limit,
     commit::{metrics, until_sink_settles},
     connector::{SinkCommitter, TwoPhaseSink, TxnContext},
 };

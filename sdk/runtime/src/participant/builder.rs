@@ -7,12 +7,10 @@ use tokio::sync::watch;
 
 use super::{Observer, OwnedTask, Participant, ParticipantError, Progress, Shared, pull};
 use crate::{
-    client::{
-        CoordinatorApi,
-        pending::{MemoryStore, PendingStore},
-    },
+    api::CoordinatorApi,
     commit::LostPolicy,
     connector::TwoPhaseSink,
+    pending::{MemoryStore, PendingStore},
 };
 
 /// Points in a branch's lifecycle where a crash test can observe or kill the process.

@@ -4,9 +4,9 @@ use ratified_protocol::{ClientName, Code, Escaped, Outcome, ParticipantName, Pro
 use thiserror::Error;
 
 use crate::{
-    client::pending::PendingError,
     connector::TxnContext,
     error::{ApiError, SinkError},
+    pending::PendingError,
 };
 
 /// A participant failed to join a transaction or has stopped.

@@ -57,19 +57,18 @@ use std::{
 use ratified_protocol::{ClientName, Epoch, ParticipantName, TxnId};
 use tokio::sync::watch;
 
-use self::{branch::Live, error::about};
-use crate::{
-    client::{CoordinatorApi, pending::PendingLog},
-    commit::{LostPolicy, OwnedTask},
-    connector::{SinkCommitter, TwoPhaseSink, TxnContext},
-    warnings::reported,
-};
-
-pub use self::builder::ParticipantPoint;
 pub use self::{
     branch::Branch,
-    builder::{ParticipantBuilder, ParticipantReport},
+    builder::{ParticipantBuilder, ParticipantPoint, ParticipantReport},
     error::ParticipantError,
+};
+use self::{branch::Live, error::about};
+use crate::{
+    api::CoordinatorApi,
+    commit::{LostPolicy, OwnedTask},
+    connector::{SinkCommitter, TwoPhaseSink, TxnContext},
+    pending::PendingLog,
+    warnings::reported,
 };
 
 /// A running participant. Dropping it aborts nothing: the next process with this name applies outstanding decisions.

@@ -12,7 +12,7 @@ use futures_util::{FutureExt as _, StreamExt as _, stream::FuturesUnordered};
 use ratified_protocol::{ClientName, Decision};
 
 use super::{ParticipantError, Shared};
-use crate::{client::retry::Limit, connector::TwoPhaseSink, error::ApiError};
+use crate::{backoff::Limit, connector::TwoPhaseSink, error::ApiError};
 
 type Run<'a> = Pin<Box<dyn Future<Output = (ClientName, Result<(), ParticipantError>)> + Send + 'a>>;
 

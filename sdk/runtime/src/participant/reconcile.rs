@@ -12,7 +12,7 @@ use super::{
     entry::Entry,
 };
 use crate::{
-    client::retry::Limit,
+    backoff::Limit,
     commit::LostPolicy,
     connector::{SinkCommitter, TwoPhaseSink},
     error::SinkError,

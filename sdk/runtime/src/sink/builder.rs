@@ -9,15 +9,13 @@ use super::{
     own_loop::{OwnLoop, Start},
 };
 use crate::{
-    client::{
-        CoordinatorApi,
-        pending::{MemoryStore, PendingStore},
-    },
+    api::CoordinatorApi,
     commit::{
         Authority, Coordinator, DynEngineSink, DynSinkBuilder, EngineDriven, Lost, LostPolicy, Mode, Observer,
         RuntimeError, Settings, SinkName, Snapshot, UnnamedPolicy, Worker,
     },
     connector::{TwoPhaseSink, erased::erase_sink},
+    pending::{MemoryStore, PendingStore},
 };
 
 /// Marks a [`JobSinkBuilder`], which has none of the engine's options:

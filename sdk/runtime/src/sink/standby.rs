@@ -7,8 +7,8 @@ use tokio::time::sleep;
 
 use super::own_loop::{Start, check_beside_owner, open_first};
 use crate::{
+    backoff::jittered,
     boxed::boxed,
-    client::retry::jittered,
     commit::{DynJobSink, DynSinkBuilder, Heartbeat, Ownership, Replicas, RuntimeError, Timing},
 };
 

@@ -28,9 +28,11 @@ use super::{
     settings::DynSinkBuilder,
 };
 use crate::{
-    client::{CoordinatorApi, pending::PendingLog, retry::Limit},
+    api::CoordinatorApi,
+    backoff::Limit,
     connector::{Slot, TxnContext},
     error::ApiError,
+    pending::PendingLog,
 };
 
 /// A client that this process has opened.

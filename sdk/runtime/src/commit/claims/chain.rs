@@ -14,8 +14,8 @@ use super::{
     store::RecordStore,
 };
 use crate::{
+    backoff::Limit,
     boxed::boxed,
-    client::retry::Limit,
     commit::{error::RuntimeError, loss::Loss, payload::Envelope, session::Session},
     connector::{CommitOrder, Committed, TxnContext, erased::Handle},
     error::{Cause, SinkError},

@@ -23,7 +23,7 @@ use super::{
     store::{RecordStore, store_error},
 };
 use crate::{
-    client::retry::{Limit, jittered},
+    backoff::{Limit, jittered},
     commit::{authority::Authority, error::RuntimeError, session::Session},
     connector::{TxnContext, author::Version},
 };

@@ -26,7 +26,7 @@ use super::{
     store::RecordStore,
 };
 use crate::{
-    client::retry::Limit,
+    backoff::Limit,
     commit::{error::RuntimeError, session::Session},
     connector::{CommitRecord, Place},
 };

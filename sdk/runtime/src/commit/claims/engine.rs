@@ -30,7 +30,7 @@ use super::{
     store::RecordStore,
 };
 use crate::{
-    client::retry::Limit,
+    backoff::Limit,
     commit::{error::RuntimeError, loss::Loss, payload::Envelope, session::Session},
     connector::{Committed, TxnContext, erased::Handle},
     error::SinkError,

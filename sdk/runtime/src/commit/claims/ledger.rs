@@ -9,7 +9,7 @@ use super::{
     records::{Key, Records},
 };
 use crate::{
-    client::retry::Limit,
+    backoff::Limit,
     commit::{direct::direct_payload, error::RuntimeError, payload::Envelope, session::Session},
     connector::TxnContext,
 };

@@ -10,7 +10,7 @@ use super::{
     records::{ClaimValue, Key, Records},
 };
 use crate::{
-    client::retry::Limit,
+    backoff::Limit,
     commit::{error::RuntimeError, session::Session},
     error::{ErrorScope, SinkError},
 };

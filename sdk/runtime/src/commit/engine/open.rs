@@ -4,7 +4,7 @@ use ratified_protocol::{ClientItem, ClientName, TxnState};
 
 use super::snapshot::SnapshotElement;
 use crate::{
-    client::{ClientQuery, CoordinatorApi, TxnQuery},
+    api::{ClientQuery, CoordinatorApi, TxnQuery},
     commit::{
         authority::{Opened, list_transactions, whole},
         decide::{

@@ -7,7 +7,7 @@ use ratified_protocol::{CheckpointId, Outcome};
 use tokio::sync::Notify;
 
 use crate::{
-    client::retry::Limit,
+    backoff::Limit,
     commit::{
         claims::replay,
         decide::{Course, Unclaimed, of_txn, unclaimed},

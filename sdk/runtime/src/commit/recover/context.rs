@@ -6,7 +6,7 @@ use ratified_protocol::{ClientName, Epoch, Incarnation, TxnId};
 use uuid::Uuid;
 
 use crate::{
-    client::{pending::PendingStore, retry::Limit},
+    backoff::Limit,
     commit::{
         claims::{Foreign, WriterClaim, rivals},
         error::RuntimeError,
@@ -16,6 +16,7 @@ use crate::{
     },
     connector::{TxnContext, erased::DynSink},
     error::SinkError,
+    pending::PendingStore,
 };
 
 pub(crate) struct OpenContext {

@@ -298,9 +298,9 @@ mod tests {
 
     use super::*;
     use crate::{
-        client::pending::{MemoryStore, PendingStore},
         commit::authority::Owner,
         connector::Slot,
+        pending::{MemoryStore, PendingStore},
     };
 
     fn element(client: &str, last: u8) -> SnapshotElement {

@@ -17,8 +17,8 @@ use uuid::Uuid;
 
 use super::{heartbeat::wall_time, within};
 use crate::{
+    api::CoordinatorApi,
     beginning::beginning,
-    client::CoordinatorApi,
     commit::{claims::store_error, error::RuntimeError},
     connector::{ClaimStore, Claims, author::Version},
     error::SinkError,

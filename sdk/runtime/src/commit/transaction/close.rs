@@ -3,7 +3,7 @@
 use tokio::time::{Instant, timeout_at};
 
 use super::Transactions;
-use crate::{client::retry::Limit, commit::error::RuntimeError};
+use crate::{backoff::Limit, commit::error::RuntimeError};
 
 impl Transactions {
     /// Aborts the OPEN transaction, never a prepared one, and waits for the decided commits. Later calls fail.

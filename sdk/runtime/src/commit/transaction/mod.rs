@@ -14,13 +14,14 @@ use ratified_protocol::{BeginRequest, CheckpointId, Labels, MAX_PAYLOAD_BYTES, O
 use sync_wrapper::SyncWrapper;
 
 use self::keep_alive::KeepAlive;
+pub(crate) use self::writer::{Writer, WriterCall};
 use super::{
     authority::Owner, claims::rivals, error::RuntimeError, metrics, payload::encode_handle, policy::Point,
     queue::CommitQueue, session::Session, settings::Settings,
 };
 use crate::{
+    backoff::{Limit, Retrier},
     boxed::boxed,
-    client::retry::{Limit, Retrier},
     connector::{
         CommitOrder, Decider, TxnContext,
         direct::CommittedPosition,
@@ -28,8 +29,6 @@ use crate::{
     },
     ids::IdSource,
 };
-
-pub(crate) use self::writer::{Writer, WriterCall};
 
 /// How the transactions of a driver are decided.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -3,7 +3,7 @@
 use ratified_protocol::Outcome;
 
 use super::Transactions;
-use crate::{client::retry::Limit, commit::error::RuntimeError};
+use crate::{backoff::Limit, commit::error::RuntimeError};
 
 impl Transactions {
     /// Does the part of the next `begin` that does not involve the sink.

@@ -2,7 +2,7 @@
 
 use super::{Transactions, WriterCall};
 use crate::{
-    client::retry::Retrier,
+    backoff::Retrier,
     commit::error::RuntimeError,
     connector::erased::{Batch, Rejected},
     error::SinkError,

@@ -6,9 +6,9 @@ use sync_wrapper::SyncWrapper;
 
 use super::{Sealed, Transactions};
 use crate::{
+    backoff::{Limit, Retrier},
     beginning::beginning,
     boxed::boxed,
-    client::retry::{Limit, Retrier},
     commit::{
         claims::{Chain, direct::record_for},
         error::RuntimeError,

@@ -230,6 +230,7 @@ mod version;
 
 use std::fmt::Display;
 
+pub(crate) use self::spool::{FrameWriter, SpoolName};
 pub use self::{
     claim_directory::claims_in_directory,
     current::{Current, Stage},
@@ -240,32 +241,27 @@ pub use self::{
     spool::{Spool, SpoolFile},
     version::{Version, VersionUpTo},
 };
-pub use crate::disk::{
-    FailedSync, FileError, Found, at, blocking, check_local, compare_file, other_name, sync_dir, try_to_move,
-};
-
 #[doc(hidden)]
 pub use crate::connector::{BlockEncoder, BlockFormat, BlockRead, EncodedBlock};
-pub use crate::connector::{
-    Capabilities, CheckpointHint, ClaimStore, Claims, CommitOrder, CommitRecord, Committed, Decider, JobContext,
-    MAX_VISIBLE, Notices, Place, RecordChange, RecordSize, SinkCommitter, SinkWriter, Slot, TwoPhaseSink, TxnContext,
-    UnknownFields, Wrapped, WrappedCommitter, WrappedWriter, Wrapper, WriterCapabilities, direct,
-};
+pub(crate) use crate::disk::{checksum, of_writer};
 pub use crate::{
+    connector::{
+        Capabilities, CheckpointHint, ClaimStore, Claims, CommitOrder, CommitRecord, Committed, Decider, JobContext,
+        MAX_VISIBLE, Notices, Place, RecordChange, RecordSize, SinkCommitter, SinkWriter, Slot, TwoPhaseSink,
+        TxnContext, UnknownFields, Wrapped, WrappedCommitter, WrappedWriter, Wrapper, WriterCapabilities, direct,
+    },
+    disk::{FailedSync, FileError, Found, at, blocking, check_local, compare_file, other_name, sync_dir, try_to_move},
     error::{Certainty, ErrorScope, SinkError},
     span::{traced, traced_blocking},
 };
-
-pub(crate) use self::spool::{FrameWriter, SpoolName};
-pub(crate) use crate::disk::{checksum, of_writer};
 
 /// An HTTP client with these TLS settings, which follows no redirect and uses no proxy.
 ///
 /// # Errors
 /// A certificate or key cannot be read.
 #[doc(hidden)]
-pub fn http_client(tls: &crate::client::tls::Tls) -> Result<reqwest::Client, crate::error::Cause> {
-    crate::client::transport::client(&tls.read().map_err(crate::error::Cause::new)?)
+pub fn http_client(tls: &crate::api::connection::tls::Tls) -> Result<reqwest::Client, crate::error::Cause> {
+    crate::api::connection::transport::client(&tls.read().map_err(crate::error::Cause::new)?)
 }
 
 /// The same settings, for a protocol other than HTTP.
@@ -273,7 +269,7 @@ pub fn http_client(tls: &crate::client::tls::Tls) -> Result<reqwest::Client, cra
 /// # Errors
 /// A certificate or key cannot be read.
 #[doc(hidden)]
-pub fn tls_config(tls: &crate::client::tls::Tls) -> Result<rustls::ClientConfig, crate::error::Cause> {
+pub fn tls_config(tls: &crate::api::connection::tls::Tls) -> Result<rustls::ClientConfig, crate::error::Cause> {
     tls.read().map_err(crate::error::Cause::new)?.configure()
 }
 
@@ -282,9 +278,10 @@ pub fn tls_config(tls: &crate::client::tls::Tls) -> Result<rustls::ClientConfig,
 /// # Errors
 /// It cannot be read, or is not a token.
 #[doc(hidden)]
-pub fn token(credential: &crate::client::credential::Credential) -> Result<String, crate::error::Cause> {
-    let header =
-        crate::client::credential::Authorization::new(credential, &[]).map_err(crate::error::Cause::new)?.header();
+pub fn token(credential: &crate::api::connection::credential::Credential) -> Result<String, crate::error::Cause> {
+    let header = crate::api::connection::credential::Authorization::new(credential, &[])
+        .map_err(crate::error::Cause::new)?
+        .header();
     Ok(header.to_str().map_err(crate::error::Cause::new)?.trim_start_matches("Bearer ").to_owned())
 }
 

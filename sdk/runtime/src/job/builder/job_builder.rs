@@ -16,7 +16,7 @@ use super::{
     pipeline::Steps,
 };
 use crate::{
-    client::CoordinatorApi,
+    api::CoordinatorApi,
     connector::{TwoPhaseSink, composite::Composite},
     job::{
         DeadLetter, DeadLetterBudget, Progress, Readiness, RetryPolicy, StateStore, StopHandle,

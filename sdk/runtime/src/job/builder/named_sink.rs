@@ -7,7 +7,7 @@ use ratified_protocol::ClientName;
 
 use super::connectors::{IntoSink, SinkContext};
 use crate::{
-    client::CoordinatorApi,
+    api::CoordinatorApi,
     commit::{DynSinkBuilder, Ownership, RuntimeError, Timing},
     connector::{
         TwoPhaseSink,

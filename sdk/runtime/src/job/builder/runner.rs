@@ -10,7 +10,7 @@ use futures_util::future::BoxFuture;
 use ratified_protocol::{ClientName, ShortText};
 
 use crate::{
-    client::CoordinatorApi,
+    api::CoordinatorApi,
     connector::{
         Notices, Source,
         erased::{DynSink, DynSource, Position, erase_source},

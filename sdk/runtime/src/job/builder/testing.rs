@@ -10,7 +10,7 @@ use tempfile::TempDir;
 
 use super::named::DynJob;
 use crate::{
-    client::CoordinatorApi,
+    api::CoordinatorApi,
     commit::Point,
     error::SinkError,
     job::{

@@ -5,9 +5,9 @@
 use ratified_protocol::ClientName;
 
 use crate::{
+    api::{ClientQuery, CoordinatorApi},
     beginning::beginning,
     boxed::boxed,
-    client::{ClientQuery, CoordinatorApi},
     commit::{Conflict, Inspection, Inspector, MAX_DESTINATION_BYTES, RuntimeError},
     connector::{
         Replacement, Rows,

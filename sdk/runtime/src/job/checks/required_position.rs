@@ -3,8 +3,8 @@
 use ratified_protocol::ClientName;
 
 use crate::{
+    api::ClientQuery,
     boxed::boxed,
-    client::ClientQuery,
     commit::{Conflict, DynSinkBuilder, Inspection, Inspector, OtherSink, RuntimeError},
     connector::erased::DynSink as _,
     job::definition::{Definition, clients::is_partition_of},

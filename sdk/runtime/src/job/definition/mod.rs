@@ -22,12 +22,12 @@ use super::{
 };
 use crate::{
     boxed::boxed,
-    client::pending::MemoryStore,
     commit::{DynSinkBuilder, Replicas, RuntimeError},
     connector::{
         IndexStorage, Rows,
         erased::{DynSink as _, Position, PositionDecoder},
     },
+    pending::MemoryStore,
     sink::JobSinkBuilder,
 };
 

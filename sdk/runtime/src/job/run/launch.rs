@@ -14,15 +14,12 @@ use super::{
     signals,
 };
 use crate::{
-    client::{
-        ApiOptions, CoordinatorApi,
-        credential::Credential,
-        pending::{FileStore, MemoryStore},
-    },
+    api::{ApiOptions, CoordinatorApi, connection::credential::Credential},
     commit::{Authority, Coordinator, HeadRecords, Settings},
     connector::author::check_local,
     error::Cause,
     job::{Health, Readiness, StopHandle},
+    pending::{FileStore, MemoryStore},
     sink::{EmbeddedCoordinator, JobSinkBuilder},
 };
 

@@ -15,8 +15,8 @@ use super::{
     turn::{Permit, run_turn},
 };
 use crate::{
+    backoff::jittered,
     boxed::boxed,
-    client::retry::jittered,
     commit::{Heartbeat, Inspection, Inspector, Replicas, Role, RuntimeError},
     connector::erased::{DynSink as _, Position},
     job::{

@@ -14,8 +14,8 @@ use tokio::time::{Instant, timeout};
 
 use super::turn::Permit;
 use crate::{
+    backoff::jittered,
     boxed::boxed,
-    client::retry::jittered,
     commit::{EarlierDestination, Ownership, RuntimeError},
     connector::erased::Position,
     job::{

@@ -11,7 +11,7 @@ use std::{cmp::Reverse, time::Duration};
 use async_trait::async_trait;
 
 use super::{Apply, Emitted, Failure};
-use crate::{client::retry::RetryDelays, error::Cause};
+use crate::{backoff::RetryDelays, error::Cause};
 
 const DELAYS: RetryDelays = RetryDelays { first: Duration::from_millis(10), longest: Duration::from_secs(1) };
 /// About five seconds. A longer outage ends the attempt, and is left to the supervisor.

@@ -13,8 +13,8 @@ use super::{
     requests::{LOOKUP_TIMEOUT, client_item, find_owner},
 };
 use crate::{
+    backoff::Limit,
     boxed::boxed,
-    client::retry::Limit,
     commit::{
         authority::{Fencing, Owner},
         claims::{Foreign, RecordStore, Records, WriterClaim},

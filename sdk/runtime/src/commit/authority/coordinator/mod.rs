@@ -24,8 +24,9 @@ pub(crate) use self::requests::{
 };
 use super::{Authority, Opened, Owner};
 use crate::{
+    api::{CoordinatorApi, TxnQuery},
+    backoff::Limit,
     boxed::boxed,
-    client::{CoordinatorApi, TxnQuery, retry::Limit},
     commit::{
         claims::Chain,
         decide::{ToRaise, newest_of, of_abort, of_ack, of_client, of_look_up, of_txn},

@@ -8,7 +8,7 @@ use ratified_protocol::{
 use tokio::time::Instant;
 
 use crate::{
-    client::{ClientQuery, CoordinatorApi, TxnQuery},
+    api::{ClientQuery, CoordinatorApi, TxnQuery},
     commit::error::RuntimeError,
     error::ApiError,
 };

@@ -14,8 +14,8 @@ use super::{
     rules::NO_STORE,
 };
 use crate::{
+    backoff::Limit,
     boxed::boxed,
-    client::retry::Limit,
     commit::{
         authority::{Fencing, Owner},
         claims::{Foreign, RecordStore, Records, WriterClaim, rivals},

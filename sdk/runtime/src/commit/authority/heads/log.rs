@@ -5,7 +5,7 @@ use serde_json::error::Category;
 
 use super::rules::{HeadCommit, HeadValue, Heads};
 use crate::{
-    client::retry::Limit,
+    backoff::Limit,
     commit::{
         claims::{CommitValue, Key, Records, WriterClaim, rivals, store_error},
         direct::settle,

@@ -34,7 +34,8 @@ pub(crate) use self::{
 };
 use super::{Authority, Opened, Owner};
 use crate::{
-    client::{CoordinatorApi, retry::Limit},
+    api::CoordinatorApi,
+    backoff::Limit,
     commit::{
         claims::{Chain, WriterClaim},
         decide::ToRaise,

@@ -11,11 +11,8 @@ use super::{
     rules::{Condition, HeadCommit, NO_STORE, Obstacle, are_disjoint},
 };
 use crate::{
+    backoff::{Limit, jittered},
     boxed::boxed,
-    client::{
-        pending::{MemoryStore, PendingStore as _},
-        retry::{Limit, jittered},
-    },
     commit::{
         authority::{Opened, Owner},
         claims::{ClaimValue, Key, Lineage, Liveness, Records, WriterClaim, rivals, store_error},
@@ -27,6 +24,7 @@ use crate::{
     },
     connector::Slot,
     error::Cause,
+    pending::{MemoryStore, PendingStore as _},
 };
 
 /// Two processes that request the same epoch both lose it, and try again.

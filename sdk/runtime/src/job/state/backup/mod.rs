@@ -21,7 +21,7 @@ use super::{
     hold,
 };
 use crate::{
-    client::{BackupError, CoordinatorApi},
+    api::{BackupError, CoordinatorApi},
     connector::author::{at, sync_dir},
     error::Cause,
 };

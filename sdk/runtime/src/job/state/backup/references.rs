@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, fs::File, io::Read as _, path::Path};
 use ratified_protocol::{BackupReader, Payload};
 
 use crate::{
-    client::BackupError,
+    api::BackupError,
     commit::Envelope,
     connector::{author::at, position::Checkpoint},
     job::state::format::Reference,

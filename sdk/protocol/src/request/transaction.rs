@@ -1,0 +1,255 @@
+//! Bodies of requests. Unknown members are refused; `null` is the same as absent.
+
+use serde::{Deserialize, Deserializer, Serialize};
+
+use crate::{
+    check_back::CheckBack,
+    ids::{CheckpointId, Epoch, Generation, Incarnation},
+    response::problem::{Code, Problem},
+    txn_state::{Outcome, TxnState},
+    value::{Labels, MAX_PAYLOAD_BYTES, ParticipantSet, Payload, ShortText, TimeoutMs},
+};
+
+fn null_as_default<'de, D, T>(deserializer: D) -> Result<T, D::Error>
+where
+    D: Deserializer<'de>,
+    T: Default + Deserialize<'de>,
+{
+    Option::deserialize(deserializer).map(Option::unwrap_or_default)
+}
+
+/// What every coordinator takes for an absent member is not written.
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
+
+/// `open`: increments the client's epoch and returns its unfinished transactions.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct OpenRequest {
+    /// A new random value for each `open`, reused only for retries.
+    pub incarnation: Incarnation,
+    /// Free text that identifies the caller, such as host and process id. Fenced owners see it in their error.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub owner: Option<ShortText>,
+    /// Whether to create the client if it is unknown or forgotten.
+    #[serde(default, deserialize_with = "null_as_default")]
+    pub create: bool,
+    /// The engine's fencing token. A value below the greatest one seen for this client fails with
+    /// [`crate::Code::Fenced`], so a delayed attempt cannot fence its successor.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub generation: Option<Generation>,
+}
+
+impl OpenRequest {
+    /// Creates a request to open an existing client, without an owner or generation.
+    pub const fn new(incarnation: Incarnation) -> Self {
+        Self { incarnation, owner: None, create: false, generation: None }
+    }
+}
+
+/// `begin`: idempotent by the transaction id.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct BeginRequest {
+    /// The client's current epoch.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub epoch: Option<Epoch>,
+    /// How long the transaction may stay OPEN without a keep-alive; 60000 when absent.
+    #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "is_default")]
+    pub timeout_ms: TimeoutMs,
+    /// Whether `prepare` must precede `commit`. Engines with checkpoint barriers set this.
+    #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "is_default")]
+    pub require_prepare: bool,
+    /// The participants that must acknowledge the outcome.
+    #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "is_default")]
+    pub participants: ParticipantSet,
+    /// Labels shown in listings.
+    #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "is_default")]
+    pub labels: Labels,
+}
+
+/// `prepare`: records that the staged data is durable.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct PrepareRequest {
+    /// The client's current epoch.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub epoch: Option<Epoch>,
+    /// The checkpoint that lists the transaction.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub checkpoint_id: Option<CheckpointId>,
+    /// The data that another process needs to finish the transaction; at most 64 KiB.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub payload: Option<Payload>,
+    /// When set, the PREPARED transaction is aborted after this long; by default it is held (PIP-31).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub prepared_timeout_ms: Option<TimeoutMs>,
+    /// When set, the group receives checks until the transaction is decided (PIP-31).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub check_back: Option<CheckBack>,
+}
+
+/// `commit`: commits the transaction, or returns the existing decision.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct CommitRequest {
+    /// Needed to decide an OPEN transaction; if given for a PREPARED one it must be current.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub epoch: Option<Epoch>,
+    /// From OPEN: the checkpoint. From PREPARED: absent or equal.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub checkpoint_id: Option<CheckpointId>,
+    /// From OPEN: handle and position. From PREPARED: absent or equal.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub payload: Option<Payload>,
+}
+
+/// `abort`: aborts the transaction, or returns the existing decision.
+pub type AbortRequest = EpochRequest;
+
+/// A body that carries the epoch and nothing else: abort, keep-alive, participant registration.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct EpochRequest {
+    /// The client's current epoch.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub epoch: Option<Epoch>,
+}
+
+/// `ack`: a participant has applied the outcome.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct AckRequest {
+    /// The outcome that was applied.
+    pub outcome: Outcome,
+}
+
+/// An operator's decision.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "UPPERCASE")]
+pub enum Resolution {
+    /// Commit a PREPARED transaction.
+    Commit,
+    /// Abort an OPEN or PREPARED transaction.
+    Abort,
+}
+
+impl Resolution {
+    /// The requested outcome.
+    pub const fn outcome(self) -> Outcome {
+        match self {
+            Self::Commit => Outcome::Committed,
+            Self::Abort => Outcome::Aborted,
+        }
+    }
+}
+
+/// `resolve`: an operator's decision; needs no epoch.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct ResolveRequest {
+    /// The requested outcome.
+    pub outcome: Resolution,
+    /// The reason, for the audit log.
+    pub reason: ShortText,
+    /// The operator's name, for the audit log.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub actor: Option<ShortText>,
+    /// A precondition: an undecided transaction in another state fails with [`crate::Code::InvalidTxnState`]. Ignored
+    /// once the transaction is decided.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub if_state: Option<TxnState>,
+}
+
+impl ResolveRequest {
+    /// Creates a request without a state precondition.
+    pub const fn new(outcome: Resolution, reason: ShortText) -> Self {
+        Self { outcome, reason, actor: None, if_state: None }
+    }
+}
+
+/// `forget`: permanently deletes a client's outcomes and last commit.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct ForgetRequest {
+    /// The reason, for the audit log.
+    pub reason: ShortText,
+    /// The operator's name, for the audit log.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub actor: Option<ShortText>,
+}
+
+impl ForgetRequest {
+    /// Creates a request with this reason.
+    pub const fn new(reason: ShortText) -> Self {
+        Self { reason, actor: None }
+    }
+}
+
+/// `accept`: lets a client resume after a restore from backup.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct AcceptRequest {
+    /// The reason, for the audit log.
+    pub reason: ShortText,
+    /// The operator's name, for the audit log.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub actor: Option<ShortText>,
+}
+
+impl AcceptRequest {
+    /// Creates a request with this reason.
+    pub const fn new(reason: ShortText) -> Self {
+        Self { reason, actor: None }
+    }
+}
+
+/// `retire`: stops waiting for a participant that will not return.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct RetireRequest {
+    /// The reason, for the audit log.
+    pub reason: ShortText,
+    /// The operator's name, for the audit log.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub actor: Option<ShortText>,
+}
+
+impl RetireRequest {
+    /// Creates a request with this reason.
+    pub const fn new(reason: ShortText) -> Self {
+        Self { reason, actor: None }
+    }
+}
+
+/// `reinstate`: allows a retired participant to join transactions again.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct ReinstateRequest {
+    /// The reason, for the audit log.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason: Option<ShortText>,
+    /// The operator's name, for the audit log.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub actor: Option<ShortText>,
+}
+
+/// An empty request body.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct EmptyRequest {}
+
+/// Refuses a payload over [`MAX_PAYLOAD_BYTES`].
+pub(crate) fn check_payload(payload: Option<&Payload>) -> Result<(), Problem> {
+    match payload {
+        Some(payload) if payload.len() > MAX_PAYLOAD_BYTES => {
+            let detail = format!(
+                "payload: {} bytes exceed the limit of {MAX_PAYLOAD_BYTES}; store the data elsewhere and send a reference",
+                payload.len()
+            );
+            Err(Problem::new(Code::TooLarge, detail))
+        }
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,123 @@
+//! Forwarding headers and the cluster's topology.
+//!
+//! A coordinator forwards a request at most once, with `Ratified-Hops`, `Ratified-Partition` and `Ratified-Caller`. A recipient
+//! that does not own the partition returns 503 with `Ratified-Not-Owner`. `GET /v1/cluster` shows the owners.
+//!
+//! A request that finds no owner returns 503 `COORDINATOR_LOADING` and was not applied. After 503 `STORAGE_UNAVAILABLE`, it may
+//! have been applied. The audit feed merges the partitions' records of one action into one row.
+
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use crate::json::maybe_known::Told;
+
+/// Response header: the URL of the coordinator that owns the client's partition. Later requests may go there directly.
+pub const OWNER_HEADER: &str = "ratified-owner";
+/// Request header: the forwarding count. A request that has it is never forwarded again.
+pub const HOPS_HEADER: &str = "ratified-hops";
+/// Request header: the partition that a forwarded request is for.
+pub const PARTITION_HEADER: &str = "ratified-partition";
+/// Repeatable request header: the original caller's address (`addr:`) and certificate names (`uri:`, `dns:`). Trusted
+/// only from a coordinator that presented a peer certificate.
+pub const CALLER_HEADER: &str = "ratified-caller";
+/// Header of a 503 response: the request was forwarded to a coordinator that is not the owner, and had no effect.
+pub const NOT_OWNER_HEADER: &str = "ratified-not-owner";
+
+/// One coordinator's view of the cluster, which may be stale.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct ClusterAnswer {
+    /// The store's id; `null` until it is known.
+    pub cluster_id: Option<Uuid>,
+    /// How many partitions the store has.
+    pub partitions: u16,
+    /// The live coordinators.
+    pub members: Vec<Member>,
+    /// Each partition, ascending.
+    pub owners: Vec<PartitionOwner>,
+}
+
+impl ClusterAnswer {
+    /// Creates the response.
+    pub const fn new(
+        cluster_id: Option<Uuid>,
+        partitions: u16,
+        members: Vec<Member>,
+        owners: Vec<PartitionOwner>,
+    ) -> Self {
+        Self { cluster_id, partitions, members, owners }
+    }
+}
+
+/// A coordinator of a cluster.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Member {
+    /// The id of this run of the process.
+    pub node: Uuid,
+    /// The advertised URL.
+    pub url: String,
+    /// The version of the program.
+    pub version: String,
+    /// Whether it is stopping and hands its partitions over.
+    pub leaving: bool,
+}
+
+impl Member {
+    /// Creates a member that is not leaving.
+    pub const fn new(node: Uuid, url: String, version: String) -> Self {
+        Self { node, url, version, leaving: false }
+    }
+}
+
+/// A partition and its owner.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct PartitionOwner {
+    /// The partition number.
+    pub partition: u16,
+    /// The partition's state.
+    pub state: Told<PartitionState>,
+    /// The owner's URL; `null` without an owner or with the embedded store.
+    pub url: Option<String>,
+    /// The number of times the partition has been loaded.
+    pub loads: u64,
+}
+
+impl PartitionOwner {
+    /// Creates an entry without an owner URL.
+    pub fn new(partition: u16, state: PartitionState, loads: u64) -> Self {
+        Self { partition, state: state.into(), url: None, loads }
+    }
+}
+
+/// A partition's state, as the responding coordinator sees it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum PartitionState {
+    /// No coordinator owns the partition.
+    Free,
+    /// Another coordinator owns the partition, and may still be loading it.
+    Held,
+    /// The responding coordinator is loading the partition.
+    Loading,
+    /// The responding coordinator serves the partition.
+    Serving,
+}
+
+impl PartitionState {
+    /// Every state.
+    pub const ALL: [Self; 4] = [Self::Free, Self::Held, Self::Loading, Self::Serving];
+
+    /// The state's name on the wire.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Free => "FREE",
+            Self::Held => "HELD",
+            Self::Loading => "LOADING",
+            Self::Serving => "SERVING",
+        }
+    }
+}

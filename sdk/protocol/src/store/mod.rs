@@ -1,0 +1,4 @@
+//! TODO
+
+pub(crate) mod id;
+pub(crate) mod load_nonce;

@@ -1,0 +1,318 @@
+//! The coordinator, typed: one method per call of the protocol.
+
+mod batching;
+pub(crate) mod calls;
+pub(crate) mod connection;
+mod endpoints;
+mod retry;
+mod store_tracker;
+#[cfg(test)]
+mod tests;
+
+use std::{sync::Arc, time::Duration};
+
+pub use calls::{
+    backup::{Backup, BackupError},
+    listings::{ClientQuery, TxnQuery},
+    operator_actions::{AuditStart, DryRun, EventQuery, ParticipantQuery, StuckQuery},
+};
+use endpoints::{Endpoints, Gather, Way};
+use ratified_protocol::TraceParent;
+pub(crate) use store_tracker::StoreTracker;
+use tokio::time::Instant;
+
+use self::connection::{
+    credential::{Authorization, Credential},
+    tls::Tls,
+    trace::Tracer,
+    transport::HttpTransport,
+};
+use crate::{
+    backoff::{Limit, RetryDelays},
+    error::{ApiError, Cause},
+    store_identity::MetStore,
+};
+
+/// Timeouts, retries, authentication and tracing for a [`CoordinatorApi`].
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct ApiOptions {
+    /// The timeout of one attempt, excluding any long-poll wait. With several URLs, the client probes `/healthz` after
+    /// a tenth of this time, and fails over if the probe gets no response within a further fifth.
+    pub request_timeout: Duration,
+    /// How long a request is retried; 60 s by default. `commit`, `abort` and `ack` are retried indefinitely.
+    pub call_deadline: Duration,
+    /// The delays between attempts.
+    pub delays: RetryDelays,
+    /// Whether to batch this process's concurrent calls to a coordinator. A lone call is sent immediately.
+    pub gather: bool,
+    /// The bearer token to authenticate with.
+    pub credential: Option<Credential>,
+    /// Trusted certificate authorities and the client certificate.
+    pub tls: Tls,
+    /// The source of the `traceparent` header, if any.
+    pub tracer: Option<Tracer>,
+}
+
+impl Default for ApiOptions {
+    fn default() -> Self {
+        Self {
+            request_timeout: Duration::from_secs(10),
+            call_deadline: Duration::from_secs(60),
+            delays: RetryDelays::default(),
+            gather: true,
+            credential: None,
+            tls: Tls::default(),
+            tracer: None,
+        }
+    }
+}
+
+impl ApiOptions {
+    /// Sets the timeout of one attempt.
+    #[must_use]
+    pub fn request_timeout(mut self, timeout: Duration) -> Self {
+        self.request_timeout = timeout;
+        self
+    }
+
+    /// Sets how long a request is retried.
+    #[must_use]
+    pub fn call_deadline(mut self, deadline: Duration) -> Self {
+        self.call_deadline = deadline;
+        self
+    }
+
+    /// Sets the backoff between attempts.
+    #[must_use]
+    pub fn delays(mut self, delays: RetryDelays) -> Self {
+        self.delays = delays;
+        self
+    }
+
+    /// Enables or disables batching of concurrent calls.
+    ///
+    /// Concurrent calls go through `POST /v1/batch`. A lone call is sent immediately. Another request starts when 16 calls are
+    /// waiting or one has taken 250 ms, with at most four in flight.
+    #[must_use]
+    pub fn gather(mut self, gather: bool) -> Self {
+        self.gather = gather;
+        self
+    }
+
+    /// Sets the bearer token.
+    #[must_use]
+    pub fn credential(mut self, credential: Credential) -> Self {
+        self.credential = Some(credential);
+        self
+    }
+
+    /// Sets the TLS configuration for `https` URLs.
+    #[must_use]
+    pub fn tls(mut self, tls: Tls) -> Self {
+        self.tls = tls;
+        self
+    }
+
+    /// Propagates trace context. Calls from different spans are not batched together.
+    #[must_use]
+    pub fn tracer(mut self, tracer: Tracer) -> Self {
+        self.tracer = Some(tracer);
+        self
+    }
+}
+
+/// An HTTP client for a coordinator or a cluster. Clones share connections and the observed store identity.
+///
+/// With several URLs, a failed attempt moves to the next URL immediately and backs off only after all have failed.
+/// Requests for a client go directly to its partition's owner once a response has identified it.
+///
+/// It has one method for each request of the protocol. To commit transactions, use [`Client`](crate::Client).
+///
+/// ```no_run
+/// use ratified::{client::Credential, protocol::{ApiOptions, CoordinatorApi, TxnQuery}};
+///
+/// # async fn run() -> Result<(), ratified::ApiError> {
+/// let options = ApiOptions::default().credential(Credential::token_file("orders.token"));
+/// let api = CoordinatorApi::with_options("https://ratifyd-1:7117,https://ratifyd-2:7117", options)?;
+/// for txn in api.txns(&TxnQuery::default()).await?.items {
+///     println!("{} of {} is {}", txn.txn_id, txn.client_name, txn.state);
+/// }
+/// # Ok(())
+/// # }
+/// ```
+///
+/// # Retries
+/// * Transport errors, 5xx, 429 (honouring `Retry-After`) and truncated or mismatched responses are retried until
+///   [`ApiOptions::call_deadline`]. `commit`, `abort` and `ack` are retried indefinitely, because a decision must be
+///   carried out.
+/// * A 4xx from a proxy fails immediately. `commit`, `abort` and `ack` retry it until the deadline and then leave the
+///   transaction pending.
+/// * Authentication and permission errors fail immediately. `commit`, `abort` and `ack` retry until the credential has
+///   the required permission.
+/// * Codes and states from a newer coordinator become [`ratified_protocol::Told::Unknown`] and are handled by HTTP
+///   status.
+///
+/// Responses 408 and 425 are retried like 429. Any other 4xx from the coordinator itself fails the call. An unknown state never
+/// counts as an outcome.
+///
+/// # Failover
+/// A 429 does not move a request to the next URL. A coordinator that responds to neither a request nor `/healthz` within three
+/// tenths of `request_timeout` (10 s) is avoided for at least 60 s. The client follows `Ratified-Owner`, but never from `https`
+/// to `http`.
+#[derive(Clone)]
+pub struct CoordinatorApi {
+    endpoints: Arc<Endpoints>,
+    options: ApiOptions,
+    authorization: Option<Authorization>,
+    store: StoreTracker,
+    limit: Limit,
+}
+
+impl std::fmt::Debug for CoordinatorApi {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("CoordinatorApi").field("urls", &self.endpoints.urls()).finish_non_exhaustive()
+    }
+}
+
+impl CoordinatorApi {
+    /// Creates a client for one `http` or `https` URL, or a comma-separated list. Does not connect yet.
+    ///
+    /// It reads no credentials from the environment. For a secured coordinator, pass
+    /// `ApiOptions::default().credential(Credential::token_file(path))` to [`Self::with_options`].
+    ///
+    /// # Errors
+    /// [`ApiError::Setup`] if a URL is invalid.
+    pub fn new(urls: &str) -> Result<Self, ApiError> {
+        Self::with_options(urls, ApiOptions::default())
+    }
+
+    /// Like [`Self::new`], with options.
+    ///
+    /// # Errors
+    /// [`ApiError::Setup`] if a URL, the credential or a TLS file is invalid.
+    pub fn with_options(urls: &str, options: ApiOptions) -> Result<Self, ApiError> {
+        let gather = if options.gather { Gather::OfThisProcess } else { Gather::Off };
+        let transport = transport::production(&options.tls)?;
+        Self::by(urls, options, transport, gather)
+    }
+
+    /// A client with the credentials that `ratify` would use.
+    pub(crate) fn from_environment(urls: &str) -> Result<Self, ApiError> {
+        let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty());
+        let token = variable("RATIFY_TOKEN").map(|_| Credential::token_env("RATIFY_TOKEN"));
+        let credential = variable("RATIFY_TOKEN_FILE").map(Credential::token_file).or(token);
+        let mut options = ApiOptions { credential, ..ApiOptions::default() };
+        if let Some(ca) = variable("RATIFY_CA") {
+            options.tls = options.tls.add_ca(ca);
+        }
+        match (variable("RATIFY_CERT"), variable("RATIFY_KEY")) {
+            (Some(certificate), Some(key)) => options.tls = options.tls.identity(certificate, key),
+            (None, None) => {}
+            _ => return Err(ApiError::Setup(Cause::new("RATIFY_CERT and RATIFY_KEY must be set together"))),
+        }
+        Self::with_options(urls, options)
+    }
+
+    /// Like [`Self::with_options`], with a custom transport.
+    ///
+    /// # Errors
+    /// [`ApiError::Setup`] if a URL or the credential is invalid.
+    #[cfg(any(test, feature = "simulation"))]
+    #[doc(hidden)]
+    pub fn with_transport(
+        urls: &str,
+        options: ApiOptions,
+        transport: Arc<dyn HttpTransport>,
+    ) -> Result<Self, ApiError> {
+        let gather = if options.gather { Gather::OfClones } else { Gather::Off };
+        Self::by(urls, options, transport, gather)
+    }
+
+    /// A client without URLs, whose calls fail at once. [`Runner::coordinator`](crate::job::Runner::coordinator) returns
+    /// it for a job that has no coordinator.
+    pub(crate) fn without_urls() -> Self {
+        let way =
+            Way { transport: Arc::new(transport::Absent), gather: Gather::Off, tls: Tls::default(), has_secret: false };
+        Self {
+            endpoints: Arc::new(Endpoints::none(way)),
+            options: ApiOptions::default(),
+            authorization: None,
+            store: StoreTracker::default(),
+            limit: Limit::Until(Instant::now()),
+        }
+    }
+
+    fn by(
+        urls: &str,
+        options: ApiOptions,
+        transport: Arc<dyn HttpTransport>,
+        gather: Gather,
+    ) -> Result<Self, ApiError> {
+        let way = Way { transport, gather, tls: options.tls.clone(), has_secret: options.credential.is_some() };
+        let endpoints = Arc::new(Endpoints::parse(urls, way)?);
+        let authorization = options.credential.as_ref().map(|one| Authorization::new(one, &endpoints.bases()));
+        let (store, limit) = (StoreTracker::default(), Limit::Never);
+        Ok(Self { endpoints, options, authorization: authorization.transpose()?, store, limit })
+    }
+
+    /// The span in which a call is made now.
+    fn trace(&self) -> Option<TraceParent> {
+        self.options.tracer.as_ref().and_then(Tracer::current)
+    }
+
+    /// The store identity and the greatest load counts observed so far.
+    pub fn known_store(&self) -> Option<MetStore> {
+        self.store.known()
+    }
+
+    /// Pins a previously observed store. Later requests fail if the coordinator has a different or rolled-back store.
+    ///
+    /// # Errors
+    /// [`ApiError::StoreChanged`] if `store` conflicts with what this client has observed. Stop the job.
+    pub fn expect_store(&self, store: &MetStore) -> Result<(), ApiError> {
+        self.store.expect(store)
+    }
+
+    /// The same calls with a tracker of its own: what a job knows about its store must not depend on its neighbours.
+    pub(crate) fn with_own_store(&self) -> Self {
+        Self { store: StoreTracker::default(), ..self.clone() }
+    }
+
+    /// The same calls for another Tokio runtime. A pooled connection only works while the runtime that has opened it runs.
+    pub(crate) fn with_own_connections(&self) -> Self {
+        match Self::with_options(&self.endpoints.urls().join(","), self.options.clone().gather(false)) {
+            Ok(own) => Self { store: self.store.clone(), ..own },
+            Err(error) => {
+                tracing::warn!(%error, "cannot connect separately for keep-alives; they stop while the program blocks");
+                self.clone()
+            }
+        }
+    }
+
+    /// The same calls, each of which ends at this instant, also those that are otherwise repeated for ever.
+    pub(crate) fn until(&self, end: Instant) -> Self {
+        self.within(Limit::Until(end))
+    }
+
+    pub(crate) fn within(&self, limit: Limit) -> Self {
+        Self { limit: self.limit.earlier(limit), ..self.clone() }
+    }
+
+    pub(crate) fn delays(&self) -> RetryDelays {
+        self.options.delays
+    }
+
+    /// The limit of a call that is repeated within a deadline.
+    pub(crate) fn within_deadline(&self) -> Limit {
+        self.limit.earlier(Instant::now().checked_add(self.options.call_deadline).map_or(Limit::Never, Limit::Until))
+    }
+
+    pub(crate) fn with_call_deadline(mut self, deadline: Option<Duration>) -> Self {
+        self.options.call_deadline = deadline.unwrap_or(self.options.call_deadline);
+        self
+    }
+}
+
+/// The call over many clients.
+const MANY: &str = "/v1/batch";

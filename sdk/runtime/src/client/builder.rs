@@ -1,0 +1,203 @@
+//! Configures and opens a [`Client`].
+
+use std::{path::PathBuf, sync::Arc, time::Duration};
+
+use ratified_protocol::{ClientName, Code, Epoch, Incarnation, OpenAnswer, OpenRequest, TimeoutMs, TxnId};
+use uuid::Uuid;
+
+use super::{
+    Client, TxnError,
+    journal::Journal,
+    keep_alive::{background, keep_alive},
+    release::Vacancy,
+    shared::Shared,
+    standby::{Candidate, keep_beating},
+};
+use crate::{
+    api::CoordinatorApi,
+    commit::{Timing, complete_unfinished},
+    error::ApiError,
+    ids::this_process,
+    warnings::reported,
+};
+
+/// The options of a [`Client`]. It needs a coordinator and a pending directory.
+#[derive(Debug, Clone)]
+#[must_use]
+pub struct ClientBuilder {
+    name: String,
+    api: Option<Result<CoordinatorApi, ApiError>>,
+    pending_dir: Option<PathBuf>,
+    deadline: Option<Duration>,
+    transaction_timeout: Duration,
+    is_standby: bool,
+    timing: Timing,
+    accepted_loss: Option<TxnId>,
+}
+
+impl ClientBuilder {
+    pub(super) const fn new(name: String) -> Self {
+        Self {
+            name,
+            api: None,
+            pending_dir: None,
+            deadline: None,
+            transaction_timeout: TimeoutMs::DEFAULT.as_duration(),
+            is_standby: false,
+            timing: Timing::DEFAULT,
+            accepted_loss: None,
+        }
+    }
+
+    /// The coordinator's URL, or several separated by commas. As for a job, credentials come from `RATIFY_TOKEN_FILE` or
+    /// `RATIFY_TOKEN`, and TLS files from `RATIFY_CA`, `RATIFY_CERT` and `RATIFY_KEY`.
+    pub fn coordinator(mut self, urls: impl AsRef<str>) -> Self {
+        self.api = Some(CoordinatorApi::from_environment(urls.as_ref()));
+        self
+    }
+
+    /// Like [`coordinator`](Self::coordinator), with your own credentials, TLS and backoff.
+    pub fn coordinator_api(mut self, api: CoordinatorApi) -> Self {
+        self.api = Some(Ok(api));
+        self
+    }
+
+    /// The local directory for pending ids, which is created if necessary. Clients with different names can share it.
+    ///
+    /// Losing it loses no commit. But a client without it cannot notice that the coordinator has lost its store or was restored.
+    pub fn pending_dir(mut self, dir: impl Into<PathBuf>) -> Self {
+        self.pending_dir = Some(dir.into());
+        self
+    }
+
+    /// How long each request is retried. Default: [`ApiOptions::call_deadline`](crate::ApiOptions::call_deadline), 60 seconds.
+    pub const fn deadline(mut self, deadline: Duration) -> Self {
+        self.deadline = Some(deadline);
+        self
+    }
+
+    /// The time without a keep-alive after which the coordinator aborts an open transaction. A separate thread sends them,
+    /// so staging may block. Default: 60 seconds.
+    pub const fn transaction_timeout(mut self, timeout: Duration) -> Self {
+        self.transaction_timeout = timeout;
+        self
+    }
+
+    /// Makes [`open`](Self::open) wait until the active copy has called [`Client::close`], or has shown no sign of life for the
+    /// [timeout](Self::standby_timeout). After [`TxnError::Fenced`], open the client again to wait again. Default: `false`.
+    ///
+    /// Each replica needs its own pending directory, and access to the staged work of the others.
+    ///
+    /// Heartbeats appear in the coordinator as empty aborted transactions. A standby needs the coordinator at its start, and
+    /// waits out later outages.
+    pub const fn standby(mut self, is_standby: bool) -> Self {
+        self.is_standby = is_standby;
+        self
+    }
+
+    /// See [`JobBuilder::standby_timeout`](crate::job::JobBuilder::standby_timeout). Default: 30 seconds.
+    pub fn standby_timeout(mut self, timeout: Duration) -> Self {
+        self.timing = Timing::new(timeout);
+        self
+    }
+
+    /// Opens the client although a restore has lost its commits up to this one, which [`TxnError::CommitsLost`] names.
+    ///
+    /// [`Client::last_commit`] is then that of the backup, so take your position from the destination. The next commit closes
+    /// the gap for all copies. The loss of a later commit stops the client again.
+    ///
+    /// An operator can give the id in the environment variable `RATIFY_ACCEPT_LOST_COMMITS` instead, or the ids of several
+    /// clients with commas between them.
+    pub const fn accept_lost_commits(mut self, newest: TxnId) -> Self {
+        self.accepted_loss = Some(newest);
+        self
+    }
+
+    /// Opens the client, and fences any other copy of it. Call [`Client::recover`] next.
+    ///
+    /// # Errors
+    /// [`TxnError::StoreLost`] or [`TxnError::CommitsLost`] if the client has run before and the coordinator lacks that run. A
+    /// wrong option or an unusable pending directory fences nobody.
+    pub async fn open(self) -> Result<Client, TxnError> {
+        let name: ClientName =
+            self.name.parse().map_err(|why| TxnError::setup(format!("invalid client name {:?}: {why}", self.name)))?;
+        let api = self.api.ok_or_else(|| TxnError::setup("the client has no coordinator; call .coordinator(url)"))?;
+        let api = api.map_err(TxnError::Coordinator)?.with_own_store().with_call_deadline(self.deadline);
+        let dir =
+            self.pending_dir.ok_or_else(|| TxnError::setup("the client has no directory; call .pending_dir(path)"))?;
+        let timeout = TimeoutMs::try_from(u64::try_from(self.transaction_timeout.as_millis()).unwrap_or(u64::MAX))
+            .map_err(|why| TxnError::setup(format!("invalid transaction_timeout: {why}")))?;
+
+        let mut accepted_losses = accepted_by_operator()?;
+        accepted_losses.extend(self.accepted_loss);
+        let background =
+            background().map_err(|why| TxnError::setup(format!("cannot start the keep-alive thread: {why}")))?;
+
+        let mut journal = Journal::open(&dir, &name).await?;
+        let opened = if self.is_standby {
+            reported(open_in_turn(&api, &name, &journal, self.timing)).await?
+        } else {
+            reported(send_open(&api, &name, &journal, None)).await.map_err(|error| journal.explain(error))?
+        };
+        let resumed = reported(journal.resume(&opened, api.known_store(), &accepted_losses)).await;
+        if let Err(TxnError::CommitsLost { newest, .. }) = resumed {
+            let declared = reported(Vacancy::CommitsLost(newest).declare(&api, &name, opened.epoch)).await;
+            declared.map_err(|error| journal.explain(error))?;
+        }
+        resumed?;
+        let client = Arc::new(Shared::new(name, api.clone(), journal, timeout, opened));
+        if self.is_standby {
+            client.spawn_on(&background, keep_beating(Arc::downgrade(&client), api.clone(), self.timing));
+        }
+        client.spawn_on(&background, keep_alive(Arc::downgrade(&client), api, timeout.as_duration()));
+        Ok(Client(client))
+    }
+}
+
+fn accepted_by_operator() -> Result<Vec<TxnId>, TxnError> {
+    let value = std::env::var("RATIFY_ACCEPT_LOST_COMMITS").unwrap_or_default();
+    let ids: Result<_, _> = value.split_terminator(',').map(|id| id.trim().parse()).collect();
+    ids.map_err(|_| {
+        TxnError::setup("RATIFY_ACCEPT_LOST_COMMITS is not a transaction id; copy it from the error, or unset it")
+    })
+}
+
+async fn open_in_turn(
+    api: &CoordinatorApi,
+    name: &ClientName,
+    journal: &Journal,
+    timing: Timing,
+) -> Result<OpenAnswer, TxnError> {
+    let mut candidate = Candidate::new(api, name, timing);
+    loop {
+        let epoch = candidate.wait(journal).await?;
+        match send_open(api, name, journal, Some(epoch)).await {
+            Ok(opened) => {
+                candidate.log_takeover();
+                return Ok(opened);
+            }
+            // Another candidate was faster, or an outage has begun.
+            Err(error) if error.code() == Some(Code::Fenced) || matches!(error, ApiError::Unanswered { .. }) => {
+                tokio::time::sleep(timing.poll()).await;
+            }
+            Err(error) => return Err(journal.explain(error)),
+        }
+    }
+}
+
+async fn send_open(
+    api: &CoordinatorApi,
+    name: &ClientName,
+    journal: &Journal,
+    if_epoch: Option<Epoch>,
+) -> Result<OpenAnswer, ApiError> {
+    let mut request = OpenRequest::new(Incarnation::new(Uuid::new_v4()).if_epoch(if_epoch));
+    request.owner = this_process().try_into().ok();
+    match journal.store() {
+        Some(store) => api.expect_store(&store)?,
+        None => request.create = true,
+    }
+    let mut opened = api.open(name, &request).await?;
+    complete_unfinished(api, name, &mut opened).await?;
+    Ok(opened)
+}
