@@ -9,7 +9,7 @@
 use sha2::{Digest as _, Sha256};
 use thiserror::Error;
 
-use crate::{store::id::StoreId, value::WallTime};
+use crate::{store::StoreId, value::WallTime};
 
 /// The media type of a backup.
 pub const BACKUP_MEDIA_TYPE: &str = "application/vnd.ratified.backup";

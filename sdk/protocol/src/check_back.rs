@@ -1,11 +1,13 @@
-//! Check-back (PIP-31): who is asked for the outcome of a PREPARED transaction whose owner fell silent, and what it answers.
+//! Check-back (PIP-31): the settings and results that requests and responses share.
+//!
+//! If a transaction stays PREPARED, its owner may have died. The coordinator then offers a check to a named group, and
+//! any member of that group can report the outcome.
 
 use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::{
-    ids::{CheckpointId, ClientName, ParticipantName, TxnId},
-    response::problem::{Code, Problem},
-    value::{Labels, ShortText, TimeoutMs, ValueError},
+    ids::ParticipantName,
+    value::{TimeoutMs, ValueError},
 };
 
 /// The upper limit of `maxChecks`.
@@ -100,109 +102,10 @@ impl Verdict {
     }
 }
 
-/// A group member's response to a check. It needs no epoch.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct CheckRequest {
-    /// The check-back group.
-    pub group: ParticipantName,
-    /// The verdict.
-    pub answer: Verdict,
-    /// The check number. Required for UNKNOWN, so that a retry counts once.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub number: Option<u64>,
-    /// The responding instance, for the log.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub by: Option<ShortText>,
-}
-
-impl CheckRequest {
-    /// Refuses an UNKNOWN that does not say which check it answers.
-    pub(crate) fn check_number(&self) -> Result<(), Problem> {
-        if self.answer == Verdict::Unknown && self.number.is_none() {
-            let detail = "number: missing; include the check's number with an UNKNOWN verdict";
-            return Err(Problem::new(Code::InvalidArgument, detail));
-        }
-        Ok(())
-    }
-}
-
-/// A transaction's check-back settings and progress.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-#[non_exhaustive]
-pub struct CheckBackState {
-    /// The check-back group.
-    pub group: ParticipantName,
-    /// See [`CheckBack::after_ms`].
-    pub after_ms: u64,
-    /// See [`CheckBack::every_ms`].
-    pub every_ms: u64,
-    /// See [`CheckBack::max_checks`].
-    pub max_checks: Option<u64>,
-    /// The number of UNKNOWN verdicts so far.
-    pub unknown_answers: u64,
-}
-
-impl CheckBackState {
-    /// Combines the settings from `prepare` with the count of UNKNOWN verdicts.
-    pub fn new(terms: &CheckBack, unknown_answers: u64) -> Self {
-        Self {
-            group: terms.group.clone(),
-            after_ms: terms.after_ms.as_millis(),
-            every_ms: terms.every_ms.as_millis(),
-            max_checks: terms.max_checks.map(CheckCount::as_u64),
-            unknown_answers,
-        }
-    }
-}
-
-/// A request to a group for the outcome of a PREPARED transaction.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-#[non_exhaustive]
-pub struct Check {
-    /// The client that owns the transaction.
-    pub client_name: ClientName,
-    /// The transaction id.
-    pub txn_id: TxnId,
-    /// The check number, to include with an UNKNOWN verdict.
-    pub number: u64,
-    /// As given at `begin`.
-    pub labels: Labels,
-    /// As given at `prepare`.
-    pub checkpoint_id: Option<CheckpointId>,
-    /// How long it has been PREPARED.
-    pub prepared_for_ms: u64,
-}
-
-impl Check {
-    /// A transaction without labels and checkpoint that was prepared just now.
-    pub fn new(client_name: ClientName, txn_id: TxnId, number: u64) -> Self {
-        Self { client_name, txn_id, number, labels: Labels::default(), checkpoint_id: None, prepared_for_ms: 0 }
-    }
-}
-
-/// The checks that are due for a group.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-#[non_exhaustive]
-pub struct ChecksAnswer {
-    /// Most overdue first. A check is redelivered until the transaction is decided.
-    pub checks: Vec<Check>,
-}
-
-impl ChecksAnswer {
-    /// Creates the response.
-    pub const fn new(checks: Vec<Check>) -> Self {
-        Self { checks }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{decode_body, request::transaction::PrepareRequest};
+    use crate::{CheckRequest, PrepareRequest, decode_body};
 
     fn terms(check_back: &str) -> Result<CheckBack, String> {
         let body = format!(r#"{{"checkBack":{check_back}}}"#);

@@ -13,7 +13,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use thiserror::Error;
 use uuid::{Uuid, Variant};
 
-use crate::json::from_str as text;
+use crate::json::deserialize_from_str;
 
 /// Longest client or participant name, in characters (all ASCII).
 pub const MAX_NAME_CHARS: usize = 200;
@@ -117,7 +117,7 @@ macro_rules! name_type {
 
         impl<'de> Deserialize<'de> for $name {
             fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-                text::read(deserializer, str::parse)
+                deserialize_from_str(deserializer, str::parse)
             }
         }
 
@@ -254,7 +254,7 @@ impl Serialize for TxnId {
 impl<'de> Deserialize<'de> for TxnId {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         if deserializer.is_human_readable() {
-            return text::read(deserializer, str::parse);
+            return deserialize_from_str(deserializer, str::parse);
         }
         Self::from_bytes(<[u8; 16]>::deserialize(deserializer)?).map_err(de::Error::custom)
     }

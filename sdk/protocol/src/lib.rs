@@ -3,10 +3,33 @@
 //! The coordinator and the SDK share these types. The crate performs no I/O and uses no clock or randomness. JSON
 //! fields are lowerCamelCase, and `null` is equivalent to an absent field.
 
+// The types that one commit passes through:
+//
+// 1. The client sends a `CommitRequest` (`request/transaction.rs`). The path has its name and the `TxnId` (`ids.rs`).
+// 2. The coordinator checks the caller's permissions (`access/`), and parses the body (`request/decode.rs`).
+// 3. The transaction changes its state, by one of the transitions in `txn_state.rs`.
+// 4. The response is a `Txn` (`response/txn.rs`), or a `Problem` with an error code (`response/problem.rs`).
+// 5. The response's headers identify the store, so that the client can detect a rollback (`store/`).
+//
+// A module imports only from the rows below its own.
+//
+//   access/          Permissions, and the format of tokens
+//   request/         Request bodies and their validation
+//   response/        Response bodies and error codes
+//   backup.rs        The format of a backup
+//   store/           The identity of the coordinator's store
+//   check_back.rs    How a group reports the outcome of a transaction whose owner has died
+//   txn_state.rs     Transaction states and outcomes
+//   value.rs         Timeouts, labels, payloads and other values with limits
+//   ids.rs           Names, transaction ids and epochs
+//   json/            Serde helpers
+//   *.rs             Forwarding and trace headers, and text for operators
+
 mod access;
 mod backup;
 mod check_back;
 mod escaped;
+mod forwarding;
 mod ids;
 mod job_position;
 mod json;
@@ -24,42 +47,29 @@ pub use access::{
 pub use backup::{
     BACKUP_MEDIA_TYPE, BackupHeader, BackupProblem, BackupReader, BackupSummary, BackupWriter, VisitRecord,
 };
-pub use check_back::{Check, CheckBack, CheckBackState, CheckCount, CheckRequest, ChecksAnswer, MAX_CHECKS, Verdict};
+pub use check_back::{CheckBack, CheckCount, MAX_CHECKS, Verdict};
 pub use escaped::{Escaped, is_steering};
+pub use forwarding::{CALLER_HEADER, HOPS_HEADER, NOT_OWNER_HEADER, OWNER_HEADER, PARTITION_HEADER};
 pub use ids::{
     CallerName, CheckpointId, ClientName, Epoch, Generation, IdError, Incarnation, MAX_NAME_CHARS, ParticipantName,
     TxnId,
 };
 pub use job_position::{deciding_sink, describe_position};
-pub use json::maybe_known::{Told, Word};
+pub use json::{Told, Word};
 pub use request::{
-    batch::{BatchItem, BatchOp, BatchRequest, MAX_BATCH_BYTES, MAX_BATCH_OPERATIONS, ManyItem, ManyRequest},
-    decode::{MAX_BODY_BYTES, RequestBody, decode_body},
-    transaction::{
-        AbortRequest, AcceptRequest, AckRequest, BeginRequest, CommitRequest, EmptyRequest, EpochRequest,
-        ForgetRequest, OpenRequest, PrepareRequest, ReinstateRequest, Resolution, ResolveRequest, RetireRequest,
-    },
+    AbortRequest, AcceptRequest, AckRequest, BatchItem, BatchOp, BatchRequest, BeginRequest, CheckRequest,
+    CommitRequest, EmptyRequest, EpochRequest, ForgetRequest, MAX_BATCH_BYTES, MAX_BATCH_OPERATIONS, MAX_BODY_BYTES,
+    ManyItem, ManyRequest, OpenRequest, PrepareRequest, ReinstateRequest, RequestBody, Resolution, ResolveRequest,
+    RetireRequest, decode_body,
 };
 pub use response::{
-    cluster::{
-        CALLER_HEADER, ClusterAnswer, HOPS_HEADER, Member, NOT_OWNER_HEADER, OWNER_HEADER, PARTITION_HEADER,
-        PartitionOwner, PartitionState,
-    },
-    operator_enums::{ActKind, ChoiceKind, Standing, WaitsForKind},
-    problem::{Code, PROBLEM_MEDIA_TYPE, Problem},
-    status::{
-        AuditItem, By, Choice, ConfigAnswer, ConfigItem, EventItem, Feed, Oldest, OverviewAnswer, ParticipantItem,
-        Point, Preview, StuckItem, Subject, Totals, WaitsFor,
-    },
-    txn::{
-        BatchAnswer, BatchResult, ClientItem, Decision, DecisionsAnswer, LastCommitted, List, ManyAnswer, OpenAnswer,
-        ParticipantAnswer, ParticipantState, PreservedOutcome, PreserverAnswer, Txn, VersionAnswer,
-    },
+    ActKind, AuditItem, BatchAnswer, BatchResult, By, Check, CheckBackState, ChecksAnswer, Choice, ChoiceKind,
+    ClientItem, ClusterAnswer, Code, ConfigAnswer, ConfigItem, Decision, DecisionsAnswer, EventItem, Feed,
+    LastCommitted, List, ManyAnswer, Member, Oldest, OpenAnswer, OverviewAnswer, PROBLEM_MEDIA_TYPE, ParticipantAnswer,
+    ParticipantItem, ParticipantState, PartitionOwner, PartitionState, Point, PreservedOutcome, PreserverAnswer,
+    Preview, Problem, Standing, StuckItem, Subject, Totals, Txn, VersionAnswer, WaitsFor, WaitsForKind,
 };
-pub use store::{
-    id::{Loads, MAX_PARTITIONS, StoreId},
-    load_nonce::{KNOWN_HEADER, KnownStore, LOAD_HEADER, LoadNonce, STORE_HEADER},
-};
+pub use store::{KNOWN_HEADER, KnownStore, LOAD_HEADER, LoadNonce, Loads, MAX_PARTITIONS, STORE_HEADER, StoreId};
 pub use trace::{TRACE_HEADER, TraceError, TraceId, TraceParent};
 pub use txn_state::{EndReason, Outcome, TxnState};
 pub use value::{

@@ -4,6 +4,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use crate::json::{Told, Word};
+
 /// The state of a transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "UPPERCASE")]
@@ -70,6 +72,26 @@ impl TxnState {
     }
 }
 
+impl Word for TxnState {
+    const WORDS: &'static [Self] = &Self::ALL;
+
+    fn word(self) -> &'static str {
+        self.as_str()
+    }
+}
+
+impl Told<TxnState> {
+    /// The decision, once there is one that this version knows.
+    pub fn outcome(&self) -> Option<Outcome> {
+        self.known().and_then(TxnState::outcome)
+    }
+
+    /// Whether the transaction is known to be over.
+    pub fn is_terminal(&self) -> bool {
+        self.known().is_some_and(TxnState::is_terminal)
+    }
+}
+
 impl fmt::Display for TxnState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.as_str())
@@ -109,6 +131,14 @@ impl Outcome {
     /// The outcome's name on the wire.
     pub const fn as_str(self) -> &'static str {
         self.terminal().as_str()
+    }
+}
+
+impl Word for Outcome {
+    const WORDS: &'static [Self] = &Self::ALL;
+
+    fn word(self) -> &'static str {
+        self.as_str()
     }
 }
 
@@ -161,6 +191,14 @@ impl EndReason {
             Self::CheckBack => "CHECK_BACK",
             Self::ChecksExhausted => "CHECKS_EXHAUSTED",
         }
+    }
+}
+
+impl Word for EndReason {
+    const WORDS: &'static [Self] = &Self::ALL;
+
+    fn word(self) -> &'static str {
+        self.as_str()
     }
 }
 

@@ -13,7 +13,7 @@ use thiserror::Error;
 
 use crate::{
     ids::ParticipantName,
-    json::{from_str as text, unique_keys::Texts},
+    json::{Texts, deserialize_from_str},
 };
 
 /// Longest `timeoutMs` and `preparedTimeoutMs`: one week.
@@ -241,7 +241,7 @@ impl Serialize for Payload {
 impl<'de> Deserialize<'de> for Payload {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let decode = |text: &str| STANDARD.decode(text).map_err(|_| "must be standard, padded base64");
-        text::read(deserializer, decode).map(Self::new)
+        deserialize_from_str(deserializer, decode).map(Self::new)
     }
 }
 
@@ -281,7 +281,7 @@ impl<'de> Deserialize<'de> for WallTime {
         if !deserializer.is_human_readable() {
             return u64::deserialize(deserializer).map(Self::from_unix_millis);
         }
-        let instant = text::read(deserializer, humantime::parse_rfc3339)?;
+        let instant = deserialize_from_str(deserializer, humantime::parse_rfc3339)?;
         let since = instant.duration_since(SystemTime::UNIX_EPOCH).map_err(de::Error::custom)?;
         Ok(Self::from_unix_millis(u64::try_from(since.as_millis()).map_err(de::Error::custom)?))
     }

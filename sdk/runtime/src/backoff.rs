@@ -2,7 +2,7 @@
 
 use std::{future::Future, time::Duration};
 
-use backoff::{ExponentialBackoff, ExponentialBackoffBuilder, backoff::Backoff};
+use ::backoff::{ExponentialBackoff, ExponentialBackoffBuilder, backoff::Backoff};
 use tokio::time::Instant;
 
 use crate::{error::Cause, ids::random_u32};

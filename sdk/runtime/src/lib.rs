@@ -2,12 +2,36 @@
 //!
 //! Jobs depend on the `ratified` crate, which re-exports everything here under the same paths and adds a feature per
 //! connector. The examples in this crate use those paths. Connector crates depend on this crate directly.
-//!
-//! To read the code, start with `commit/mod.rs`. `module_order.rs` lists the modules, each of which uses only earlier ones.
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
+// The path of one commit:
+//
+// 1. A job (`job/`), a stream engine (`sink/`) or a program with a `Client` (`client/`) begins a transaction.
+// 2. Its id is synced to disk before anyone else sees it (`pending/synced_file.rs`).
+// 3. The output is staged: it is durable in the destination, but not visible (`connector/`).
+// 4. The commit is sent to the coordinator, and retried until its outcome is known (`api/retry.rs`).
+// 5. The staged output is published, the id is removed, and the outcome is acknowledged.
+//
+// Start with `client/mod.rs`, the shortest form of these steps. `commit/mod.rs` has the form for jobs and engines.
+//
+// A module imports only from the rows below its own. `module_order.rs` has the exact order, and checks it.
+//
+//   deprecated.rs, runtime.rs   Public names and paths of earlier releases
+//   files/, topic/              The built-in sources and sinks
+//   job/                        Jobs that take their own checkpoints
+//   testkit/                    Tests for sinks
+//   half/                       Half messages: published only if a local database transaction commits
+//   participant/                A sink that takes part in another client's transactions
+//   client/                     `Client`, for a program that stages and publishes its work itself
+//   sink/                       `JobSink` and `EngineSink`
+//   commit/                     The commit protocol and its recovery
+//   connector/                  The traits of sources and sinks
+//   api/                        The coordinator's HTTP API, with retries, failover and batching
+//   pending/                    The local record of unfinished transaction ids
+//   value/, *.rs                Encodings, backoff, errors and other shared helpers
+
 mod api;
-pub(crate) mod backoff;
+mod backoff;
 mod beginning;
 mod boxed;
 mod client;
@@ -45,15 +69,9 @@ pub mod sinks {
 #[doc(hidden)]
 pub use api::connection::transport;
 pub use api::{
-    ApiOptions, AuditStart, Backup, BackupError, ClientQuery, CoordinatorApi, DryRun, EventQuery, ParticipantQuery,
-    StuckQuery, TxnQuery,
-    connection::{
-        credential::Credential,
-        tls::{Tls, install_tls_provider},
-        trace::Tracer,
-    },
+    ApiOptions, AuditStart, Backup, BackupError, ClientQuery, CoordinatorApi, Credential, DryRun, EventQuery,
+    ParticipantQuery, StuckQuery, Tls, Tracer, TxnQuery, install_tls_provider,
 };
-pub use backoff::RetryDelays;
 pub use client::{
     AbortedTxn, Client, ClientBuilder, CommittedTxn, LastCommit, OpenTxn, PreparedTxn, Recovered, TxnError, TxnOutcome,
 };
@@ -64,7 +82,6 @@ pub use connector::{
 };
 pub use deprecated::*;
 pub use error::{ApiError, BoxError, Cause, Certainty, ErrorScope, SinkError};
-pub use pending;
 pub use ratified_protocol as protocol;
 pub use ratified_protocol::{
     CheckpointId, ClientName, Code, EndReason, Epoch, Generation, Outcome, ParticipantName, Problem, StoreId, Told,
@@ -76,3 +93,5 @@ pub use runtime::{
     UnnamedPolicy, Worker,
 };
 pub use store_identity::MetStore;
+
+pub use self::backoff::RetryDelays;

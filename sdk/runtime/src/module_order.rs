@@ -10,15 +10,15 @@ use std::{
 #[rustfmt::skip]
 const ORDER: &[&str] = &[
     // Leaves.
-    "beginning", "redact", "boxed", "ids", "store_identity", "span", "warnings", "error", "disk", "value",
-    // The coordinator's HTTP client, retries and pending ids.
-    "client",
+    "beginning", "redact", "boxed", "ids", "store_identity", "span", "warnings", "error", "disk", "value", "backoff",
+    // The pending ids, and the coordinator's HTTP API.
+    "pending", "api",
     // The traits of sources and sinks, and the helpers and adapters that implement them.
     "connector",
     // The commit protocol.
     "commit",
     // `JobSink`, `EngineSink`, `Client`, and the other ways into a transaction.
-    "sink", "transactions", "participant", "half",
+    "sink", "client", "participant", "half",
     "testkit",
     // The driver, its steps and its commands.
     "job",

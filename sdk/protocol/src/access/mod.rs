@@ -12,11 +12,8 @@ pub use token::{TOKEN_PREFIX, check_token, hide_tokens, token_of};
 
 use crate::{
     ids::{CallerName, ClientName, ParticipantName},
-    request::{
-        batch::{BatchItem, BatchOp},
-        transaction::{BeginRequest, PrepareRequest},
-    },
-    response::problem::{Code, Problem},
+    request::{BatchItem, BatchOp, BeginRequest, PrepareRequest},
+    response::{Code, Problem},
     value::WallTime,
 };
 

@@ -8,7 +8,7 @@ use serde::{
 };
 
 /// The value that `parse` makes of a text.
-pub(crate) fn read<'de, D, T, E, F>(deserializer: D, parse: F) -> Result<T, D::Error>
+pub(crate) fn deserialize_from_str<'de, D, T, E, F>(deserializer: D, parse: F) -> Result<T, D::Error>
 where
     D: Deserializer<'de>,
     E: fmt::Display,

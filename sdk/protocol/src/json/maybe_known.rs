@@ -4,11 +4,7 @@ use std::{convert::Infallible, fmt};
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::from_str as text;
-use crate::{
-    response::{cluster::PartitionState, problem::Code},
-    txn_state::{EndReason, Outcome, TxnState},
-};
+use super::deserialize_from_str;
 
 /// An enum whose variants are strings on the wire.
 pub trait Word: Copy + PartialEq + 'static {
@@ -17,28 +13,6 @@ pub trait Word: Copy + PartialEq + 'static {
 
     /// The variant's wire name.
     fn word(self) -> &'static str;
-}
-
-macro_rules! words {
-    ($($name:ty),*) => {$(
-        impl Word for $name {
-            const WORDS: &'static [Self] = &Self::ALL;
-
-            fn word(self) -> &'static str {
-                self.as_str()
-            }
-        }
-    )*};
-}
-
-words!(TxnState, Outcome, EndReason, PartitionState);
-
-impl Word for Code {
-    const WORDS: &'static [Self] = Self::ALL;
-
-    fn word(self) -> &'static str {
-        self.as_str()
-    }
 }
 
 /// An enum value in a response, which may come from a newer coordinator. Requests accept only known values.
@@ -67,18 +41,6 @@ impl<T: Word> Told<T> {
             Self::Known(word) => word.word(),
             Self::Unknown(word) => word,
         }
-    }
-}
-
-impl Told<TxnState> {
-    /// The decision, once there is one that this version knows.
-    pub fn outcome(&self) -> Option<Outcome> {
-        self.known().and_then(TxnState::outcome)
-    }
-
-    /// Whether the transaction is known to be over.
-    pub fn is_terminal(&self) -> bool {
-        self.known().is_some_and(TxnState::is_terminal)
     }
 }
 
@@ -111,7 +73,7 @@ impl<T: Word> Serialize for Told<T> {
 
 impl<'de, T: Word> Deserialize<'de> for Told<T> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        text::read(deserializer, |text| {
+        deserialize_from_str(deserializer, |text| {
             let known = T::WORDS.iter().find(|word| word.word() == text);
             Ok::<_, Infallible>(known.map_or_else(|| Self::Unknown(text.into()), |word| Self::Known(*word)))
         })
@@ -123,7 +85,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
-    use crate::{Problem, Txn};
+    use crate::{Code, Problem, Txn, TxnState};
 
     #[test]
     fn a_word_of_a_later_version_is_a_value() {

@@ -1,5 +1,15 @@
-//! TODO
+//! Serde helpers for the protocol's JSON. They know none of its types.
+//!
+//! * `maybe_known.rs`: an enum value in a response, which a newer coordinator may have added.
+//! * `unique_keys.rs`: rejects an object with a duplicate key.
+//! * `from_str.rs`: parses a string without copying it.
 
-pub(crate) mod from_str;
-pub(crate) mod maybe_known;
-pub(crate) mod unique_keys;
+mod from_str;
+mod maybe_known;
+mod unique_keys;
+
+pub use self::maybe_known::{Told, Word};
+pub(crate) use self::{
+    from_str::deserialize_from_str,
+    unique_keys::{Texts, values_with_unique_keys},
+};

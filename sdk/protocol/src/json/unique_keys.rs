@@ -10,7 +10,7 @@ use serde::{
 use serde_json::{Map, Number, Value};
 
 /// Reads values, and refuses an object that names a member twice.
-pub(crate) fn values<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Value>, D::Error> {
+pub(crate) fn values_with_unique_keys<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Value>, D::Error> {
     Ok(Vec::<Strict>::deserialize(deserializer)?.into_iter().map(|Strict(value)| value).collect())
 }
 

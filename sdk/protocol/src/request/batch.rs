@@ -4,13 +4,12 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::{Map, Value};
 
 use super::{
-    batch_fast_path as plain,
-    decode::{RequestBody, decode_body, decode_value},
-    transaction::{AbortRequest, AckRequest, BeginRequest, CommitRequest, EmptyRequest, PrepareRequest},
+    AbortRequest, AckRequest, BeginRequest, CommitRequest, EmptyRequest, PrepareRequest, RequestBody, batch_fast_path,
+    decode::decode_value, decode_body,
 };
 use crate::{
     ids::{ClientName, ParticipantName, TxnId},
-    response::problem::{Code, Problem},
+    response::{Code, Problem},
 };
 
 /// The maximum number of operations in a batch.
@@ -24,7 +23,7 @@ pub const MAX_BATCH_BYTES: usize = 8 * 1024 * 1024;
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct BatchRequest {
     /// At most 1000.
-    #[serde(deserialize_with = "crate::json::unique_keys::values")]
+    #[serde(deserialize_with = "crate::json::values_with_unique_keys")]
     pub operations: Vec<Value>,
     /// Whether the batch stops at the first item that is not a 2xx; true when absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -48,7 +47,7 @@ impl BatchRequest {
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct ManyRequest {
     /// At most 1000.
-    #[serde(deserialize_with = "crate::json::unique_keys::values")]
+    #[serde(deserialize_with = "crate::json::values_with_unique_keys")]
     pub operations: Vec<Value>,
 }
 
@@ -83,7 +82,7 @@ impl ManyItem {
     /// # Errors
     /// The body is not a [`ManyRequest`]; see [`decode_body`].
     pub fn parse_all(body: &[u8]) -> Result<Vec<Result<Self, Problem>>, Problem> {
-        match plain::operations(body).filter(|items| items.len() <= MAX_BATCH_OPERATIONS) {
+        match batch_fast_path::operations(body).filter(|items| items.len() <= MAX_BATCH_OPERATIONS) {
             Some(items) => Ok(items),
             None => Ok(decode_body::<ManyRequest>(body)?.operations.into_iter().map(Self::parse).collect()),
         }

@@ -10,14 +10,13 @@ use serde::{
 };
 
 use super::{
-    batch::{BatchItem, BatchOp, ManyItem},
-    decode::RequestBody as _,
-    transaction::{AbortRequest, AckRequest, BeginRequest, CommitRequest, PrepareRequest},
+    AbortRequest, AckRequest, BatchItem, BatchOp, BeginRequest, CommitRequest, ManyItem, PrepareRequest,
+    RequestBody as _,
 };
 use crate::{
     check_back::CheckBack,
     ids::{CheckpointId, ClientName, Epoch, ParticipantName, TxnId},
-    response::problem::Problem,
+    response::Problem,
     txn_state::Outcome,
     value::{Labels, ParticipantSet, Payload, TimeoutMs},
 };

@@ -4,16 +4,11 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use super::{
-    batch::{BatchRequest, ManyRequest, check_count},
-    transaction::{
-        AcceptRequest, AckRequest, BeginRequest, CommitRequest, EmptyRequest, EpochRequest, ForgetRequest, OpenRequest,
-        PrepareRequest, ReinstateRequest, ResolveRequest, RetireRequest, check_payload,
-    },
+    AcceptRequest, AckRequest, BatchRequest, BeginRequest, CheckRequest, CommitRequest, EmptyRequest, EpochRequest,
+    ForgetRequest, ManyRequest, OpenRequest, PrepareRequest, ReinstateRequest, ResolveRequest, RetireRequest,
+    batch::check_count, transaction::check_payload,
 };
-use crate::{
-    check_back::CheckRequest,
-    response::problem::{Code, Problem},
-};
+use crate::response::{Code, Problem};
 
 /// The maximum size of a non-batch request body, in bytes.
 pub const MAX_BODY_BYTES: usize = 1024 * 1024;

@@ -1,12 +1,12 @@
-//! Bodies of requests. Unknown members are refused; `null` is the same as absent.
+//! Request bodies that open a client and run its transactions.
 
 use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::{
     check_back::CheckBack,
     ids::{CheckpointId, Epoch, Generation, Incarnation},
-    response::problem::{Code, Problem},
-    txn_state::{Outcome, TxnState},
+    response::{Code, Problem},
+    txn_state::Outcome,
     value::{Labels, MAX_PAYLOAD_BYTES, ParticipantSet, Payload, ShortText, TimeoutMs},
 };
 
@@ -123,116 +123,6 @@ pub struct EpochRequest {
 pub struct AckRequest {
     /// The outcome that was applied.
     pub outcome: Outcome,
-}
-
-/// An operator's decision.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "UPPERCASE")]
-pub enum Resolution {
-    /// Commit a PREPARED transaction.
-    Commit,
-    /// Abort an OPEN or PREPARED transaction.
-    Abort,
-}
-
-impl Resolution {
-    /// The requested outcome.
-    pub const fn outcome(self) -> Outcome {
-        match self {
-            Self::Commit => Outcome::Committed,
-            Self::Abort => Outcome::Aborted,
-        }
-    }
-}
-
-/// `resolve`: an operator's decision; needs no epoch.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct ResolveRequest {
-    /// The requested outcome.
-    pub outcome: Resolution,
-    /// The reason, for the audit log.
-    pub reason: ShortText,
-    /// The operator's name, for the audit log.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub actor: Option<ShortText>,
-    /// A precondition: an undecided transaction in another state fails with [`crate::Code::InvalidTxnState`]. Ignored
-    /// once the transaction is decided.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub if_state: Option<TxnState>,
-}
-
-impl ResolveRequest {
-    /// Creates a request without a state precondition.
-    pub const fn new(outcome: Resolution, reason: ShortText) -> Self {
-        Self { outcome, reason, actor: None, if_state: None }
-    }
-}
-
-/// `forget`: permanently deletes a client's outcomes and last commit.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct ForgetRequest {
-    /// The reason, for the audit log.
-    pub reason: ShortText,
-    /// The operator's name, for the audit log.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub actor: Option<ShortText>,
-}
-
-impl ForgetRequest {
-    /// Creates a request with this reason.
-    pub const fn new(reason: ShortText) -> Self {
-        Self { reason, actor: None }
-    }
-}
-
-/// `accept`: lets a client resume after a restore from backup.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct AcceptRequest {
-    /// The reason, for the audit log.
-    pub reason: ShortText,
-    /// The operator's name, for the audit log.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub actor: Option<ShortText>,
-}
-
-impl AcceptRequest {
-    /// Creates a request with this reason.
-    pub const fn new(reason: ShortText) -> Self {
-        Self { reason, actor: None }
-    }
-}
-
-/// `retire`: stops waiting for a participant that will not return.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct RetireRequest {
-    /// The reason, for the audit log.
-    pub reason: ShortText,
-    /// The operator's name, for the audit log.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub actor: Option<ShortText>,
-}
-
-impl RetireRequest {
-    /// Creates a request with this reason.
-    pub const fn new(reason: ShortText) -> Self {
-        Self { reason, actor: None }
-    }
-}
-
-/// `reinstate`: allows a retired participant to join transactions again.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct ReinstateRequest {
-    /// The reason, for the audit log.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub reason: Option<ShortText>,
-    /// The operator's name, for the audit log.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub actor: Option<ShortText>,
 }
 
 /// An empty request body.

@@ -4,8 +4,12 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::txn::Txn;
-use crate::{escaped::Escaped, ids::Epoch, json::maybe_known::Told};
+use super::Txn;
+use crate::{
+    escaped::Escaped,
+    ids::Epoch,
+    json::{Told, Word},
+};
 
 /// The media type of a [`Problem`].
 pub const PROBLEM_MEDIA_TYPE: &str = "application/problem+json";
@@ -111,6 +115,14 @@ codes! {
     TransactionPreserverClosed = "TRANSACTION_PRESERVER_CLOSED", 503, true, false, "The preserver is closed";
     /// The coordinator is stopping.
     ShuttingDown = "SHUTTING_DOWN", 503, true, false, "The coordinator is shutting down";
+}
+
+impl Word for Code {
+    const WORDS: &'static [Self] = Self::ALL;
+
+    fn word(self) -> &'static str {
+        self.as_str()
+    }
 }
 
 impl fmt::Display for Code {

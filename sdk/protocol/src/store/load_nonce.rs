@@ -5,7 +5,7 @@ use std::{fmt, str::FromStr};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::id::StoreId;
+use super::StoreId;
 use crate::ids::IdError;
 
 /// The response header that carries the [`StoreId`], once the store is loaded.

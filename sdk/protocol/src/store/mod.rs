@@ -1,4 +1,15 @@
-//! TODO
+//! The identity of a coordinator's store, by which both sides detect that the store was replaced or rolled back.
+//!
+//! A store counts its loads: one for each start of a coordinator, or for each new owner of a partition.
+//!
+//! 1. Each response carries the store's id and load count (`id.rs`), and a random nonce of that load (`load_nonce.rs`).
+//! 2. The client sends both back with its next requests.
+//! 3. A store whose history lacks that load rejects the request. A client that sees the count decrease stops.
 
-pub(crate) mod id;
-pub(crate) mod load_nonce;
+mod id;
+mod load_nonce;
+
+pub use self::{
+    id::{Loads, MAX_PARTITIONS, StoreId},
+    load_nonce::{KNOWN_HEADER, KnownStore, LOAD_HEADER, LoadNonce, STORE_HEADER},
+};

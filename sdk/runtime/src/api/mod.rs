@@ -1,9 +1,25 @@
-//! The coordinator, typed: one method per call of the protocol.
+//! [`CoordinatorApi`], the HTTP client of the coordinator. It has one method for each call of the protocol.
+//!
+//! The path of one commit:
+//!
+//! 1. `commit` describes the request and the responses that match it (`calls/transactions.rs`, `request.rs`).
+//! 2. The retry loop starts a round of attempts (`retry.rs`). The owner of the client's partition is tried first, and
+//!    then each configured URL (`endpoints.rs`).
+//! 3. An attempt is sent alone (`connection/`), or in one request with other concurrent calls (`batching/`).
+//! 4. The response is validated against the request (`classify.rs`). The store that it names must not have been
+//!    replaced or rolled back (`store_tracker.rs`).
+//! 5. Without a valid response, the loop backs off (`crate::backoff`) and repeats from step 2. The coordinator returns
+//!    the existing outcome if an earlier attempt has decided the transaction.
+//!
+//! This module persists nothing. Its callers first sync each transaction id to disk with [`crate::pending`].
 
 mod batching;
-pub(crate) mod calls;
+mod calls;
+mod classify;
 pub(crate) mod connection;
 mod endpoints;
+mod options;
+mod request;
 mod retry;
 mod store_tracker;
 #[cfg(test)]
@@ -11,116 +27,31 @@ mod tests;
 
 use std::{sync::Arc, time::Duration};
 
-pub use calls::{
-    backup::{Backup, BackupError},
-    listings::{ClientQuery, TxnQuery},
-    operator_actions::{AuditStart, DryRun, EventQuery, ParticipantQuery, StuckQuery},
-};
-use endpoints::{Endpoints, Gather, Way};
 use ratified_protocol::TraceParent;
-pub(crate) use store_tracker::StoreTracker;
 use tokio::time::Instant;
 
-use self::connection::{
-    credential::{Authorization, Credential},
-    tls::Tls,
-    trace::Tracer,
-    transport::HttpTransport,
+pub use self::{
+    calls::{AuditStart, Backup, BackupError, ClientQuery, DryRun, EventQuery, ParticipantQuery, StuckQuery, TxnQuery},
+    connection::{
+        credential::Credential,
+        tls::{Tls, install_tls_provider},
+        trace::Tracer,
+    },
+    options::ApiOptions,
+};
+use self::{
+    connection::{
+        credential::Authorization,
+        transport::{self, HttpTransport},
+    },
+    endpoints::{Endpoints, Gather, Way},
+    store_tracker::StoreTracker,
 };
 use crate::{
     backoff::{Limit, RetryDelays},
     error::{ApiError, Cause},
     store_identity::MetStore,
 };
-
-/// Timeouts, retries, authentication and tracing for a [`CoordinatorApi`].
-#[derive(Debug, Clone)]
-#[non_exhaustive]
-pub struct ApiOptions {
-    /// The timeout of one attempt, excluding any long-poll wait. With several URLs, the client probes `/healthz` after
-    /// a tenth of this time, and fails over if the probe gets no response within a further fifth.
-    pub request_timeout: Duration,
-    /// How long a request is retried; 60 s by default. `commit`, `abort` and `ack` are retried indefinitely.
-    pub call_deadline: Duration,
-    /// The delays between attempts.
-    pub delays: RetryDelays,
-    /// Whether to batch this process's concurrent calls to a coordinator. A lone call is sent immediately.
-    pub gather: bool,
-    /// The bearer token to authenticate with.
-    pub credential: Option<Credential>,
-    /// Trusted certificate authorities and the client certificate.
-    pub tls: Tls,
-    /// The source of the `traceparent` header, if any.
-    pub tracer: Option<Tracer>,
-}
-
-impl Default for ApiOptions {
-    fn default() -> Self {
-        Self {
-            request_timeout: Duration::from_secs(10),
-            call_deadline: Duration::from_secs(60),
-            delays: RetryDelays::default(),
-            gather: true,
-            credential: None,
-            tls: Tls::default(),
-            tracer: None,
-        }
-    }
-}
-
-impl ApiOptions {
-    /// Sets the timeout of one attempt.
-    #[must_use]
-    pub fn request_timeout(mut self, timeout: Duration) -> Self {
-        self.request_timeout = timeout;
-        self
-    }
-
-    /// Sets how long a request is retried.
-    #[must_use]
-    pub fn call_deadline(mut self, deadline: Duration) -> Self {
-        self.call_deadline = deadline;
-        self
-    }
-
-    /// Sets the backoff between attempts.
-    #[must_use]
-    pub fn delays(mut self, delays: RetryDelays) -> Self {
-        self.delays = delays;
-        self
-    }
-
-    /// Enables or disables batching of concurrent calls.
-    ///
-    /// Concurrent calls go through `POST /v1/batch`. A lone call is sent immediately. Another request starts when 16 calls are
-    /// waiting or one has taken 250 ms, with at most four in flight.
-    #[must_use]
-    pub fn gather(mut self, gather: bool) -> Self {
-        self.gather = gather;
-        self
-    }
-
-    /// Sets the bearer token.
-    #[must_use]
-    pub fn credential(mut self, credential: Credential) -> Self {
-        self.credential = Some(credential);
-        self
-    }
-
-    /// Sets the TLS configuration for `https` URLs.
-    #[must_use]
-    pub fn tls(mut self, tls: Tls) -> Self {
-        self.tls = tls;
-        self
-    }
-
-    /// Propagates trace context. Calls from different spans are not batched together.
-    #[must_use]
-    pub fn tracer(mut self, tracer: Tracer) -> Self {
-        self.tracer = Some(tracer);
-        self
-    }
-}
 
 /// An HTTP client for a coordinator or a cluster. Clones share connections and the observed store identity.
 ///

@@ -1,100 +1,33 @@
-//! Sends one request to the coordinator, and repeats it until there is a valid response or its deadline has passed.
+//! Retries a request, such as a commit, until the coordinator responds or the request's deadline passes.
+//!
+//! The outer loop backs off between rounds. Each round tries the coordinator's URLs in turn, without a delay. A retry
+//! is safe because every request is idempotent: the coordinator returns the existing outcome of a decided transaction.
 
-use std::{any::Any, sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use http::{
-    Method,
-    header::{ACCEPT, AUTHORIZATION, CACHE_CONTROL, CONTENT_TYPE, HeaderValue},
-};
-use ratified_protocol::{ClientName, Code, KNOWN_HEADER, StoreId, TRACE_HEADER, TraceParent, Txn};
+use http::header::HeaderValue;
+use ratified_protocol::{Code, StoreId};
 use serde::{Deserialize, de::DeserializeOwned};
 use tokio::time::Instant;
 
 use super::{
     CoordinatorApi,
-    batching::{Operation, Parcel},
+    batching::Parcel,
+    classify::{Verdict, judge, not_an_answer, unsigned},
     connection::{
         credential::Authorization,
-        response as reply,
-        response::{Body, Reply},
-        transport::HttpTransport,
+        response::Reply,
+        send::{Late, Says, fetch, late, request},
     },
     endpoints::{Endpoint, Failure, Round},
+    request::{Answer, Path, Question, ReadAnswer},
     store_tracker::Sent,
 };
 use crate::{
-    backoff::{Ended, Limit, Retrier},
+    backoff::{Ended, Retrier},
     error::{ApiError, Cause},
 };
-
-/// Where a call goes.
-pub(super) enum Path<'a> {
-    At(String),
-    /// Made once it is needed: most calls of a busy process share a request.
-    Later(&'a (dyn Fn() -> String + Send + Sync)),
-}
-
-impl From<String> for Path<'_> {
-    fn from(path: String) -> Self {
-        Self::At(path)
-    }
-}
-
-/// A question, and how to tell its answer from anything else.
-pub(super) struct Question<'a, T> {
-    pub(super) call: &'static str,
-    pub(super) method: Method,
-    pub(super) path: Path<'a>,
-    /// Whose transactions it is about, if one client's.
-    pub(super) client: Option<&'a ClientName>,
-    pub(super) query: Vec<(&'static str, String)>,
-    pub(super) body: Option<Vec<u8>>,
-    /// How long the coordinator was asked to wait before it answers.
-    pub(super) wait: Duration,
-    pub(super) limit: Limit,
-    /// Whether what the call asks for must be carried out in the end: it is not given up at the first refusal in front.
-    pub(super) must_end: bool,
-    /// Whether only a coordinator that has loaded its store can answer, and so must name it.
-    pub(super) names_store: bool,
-    /// What it is as one operation of many, if it may be asked together with others.
-    pub(super) operation: Option<Operation<'a>>,
-    /// Whether a body that parses really is about what was asked.
-    pub(super) is_answer: &'a (dyn Fn(&T) -> bool + Send + Sync),
-    /// Whether a transaction named in a refusal is the one that was asked for.
-    pub(super) is_subject: &'a (dyn Fn(&Txn) -> bool + Send + Sync),
-}
-
-/// An answer of any type, so that the exchange is compiled once for all calls.
-type Answer = Box<dyn Any + Send>;
-type ReadAnswer = fn(&mut Body) -> Result<Answer, Cause>;
-
-/// What one attempt came to.
-enum Verdict<T> {
-    /// The coordinator's answer.
-    Answered(Result<T, ApiError>),
-    /// No answer: it must be asked again, not before `after` if given.
-    Unanswered { after: Option<Duration>, cause: Cause },
-    /// As much was asked already as is taken: the next one would say no other.
-    Busy { after: Option<Duration>, cause: Cause },
-    /// A definite refusal, but not a word about the transaction: it may be gone as soon as somebody mends what is in front.
-    InFront(ApiError),
-}
-
-impl<T> Verdict<T> {
-    /// Whether another URL of the coordinator may say more.
-    const fn is_of_this_url(&self) -> bool {
-        matches!(self, Self::Unanswered { .. } | Self::InFront(ApiError::NotTheCoordinator { .. }))
-    }
-
-    fn cause(&self) -> Cause {
-        match self {
-            Self::Unanswered { cause, .. } | Self::Busy { cause, .. } => cause.clone(),
-            Self::InFront(error) | Self::Answered(Err(error)) => Cause::new(error.clone()),
-            Self::Answered(Ok(_)) => Cause::new("answered"),
-        }
-    }
-}
 
 impl CoordinatorApi {
     /// Asks until there is an answer or the question's limit is reached.
@@ -297,131 +230,11 @@ fn failure(cause: &Cause) -> Failure {
     if is_cut { Failure::Refused } else { Failure::Silent }
 }
 
-/// Sends a request and reads its answer, within bounds.
-pub(super) async fn fetch(
-    transport: &dyn HttpTransport,
-    request: reqwest::Request,
-    end: Instant,
-) -> Result<Reply, Cause> {
-    let fetched = async { reply::read(transport.execute(request).await?).await };
-    tokio::time::timeout_at(end, fetched).await.unwrap_or_else(|_| Err(late()))
-}
-
-/// Why there is no answer when it did not come by the end.
-pub(super) fn late() -> Cause {
-    Cause::new("the request timed out").attach(Late)
-}
-
-struct Late;
-
 fn gave_up(call: &'static str, ended: Ended<ApiError>) -> ApiError {
     match ended {
         Ended::Failed(error) => error,
         Ended::GaveUp { attempts, cause } => ApiError::Unanswered { call, attempts, cause },
     }
-}
-
-/// What a request says of its caller.
-#[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Says {
-    /// The store that it knows.
-    pub(super) known: Option<Arc<str>>,
-    /// Who it is.
-    pub(super) authorization: Option<HeaderValue>,
-    /// In which span it calls.
-    pub(super) trace: Option<TraceParent>,
-}
-
-/// A request with this body that says so.
-pub(super) fn post(url: reqwest::Url, says: &Says, body: Vec<u8>) -> reqwest::Request {
-    request(Method::POST, url, says, Some(body))
-}
-
-fn request(method: Method, url: reqwest::Url, says: &Says, body: Option<Vec<u8>>) -> reqwest::Request {
-    let mut request = reqwest::Request::new(method, url);
-    let headers = request.headers_mut();
-    headers.insert(ACCEPT, HeaderValue::from_static("application/json, application/problem+json"));
-    headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
-    if let Some(known) = says.known.as_ref().and_then(|known| HeaderValue::from_str(known).ok()) {
-        headers.insert(KNOWN_HEADER, known);
-    }
-    if let Some(authorization) = &says.authorization {
-        headers.insert(AUTHORIZATION, authorization.clone());
-    }
-    if let Some(trace) = says.trace.and_then(|trace| HeaderValue::try_from(trace.to_string()).ok()) {
-        headers.insert(TRACE_HEADER, trace);
-    }
-    if let Some(body) = body {
-        headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
-        *request.body_mut() = Some(body.into());
-    }
-    request
-}
-
-fn judge(question: &Question<'_, Answer>, read: ReadAnswer, reply: &mut Reply) -> Verdict<Answer> {
-    if (200..300).contains(&reply.status) {
-        return match read(&mut reply.body) {
-            Ok(answer) if (question.is_answer)(&answer) => Verdict::Answered(Ok(answer)),
-            Ok(_) => not_an_answer(reply, "the body does not match the request"),
-            Err(error) => not_an_answer(reply, &error.to_string()),
-        };
-    }
-    let problem = reply.body.problem();
-    // The class of the status decides what kind of answer it is, whoever gave it.
-    if passes(reply.status) {
-        let cause = problem.map_or_else(|| Cause::new(format!("status {}", reply.status)), Cause::new);
-        let after = reply.retry_after;
-        return if reply.status == 429 { Verdict::Busy { after, cause } } else { Verdict::Unanswered { after, cause } };
-    }
-    let problem = match problem {
-        Some(problem) if problem.code.known().map_or(problem.status, Code::status) == reply.status => problem,
-        None if reply.store.is_some() && is_truncated(reply.body.text()) => {
-            return not_an_answer(reply, "the body is truncated");
-        }
-        _ => return Verdict::InFront(not_the_coordinator(question.call, reply)),
-    };
-    if problem.txn.as_ref().is_some_and(|txn| !(question.is_subject)(txn)) {
-        return not_an_answer(reply, "the error does not match the request");
-    }
-    let refused = ApiError::Refused(Box::new(problem));
-    if matches!(reply.status, 401 | 403) { Verdict::InFront(refused) } else { Verdict::Answered(Err(refused)) }
-}
-
-fn is_truncated(body: &[u8]) -> bool {
-    body.starts_with(b"{") && serde_json::from_slice::<serde::de::IgnoredAny>(body).is_err_and(|error| error.is_eof())
-}
-
-/// Statuses after which the same request may succeed: 5xx, and those by which a proxy says that it came at a bad time.
-const fn passes(status: u16) -> bool {
-    status >= 500 || matches!(status, 408 | 425 | 429)
-}
-
-/// An answer that does not name its store. A coordinator that is loading may refuse so what no store has to be asked
-/// about; all else is not the coordinator's, or not to be acted on.
-fn unsigned<T>(question: &Question<'_, T>, reply: &Reply, answer: Result<T, ApiError>) -> Verdict<T> {
-    match answer {
-        Ok(answer) if !question.names_store => Verdict::Answered(Ok(answer)),
-        Ok(_) => not_an_answer(reply, "the Ratified-Store header is missing"),
-        Err(error) => match error.code() {
-            Some(
-                Code::InvalidArgument
-                | Code::RouteNotFound
-                | Code::MethodNotAllowed
-                | Code::UnsupportedMediaType
-                | Code::TooLarge,
-            ) => Verdict::InFront(error),
-            _ => Verdict::InFront(not_the_coordinator(question.call, reply)),
-        },
-    }
-}
-
-fn not_an_answer<T>(reply: &Reply, why: &str) -> Verdict<T> {
-    let cause = Cause::new(format!("invalid response with status {}: {why}", reply.status));
-    Verdict::Unanswered { after: reply.retry_after, cause }
-}
-
-pub(super) fn not_the_coordinator(call: &'static str, reply: &Reply) -> ApiError {
-    ApiError::NotTheCoordinator { call, status: reply.status, begins: reply.body.begins() }
 }
 
 #[derive(Deserialize)]

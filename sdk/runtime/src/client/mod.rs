@@ -1,11 +1,16 @@
 //! [`Client`]: transactions for a program that stages and publishes its work itself.
 //!
-//! 1. `begin` persists a new id, and begins it at the coordinator with the client as its participant.
-//! 2. `commit` is retried until the outcome is known. The coordinator keeps the payload until step 3.
-//! 3. `finish` removes the id, and acknowledges the outcome.
+//! 1. `open` loads the pending file, and takes a new epoch at the coordinator, which fences every other process with
+//!    this client name (`builder.rs`). A standby first waits until the name is free (`standby.rs`, `release.rs`).
+//! 2. `begin` syncs a new id to the pending file (`journal.rs`). It then begins the transaction at the coordinator,
+//!    with the client as its participant: the party that must acknowledge the outcome (`txn.rs`).
+//! 3. While the program stages its work, a thread keeps the transaction from timing out (`keep_alive.rs`).
+//! 4. `commit` sends the decision (`end_txn.rs`), and `api/retry.rs` retries it until the outcome is known or the
+//!    deadline passes. The coordinator keeps the payload until step 5.
+//! 5. `finish` removes the id, and acknowledges the outcome (`end_txn.rs`).
 //!
-//! `recover` looks up every id that is pending locally or unfinished at the coordinator, and that no value in the program
-//! stands for.
+//! After a crash or an error, `recover` looks up every id that is pending locally or unfinished at the coordinator,
+//! unless the program still holds that transaction (`recovery.rs`, `shared.rs`).
 
 mod builder;
 mod end_txn;

@@ -1,9 +1,9 @@
-//! A pending store on disk: one append-only file per client, one sync per transaction.
+//! [`FileStore`]: opens and locks one pending file for each client. `synced_file.rs` writes to it.
 
 use std::{
     collections::BTreeMap,
     fs::{self, File, OpenOptions, TryLockError},
-    io::{self, Read as _, Seek, SeekFrom, Write},
+    io::{Read as _, Write},
     path::{Path, PathBuf},
     sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak},
 };
@@ -13,12 +13,10 @@ use ratified_protocol::{ClientName, TxnId};
 
 use super::{
     Change, PendingContents, PendingError, PendingLog, PendingStore,
-    file_format::{Refusal, decode_file, encode_file, encode_record},
+    synced_file::{State, at},
 };
-use crate::{disk::remedy, error::Cause, ids::this_process, span::traced_blocking, store_identity::MetStore};
+use crate::{error::Cause, ids::this_process, span::traced_blocking, store_identity::MetStore};
 
-/// A file is not rewritten before it has reached twice this many bytes.
-const LEAST_BASELINE_BYTES: u64 = 4096;
 /// As much as is told of what stands in a lock file.
 const MAX_HOLDER_BYTES: u64 = 200;
 
@@ -82,17 +80,6 @@ impl Drop for FileLog {
         open.remove(&self.path);
         CLOSED.notify_all();
     }
-}
-
-struct State {
-    client: ClientName,
-    path: PathBuf,
-    file: File,
-    length: u64,
-    durable: u64,
-    baseline: u64,
-    contents: PendingContents,
-    failed: Option<PendingError>,
 }
 
 impl FileLog {
@@ -162,130 +149,6 @@ impl PendingLog for FileLog {
     }
 }
 
-impl State {
-    fn load(client: &ClientName, path: &Path) -> Result<Self, PendingError> {
-        let mut bytes = Vec::new();
-        match File::open(path) {
-            Ok(mut file) => file.read_to_end(&mut bytes).map(|_| ()).map_err(at(path))?,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                bytes = encode_file(client, std::iter::empty());
-                replace(path, &bytes).map_err(at(path))?;
-            }
-            Err(error) => return Err(at(path)(error)),
-        }
-        let mut read = decode_file(&bytes, client).map_err(|refusal| refused(path, client, refusal))?;
-        let mut contents = PendingContents::default();
-        std::mem::take(&mut read.changes).into_iter().for_each(|change| contents.apply(change));
-        if read.is_old {
-            bytes = encode_file(client, contents.as_changes());
-            replace(path, &bytes).map_err(at(path))?;
-            read.end = bytes.len();
-        }
-        let file = OpenOptions::new().write(true).open(path).map_err(at(path))?;
-        let length = read.end as u64;
-        if read.end < bytes.len() {
-            tracing::warn!(path = %path.display(), from = read.end, to = bytes.len(), "discarding a torn tail of the pending file");
-            file.set_len(length).map_err(at(path))?;
-        }
-        // What was read may be in the page cache only; it must not be acted on before it is on disk.
-        file.sync_all().map_err(at(path))?;
-        let baseline = length.max(LEAST_BASELINE_BYTES);
-        let (client, path) = (client.clone(), path.to_owned());
-        Ok(Self { client, path, file, length, durable: length, baseline, contents, failed: None })
-    }
-
-    fn change(&mut self, change: Change) -> Result<(), PendingError> {
-        if let Some(error) = &self.failed {
-            return Err(error.clone());
-        }
-        self.contents.check_bounds(&change)?;
-        let written = self.write(change).map_err(at(&self.path));
-        // After a failed write or sync nobody knows what is on disk: only reading it anew tells.
-        self.failed = written.as_ref().err().cloned();
-        written
-    }
-
-    fn write(&mut self, change: Change) -> io::Result<()> {
-        let record = encode_record(self.durable, &change);
-        self.file.seek(SeekFrom::Start(self.length))?;
-        self.file.write_all(&record)?;
-        self.length += record.len() as u64;
-        let must_be_durable = matches!(change, Change::Begin(_) | Change::BeginAtLeastOnce(_));
-        self.contents.apply(change);
-        if self.length >= self.baseline * 2 {
-            match Replacement::prepare(&self.path) {
-                Ok(replacement) => return self.rewrite(replacement),
-                // Nothing was written: the file is as good as it was, and only longer than it would have to be.
-                Err(error) => {
-                    tracing::warn!(path = %self.path.display(), %error, "cannot compact the pending file; it grows until compaction succeeds");
-                    self.baseline = self.length;
-                }
-            }
-        }
-        if must_be_durable {
-            self.file.sync_data()?;
-            still_there(&self.file)?;
-            self.durable = self.length;
-        }
-        Ok(())
-    }
-
-    fn rewrite(&mut self, replacement: Replacement) -> io::Result<()> {
-        let bytes = encode_file(&self.client, self.contents.as_changes());
-        self.file = replacement.put(&self.path, &bytes)?;
-        self.length = bytes.len() as u64;
-        self.durable = self.length;
-        self.baseline = self.length.max(LEAST_BASELINE_BYTES);
-        Ok(())
-    }
-}
-
-/// What is on disk under no name is lost with the process.
-#[cfg(unix)]
-fn still_there(file: &File) -> io::Result<()> {
-    use std::os::unix::fs::MetadataExt as _;
-
-    if file.metadata()?.nlink() > 0 {
-        return Ok(());
-    }
-    Err(io::Error::new(io::ErrorKind::NotFound, "the pending file was removed while it was in use; restart the job"))
-}
-
-#[cfg(not(unix))]
-fn still_there(_: &File) -> io::Result<()> {
-    Ok(())
-}
-
-/// Puts a whole file in place: afterwards it is there durably, or the old one still is.
-fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    Replacement::prepare(path)?.put(path, bytes).map(drop)
-}
-
-/// All that is opened to put a file in place. It is opened first: whoever has no descriptor left is told before anything
-/// is written.
-struct Replacement {
-    temporary: PathBuf,
-    file: File,
-    dir: File,
-}
-
-impl Replacement {
-    fn prepare(path: &Path) -> io::Result<Self> {
-        let temporary = path.with_extension("pending.new");
-        let dir = File::open(path.parent().unwrap_or(Path::new(".")))?;
-        Ok(Self { file: File::create(&temporary)?, temporary, dir })
-    }
-
-    /// The file, which is at `path` now.
-    fn put(mut self, path: &Path, bytes: &[u8]) -> io::Result<File> {
-        self.file.write_all(bytes)?;
-        self.file.sync_all()?;
-        fs::rename(&self.temporary, path)?;
-        self.dir.sync_all()?;
-        Ok(self.file)
-    }
-}
-
 fn lock(path: &Path) -> Result<File, PendingError> {
     let options = OpenOptions::new().create(true).truncate(false).read(true).write(true).to_owned();
     let mut file = options.open(path).map_err(at(path))?;
@@ -305,20 +168,6 @@ fn lock(path: &Path) -> Result<File, PendingError> {
             Err(PendingError::Locked { path: path.to_owned(), holder, this })
         }
         Err(TryLockError::Error(error)) => Err(at(path)(error)),
-    }
-}
-
-fn at(path: &Path) -> impl Fn(io::Error) -> PendingError + use<> {
-    let path = path.to_owned();
-    move |error| PendingError::Io { path: path.clone(), cause: Cause::new(format!("{error}{}", remedy(&error))) }
-}
-
-fn refused(path: &Path, client: &ClientName, refusal: Refusal) -> PendingError {
-    let path = path.to_owned();
-    match refusal {
-        Refusal::OtherClient(owner) => PendingError::OtherClient { path, owner, client: client.clone() },
-        Refusal::Damaged(offset, what) => PendingError::Damaged { path, offset: offset as u64, what },
-        Refusal::Version(version) => PendingError::UnknownVersion { path, version },
     }
 }
 

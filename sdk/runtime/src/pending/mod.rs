@@ -7,12 +7,22 @@
 //! transactions and `list_staged` finds the rest. A [`FileStore`] also remembers the identity of the coordinator's store, and
 //! locks out a second process. A job with a `state_dir` uses one in the subdirectory `pending`.
 
+// The life of one pending id:
+//
+// 1. `PendingLog::begin` appends the id to the client's file and syncs it (`synced_file.rs`). Only then may the caller
+//    send the id to the coordinator or to a sink.
+// 2. `attach` adds the sink's handle, the bytes with which the sink finds its staged data. This is not synced.
+// 3. `remove` drops the id once the transaction is finished. This is not synced either, so a crash may undo it.
+// 4. After a restart, `open` locks the file (`file_store.rs`) and replays its records (`file_format.rs`). The caller
+//    looks up the outcome of each id that is left.
+
 mod file_format;
 mod file_store;
 #[cfg(feature = "simulation")]
 #[doc(hidden)]
 pub mod inspect;
 mod memory_store;
+mod synced_file;
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -23,10 +23,10 @@ use queue::{HELD_UP, Lane, Mark};
 use ratified_protocol::ClientName;
 use tokio::{runtime::Handle, sync::oneshot, time::Instant};
 
-use super::{
-    connection::{response::Reply, transport::HttpTransport},
-    retry as exchange,
-    retry::Says,
+use super::connection::{
+    response::Reply,
+    send::{self, Says},
+    transport::HttpTransport,
 };
 use crate::error::Cause;
 
@@ -69,7 +69,7 @@ struct Lanes {
 impl Gathering {
     /// Joins the calls of all callers of this process that go this way to the coordinator below `url`.
     pub(super) fn of_this_process(way: &str, url: reqwest::Url, transport: Arc<dyn HttpTransport>) -> Self {
-        Self { lanes: process::lanes(way), way: Arc::new(Way { url, transport }) }
+        Self { lanes: registry::lanes(way), way: Arc::new(Way { url, transport }) }
     }
 
     /// Joins the calls of the clones of one [`super::CoordinatorApi`].
@@ -99,7 +99,7 @@ impl Gathering {
         let told = loop {
             match tokio::time::timeout_at(end.min(Instant::now() + HELD_UP), &mut given).await {
                 Ok(told) => break told,
-                Err(_) if Instant::now() >= end => return Err(exchange::late()),
+                Err(_) if Instant::now() >= end => return Err(send::late()),
                 Err(_) => self.overtake(says),
             }
         };
@@ -209,13 +209,14 @@ impl Slot {
     }
 
     async fn send(self, load: Load) {
-        let request = exchange::post(self.way.url.clone(), &self.says, load.body());
+        let request = send::post(self.way.url.clone(), &self.says, load.body());
         metrics::counter!("ratified_sdk_gathered_calls_total").increment(load.calls());
-        let reply = exchange::fetch(&*self.way.transport, request, load.end()).await;
+        let reply = send::fetch(&*self.way.transport, request, load.end()).await;
         if let Some(lane) = self.lanes.lock().get_mut(&self.says) {
             lane.answered(self.place);
         }
-        if load.answer(reply) == load::Answered::CallIsUnknown && !self.lanes.is_unknown.swap(true, Ordering::Relaxed) {
+        if load.answer(reply) == batch::Answered::CallIsUnknown && !self.lanes.is_unknown.swap(true, Ordering::Relaxed)
+        {
             tracing::info!("the coordinator does not support /v1/batch; sending requests individually");
         }
         // Who was answered often asks again at once. With a moment for all of them they leave together, not one ahead of the

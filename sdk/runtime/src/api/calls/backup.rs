@@ -14,8 +14,12 @@ use thiserror::Error;
 use crate::{
     api::{
         CoordinatorApi,
-        connection::{credential::Authorization, response as reply},
-        retry as exchange,
+        classify::not_the_coordinator,
+        connection::{
+            credential::Authorization,
+            response,
+            send::{self, Says},
+        },
     },
     disk::{FileError, at, sync_dir},
     error::{ApiError, Cause},
@@ -90,17 +94,17 @@ impl CoordinatorApi {
         let endpoint =
             round.endpoints.first().ok_or_else(|| unanswered(Cause::new("no coordinator URL is configured")))?;
         let authorization = self.authorization.as_ref().map(Authorization::header);
-        let says = exchange::Says { known: None, authorization, trace: self.trace() };
-        let request = exchange::post(endpoint.url("/v1/backup", &[]), &says, b"{}".to_vec());
+        let says = Says { known: None, authorization, trace: self.trace() };
+        let request = send::post(endpoint.url("/v1/backup", &[]), &says, b"{}".to_vec());
         let asked = tokio::time::timeout(self.options.call_deadline, self.endpoints.transport().execute(request)).await;
         let response = asked.map_err(|_| unanswered(Cause::new("the request timed out")))?.map_err(unanswered)?;
         if response.status().as_u16() == 200 {
             return Ok(Backup { response, reader: BackupReader::new() });
         }
-        let reply = reply::read(response).await.map_err(unanswered)?;
+        let reply = response::read(response).await.map_err(unanswered)?;
         match reply.body.problem() {
             Some(problem) if problem.status == reply.status => Err(ApiError::Refused(Box::new(problem))),
-            _ => Err(exchange::not_the_coordinator(CALL, &reply)),
+            _ => Err(not_the_coordinator(CALL, &reply)),
         }
     }
 

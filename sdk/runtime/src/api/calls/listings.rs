@@ -5,7 +5,10 @@ use std::time::Duration;
 use ratified_protocol::{ClientItem, ClientName, List, PreservedOutcome, PreserverAnswer, Txn, TxnId, TxnState};
 
 use crate::{
-    api::{CoordinatorApi, retry::Question},
+    api::{
+        CoordinatorApi,
+        request::{Question, push},
+    },
     error::ApiError,
 };
 
@@ -93,8 +96,4 @@ impl CoordinatorApi {
         let question = self.get_from("preserved", format!("/v1/preserver/{client}/{id}"), &is_answer);
         self.ask(Question { client: Some(client), ..question }).await
     }
-}
-
-pub(super) fn push<T: ToString>(pairs: &mut Vec<(&'static str, String)>, name: &'static str, value: Option<&T>) {
-    pairs.extend(value.map(|value| (name, value.to_string())));
 }

@@ -1,7 +1,18 @@
-//! TODO
+//! The public methods of [`CoordinatorApi`](super::CoordinatorApi), one for each route of the HTTP API.
+//!
+//! Each method describes its request and passes it to the retry loop. Only a backup is sent directly.
 
-pub(crate) mod backup;
-pub(crate) mod clients;
-pub(crate) mod listings;
-pub(crate) mod operator_actions;
-pub(crate) mod transactions;
+mod backup;
+mod clients;
+mod listings;
+mod monitoring;
+mod operator_actions;
+mod participants;
+mod transactions;
+
+pub use self::{
+    backup::{Backup, BackupError},
+    listings::{ClientQuery, TxnQuery},
+    monitoring::{AuditStart, EventQuery, ParticipantQuery, StuckQuery},
+    operator_actions::DryRun,
+};

@@ -1,73 +1,21 @@
-//! Calls of operators: what is stuck, what was done, and acts, which can be tried without effect.
+//! Operator actions, and their dry runs.
 
 use std::time::Duration;
 
 use http::Method;
 use ratified_protocol::{
-    AcceptRequest, AuditItem, ClientItem, ClientName, ConfigAnswer, EventItem, Feed, ForgetRequest, List,
-    OverviewAnswer, ParticipantAnswer, ParticipantItem, ParticipantName, ReinstateRequest, ResolveRequest,
-    RetireRequest, StuckItem, Txn, TxnId,
+    AcceptRequest, ClientItem, ClientName, ForgetRequest, ParticipantAnswer, ParticipantName, ReinstateRequest,
+    ResolveRequest, RetireRequest, Txn, TxnId,
 };
 use serde::{Serialize, de::DeserializeOwned};
 
-use super::{
-    listings::push,
-    transactions::{encode, wait_query},
-};
 use crate::{
-    api::{CoordinatorApi, retry::Question},
+    api::{
+        CoordinatorApi,
+        request::{Question, encode},
+    },
     error::ApiError,
 };
-
-/// Filters for [`CoordinatorApi::stuck`].
-#[derive(Debug, Clone, Default)]
-pub struct StuckQuery {
-    /// Only those that have been in their state for at least this long.
-    pub older_than: Option<Duration>,
-    /// Only clients whose name has this prefix.
-    pub client_prefix: Option<String>,
-    /// The page size: 50 by default, at most 1000.
-    pub page_size: Option<u32>,
-    /// The previous page's `next_page_token`.
-    pub page_token: Option<String>,
-}
-
-/// Filters for [`CoordinatorApi::participants`].
-#[derive(Debug, Clone, Default)]
-pub struct ParticipantQuery {
-    /// Only names with this prefix.
-    pub prefix: Option<String>,
-    /// The page size: 50 by default, at most 1000.
-    pub page_size: Option<u32>,
-    /// The previous page's `next_page_token`.
-    pub page_token: Option<String>,
-}
-
-/// Filters for [`CoordinatorApi::events`].
-#[derive(Debug, Clone, Default)]
-pub struct EventQuery {
-    /// The previous response's cursor. Without one, the newest events are returned.
-    pub after: Option<String>,
-    /// How long to wait for an event.
-    pub wait: Option<Duration>,
-    /// Only clients whose name has this prefix.
-    pub client_prefix: Option<String>,
-    /// The page size: 50 by default, at most 1000.
-    pub page_size: Option<u32>,
-}
-
-/// Where to start reading the audit log.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum AuditStart {
-    /// At the oldest retained record.
-    Oldest,
-    /// At the newest page.
-    Newest,
-    /// At the page before the one that returned this `next_page_token`.
-    Before(String),
-    /// After the cursor of an earlier response.
-    After(String),
-}
 
 impl CoordinatorApi {
     /// Commits or aborts a transaction as an operator, when its job cannot be restarted.
@@ -159,83 +107,6 @@ impl CoordinatorApi {
             is_subject: &|_| true,
         };
         self.ask(question).await
-    }
-}
-
-/// Read-only operator queries.
-impl CoordinatorApi {
-    /// Lists one page of unfinished transactions, longest in their state first, with each one's owner, blocker and
-    /// resolution options.
-    ///
-    /// # Errors
-    /// See [`ApiError`].
-    pub async fn stuck(&self, query: &StuckQuery) -> Result<List<StuckItem>, ApiError> {
-        let mut pairs = Vec::new();
-        push(&mut pairs, "olderThanMs", query.older_than.map(|age| age.as_millis()).as_ref());
-        push(&mut pairs, "clientPrefix", query.client_prefix.as_ref());
-        push(&mut pairs, "pageSize", query.page_size.as_ref());
-        push(&mut pairs, "pageToken", query.page_token.as_ref());
-        self.fetch_plain("stuck", "/v1/stuck".to_owned(), pairs, Duration::ZERO, &|_| true).await
-    }
-
-    /// One page of participants, by name.
-    ///
-    /// # Errors
-    /// See [`ApiError`].
-    pub async fn participants(&self, query: &ParticipantQuery) -> Result<List<ParticipantItem>, ApiError> {
-        let mut pairs = Vec::new();
-        push(&mut pairs, "prefix", query.prefix.as_ref());
-        push(&mut pairs, "pageSize", query.page_size.as_ref());
-        push(&mut pairs, "pageToken", query.page_token.as_ref());
-        self.fetch_plain("participants", "/v1/participants".to_owned(), pairs, Duration::ZERO, &|_| true).await
-    }
-
-    /// Returns durable transaction state changes, oldest first.
-    ///
-    /// # Errors
-    /// See [`ApiError`].
-    pub async fn events(&self, query: &EventQuery) -> Result<Feed<EventItem>, ApiError> {
-        let mut pairs = wait_query(query.wait);
-        push(&mut pairs, "after", query.after.as_ref());
-        push(&mut pairs, "clientPrefix", query.client_prefix.as_ref());
-        push(&mut pairs, "pageSize", query.page_size.as_ref());
-        let wait = query.wait.unwrap_or_default();
-        self.fetch_plain("events", "/v1/events".to_owned(), pairs, wait, &|_| true).await
-    }
-
-    /// Returns a page of the audit log of operator actions, oldest first.
-    ///
-    /// # Errors
-    /// See [`ApiError`].
-    pub async fn audit(&self, from: &AuditStart, page_size: Option<u32>) -> Result<Feed<AuditItem>, ApiError> {
-        let mut pairs = Vec::new();
-        match from {
-            AuditStart::Oldest => {}
-            AuditStart::Newest => pairs.push(("newest", "true".to_owned())),
-            AuditStart::Before(token) => pairs.extend([("newest", "true".to_owned()), ("pageToken", token.clone())]),
-            AuditStart::After(cursor) => pairs.push(("after", cursor.clone())),
-        }
-        push(&mut pairs, "pageSize", page_size.as_ref());
-        self.fetch_plain("audit", "/v1/audit".to_owned(), pairs, Duration::ZERO, &|_| true).await
-    }
-
-    /// Returns the coordinator's status and the last hour of statistics.
-    ///
-    /// # Errors
-    /// See [`ApiError`].
-    pub async fn overview(&self) -> Result<OverviewAnswer, ApiError> {
-        // A coordinator that is cut off from etcd cannot name its store, and must still be able to report that.
-        let question = self.get_from("overview", "/v1/overview".to_owned(), &|_| true);
-        self.ask(Question { names_store: false, ..question }).await
-    }
-
-    /// The coordinator's effective configuration.
-    ///
-    /// # Errors
-    /// See [`ApiError`].
-    pub async fn config(&self) -> Result<ConfigAnswer, ApiError> {
-        let question = self.get_from("config", "/v1/config".to_owned(), &|_| true);
-        self.ask(Question { names_store: false, ..question }).await
     }
 }
 

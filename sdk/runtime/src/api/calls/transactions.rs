@@ -7,16 +7,15 @@ use ratified_protocol::{
     AbortRequest, AckRequest, BatchAnswer, BatchRequest, BeginRequest, CheckRequest, ClientName, Code, CommitRequest,
     Epoch, EpochRequest, Outcome, ParticipantName, PrepareRequest, Txn, TxnId, TxnState, Verdict,
 };
-use serde::Serialize;
 
 use crate::{
     api::{
         CoordinatorApi,
         batching::Operation,
-        retry::{Path, Question},
+        request::{Path, Question, encode, wait_query},
     },
     backoff::Limit,
-    error::{ApiError, Cause},
+    error::ApiError,
 };
 
 struct TxnCall<'a> {
@@ -258,12 +257,4 @@ impl CoordinatorApi {
         };
         self.ask(question).await
     }
-}
-
-pub(super) fn wait_query(wait: Option<Duration>) -> Vec<(&'static str, String)> {
-    wait.map(|wait| ("waitMs", wait.as_millis().to_string())).into_iter().collect()
-}
-
-pub(super) fn encode<T: Serialize>(body: &T) -> Result<Vec<u8>, ApiError> {
-    serde_json::to_vec(body).map_err(|e| ApiError::Setup(Cause::new(e)))
 }

@@ -9,24 +9,24 @@ use serde::de::DeserializeOwned;
 use crate::{error::Cause, store_identity::MetStore};
 
 /// Largest answer that is read, in bytes. The longest legitimate one is a listing of preserved outcomes.
-pub(super) const MAX_ANSWER_BYTES: usize = 32 * 1024 * 1024;
+pub(in crate::api) const MAX_ANSWER_BYTES: usize = 32 * 1024 * 1024;
 /// Most bytes of a stranger's body that an error shows.
 const SHOWN_BYTES: usize = 100;
 
 /// See the module.
 #[derive(Clone)]
-pub(super) struct Reply {
-    pub(super) status: u16,
-    pub(super) store: Option<Arc<MetStore>>,
+pub(in crate::api) struct Reply {
+    pub(in crate::api) status: u16,
+    pub(in crate::api) store: Option<Arc<MetStore>>,
     /// Who owns the partition of the client that it is about.
-    pub(super) owner: Option<Arc<reqwest::Url>>,
-    pub(super) retry_after: Option<Duration>,
-    pub(super) body: Body,
+    pub(in crate::api) owner: Option<Arc<reqwest::Url>>,
+    pub(in crate::api) retry_after: Option<Duration>,
+    pub(in crate::api) body: Body,
 }
 
 /// What an answer says.
 #[derive(Clone)]
-pub(super) enum Body {
+pub(in crate::api) enum Body {
     /// As it came.
     Text(Vec<u8>),
     /// To one call of many, which were read together.
@@ -37,7 +37,7 @@ pub(super) enum Body {
 
 impl Body {
     /// What a 2xx says. One that was read before is given out once.
-    pub(super) fn take<T: DeserializeOwned + 'static>(&mut self) -> Result<T, Cause> {
+    pub(in crate::api) fn take<T: DeserializeOwned + 'static>(&mut self) -> Result<T, Cause> {
         match std::mem::replace(self, Self::Text(Vec::new())) {
             Self::Text(text) => {
                 let read = serde_json::from_slice(&text).map_err(Cause::new);
@@ -53,7 +53,7 @@ impl Body {
     }
 
     /// What anything else says, if it says it as the protocol has it.
-    pub(super) fn problem(&self) -> Option<Problem> {
+    pub(in crate::api) fn problem(&self) -> Option<Problem> {
         match self {
             Self::Text(text) => serde_json::from_slice(text).ok(),
             Self::Txn(_) => None,
@@ -62,7 +62,7 @@ impl Body {
     }
 
     /// The body as it came; nothing if it was read with others.
-    pub(super) fn text(&self) -> &[u8] {
+    pub(in crate::api) fn text(&self) -> &[u8] {
         match self {
             Self::Text(text) => text,
             Self::Txn(_) | Self::Problem(_) => &[],
@@ -70,7 +70,7 @@ impl Body {
     }
 
     /// How it begins, for people.
-    pub(super) fn begins(&self) -> String {
+    pub(in crate::api) fn begins(&self) -> String {
         match self {
             Self::Text(text) => text.get(..SHOWN_BYTES).unwrap_or(text).escape_ascii().to_string(),
             Self::Txn(txn) => txn.state.to_string(),
@@ -80,7 +80,7 @@ impl Body {
 }
 
 /// Reads an answer, within bounds.
-pub(super) async fn read(mut response: reqwest::Response) -> Result<Reply, Cause> {
+pub(in crate::api) async fn read(mut response: reqwest::Response) -> Result<Reply, Cause> {
     let status = response.status().as_u16();
     let nonce = parse_header::<LoadNonce>(response.headers(), LOAD_HEADER);
     let store = parse_header::<StoreId>(response.headers(), STORE_HEADER);

@@ -260,7 +260,7 @@ pub use crate::{
 /// # Errors
 /// A certificate or key cannot be read.
 #[doc(hidden)]
-pub fn http_client(tls: &crate::api::connection::tls::Tls) -> Result<reqwest::Client, crate::error::Cause> {
+pub fn http_client(tls: &crate::api::Tls) -> Result<reqwest::Client, crate::error::Cause> {
     crate::api::connection::transport::client(&tls.read().map_err(crate::error::Cause::new)?)
 }
 
@@ -269,7 +269,7 @@ pub fn http_client(tls: &crate::api::connection::tls::Tls) -> Result<reqwest::Cl
 /// # Errors
 /// A certificate or key cannot be read.
 #[doc(hidden)]
-pub fn tls_config(tls: &crate::api::connection::tls::Tls) -> Result<rustls::ClientConfig, crate::error::Cause> {
+pub fn tls_config(tls: &crate::api::Tls) -> Result<rustls::ClientConfig, crate::error::Cause> {
     tls.read().map_err(crate::error::Cause::new)?.configure()
 }
 
@@ -278,7 +278,7 @@ pub fn tls_config(tls: &crate::api::connection::tls::Tls) -> Result<rustls::Clie
 /// # Errors
 /// It cannot be read, or is not a token.
 #[doc(hidden)]
-pub fn token(credential: &crate::api::connection::credential::Credential) -> Result<String, crate::error::Cause> {
+pub fn token(credential: &crate::api::Credential) -> Result<String, crate::error::Cause> {
     let header = crate::api::connection::credential::Authorization::new(credential, &[])
         .map_err(crate::error::Cause::new)?
         .header();

@@ -14,7 +14,7 @@ use super::{
     signals,
 };
 use crate::{
-    api::{ApiOptions, CoordinatorApi, connection::credential::Credential},
+    api::{ApiOptions, CoordinatorApi, Credential},
     commit::{Authority, Coordinator, HeadRecords, Settings},
     connector::author::check_local,
     error::Cause,

@@ -176,7 +176,7 @@ impl NatsLogBuilder {
             return Ok(options);
         }
         // A server may still demand TLS.
-        let system = crate::api::connection::tls::Tls::default().read()?.configure().map_err(SinkError::Rejected)?;
+        let system = crate::api::Tls::default().read()?.configure().map_err(SinkError::Rejected)?;
         Ok(options.tls_client_config(system).tls_optional())
     }
 }

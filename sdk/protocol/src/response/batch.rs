@@ -1,0 +1,66 @@
+//! Responses to batches, with one result for each operation.
+
+use serde::{Deserialize, Serialize};
+
+use super::{Problem, Txn};
+
+/// The result of one batch item: a transaction or an error.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct BatchResult {
+    /// The HTTP status that the equivalent single request would return.
+    pub status: u16,
+    /// Present for a 2xx status.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub txn: Option<Txn>,
+    /// Present for any other status.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub problem: Option<Problem>,
+}
+
+impl BatchResult {
+    /// The operation succeeded with this status.
+    pub const fn done(status: u16, txn: Txn) -> Self {
+        Self { status, txn: Some(txn), problem: None }
+    }
+
+    /// The operation failed with this error.
+    pub const fn refused(problem: Problem) -> Self {
+        Self { status: problem.status, txn: None, problem: Some(problem) }
+    }
+}
+
+/// The response to a single-client batch.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct BatchAnswer {
+    /// One result per processed operation, in order.
+    pub results: Vec<BatchResult>,
+    /// The index of the item that ended an ordered batch.
+    pub stopped_at: Option<u64>,
+}
+
+impl BatchAnswer {
+    /// These results, in the order of the operations.
+    pub const fn new(results: Vec<BatchResult>, stopped_at: Option<u64>) -> Self {
+        Self { results, stopped_at }
+    }
+}
+
+/// The response to a multi-client batch.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct ManyAnswer {
+    /// One per operation, in order.
+    pub results: Vec<BatchResult>,
+}
+
+impl ManyAnswer {
+    /// These results, in the order of the operations.
+    pub const fn new(results: Vec<BatchResult>) -> Self {
+        Self { results }
+    }
+}

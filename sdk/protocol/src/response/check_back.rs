@@ -1,0 +1,83 @@
+//! Check-back responses: the checks that are due for a group, and the progress of one transaction's checks.
+//!
+//! See [`crate::check_back`] for the mechanism.
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    check_back::{CheckBack, CheckCount},
+    ids::{CheckpointId, ClientName, ParticipantName, TxnId},
+    value::Labels,
+};
+
+/// A transaction's check-back settings and progress.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct CheckBackState {
+    /// The check-back group.
+    pub group: ParticipantName,
+    /// See [`CheckBack::after_ms`].
+    pub after_ms: u64,
+    /// See [`CheckBack::every_ms`].
+    pub every_ms: u64,
+    /// See [`CheckBack::max_checks`].
+    pub max_checks: Option<u64>,
+    /// The number of UNKNOWN verdicts so far.
+    pub unknown_answers: u64,
+}
+
+impl CheckBackState {
+    /// Combines the settings from `prepare` with the count of UNKNOWN verdicts.
+    pub fn new(terms: &CheckBack, unknown_answers: u64) -> Self {
+        Self {
+            group: terms.group.clone(),
+            after_ms: terms.after_ms.as_millis(),
+            every_ms: terms.every_ms.as_millis(),
+            max_checks: terms.max_checks.map(CheckCount::as_u64),
+            unknown_answers,
+        }
+    }
+}
+
+/// A request to a group for the outcome of a PREPARED transaction.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Check {
+    /// The client that owns the transaction.
+    pub client_name: ClientName,
+    /// The transaction id.
+    pub txn_id: TxnId,
+    /// The check number, to include with an UNKNOWN verdict.
+    pub number: u64,
+    /// As given at `begin`.
+    pub labels: Labels,
+    /// As given at `prepare`.
+    pub checkpoint_id: Option<CheckpointId>,
+    /// How long it has been PREPARED.
+    pub prepared_for_ms: u64,
+}
+
+impl Check {
+    /// A transaction without labels and checkpoint that was prepared just now.
+    pub fn new(client_name: ClientName, txn_id: TxnId, number: u64) -> Self {
+        Self { client_name, txn_id, number, labels: Labels::default(), checkpoint_id: None, prepared_for_ms: 0 }
+    }
+}
+
+/// The checks that are due for a group.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct ChecksAnswer {
+    /// Most overdue first. A check is redelivered until the transaction is decided.
+    pub checks: Vec<Check>,
+}
+
+impl ChecksAnswer {
+    /// Creates the response.
+    pub const fn new(checks: Vec<Check>) -> Self {
+        Self { checks }
+    }
+}

@@ -1,0 +1,125 @@
+//! Responses about operator actions: the preview of a dry run, and the entries of the audit log.
+
+use serde::{Deserialize, Serialize};
+
+use super::{ActKind, Standing};
+use crate::{
+    ids::{ClientName, ParticipantName, TxnId},
+    json::Told,
+    store::StoreId,
+    value::WallTime,
+};
+
+/// The effect of an operator action, returned for `dryRun=true`. The rest of that response shows the current state.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Preview {
+    /// The action.
+    pub act: Told<ActKind>,
+    /// The subject's current state.
+    pub before: Told<Standing>,
+    /// The resulting state; equal to `before` if nothing would change.
+    pub after: Told<Standing>,
+    /// The number of transactions or outcomes affected.
+    pub affected: u64,
+    /// A human-readable description of the effect on the job.
+    pub means: String,
+}
+
+impl Preview {
+    /// Creates a preview.
+    pub fn new(act: ActKind, before: Standing, after: Standing, affected: u64, means: String) -> Self {
+        Self { act: act.into(), before: before.into(), after: after.into(), affected, means }
+    }
+
+    /// Whether the action would change anything.
+    pub fn changes(&self) -> bool {
+        self.before != self.after
+    }
+}
+
+/// The subject of an operator action.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Subject {
+    /// A client, or the client of the transaction.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub client_name: Option<ClientName>,
+    /// A transaction.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub txn_id: Option<TxnId>,
+    /// A participant.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub participant: Option<ParticipantName>,
+    /// The whole store, by its id before the action.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub store: Option<StoreId>,
+}
+
+/// The operator behind an action. Callers supply some of these strings: escape them for display.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct By {
+    /// The authenticated name from `token_file`.
+    #[serde(default)]
+    pub name: Option<String>,
+    /// The name that the caller supplied, unverified.
+    #[serde(default)]
+    pub actor: Option<String>,
+    /// The source address; several, separated by commas, if partitions recorded different ones.
+    #[serde(default)]
+    pub address: Option<String>,
+    /// The trace that the call belongs to.
+    #[serde(default)]
+    pub trace: Option<String>,
+}
+
+/// An operator action that took effect.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct AuditItem {
+    /// The record's sequence number in its store or partition.
+    pub number: u64,
+    /// The recording partition, on a cluster. An action on a participant is listed once, under the lowest partition
+    /// that recorded it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub partition: Option<u16>,
+    /// The time of the action.
+    pub time: WallTime,
+    /// The action.
+    pub act: Told<ActKind>,
+    /// The subject of the action.
+    pub subject: Subject,
+    /// The operator.
+    pub by: By,
+    /// The operator's reason.
+    pub reason: Option<String>,
+    /// The subject's state before the action.
+    pub before: Told<Standing>,
+    /// The subject's state after the action.
+    pub after: Told<Standing>,
+    /// The number of transactions or outcomes affected.
+    pub affected: u64,
+}
+
+impl AuditItem {
+    /// Creates an item without subject, operator or reason.
+    pub fn new(number: u64, time: WallTime, act: ActKind, before: Standing, after: Standing) -> Self {
+        Self {
+            number,
+            partition: None,
+            time,
+            act: act.into(),
+            subject: Subject::default(),
+            by: By::default(),
+            reason: None,
+            before: before.into(),
+            after: after.into(),
+            affected: 0,
+        }
+    }
+}

@@ -1,0 +1,75 @@
+//! The listing of stuck transactions: what each one waits for, and what an operator can do about it.
+
+use serde::{Deserialize, Serialize};
+
+use super::{ChoiceKind, Txn, WaitsForKind};
+use crate::{ids::ParticipantName, json::Told};
+
+/// What an unfinished transaction waits for.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct WaitsFor {
+    /// The kind of event awaited.
+    pub kind: Told<WaitsForKind>,
+    /// With ACKS: the participants that have not acknowledged.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub participants: Vec<ParticipantName>,
+    /// For a direct commit: the sink whose own commit decides the transaction. The job supplies this text.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub deciding_sink: Option<String>,
+}
+
+impl WaitsFor {
+    /// Creates the value. `participants` applies to ACKS only.
+    pub fn new(kind: WaitsForKind, participants: Vec<ParticipantName>) -> Self {
+        Self { kind: kind.into(), participants, deciding_sink: None }
+    }
+}
+
+/// A possible next step for an unfinished transaction.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Choice {
+    /// The step.
+    pub choice: Told<ChoiceKind>,
+    /// A human-readable description of the effect on the job.
+    pub means: String,
+}
+
+impl Choice {
+    /// Creates a choice.
+    pub fn new(choice: ChoiceKind, means: String) -> Self {
+        Self { choice: choice.into(), means }
+    }
+}
+
+/// An unfinished transaction with its owner and possible next steps.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct StuckItem {
+    /// The transaction, without payload.
+    pub txn: Txn,
+    /// The client's current owner, as self-reported.
+    pub owner: Option<String>,
+    /// The credential and address with which that owner opened the client.
+    pub opened_by: Option<String>,
+    /// Time since the client's last request; `null` if there was none since the coordinator started.
+    pub client_seen_ms: Option<u64>,
+    /// How long the transaction has been stuck: since prepare, or since begin if it was never prepared. Only after a
+    /// commit by its job or group does it count from that commit, or from the coordinator's start if later.
+    pub since_ms: u64,
+    /// What the transaction is waiting for.
+    pub waits_for: WaitsFor,
+    /// Possible next steps, safest first.
+    pub choices: Vec<Choice>,
+}
+
+impl StuckItem {
+    /// Creates an item without owner details.
+    pub const fn new(txn: Txn, since_ms: u64, waits_for: WaitsFor, choices: Vec<Choice>) -> Self {
+        Self { txn, owner: None, opened_by: None, client_seen_ms: None, since_ms, waits_for, choices }
+    }
+}
