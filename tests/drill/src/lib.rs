@@ -1,20 +1,33 @@
-//! Crash tests of the example jobs: a job is killed again and again, and its output must be that of an uninterrupted run.
+//! Crash tests of the example jobs. A job is killed many times, and its output must equal that of an uninterrupted run.
 //!
-//! The kill schedule, the kill loop and the row comparison are those of the kill matrix, in `ratified-crash`. Each program
-//! implements [`Drill`] for its job, its servers and its reader, and [`Findings`] for its report. In the job's process,
-//! [`DrilledJob`] adds the kill points to the unmodified example. The programs for connectors only name a scenario of
-//! the kill matrix: see [`matrix`].
+//! A `drill-*` program is the test, and also the job and the coordinator that the test starts. It runs these steps:
+//!
+//! 1. Parse the options and empty the working directory (`cli.rs`).
+//! 2. Derive a schedule of kills from the seed, and divide it into passes (`faults/mod.rs`). A pass is one run of
+//!    the job through its whole input, into a new output.
+//! 3. Start the example job in a child process, with kill points added (`model/job.rs`). A kill point is a named
+//!    step of a commit, at which the job can be held for a kill.
+//! 4. Kill the job, its coordinator or a server, at a kill point or at a random time. Restart it, and repeat.
+//! 5. At the end of each pass, compare the output with the expected rows ([`CrashTest::check_pass`]).
+//! 6. Print the result (`invariants.rs`). The exit code is 0 if the output is exact, 1 if it is not, and 3 if the
+//!    test could not finish.
+//!
+//! This library and each folder in `bin/` have the same three modules:
+//!
+//! | Module | Contents |
+//! |---|---|
+//! | `model` | The system under test |
+//! | `faults` | The processes that are killed and when, and any malformed input |
+//! | `invariants` | The checks of the output, and their report |
+//!
+//! `bin/cluster` has its own fault loop. The single files in `bin/` only run a scenario of the kill matrix: see
+//! [`matrix`]. The kill schedule, the kill loop and the row comparison come from that matrix, in `ratified-crash`.
 
 pub mod cli;
-#[cfg(feature = "orders")]
-pub mod composite;
-mod drill;
-mod job;
+mod faults;
+mod invariants;
 pub mod matrix;
-mod passes;
-mod progress;
-mod report;
-mod survived;
+mod model;
 
 use std::{fs, path::Path};
 
@@ -23,11 +36,9 @@ pub use ratified_crash::{
 };
 
 pub use self::{
-    drill::{Drill, JobOptions, Pass, Targets},
-    job::{CommonArgs, DrilledJob},
-    passes::{KILLS_PER_PASS, Plan},
-    report::{Findings, Report},
-    survived::Survived,
+    faults::{KILLS_PER_PASS, Plan, Survived, Targets},
+    invariants::{Findings, Report},
+    model::{CommonArgs, Drill, DrilledJob, JobOptions, Pass},
 };
 
 /// Advice for [`need`].

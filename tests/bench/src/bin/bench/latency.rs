@@ -11,10 +11,10 @@ use ratified::{CoordinatorApi, protocol::BeginRequest};
 use ratified_tests::process::Ratifyd;
 
 use super::{
-    Opened, client,
+    callers::{Opened, client, new_id},
     echo::Echo,
-    median, new_id,
-    table::{Aim, Figure},
+    median,
+    report::{Aim, Figure},
 };
 
 const SAMPLES: usize = 400;

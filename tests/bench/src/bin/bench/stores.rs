@@ -6,9 +6,10 @@ use ratified_servers::{Etcd, Postgres};
 use ratified_tests::{config::Config, process::Ratifyd};
 
 use super::{
-    cluster::{MEMBERS, Site},
-    median, single,
-    table::{self, Aim, Figure},
+    callers,
+    deployment::{MEMBERS, Site},
+    median,
+    report::{self, Aim, Figure},
 };
 
 /// The number of decisions after which memory is compared.
@@ -28,15 +29,15 @@ pub(crate) async fn measure(round: Duration, rounds: u64) -> Vec<Figure> {
     println!("  peak memory after {WORK} decisions: {postgres_mb:.0} MB on PostgreSQL, {etcd_mb:.0} MB on etcd");
     let mut ratios = Vec::new();
     for number in 1..=rounds.max(1) {
-        let postgres_rate = single::decide_for(&on_postgres.callers, round).await;
-        let etcd_rate = single::decide_for(&on_etcd.callers, round).await;
+        let postgres_rate = callers::decide_for(&on_postgres.callers, round).await;
+        let etcd_rate = callers::decide_for(&on_etcd.callers, round).await;
         println!("  round {number}: {postgres_rate:>7.0} decisions/s on PostgreSQL, {etcd_rate:>7.0} on etcd");
         ratios.push(postgres_rate / etcd_rate);
     }
     let rate = median(ratios);
     let memory = postgres_mb / etcd_mb;
     let row = |what: &str, ratio: f64| (format!("{what} on PostgreSQL"), "on etcd".to_owned(), format!("{ratio:.2}"));
-    table::print_for_docs(&[row("decisions per second", rate), row("peak memory of the coordinator", memory)]);
+    report::print_for_docs(&[row("decisions per second", rate), row("peak memory of the coordinator", memory)]);
     vec![
         Figure::new("decisions per second on PostgreSQL against etcd", rate, Aim::AtLeast(1.0)),
         Figure::new("peak memory on PostgreSQL against etcd", memory, Aim::AtMost(1.0)),
@@ -47,7 +48,7 @@ async fn peak_mb_after_fixed_work(site: &Site) -> f64 {
     let mut decisions = 0.0;
     while decisions < WORK {
         let began = Instant::now();
-        decisions += single::decide_for(&site.callers, STEP).await * began.elapsed().as_secs_f64();
+        decisions += callers::decide_for(&site.callers, STEP).await * began.elapsed().as_secs_f64();
     }
     let status = std::fs::read_to_string(format!("/proc/{}/status", site.node.pid())).expect("it runs");
     let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.split_whitespace().next());

@@ -1,14 +1,18 @@
-//! A cluster of coordinators under the drill: jobs and callers go on while its processes, links, clocks and disks fail.
+//! Crash test of a cluster: three coordinators on three etcd members must keep committing while faults are injected.
+//!
+//! 1. Start etcd and the coordinators (`model/cluster.rs`). Each coordinator's connections pass through proxies.
+//! 2. Start jobs that write consecutive numbers (`model/job.rs`), and a prober that commits to each partition in a
+//!    loop (`model/prober.rs`).
+//! 3. Inject one fault and undo it. Wait until the cluster has recovered and each partition commits again. Record
+//!    the slowest commit, and repeat (`faults/`).
+//! 4. Stop the jobs, check the invariants and print the report (`invariants/`).
+//!
+//! Ctrl-C skips to step 4 after the current fault (`interrupt.rs`).
 
-mod asker;
-mod cluster;
 mod faults;
 mod interrupt;
-mod job;
-mod node;
-mod prober;
-mod progress;
-mod report;
+mod invariants;
+mod model;
 
 use std::{
     path::PathBuf,
@@ -22,15 +26,10 @@ use ratified_drill::{Draw, DrillError, cli, fresh_dir, of_subject};
 use tokio::runtime::Handle;
 
 use self::{
-    asker::Asker,
-    cluster::{Cluster, PATIENCE},
-    faults::{Fault, Faults},
+    faults::{Fault, Faults, Progress},
     interrupt::Interrupt,
-    job::{Counting, Written},
-    node::NodeArgs,
-    prober::Prober,
-    progress::Progress,
-    report::{ClusterReport, Survived},
+    invariants::{Asker, ClusterReport, Survived, Written},
+    model::{Cluster, Counting, NodeArgs, PATIENCE, Prober},
 };
 
 /// How long a job may take to end; on a slow machine it does much at once then.

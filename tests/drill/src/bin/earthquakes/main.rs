@@ -1,34 +1,28 @@
-//! The job `earthquakes` under the kill drill: damaged lines mixed in, and what is left compared byte for byte.
+//! Crash test of the example `earthquakes`, which writes a CSV catalogue of earthquakes to files.
+//!
+//! * `model/`: the job, with a second file sink for its dead letters.
+//! * `faults/`: kills of the job and its coordinator, and malformed lines in the input.
+//! * `invariants.rs`: the output and the dead letters equal those of an uninterrupted run, byte for byte.
 
-mod damage;
-mod job;
-mod letters;
-mod report;
+mod faults;
+mod invariants;
+mod model;
 
 use std::{
     fs,
     path::{Path, PathBuf},
     process::ExitCode,
-    time::Duration,
 };
 
 use clap::Args;
 use earthquakes::Written;
-use ratified_drill::{Drill, DrillError, JobOptions, KillPoint, Pass, Plan, Report, Targets, cli, of_subject};
+use ratified_drill::{Drill, DrillError, JobOptions, Pass, Plan, Report, Targets, cli, of_subject};
 use tokio::runtime::Handle;
 
-use self::{damage::damage, job::BETWEEN_RENAMES, report::QuakeFindings};
+use self::{faults::malformed_input::damage, invariants::QuakeFindings, model::dead_letters};
 
 /// The damaged copy of the catalogue.
 const INPUT: &str = "damaged.csv";
-const POINTS: [KillPoint; 6] = [
-    KillPoint::BEGUN,
-    KillPoint::PRE_COMMITTED,
-    KillPoint::DECIDED,
-    BETWEEN_RENAMES,
-    KillPoint::APPLIED,
-    KillPoint::ACKED,
-];
 
 /// Crash test: repeatedly kills the `earthquakes` job and its coordinator, then compares the output with an
 /// uninterrupted run.
@@ -44,7 +38,7 @@ struct Cli {
 
 #[tokio::main]
 async fn main() -> ExitCode {
-    cli::start("earthquakes", Cli::run, job::JobArgs::run).await
+    cli::start("earthquakes", Cli::run, model::JobArgs::run).await
 }
 
 impl Cli {
@@ -58,7 +52,7 @@ impl Cli {
         let catalogue = fs::read(&self.input).map_err(DrillError::of_file(&self.input))?;
         fs::write(&input, damage(&catalogue, plan.seed)).map_err(DrillError::of_file(&input))?;
         let (mut expected, of_one_pass) = Written::without_sink(&input).map_err(of_subject)?;
-        expected.rejects = letters::expected(&input).map_err(of_subject)?;
+        expected.rejects = dead_letters::expected(&input).map_err(of_subject)?;
         let mut quakes = Quakes { cli: self, input, expected, findings: QuakeFindings::new(of_one_pass) };
 
         let uninterrupted = plan.dir.join("uninterrupted");
@@ -79,13 +73,7 @@ struct Quakes {
 
 impl Drill for Quakes {
     fn targets(&self) -> Targets {
-        Targets {
-            points: &POINTS,
-            faults: Targets::JOB_AND_COORDINATOR,
-            servers: Vec::new(),
-            longest_delay: Duration::from_millis(150),
-            checkpoint_flag: "--checkpoint-records",
-        }
+        faults::targets()
     }
 
     fn job_options(&mut self, pass: &Pass) -> Result<JobOptions, DrillError> {
@@ -98,7 +86,7 @@ impl Drill for Quakes {
 
     fn check_pass(&mut self, pass: &Pass, summary: &str) -> Result<(), DrillError> {
         let tally =
-            job::parse_tally(summary).ok_or_else(|| DrillError::Garbled { name: "job", line: summary.to_owned() })?;
+            model::parse_tally(summary).ok_or_else(|| DrillError::Garbled { name: "job", line: summary.to_owned() })?;
         self.findings.add(tally, &self.expected, &written(&pass.dir)?);
         Ok(())
     }
@@ -108,7 +96,7 @@ impl Drill for Quakes {
 fn written(pass: &Path) -> Result<Written, DrillError> {
     let output = output_dir(pass);
     let mut written = Written::read(&output).map_err(of_subject)?;
-    written.rejects.extend(Written::read(&job::letters_dir(&output)).map_err(of_subject)?.rejects);
+    written.rejects.extend(Written::read(&model::letters_dir(&output)).map_err(of_subject)?.rejects);
     Ok(written)
 }
 

@@ -1,39 +1,32 @@
-//! The job `orders` under the kill drill, with servers of the drill's own that are killed, too.
+//! Crash test of the example `orders`, which commits to PostgreSQL and to an object store in one transaction.
+//!
+//! * `model/`: the job, with a table for its dead letters.
+//! * `faults/`: kills of the job, its coordinator and both servers, and malformed rows in the input.
+//! * `invariants/`: each basket, item and rejected row is stored exactly once, and all amounts add up.
 
-mod damage;
-mod expected;
-mod job;
-mod letters;
-mod report;
-mod verdict;
+mod faults;
+mod invariants;
+mod model;
 
-use std::{fs, path::PathBuf, process::ExitCode, time::Duration};
+use std::{fs, path::PathBuf, process::ExitCode};
 
 use clap::Args;
 use orders::{Lake, Place, SchemaName, Tables};
-use ratified_drill::{
-    Drill, DrillError, Fault, JobOptions, NO_POSTGRES, Pass, Plan, Report, Targets, cli, composite, need, of_subject,
-};
+use ratified_drill::{Drill, DrillError, JobOptions, NO_POSTGRES, Pass, Plan, Report, Targets, cli, need, of_subject};
 use ratified_postgres::Database;
 use ratified_servers::{Postgres, SeaweedFs};
 use tokio::runtime::Handle;
 
-use self::{damage::damage, expected::Expected, report::OrdersFindings, verdict::Verdict};
+use self::{
+    faults::malformed_input::damage,
+    invariants::{Expected, OrdersFindings, Verdict},
+};
 
 /// The damaged copy of the input.
 const INPUT: &str = "damaged.csv";
 const BUCKET: &str = "lake";
 /// Commits of a pass, about, unless another number of baskets per checkpoint is asked for.
 const COMMITS_PER_PASS: u64 = 100;
-const FAULTS: [Fault; 7] = [
-    Fault::KillCoordinator,
-    Fault::KillJobAndCoordinator,
-    Fault::KillJob,
-    Fault::KillJob,
-    Fault::KillServer(0),
-    Fault::KillServer(0),
-    Fault::KillServer(1),
-];
 
 /// Crash test: runs `orders` while killing the job, coordinator and servers, then verifies both outputs. Starts its own
 /// PostgreSQL (Debian: apt-get install postgresql).
@@ -53,7 +46,7 @@ struct Cli {
 
 #[tokio::main]
 async fn main() -> ExitCode {
-    cli::start("orders", Cli::run, job::JobArgs::run).await
+    cli::start("orders", Cli::run, model::JobArgs::run).await
 }
 
 impl Cli {
@@ -124,13 +117,7 @@ impl Drilled {
 
 impl Drill for Drilled {
     fn targets(&self) -> Targets {
-        Targets {
-            points: &composite::WITH_STORE,
-            faults: &FAULTS,
-            servers: if self.seaweedfs.is_some() { vec!["PostgreSQL", "SeaweedFS"] } else { vec!["PostgreSQL"] },
-            longest_delay: Duration::from_millis(400),
-            checkpoint_flag: "--checkpoint-baskets",
-        }
+        faults::targets(self.seaweedfs.is_some())
     }
 
     fn job_options(&mut self, pass: &Pass) -> Result<JobOptions, DrillError> {

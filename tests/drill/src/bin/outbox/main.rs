@@ -1,31 +1,26 @@
-//! The shop without an outbox table under the kill drill, with a PostgreSQL of the drill's own that is killed, too.
+//! Crash test of half messages, with the example `outbox`. A half message is prepared before a local database
+//! transaction, and is published only if that transaction commits.
+//!
+//! * `model.rs`: a shop that stores each order in PostgreSQL and publishes a message about it.
+//! * `faults.rs`: kills of the shop, its coordinator and PostgreSQL.
+//! * `invariants.rs`: each order has exactly one message, and each message has an order.
 
-mod job;
-mod report;
+mod faults;
+mod invariants;
+mod model;
 
-use std::{process::ExitCode, time::Duration};
+use std::process::ExitCode;
 
 use clap::Args;
 use outbox::{Error, Found, Schema, compare};
-use ratified_drill::{
-    Drill, DrillError, JobOptions, KillPoint, NO_POSTGRES, Pass, Plan, Report, Targets, cli, need, of_subject,
-};
+use ratified_drill::{Drill, DrillError, JobOptions, NO_POSTGRES, Pass, Plan, Report, Targets, cli, need, of_subject};
 use ratified_servers::Postgres;
 use tokio::runtime::Handle;
 
-use self::report::ShopFindings;
+use self::invariants::ShopFindings;
 
 /// Instances of the shop, one after the other: each life finds what others have left.
 const INSTANCES: u64 = 3;
-const POINTS: [KillPoint; 7] = [
-    KillPoint::BEGUN,
-    KillPoint::PRE_COMMITTED,
-    KillPoint::PREPARED,
-    KillPoint::LOCALLY_COMMITTED,
-    KillPoint::DECIDED,
-    KillPoint::APPLIED,
-    KillPoint::ACKED,
-];
 
 /// Crash test: runs `outbox` while killing the service, coordinator and PostgreSQL, then compares orders with messages.
 /// Starts its own PostgreSQL (Debian: apt-get install postgresql).
@@ -41,7 +36,7 @@ struct Cli {
 
 #[tokio::main]
 async fn main() -> ExitCode {
-    cli::start("outbox", Cli::run, job::JobArgs::run).await
+    cli::start("outbox", Cli::run, model::JobArgs::run).await
 }
 
 impl Cli {
@@ -68,13 +63,7 @@ struct Drilled {
 
 impl Drill for Drilled {
     fn targets(&self) -> Targets {
-        Targets {
-            points: &POINTS,
-            faults: Targets::WITH_SERVERS,
-            servers: vec!["PostgreSQL"],
-            longest_delay: Duration::from_millis(300),
-            checkpoint_flag: "--kills",
-        }
+        faults::targets()
     }
 
     fn job_options(&mut self, pass: &Pass) -> Result<JobOptions, DrillError> {

@@ -1,31 +1,27 @@
-//! The dataflow `timely_sink` under the kill drill, each life with another number of workers.
+//! Crash test of the example `timely_sink`, a Timely dataflow. Each restart draws a new number of workers.
+//!
+//! * `model.rs`: the dataflow.
+//! * `faults.rs`: kills of the dataflow and its coordinator.
+//! * `invariants.rs`: the output equals totals that are computed without the dataflow.
 
-mod job;
-mod report;
+mod faults;
+mod invariants;
+mod model;
 
-use std::{path::PathBuf, process::ExitCode, time::Duration};
+use std::{path::PathBuf, process::ExitCode};
 
 use clap::Args;
 use ratified_drill::{
-    Draw, Drill, DrillError, JobOptions, KILLS_PER_PASS, KillPoint, Pass, Plan, Report, RowCounts, Targets, cli,
-    of_subject,
+    Draw, Drill, DrillError, JobOptions, KILLS_PER_PASS, Pass, Plan, Report, RowCounts, Targets, cli, of_subject,
 };
 use timely_sink::{events_of, expected_rows, visible_rows};
 use tokio::runtime::Handle;
 
-use self::report::FlowFindings;
+use self::invariants::FlowFindings;
 
 const MAX_WORKERS: u64 = 4;
 /// Epochs per kill: a life gets a few of them far, and the last kill must still meet work.
 const EPOCHS_PER_KILL: u64 = 8;
-const POINTS: [KillPoint; 6] = [
-    KillPoint::BEGUN,
-    KillPoint::PRE_COMMITTED,
-    KillPoint::PREPARED,
-    KillPoint::DECIDED,
-    KillPoint::APPLIED,
-    KillPoint::ACKED,
-];
 
 /// Crash test: repeatedly kills and rescales the `timely_sink` dataflow, kills its coordinator, then compares the
 /// output with independently computed totals.
@@ -41,7 +37,7 @@ struct Cli {
 
 #[tokio::main]
 async fn main() -> ExitCode {
-    cli::start("timely", Cli::run, job::JobArgs::run).await
+    cli::start("timely", Cli::run, model::JobArgs::run).await
 }
 
 impl Cli {
@@ -74,13 +70,7 @@ struct Dataflow {
 
 impl Drill for Dataflow {
     fn targets(&self) -> Targets {
-        Targets {
-            points: &POINTS,
-            faults: Targets::JOB_AND_COORDINATOR,
-            servers: Vec::new(),
-            longest_delay: Duration::from_millis(150),
-            checkpoint_flag: "--epoch-events",
-        }
+        faults::targets()
     }
 
     fn job_options(&mut self, pass: &Pass) -> Result<JobOptions, DrillError> {

@@ -1,14 +1,22 @@
-//! What is done to a cluster, and in which order.
+//! The kinds of fault, and their order for a seed.
+//!
+//! * `coordinators.rs`: kills, pauses and restarts of coordinators, revoked leases and clock jumps.
+//! * `etcd.rs`: kills and pauses of etcd's leader, a lost disk, an exhausted quota and compaction.
+//! * `network.rs`: delayed and lost messages between coordinators, and between a coordinator and etcd.
+//! * `tokens.rs`: expired and revoked etcd authentication tokens.
+//! * `progress.rs`: the progress bar.
 
-mod links;
-mod members;
-mod nodes;
+mod coordinators;
+mod etcd;
+mod network;
+mod progress;
 mod tokens;
 
 use clap::ValueEnum;
 use ratified_drill::{Draw, DrillError};
 
-use crate::{cluster::Cluster, prober::Prober};
+pub(crate) use self::progress::Progress;
+use crate::model::{Cluster, Prober};
 
 /// What is done to the cluster. Afterwards everything is there again, and whole by itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
@@ -115,24 +123,24 @@ impl Cluster {
     /// Does it, and returns when every caller has gone on meanwhile, and goes on afterwards, and the cluster is whole.
     pub(crate) fn suffer(&mut self, fault: Fault, prober: &Prober) -> Result<(), DrillError> {
         match fault {
-            Fault::NodeKilled => nodes::kill(self, prober),
-            Fault::NodeStopped => nodes::stop(self, prober),
-            Fault::NodeEnded => nodes::end(self, prober),
-            Fault::AllRestarted => nodes::restart_all(self, prober),
-            Fault::LeaseRevoked => nodes::revoke_lease(self),
-            Fault::ClockJumped => nodes::set_clock(self, prober),
-            Fault::LeaderKilled => members::kill_leader(self, prober),
-            Fault::LeaderStopped => members::stop_leader(self, prober),
-            Fault::DiskLost => members::lose_disk(self, prober),
-            Fault::EtcdFull => members::fill(self, prober),
-            Fault::EtcdCompacted => members::compact(self, prober),
-            Fault::DeafToEtcd => links::cut_from_etcd(self, links::ANSWERS, prober),
-            Fault::UnheardByEtcd => links::cut_from_etcd(self, links::CALLS, prober),
-            Fault::CutOffFromEtcd => links::cut_from_etcd(self, links::BOTH, prober),
-            Fault::AnswersLost => links::lose_answers(self, prober),
-            Fault::UnheardByOthers => links::cut_from_others(self, links::ANSWERS, prober),
-            Fault::DeafToOthers => links::cut_from_others(self, links::CALLS, prober),
-            Fault::CutOffFromOthers => links::cut_from_others(self, links::BOTH, prober),
+            Fault::NodeKilled => coordinators::kill(self, prober),
+            Fault::NodeStopped => coordinators::stop(self, prober),
+            Fault::NodeEnded => coordinators::end(self, prober),
+            Fault::AllRestarted => coordinators::restart_all(self, prober),
+            Fault::LeaseRevoked => coordinators::revoke_lease(self),
+            Fault::ClockJumped => coordinators::set_clock(self, prober),
+            Fault::LeaderKilled => etcd::kill_leader(self, prober),
+            Fault::LeaderStopped => etcd::stop_leader(self, prober),
+            Fault::DiskLost => etcd::lose_disk(self, prober),
+            Fault::EtcdFull => etcd::fill(self, prober),
+            Fault::EtcdCompacted => etcd::compact(self, prober),
+            Fault::DeafToEtcd => network::cut_from_etcd(self, network::ANSWERS, prober),
+            Fault::UnheardByEtcd => network::cut_from_etcd(self, network::CALLS, prober),
+            Fault::CutOffFromEtcd => network::cut_from_etcd(self, network::BOTH, prober),
+            Fault::AnswersLost => network::lose_answers(self, prober),
+            Fault::UnheardByOthers => network::cut_from_others(self, network::ANSWERS, prober),
+            Fault::DeafToOthers => network::cut_from_others(self, network::CALLS, prober),
+            Fault::CutOffFromOthers => network::cut_from_others(self, network::BOTH, prober),
             Fault::TokenExpired => tokens::expire(self, prober),
             Fault::TokenRevoked => tokens::revoke(self, prober),
         }?;

@@ -3,24 +3,24 @@
 use ratified_drill::DrillError;
 use ratified_servers::{Cutter, Etcd};
 
-use super::nodes;
-use crate::{cluster::Cluster, prober::Prober};
+use super::coordinators;
+use crate::model::{Cluster, Prober};
 
 /// Keeps all coordinators away from etcd until their tokens and leases have expired, then kills one of them.
 pub(super) fn expire(cluster: &mut Cluster, prober: &Prober) -> Result<(), DrillError> {
     cluster.nodes.links().for_each(Cutter::close);
     // A JWT's expiry is in whole seconds.
-    std::thread::sleep(Etcd::TOKEN_TTL.max(cluster.lease_ttl) + nodes::NOTICED_WITHIN);
+    std::thread::sleep(Etcd::TOKEN_TTL.max(cluster.lease_ttl) + coordinators::NOTICED_WITHIN);
     cluster.nodes.links().for_each(Cutter::reopen);
     prober.wait_for_commits()?;
     cluster.nodes.wait_until_whole()?;
     // The outage has a fixed length; only the failover after it is measured.
     prober.take_longest();
-    nodes::kill(cluster, prober)
+    coordinators::kill(cluster, prober)
 }
 
 /// The survivors must log in again during the failover.
 pub(super) fn revoke(cluster: &mut Cluster, prober: &Prober) -> Result<(), DrillError> {
     cluster.etcd.revoke_tokens();
-    nodes::kill(cluster, prober)
+    coordinators::kill(cluster, prober)
 }

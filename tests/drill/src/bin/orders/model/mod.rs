@@ -1,14 +1,17 @@
-//! The job as a process of a drill: decorated from outside, it knows nothing of it.
+//! The `orders` job in a child process. The example is unmodified: the test only wraps its sinks.
+
+mod dead_letters;
 
 use std::{error::Error, path::PathBuf, sync::Arc};
 
 use clap::Args;
 use orders::{Lake, OrderPosition, OrderSource, Place, SchemaName, Tables, job};
 use ratified::job::Job;
-use ratified_drill::{CommonArgs, composite::postgres_steps};
+use ratified_drill::CommonArgs;
 use ratified_postgres::Database;
 
-use crate::letters::{self, Baskets};
+use self::dead_letters::Baskets;
+use crate::faults::postgres_steps;
 
 /// The job's name at the coordinator.
 const CLIENT: &str = "orders";
@@ -44,14 +47,14 @@ impl JobArgs {
         let tables = Tables::new(database.clone(), self.schema.clone());
         let lake = Lake::new(self.store)?;
         tables.make().await.map_err(|error| format!("PostgreSQL: {error}"))?;
-        database.run(&letters::limit_weeks(&self.schema)).await.map_err(|error| format!("PostgreSQL: {error}"))?;
+        database.run(&dead_letters::limit_weeks(&self.schema)).await.map_err(|error| format!("PostgreSQL: {error}"))?;
         let of_tables = tables.sink()?.on_step(postgres_steps(&drilled));
         let sink = job::sink(of_tables.build()?, lake.sink()?.build()?)?;
         let job = Job::named(CLIENT)
             .source(Baskets(OrderSource::new(&self.input, Arc::new(|_| {}))))
             .flat_map(job::transform)
             .sink(drilled.sink(sink))
-            .dead_letters_with(tables.sink()?.name(&format!("{}_letters", self.schema)), letters::to_row)
+            .dead_letters_with(tables.sink()?.name(&format!("{}_letters", self.schema)), dead_letters::to_row)
             .checkpoint_records(self.checkpoint_baskets)
             .batch_records(usize::try_from(self.checkpoint_baskets.min(BATCH_BASKETS))?);
         let summary = drilled.run(job).await?;

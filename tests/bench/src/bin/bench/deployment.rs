@@ -6,7 +6,7 @@ use ratified::CoordinatorApi;
 use ratified_servers::Etcd;
 use ratified_tests::{config::Config, process::Ratifyd};
 
-use super::{Opened, client};
+use super::callers::{Opened, client};
 
 /// So many that each write has decisions of several to carry. They share requests, as the jobs of a process do.
 const CALLERS: usize = 512;

@@ -1,4 +1,6 @@
-//! The job as a process of a drill: decorated from outside, it knows nothing of it.
+//! The `earthquakes` job in a child process. The example is unmodified: the test only wraps its sinks.
+
+pub(crate) mod dead_letters;
 
 use std::{
     error::Error,
@@ -11,17 +13,15 @@ use ratified::{
     job::Job,
     sinks::file::{FileSink, FileStep},
 };
-use ratified_drill::{CommonArgs, KillPoint};
+use ratified_drill::CommonArgs;
 
-use crate::letters::{self, Events};
+use self::dead_letters::Events;
+use crate::faults::BETWEEN_RENAMES;
 
 /// The job's name at the coordinator.
 const CLIENT: &str = "earthquakes";
 /// Lines that are read and written at a time.
 const BATCH_RECORDS: usize = 256;
-
-/// A transaction's events are visible, and its dead letters are not.
-pub(crate) const BETWEEN_RENAMES: KillPoint = KillPoint::new("between-renames", "between two renames of one commit");
 
 /// How the job is run.
 #[derive(Debug, Clone, Args)]
@@ -55,7 +55,7 @@ impl JobArgs {
             .source(Events(job::CatalogueSource::new(&self.input)))
             .flat_map(job::transform)
             .sink(drilled.sink(job::sink(&self.output)?.build()?))
-            .dead_letters_with(rejects, letters::to_line)
+            .dead_letters_with(rejects, dead_letters::to_line)
             .checkpoint_records(self.checkpoint_records)
             .batch_records(batch);
         let summary = drilled.run(job).await?;

@@ -17,7 +17,8 @@ use ratified_drill::{DrillError, of_subject};
 use tokio::{runtime::Handle, sync::watch, task::JoinHandle};
 use uuid::Uuid;
 
-use crate::{asker::Asker, cluster::PATIENCE};
+use super::cluster::PATIENCE;
+use crate::invariants::Asker;
 
 /// How often is looked what the callers have done.
 const LOOK: Duration = Duration::from_millis(10);

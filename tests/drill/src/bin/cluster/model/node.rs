@@ -25,9 +25,9 @@ use tokio::{
     signal::unix::{SignalKind, signal},
 };
 
-use crate::cluster::{MEMBERS, PATIENCE};
+use super::cluster::{MEMBERS, PATIENCE};
 
-/// How many partitions the coordinators share. Each has a caller: see [`crate::prober`].
+/// How many partitions the coordinators share. Each has a caller: see [`super::prober`].
 const PARTITIONS: u16 = 8;
 /// How often is looked whether one has ended.
 const LOOK: Duration = Duration::from_millis(10);

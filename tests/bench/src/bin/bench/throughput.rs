@@ -6,9 +6,9 @@ use ratified::protocol::BeginRequest;
 use ratified_tests::process::Ratifyd;
 
 use super::{
-    Opened, client, median, new_id,
-    single::{CALLERS, callers, decide_for},
-    table::{Aim, Figure},
+    callers::{CALLERS, Opened, callers, client, decide_for, new_id},
+    median,
+    report::{Aim, Figure},
 };
 
 const SAMPLES: usize = 400;

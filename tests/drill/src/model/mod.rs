@@ -1,8 +1,13 @@
-//! The parts that each crash test supplies: its job, its servers and its reader.
+//! The system under test: an example job, its servers and the reader of its output.
+//!
+//! This file is the interface that each crash test implements. `job.rs` runs inside the job's process.
 
-use std::{path::PathBuf, time::Duration};
+mod job;
 
-use crate::{DrillError, Fault, KillPoint, of_subject};
+use std::path::PathBuf;
+
+pub use self::job::{CommonArgs, DrilledJob};
+use crate::{DrillError, Targets, of_subject};
 
 /// The job's options without their dashes, each with its value.
 pub type JobOptions = Vec<(&'static str, String)>;
@@ -28,42 +33,6 @@ pub trait Drill {
     /// Reads and compares the output of a finished pass. A difference belongs in the report and is not an error.
     /// `summary` is the line that the job passed to [`DrilledJob::finish`](crate::DrilledJob::finish).
     fn check_pass(&mut self, pass: &Pass, summary: &str) -> Result<(), DrillError>;
-}
-
-/// The choices for a kill schedule.
-#[derive(Debug, Clone)]
-pub struct Targets {
-    /// The points at which the job is held for a kill. Other kills come at random times.
-    pub points: &'static [KillPoint],
-    /// A fault that is listed twice is drawn twice as often. Kills of servers beyond `servers` are left out.
-    pub faults: &'static [Fault],
-    /// The names of the servers that are killed.
-    pub servers: Vec<&'static str>,
-    /// The longest random delay: about the time from the job's start to its first commits.
-    pub longest_delay: Duration,
-    /// The flag that limits the size of a transaction.
-    pub checkpoint_flag: &'static str,
-}
-
-impl Targets {
-    /// Kills of the job, of its coordinator and of both.
-    pub const JOB_AND_COORDINATOR: &[Fault] =
-        &[Fault::KillCoordinator, Fault::KillJobAndCoordinator, Fault::KillJob, Fault::KillJob];
-
-    /// The same, and kills of up to two servers.
-    pub const WITH_SERVERS: &[Fault] = &[
-        Fault::KillCoordinator,
-        Fault::KillJobAndCoordinator,
-        Fault::KillJob,
-        Fault::KillJob,
-        Fault::KillServer(0),
-        Fault::KillServer(1),
-    ];
-
-    pub(crate) fn possible_faults(&self) -> Vec<Fault> {
-        let is_possible = |fault: &Fault| !matches!(fault, Fault::KillServer(server) if *server >= self.servers.len());
-        self.faults.iter().copied().filter(is_possible).collect()
-    }
 }
 
 /// One run of the job through its whole input, into a new output.

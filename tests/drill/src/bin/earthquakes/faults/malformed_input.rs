@@ -59,7 +59,7 @@ mod tests {
 
     #[test]
     fn every_damaged_line_is_refused_and_every_other_one_is_as_before() {
-        let original = include_bytes!("../../../../../examples/data/earthquakes.csv");
+        let original = include_bytes!("../../../../../../examples/data/earthquakes.csv");
         let mut kinds = BTreeSet::new();
         for seed in 0..2 {
             let file = tempfile::NamedTempFile::new().unwrap();

@@ -1,11 +1,17 @@
-//! The table at the end of a drill.
+//! Checks that both destinations have exactly the expected rows and amounts, and prints the totals.
+//!
+//! * `expected.rs`: computes the expected output of a pass, without the job's code.
+//! * `comparison.rs`: reads both destinations, and counts lost, duplicated and wrong rows.
+
+mod comparison;
+mod expected;
 
 use std::fmt;
 
 use orders::{AMOUNT_NAMES, Cents};
 use ratified_drill::{Findings, Survived};
 
-use crate::{expected::Expected, verdict::Verdict};
+pub(crate) use self::{comparison::Verdict, expected::Expected};
 
 /// What a drill found.
 #[derive(Debug, Clone)]

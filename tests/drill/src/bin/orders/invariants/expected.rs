@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use crate::damage::Damaged;
+use crate::faults::malformed_input::Damaged;
 
 /// The columns of a row.
 const COLUMNS: usize = 11;
@@ -66,7 +66,7 @@ impl Expected {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::damage::damage;
+    use crate::faults::malformed_input::damage;
 
     /// Counted and summed up with awk over examples/data/transactions.csv.
     const ROWS: u64 = 2000;
@@ -75,7 +75,7 @@ mod tests {
 
     #[test]
     fn what_is_expected_of_the_extract_is_what_awk_says() {
-        let file = include_bytes!("../../../../../examples/data/transactions.csv");
+        let file = include_bytes!("../../../../../../examples/data/transactions.csv");
         for seed in [1, 2] {
             let damaged = damage(file, seed);
             let expected = Expected::of(&damaged).unwrap();

@@ -5,7 +5,7 @@ use std::{collections::HashMap, hash::Hash};
 use orders::{Lake, Tables, VisibleError};
 use ratified_drill::Difference;
 
-use crate::expected::{Expected, Known};
+use super::expected::{Expected, Known};
 
 /// How the output of a drill differs from what it must be.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

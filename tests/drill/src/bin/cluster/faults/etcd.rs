@@ -2,10 +2,7 @@
 
 use ratified_drill::DrillError;
 
-use crate::{
-    cluster::{Cluster, MEMBERS},
-    prober::Prober,
-};
+use crate::model::{Cluster, MEMBERS, Prober};
 
 /// How often the history is cut while partitions are read. Without an end nobody could ever read one to its end.
 const COMPACTIONS: u32 = 8;

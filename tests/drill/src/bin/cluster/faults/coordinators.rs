@@ -5,10 +5,7 @@ use std::time::{Duration, Instant};
 use ratified_drill::{DrillError, of_subject};
 use ratified_servers::process::wait_for;
 
-use crate::{
-    cluster::{Cluster, MEMBERS},
-    prober::Prober,
-};
+use crate::model::{Cluster, MEMBERS, Prober};
 
 /// How much later than a lease ends etcd may notice.
 pub(super) const NOTICED_WITHIN: Duration = Duration::from_secs(1);

@@ -1,4 +1,12 @@
-//! Runs a [`Drill`] through the scenarios of `ratified-crash`. Each round of a scenario is one [`Pass`].
+//! Injects the kills into a [`CrashTest`], with the kill loop of `ratified-crash`. Each round of it is one [`Pass`].
+//!
+//! * `targets.rs`: the kill points and processes from which the schedule is drawn.
+//! * `stats.rs`: counts the kills for the report.
+//! * `progress.rs`: the progress bar.
+
+mod progress;
+mod stats;
+mod targets;
 
 use std::{
     env, fs,
@@ -14,7 +22,9 @@ use ratified_crash::{
     scenario::{self, Subject, Trial},
 };
 
-use crate::{CommonArgs, Drill, DrillError, Pass, Sabotage, Survived, of_subject, progress::Progress};
+use self::progress::Progress;
+pub use self::{stats::Survived, targets::Targets};
+use crate::{CommonArgs, Drill, DrillError, Pass, Sabotage, of_subject};
 
 /// Few enough that the commits of one pass suffice for them.
 pub const KILLS_PER_PASS: usize = 25;

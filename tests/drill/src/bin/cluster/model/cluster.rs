@@ -11,7 +11,7 @@ use ratified_drill::{Draw, DrillError, of_subject};
 use ratified_servers::{Cutter, Etcd};
 use tokio::runtime::Handle;
 
-use crate::node::Node;
+use super::node::Node;
 
 /// Of etcd, and of coordinators.
 pub(crate) const MEMBERS: usize = 3;

@@ -4,7 +4,7 @@ use ratified::protocol::HOPS_HEADER;
 use ratified_drill::DrillError;
 use ratified_servers::{Cutter, cutter::Side};
 
-use crate::{cluster::Cluster, node::Node, prober::Prober};
+use crate::model::{Cluster, Node, Prober};
 
 /// What of a link is cut.
 pub(super) const CALLS: &[Side] = &[Side::Caller];

@@ -4,7 +4,8 @@ use std::{collections::BTreeMap, fmt, path::PathBuf, time::Duration};
 
 use ratified_drill::cli::Report;
 
-use crate::{faults::Fault, job::Written, prober::Calls};
+use super::Written;
+use crate::{faults::Fault, model::Calls};
 
 /// What was survived: the longest that a caller had to wait at each fault.
 #[derive(Debug, Clone, Default)]

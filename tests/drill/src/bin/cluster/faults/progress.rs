@@ -7,7 +7,7 @@ use std::{
 
 use indicatif::{ProgressBar, ProgressStyle};
 
-use crate::faults::Fault;
+use super::Fault;
 
 pub(crate) struct Progress {
     bar: Option<ProgressBar>,

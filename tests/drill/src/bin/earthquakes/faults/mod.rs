@@ -1,0 +1,30 @@
+//! Kills of the job and its coordinator. `malformed_input.rs` adds lines that must become dead letters.
+
+pub(crate) mod malformed_input;
+
+use std::time::Duration;
+
+use ratified_drill::{KillPoint, Targets};
+
+/// A transaction's events are visible, and its dead letters are not.
+pub(crate) const BETWEEN_RENAMES: KillPoint = KillPoint::new("between-renames", "between two renames of one commit");
+
+const POINTS: [KillPoint; 6] = [
+    KillPoint::BEGUN,
+    KillPoint::PRE_COMMITTED,
+    KillPoint::DECIDED,
+    BETWEEN_RENAMES,
+    KillPoint::APPLIED,
+    KillPoint::ACKED,
+];
+
+/// The kill points and the processes to kill.
+pub(crate) fn targets() -> Targets {
+    Targets {
+        points: &POINTS,
+        faults: Targets::JOB_AND_COORDINATOR,
+        servers: Vec::new(),
+        longest_delay: Duration::from_millis(150),
+        checkpoint_flag: "--checkpoint-records",
+    }
+}

@@ -1,0 +1,54 @@
+//! Kills of the job, its coordinator and both servers, also between the steps of the two sinks.
+//!
+//! `malformed_input.rs` adds rows that the job must reject.
+
+pub(crate) mod malformed_input;
+
+use std::time::Duration;
+
+use ratified_drill::{DrilledJob, Fault, KillPoint, Targets};
+use ratified_postgres::PostgresStep;
+
+const HALF_STAGED: &str = "half-staged";
+const HALF_VISIBLE: &str = "half-visible";
+
+const POINTS: [KillPoint; 7] = [
+    KillPoint::BEGUN,
+    KillPoint::new(HALF_STAGED, "prepared in PostgreSQL, not in the store"),
+    KillPoint::PRE_COMMITTED,
+    KillPoint::DECIDED,
+    KillPoint::new(HALF_VISIBLE, "visible in PostgreSQL, not in the store"),
+    KillPoint::APPLIED,
+    KillPoint::ACKED,
+];
+
+const FAULTS: [Fault; 7] = [
+    Fault::KillCoordinator,
+    Fault::KillJobAndCoordinator,
+    Fault::KillJob,
+    Fault::KillJob,
+    Fault::KillServer(0),
+    Fault::KillServer(0),
+    Fault::KillServer(1),
+];
+
+/// The kill points and the processes to kill.
+pub(crate) fn targets(has_seaweedfs: bool) -> Targets {
+    Targets {
+        points: &POINTS,
+        faults: &FAULTS,
+        servers: if has_seaweedfs { vec!["PostgreSQL", "SeaweedFS"] } else { vec!["PostgreSQL"] },
+        longest_delay: Duration::from_millis(400),
+        checkpoint_flag: "--checkpoint-baskets",
+    }
+}
+
+/// The PostgreSQL sink's `on_step` hook, which passes the points between the two sinks.
+pub(crate) fn postgres_steps(job: &DrilledJob) -> impl Fn(ratified_postgres::PostgresStep) + Send + Sync + use<> {
+    let control = job.control.clone();
+    move |step| match step {
+        PostgresStep::Prepared => control.pass_named(HALF_STAGED),
+        PostgresStep::Committed => control.pass_named(HALF_VISIBLE),
+        _ => {}
+    }
+}
