@@ -14,7 +14,7 @@ use ratified_crash::coordinator::serve;
 use tokio::runtime::Handle;
 use tracing_subscriber::filter::LevelFilter;
 
-use crate::{DrillError, Plan, Sabotage, fresh_dir};
+use crate::{DrillError, Plan, Sabotage, recreate_work_dir};
 
 /// Rows were looked at, and some are lost, doubled or wrong.
 const EXIT_NOT_EXACT: u8 = 1;
@@ -49,9 +49,9 @@ impl PlanArgs {
 // What `D` says of itself is the help of the program: so it is last, and nothing is said here.
 #[derive(Parser)]
 #[command(max_term_width = 100, args_conflicts_with_subcommands = true)]
-struct Line<D: Args, J: Args> {
+struct CommandLine<D: Args, J: Args> {
     #[command(subcommand)]
-    child: Option<Child<J>>,
+    child: Option<ChildProcess<J>>,
     #[command(flatten)]
     plan: PlanArgs,
     #[command(flatten)]
@@ -60,7 +60,7 @@ struct Line<D: Args, J: Args> {
 
 /// The processes that a drill starts.
 #[derive(Subcommand)]
-enum Child<J: Args> {
+enum ChildProcess<J: Args> {
     /// The job, under the drill's control.
     #[command(hide = true)]
     Job(J),
@@ -87,17 +87,17 @@ where
     D: Args + Send + 'static,
     J: Args,
     E: Display,
-    R: Report,
+    R: CheckResult,
 {
     log_to_stderr();
-    let Line { child, plan, own } = Line::<D, J>::parse();
+    let CommandLine { child, plan, own } = CommandLine::<D, J>::parse();
     match child {
-        Some(Child::Job(args)) => exit(job(args).await),
-        Some(Child::Serve { data_dir, listen }) => exit(serve(&data_dir, listen).await),
+        Some(ChildProcess::Job(args)) => exit_code(job(args).await),
+        Some(ChildProcess::Serve { data_dir, listen }) => exit_code(serve(&data_dir, listen).await),
         None => {
             let (plan, runtime) = (plan.into_plan(name), Handle::current());
-            drill(plan.kills, plan.seed, move || {
-                fresh_dir(&plan.dir)?;
+            run_and_report(plan.kills, plan.seed, move || {
+                recreate_work_dir(&plan.dir)?;
                 run(own, plan, runtime)
             })
             .await
@@ -106,7 +106,7 @@ where
 }
 
 /// What a drill has found, as a table.
-pub trait Report: Display + Send + 'static {
+pub trait CheckResult: Display + Send + 'static {
     /// Whether nothing is lost, doubled or wrong.
     fn is_exact(&self) -> bool;
 }
@@ -117,24 +117,24 @@ pub fn log_to_stderr() {
 }
 
 /// Carries out a drill of so many kills, prints what it has found, and ends well only if that is exact.
-pub async fn drill<R: Report>(
+pub async fn run_and_report<R: CheckResult>(
     kills: impl Display,
     seed: u64,
     drill: impl FnOnce() -> Result<R, DrillError> + Send + 'static,
 ) -> ExitCode {
-    say(&format!("crash test: {kills} kills, seed {seed} (--seed {seed} repeats the plan)"));
+    print_line(&format!("crash test: {kills} kills, seed {seed} (--seed {seed} repeats the plan)"));
     match tokio::task::spawn_blocking(drill).await {
         Ok(Ok(report)) => {
-            say(&report.to_string());
+            print_line(&report.to_string());
             if report.is_exact() { ExitCode::SUCCESS } else { ExitCode::from(EXIT_NOT_EXACT) }
         }
-        Ok(Err(error)) => exit(Err(error)),
-        Err(error) => exit(Err(error)),
+        Ok(Err(error)) => exit_code(Err(error)),
+        Err(error) => exit_code(Err(error)),
     }
 }
 
 /// How a process ends that was carried out, or not.
-pub fn exit<E: Display>(result: Result<(), E>) -> ExitCode {
+pub fn exit_code<E: Display>(result: Result<(), E>) -> ExitCode {
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
@@ -145,6 +145,6 @@ pub fn exit<E: Display>(result: Result<(), E>) -> ExitCode {
 }
 
 /// Prints a line. A reader that has seen enough, as `head` has, is no reason to fail.
-fn say(line: &str) {
+fn print_line(line: &str) {
     let _ = writeln!(io::stdout(), "{line}");
 }

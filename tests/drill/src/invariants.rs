@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::{Plan, Survived, cli};
+use crate::{KillStats, Plan, cli};
 
 /// The results of a crash test's reader, summed over all passes.
 pub trait Findings: Send + 'static {
@@ -15,7 +15,7 @@ pub trait Findings: Send + 'static {
     fn is_exact(&self, passes: u64) -> bool;
 
     /// Writes the findings as a table.
-    fn write(&self, f: &mut fmt::Formatter<'_>, survived: &Survived) -> fmt::Result;
+    fn write_table(&self, f: &mut fmt::Formatter<'_>, survived: &KillStats) -> fmt::Result;
 }
 
 /// The report of a crash test that kills a job.
@@ -24,29 +24,29 @@ pub struct Report<F> {
     /// The options of the run.
     pub plan: Plan,
     /// The kills.
-    pub survived: Survived,
+    pub stats: KillStats,
     /// The servers with their versions.
     pub servers: Vec<String>,
     /// The reader's results.
     pub findings: F,
 }
 
-impl<F: Findings> cli::Report for Report<F> {
+impl<F: Findings> cli::CheckResult for Report<F> {
     fn is_exact(&self) -> bool {
-        self.findings.is_exact(self.survived.passes)
+        self.findings.is_exact(self.stats.passes)
     }
 }
 
 impl<F: Findings> fmt::Display for Report<F> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f)?;
-        self.findings.write(f, &self.survived)?;
-        writeln!(f, "\n{}", self.survived)?;
+        self.findings.write_table(f, &self.stats)?;
+        writeln!(f, "\n{}", self.stats)?;
         if !self.servers.is_empty() {
             writeln!(f, "servers: {}", self.servers.join(", "))?;
         }
-        let verdict = if cli::Report::is_exact(self) { F::EXACT } else { F::NOT_EXACT };
-        let seconds = self.survived.took.as_secs_f64();
+        let verdict = if cli::CheckResult::is_exact(self) { F::EXACT } else { F::NOT_EXACT };
+        let seconds = self.stats.elapsed.as_secs_f64();
         writeln!(f, "{verdict}; seed {}, {seconds:.1} s, files are in {}", self.plan.seed, self.plan.dir.display())
     }
 }

@@ -36,24 +36,24 @@ pub use ratified_crash::{
 };
 
 pub use self::{
-    faults::{KILLS_PER_PASS, Plan, Survived, Targets},
+    faults::{KILLS_PER_PASS, KillStats, KillTargets, Plan},
     invariants::{Findings, Report},
-    model::{CommonArgs, Drill, DrilledJob, JobOptions, Pass},
+    model::{CommonArgs, CrashTest, InstrumentedJob, JobOptions, Pass},
 };
 
-/// Advice for [`need`].
+/// Advice for [`require`].
 pub const NO_POSTGRES: &str = "the PostgreSQL server was not found: apt-get install postgresql, or set \
                                PGBIN to the directory that has initdb";
 /// Made first: a directory that has it is one of a drill.
-const MARK: &str = "of-a-drill";
+const MARKER_FILE: &str = "of-a-drill";
 
 /// Empties the directory of an earlier drill, or makes one. One that has something else is left alone.
 ///
 /// # Errors
 /// [`DrillError::NotADrill`], or what the system says.
-pub fn fresh_dir(dir: &Path) -> Result<(), DrillError> {
+pub fn recreate_work_dir(dir: &Path) -> Result<(), DrillError> {
     let failed = |source| DrillError::Io { path: dir.to_owned(), source };
-    let mark = dir.join(MARK);
+    let mark = dir.join(MARKER_FILE);
     if dir.exists() {
         let is_empty = fs::read_dir(dir).map_err(failed)?.next().is_none();
         if !is_empty && !mark.exists() {
@@ -69,6 +69,6 @@ pub fn fresh_dir(dir: &Path) -> Result<(), DrillError> {
 ///
 /// # Errors
 /// [`DrillError::Subject`] with the advice.
-pub fn need(is_there: bool, advice: &'static str) -> Result<(), DrillError> {
+pub fn require(is_there: bool, advice: &'static str) -> Result<(), DrillError> {
     if is_there { Ok(()) } else { Err(of_subject(advice)) }
 }

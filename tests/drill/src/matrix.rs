@@ -12,7 +12,7 @@ pub use ratified_crash::Settings;
 use crate::{
     DrillError, Plan,
     cli::{self, PlanArgs},
-    fresh_dir, of_subject,
+    of_subject, recreate_work_dir,
 };
 
 const WORKSPACE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../Cargo.toml");
@@ -87,7 +87,7 @@ impl fmt::Display for Summary {
     }
 }
 
-impl cli::Report for Summary {
+impl cli::CheckResult for Summary {
     fn is_exact(&self) -> bool {
         self.is_exact
     }
@@ -96,7 +96,7 @@ impl cli::Report for Summary {
 // The comment of `D` is the program's help, so this has none.
 #[derive(Parser)]
 #[command(max_term_width = 100)]
-struct Line<D: Args> {
+struct CommandLine<D: Args> {
     #[command(flatten)]
     plan: PlanArgs,
     #[command(flatten)]
@@ -108,10 +108,10 @@ pub async fn start<D: Args + Send + 'static>(
     name: &str,
     choose: impl FnOnce(D, &mut Settings) -> Result<Scenario, DrillError> + Send + 'static,
 ) -> ExitCode {
-    let Line { plan, own } = Line::<D>::parse();
+    let CommandLine { plan, own } = CommandLine::<D>::parse();
     let Plan { dir, kills, seed, sabotage } = plan.into_plan(name);
-    cli::drill(kills, seed, move || {
-        fresh_dir(&dir)?;
+    cli::run_and_report(kills, seed, move || {
+        recreate_work_dir(&dir)?;
         let dir = std::path::absolute(&dir).map_err(DrillError::of_file(&dir))?;
         let mut settings = Settings { dir, kills, seed, sabotage, ..Settings::default() };
         choose(own, &mut settings)?.run(&settings)
@@ -120,7 +120,7 @@ pub async fn start<D: Args + Send + 'static>(
 }
 
 /// Prints a notice if the deprecated `--input` is set.
-pub fn ignore_input(input: Option<&Path>) {
+pub fn warn_of_ignored_input(input: Option<&Path>) {
     if input.is_some() {
         eprintln!("--input is ignored: the scenario generates its input");
     }
@@ -128,7 +128,7 @@ pub fn ignore_input(input: Option<&Path>) {
 
 /// Crash test: repeatedly kills a job that appends to a lakehouse table, then checks every row with independent readers.
 #[derive(Args)]
-struct Lake {
+struct LakeArgs {
     /// Deprecated and ignored.
     #[arg(long, value_name = "FILE")]
     input: Option<PathBuf>,
@@ -147,9 +147,9 @@ struct Lake {
 }
 
 /// The whole program for `delta` or `iceberg`.
-pub async fn lake(format: &'static str) -> ExitCode {
-    start(format, move |cli: Lake, settings| {
-        ignore_input(cli.input.as_deref());
+pub async fn start_lake(format: &'static str) -> ExitCode {
+    start(format, move |cli: LakeArgs, settings| {
+        warn_of_ignored_input(cli.input.as_deref());
         settings.inputs = cli.rows;
         settings.per_txn = cli.checkpoint_records;
         settings.spark = cli.spark;

@@ -6,7 +6,7 @@ mod common;
 
 use ratified_servers::{program::numbers, tally};
 
-use crate::common::drill;
+use crate::common::run_crash_test;
 
 const DRILL: &str = env!("CARGO_BIN_EXE_drill-orders");
 const OUTBOX: &str = env!("CARGO_BIN_EXE_drill-outbox");
@@ -19,7 +19,7 @@ fn amounts<'a>(told: &'a str, name: &str) -> Vec<&'a str> {
 
 #[test]
 fn slow_a_drill_that_kills_the_servers_too_loses_and_doubles_nothing_in_either_place() {
-    let told = drill(DRILL, &["--kills", "11", "--seed", "5", "--seaweedfs", "--checkpoint-baskets", "6"], 0);
+    let told = run_crash_test(DRILL, &["--kills", "11", "--seed", "5", "--seaweedfs", "--checkpoint-baskets", "6"], 0);
     assert!(told.contains("exactly once, to the cent; seed 5"), "{told}");
     for name in ["lost", "duplicated", "wrong"] {
         assert_eq!(numbers(&told, name), [0], "{told}");
@@ -54,14 +54,14 @@ fn slow_a_drill_that_kills_the_servers_too_loses_and_doubles_nothing_in_either_p
 fn slow_a_drill_finds_a_sink_that_takes_a_repeated_commit_for_done() {
     // The job dies when a commit is decided, and when it is visible in PostgreSQL only.
     let args = ["--kills", "4", "--seed", "165", "--checkpoint-baskets", "8", "--sabotage", "forgetful"];
-    let told = drill(DRILL, &args, 1);
+    let told = run_crash_test(DRILL, &args, 1);
     assert!(told.contains("NOT exactly once; seed 165"), "{told}");
     assert!(numbers(&told, "lost")[0] > 0, "{told}");
 }
 
 #[test]
 fn slow_a_shop_without_an_outbox_table_has_a_message_for_each_order_whoever_is_killed() {
-    let told = drill(OUTBOX, &["--kills", "11", "--seed", "8", "--orders", "500"], 0);
+    let told = run_crash_test(OUTBOX, &["--kills", "11", "--seed", "8", "--orders", "500"], 0);
     assert!(told.contains("\neach order has its message; seed 8"), "{told}");
     assert_eq!((numbers(&told, "orders"), numbers(&told, "messages")), (vec![1000], vec![1000]), "{told}");
     for name in ["lost", "duplicated", "phantom"] {
@@ -76,7 +76,7 @@ fn slow_a_shop_without_an_outbox_table_has_a_message_for_each_order_whoever_is_k
 
 #[test]
 fn slow_a_drill_finds_a_shop_that_takes_a_missing_row_for_a_proof() {
-    let told = drill(OUTBOX, &["--kills", "2", "--seed", "8", "--orders", "500", "--abort-from-absence"], 1);
+    let told = run_crash_test(OUTBOX, &["--kills", "2", "--seed", "8", "--orders", "500", "--abort-from-absence"], 1);
     assert!(told.contains("NOT each order has its message; seed 8"), "{told}");
     assert!(numbers(&told, "lost")[0] > 0, "{told}");
 }

@@ -5,13 +5,13 @@ mod common;
 
 use ratified_servers::{program::numbers, tally};
 
-use crate::common::drill;
+use crate::common::run_crash_test;
 
 const DRILL: &str = env!("CARGO_BIN_EXE_drill-timely");
 
 #[test]
 fn slow_a_dataflow_killed_with_changing_numbers_of_workers_writes_what_an_uninterrupted_one_does() {
-    let told = drill(DRILL, &["--kills", "12", "--seed", "3"], 0);
+    let told = run_crash_test(DRILL, &["--kills", "12", "--seed", "3"], 0);
     assert!(told.contains("exactly once; seed 3"), "{told}");
     assert!(told.contains(" 2 of 2 passes\n"), "{told}");
     let [one, all] = numbers(&told, "rows")[..] else { panic!("{told}") };
@@ -25,6 +25,6 @@ fn slow_a_dataflow_killed_with_changing_numbers_of_workers_writes_what_an_uninte
 
 #[test]
 fn slow_a_drill_finds_a_sink_that_takes_a_repeated_commit_for_done() {
-    let told = drill(DRILL, &["--kills", "12", "--seed", "3", "--sabotage", "forgetful"], 1);
+    let told = run_crash_test(DRILL, &["--kills", "12", "--seed", "3", "--sabotage", "forgetful"], 1);
     assert!(told.contains("NOT exactly once; seed 3"), "{told}");
 }

@@ -2,5 +2,5 @@
 
 #[tokio::main]
 async fn main() -> std::process::ExitCode {
-    ratified_drill::matrix::lake("delta").await
+    ratified_drill::matrix::start_lake("delta").await
 }

@@ -2,5 +2,5 @@
 
 #[tokio::main]
 async fn main() -> std::process::ExitCode {
-    ratified_drill::matrix::lake("iceberg").await
+    ratified_drill::matrix::start_lake("iceberg").await
 }

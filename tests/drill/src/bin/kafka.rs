@@ -2,7 +2,7 @@
 
 use ratified_drill::{
     matrix::{self, Scenario},
-    need,
+    require,
 };
 use ratified_servers::Kafka;
 
@@ -33,7 +33,7 @@ struct Cli {
 #[tokio::main]
 async fn main() -> std::process::ExitCode {
     matrix::start("kafka", |cli: Cli, settings| {
-        need(cli.brokers.is_some() || Kafka::install(), NO_KAFKA)?;
+        require(cli.brokers.is_some() || Kafka::install(), NO_KAFKA)?;
         settings.inputs = cli.purchases;
         settings.per_txn = cli.checkpoint_records;
         settings.brokers = cli.brokers;

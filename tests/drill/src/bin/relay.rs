@@ -20,7 +20,7 @@ struct Cli {
 #[tokio::main]
 async fn main() -> std::process::ExitCode {
     matrix::start("relay", |cli: Cli, settings| {
-        matrix::ignore_input(cli.input.as_deref());
+        matrix::warn_of_ignored_input(cli.input.as_deref());
         settings.inputs = 2000;
         settings.per_txn = cli.checkpoint_records;
         let log = if cli.nats_server { "nats" } else { "local" };

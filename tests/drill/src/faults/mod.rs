@@ -23,8 +23,8 @@ use ratified_crash::{
 };
 
 use self::progress::Progress;
-pub use self::{stats::Survived, targets::Targets};
-use crate::{CommonArgs, Drill, DrillError, Pass, Sabotage, of_subject};
+pub use self::{stats::KillStats, targets::KillTargets};
+use crate::{CommonArgs, CrashTest, DrillError, Pass, Sabotage, of_subject};
 
 /// Few enough that the commits of one pass suffice for them.
 pub const KILLS_PER_PASS: usize = 25;
@@ -49,48 +49,48 @@ impl Plan {
     ///
     /// # Errors
     /// See [`DrillError`].
-    pub fn run(&self, drill: &mut dyn Drill) -> Result<Survived, DrillError> {
+    pub fn run(&self, drill: &mut dyn CrashTest) -> Result<KillStats, DrillError> {
         let start = Instant::now();
-        let targets = drill.targets();
+        let targets = drill.kill_targets();
         let faults = targets.possible_faults();
         let choices = Choices { points: targets.points, faults: &faults, origin: None, longest: targets.longest_delay };
         let orders = plan(self.seed, self.kills, choices);
-        let mut passes = Passes::new(self, drill, self.kills)?;
+        let mut passes = PassRunner::new(self, drill, self.kills)?;
         scenario::run(&mut passes, &orders, self.kills.div_ceil(KILLS_PER_PASS).max(MIN_PASSES))?;
         passes.progress.finish();
-        passes.survived.finish(&passes.trial, start.elapsed());
-        Ok(passes.survived)
+        passes.stats.finish(&passes.trial, start.elapsed());
+        Ok(passes.stats)
     }
 
     /// Runs the job once in this directory, without a kill.
     ///
     /// # Errors
     /// See [`DrillError`].
-    pub fn run_uninterrupted(&self, drill: &mut dyn Drill, dir: &Path) -> Result<(), DrillError> {
-        let mut passes = Passes::new(self, drill, 0)?;
+    pub fn run_uninterrupted(&self, drill: &mut dyn CrashTest, dir: &Path) -> Result<(), DrillError> {
+        let mut passes = PassRunner::new(self, drill, 0)?;
         passes.begin(Pass { number: 0, dir: dir.to_owned() })?;
         scenario::finish(&mut passes)
     }
 }
 
-struct Passes<'a> {
+struct PassRunner<'a> {
     plan: &'a Plan,
-    drill: &'a mut dyn Drill,
+    test: &'a mut dyn CrashTest,
     /// This executable, which is also the job and the coordinator.
     program: PathBuf,
     pass: Pass,
     trial: Trial,
     coordinator: Option<CoordinatorProcess>,
-    survived: Survived,
+    stats: KillStats,
     progress: Progress,
 }
 
-impl<'a> Passes<'a> {
-    fn new(plan: &'a Plan, drill: &'a mut dyn Drill, kills: usize) -> Result<Self, DrillError> {
+impl<'a> PassRunner<'a> {
+    fn new(plan: &'a Plan, drill: &'a mut dyn CrashTest, kills: usize) -> Result<Self, DrillError> {
         Ok(Self {
             plan,
-            survived: Survived::new(&drill.targets()),
-            drill,
+            stats: KillStats::new(&drill.kill_targets()),
+            test: drill,
             program: env::current_exe().map_err(of_subject)?,
             pass: Pass::default(),
             trial: Trial::default(),
@@ -101,15 +101,15 @@ impl<'a> Passes<'a> {
 
     fn begin(&mut self, pass: Pass) -> Result<(), DrillError> {
         fs::create_dir_all(&pass.dir).map_err(DrillError::of_file(&pass.dir))?;
-        if !pass.is_embedded() {
+        if !pass.has_embedded_coordinator() {
             self.coordinator = Some(CoordinatorProcess::start(&self.program, &pass.dir)?);
         }
         self.pass = pass;
-        self.drill.begin_pass(&self.pass)
+        self.test.begin_pass(&self.pass)
     }
 }
 
-impl Subject for Passes<'_> {
+impl Subject for PassRunner<'_> {
     fn trial(&mut self) -> &mut Trial {
         &mut self.trial
     }
@@ -122,7 +122,7 @@ impl Subject for Passes<'_> {
         };
         let mut command = Command::new(&self.program);
         command.arg("job");
-        for (name, value) in common.options().into_iter().chain(self.drill.job_options(&self.pass)?) {
+        for (name, value) in common.into_job_options().into_iter().chain(self.test.job_options(&self.pass)?) {
             command.args([format!("--{name}"), value]);
         }
         let mut job = Life::start(&mut command, &self.pass.dir.join("job.log"))?;
@@ -137,7 +137,7 @@ impl Subject for Passes<'_> {
     }
 
     fn crash_server(&mut self, server: usize, release: &mut dyn FnMut()) -> Result<(), DrillError> {
-        self.drill.crash_server(server)?;
+        self.test.crash_server(server)?;
         release();
         Ok(())
     }
@@ -147,25 +147,25 @@ impl Subject for Passes<'_> {
     }
 
     fn checkpoint_setting(&self) -> &'static str {
-        self.drill.targets().checkpoint_flag
+        self.test.kill_targets().checkpoint_flag
     }
 
     fn begin_round(&mut self, number: usize) -> Result<(), DrillError> {
         let pass = Pass { number, dir: self.plan.dir.join(format!("pass-{number}")) };
-        self.progress.pass(&pass);
+        self.progress.begin_pass(&pass);
         self.begin(pass)
     }
 
     fn end_round(&mut self) -> Result<(), DrillError> {
         self.coordinator = None;
-        self.survived.passes += 1;
+        self.stats.passes += 1;
         let summary = self.trial.ended.take().and_then(|mut job| job.summary.take());
         let summary = summary.ok_or_else(|| of_subject("the job exited before the end of its input; see job.log"))?;
-        self.drill.check_pass(&self.pass, &summary)
+        self.test.check_pass(&self.pass, &summary)
     }
 
     fn injected(&mut self, order: &Order) {
-        self.survived.add(order, &self.pass);
-        self.progress.struck();
+        self.stats.record_kill(order, &self.pass);
+        self.progress.record_kill();
     }
 }

@@ -28,16 +28,20 @@ impl Progress {
         Self { bar, kills, done: Cell::new(0) }
     }
 
-    pub(crate) fn pass(&self, pass: &Pass) {
+    pub(crate) fn begin_pass(&self, pass: &Pass) {
         let number = pass.number;
-        let home = if pass.is_embedded() { "coordinator inside the job" } else { "coordinator as its own process" };
+        let home = if pass.has_embedded_coordinator() {
+            "coordinator inside the job"
+        } else {
+            "coordinator as its own process"
+        };
         match &self.bar {
             Some(bar) => bar.set_message(format!("pass {number}: {home}")),
             None => eprintln!("pass {number}: {home}"),
         }
     }
 
-    pub(crate) fn struck(&self) {
+    pub(crate) fn record_kill(&self) {
         self.done.set(self.done.get() + 1);
         match &self.bar {
             Some(bar) => bar.inc(1),

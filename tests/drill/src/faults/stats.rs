@@ -8,11 +8,11 @@ use ratified_crash::{
     scenario::Trial,
 };
 
-use crate::{Fault, KillPoint, Pass, Targets};
+use crate::{Fault, KillPoint, KillTargets, Pass};
 
 /// A column of the table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Dead {
+enum Victim {
     Of(Fault),
     /// The job with its embedded coordinator.
     Embedded,
@@ -20,11 +20,11 @@ enum Dead {
 
 /// What was killed when, and what it took.
 #[derive(Debug, Clone, Default)]
-pub struct Survived {
+pub struct KillStats {
     points: Vec<KillPoint>,
     servers: Vec<&'static str>,
     /// A kill at a random moment has no point.
-    kills: Vec<(Option<KillPoint>, Dead)>,
+    kills: Vec<(Option<KillPoint>, Victim)>,
     /// The results of the commits that a process applied for its predecessor.
     replays: Vec<Committed>,
     /// Jobs that ended with an error when a server was killed under them.
@@ -32,47 +32,47 @@ pub struct Survived {
     /// How often the input was gone through.
     pub passes: u64,
     /// How long all of it took.
-    pub took: Duration,
+    pub elapsed: Duration,
 }
 
-impl Survived {
-    pub(crate) fn new(targets: &Targets) -> Self {
+impl KillStats {
+    pub(crate) fn new(targets: &KillTargets) -> Self {
         Self { points: targets.points.to_vec(), servers: targets.servers.clone(), ..Self::default() }
     }
 
-    pub(crate) fn add(&mut self, order: &Order, pass: &Pass) {
+    pub(crate) fn record_kill(&mut self, order: &Order, pass: &Pass) {
         let point = match &order.moment {
             Moment::At { point, .. } => self.points.iter().copied().find(|known| known.word == point),
             Moment::After { .. } => None,
         };
-        let is_embedded = pass.is_embedded() && order.fault.with_embedded_coordinator() == Fault::KillJob;
-        self.kills.push((point, if is_embedded { Dead::Embedded } else { Dead::Of(order.fault) }));
+        let is_embedded = pass.has_embedded_coordinator() && order.fault.with_embedded_coordinator() == Fault::KillJob;
+        self.kills.push((point, if is_embedded { Victim::Embedded } else { Victim::Of(order.fault) }));
     }
 
     pub(crate) fn finish(&mut self, trial: &Trial, took: Duration) {
         self.replays.clone_from(&trial.replays);
         self.exits = trial.exits;
-        self.took = took;
+        self.elapsed = took;
     }
 
-    fn count(&self, is_counted: impl Fn(Option<KillPoint>, Dead) -> bool) -> usize {
+    fn count(&self, is_counted: impl Fn(Option<KillPoint>, Victim) -> bool) -> usize {
         self.kills.iter().filter(|(point, dead)| is_counted(*point, *dead)).count()
     }
 
-    fn columns(&self) -> Vec<(Dead, &'static str)> {
+    fn columns(&self) -> Vec<(Victim, &'static str)> {
         let mut columns = vec![
-            (Dead::Of(Fault::KillJob), "job"),
-            (Dead::Of(Fault::KillCoordinator), "coord."),
-            (Dead::Of(Fault::KillJobAndCoordinator), "both"),
-            (Dead::Embedded, "embedded"),
+            (Victim::Of(Fault::KillJob), "job"),
+            (Victim::Of(Fault::KillCoordinator), "coord."),
+            (Victim::Of(Fault::KillJobAndCoordinator), "both"),
+            (Victim::Embedded, "embedded"),
         ];
         columns
-            .extend(self.servers.iter().enumerate().map(|(index, name)| (Dead::Of(Fault::KillServer(index)), *name)));
+            .extend(self.servers.iter().enumerate().map(|(index, name)| (Victim::Of(Fault::KillServer(index)), *name)));
         columns
     }
 }
 
-impl fmt::Display for Survived {
+impl fmt::Display for KillStats {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let columns = self.columns();
         write!(f, "{:<44}", "kills survived")?;

@@ -6,7 +6,7 @@ use crate::{Fault, KillPoint};
 
 /// The choices for a kill schedule.
 #[derive(Debug, Clone)]
-pub struct Targets {
+pub struct KillTargets {
     /// The points at which the job is held for a kill. Other kills come at random times.
     pub points: &'static [KillPoint],
     /// A fault that is listed twice is drawn twice as often. Kills of servers beyond `servers` are left out.
@@ -19,7 +19,7 @@ pub struct Targets {
     pub checkpoint_flag: &'static str,
 }
 
-impl Targets {
+impl KillTargets {
     /// Kills of the job, of its coordinator and of both.
     pub const JOB_AND_COORDINATOR: &[Fault] =
         &[Fault::KillCoordinator, Fault::KillJobAndCoordinator, Fault::KillJob, Fault::KillJob];

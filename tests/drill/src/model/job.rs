@@ -30,7 +30,7 @@ pub struct CommonArgs {
 }
 
 impl CommonArgs {
-    pub(crate) fn options(self) -> JobOptions {
+    pub(crate) fn into_job_options(self) -> JobOptions {
         let sabotage = self.sabotage.and_then(|sabotage| sabotage.to_possible_value());
         let mut options = vec![("data-dir", self.data_dir.display().to_string())];
         options.extend(self.coordinator.map(|url| ("coordinator", url)));
@@ -42,7 +42,7 @@ impl CommonArgs {
     ///
     /// # Errors
     /// The coordinator's URL is invalid, or the embedded coordinator does not start.
-    pub async fn start(&self) -> Result<DrilledJob, DrillError> {
+    pub async fn start(&self) -> Result<InstrumentedJob, DrillError> {
         let control = Control::start().map_err(|source| DrillError::Process { name: "job", source })?;
         let (url, embedded) = match &self.coordinator {
             Some(url) => (url.clone(), None),
@@ -53,12 +53,12 @@ impl CommonArgs {
             }
         };
         let api = CoordinatorApi::with_options(&url, ApiOptions::default().delays(RETRY_DELAYS)).map_err(of_subject)?;
-        Ok(DrilledJob { control, api, embedded, pending: self.data_dir.join("pending"), sabotage: self.sabotage })
+        Ok(InstrumentedJob { control, api, embedded, pending: self.data_dir.join("pending"), sabotage: self.sabotage })
     }
 }
 
 /// Puts an unmodified example job under the control of its crash test.
-pub struct DrilledJob {
+pub struct InstrumentedJob {
     /// Receives the points that the job passes.
     pub control: Arc<Control>,
     /// The coordinator's client.
@@ -68,7 +68,7 @@ pub struct DrilledJob {
     sabotage: Option<Sabotage>,
 }
 
-impl DrilledJob {
+impl InstrumentedJob {
     /// A function that wraps the output sink, so that it reports replayed commits and can be sabotaged.
     pub fn sink_wrapper<S: TwoPhaseSink>(&self) -> impl Fn(S) -> DrilledSink<S> + Send + Sync + use<S> {
         let control = self.control.clone();
@@ -77,7 +77,7 @@ impl DrilledJob {
     }
 
     /// Applies [`sink_wrapper`](Self::sink_wrapper) to one sink.
-    pub fn sink<S: TwoPhaseSink>(&self, sink: S) -> DrilledSink<S> {
+    pub fn wrap_sink<S: TwoPhaseSink>(&self, sink: S) -> DrilledSink<S> {
         self.sink_wrapper()(sink)
     }
 

@@ -6,16 +6,16 @@ mod job;
 
 use std::path::PathBuf;
 
-pub use self::job::{CommonArgs, DrilledJob};
-use crate::{DrillError, Targets, of_subject};
+pub use self::job::{CommonArgs, InstrumentedJob};
+use crate::{DrillError, KillTargets, of_subject};
 
 /// The job's options without their dashes, each with its value.
 pub type JobOptions = Vec<(&'static str, String)>;
 
 /// An example job with its servers and the reader of its output. Any error ends the crash test.
-pub trait Drill {
+pub trait CrashTest {
     /// What is killed, and when.
-    fn targets(&self) -> Targets;
+    fn kill_targets(&self) -> KillTargets;
 
     /// Creates the output of a pass.
     fn begin_pass(&mut self, _pass: &Pass) -> Result<(), DrillError> {
@@ -25,13 +25,13 @@ pub trait Drill {
     /// The options for the next start of the job, in addition to [`CommonArgs`](crate::CommonArgs).
     fn job_options(&mut self, pass: &Pass) -> Result<JobOptions, DrillError>;
 
-    /// Kills one of [`Targets::servers`] with SIGKILL, and restarts it.
+    /// Kills one of [`KillTargets::servers`] with SIGKILL, and restarts it.
     fn crash_server(&mut self, server: usize) -> Result<(), DrillError> {
         Err(of_subject(format!("the crash test has no server {server}")))
     }
 
     /// Reads and compares the output of a finished pass. A difference belongs in the report and is not an error.
-    /// `summary` is the line that the job passed to [`DrilledJob::finish`](crate::DrilledJob::finish).
+    /// `summary` is the line that the job passed to [`InstrumentedJob::finish`](crate::InstrumentedJob::finish).
     fn check_pass(&mut self, pass: &Pass, summary: &str) -> Result<(), DrillError>;
 }
 
@@ -56,7 +56,7 @@ impl Pass {
     }
 
     /// Odd passes have a coordinator process. In the others, the coordinator is embedded in the job.
-    pub(crate) fn is_embedded(&self) -> bool {
+    pub(crate) fn has_embedded_coordinator(&self) -> bool {
         self.number.is_multiple_of(2)
     }
 }

@@ -3,7 +3,7 @@
 use ratified_servers::program::{run, text};
 
 /// Runs the program in a new directory, requires this exit code, and returns its output.
-pub(crate) fn drill(program: &str, args: &[&str], code: i32) -> String {
+pub(crate) fn run_crash_test(program: &str, args: &[&str], code: i32) -> String {
     let dir = tempfile::tempdir().unwrap();
     let output = run(program, dir.path(), args);
     let report = text(&output);

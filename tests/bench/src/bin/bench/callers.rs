@@ -11,13 +11,13 @@ use uuid::Uuid;
 pub(crate) const CALLERS: u64 = 64;
 
 /// A client that was opened, and what it is called.
-pub(crate) struct Opened {
-    client: CoordinatorApi,
+pub(crate) struct Caller {
+    api: CoordinatorApi,
     name: ClientName,
     epoch: Epoch,
 }
 
-impl Opened {
+impl Caller {
     pub(crate) async fn new(client: &CoordinatorApi, name: String) -> Self {
         let name: ClientName = name.parse().expect("a name");
         let request = protocol::OpenRequest {
@@ -25,27 +25,27 @@ impl Opened {
             ..protocol::OpenRequest::new(protocol::Incarnation::new(Uuid::new_v4()))
         };
         let opened = client.open(&name, &request).await.expect("the client can be opened");
-        Self { client: client.clone(), name, epoch: opened.epoch }
+        Self { api: client.clone(), name, epoch: opened.epoch }
     }
 
     pub(crate) async fn begin(&self, id: TxnId, request: protocol::BeginRequest) {
         let request = protocol::BeginRequest { epoch: Some(self.epoch), ..request };
-        self.client.begin(&self.name, id, &request).await.expect("begin");
+        self.api.begin(&self.name, id, &request).await.expect("begin");
     }
 
     pub(crate) async fn prepare(&self, id: TxnId) {
         let payload = Some(protocol::Payload::new(&b"a handle of a usual size, some sixty bytes of file names"[..]));
         let request = protocol::PrepareRequest { epoch: Some(self.epoch), payload, ..Default::default() };
-        self.client.prepare(&self.name, id, &request).await.expect("prepare");
+        self.api.prepare(&self.name, id, &request).await.expect("prepare");
     }
 
     pub(crate) async fn commit(&self, id: TxnId) {
         let request = protocol::CommitRequest { epoch: Some(self.epoch), ..Default::default() };
-        self.client.commit(&self.name, id, &request, None).await.expect("commit");
+        self.api.commit(&self.name, id, &request, None).await.expect("commit");
     }
 
     /// begin, prepare and commit: one decision.
-    async fn decide(&self) {
+    async fn run_transaction(&self) {
         let id = new_id();
         self.begin(id, protocol::BeginRequest::default()).await;
         self.prepare(id).await;
@@ -54,7 +54,7 @@ impl Opened {
 }
 
 /// A client whose concurrent calls share requests, or have one each.
-pub(crate) fn client(url: &str, gather: bool) -> CoordinatorApi {
+pub(crate) fn connect(url: &str, gather: bool) -> CoordinatorApi {
     CoordinatorApi::with_options(url, ApiOptions::default().gather(gather)).expect("a client")
 }
 
@@ -63,16 +63,16 @@ pub(crate) fn new_id() -> TxnId {
 }
 
 /// Callers that share a client, each with a name of its own.
-pub(crate) async fn callers(client: &CoordinatorApi, prefix: &str) -> Vec<Arc<Opened>> {
+pub(crate) async fn open_callers(client: &CoordinatorApi, prefix: &str) -> Vec<Arc<Caller>> {
     let mut callers = Vec::new();
     for at in 0..CALLERS {
-        callers.push(Arc::new(Opened::new(client, format!("{prefix}.{at}")).await));
+        callers.push(Arc::new(Caller::new(client, format!("{prefix}.{at}")).await));
     }
     callers
 }
 
 /// Decisions per second of all callers, each one after the other, for this long.
-pub(crate) async fn decide_for(callers: &[Arc<Opened>], time: Duration) -> f64 {
+pub(crate) async fn measure_throughput(callers: &[Arc<Caller>], time: Duration) -> f64 {
     let began = Instant::now();
     let tasks: Vec<_> = callers
         .iter()
@@ -81,7 +81,7 @@ pub(crate) async fn decide_for(callers: &[Arc<Opened>], time: Duration) -> f64 {
             tokio::spawn(async move {
                 let mut decisions = 0_u32;
                 while began.elapsed() < time {
-                    caller.decide().await;
+                    caller.run_transaction().await;
                     decisions += 1;
                 }
                 decisions

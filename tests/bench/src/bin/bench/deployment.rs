@@ -6,7 +6,7 @@ use ratified::CoordinatorApi;
 use ratified_servers::Etcd;
 use ratified_tests::{config::Config, process::Ratifyd};
 
-use super::callers::{Opened, client};
+use super::callers::{Caller, connect};
 
 /// So many that each write has decisions of several to carry. They share requests, as the jobs of a process do.
 const CALLERS: usize = 512;
@@ -14,15 +14,15 @@ const CALLERS: usize = 512;
 const OPENERS: usize = 32;
 const PARTITIONS: usize = 6;
 /// Of etcd, as where a machine may be lost.
-pub(crate) const MEMBERS: usize = 3;
+pub(crate) const ETCD_MEMBERS: usize = 3;
 /// How often is looked what a coordinator serves, and how long a load of many clients may take.
-const LOOK: Duration = Duration::from_millis(20);
-const LOADED_WITHIN: Duration = Duration::from_secs(120);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+const LOAD_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A running coordinator and its callers.
-pub(crate) struct Site {
+pub(crate) struct Deployment {
     pub(crate) node: Ratifyd,
-    pub(crate) callers: Vec<Arc<Opened>>,
+    pub(crate) callers: Vec<Arc<Caller>>,
 }
 
 fn etcd_config(etcd: &Etcd) -> Config {
@@ -44,22 +44,22 @@ async fn until_serving(node: &Ratifyd) {
             if owners.iter().filter(|owner| owner["state"] == "SERVING").count() == PARTITIONS {
                 return;
             }
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     };
-    tokio::time::timeout(LOADED_WITHIN, served).await.expect("a coordinator has its share of the partitions");
+    tokio::time::timeout(LOAD_TIMEOUT, served).await.expect("a coordinator has its share of the partitions");
 }
 
-impl Site {
+impl Deployment {
     pub(crate) async fn new(node: Ratifyd) -> Self {
-        let api: CoordinatorApi = client(&node.url(), true);
+        let api: CoordinatorApi = connect(&node.url(), true);
         let open = |first| {
             let api = api.clone();
             tokio::spawn(async move {
                 let mut opened = Vec::new();
                 for at in (first..CALLERS).step_by(OPENERS) {
                     // With a dot they would be slots of one sink, and lie in one partition.
-                    opened.push(Arc::new(Opened::new(&api, format!("bench-{at}")).await));
+                    opened.push(Arc::new(Caller::new(&api, format!("bench-{at}")).await));
                 }
                 opened
             })
@@ -73,7 +73,7 @@ impl Site {
     }
 
     /// Starts a coordinator that keeps its state in this etcd.
-    pub(crate) async fn over(etcd: &Etcd) -> Self {
+    pub(crate) async fn start_on_etcd(etcd: &Etcd) -> Self {
         let node = Ratifyd::start(etcd_config(etcd)).await;
         until_serving(&node).await;
         Self::new(node).await

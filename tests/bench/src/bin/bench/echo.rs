@@ -19,12 +19,12 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 /// An echo in a process of its own.
-pub(crate) struct Echo {
+pub(crate) struct EchoServer {
     child: Child,
     dir: TempDir,
 }
 
-impl Echo {
+impl EchoServer {
     pub(crate) fn start() -> Self {
         let dir = tempfile::tempdir().unwrap();
         let program = std::env::current_exe().unwrap();
@@ -38,7 +38,7 @@ impl Echo {
     }
 }
 
-impl Drop for Echo {
+impl Drop for EchoServer {
     fn drop(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();

@@ -11,10 +11,10 @@ use ratified::{CoordinatorApi, protocol::BeginRequest};
 use ratified_tests::process::Ratifyd;
 
 use super::{
-    callers::{Opened, client, new_id},
-    echo::Echo,
+    callers::{Caller, connect, new_id},
+    echo::EchoServer,
     median,
-    report::{Aim, Figure},
+    report::{Figure, Target},
 };
 
 const SAMPLES: usize = 400;
@@ -24,9 +24,9 @@ const BYTES: [u8; 512] = [7; 512];
 /// Median latencies, one sample of each after the other.
 pub(crate) async fn measure(ratifyd: &Ratifyd) -> Vec<Figure> {
     let api = CoordinatorApi::new(&ratifyd.url()).expect("a client");
-    let caller = Opened::new(&api, "bench-latency".to_owned()).await;
-    let echo = Echo::start();
-    let echoing = Opened::new(&client(&echo.url().await, false), "bench-latency".to_owned()).await;
+    let caller = Caller::new(&api, "bench-latency".to_owned()).await;
+    let echo = EchoServer::start();
+    let echoing = Caller::new(&connect(&echo.url().await, false), "bench-latency".to_owned()).await;
     // Beside the store, not in it.
     let mut file = File::create(ratifyd.data_dir().with_extension("fdatasync")).expect("a file beside the store");
     let (mut commits, mut syncs, mut calls) = (Vec::new(), Vec::new(), Vec::new());
@@ -52,8 +52,8 @@ pub(crate) async fn measure(ratifyd: &Ratifyd) -> Vec<Figure> {
     println!("  ratio                  {:>9.2}", commit / sync);
     println!("  to both together       {:>9.2}", commit / (sync + call));
     vec![
-        Figure::new("a lone caller's commit against write + fdatasync", commit / sync, Aim::AtMost(1.5)),
-        Figure::new("the same against write + fdatasync and a call without work", commit / (sync + call), Aim::None),
+        Figure::new("a lone caller's commit against write + fdatasync", commit / sync, Target::AtMost(1.5)),
+        Figure::new("the same against write + fdatasync and a call without work", commit / (sync + call), Target::None),
     ]
 }
 

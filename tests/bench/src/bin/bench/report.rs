@@ -2,7 +2,7 @@
 
 /// What a figure is to be.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Aim {
+pub(crate) enum Target {
     AtLeast(f64),
     AtMost(f64),
     /// Nothing in particular: it is shown.
@@ -11,23 +11,23 @@ pub(crate) enum Aim {
 
 /// A figure.
 pub(crate) struct Figure {
-    what: String,
+    label: String,
     value: f64,
-    aim: Aim,
+    target: Target,
 }
 
 impl Figure {
-    pub(crate) fn new(what: impl Into<String>, value: f64, aim: Aim) -> Self {
-        Self { what: what.into(), value, aim }
+    pub(crate) fn new(what: impl Into<String>, value: f64, aim: Target) -> Self {
+        Self { label: what.into(), value, target: aim }
     }
 
     fn row(&self) -> String {
-        let (aim, is_met) = match self.aim {
-            Aim::AtLeast(least) => (format!(">= {least}"), self.value >= least),
-            Aim::AtMost(most) => (format!("<= {most}"), self.value <= most),
-            Aim::None => (String::new(), true),
+        let (aim, is_met) = match self.target {
+            Target::AtLeast(least) => (format!(">= {least}"), self.value >= least),
+            Target::AtMost(most) => (format!("<= {most}"), self.value <= most),
+            Target::None => (String::new(), true),
         };
-        format!("{:<76} {:>8.2}   {aim:<8} {}", self.what, self.value, if is_met { "" } else { "missed" })
+        format!("{:<76} {:>8.2}   {aim:<8} {}", self.label, self.value, if is_met { "" } else { "missed" })
     }
 }
 

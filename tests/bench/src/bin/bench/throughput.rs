@@ -6,22 +6,22 @@ use ratified::protocol::BeginRequest;
 use ratified_tests::process::Ratifyd;
 
 use super::{
-    callers::{CALLERS, Opened, callers, client, decide_for, new_id},
+    callers::{CALLERS, Caller, connect, measure_throughput, new_id, open_callers},
     median,
-    report::{Aim, Figure},
+    report::{Figure, Target},
 };
 
 const SAMPLES: usize = 400;
 
 /// Decisions per second with and without, one after the other in every round, and how long a lone caller waits.
 pub(crate) async fn measure(ratifyd: &Ratifyd, round: Duration, rounds: u64) -> Vec<Figure> {
-    let shared = callers(&client(&ratifyd.url(), true), "gathered").await;
-    let apart = callers(&client(&ratifyd.url(), false), "apart").await;
-    decide_for(&shared, round / 5).await;
-    decide_for(&apart, round / 5).await;
+    let shared = open_callers(&connect(&ratifyd.url(), true), "gathered").await;
+    let apart = open_callers(&connect(&ratifyd.url(), false), "apart").await;
+    measure_throughput(&shared, round / 5).await;
+    measure_throughput(&apart, round / 5).await;
     let (mut with, mut without, mut ratios) = (Vec::new(), Vec::new(), Vec::new());
     for _ in 0..rounds {
-        let (ours, theirs) = (decide_for(&shared, round).await, decide_for(&apart, round).await);
+        let (ours, theirs) = (measure_throughput(&shared, round).await, measure_throughput(&apart, round).await);
         with.push(ours);
         without.push(theirs);
         ratios.push(ours / theirs);
@@ -43,13 +43,13 @@ pub(crate) async fn measure(ratifyd: &Ratifyd, round: Duration, rounds: u64) -> 
         Figure::new(
             "decisions per second, 64 callers that share requests, against one for each",
             ratio,
-            Aim::AtLeast(4.0),
+            Target::AtLeast(4.0),
         ),
-        Figure::new("a lone caller's commit, with sharing against without", with / without, Aim::AtMost(1.05)),
+        Figure::new("a lone caller's commit, with sharing against without", with / without, Target::AtMost(1.05)),
     ]
 }
 
-async fn commit_alone(caller: &Opened) -> f64 {
+async fn commit_alone(caller: &Caller) -> f64 {
     let id = new_id();
     caller.begin(id, BeginRequest::default()).await;
     caller.prepare(id).await;

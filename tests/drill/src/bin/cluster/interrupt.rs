@@ -19,18 +19,18 @@ pub(crate) struct Interrupt(Arc<AtomicBool>);
 
 impl Interrupt {
     /// Heeds the signals from now on.
-    pub(crate) fn heed() -> Self {
+    pub(crate) fn listen() -> Self {
         let is_heard = Arc::<AtomicBool>::default();
-        tokio::spawn(obey(is_heard.clone()));
+        tokio::spawn(handle_signals(is_heard.clone()));
         Self(is_heard)
     }
 
-    pub(crate) fn is_heard(&self) -> bool {
+    pub(crate) fn is_requested(&self) -> bool {
         self.0.load(Ordering::SeqCst)
     }
 }
 
-async fn obey(is_heard: Arc<AtomicBool>) {
+async fn handle_signals(is_heard: Arc<AtomicBool>) {
     // Without a handler a signal ends the drill at once, as it does any program.
     let signals = (signal(SignalKind::interrupt()), signal(SignalKind::terminate()));
     let (Ok(mut interrupt), Ok(mut terminate)) = signals else { return };

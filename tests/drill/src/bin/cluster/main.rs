@@ -22,20 +22,20 @@ use std::{
 
 use clap::{Parser, Subcommand};
 use ratified::CoordinatorApi;
-use ratified_drill::{Draw, DrillError, cli, fresh_dir, of_subject};
+use ratified_drill::{Draw, DrillError, cli, of_subject, recreate_work_dir};
 use tokio::runtime::Handle;
 
 use self::{
-    faults::{Fault, Faults, Progress},
+    faults::{Fault, FaultSchedule, Progress},
     interrupt::Interrupt,
-    invariants::{Asker, ClusterReport, Survived, Written},
-    model::{Cluster, Counting, NodeArgs, PATIENCE, Prober},
+    invariants::{ClusterReport, FaultLatencies, OutcomeChecker, OutputCounts},
+    model::{Cluster, CountingJob, NodeArgs, Prober, RECOVERY_TIMEOUT},
 };
 
 /// How long a job may take to end; on a slow machine it does much at once then.
-const ENDS_WITHIN: Duration = Duration::from_secs(180);
+const JOB_STOP_TIMEOUT: Duration = Duration::from_secs(180);
 /// How many faults there are, unless it is said how many or for how long.
-const FAULTS: u64 = 30;
+const DEFAULT_FAULTS: u64 = 30;
 
 /// Runs jobs on three coordinators and three etcd members, injects process, network, clock and disk faults one at a time,
 /// then checks every record and reports commit delays.
@@ -86,26 +86,26 @@ async fn main() -> ExitCode {
     let mut cli = Cli::parse();
     cli.secure |= cli.kinds.iter().any(|fault| fault.needs_auth());
     match cli.child.take() {
-        Some(Child::Node(node)) => cli::exit(node.run().await),
+        Some(Child::Node(node)) => cli::exit_code(node.run().await),
         None => {
-            let kills = match (cli.most(), cli.minutes) {
+            let kills = match (cli.max_faults(), cli.minutes) {
                 (Some(faults), _) => faults.to_string(),
                 (None, minutes) => format!("{} minutes of", minutes.unwrap_or_default()),
             };
-            let (seed, runtime, interrupt) = (cli.seed, Handle::current(), Interrupt::heed());
-            cli::drill(kills, seed, move || cli.run(&runtime, &interrupt)).await
+            let (seed, runtime, interrupt) = (cli.seed, Handle::current(), Interrupt::listen());
+            cli::run_and_report(kills, seed, move || cli.run(&runtime, &interrupt)).await
         }
     }
 }
 
 impl Cli {
     /// How many faults, if it does not end by the time alone.
-    fn most(&self) -> Option<u64> {
-        self.faults.or_else(|| self.minutes.is_none().then_some(FAULTS))
+    fn max_faults(&self) -> Option<u64> {
+        self.faults.or_else(|| self.minutes.is_none().then_some(DEFAULT_FAULTS))
     }
 
     fn run(self, runtime: &Handle, interrupt: &Interrupt) -> Result<ClusterReport, DrillError> {
-        fresh_dir(&self.dir)?;
+        recreate_work_dir(&self.dir)?;
         // The processes of the drill work there.
         let dir = self.dir.canonicalize().map_err(|source| DrillError::Io { path: self.dir.clone(), source })?;
         let mut cluster = Cluster::start(runtime, self.lease_ttl, self.secure, &dir, Draw::new(!self.seed))?;
@@ -114,49 +114,49 @@ impl Cli {
         let begun = Instant::now();
         let mut jobs = Vec::new();
         for number in 0..self.jobs.max(1) {
-            jobs.push(Counting::start(runtime, number, &dir, api()?, pause * 2)?);
+            jobs.push(CountingJob::start(runtime, number, &dir, api()?, pause * 2)?);
         }
-        let prober = Prober::start(runtime, api()?, Asker::new(urls.clone()), pause);
+        let prober = Prober::start(runtime, api()?, OutcomeChecker::new(urls.clone()), pause);
         prober.wait_for_commits()?;
-        let mut survived = Survived::default();
-        let struck = self.strike(&mut cluster, &prober, interrupt, &mut survived);
-        let ended = struck.and_then(|()| Ok((prober.stop(runtime, PATIENCE)?, stop_all(runtime, jobs)?)));
+        let mut survived = FaultLatencies::default();
+        let struck = self.inject_faults(&mut cluster, &prober, interrupt, &mut survived);
+        let ended = struck.and_then(|()| Ok((prober.stop(runtime, RECOVERY_TIMEOUT)?, stop_jobs(runtime, jobs)?)));
         let (calls, written) = ended.inspect_err(|_| eprintln!("until then:\n{survived}"))?;
         Ok(ClusterReport {
-            survived,
+            latencies: survived,
             lease_ttl_seconds: self.lease_ttl,
             is_secure: self.secure,
-            calls,
-            written,
-            restarted: cluster.nodes.restarted,
-            took: begun.elapsed(),
+            probes: calls,
+            output: written,
+            unexpected_exits: cluster.nodes.unexpected_exits,
+            elapsed: begun.elapsed(),
             dir: self.dir,
         })
     }
 
     /// One fault after the other, each when all callers go on after the one before.
-    fn strike(
+    fn inject_faults(
         &self,
         cluster: &mut Cluster,
         prober: &Prober,
         interrupt: &Interrupt,
-        survived: &mut Survived,
+        survived: &mut FaultLatencies,
     ) -> Result<(), DrillError> {
-        let (mut progress, begun) = (Progress::new(self.most()), Instant::now());
+        let (mut progress, begun) = (Progress::new(self.max_faults()), Instant::now());
         let is_over = |struck: u64| {
             let is_late = self.minutes.is_some_and(|minutes| begun.elapsed().as_secs() >= minutes.saturating_mul(60));
-            is_late || interrupt.is_heard() || self.most().is_some_and(|most| struck >= most)
+            is_late || interrupt.is_requested() || self.max_faults().is_some_and(|most| struck >= most)
         };
-        for fault in Faults::new(self.seed, &self.kinds).filter(|fault| self.secure || !fault.needs_auth()) {
+        for fault in FaultSchedule::new(self.seed, &self.kinds).filter(|fault| self.secure || !fault.needs_auth()) {
             if is_over(survived.count()) {
                 break;
             }
-            progress.strikes(fault);
-            prober.take_longest();
-            cluster.suffer(fault, prober)?;
-            let gap = prober.take_longest();
-            survived.add(fault, gap);
-            progress.struck(fault, gap);
+            progress.begin_fault(fault);
+            prober.take_max_latency();
+            cluster.inject(fault, prober)?;
+            let gap = prober.take_max_latency();
+            survived.record(fault, gap);
+            progress.end_fault(fault, gap);
         }
         progress.finish();
         Ok(())
@@ -164,6 +164,6 @@ impl Cli {
 }
 
 /// What all jobs have left.
-fn stop_all(runtime: &Handle, jobs: Vec<Counting>) -> Result<Written, DrillError> {
-    jobs.into_iter().try_fold(Written::default(), |all, job| Ok(all.plus(job.stop(runtime, ENDS_WITHIN)?)))
+fn stop_jobs(runtime: &Handle, jobs: Vec<CountingJob>) -> Result<OutputCounts, DrillError> {
+    jobs.into_iter().try_fold(OutputCounts::default(), |all, job| Ok(all.plus(job.stop(runtime, JOB_STOP_TIMEOUT)?)))
 }

@@ -3,11 +3,11 @@
 use std::fmt;
 
 use earthquakes::{Tally, Written};
-use ratified_drill::{Findings, RowCounts, Survived};
+use ratified_drill::{Findings, KillStats, RowCounts};
 
 /// What a drill found.
 #[derive(Debug, Default)]
-pub(crate) struct QuakeFindings {
+pub(crate) struct EarthquakesFindings {
     /// The counts of one pass.
     expected: Tally,
     /// The lines that the passes report as read and as filtered.
@@ -21,13 +21,13 @@ pub(crate) struct QuakeFindings {
     pub(crate) is_uninterrupted_exact: bool,
 }
 
-impl QuakeFindings {
+impl EarthquakesFindings {
     pub(crate) fn new(expected: Tally) -> Self {
         Self { expected, ..Self::default() }
     }
 
     /// Adds one pass.
-    pub(crate) fn add(&mut self, reported: Tally, expected: &Written, written: &Written) {
+    pub(crate) fn add_pass(&mut self, reported: Tally, expected: &Written, written: &Written) {
         self.lines += reported.lines;
         self.filtered += reported.filtered;
         self.events.compare_lines(&expected.events, &written.events);
@@ -41,12 +41,12 @@ impl QuakeFindings {
     }
 }
 
-impl Findings for QuakeFindings {
+impl Findings for EarthquakesFindings {
     fn is_exact(&self, passes: u64) -> bool {
         self.equal == passes && self.is_uninterrupted_exact && self.is_balanced()
     }
 
-    fn write(&self, f: &mut fmt::Formatter<'_>, survived: &Survived) -> fmt::Result {
+    fn write_table(&self, f: &mut fmt::Formatter<'_>, survived: &KillStats) -> fmt::Result {
         let Self { expected, events, rejects, .. } = self;
         let passes = survived.passes;
         writeln!(f, "{:<44}{:>14}{:>14}", "", "one pass", format!("{passes} passes"))?;

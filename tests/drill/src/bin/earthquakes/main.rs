@@ -16,10 +16,10 @@ use std::{
 
 use clap::Args;
 use earthquakes::Written;
-use ratified_drill::{Drill, DrillError, JobOptions, Pass, Plan, Report, Targets, cli, of_subject};
+use ratified_drill::{CrashTest, DrillError, JobOptions, KillTargets, Pass, Plan, Report, cli, of_subject};
 use tokio::runtime::Handle;
 
-use self::{faults::malformed_input::damage, invariants::QuakeFindings, model::dead_letters};
+use self::{faults::malformed_input::insert_malformed_lines, invariants::EarthquakesFindings, model::dead_letters};
 
 /// The damaged copy of the catalogue.
 const INPUT: &str = "damaged.csv";
@@ -43,37 +43,38 @@ async fn main() -> ExitCode {
 
 impl Cli {
     /// Kills as planned, and compares.
-    fn run(self, plan: Plan, _: Handle) -> Result<Report<QuakeFindings>, DrillError> {
+    fn run(self, plan: Plan, _: Handle) -> Result<Report<EarthquakesFindings>, DrillError> {
         if self.checkpoint_records < 2 {
             let why = "--checkpoint-records must be at least 2, so that the test can kill a commit between two renames";
             return Err(of_subject(why));
         }
         let input = plan.dir.join(INPUT);
         let catalogue = fs::read(&self.input).map_err(DrillError::of_file(&self.input))?;
-        fs::write(&input, damage(&catalogue, plan.seed)).map_err(DrillError::of_file(&input))?;
+        fs::write(&input, insert_malformed_lines(&catalogue, plan.seed)).map_err(DrillError::of_file(&input))?;
         let (mut expected, of_one_pass) = Written::without_sink(&input).map_err(of_subject)?;
-        expected.rejects = dead_letters::expected(&input).map_err(of_subject)?;
-        let mut quakes = Quakes { cli: self, input, expected, findings: QuakeFindings::new(of_one_pass) };
+        expected.rejects = dead_letters::expected_lines(&input).map_err(of_subject)?;
+        let mut quakes =
+            EarthquakesTest { cli: self, input, expected, findings: EarthquakesFindings::new(of_one_pass) };
 
         let uninterrupted = plan.dir.join("uninterrupted");
         plan.run_uninterrupted(&mut quakes, &uninterrupted)?;
-        quakes.findings.is_uninterrupted_exact = written(&uninterrupted)? == quakes.expected;
+        quakes.findings.is_uninterrupted_exact = read_output(&uninterrupted)? == quakes.expected;
         let survived = plan.run(&mut quakes)?;
-        Ok(Report { plan, survived, servers: Vec::new(), findings: quakes.findings })
+        Ok(Report { plan, stats: survived, servers: Vec::new(), findings: quakes.findings })
     }
 }
 
 /// The job while it is drilled, and what was found so far.
-struct Quakes {
+struct EarthquakesTest {
     cli: Cli,
     input: PathBuf,
     expected: Written,
-    findings: QuakeFindings,
+    findings: EarthquakesFindings,
 }
 
-impl Drill for Quakes {
-    fn targets(&self) -> Targets {
-        faults::targets()
+impl CrashTest for EarthquakesTest {
+    fn kill_targets(&self) -> KillTargets {
+        faults::kill_targets()
     }
 
     fn job_options(&mut self, pass: &Pass) -> Result<JobOptions, DrillError> {
@@ -87,16 +88,16 @@ impl Drill for Quakes {
     fn check_pass(&mut self, pass: &Pass, summary: &str) -> Result<(), DrillError> {
         let tally =
             model::parse_tally(summary).ok_or_else(|| DrillError::Garbled { name: "job", line: summary.to_owned() })?;
-        self.findings.add(tally, &self.expected, &written(&pass.dir)?);
+        self.findings.add_pass(tally, &self.expected, &read_output(&pass.dir)?);
         Ok(())
     }
 }
 
 /// Everything visible in the output and dead-letter directories.
-fn written(pass: &Path) -> Result<Written, DrillError> {
+fn read_output(pass: &Path) -> Result<Written, DrillError> {
     let output = output_dir(pass);
     let mut written = Written::read(&output).map_err(of_subject)?;
-    written.rejects.extend(Written::read(&model::letters_dir(&output)).map_err(of_subject)?.rejects);
+    written.rejects.extend(Written::read(&model::dead_letters_dir(&output)).map_err(of_subject)?.rejects);
     Ok(written)
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ratified_drill::{KillPoint, Targets};
+use ratified_drill::{KillPoint, KillTargets};
 
 const POINTS: [KillPoint; 7] = [
     KillPoint::BEGUN,
@@ -15,10 +15,10 @@ const POINTS: [KillPoint; 7] = [
 ];
 
 /// The kill points and the processes to kill.
-pub(crate) fn targets() -> Targets {
-    Targets {
+pub(crate) fn kill_targets() -> KillTargets {
+    KillTargets {
         points: &POINTS,
-        faults: Targets::WITH_SERVERS,
+        faults: KillTargets::WITH_SERVERS,
         servers: vec!["PostgreSQL"],
         longest_delay: Duration::from_millis(300),
         checkpoint_flag: "--kills",

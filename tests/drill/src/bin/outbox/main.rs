@@ -13,11 +13,13 @@ use std::process::ExitCode;
 
 use clap::Args;
 use outbox::{Error, Found, Schema, compare};
-use ratified_drill::{Drill, DrillError, JobOptions, NO_POSTGRES, Pass, Plan, Report, Targets, cli, need, of_subject};
+use ratified_drill::{
+    CrashTest, DrillError, JobOptions, KillTargets, NO_POSTGRES, Pass, Plan, Report, cli, of_subject, require,
+};
 use ratified_servers::Postgres;
 use tokio::runtime::Handle;
 
-use self::invariants::ShopFindings;
+use self::invariants::OutboxFindings;
 
 /// Instances of the shop, one after the other: each life finds what others have left.
 const INSTANCES: u64 = 3;
@@ -41,39 +43,39 @@ async fn main() -> ExitCode {
 
 impl Cli {
     /// Starts PostgreSQL, kills as planned, and compares. Blocks; the runtime is for looking at the tables.
-    fn run(self, plan: Plan, runtime: Handle) -> Result<Report<ShopFindings>, DrillError> {
-        need(Postgres::is_installed(), NO_POSTGRES)?;
+    fn run(self, plan: Plan, runtime: Handle) -> Result<Report<OutboxFindings>, DrillError> {
+        require(Postgres::is_installed(), NO_POSTGRES)?;
         let postgres = Postgres::start();
-        let mut subject = Drilled { cli: self, runtime, postgres, lives: 0, found: Found::default() };
+        let mut subject = OutboxTest { cli: self, runtime, postgres, starts: 0, found: Found::default() };
         let survived = plan.run(&mut subject)?;
-        let Drilled { cli, postgres, found, .. } = subject;
-        let findings = ShopFindings { orders: cli.orders, found };
-        Ok(Report { plan, survived, servers: vec![postgres.version()], findings })
+        let OutboxTest { cli, postgres, found, .. } = subject;
+        let findings = OutboxFindings { orders: cli.orders, found };
+        Ok(Report { plan, stats: survived, servers: vec![postgres.version()], findings })
     }
 }
 
 /// The shop while it is drilled, its database, and what was found so far.
-struct Drilled {
+struct OutboxTest {
     cli: Cli,
     runtime: Handle,
     postgres: Postgres,
-    lives: u64,
+    starts: u64,
     found: Found,
 }
 
-impl Drill for Drilled {
-    fn targets(&self) -> Targets {
-        faults::targets()
+impl CrashTest for OutboxTest {
+    fn kill_targets(&self) -> KillTargets {
+        faults::kill_targets()
     }
 
     fn job_options(&mut self, pass: &Pass) -> Result<JobOptions, DrillError> {
-        self.lives += 1;
+        self.starts += 1;
         Ok(vec![
             ("postgres", self.postgres.url()),
             ("schema", pass.schema()),
             ("topic", pass.dir.join("topic").display().to_string()),
             ("orders", self.cli.orders.to_string()),
-            ("instance", format!("i{}", self.lives % INSTANCES)),
+            ("instance", format!("i{}", self.starts % INSTANCES)),
             ("abort-from-absence", self.cli.abort_from_absence.to_string()),
         ])
     }

@@ -50,7 +50,7 @@ impl JobArgs {
         let schema = Schema::new(&self.postgres, &self.schema)?;
         schema.make().await?;
         let messages = Topic::new(LocalLog::open(&self.topic).await?)?;
-        let sink = drilled.sink(messages.sink());
+        let sink = drilled.wrap_sink(messages.sink());
         let points = drilled.control.clone();
         let mut half = half_messages(&schema, &self.instance, sink, drilled.api.clone())?
             .checks(if self.abort_from_absence { HASTY_CHECK } else { FIRST_CHECK }, NEXT_CHECK)

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ratified_drill::{KillPoint, Targets};
+use ratified_drill::{KillPoint, KillTargets};
 
 const POINTS: [KillPoint; 6] = [
     KillPoint::BEGUN,
@@ -14,10 +14,10 @@ const POINTS: [KillPoint; 6] = [
 ];
 
 /// The kill points and the processes to kill.
-pub(crate) fn targets() -> Targets {
-    Targets {
+pub(crate) fn kill_targets() -> KillTargets {
+    KillTargets {
         points: &POINTS,
-        faults: Targets::JOB_AND_COORDINATOR,
+        faults: KillTargets::JOB_AND_COORDINATOR,
         servers: Vec::new(),
         longest_delay: Duration::from_millis(150),
         checkpoint_flag: "--epoch-events",

@@ -2,11 +2,11 @@
 
 use std::fmt;
 
-use ratified_drill::{Findings, RowCounts, Survived};
+use ratified_drill::{Findings, KillStats, RowCounts};
 
 /// What a drill found.
 #[derive(Debug, Clone)]
-pub(crate) struct FlowFindings {
+pub(crate) struct TimelyFindings {
     /// Epochs of one pass.
     pub(crate) epochs: u64,
     /// Rows that one pass must leave.
@@ -15,12 +15,12 @@ pub(crate) struct FlowFindings {
     pub(crate) rows: RowCounts,
 }
 
-impl Findings for FlowFindings {
+impl Findings for TimelyFindings {
     fn is_exact(&self, _passes: u64) -> bool {
         self.rows.is_exact()
     }
 
-    fn write(&self, f: &mut fmt::Formatter<'_>, survived: &Survived) -> fmt::Result {
+    fn write_table(&self, f: &mut fmt::Formatter<'_>, survived: &KillStats) -> fmt::Result {
         let passes = survived.passes;
         writeln!(f, "{:<44}{:>14}{:>14}", "", "one pass", format!("{passes} passes"))?;
         writeln!(f, "{:<44}{:>14}{:>14}", "epochs", self.epochs, self.epochs * passes)?;

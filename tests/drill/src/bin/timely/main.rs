@@ -12,12 +12,13 @@ use std::{path::PathBuf, process::ExitCode};
 
 use clap::Args;
 use ratified_drill::{
-    Draw, Drill, DrillError, JobOptions, KILLS_PER_PASS, Pass, Plan, Report, RowCounts, Targets, cli, of_subject,
+    CrashTest, Draw, DrillError, JobOptions, KILLS_PER_PASS, KillTargets, Pass, Plan, Report, RowCounts, cli,
+    of_subject,
 };
 use timely_sink::{events_of, expected_rows, visible_rows};
 use tokio::runtime::Handle;
 
-use self::invariants::FlowFindings;
+use self::invariants::TimelyFindings;
 
 const MAX_WORKERS: u64 = 4;
 /// Epochs per kill: a life gets a few of them far, and the last kill must still meet work.
@@ -42,7 +43,7 @@ async fn main() -> ExitCode {
 
 impl Cli {
     /// Kills as planned, and compares.
-    fn run(self, plan: Plan, _: Handle) -> Result<Report<FlowFindings>, DrillError> {
+    fn run(self, plan: Plan, _: Handle) -> Result<Report<TimelyFindings>, DrillError> {
         let epoch_events = usize::try_from(self.epoch_events).map_err(of_subject)?;
         let once = events_of(&self.input, 1, epoch_events).map_err(of_subject)?;
         let kills = KILLS_PER_PASS.min(plan.kills) as u64;
@@ -51,26 +52,26 @@ impl Cli {
         let expected = expected_rows(&events).map_err(of_subject)?;
         let epochs = events.last().map_or(0, |event| event.epoch);
         let expected_rows = expected.iter().filter(|byte| **byte == b'\n').count() as u64;
-        let findings = FlowFindings { epochs, expected_rows, rows: RowCounts::default() };
-        let mut dataflow = Dataflow { draw: Draw::new(plan.seed), passes, expected, findings, cli: self };
+        let findings = TimelyFindings { epochs, expected_rows, rows: RowCounts::default() };
+        let mut dataflow = TimelyTest { draw: Draw::new(plan.seed), passes, expected, findings, cli: self };
         let survived = plan.run(&mut dataflow)?;
-        Ok(Report { plan, survived, servers: Vec::new(), findings: dataflow.findings })
+        Ok(Report { plan, stats: survived, servers: Vec::new(), findings: dataflow.findings })
     }
 }
 
 /// The dataflow while it is drilled, and what was found so far.
-struct Dataflow {
+struct TimelyTest {
     cli: Cli,
     draw: Draw,
     /// How often the catalogue is read.
     passes: u64,
     expected: Vec<u8>,
-    findings: FlowFindings,
+    findings: TimelyFindings,
 }
 
-impl Drill for Dataflow {
-    fn targets(&self) -> Targets {
-        faults::targets()
+impl CrashTest for TimelyTest {
+    fn kill_targets(&self) -> KillTargets {
+        faults::kill_targets()
     }
 
     fn job_options(&mut self, pass: &Pass) -> Result<JobOptions, DrillError> {

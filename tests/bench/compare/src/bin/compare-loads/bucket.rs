@@ -23,18 +23,18 @@ const TOTALS: &str = "import glob, pyarrow.compute as pc, pyarrow.parquet as pq
 ids = pq.read_table(glob.glob('out/*.parquet'), columns=['id'])['id']
 print(len(ids), pc.sum(ids).as_py(), sep='|')";
 
-struct Site<'a> {
+struct BucketBench<'a> {
     job: &'a Path,
     server: SeaweedFs,
 }
 
 pub(crate) fn compare(job: &Path, rounds: u32, report: &mut Report) -> Result<()> {
-    let site = Site { job, server: SeaweedFs::start() };
+    let site = BucketBench { job, server: SeaweedFs::start() };
     site.server.make_bucket("large");
     site.large_objects(rounds, report)
 }
 
-impl Site<'_> {
+impl BucketBench<'_> {
     /// Uploads payments in parts, each with the header, and also writes them to `dir`.
     fn upload(&self, bucket: &str, objects: usize, rows: usize, dir: &Path) -> Result<Input> {
         let input = Input::write(Shape::Payments, (objects * rows) as u64, None)?;

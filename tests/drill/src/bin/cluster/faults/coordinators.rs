@@ -5,24 +5,24 @@ use std::time::{Duration, Instant};
 use ratified_drill::{DrillError, of_subject};
 use ratified_servers::process::wait_for;
 
-use crate::model::{Cluster, MEMBERS, Prober};
+use crate::model::{CLUSTER_SIZE, Cluster, Prober};
 
 /// How much later than a lease ends etcd may notice.
-pub(super) const NOTICED_WITHIN: Duration = Duration::from_secs(1);
+pub(super) const EXPIRY_MARGIN: Duration = Duration::from_secs(1);
 /// By how many seconds a clock is set off: an hour, a month.
 const OFFSETS: [i64; 4] = [3_600, -3_600, 2_592_000, -2_592_000];
 
 pub(super) fn kill(cluster: &mut Cluster, prober: &Prober) -> Result<(), DrillError> {
-    let node = cluster.busy_node()?;
+    let node = cluster.random_owner()?;
     node.kill()?;
     prober.wait_for_commits()?;
-    node.start_again()
+    node.restart()
 }
 
 /// It goes on when others have what was its.
-pub(super) fn stop(cluster: &mut Cluster, prober: &Prober) -> Result<(), DrillError> {
-    let past_lease = cluster.lease_ttl + NOTICED_WITHIN;
-    let node = cluster.busy_node()?;
+pub(super) fn pause_past_lease(cluster: &mut Cluster, prober: &Prober) -> Result<(), DrillError> {
+    let past_lease = cluster.lease_ttl + EXPIRY_MARGIN;
+    let node = cluster.random_owner()?;
     node.pause();
     let since = Instant::now();
     prober.wait_for_commits()?;
@@ -31,21 +31,21 @@ pub(super) fn stop(cluster: &mut Cluster, prober: &Prober) -> Result<(), DrillEr
     Ok(())
 }
 
-pub(super) fn end(cluster: &mut Cluster, prober: &Prober) -> Result<(), DrillError> {
-    let node = cluster.busy_node()?;
-    node.end()?;
+pub(super) fn shut_down(cluster: &mut Cluster, prober: &Prober) -> Result<(), DrillError> {
+    let node = cluster.random_owner()?;
+    node.shut_down()?;
     prober.wait_for_commits()?;
-    node.start_again()
+    node.restart()
 }
 
 /// As at an upgrade.
-pub(super) fn restart_all(cluster: &mut Cluster, prober: &Prober) -> Result<(), DrillError> {
-    for at in 0..MEMBERS {
+pub(super) fn rolling_restart(cluster: &mut Cluster, prober: &Prober) -> Result<(), DrillError> {
+    for at in 0..CLUSTER_SIZE {
         if let Some(node) = cluster.nodes.get_mut(at) {
-            node.end()?;
-            node.start_again()?;
+            node.shut_down()?;
+            node.restart()?;
         }
-        cluster.nodes.wait_until_whole()?;
+        cluster.nodes.wait_until_converged()?;
         prober.wait_for_commits()?;
     }
     Ok(())
@@ -53,7 +53,7 @@ pub(super) fn restart_all(cluster: &mut Cluster, prober: &Prober) -> Result<(), 
 
 /// By hand, while its coordinator goes on: the others take over from somebody who lives.
 pub(super) fn revoke_lease(cluster: &mut Cluster) -> Result<(), DrillError> {
-    let Cluster { etcd, draw, .. } = cluster;
+    let Cluster { etcd, rng: draw, .. } = cluster;
     // There are others as well, of which a coordinator did not hear that it had got them.
     let is_of_member = |lease: &str| {
         let told = etcd.try_ctl(&["lease", "timetolive", lease, "--keys"]);
@@ -73,9 +73,9 @@ pub(super) fn revoke_lease(cluster: &mut Cluster) -> Result<(), DrillError> {
     Ok(())
 }
 
-pub(super) fn set_clock(cluster: &mut Cluster, prober: &Prober) -> Result<(), DrillError> {
-    let offset = OFFSETS.get(cluster.draw.index(OFFSETS.len())).copied().unwrap_or_default();
-    let node = cluster.busy_node()?;
+pub(super) fn jump_clock(cluster: &mut Cluster, prober: &Prober) -> Result<(), DrillError> {
+    let offset = OFFSETS.get(cluster.rng.index(OFFSETS.len())).copied().unwrap_or_default();
+    let node = cluster.random_owner()?;
     node.clock.set(offset);
     prober.wait_for_commits()?;
     node.clock.set(0);

@@ -2,21 +2,21 @@
 
 use ratified_drill::DrillError;
 
-use crate::model::{Cluster, MEMBERS, Prober};
+use crate::model::{CLUSTER_SIZE, Cluster, Prober};
 
 /// How often the history is cut while partitions are read. Without an end nobody could ever read one to its end.
 const COMPACTIONS: u32 = 8;
 
 pub(super) fn kill_leader(cluster: &mut Cluster, prober: &Prober) -> Result<(), DrillError> {
-    let leader = cluster.leader()?;
+    let leader = cluster.etcd_leader()?;
     cluster.etcd.kill(leader);
     prober.wait_for_commits()?;
     cluster.etcd.start_again(leader);
     Ok(())
 }
 
-pub(super) fn stop_leader(cluster: &mut Cluster, prober: &Prober) -> Result<(), DrillError> {
-    let leader = cluster.leader()?;
+pub(super) fn pause_leader(cluster: &mut Cluster, prober: &Prober) -> Result<(), DrillError> {
+    let leader = cluster.etcd_leader()?;
     cluster.etcd.pause(leader);
     prober.wait_for_commits()?;
     cluster.etcd.resume(leader);
@@ -25,7 +25,7 @@ pub(super) fn stop_leader(cluster: &mut Cluster, prober: &Prober) -> Result<(), 
 
 /// Any member's: it is taken out, and joins with nothing.
 pub(super) fn lose_disk(cluster: &mut Cluster, prober: &Prober) -> Result<(), DrillError> {
-    let member = cluster.draw.index(MEMBERS);
+    let member = cluster.rng.index(CLUSTER_SIZE);
     cluster.etcd.kill(member);
     prober.wait_for_commits()?;
     cluster.etcd.replace_disk(member);
@@ -33,22 +33,22 @@ pub(super) fn lose_disk(cluster: &mut Cluster, prober: &Prober) -> Result<(), Dr
 }
 
 /// Callers wait for an operator.
-pub(super) fn fill(cluster: &mut Cluster, prober: &Prober) -> Result<(), DrillError> {
+pub(super) fn exhaust_quota(cluster: &mut Cluster, prober: &Prober) -> Result<(), DrillError> {
     cluster.etcd.fill();
-    prober.hurry();
+    prober.wake_callers();
     cluster.etcd.make_room();
     Ok(())
 }
 
 /// Some times, while others read back what a coordinator has handed over: what they read is forgotten meanwhile, and they begin anew.
-pub(super) fn compact(cluster: &mut Cluster, prober: &Prober) -> Result<(), DrillError> {
-    let Cluster { etcd, nodes, draw, .. } = cluster;
-    let node = nodes.busy(draw)?;
-    node.end_while(|| etcd.compact())?;
-    prober.hurry();
+pub(super) fn compact_during_handover(cluster: &mut Cluster, prober: &Prober) -> Result<(), DrillError> {
+    let Cluster { etcd, nodes, rng: draw, .. } = cluster;
+    let node = nodes.random_owner(draw)?;
+    node.shut_down_while(|| etcd.compact())?;
+    prober.wake_callers();
     for _ in 0..COMPACTIONS {
         etcd.compact();
     }
     prober.wait_for_commits()?;
-    node.start_again()
+    node.restart()
 }

@@ -22,23 +22,32 @@ use crate::model::{Cluster, Prober};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub(crate) enum Fault {
     NodeKilled,
-    NodeStopped,
-    NodeEnded,
+    #[value(name = "node-stopped")]
+    NodePaused,
+    #[value(name = "node-ended")]
+    NodeShutDown,
     AllRestarted,
     LeaseRevoked,
     ClockJumped,
     LeaderKilled,
-    LeaderStopped,
+    #[value(name = "leader-stopped")]
+    LeaderPaused,
     DiskLost,
     EtcdFull,
     EtcdCompacted,
-    DeafToEtcd,
-    UnheardByEtcd,
+    #[value(name = "deaf-to-etcd")]
+    EtcdResponsesDelayed,
+    #[value(name = "unheard-by-etcd")]
+    EtcdRequestsDelayed,
     CutOffFromEtcd,
-    AnswersLost,
-    UnheardByOthers,
-    DeafToOthers,
-    CutOffFromOthers,
+    #[value(name = "answers-lost")]
+    EtcdResponsesLost,
+    #[value(name = "unheard-by-others")]
+    PeerResponsesDelayed,
+    #[value(name = "deaf-to-others")]
+    PeerRequestsDelayed,
+    #[value(name = "cut-off-from-others")]
+    CutOffFromPeers,
     TokenExpired,
     TokenRevoked,
 }
@@ -55,60 +64,64 @@ impl Fault {
     }
 
     /// As the table has it, in less than 46 characters.
-    pub(crate) const fn name(self) -> &'static str {
+    pub(crate) const fn description(self) -> &'static str {
         match self {
             Self::NodeKilled => "coordinator killed (SIGKILL)",
-            Self::NodeStopped => "coordinator paused past its lease (SIGSTOP)",
-            Self::NodeEnded => "coordinator shut down (SIGTERM)",
+            Self::NodePaused => "coordinator paused past its lease (SIGSTOP)",
+            Self::NodeShutDown => "coordinator shut down (SIGTERM)",
             Self::AllRestarted => "rolling restart of the coordinators",
             Self::LeaseRevoked => "coordinator's lease revoked",
             Self::ClockJumped => "coordinator's clock jumped",
             Self::LeaderKilled => "etcd's leader killed (SIGKILL)",
-            Self::LeaderStopped => "etcd's leader paused (SIGSTOP)",
+            Self::LeaderPaused => "etcd's leader paused (SIGSTOP)",
             Self::DiskLost => "etcd member's disk lost, joined as a new one",
             Self::EtcdFull => "etcd full (NOSPACE), then defragmented",
             Self::EtcdCompacted => "etcd compacted while partitions were loaded",
-            Self::DeafToEtcd => "responses from etcd delayed",
-            Self::UnheardByEtcd => "requests to etcd delayed",
+            Self::EtcdResponsesDelayed => "responses from etcd delayed",
+            Self::EtcdRequestsDelayed => "requests to etcd delayed",
             Self::CutOffFromEtcd => "coordinator cut off from etcd",
-            Self::AnswersLost => "responses from etcd lost",
-            Self::UnheardByOthers => "responses to peers delayed",
-            Self::DeafToOthers => "requests from peers delayed",
-            Self::CutOffFromOthers => "coordinator cut off from its peers",
+            Self::EtcdResponsesLost => "responses from etcd lost",
+            Self::PeerResponsesDelayed => "responses to peers delayed",
+            Self::PeerRequestsDelayed => "requests from peers delayed",
+            Self::CutOffFromPeers => "coordinator cut off from its peers",
             Self::TokenExpired => "tokens expired, then coordinator killed",
             Self::TokenRevoked => "tokens revoked, then coordinator killed",
         }
     }
 
     /// How often it comes in a round: once what takes long, or a lot of work.
-    const fn share(self) -> usize {
+    const fn weight(self) -> usize {
         match self {
-            Self::NodeKilled | Self::LeaderKilled | Self::LeaderStopped => 3,
-            Self::NodeEnded | Self::LeaseRevoked | Self::ClockJumped | Self::EtcdCompacted | Self::AnswersLost => 3,
-            Self::NodeStopped | Self::UnheardByOthers | Self::DeafToOthers | Self::CutOffFromOthers => 2,
+            Self::NodeKilled | Self::LeaderKilled | Self::LeaderPaused => 3,
+            Self::NodeShutDown
+            | Self::LeaseRevoked
+            | Self::ClockJumped
+            | Self::EtcdCompacted
+            | Self::EtcdResponsesLost => 3,
+            Self::NodePaused | Self::PeerResponsesDelayed | Self::PeerRequestsDelayed | Self::CutOffFromPeers => 2,
             Self::AllRestarted | Self::DiskLost | Self::EtcdFull | Self::TokenExpired | Self::TokenRevoked => 1,
-            Self::DeafToEtcd | Self::UnheardByEtcd | Self::CutOffFromEtcd => 1,
+            Self::EtcdResponsesDelayed | Self::EtcdRequestsDelayed | Self::CutOffFromEtcd => 1,
         }
     }
 }
 
 /// The faults of a seed, without an end. Each round of them has every kind, in any order.
-pub(crate) struct Faults {
+pub(crate) struct FaultSchedule {
     round: Vec<Fault>,
     left: Vec<Fault>,
     draw: Draw,
 }
 
-impl Faults {
+impl FaultSchedule {
     /// Of these kinds, each once in a round; of all kinds, each with its share, if none is named.
     pub(crate) fn new(seed: u64, kinds: &[Fault]) -> Self {
-        let all = || Fault::value_variants().iter().flat_map(|fault| std::iter::repeat_n(*fault, fault.share()));
+        let all = || Fault::value_variants().iter().flat_map(|fault| std::iter::repeat_n(*fault, fault.weight()));
         let round = if kinds.is_empty() { all().collect() } else { kinds.to_vec() };
         Self { round, left: Vec::new(), draw: Draw::new(seed) }
     }
 }
 
-impl Iterator for Faults {
+impl Iterator for FaultSchedule {
     type Item = Fault;
 
     fn next(&mut self) -> Option<Fault> {
@@ -121,30 +134,30 @@ impl Iterator for Faults {
 
 impl Cluster {
     /// Does it, and returns when every caller has gone on meanwhile, and goes on afterwards, and the cluster is whole.
-    pub(crate) fn suffer(&mut self, fault: Fault, prober: &Prober) -> Result<(), DrillError> {
+    pub(crate) fn inject(&mut self, fault: Fault, prober: &Prober) -> Result<(), DrillError> {
         match fault {
             Fault::NodeKilled => coordinators::kill(self, prober),
-            Fault::NodeStopped => coordinators::stop(self, prober),
-            Fault::NodeEnded => coordinators::end(self, prober),
-            Fault::AllRestarted => coordinators::restart_all(self, prober),
+            Fault::NodePaused => coordinators::pause_past_lease(self, prober),
+            Fault::NodeShutDown => coordinators::shut_down(self, prober),
+            Fault::AllRestarted => coordinators::rolling_restart(self, prober),
             Fault::LeaseRevoked => coordinators::revoke_lease(self),
-            Fault::ClockJumped => coordinators::set_clock(self, prober),
+            Fault::ClockJumped => coordinators::jump_clock(self, prober),
             Fault::LeaderKilled => etcd::kill_leader(self, prober),
-            Fault::LeaderStopped => etcd::stop_leader(self, prober),
+            Fault::LeaderPaused => etcd::pause_leader(self, prober),
             Fault::DiskLost => etcd::lose_disk(self, prober),
-            Fault::EtcdFull => etcd::fill(self, prober),
-            Fault::EtcdCompacted => etcd::compact(self, prober),
-            Fault::DeafToEtcd => network::cut_from_etcd(self, network::ANSWERS, prober),
-            Fault::UnheardByEtcd => network::cut_from_etcd(self, network::CALLS, prober),
-            Fault::CutOffFromEtcd => network::cut_from_etcd(self, network::BOTH, prober),
-            Fault::AnswersLost => network::lose_answers(self, prober),
-            Fault::UnheardByOthers => network::cut_from_others(self, network::ANSWERS, prober),
-            Fault::DeafToOthers => network::cut_from_others(self, network::CALLS, prober),
-            Fault::CutOffFromOthers => network::cut_from_others(self, network::BOTH, prober),
+            Fault::EtcdFull => etcd::exhaust_quota(self, prober),
+            Fault::EtcdCompacted => etcd::compact_during_handover(self, prober),
+            Fault::EtcdResponsesDelayed => network::delay_etcd_traffic(self, network::RESPONSES, prober),
+            Fault::EtcdRequestsDelayed => network::delay_etcd_traffic(self, network::REQUESTS, prober),
+            Fault::CutOffFromEtcd => network::delay_etcd_traffic(self, network::BOTH, prober),
+            Fault::EtcdResponsesLost => network::drop_etcd_responses(self, prober),
+            Fault::PeerResponsesDelayed => network::delay_peer_traffic(self, network::RESPONSES, prober),
+            Fault::PeerRequestsDelayed => network::delay_peer_traffic(self, network::REQUESTS, prober),
+            Fault::CutOffFromPeers => network::delay_peer_traffic(self, network::BOTH, prober),
             Fault::TokenExpired => tokens::expire(self, prober),
             Fault::TokenRevoked => tokens::revoke(self, prober),
         }?;
-        self.nodes.wait_until_whole()?;
+        self.nodes.wait_until_converged()?;
         prober.wait_for_commits()
     }
 }
@@ -163,25 +176,28 @@ mod tests {
 
     #[test]
     fn each_round_has_every_kind_and_those_that_take_long_less_often() {
-        let drawn: Vec<_> = Faults::new(7, &[]).take(80).collect();
+        let drawn: Vec<_> = FaultSchedule::new(7, &[]).take(80).collect();
         let round = counts(&drawn[..40]);
         assert_eq!(round, counts(&drawn[40..]));
         assert_eq!(round.len(), 20);
         assert_eq!((round[&Fault::NodeKilled], round[&Fault::DiskLost]), (3, 1));
         assert_ne!(drawn[..40], drawn[40..], "in another order");
-        assert_eq!(drawn, Faults::new(7, &[]).take(80).collect::<Vec<_>>());
-        assert_ne!(drawn, Faults::new(8, &[]).take(80).collect::<Vec<_>>());
+        assert_eq!(drawn, FaultSchedule::new(7, &[]).take(80).collect::<Vec<_>>());
+        assert_ne!(drawn, FaultSchedule::new(8, &[]).take(80).collect::<Vec<_>>());
     }
 
     #[test]
     fn kinds_that_are_named_come_once_in_a_round_and_no_others() {
         let named = [Fault::NodeKilled, Fault::EtcdFull];
-        assert_eq!(counts(&Faults::new(1, &named).take(6).collect::<Vec<_>>()), named.map(|fault| (fault, 3)).into());
+        assert_eq!(
+            counts(&FaultSchedule::new(1, &named).take(6).collect::<Vec<_>>()),
+            named.map(|fault| (fault, 3)).into()
+        );
     }
 
     #[test]
     fn each_name_fits_into_the_table() {
-        let names: Vec<_> = Fault::value_variants().iter().map(|fault| fault.name()).collect();
+        let names: Vec<_> = Fault::value_variants().iter().map(|fault| fault.description()).collect();
         assert!(names.iter().all(|name| name.len() < 46), "{names:?}");
     }
 }

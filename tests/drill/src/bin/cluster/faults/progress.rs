@@ -32,18 +32,22 @@ impl Progress {
     }
 
     /// This fault comes next.
-    pub(crate) fn strikes(&self, fault: Fault) {
-        self.bar.iter().for_each(|bar| bar.set_message(fault.name()));
+    pub(crate) fn begin_fault(&self, fault: Fault) {
+        self.bar.iter().for_each(|bar| bar.set_message(fault.description()));
     }
 
     /// It is over; somebody had to wait for so long.
-    pub(crate) fn struck(&mut self, fault: Fault, gap: Duration) {
+    pub(crate) fn end_fault(&mut self, fault: Fault, gap: Duration) {
         self.survived += 1;
         match &self.bar {
             Some(bar) => bar.inc(1),
             None => {
                 let (at, gap) = (self.begun.elapsed().as_secs(), gap.as_secs_f64());
-                eprintln!("{at:>6} s: {} survived, {}, {gap:.1} s without a commit", self.survived, fault.name());
+                eprintln!(
+                    "{at:>6} s: {} survived, {}, {gap:.1} s without a commit",
+                    self.survived,
+                    fault.description()
+                );
             }
         }
     }

@@ -8,14 +8,14 @@ use crate::model::{Cluster, Prober};
 
 /// Keeps all coordinators away from etcd until their tokens and leases have expired, then kills one of them.
 pub(super) fn expire(cluster: &mut Cluster, prober: &Prober) -> Result<(), DrillError> {
-    cluster.nodes.links().for_each(Cutter::close);
+    cluster.nodes.etcd_links().for_each(Cutter::close);
     // A JWT's expiry is in whole seconds.
-    std::thread::sleep(Etcd::TOKEN_TTL.max(cluster.lease_ttl) + coordinators::NOTICED_WITHIN);
-    cluster.nodes.links().for_each(Cutter::reopen);
+    std::thread::sleep(Etcd::TOKEN_TTL.max(cluster.lease_ttl) + coordinators::EXPIRY_MARGIN);
+    cluster.nodes.etcd_links().for_each(Cutter::reopen);
     prober.wait_for_commits()?;
-    cluster.nodes.wait_until_whole()?;
+    cluster.nodes.wait_until_converged()?;
     // The outage has a fixed length; only the failover after it is measured.
-    prober.take_longest();
+    prober.take_max_latency();
     coordinators::kill(cluster, prober)
 }
 

@@ -9,7 +9,7 @@ mod output;
 mod report;
 
 pub(crate) use self::{
-    outcomes::Asker,
-    output::{Written, compare},
-    report::{ClusterReport, Survived},
+    outcomes::OutcomeChecker,
+    output::{OutputCounts, compare_output},
+    report::{ClusterReport, FaultLatencies},
 };

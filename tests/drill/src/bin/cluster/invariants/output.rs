@@ -4,34 +4,39 @@ use ratified_drill::RowCounts;
 
 /// What a job has left.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Written {
+pub(crate) struct OutputCounts {
     /// Including dead letters.
     pub(crate) records: u64,
     pub(crate) dead_letters: u64,
     pub(crate) lost: u64,
-    pub(crate) doubled: u64,
+    pub(crate) duplicated: u64,
     /// Temporary failures after which a job reopened.
     pub(crate) restarts: u64,
 }
 
-impl Written {
+impl OutputCounts {
     pub(crate) fn plus(self, other: Self) -> Self {
         Self {
             records: self.records + other.records,
             dead_letters: self.dead_letters + other.dead_letters,
             lost: self.lost + other.lost,
-            doubled: self.doubled + other.doubled,
+            duplicated: self.duplicated + other.duplicated,
             restarts: self.restarts + other.restarts,
         }
     }
 }
 
 /// Every expected number has to be there once. Any other line counts as a duplicate.
-pub(crate) fn compare(expected: impl Iterator<Item = u64>, visible: &str) -> Written {
+pub(crate) fn compare_output(expected: impl Iterator<Item = u64>, visible: &str) -> OutputCounts {
     let expected: String = expected.map(|number| format!("{number}\n")).collect();
     let mut rows = RowCounts::default();
     rows.compare_lines(expected.as_bytes(), visible.as_bytes());
-    Written { records: rows.found, lost: rows.lost, doubled: rows.duplicated + rows.unexpected, ..Written::default() }
+    OutputCounts {
+        records: rows.found,
+        lost: rows.lost,
+        duplicated: rows.duplicated + rows.unexpected,
+        ..OutputCounts::default()
+    }
 }
 
 #[cfg(test)]
@@ -41,7 +46,7 @@ mod tests {
     #[test]
     fn a_number_that_is_missing_is_lost_and_one_that_comes_again_is_doubled() {
         let found = |end, visible| {
-            let Written { records, lost, doubled, .. } = compare(0..end, visible);
+            let OutputCounts { records, lost, duplicated: doubled, .. } = compare_output(0..end, visible);
             (records, lost, doubled)
         };
         assert_eq!(found(3, "0\n1\n2\n"), (3, 0, 0));

@@ -2,17 +2,17 @@
 
 use std::{collections::BTreeMap, fmt, path::PathBuf, time::Duration};
 
-use ratified_drill::cli::Report;
+use ratified_drill::cli::CheckResult;
 
-use super::Written;
-use crate::{faults::Fault, model::Calls};
+use super::OutputCounts;
+use crate::{faults::Fault, model::ProbeCounts};
 
 /// What was survived: the longest that a caller had to wait at each fault.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Survived(BTreeMap<Fault, Vec<Duration>>);
+pub(crate) struct FaultLatencies(BTreeMap<Fault, Vec<Duration>>);
 
-impl Survived {
-    pub(crate) fn add(&mut self, fault: Fault, gap: Duration) {
+impl FaultLatencies {
+    pub(crate) fn record(&mut self, fault: Fault, gap: Duration) {
         self.0.entry(fault).or_default().push(gap);
     }
 
@@ -32,21 +32,21 @@ impl Survived {
 /// What a drill found.
 #[derive(Debug, Clone)]
 pub(crate) struct ClusterReport {
-    pub(crate) survived: Survived,
+    pub(crate) latencies: FaultLatencies,
     pub(crate) lease_ttl_seconds: u64,
     pub(crate) is_secure: bool,
-    pub(crate) calls: Calls,
+    pub(crate) probes: ProbeCounts,
     /// By all jobs.
-    pub(crate) written: Written,
+    pub(crate) output: OutputCounts,
     /// Coordinators that ended by themselves, and were started again.
-    pub(crate) restarted: u64,
-    pub(crate) took: Duration,
+    pub(crate) unexpected_exits: u64,
+    pub(crate) elapsed: Duration,
     pub(crate) dir: PathBuf,
 }
 
-impl Report for ClusterReport {
+impl CheckResult for ClusterReport {
     fn is_exact(&self) -> bool {
-        self.written.records > 0 && self.written.lost + self.written.doubled + self.calls.stale == 0
+        self.output.records > 0 && self.output.lost + self.output.duplicated + self.probes.contradicted == 0
     }
 }
 
@@ -57,7 +57,7 @@ fn percentile(sorted: &[Duration], percent: usize) -> Duration {
 }
 
 /// One row for each kind, and one for all.
-impl fmt::Display for Survived {
+impl fmt::Display for FaultLatencies {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut row = |what: &str, mut gaps: Vec<Duration>| {
             gaps.sort_unstable();
@@ -65,7 +65,7 @@ impl fmt::Display for Survived {
             writeln!(f, "{what:<48}{:>8}{half:>10.1}{most:>10.1}{longest:>10.1}", gaps.len())
         };
         row("faults survived", self.0.values().flatten().copied().collect())?;
-        self.0.iter().try_for_each(|(fault, gaps)| row(&format!("  {}", fault.name()), gaps.clone()))
+        self.0.iter().try_for_each(|(fault, gaps)| row(&format!("  {}", fault.description()), gaps.clone()))
     }
 }
 
@@ -74,24 +74,24 @@ impl fmt::Display for ClusterReport {
         let (lease, waited) = (format!("lease of {} s", self.lease_ttl_seconds), "slowest commit, in s");
         writeln!(f, "\n{lease:<48}{:>8}{waited:>30}", "")?;
         writeln!(f, "{:<48}{:>8}{:>10}{:>10}{:>10}", "", "count", "p50", "p99", "max")?;
-        write!(f, "{}", self.survived)?;
+        write!(f, "{}", self.latencies)?;
         let mut line = |what: &str, count: u64| writeln!(f, "{what:<48}{count:>8}");
-        line("records of the jobs", self.written.records)?;
-        line("  dead letters", self.written.dead_letters)?;
-        line("  lost", self.written.lost)?;
-        line("  duplicated", self.written.doubled)?;
-        line("reopens of the jobs", self.written.restarts)?;
-        line("commits of the callers", self.calls.commits)?;
-        line("  contradicted by another coordinator", self.calls.stale)?;
-        line("coordinators that exited unexpectedly", self.restarted)?;
-        let failovers = self.survived.failovers();
+        line("records of the jobs", self.output.records)?;
+        line("  dead letters", self.output.dead_letters)?;
+        line("  lost", self.output.lost)?;
+        line("  duplicated", self.output.duplicated)?;
+        line("reopens of the jobs", self.output.restarts)?;
+        line("commits of the callers", self.probes.commits)?;
+        line("  contradicted by another coordinator", self.probes.contradicted)?;
+        line("coordinators that exited unexpectedly", self.unexpected_exits)?;
+        let failovers = self.latencies.failovers();
         if !failovers.is_empty() {
             let [p50, p99] = [50, 99].map(|percent| percentile(&failovers, percent).as_secs_f64());
             let etcd = if self.is_secure { "with authentication and TLS" } else { "without authentication or TLS" };
             writeln!(f, "\nfailover p50 {p50:.2} s, p99 {p99:.2} s ({} kills, etcd {etcd})", failovers.len())?;
         }
         let verdict = if self.is_exact() { "exactly once" } else { "NOT exactly once" };
-        writeln!(f, "\n{verdict}; {:.1} s, output and logs are in {}", self.took.as_secs_f64(), self.dir.display())
+        writeln!(f, "\n{verdict}; {:.1} s, output and logs are in {}", self.elapsed.as_secs_f64(), self.dir.display())
     }
 }
 
@@ -108,9 +108,9 @@ mod tests {
 
     #[test]
     fn each_kind_of_fault_has_a_row_of_its_own() {
-        let mut survived = Survived::default();
-        for (fault, seconds) in [(Fault::NodeEnded, 1), (Fault::NodeKilled, 4), (Fault::NodeKilled, 2)] {
-            survived.add(fault, Duration::from_secs(seconds));
+        let mut survived = FaultLatencies::default();
+        for (fault, seconds) in [(Fault::NodeShutDown, 1), (Fault::NodeKilled, 4), (Fault::NodeKilled, 2)] {
+            survived.record(fault, Duration::from_secs(seconds));
         }
         assert_eq!(survived.count(), 3);
         assert_eq!(survived.failovers(), [2, 4].map(Duration::from_secs));

@@ -14,14 +14,14 @@ use tokio::runtime::Handle;
 use super::node::Node;
 
 /// Of etcd, and of coordinators.
-pub(crate) const MEMBERS: usize = 3;
+pub(crate) const CLUSTER_SIZE: usize = 3;
 /// How long a fault may keep anybody from going on.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 /// How often is looked whether all are there.
-const LOOK: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// What keeps the members of etcd from filling a disk in an hour: by default each keeps 5 logs of 64 MiB, and tells of each slow
 /// write. The quota is some times what the drill needs, and soon filled on purpose.
-const FRUGAL: [&str; 5] = [
+const ETCD_DISK_LIMITS: [&str; 5] = [
     "--snapshot-count=10000",
     "--max-wals=2",
     "--max-snapshots=2",
@@ -34,7 +34,7 @@ pub(crate) struct Cluster {
     pub(crate) etcd: Etcd,
     pub(crate) nodes: Nodes,
     /// Whom a fault hits, and how.
-    pub(crate) draw: Draw,
+    pub(crate) rng: Draw,
     pub(crate) lease_ttl: Duration,
 }
 
@@ -43,7 +43,7 @@ pub(crate) struct Nodes {
     all: Vec<Node>,
     runtime: Handle,
     /// How often one had ended by itself.
-    pub(crate) restarted: u64,
+    pub(crate) unexpected_exits: u64,
 }
 
 impl Cluster {
@@ -55,22 +55,26 @@ impl Cluster {
         dir: &Path,
         draw: Draw,
     ) -> Result<Self, DrillError> {
-        let etcd =
-            if is_secure { Etcd::start_secured_apart(MEMBERS, &FRUGAL) } else { Etcd::start_apart(MEMBERS, &FRUGAL) };
-        let all = (0..MEMBERS).map(|number| Node::start(number, &etcd, lease_ttl, dir)).collect::<Result<_, _>>()?;
-        let mut nodes = Nodes { all, runtime: runtime.clone(), restarted: 0 };
-        nodes.wait_until_whole()?;
-        Ok(Self { etcd, nodes, draw, lease_ttl: Duration::from_secs(lease_ttl) })
+        let etcd = if is_secure {
+            Etcd::start_secured_apart(CLUSTER_SIZE, &ETCD_DISK_LIMITS)
+        } else {
+            Etcd::start_apart(CLUSTER_SIZE, &ETCD_DISK_LIMITS)
+        };
+        let all =
+            (0..CLUSTER_SIZE).map(|number| Node::start(number, &etcd, lease_ttl, dir)).collect::<Result<_, _>>()?;
+        let mut nodes = Nodes { all, runtime: runtime.clone(), unexpected_exits: 0 };
+        nodes.wait_until_converged()?;
+        Ok(Self { etcd, nodes, rng: draw, lease_ttl: Duration::from_secs(lease_ttl) })
     }
 
     /// The member of etcd that leads. There may be none for a moment after the fault before.
-    pub(crate) fn leader(&self) -> Result<usize, DrillError> {
-        until_some("etcd has had no leader", || Ok(self.etcd.leader()))
+    pub(crate) fn etcd_leader(&self) -> Result<usize, DrillError> {
+        poll_until_some("etcd has had no leader", || Ok(self.etcd.leader()))
     }
 
     /// A coordinator that has partitions: callers notice what is done to it.
-    pub(crate) fn busy_node(&mut self) -> Result<&mut Node, DrillError> {
-        self.nodes.busy(&mut self.draw)
+    pub(crate) fn random_owner(&mut self) -> Result<&mut Node, DrillError> {
+        self.nodes.random_owner(&mut self.rng)
     }
 }
 
@@ -81,8 +85,8 @@ impl Nodes {
     }
 
     /// Every link from a coordinator to an etcd member.
-    pub(crate) fn links(&self) -> impl Iterator<Item = &Cutter> {
-        self.all.iter().flat_map(|node| &node.links)
+    pub(crate) fn etcd_links(&self) -> impl Iterator<Item = &Cutter> {
+        self.all.iter().flat_map(|node| &node.etcd_links)
     }
 
     pub(crate) fn get_mut(&mut self, number: usize) -> Option<&mut Node> {
@@ -90,8 +94,8 @@ impl Nodes {
     }
 
     /// One that has partitions. There may be none for a moment after the fault before.
-    pub(crate) fn busy(&mut self, draw: &mut Draw) -> Result<&mut Node, DrillError> {
-        let owners = until_some("no coordinator has had a partition", || {
+    pub(crate) fn random_owner(&mut self, draw: &mut Draw) -> Result<&mut Node, DrillError> {
+        let owners = poll_until_some("no coordinator has had a partition", || {
             let owners = self.owners();
             Ok(self.all.iter().any(|node| owners.contains(&node.url())).then_some(owners))
         })?;
@@ -102,40 +106,40 @@ impl Nodes {
 
     /// Who has partitions, as the first says that answers.
     fn owners(&self) -> BTreeSet<String> {
-        let view = self.all.iter().find_map(|node| node.view(&self.runtime));
+        let view = self.all.iter().find_map(|node| node.cluster_view(&self.runtime));
         view.into_iter().flat_map(|view| view.owners).filter_map(|owner| owner.url).collect()
     }
 
     /// Waits until the coordinators agree that all are there, and who has which partition. One that has ended by itself is started
     /// again.
-    pub(crate) fn wait_until_whole(&mut self) -> Result<(), DrillError> {
+    pub(crate) fn wait_until_converged(&mut self) -> Result<(), DrillError> {
         let urls = self.urls();
-        until_some("a coordinator has not rejoined (see the logs)", || {
+        poll_until_some("a coordinator has not rejoined (see the logs)", || {
             for node in &mut self.all {
-                self.restarted += u64::from(node.keep()?);
+                self.unexpected_exits += u64::from(node.restart_if_exited()?);
             }
-            let views: Option<Vec<_>> = self.all.iter().map(|node| node.view(&self.runtime)).collect();
-            Ok(views.is_some_and(|views| is_whole(&views, &urls)).then_some(()))
+            let views: Option<Vec<_>> = self.all.iter().map(|node| node.cluster_view(&self.runtime)).collect();
+            Ok(views.is_some_and(|views| is_converged(&views, &urls)).then_some(()))
         })
     }
 }
 
 /// Looks again and again until there is something; what there `is_not` ends the drill when it has kept everybody from going on for too long.
-fn until_some<T>(is_not: &str, mut look: impl FnMut() -> Result<Option<T>, DrillError>) -> Result<T, DrillError> {
+fn poll_until_some<T>(is_not: &str, mut look: impl FnMut() -> Result<Option<T>, DrillError>) -> Result<T, DrillError> {
     let since = Instant::now();
     loop {
         if let Some(found) = look()? {
             return Ok(found);
         }
-        if since.elapsed() > PATIENCE {
-            return Err(of_subject(format!("{is_not} for {} s", PATIENCE.as_secs())));
+        if since.elapsed() > RECOVERY_TIMEOUT {
+            return Err(of_subject(format!("{is_not} for {} s", RECOVERY_TIMEOUT.as_secs())));
         }
-        std::thread::sleep(LOOK);
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 
 /// Whether all see the same: those who are reached there are the members, and have all partitions.
-fn is_whole(views: &[ClusterAnswer], urls: &[String]) -> bool {
+fn is_converged(views: &[ClusterAnswer], urls: &[String]) -> bool {
     let loads = |view: &ClusterAnswer| view.owners.iter().map(|owner| owner.loads).collect::<Vec<_>>();
     let is_of_all = |view: &ClusterAnswer| {
         let is_there = |url: &String| view.members.iter().any(|member| member.url == *url && !member.leaving);
@@ -165,7 +169,7 @@ mod tests {
     #[test]
     fn a_cluster_is_whole_when_all_are_there_and_have_everything() {
         let is_whole = |members: &[&str], owners: &[(&str, u64)]| {
-            is_whole(&[view(members, owners)], &["a".to_owned(), "b".to_owned()])
+            is_converged(&[view(members, owners)], &["a".to_owned(), "b".to_owned()])
         };
         assert!(is_whole(&["a", "b"], &[("a", 1), ("b", 1)]));
         assert!(is_whole(&["b", "a"], &[("a", 1), ("a", 1)]), "shares may differ");
@@ -180,7 +184,7 @@ mod tests {
     fn whoever_sees_the_past_is_waited_for() {
         let (past, present) = (view(&["a"], &[("a", 1)]), view(&["a"], &[("a", 2)]));
         let urls = ["a".to_owned()];
-        assert!(is_whole(&[present.clone(), present.clone()], &urls));
-        assert!(!is_whole(&[past, present], &urls));
+        assert!(is_converged(&[present.clone(), present.clone()], &urls));
+        assert!(!is_converged(&[past, present], &urls));
     }
 }

@@ -15,7 +15,7 @@ use ratified::{
 use ratified_drill::{DrillError, of_subject};
 use tokio::{runtime::Handle, task::JoinHandle};
 
-use crate::invariants::{Written, compare};
+use crate::invariants::{OutputCounts, compare_output};
 
 /// Numbers of a read, and the pause before it: some hundred in a second.
 const NUMBERS: u64 = 20;
@@ -29,10 +29,10 @@ fn is_unlucky(number: u64) -> bool {
 }
 
 /// Counts for ever.
-struct Numbers(u64);
+struct NumberSource(u64);
 
 #[async_trait]
-impl Source for Numbers {
+impl Source for NumberSource {
     type Record = u64;
     type Position = u64;
 
@@ -54,14 +54,14 @@ impl Source for Numbers {
 }
 
 /// A job that runs.
-pub(crate) struct Counting {
+pub(crate) struct CountingJob {
     root: PathBuf,
     target: TargetName,
     stop: StopHandle,
     run: JoinHandle<Result<Summary, RunError>>,
 }
 
-impl Counting {
+impl CountingJob {
     /// Commits as often.
     pub(crate) fn start(
         runtime: &Handle,
@@ -74,7 +74,7 @@ impl Counting {
         let target: TargetName = "numbers".parse().map_err(of_subject)?;
         let pending = FileStore::new(dir.join("pending"));
         let job = Job::named(format!("drill-{number}"))
-            .source(CustomSource::new(Numbers(0)))
+            .source(CustomSource::new(NumberSource(0)))
             .parse(|&number| if is_unlucky(number) { Err("unlucky".into()) } else { Ok(format!("{number}\n")) })
             .sink(FileSink::raw(root.join(OUTPUT), target.clone()))
             .dead_letters_with(FileSink::raw(root.join(DEAD_LETTERS), target.clone()), |letter| {
@@ -89,7 +89,7 @@ impl Counting {
     }
 
     /// Lets it end well, within this time, and compares what is visible.
-    pub(crate) fn stop(self, runtime: &Handle, within: Duration) -> Result<Written, DrillError> {
+    pub(crate) fn stop(self, runtime: &Handle, within: Duration) -> Result<OutputCounts, DrillError> {
         self.stop.stop();
         let ended = runtime.block_on(async { tokio::time::timeout(within, self.run).await });
         let late = |_| of_subject(format!("a job did not end within {} s", within.as_secs()));
@@ -101,8 +101,8 @@ impl Counting {
             let bytes = read_target(&path, &self.target).map_err(|source| DrillError::Io { path, source })?;
             Ok::<_, DrillError>(String::from_utf8_lossy(&bytes).into_owned())
         };
-        let output = compare((0..end).filter(|number| !is_unlucky(*number)), &read(OUTPUT)?);
-        let letters = compare((0..end).filter(|number| is_unlucky(*number)), &read(DEAD_LETTERS)?);
-        Ok(Written { dead_letters: letters.records, restarts: summary.restarts, ..output.plus(letters) })
+        let output = compare_output((0..end).filter(|number| !is_unlucky(*number)), &read(OUTPUT)?);
+        let letters = compare_output((0..end).filter(|number| is_unlucky(*number)), &read(DEAD_LETTERS)?);
+        Ok(OutputCounts { dead_letters: letters.records, restarts: summary.restarts, ..output.plus(letters) })
     }
 }

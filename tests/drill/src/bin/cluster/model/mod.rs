@@ -11,8 +11,8 @@ mod node;
 mod prober;
 
 pub(crate) use self::{
-    cluster::{Cluster, MEMBERS, PATIENCE},
-    job::Counting,
+    cluster::{CLUSTER_SIZE, Cluster, RECOVERY_TIMEOUT},
+    job::CountingJob,
     node::{Node, NodeArgs},
-    prober::{Calls, Prober},
+    prober::{ProbeCounts, Prober},
 };

@@ -25,14 +25,14 @@ use tokio::{
     signal::unix::{SignalKind, signal},
 };
 
-use super::cluster::{MEMBERS, PATIENCE};
+use super::cluster::{CLUSTER_SIZE, RECOVERY_TIMEOUT};
 
 /// How many partitions the coordinators share. Each has a caller: see [`super::prober`].
 const PARTITIONS: u16 = 8;
 /// How often is looked whether one has ended.
-const LOOK: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// How long one may take to say what it sees of the cluster.
-const SEES_WITHIN: Duration = Duration::from_secs(2);
+const VIEW_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// What a coordinator is told.
 #[derive(Debug, Clone, Args)]
@@ -64,9 +64,9 @@ impl NodeArgs {
 /// One that runs, or can be started again where it was.
 pub(crate) struct Node {
     /// Where callers, and the other coordinators, reach it.
-    pub(crate) front: Cutter,
+    pub(crate) proxy: Cutter,
     /// How it reaches each member of etcd.
-    pub(crate) links: Vec<Cutter>,
+    pub(crate) etcd_links: Vec<Cutter>,
     pub(crate) clock: FakeClock,
     /// Asks nobody else.
     api: CoordinatorApi,
@@ -89,7 +89,7 @@ impl Node {
     pub(crate) fn start(number: usize, etcd: &Etcd, lease_ttl: u64, dir: &Path) -> Result<Self, DrillError> {
         let listen = local(lasting_port());
         let front = Cutter::start_at(local(lasting_port()), listen);
-        let links: Vec<_> = (0..MEMBERS).map(|member| Cutter::start(etcd.address(member))).collect();
+        let links: Vec<_> = (0..CLUSTER_SIZE).map(|member| Cutter::start(etcd.address(member))).collect();
         let endpoints: Vec<_> = links.iter().map(|link| format!("{}://{}", etcd.scheme(), link.address())).collect();
         let set = [
             format!("listen={listen}"),
@@ -108,58 +108,58 @@ impl Node {
         ];
         let args =
             set.into_iter().chain(etcd.settings().to_vec()).flat_map(|pair| ["--set".to_owned(), pair]).collect();
-        let patient = ApiOptions::default().request_timeout(SEES_WITHIN).call_deadline(SEES_WITHIN);
-        let patient = patient.delays(RetryDelays { first: LOOK, longest: LOOK * 10 });
+        let patient = ApiOptions::default().request_timeout(VIEW_TIMEOUT).call_deadline(VIEW_TIMEOUT);
+        let patient = patient.delays(RetryDelays { first: POLL_INTERVAL, longest: POLL_INTERVAL * 10 });
         let api = CoordinatorApi::with_options(&format!("http://{}", front.address()), patient).map_err(of_subject)?;
         let clock = FakeClock::new(&dir.join(format!("clock-{number}")));
         let (dir, log) = (dir.to_owned(), dir.join(format!("node-{number}.log")));
         let launcher = Launcher::at(listen, log.clone());
-        let mut node = Self { front, links, clock, api, dir, log, args, launcher };
-        node.start_again()?;
+        let mut node = Self { proxy: front, etcd_links: links, clock, api, dir, log, args, launcher };
+        node.restart()?;
         Ok(node)
     }
 
-    pub(crate) fn start_again(&mut self) -> Result<(), DrillError> {
+    pub(crate) fn restart(&mut self) -> Result<(), DrillError> {
         let mut command = self.clock.around().command(&std::env::current_exe().map_err(failed)?);
         command.arg("node").args(&self.args).current_dir(&self.dir);
         command.stdin(Stdio::null()).stdout(Stdio::null());
         self.launcher.prepare(&mut command).map_err(failed)?;
         // Who interrupts the drill wants it to end well.
         self.launcher.spawn(command.process_group(0)).map_err(failed)?;
-        self.front.reopen();
+        self.proxy.reopen();
         Ok(())
     }
 
     /// Starts it again if it has ended by itself, as a supervisor does; whether it had.
-    pub(crate) fn keep(&mut self) -> Result<bool, DrillError> {
-        let has_ended = self.launcher.id().is_some() && self.has_ended()?;
+    pub(crate) fn restart_if_exited(&mut self) -> Result<bool, DrillError> {
+        let has_ended = self.launcher.id().is_some() && self.has_exited()?;
         if has_ended {
-            self.start_again()?;
+            self.restart()?;
         }
         Ok(has_ended)
     }
 
-    fn has_ended(&mut self) -> Result<bool, DrillError> {
+    fn has_exited(&mut self) -> Result<bool, DrillError> {
         let Some(id) = self.launcher.id() else { return Ok(true) };
         let has_ended = self.launcher.try_wait().map_err(failed)?.is_some();
         if has_ended {
-            self.is_gone(id);
+            self.clean_up_after_exit(id);
         }
         Ok(has_ended)
     }
 
     /// Nobody listens where it did.
-    fn is_gone(&self, id: u32) {
-        self.front.close();
+    fn clean_up_after_exit(&self, id: u32) {
+        self.proxy.close();
         FakeClock::forget(id);
     }
 
     pub(crate) fn url(&self) -> String {
-        format!("http://{}", self.front.address())
+        format!("http://{}", self.proxy.address())
     }
 
     /// The cluster as this one sees it; nothing if it does not say.
-    pub(crate) fn view(&self, runtime: &Handle) -> Option<ClusterAnswer> {
+    pub(crate) fn cluster_view(&self, runtime: &Handle) -> Option<ClusterAnswer> {
         runtime.block_on(self.api.cluster()).ok()
     }
 
@@ -167,21 +167,21 @@ impl Node {
     pub(crate) fn kill(&mut self) -> Result<(), DrillError> {
         let Some(id) = self.launcher.id() else { return Ok(()) };
         self.launcher.kill().map_err(failed)?;
-        self.is_gone(id);
+        self.clean_up_after_exit(id);
         Ok(())
     }
 
     /// SIGTERM, and waits until it has ended.
-    pub(crate) fn end(&mut self) -> Result<(), DrillError> {
-        self.end_while(|| std::thread::sleep(LOOK))
+    pub(crate) fn shut_down(&mut self) -> Result<(), DrillError> {
+        self.shut_down_while(|| std::thread::sleep(POLL_INTERVAL))
     }
 
     /// The same, and does this again and again meanwhile.
-    pub(crate) fn end_while(&mut self, meanwhile: impl Fn()) -> Result<(), DrillError> {
+    pub(crate) fn shut_down_while(&mut self, meanwhile: impl Fn()) -> Result<(), DrillError> {
         self.launcher.signal(Signal::TERM);
         let since = Instant::now();
-        while !self.has_ended()? {
-            if since.elapsed() > PATIENCE {
+        while !self.has_exited()? {
+            if since.elapsed() > RECOVERY_TIMEOUT {
                 let log = self.log.display();
                 return Err(of_subject(format!("a coordinator did not stop after SIGTERM; see {log}")));
             }

@@ -6,7 +6,7 @@ use ratified_drill::Draw;
 const EVERY: u64 = 20;
 
 /// The catalogue with damaged lines in between. The header stays first, and every line of the original stays as it is.
-pub(crate) fn damage(catalogue: &[u8], seed: u64) -> Vec<u8> {
+pub(crate) fn insert_malformed_lines(catalogue: &[u8], seed: u64) -> Vec<u8> {
     let mut draw = Draw::new(seed);
     let mut damaged = Vec::with_capacity(catalogue.len() * 2);
     let mut until_next = 1 + draw.below(EVERY);
@@ -14,7 +14,7 @@ pub(crate) fn damage(catalogue: &[u8], seed: u64) -> Vec<u8> {
         damaged.extend_from_slice(line);
         until_next -= 1;
         if index > 0 && until_next == 0 && line.ends_with(b"\n") {
-            damaged.extend(spoil(line, draw.below(7)));
+            damaged.extend(corrupt_line(line, draw.below(7)));
         }
         if until_next == 0 {
             until_next = 1 + draw.below(EVERY);
@@ -24,7 +24,7 @@ pub(crate) fn damage(catalogue: &[u8], seed: u64) -> Vec<u8> {
 }
 
 /// A line made from the one before it, spoiled in one of the ways in which real files are.
-fn spoil(line: &[u8], way: u64) -> Vec<u8> {
+fn corrupt_line(line: &[u8], way: u64) -> Vec<u8> {
     let text = String::from_utf8_lossy(line);
     let mut fields: Vec<&str> = text.splitn(7, ',').collect();
     let mut set = |index: usize, value: &'static str| {
@@ -63,7 +63,7 @@ mod tests {
         let mut kinds = BTreeSet::new();
         for seed in 0..2 {
             let file = tempfile::NamedTempFile::new().unwrap();
-            std::fs::write(file.path(), damage(original, seed)).unwrap();
+            std::fs::write(file.path(), insert_malformed_lines(original, seed)).unwrap();
             let mut catalogue = Catalogue::open(file.path()).unwrap();
             while let Some(row) = catalogue.next_row().unwrap() {
                 if let Row::Rejected(reject) = row {

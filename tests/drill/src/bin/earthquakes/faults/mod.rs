@@ -4,7 +4,7 @@ pub(crate) mod malformed_input;
 
 use std::time::Duration;
 
-use ratified_drill::{KillPoint, Targets};
+use ratified_drill::{KillPoint, KillTargets};
 
 /// A transaction's events are visible, and its dead letters are not.
 pub(crate) const BETWEEN_RENAMES: KillPoint = KillPoint::new("between-renames", "between two renames of one commit");
@@ -19,10 +19,10 @@ const POINTS: [KillPoint; 6] = [
 ];
 
 /// The kill points and the processes to kill.
-pub(crate) fn targets() -> Targets {
-    Targets {
+pub(crate) fn kill_targets() -> KillTargets {
+    KillTargets {
         points: &POINTS,
-        faults: Targets::JOB_AND_COORDINATOR,
+        faults: KillTargets::JOB_AND_COORDINATOR,
         servers: Vec::new(),
         longest_delay: Duration::from_millis(150),
         checkpoint_flag: "--checkpoint-records",

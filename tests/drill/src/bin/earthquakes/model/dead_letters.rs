@@ -7,10 +7,10 @@ use earthquakes::{Catalogue, CatalogueError, Reject, Row, job::CatalogueSource};
 use ratified::job::{DeadLetter, JobError, JobSource, Runner};
 
 /// A catalogue whose rejected lines are unreadable records.
-pub(crate) struct Events(pub(crate) CatalogueSource);
+pub(crate) struct EventSource(pub(crate) CatalogueSource);
 
 #[async_trait]
-impl JobSource for Events {
+impl JobSource for EventSource {
     type Source = CatalogueSource;
     type Value = Row;
 
@@ -44,7 +44,7 @@ pub(crate) fn to_line(letter: &DeadLetter) -> String {
 }
 
 /// The dead letters that a job must write for this catalogue.
-pub(crate) fn expected(input: &Path) -> Result<Vec<u8>, CatalogueError> {
+pub(crate) fn expected_lines(input: &Path) -> Result<Vec<u8>, CatalogueError> {
     let (mut catalogue, mut lines) = (Catalogue::open(input)?, String::new());
     while let Some(row) = catalogue.next_row()? {
         if let Row::Rejected(reject) = row {

@@ -15,7 +15,7 @@ use ratified::{
 };
 use ratified_drill::CommonArgs;
 
-use self::dead_letters::Events;
+use self::dead_letters::EventSource;
 use crate::faults::BETWEEN_RENAMES;
 
 /// The job's name at the coordinator.
@@ -43,7 +43,7 @@ impl JobArgs {
     pub(crate) async fn run(self) -> Result<(), Box<dyn Error>> {
         let drilled = self.common.start().await?;
         let renames = drilled.control.clone();
-        let rejects = FileSink::raw(letters_dir(&self.output), job::REJECTS.parse()?).on_step(move |step| {
+        let rejects = FileSink::raw(dead_letters_dir(&self.output), job::REJECTS.parse()?).on_step(move |step| {
             if matches!(step, FileStep::Rename { .. }) {
                 renames.pass(BETWEEN_RENAMES);
             }
@@ -52,9 +52,9 @@ impl JobArgs {
         let batch =
             usize::try_from(self.checkpoint_records).map_or(BATCH_RECORDS, |records| records.min(BATCH_RECORDS));
         let job = Job::named(CLIENT)
-            .source(Events(job::CatalogueSource::new(&self.input)))
+            .source(EventSource(job::CatalogueSource::new(&self.input)))
             .flat_map(job::transform)
-            .sink(drilled.sink(job::sink(&self.output)?.build()?))
+            .sink(drilled.wrap_sink(job::sink(&self.output)?.build()?))
             .dead_letters_with(rejects, dead_letters::to_line)
             .checkpoint_records(self.checkpoint_records)
             .batch_records(batch);
@@ -75,7 +75,7 @@ pub(crate) fn parse_tally(words: &str) -> Option<Tally> {
 }
 
 /// The directory of the dead letters, beside that of the output.
-pub(crate) fn letters_dir(output: &Path) -> PathBuf {
+pub(crate) fn dead_letters_dir(output: &Path) -> PathBuf {
     output.with_file_name("dead-letters")
 }
 

@@ -12,16 +12,17 @@ const WAYS: u64 = 9;
 const EVERY_BASKETS: u64 = 15;
 
 /// A file with damaged rows in it.
-pub(crate) struct Damaged {
+pub(crate) struct MalformedInput {
     pub(crate) bytes: Vec<u8>,
     /// The numbers of the damaged lines; the header is line 1.
-    pub(crate) lines: BTreeSet<u64>,
+    pub(crate) malformed_lines: BTreeSet<u64>,
 }
 
 /// The file with damaged rows in between. The header stays first, and every row of the original stays as it is.
-pub(crate) fn damage(file: &[u8], seed: u64) -> Damaged {
+pub(crate) fn insert_malformed_rows(file: &[u8], seed: u64) -> MalformedInput {
     let mut draw = Draw::new(seed);
-    let mut damaged = Damaged { bytes: Vec::with_capacity(file.len() + file.len() / 8), lines: BTreeSet::new() };
+    let mut damaged =
+        MalformedInput { bytes: Vec::with_capacity(file.len() + file.len() / 8), malformed_lines: BTreeSet::new() };
     let (mut number, mut until_next) = (0, 1 + draw.below(EVERY));
     let (mut basket, mut baskets) = (None, 0);
     for row in file.split_inclusive(|byte| *byte == b'\n') {
@@ -31,16 +32,16 @@ pub(crate) fn damage(file: &[u8], seed: u64) -> Damaged {
             if baskets % EVERY_BASKETS == 0 {
                 damaged.bytes.extend(impossible_basket(row));
                 number += 1;
-                damaged.lines.insert(number);
+                damaged.malformed_lines.insert(number);
             }
         }
         damaged.bytes.extend_from_slice(row);
         number += 1;
         until_next -= 1;
         if number > 1 && until_next == 0 && row.ends_with(b"\n") {
-            damaged.bytes.extend(spoil(row, draw.below(WAYS)));
+            damaged.bytes.extend(corrupt_row(row, draw.below(WAYS)));
             number += 1;
-            damaged.lines.insert(number);
+            damaged.malformed_lines.insert(number);
         }
         if until_next == 0 {
             until_next = 1 + draw.below(EVERY);
@@ -63,7 +64,7 @@ fn impossible_basket(row: &[u8]) -> Vec<u8> {
 }
 
 /// A row made from the one before it, spoiled in one of the ways in which real files are.
-fn spoil(row: &[u8], way: u64) -> Vec<u8> {
+fn corrupt_row(row: &[u8], way: u64) -> Vec<u8> {
     let mut fields: Vec<&[u8]> = row.trim_ascii_end().split(|byte| *byte == b',').collect();
     let mut set = |index: usize, value: &'static [u8]| {
         if let Some(field) = fields.get_mut(index) {

@@ -6,7 +6,7 @@ pub(crate) mod malformed_input;
 
 use std::time::Duration;
 
-use ratified_drill::{DrilledJob, Fault, KillPoint, Targets};
+use ratified_drill::{Fault, InstrumentedJob, KillPoint, KillTargets};
 use ratified_postgres::PostgresStep;
 
 const HALF_STAGED: &str = "half-staged";
@@ -33,8 +33,8 @@ const FAULTS: [Fault; 7] = [
 ];
 
 /// The kill points and the processes to kill.
-pub(crate) fn targets(has_seaweedfs: bool) -> Targets {
-    Targets {
+pub(crate) fn kill_targets(has_seaweedfs: bool) -> KillTargets {
+    KillTargets {
         points: &POINTS,
         faults: &FAULTS,
         servers: if has_seaweedfs { vec!["PostgreSQL", "SeaweedFS"] } else { vec!["PostgreSQL"] },
@@ -44,7 +44,9 @@ pub(crate) fn targets(has_seaweedfs: bool) -> Targets {
 }
 
 /// The PostgreSQL sink's `on_step` hook, which passes the points between the two sinks.
-pub(crate) fn postgres_steps(job: &DrilledJob) -> impl Fn(ratified_postgres::PostgresStep) + Send + Sync + use<> {
+pub(crate) fn postgres_step_hook(
+    job: &InstrumentedJob,
+) -> impl Fn(ratified_postgres::PostgresStep) + Send + Sync + use<> {
     let control = job.control.clone();
     move |step| match step {
         PostgresStep::Prepared => control.pass_named(HALF_STAGED),

@@ -5,39 +5,43 @@ use std::{collections::HashMap, hash::Hash};
 use orders::{Lake, Tables, VisibleError};
 use ratified_drill::Difference;
 
-use super::expected::{Expected, Known};
+use super::expected::{Expected, Totals};
 
 /// How the output of a drill differs from what it must be.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) struct Verdict {
+pub(crate) struct Comparison {
     pub(crate) baskets: u64,
     pub(crate) rejects: u64,
     /// Sums over the baskets in PostgreSQL.
-    pub(crate) tables: Known,
+    pub(crate) postgres_totals: Totals,
     /// Sums over the items in the store.
-    pub(crate) store: Known,
+    pub(crate) store_totals: Totals,
     /// Baskets, items and refused rows that are missing.
     pub(crate) lost: u64,
     /// Those that are there once too often, each time counted.
-    pub(crate) doubled: u64,
+    pub(crate) duplicated: u64,
     /// Those that nobody wrote, and baskets whose items or cents are not theirs.
     pub(crate) wrong: u64,
 }
 
-impl Verdict {
+impl Comparison {
     /// Looks at both places, and compares.
-    pub(crate) async fn of(tables: &Tables, lake: &Lake, expected: &Expected) -> Result<Self, VisibleError> {
+    pub(crate) async fn read_and_compare(
+        tables: &Tables,
+        lake: &Lake,
+        expected: &Expected,
+    ) -> Result<Self, VisibleError> {
         let mut verdict = Self::default();
-        let mut found = Found::default();
+        let mut found = StoredRows::default();
         tables
             .each_basket(|sums| {
                 verdict.baskets += 1;
                 let cents = sums.amounts.to_cents();
-                verdict.tables.items += sums.items;
-                for (sum, cents) in verdict.tables.cents.iter_mut().zip(cents) {
+                verdict.postgres_totals.items += sums.items;
+                for (sum, cents) in verdict.postgres_totals.cents.iter_mut().zip(cents) {
                     *sum += cents;
                 }
-                found.basket(sums.basket, Known { items: sums.items, cents });
+                found.basket(sums.basket, Totals { items: sums.items, cents });
             })
             .await
             .map_err(VisibleError::Tables)?;
@@ -50,18 +54,18 @@ impl Verdict {
             .map_err(VisibleError::Tables)?;
         lake.each_item(|item| {
             let cents = item.amounts.to_cents();
-            verdict.store.add(cents);
+            verdict.store_totals.add_item(cents);
             found.item(item.line, item.basket_id, cents);
         })
         .await?;
-        verdict.judge(&found, expected);
+        verdict.count_differences(&found, expected);
         Ok(verdict)
     }
 
-    fn judge(&mut self, found: &Found, expected: &Expected) {
-        self.compare(&expected.rejects.iter().copied().collect::<Vec<_>>(), &found.rejects);
+    fn count_differences(&mut self, found: &StoredRows, expected: &Expected) {
+        self.compare(&expected.rejected_lines.iter().copied().collect::<Vec<_>>(), &found.rejects);
         self.compare(&expected.baskets.keys().copied().collect::<Vec<_>>(), &found.baskets);
-        let lines: Vec<_> = expected.lines.iter().map(|(line, basket)| (*line, *basket)).collect();
+        let lines: Vec<_> = expected.basket_of_line.iter().map(|(line, basket)| (*line, *basket)).collect();
         self.compare(&lines, &found.items);
         for (basket, known) in &expected.baskets {
             // The sums of a basket that is there exactly once, told by PostgreSQL and by its items in the store.
@@ -75,24 +79,24 @@ impl Verdict {
     fn compare<K: Hash + Eq>(&mut self, expected: &[K], found: &[K]) {
         let Difference { lost, duplicated, unexpected } = Difference::between(expected, found);
         self.lost += lost.len() as u64;
-        self.doubled += duplicated.len() as u64;
+        self.duplicated += duplicated.len() as u64;
         self.wrong += unexpected.len() as u64;
     }
 
     /// Both together.
     #[must_use]
     pub(crate) fn plus(self, other: Self) -> Self {
-        let sum = |a: Known, b: Known| Known {
+        let sum = |a: Totals, b: Totals| Totals {
             items: a.items + b.items,
             cents: std::array::from_fn(|at| a.cents.get(at).zip(b.cents.get(at)).map_or(0, |(a, b)| a + b)),
         };
         Self {
             baskets: self.baskets + other.baskets,
             rejects: self.rejects + other.rejects,
-            tables: sum(self.tables, other.tables),
-            store: sum(self.store, other.store),
+            postgres_totals: sum(self.postgres_totals, other.postgres_totals),
+            store_totals: sum(self.store_totals, other.store_totals),
             lost: self.lost + other.lost,
-            doubled: self.doubled + other.doubled,
+            duplicated: self.duplicated + other.duplicated,
             wrong: self.wrong + other.wrong,
         }
     }
@@ -100,23 +104,23 @@ impl Verdict {
 
 /// What is there, and how often.
 #[derive(Debug, Default)]
-struct Found {
+struct StoredRows {
     baskets: Vec<i64>,
-    sums: HashMap<i64, Vec<Known>>,
+    sums: HashMap<i64, Vec<Totals>>,
     items: Vec<(u64, i64)>,
-    stored: HashMap<i64, Known>,
+    stored: HashMap<i64, Totals>,
     rejects: Vec<u64>,
 }
 
-impl Found {
-    fn basket(&mut self, basket: i64, sums: Known) {
+impl StoredRows {
+    fn basket(&mut self, basket: i64, sums: Totals) {
         self.baskets.push(basket);
         self.sums.entry(basket).or_default().push(sums);
     }
 
     fn item(&mut self, line: u64, basket: i64, cents: [i64; 4]) {
         self.items.push((line, basket));
-        self.stored.entry(basket).or_default().add(cents);
+        self.stored.entry(basket).or_default().add_item(cents);
     }
 }
 
@@ -127,28 +131,28 @@ mod tests {
     fn expected() -> Expected {
         let mut expected = Expected::default();
         for (line, basket, cents) in [(2, 1, 50), (3, 1, 25), (5, 2, 99)] {
-            expected.lines.insert(line, basket);
-            expected.baskets.entry(basket).or_default().add([cents, 0, 0, 0]);
+            expected.basket_of_line.insert(line, basket);
+            expected.baskets.entry(basket).or_default().add_item([cents, 0, 0, 0]);
         }
-        expected.rejects.insert(4);
+        expected.rejected_lines.insert(4);
         expected
     }
 
     /// A verdict over these items, with the baskets that PostgreSQL has, by number, items and cents.
     fn judged(items: &[(u64, i64, i64)], baskets: &[(i64, i64, i64)], rejects: &[u64]) -> (u64, u64, u64) {
-        let mut found = Found::default();
+        let mut found = StoredRows::default();
         for (line, basket, cents) in items {
             found.item(*line, *basket, [*cents, 0, 0, 0]);
         }
         for (basket, items, cents) in baskets {
-            found.basket(*basket, Known { items: *items, cents: [*cents, 0, 0, 0] });
+            found.basket(*basket, Totals { items: *items, cents: [*cents, 0, 0, 0] });
         }
         for line in rejects {
             found.rejects.push(*line);
         }
-        let mut verdict = Verdict::default();
-        verdict.judge(&found, &expected());
-        (verdict.lost, verdict.doubled, verdict.wrong)
+        let mut verdict = Comparison::default();
+        verdict.count_differences(&found, &expected());
+        (verdict.lost, verdict.duplicated, verdict.wrong)
     }
 
     const ITEMS: [(u64, i64, i64); 3] = [(2, 1, 50), (3, 1, 25), (5, 2, 99)];

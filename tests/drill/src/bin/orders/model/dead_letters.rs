@@ -7,10 +7,10 @@ use orders::{Basket, OrderSource, Reject, SchemaName, TableRow, Unit};
 use ratified::job::{DeadLetter, JobError, JobSource, Runner};
 
 /// Baskets whose dead letters carry the number of their first line.
-pub(crate) struct Baskets(pub(crate) OrderSource);
+pub(crate) struct BasketSource(pub(crate) OrderSource);
 
 #[async_trait]
-impl JobSource for Baskets {
+impl JobSource for BasketSource {
     type Source = OrderSource;
     type Value = Unit;
 
@@ -39,7 +39,7 @@ pub(crate) fn to_row(letter: &DeadLetter) -> TableRow {
 }
 
 /// SQL that makes the table of baskets reject an impossible week. It takes no lock if the constraint exists.
-pub(crate) fn limit_weeks(schema: &SchemaName) -> String {
+pub(crate) fn week_constraint_sql(schema: &SchemaName) -> String {
     format!(
         "DO $$ BEGIN IF NOT EXISTS (SELECT FROM pg_constraint WHERE conrelid = '{schema}.basket'::regclass AND conname = 'week') \
          THEN ALTER TABLE {schema}.basket ADD CONSTRAINT week CHECK (week <= 53); END IF; END $$"

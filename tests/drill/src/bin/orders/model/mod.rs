@@ -10,8 +10,8 @@ use ratified::job::Job;
 use ratified_drill::CommonArgs;
 use ratified_postgres::Database;
 
-use self::dead_letters::Baskets;
-use crate::faults::postgres_steps;
+use self::dead_letters::BasketSource;
+use crate::faults::postgres_step_hook;
 
 /// The job's name at the coordinator.
 const CLIENT: &str = "orders";
@@ -47,13 +47,16 @@ impl JobArgs {
         let tables = Tables::new(database.clone(), self.schema.clone());
         let lake = Lake::new(self.store)?;
         tables.make().await.map_err(|error| format!("PostgreSQL: {error}"))?;
-        database.run(&dead_letters::limit_weeks(&self.schema)).await.map_err(|error| format!("PostgreSQL: {error}"))?;
-        let of_tables = tables.sink()?.on_step(postgres_steps(&drilled));
+        database
+            .run(&dead_letters::week_constraint_sql(&self.schema))
+            .await
+            .map_err(|error| format!("PostgreSQL: {error}"))?;
+        let of_tables = tables.sink()?.on_step(postgres_step_hook(&drilled));
         let sink = job::sink(of_tables.build()?, lake.sink()?.build()?)?;
         let job = Job::named(CLIENT)
-            .source(Baskets(OrderSource::new(&self.input, Arc::new(|_| {}))))
+            .source(BasketSource(OrderSource::new(&self.input, Arc::new(|_| {}))))
             .flat_map(job::transform)
-            .sink(drilled.sink(sink))
+            .sink(drilled.wrap_sink(sink))
             .dead_letters_with(tables.sink()?.name(&format!("{}_letters", self.schema)), dead_letters::to_row)
             .checkpoint_records(self.checkpoint_baskets)
             .batch_records(usize::try_from(self.checkpoint_baskets.min(BATCH_BASKETS))?);
