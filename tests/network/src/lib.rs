@@ -19,21 +19,10 @@
     reason = "a test harness: a failure here is a failed test"
 )]
 
-pub mod answers;
-pub mod chaos;
-pub mod clock;
-pub mod coordinator;
-pub mod disk;
-pub mod engine_job;
-pub mod entropy;
+pub mod actors;
+pub mod defects;
+pub mod faults;
+pub mod invariants;
 pub mod job;
-pub mod ledger;
-pub mod letters;
-pub mod mistake;
-pub mod net;
-pub mod participant;
-pub mod pending;
+pub mod model;
 pub mod run;
-pub mod sink;
-pub mod split_job;
-pub mod world;

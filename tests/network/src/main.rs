@@ -8,7 +8,7 @@ use std::{
 
 use clap::Parser;
 use ratified_network::{
-    mistake::Mistake,
+    defects::Mistake,
     run::{Outcomes, run},
 };
 

@@ -6,15 +6,19 @@ use ratified_runtime::Outcome;
 use turmoil::{Builder, Sim};
 
 use crate::{
-    chaos::{Chaos, unfinished},
-    clock::set_thread_time,
-    coordinator, engine_job,
-    entropy::{Dice, align_task_ids, seed_thread},
-    ledger,
-    letters::{self, Variant},
-    mistake::Mistake,
-    participant, split_job,
-    world::{COORDINATOR, OTHERS, RECORDS, Shared, World},
+    actors::{api_client, engine_job, participant, self_checkpointing_job},
+    defects::Mistake,
+    faults::{
+        bad_records,
+        bad_records::Variant,
+        chaos::{Chaos, unfinished},
+    },
+    model::{
+        clock::set_thread_time,
+        coordinator,
+        entropy::{Dice, align_task_ids, seed_thread},
+        world::{COORDINATOR, OTHERS, RECORDS, Shared, World},
+    },
 };
 
 /// Length of a step, in simulated milliseconds.
@@ -107,9 +111,9 @@ fn populate(sim: &mut Sim<'_>, world: &World) {
             let world = shared.clone();
             async move {
                 match host {
-                    "split-a" | "split-b" => split_job::run(world, host).await,
+                    "split-a" | "split-b" => self_checkpointing_job::run(world, host).await,
                     "engine-a" | "engine-b" => engine_job::run(world, host).await,
-                    "ledger" => ledger::run(world, host).await,
+                    "ledger" => api_client::run(world, host).await,
                     _ => participant::run(world, host).await,
                 }
                 Ok(())
@@ -124,7 +128,7 @@ fn has_converged(world: &World) -> bool {
 
 /// Everything read is visible once, everything begun is ended, and every participant did what everybody was told.
 fn check_finale(world: &World) {
-    letters::check_finale(world);
+    bad_records::check_finale(world);
     let visible = world.sink().visible(engine_job::JOB);
     if !visible.iter().copied().eq(0..RECORDS) {
         world.violate(format!("of {} are visible {visible:?}", engine_job::JOB));
@@ -136,7 +140,7 @@ fn check_finale(world: &World) {
             unfinished(world)
         ));
     }
-    let told: BTreeMap<_, _> = ledger::outcomes(world).into_iter().collect();
+    let told: BTreeMap<_, _> = api_client::outcomes(world).into_iter().collect();
     let applied = world.answers().applied.clone();
     for ((host, (_, id)), outcome) in &applied {
         if told.get(id).copied().flatten().is_some_and(|told| told != *outcome) {

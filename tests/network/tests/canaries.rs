@@ -1,6 +1,6 @@
 //! Each seeded mistake is found: a harness that finds none of them would find nothing.
 
-use ratified_network::{mistake::Mistake, run::run};
+use ratified_network::{defects::Mistake, run::run};
 
 /// How many seeds may pass before a mistake is found.
 const SEEDS: u64 = 60;

@@ -34,21 +34,10 @@
 )]
 
 pub mod actors;
-pub mod caught;
-pub mod copy;
-pub mod core_defect;
+pub mod coverage;
 pub mod defects;
-pub mod disk;
-pub mod fault;
-pub mod kernel;
-pub mod mix;
+pub mod faults;
+pub mod invariants;
+pub mod model;
 pub mod model_checking;
-pub mod node;
-pub mod oracle;
-pub mod paths;
-pub mod probes;
-pub mod rng;
 pub mod run;
-pub mod sink;
-pub mod switchboard;
-pub mod world;

@@ -9,7 +9,12 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::{fault::Faults, mix::Mix, probes::Probes, rng::Rng, world::World};
+use crate::{
+    coverage::probes::Probes,
+    defects::model_defect::Faults,
+    faults::mix::Mix,
+    model::{rng::Rng, world::World},
+};
 
 /// How long everything has to converge after the healing, in simulated milliseconds.
 const CONVERGENCE_MS: u64 = 40_000;

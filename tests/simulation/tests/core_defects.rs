@@ -2,11 +2,11 @@
 //! in a copy of the workspace. `cargo run -p ratified-simulation -F programs --bin seeded` makes it.
 #![allow(clippy::unwrap_used, reason = "a test harness: a failure here is a failed test")]
 
-use ratified_simulation::{
+use ratified_simulation::defects::{
     core_defect::CoreDefect,
-    defects::{Defect, listed},
-    fault::Faults,
-    switchboard::{check, is_found, simulate},
+    model_defect::Faults,
+    search::{check, is_found, simulate},
+    source_edits::{Defect, listed},
 };
 
 fn threads() -> usize {

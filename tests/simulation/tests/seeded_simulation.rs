@@ -9,7 +9,7 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use ratified_simulation::{
-    fault::{Fault, Faults},
+    defects::model_defect::{Fault, Faults},
     run::{Campaign, campaign, run},
 };
 

@@ -4,10 +4,10 @@
 
 use std::{collections::BTreeMap, fs, path::Path};
 
-use ratified_simulation::{
-    defects::{listed, seed},
-    fault::{Fault, Faults},
-    switchboard::{is_found, recorded},
+use ratified_simulation::defects::{
+    model_defect::{Fault, Faults},
+    search::{is_found, recorded},
+    source_edits::{listed, seed},
 };
 
 fn threads() -> usize {

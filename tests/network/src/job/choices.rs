@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::LazyLock};
 use serde::{Deserialize, Serialize};
 
 use self::Choice::*;
-use crate::entropy::Dice;
+use crate::model::entropy::Dice;
 
 /// A property of a simulated job, or a kind of event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -14,7 +14,7 @@ use tokio::{
     time::{Instant, advance},
 };
 
-use crate::world::World;
+use crate::model::world::World;
 
 /// Tokio does not jump to the next timer while a blocking task is unfinished, so the clock then advances in these steps.
 const TICK: Duration = Duration::from_millis(5);

@@ -12,7 +12,7 @@ use super::{
     simulation::{Checked, Sim, sleep_ms},
     stops::{Advice, Remedy, is_fenced, is_loss, predict, predict_parking},
 };
-use crate::clock::START_UNIX_MS;
+use crate::model::clock::START_UNIX_MS;
 
 /// The job's `close_deadline`, and the time to release a heartbeat.
 const STOP_LIMIT_MS: u64 = 50_000;

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
-use crate::entropy::Dice;
+use crate::model::entropy::Dice;
 
 /// The inputs per transaction of a source with boundaries.
 pub(super) const TRANSACTION_INPUTS: u64 = 3;

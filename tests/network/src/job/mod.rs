@@ -35,7 +35,7 @@ mod table;
 use serde::{Deserialize, Serialize};
 
 use self::{choices::Choices, executor::Executor, simulation::Simulation};
-use crate::{clock::set_thread_time, entropy::seed_thread};
+use crate::model::{clock::set_thread_time, entropy::seed_thread};
 
 /// The result of one seed.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -61,7 +61,7 @@ pub fn run(seed: u64, choices: Choices, is_verbose: bool) -> Outcome {
     let (sim, frontend) = Simulation::new(seed, choices, is_verbose);
     executor.run(sim.world.clone(), async {
         if let Some(frontend) = frontend {
-            tokio::spawn(crate::coordinator::run_behind(frontend, sim.world.clone()));
+            tokio::spawn(crate::model::coordinator::run_behind(frontend, sim.world.clone()));
         }
         if let Err(violation) = schedule::run(&sim, seed).await {
             sim.world.violate(violation);

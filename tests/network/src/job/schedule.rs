@@ -12,7 +12,7 @@ use super::{
     race,
     simulation::{Checked, Sim, sleep_ms},
 };
-use crate::entropy::Dice;
+use crate::model::entropy::Dice;
 
 /// The job must catch up within this time after the last event, or after the last command that a stop has advised.
 const CATCH_UP_MS: u64 = 120_000;

@@ -21,10 +21,12 @@ use super::{
     race::Race,
 };
 use crate::{
-    entropy::Dice,
-    letters::Variant,
-    mistake::Mistake,
-    world::{Shared, World},
+    defects::Mistake,
+    faults::bad_records::Variant,
+    model::{
+        entropy::Dice,
+        world::{Shared, World},
+    },
 };
 
 /// A fault can make a command fail for this long after its end, because a copy that recovers opens the job again.
@@ -113,7 +115,7 @@ impl Simulation {
         let world = Shared::new(Dice::new(dice.draw()), Mistake::None, Variant::Unsupervised, is_verbose);
         // The network simulation covers the coordinator's own faults.
         world.heal();
-        let frontend = choices.contains(&Choice::Coordinator).then(crate::coordinator::frontend);
+        let frontend = choices.contains(&Choice::Coordinator).then(crate::model::coordinator::frontend);
         let must_occur = |choice: &Choice| choices::EVENTS.contains(choice) || *choice == Choice::ExceededBudget;
         let state = State {
             model: Model::new(choices.clone(), defects(&choices, dice.draw())),

@@ -1,16 +1,11 @@
 //! Who talks to the coordinator: jobs under the SDK's rules, participants, operators, and strangers that keep to none.
 
-pub mod chaos;
-pub mod direct;
-pub mod group;
-pub mod job;
-pub mod message;
-pub mod opening;
+pub mod check_back_group;
+pub mod engine_job;
 pub mod operator;
 pub mod participant;
-pub mod self_job;
-pub mod stranger;
-pub mod worker;
+pub mod random_client;
+pub mod self_checkpointing_job;
 
 use std::rc::Rc;
 
@@ -22,7 +17,7 @@ use ratified_protocol::{
 use ratified_runtime::{ApiError, Cause};
 use uuid::Uuid;
 
-use crate::world::World;
+use crate::model::world::World;
 
 /// How long one attempt of a call waits for its answer.
 const ATTEMPT_MS: u64 = 90;

@@ -6,7 +6,7 @@ use ratified_core::{Act, Answer, ClientNames, Operate, Page, Request, TxnFilter}
 use ratified_protocol::{NameSet, Outcome, ShortText, Txn, TxnState};
 
 use super::participant;
-use crate::world::World;
+use crate::model::world::World;
 
 fn operate(act: Act) -> Request {
     let reason = ShortText::try_from("drill".to_owned()).ok();

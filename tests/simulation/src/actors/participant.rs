@@ -6,7 +6,10 @@ use ratified_core::{Answer, Request, TxnCall};
 use ratified_protocol::{AckRequest, Code, Outcome, ParticipantName};
 
 use super::{call, participant};
-use crate::{kernel::ProcId, oracle::TxnKey, world::World};
+use crate::{
+    invariants::TxnKey,
+    model::{scheduler::ProcId, world::World},
+};
 
 /// A resource. What it has applied survives its own crashes.
 #[derive(Debug)]

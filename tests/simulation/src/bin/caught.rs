@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use clap::Parser;
-use ratified_simulation::caught;
+use ratified_simulation::defects::named_tests;
 
 /// Seeds each defect that a test has to catch, and looks whether that test fails.
 #[derive(Debug, Parser)]
@@ -21,7 +21,7 @@ struct Args {
 
 fn main() -> ExitCode {
     let Args { features, threads, only } = Args::parse();
-    match caught::look(&features, threads, &only) {
+    match named_tests::look(&features, threads, &only) {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
         Err(error) => {

@@ -7,7 +7,7 @@
 
 use std::{env, error::Error, process::ExitCode};
 
-use ratified_simulation::copy;
+use ratified_simulation::defects::workspace_copy;
 
 fn main() -> ExitCode {
     match run() {
@@ -22,5 +22,5 @@ fn main() -> ExitCode {
 
 /// Whether Cargo succeeded.
 fn run() -> Result<bool, Box<dyn Error>> {
-    Ok(copy::cargo()?.args(env::args_os().skip(1)).status()?.success())
+    Ok(workspace_copy::cargo()?.args(env::args_os().skip(1)).status()?.success())
 }

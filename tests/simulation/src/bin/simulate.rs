@@ -5,8 +5,8 @@ use std::process::ExitCode;
 
 use clap::Parser;
 use ratified_simulation::{
-    fault::Faults,
-    probes::Probe,
+    coverage::probes::Probe,
+    defects::model_defect::Faults,
     run::{campaign, run},
 };
 

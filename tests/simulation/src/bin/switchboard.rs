@@ -4,7 +4,7 @@
 use std::process::ExitCode;
 
 use clap::Parser;
-use ratified_simulation::{fault::Faults, switchboard};
+use ratified_simulation::defects::{model_defect::Faults, search};
 
 /// Seeds each defect in turn and looks which tests find it.
 #[derive(Debug, Parser)]
@@ -27,7 +27,7 @@ fn main() -> ExitCode {
     let mut missed = 0;
     println!("| defect | found by | seed | steps | seen as |\n|---|---|---|---|---|");
     for fault in Faults::all().filter(|fault| fault.name().contains(&args.only)) {
-        let found = switchboard::find(fault, args.seeds, args.threads);
+        let found = search::find(fault, args.seeds, args.threads);
         missed += u32::from(found.simulation.is_none() && found.model_checking.is_none());
         let seed = found.simulation.as_ref().map_or_else(|| "-".to_owned(), |(seed, _)| seed.to_string());
         let steps = found.model_checking.as_ref().map_or_else(|| "-".to_owned(), |(steps, _)| steps.to_string());

@@ -11,13 +11,12 @@ use ratified_core::{Input, Limits, Request, Sweep, TxnCall};
 use ratified_protocol::{
     AckRequest, ClientName, CommitRequest, Epoch, EpochRequest, Incarnation, OpenRequest, Outcome, TxnId,
 };
-use stateright::{Checker, Expectation, HasDiscoveries, Model, Property};
-
 pub use state::State;
+use stateright::{Checker, Expectation, HasDiscoveries, Model, Property};
 
 use crate::{
     actors::{begin, call, client, commit, handle, id_of, participant, prepare},
-    fault::Faults,
+    defects::model_defect::Faults,
 };
 
 /// How long an OPEN transaction lives, in ticks of [`Action::Elapse`].

@@ -1,0 +1,4 @@
+//! TODO
+
+pub mod probes;
+pub mod rare_paths;

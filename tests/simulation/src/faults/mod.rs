@@ -1,0 +1,4 @@
+//! TODO
+
+pub mod chaos;
+pub mod mix;
