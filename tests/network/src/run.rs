@@ -2,22 +2,18 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use ratified_runtime::Outcome;
 use turmoil::{Builder, Sim};
 
 use crate::{
     actors::{api_client, engine_job, participant, self_checkpointing_job},
     defects::Mistake,
-    faults::{
-        bad_records,
-        bad_records::Variant,
-        chaos::{Chaos, unfinished},
-    },
+    faults::{bad_records::Variant, chaos::Chaos},
+    invariants::convergence::{check_finale, has_converged},
     model::{
         clock::set_thread_time,
         coordinator,
         entropy::{Dice, align_task_ids, seed_thread},
-        world::{COORDINATOR, OTHERS, RECORDS, Shared, World},
+        world::{COORDINATOR, OTHERS, Shared, World},
     },
 };
 
@@ -119,39 +115,5 @@ fn populate(sim: &mut Sim<'_>, world: &World) {
                 Ok(())
             }
         });
-    }
-}
-
-fn has_converged(world: &World) -> bool {
-    world.split().is_done && world.engine().is_done && world.ledger().is_done && unfinished(world).is_empty()
-}
-
-/// Everything read is visible once, everything begun is ended, and every participant did what everybody was told.
-fn check_finale(world: &World) {
-    bad_records::check_finale(world);
-    let visible = world.sink().visible(engine_job::JOB);
-    if !visible.iter().copied().eq(0..RECORDS) {
-        world.violate(format!("of {} are visible {visible:?}", engine_job::JOB));
-    }
-    if !has_converged(world) {
-        let jobs = (world.split().is_done, world.engine().is_done, world.ledger().is_done);
-        world.violate(format!(
-            "it does not come to rest; split, engine and ledger done: {jobs:?}, live: {:?}",
-            unfinished(world)
-        ));
-    }
-    let told: BTreeMap<_, _> = api_client::outcomes(world).into_iter().collect();
-    let applied = world.answers().applied.clone();
-    for ((host, (_, id)), outcome) in &applied {
-        if told.get(id).copied().flatten().is_some_and(|told| told != *outcome) {
-            world.violate(format!("{host} has applied {outcome} of {id}, which was told otherwise"));
-        }
-    }
-    // The first participant is in every transaction.
-    for (id, outcome) in told.iter().filter_map(|(id, outcome)| Some((id, (*outcome)?))) {
-        let has_applied = applied.iter().any(|((host, (_, of)), what)| *host == "p-0" && of == id && *what == outcome);
-        if !has_applied && outcome == Outcome::Committed {
-            world.violate(format!("p-0 has never applied {outcome} of {id}"));
-        }
     }
 }

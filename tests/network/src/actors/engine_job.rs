@@ -13,10 +13,11 @@ use ratified_runtime::{
     testkit::MemorySink,
 };
 
-use super::self_checkpointing_job::{is_never, owner, runtime_kind, timeout};
+use super::{owner, runtime_kind, timeout};
 use crate::{
     defects::Mistake,
     faults::chaos,
+    invariants::job_errors::is_never,
     model::{
         pending_store::PendingDisk,
         sink,

@@ -4,3 +4,26 @@ pub mod api_client;
 pub mod engine_job;
 pub mod participant;
 pub mod self_checkpointing_job;
+
+use ratified_runtime::{
+    RuntimeError,
+    protocol::{ShortText, TimeoutMs},
+};
+
+use crate::model::world::Host;
+
+/// Who a host is.
+fn owner(host: Host) -> ShortText {
+    ShortText::try_from(host.to_owned()).expect("a short text")
+}
+
+/// How long an OPEN transaction lives without its owner.
+fn timeout() -> TimeoutMs {
+    serde_json::from_value(1500.into()).expect("a timeout")
+}
+
+/// The variant's name. The rest can hold the process id, which differs from run to run.
+fn runtime_kind(error: &RuntimeError) -> String {
+    let text = format!("{error:?}");
+    text.split([' ', '(', '{']).next().unwrap_or_default().to_owned()
+}

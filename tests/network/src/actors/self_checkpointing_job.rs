@@ -6,11 +6,12 @@ use async_trait::async_trait;
 use ratified_runtime::{
     Cause, JobSinkBuilder, RuntimeError,
     job::{CustomSource, Job, JobError, Read, Source, SourceCapabilities},
-    protocol::{ShortText, TimeoutMs},
 };
 
+use super::{owner, runtime_kind, timeout};
 use crate::{
     faults::{bad_records, chaos},
+    invariants::job_errors::is_never,
     model::{
         pending_store::PendingDisk,
         sink,
@@ -107,16 +108,6 @@ fn configure<S>(options: JobSinkBuilder<S>, world: &World, host: Host, is_first:
         .on_point(chaos::kill_at_points(world, host))
 }
 
-/// Who a host is.
-pub fn owner(host: Host) -> ShortText {
-    ShortText::try_from(host.to_owned()).expect("a short text")
-}
-
-/// How long an OPEN transaction lives without its owner.
-pub fn timeout() -> TimeoutMs {
-    serde_json::from_value(1500.into()).expect("a timeout")
-}
-
 fn judge(world: &World, host: Host, was_first: bool, error: &JobError) {
     world.note(format!("{host} fails: {}", kind(error)));
     let is_never = match error {
@@ -129,31 +120,12 @@ fn judge(world: &World, host: Host, was_first: bool, error: &JobError) {
     }
 }
 
-/// Errors that no fault of a run may lead to.
-pub fn is_never(error: &RuntimeError) -> bool {
-    use RuntimeError as E;
-    match error {
-        E::OpenIncomplete { cause, .. } => is_never(cause),
-        E::Coordinator(error) => {
-            matches!(error, ratified_runtime::ApiError::StoreChanged { .. } | ratified_runtime::ApiError::Setup(_))
-        }
-        E::Fenced { .. } | E::TxnAborted { .. } | E::Sink { .. } | E::Unflushed { .. } | E::Interrupted => false,
-        _ => true,
-    }
-}
-
 /// A short form of an error, for the trace.
 fn kind(error: &JobError) -> String {
     match error {
         JobError::Runtime(error) => runtime_kind(error),
         other => other.to_string(),
     }
-}
-
-/// The variant's name. The rest can hold the process id, which differs from run to run.
-pub fn runtime_kind(error: &RuntimeError) -> String {
-    let text = format!("{error:?}");
-    text.split([' ', '(', '{']).next().unwrap_or_default().to_owned()
 }
 
 struct SimSource {

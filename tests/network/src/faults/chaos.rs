@@ -8,7 +8,6 @@ use turmoil::Sim;
 use crate::{
     actors::{engine_job, self_checkpointing_job},
     model::{
-        disk,
         entropy::Dice,
         pending_store,
         world::{COORDINATOR, Host, OTHERS, World},
@@ -199,10 +198,4 @@ impl Chaos {
             self.crash(sim, COORDINATOR);
         }
     }
-}
-
-/// What is left of live transactions on the coordinator's disk.
-pub fn unfinished(world: &World) -> Vec<String> {
-    let platter: &disk::Platter = &world.platter();
-    platter.live()
 }

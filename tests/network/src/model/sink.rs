@@ -5,11 +5,11 @@ use std::{collections::BTreeSet, sync::Mutex};
 
 use async_trait::async_trait;
 use ratified_runtime::{
-    Outcome, SinkError, TxnContext,
+    SinkError, TxnContext,
     testkit::{MemoryHooks, MemorySink, SinkCall, SinkMethod},
 };
 
-use super::world::{RECORDS, World};
+use super::world::World;
 use crate::{
     defects::Mistake,
     faults::{bad_records, bad_records::Report},
@@ -26,8 +26,8 @@ pub struct Record(pub &'static str, pub u64);
 /// What is durable in a sink.
 #[derive(Debug, Default)]
 pub struct SinkState {
-    memory: MemorySink<Record>,
-    aborted: Mutex<BTreeSet<Key>>,
+    pub(crate) memory: MemorySink<Record>,
+    pub(crate) aborted: Mutex<BTreeSet<Key>>,
 }
 
 impl SinkState {
@@ -51,12 +51,12 @@ pub fn dead_letters(world: &World) -> MemorySink<Record> {
     Faults { world: world.clone(), is_dead_letters: true }.into_sink()
 }
 
-struct Faults {
-    world: World,
+pub(crate) struct Faults {
+    pub(crate) world: World,
     is_dead_letters: bool,
 }
 
-fn key(txn: &TxnContext) -> Key {
+pub(crate) fn key(txn: &TxnContext) -> Key {
     (txn.client.clone(), txn.txn_id)
 }
 
@@ -115,11 +115,11 @@ impl Faults {
         self.state().memory.clone().store_claims(false).hooks(self)
     }
 
-    fn state(&self) -> &SinkState {
+    pub(crate) fn state(&self) -> &SinkState {
         if self.is_dead_letters { self.world.dead_letters() } else { self.world.sink() }
     }
 
-    fn is_committed(&self, txn: &TxnContext) -> bool {
+    pub(crate) fn is_committed(&self, txn: &TxnContext) -> bool {
         self.state().memory.with_contents(|contents| contents.is_committed(txn))
     }
 
@@ -138,49 +138,6 @@ impl Faults {
         if world.mistake == Mistake::ShowsStaged {
             memory.with_contents(|contents| contents.committed.push((key(txn), records)));
             self.check_visible(txn);
-        }
-    }
-
-    fn before_commit(&self, txn: &TxnContext) {
-        let world = &self.world;
-        if world.answers().outcome(&key(txn)) != Some(Outcome::Committed) {
-            world.violate(format!("sink.commit of {}, of which nobody was told that it is committed", txn.txn_id));
-        }
-        if self.state().aborted.lock().expect("no panic").contains(&key(txn)) {
-            world.violate(format!("the sink heard both outcomes of {}", txn.txn_id));
-        }
-        if self.is_committed(txn) {
-            world.count("commits repeated");
-        }
-        if world.mistake == Mistake::CommitsTwice {
-            self.state().memory.with_contents(|contents| {
-                let earlier = contents.committed.iter().find(|(known, _)| *known == key(txn)).cloned();
-                contents.committed.extend(earlier);
-            });
-        }
-    }
-
-    fn before_abort(&self, txn: &TxnContext) {
-        let world = &self.world;
-        if world.answers().outcome(&key(txn)) != Some(Outcome::Aborted) {
-            world.violate(format!("sink.abort of {}, of which nobody was told that it is aborted", txn.txn_id));
-        }
-        self.state().aborted.lock().expect("no panic").insert(key(txn));
-        world.note(format!("sink aborts {}", world.name(txn.txn_id)));
-        if self.is_committed(txn) {
-            world.violate(format!("the sink heard both outcomes of {}", txn.txn_id));
-        }
-    }
-
-    fn check_visible(&self, newest: &TxnContext) {
-        let mut seen = BTreeSet::new();
-        for record in self.state().memory.visible() {
-            if !seen.insert(record) {
-                self.world.violate(format!("{record:?} is visible twice after {}", newest.txn_id));
-            }
-            if record.1 >= RECORDS {
-                self.world.violate(format!("{record:?} of an attempt that was given up is visible"));
-            }
         }
     }
 }

@@ -1,224 +1,89 @@
-//! Who talks to the coordinator: jobs under the SDK's rules, participants, operators, and strangers that keep to none.
+//! The processes that call the coordinator.
+//!
+//! | Module | Actor |
+//! |---|---|
+//! | [`engine_job`] | A job under a checkpointing engine such as Flink, with several workers |
+//! | [`self_checkpointing_job`] | A job that stores its source position with each commit |
+//! | [`participant`] | A resource that polls for decisions, applies them and acknowledges them |
+//! | [`check_back_group`] | Producers whom the coordinator asks for the outcome of a prepared transaction |
+//! | [`operator`] | An operator who resolves transactions, retires participants and forgets clients |
+//! | [`random_client`] | A client that sends any request in any order |
+//!
+//! The jobs take their decisions from the SDK's real `runtime::decide`, and simulate only the I/O around it. All actors
+//! build their requests with `requests.rs` and send them through `rpc.rs`.
 
 pub mod check_back_group;
 pub mod engine_job;
 pub mod operator;
 pub mod participant;
 pub mod random_client;
+mod requests;
+mod rpc;
 pub mod self_checkpointing_job;
 
 use std::rc::Rc;
 
-use ratified_core::{Answer, Request, TxnCall};
-use ratified_protocol::{
-    AckRequest, BeginRequest, ClientName, Code, CommitRequest, Epoch, EpochRequest, Incarnation, Outcome,
-    ParticipantName, Payload, PrepareRequest, Problem, Txn, TxnId,
+use self::{
+    engine_job::{Job, Status},
+    participant::Resource,
+    random_client::Gossip,
+    self_checkpointing_job::SelfJob,
 };
-use ratified_runtime::{ApiError, Cause};
-use uuid::Uuid;
+pub use self::{
+    requests::{abort, ack_own, begin, call, client, commit, handle, id_of, number_of, participant, prepare},
+    rpc::Refused,
+};
+use crate::model::{scheduler::Event, world::World};
 
-use crate::model::world::World;
-
-/// How long one attempt of a call waits for its answer.
-const ATTEMPT_MS: u64 = 90;
-
-/// Why a call came to nothing.
-#[derive(Debug, Clone)]
-pub enum Refused {
-    /// A definite answer.
-    Problem(Box<Problem>),
-    /// No answer in time; what was asked may have happened.
-    Unknown,
-}
-
-impl Refused {
-    /// The code of a definite answer.
-    pub fn code(&self) -> Option<Code> {
-        match self {
-            Self::Problem(problem) => problem.code.known(),
-            Self::Unknown => None,
-        }
-    }
-
-    /// As the SDK's client tells its runtime.
-    pub fn told(self) -> ApiError {
-        match self {
-            Self::Problem(problem) => ApiError::Refused(problem),
-            Self::Unknown => {
-                ApiError::Unanswered { call: "a call", attempts: 1, cause: Cause::new("no answer in time") }
-            }
-        }
-    }
+/// Everybody in a run.
+#[derive(Debug, Default)]
+pub struct Cast {
+    pub(crate) jobs: Vec<Rc<Job>>,
+    pub(crate) self_jobs: Vec<Rc<SelfJob>>,
+    pub(crate) resources: Vec<Rc<Resource>>,
 }
 
 impl World {
-    /// One attempt of one call. `None`: no answer came, it may have happened.
-    pub async fn ask(self: &Rc<Self>, request: &Request) -> Option<Answer> {
-        self.ask_for(request, ATTEMPT_MS).await
-    }
-
-    /// As [`World::ask`], with another patience.
-    pub async fn ask_for(self: &Rc<Self>, request: &Request, patience_ms: u64) -> Option<Answer> {
-        let token = self.expect_reply();
-        let known = self.greatest_load.get();
-        self.send(token, request);
-        let deadline = self.now() + patience_ms;
-        loop {
-            if let Some(reply) = self.take_reply(token) {
-                if reply.loads > 0 && reply.loads < known {
-                    self.fail(|| format!("the store's loads went back from {known} to {}", reply.loads));
-                }
-                self.greatest_load.set(known.max(reply.loads).max(self.greatest_load.get()));
-                return Some(reply.answer);
-            }
-            if self.now() >= deadline {
-                self.forget_reply(token);
-                return None;
-            }
-            self.park(deadline).await;
+    /// Puts everybody on the stage.
+    pub fn populate(self: &Rc<Self>) {
+        let jobs: Vec<_> = (0..self.mix.jobs).map(Job::new).collect();
+        jobs.iter().for_each(|job| engine_job::start(self, job));
+        let self_jobs = (0..self.mix.self_jobs).map(|number| self_checkpointing_job::start(self, number)).collect();
+        let resources: Vec<_> = (0..self.mix.participants).map(Resource::new).collect();
+        for resource in self.lively(&resources) {
+            participant::start(self, resource);
+        }
+        let gossip = Rc::new(Gossip::default());
+        (0..self.mix.strangers).for_each(|number| random_client::start(self, number, &gossip));
+        (0..self.mix.groups).for_each(|_| check_back_group::start(self, &gossip));
+        if self.mix.operator {
+            operator::start(self);
+        }
+        *self.cast.borrow_mut() = Cast { jobs, self_jobs, resources };
+        let mut kernel = self.kernel.borrow_mut();
+        kernel.at(0, Event::Start);
+        kernel.at(self.mix.heal_at, Event::Heal);
+        if self.mix.chaos_every_ms > 0 {
+            kernel.at(self.mix.chaos_every_ms, Event::Chaos);
         }
     }
 
-    /// Asks until there is a definite answer, at most for so long.
-    ///
-    /// # Errors
-    /// A definite refusal, or none in time.
-    pub async fn insist(self: &Rc<Self>, request: &Request, limit_ms: Option<u64>) -> Result<Answer, Refused> {
-        let until = limit_ms.map(|limit| self.now() + limit);
-        loop {
-            match self.ask(request).await {
-                Some(Answer::Problem(problem)) if !problem.retryable => return Err(Refused::Problem(problem)),
-                Some(Answer::Problem(_)) | None => {}
-                Some(answer) => return Ok(answer),
-            }
-            if until.is_some_and(|until| self.now() >= until) {
-                return Err(Refused::Unknown);
-            }
-            let pause = self.draw(|rng| rng.between(1, 20));
-            self.sleep(pause).await;
-        }
+    /// The second resource may be one that stays silent for ever.
+    pub(crate) fn lively<'a>(&self, resources: &'a [Rc<Resource>]) -> impl Iterator<Item = &'a Rc<Resource>> {
+        resources.iter().take(if self.mix.stuck_participant { 1 } else { 2 })
     }
 
-    /// A call about one transaction, until there is a definite answer; as the SDK's client tells its runtime.
-    ///
-    /// # Errors
-    /// A definite refusal, or no answer in time.
-    pub async fn about(
-        self: &Rc<Self>,
-        (client, id): (&ClientName, TxnId),
-        request: TxnCall,
-        limit_ms: Option<u64>,
-    ) -> Result<Txn, ApiError> {
-        match self.insist(&call(client, id, request), limit_ms).await.map_err(Refused::told)? {
-            Answer::Txn(_, txn) => Ok(*txn),
-            other => {
-                self.fail(|| format!("a call about {client}/{id} was answered {other:?}"));
-                Err(Refused::Unknown.told())
-            }
-        }
+    /// Whether every job has ended.
+    pub fn jobs_ended(&self) -> bool {
+        let cast = self.cast.borrow();
+        let jobs = cast.jobs.iter().all(|job| job.state.borrow().status != Status::Running);
+        jobs && cast.self_jobs.iter().all(|job| job.has_ended())
     }
 
-    /// An incarnation never used before in this run.
-    pub fn incarnation(&self) -> Incarnation {
-        let number = self.kernel.borrow_mut().unique();
-        Incarnation::new(Uuid::from_u128(u128::from(number) << 64 | 0x8000_0000_0000_0000))
+    /// Clients of jobs that have ended, whatever became of them: their sinks will not answer any more.
+    pub fn ended_clients(&self) -> Vec<String> {
+        let cast = self.cast.borrow();
+        let jobs = cast.jobs.iter().flat_map(|job| (0..3).map(|slot| format!("{}.{slot}", job.sink)));
+        jobs.chain(cast.self_jobs.iter().map(|job| job.name())).collect()
     }
-
-    /// An id above all of these, never drawn before in this run.
-    pub fn draw_id(&self, above: impl IntoIterator<Item = Option<TxnId>>) -> TxnId {
-        let unique = self.kernel.borrow_mut().unique() & 0xf_ffff;
-        let floor = above.into_iter().flatten().map(number_of).max().unwrap_or_default();
-        id_of(((floor >> 20) + 1) << 20 | unique)
-    }
-}
-
-/// The id with this number; ids are ordered as their numbers.
-///
-/// # Panics
-/// The number needs more than 60 bits.
-pub fn id_of(number: u64) -> TxnId {
-    let mut bytes = [0; 16];
-    bytes[..6].copy_from_slice(&number.to_be_bytes()[..6]);
-    bytes[6] = 0x70;
-    bytes[8] = 0x80;
-    bytes[14..].copy_from_slice(&number.to_be_bytes()[6..]);
-    TxnId::from_bytes(bytes).unwrap()
-}
-
-/// See [`id_of`].
-pub fn number_of(id: TxnId) -> u64 {
-    let bytes = id.as_bytes();
-    let mut number = [0; 8];
-    number[..6].copy_from_slice(&bytes[..6]);
-    number[6..].copy_from_slice(&bytes[14..]);
-    u64::from_be_bytes(number)
-}
-
-/// A client name.
-///
-/// # Panics
-/// The text is none.
-pub fn client(text: &str) -> ClientName {
-    text.parse().unwrap()
-}
-
-/// A participant name.
-///
-/// # Panics
-/// The text is none.
-pub fn participant(text: &str) -> ParticipantName {
-    text.parse().unwrap()
-}
-
-/// A call about one transaction.
-pub fn call(client: &ClientName, txn_id: TxnId, call: TxnCall) -> Request {
-    Request::Txn { client: client.clone(), txn_id, call, wait_ms: 0 }
-}
-
-/// `begin` by this epoch, with these participants.
-///
-/// # Panics
-/// The bounds of the protocol are broken.
-pub fn begin(epoch: Epoch, timeout_ms: u64, require_prepare: bool, participants: Vec<ParticipantName>) -> TxnCall {
-    TxnCall::Begin(BeginRequest {
-        epoch: Some(epoch),
-        timeout_ms: timeout_ms.try_into().unwrap(),
-        require_prepare,
-        participants: participants.try_into().unwrap(),
-        labels: Default::default(),
-    })
-}
-
-/// `prepare` for a checkpoint.
-///
-/// # Panics
-/// The bounds of the protocol are broken.
-pub fn prepare(epoch: Epoch, checkpoint: u64, payload: Payload, timeout_ms: Option<u64>) -> TxnCall {
-    TxnCall::Prepare(PrepareRequest {
-        epoch: Some(epoch),
-        checkpoint_id: Some(ratified_protocol::CheckpointId::new(checkpoint)),
-        payload: Some(payload),
-        prepared_timeout_ms: timeout_ms.map(|ms| ms.try_into().unwrap()),
-        check_back: None,
-    })
-}
-
-/// `commit` of what is prepared.
-pub fn commit(epoch: Option<Epoch>) -> TxnCall {
-    TxnCall::Commit(CommitRequest { epoch, ..CommitRequest::default() })
-}
-
-/// `abort` by this epoch.
-pub fn abort(epoch: Epoch) -> TxnCall {
-    TxnCall::Abort(EpochRequest { epoch: Some(epoch) })
-}
-
-/// `ack` of an outcome, by the client's own sink.
-pub fn ack_own(client: &ClientName, outcome: Outcome) -> TxnCall {
-    TxnCall::Ack(client.into(), AckRequest { outcome })
-}
-
-/// The handle of a transaction: enough for another process to finish it.
-pub fn handle(id: TxnId) -> Payload {
-    Payload::new(id.as_bytes().to_vec())
 }

@@ -1,10 +1,10 @@
 //! Which rare paths a step or an answer has taken.
 
-use ratified_core::{Act, Answer, Input, Key, Record, Request, Stats, Success, Sweep};
+use ratified_core::{Act, Answer, Input, Key, Record, Request, Stats, Success, Sweep, TransactionRecord};
 use ratified_protocol::{Code, EndReason, Problem, TxnState};
 
 use super::probes::{Probe, Probes};
-use crate::invariants::{Asked, Summary, calls, calls::Call};
+use crate::invariants::{Asked, calls, calls::Call};
 
 /// Paths that the state machine counts itself.
 pub fn of_step(probes: &mut Probes, before: &Stats, after: &Stats) {
@@ -137,4 +137,41 @@ fn of_problem(probes: &mut Probes, call: Option<&Call<'_>>, problem: &Problem) {
         _ => return,
     };
     probes.hit(probe);
+}
+
+/// A change, for the counting of rare paths.
+#[derive(Debug)]
+pub struct Summary<'a> {
+    /// What lies behind it.
+    pub input: &'a Input,
+    /// The header before.
+    pub from: Option<TxnState>,
+    /// The header after; `None` = gone.
+    pub to: Option<TxnState>,
+    /// The decision after.
+    pub reason: Option<EndReason>,
+    /// What kind of record changed.
+    pub key: &'a Key,
+    /// The record before.
+    pub before: Option<&'a Record>,
+    /// The record after.
+    pub after: Option<&'a Record>,
+}
+
+/// Describes one changed record for [`of_change`].
+pub fn change_summary<'a>(
+    key: &'a Key,
+    before: Option<&'a Record>,
+    after: Option<&'a Record>,
+    input: &'a Input,
+) -> Summary<'a> {
+    fn header(record: Option<&Record>) -> Option<&TransactionRecord> {
+        match record {
+            Some(Record::Transaction(_, _, header)) => Some(header),
+            _ => None,
+        }
+    }
+    let (from, to) = (header(before), header(after));
+    let reason = to.and_then(|h| h.decision).map(|d| d.reason);
+    Summary { input, from: from.map(|h| h.state), to: to.map(|h| h.state), reason, key, before, after }
 }

@@ -4,7 +4,43 @@ use ratified_coordinator::Periods;
 use ratified_core::{Key, Record, Uptime};
 use ratified_protocol::{Outcome, ParticipantName, TxnState};
 
-use super::{Oracle, Verdict, ensure};
+use super::{Oracle, Verdict, ensure, exactly_once};
+use crate::{actors::participant, model::world::World};
+
+impl World {
+    /// Whether everything has ended that can.
+    pub fn has_converged(&self) -> bool {
+        let stuck = self.mix.stuck_participant.then(|| participant("p1"));
+        let node = self.node.borrow();
+        let drained = node.up.as_ref().is_some_and(|up| up.forgotten_request(1000).is_none());
+        drained && self.jobs_ended() && self.oracle.borrow().has_converged(stuck.as_ref())
+    }
+
+    /// Nothing is left by the jobs that are done.
+    ///
+    /// # Errors
+    /// What is.
+    pub fn left_overs(&self) -> Verdict {
+        self.cast.borrow().jobs.iter().try_for_each(|job| exactly_once::check_outcomes_applied(self, job))
+    }
+
+    /// What must hold once everything had the time to converge.
+    ///
+    /// # Errors
+    /// What does not.
+    pub fn finale(&self) -> Verdict {
+        let cast = self.cast.borrow();
+        cast.jobs.iter().try_for_each(|job| exactly_once::check_engine_job(self, job))?;
+        cast.self_jobs.iter().try_for_each(|job| exactly_once::check_self_checkpointing_job(self, job))?;
+        let node = self.node.borrow();
+        let up = node.up.as_ref().ok_or("the coordinator is not up")?;
+        if let Some(request) = up.forgotten_request(1000) {
+            return Err(format!("queues drain: {request:?} was never answered"));
+        }
+        let stuck = self.mix.stuck_participant.then(|| participant("p1"));
+        self.oracle.borrow().finale(up.uptime(), &self.mix.periods, stuck.as_ref())
+    }
+}
 
 impl Oracle {
     /// Whether every transaction has ended that can.

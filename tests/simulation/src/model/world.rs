@@ -6,18 +6,17 @@ use std::{
     rc::Rc,
 };
 
-use ratified_core::Request;
-
 use super::{
     coordinator::Node,
     disk::Disk,
     rng::Rng,
-    scheduler::{Envelope, Event, Kernel, ProcId, Reply, Token},
+    scheduler::{Event, Kernel, ProcId},
     sink::Sink,
 };
 use crate::{
+    actors::Cast,
     coverage::probes::{Probe, Probes},
-    faults::{chaos::Cast, mix::Mix},
+    faults::mix::Mix,
     invariants::Oracle,
 };
 
@@ -133,42 +132,6 @@ impl World {
         self.violation.borrow().clone()
     }
 
-    /// Sends a request to the coordinator, as the network will have it.
-    pub fn send(&self, token: Token, request: &Request) {
-        for delay in self.deliveries() {
-            let envelope = Envelope { token, request: request.clone() };
-            self.kernel.borrow_mut().after(delay, Event::Arrive(envelope));
-        }
-    }
-
-    /// Sends an answer to a caller, as the network will have it.
-    pub fn send_back(&self, token: Token, reply: &Reply) {
-        for delay in self.deliveries() {
-            self.kernel.borrow_mut().after(delay, Event::Reply(token, reply.clone()));
-        }
-    }
-
-    /// The delays after which copies of a message arrive.
-    fn deliveries(&self) -> impl Iterator<Item = u64> {
-        let mut delays = [None; 2];
-        if self.healed.get() {
-            delays[0] = Some(1);
-        } else if !self.strikes(self.mix.loss) {
-            delays[0] = Some(self.delay());
-            if self.strikes(self.mix.duplication) {
-                delays[1] = Some(self.delay());
-            }
-        }
-        delays.into_iter().flatten()
-    }
-
-    fn delay(&self) -> u64 {
-        if self.strikes(self.mix.long_delay) {
-            return self.draw(|rng| rng.between(300, 2000));
-        }
-        self.draw(|rng| rng.between(0, self.mix.delay_ms))
-    }
-
     /// Carries out the next event. False when there is none.
     pub fn turn(self: &Rc<Self>) -> bool {
         let Some(event) = self.kernel.borrow_mut().pop() else { return false };
@@ -185,15 +148,5 @@ impl World {
             Event::Heal => self.heal(),
         }
         true
-    }
-}
-
-impl World {
-    /// Whether everything has ended that can.
-    pub fn has_converged(&self) -> bool {
-        let stuck = self.mix.stuck_participant.then(|| crate::actors::participant("p1"));
-        let node = self.node.borrow();
-        let drained = node.up.as_ref().is_some_and(|up| up.forgotten_request(1000).is_none());
-        drained && self.jobs_ended() && self.oracle.borrow().has_converged(stuck.as_ref())
     }
 }

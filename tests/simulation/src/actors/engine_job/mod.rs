@@ -18,7 +18,6 @@ use crate::{
     coverage::probes::Probe,
     model::{
         scheduler::{ProcId, TaskId},
-        sink::Row,
         world::World,
     },
 };
@@ -434,44 +433,6 @@ fn notify(world: &Rc<World>, job: &Rc<Job>, command: Command) {
                 to.inbox.borrow_mut().push_back(command);
                 w.wake(to.task);
             });
-        }
-    }
-}
-
-/// Every left-over of a larger past has one owner: a job that is done leaves nothing that its sink has not applied.
-///
-/// # Errors
-/// What it left.
-pub fn left_overs(world: &World, job: &Job) -> Result<(), String> {
-    let state = job.state.borrow();
-    if state.status != Status::Done || state.had_zombies {
-        return Ok(());
-    }
-    match world.oracle.borrow().unapplied(&job.sink) {
-        Some((client, id)) => Err(format!("every left-over has an owner: {client}/{id}")),
-        None => Ok(()),
-    }
-}
-
-/// End to end: every source record of a finished job is visible exactly once.
-///
-/// # Errors
-/// The job is not finished although it had the time, or a record is missing.
-pub fn finale(world: &World, job: &Job) -> Result<(), String> {
-    match &job.state.borrow().status {
-        Status::Running => Err(format!("job {} is not finished", job.sink)),
-        Status::Halted(_) => Ok(()),
-        Status::Done => {
-            for partition in 0..PARTITIONS {
-                for index in 0..world.mix.records {
-                    let row = Row { job: job.number, partition, index };
-                    let times = world.sink.borrow().times(row);
-                    if times != 1 {
-                        return Err(format!("every record is visible exactly once: {row:?} is {times} times"));
-                    }
-                }
-            }
-            Ok(())
         }
     }
 }

@@ -69,7 +69,7 @@ impl Destination {
         if found == applied { Ok(()) } else { Err(format!("the members agree: {key:?} is {found} and {applied}")) }
     }
 
-    pub(super) fn has_all(&self, records: u64) -> Verdict {
+    pub(crate) fn has_all(&self, records: u64) -> Verdict {
         let rows = self.0.borrow().rows;
         if rows == records {
             Ok(())

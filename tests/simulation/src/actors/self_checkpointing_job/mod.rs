@@ -34,12 +34,12 @@ use crate::{
 /// A job that keeps its position in the coordinator.
 #[derive(Debug)]
 pub struct SelfJob {
-    number: u64,
-    client: ClientName,
+    pub(crate) number: u64,
+    pub(crate) client: ClientName,
     /// The sink that decides. The world's sink is then the second, staged member.
-    destination: Option<Rc<Destination>>,
+    pub(crate) destination: Option<Rc<Destination>>,
     /// Why it has stopped for good; `Some(None)` = it is done.
-    ended: RefCell<Option<Option<String>>>,
+    pub(crate) ended: RefCell<Option<Option<String>>>,
     has_opened: Cell<bool>,
     zombies: RefCell<Vec<ProcId>>,
 }
@@ -326,26 +326,5 @@ impl SelfJob {
     /// Instances that live on although others took their place.
     pub fn zombies(&self) -> Vec<ProcId> {
         self.zombies.borrow().clone()
-    }
-}
-
-/// End to end: every source record of a finished job is visible exactly once.
-///
-/// # Errors
-/// The job is not finished although it had the time, or a record is missing.
-pub fn finale(world: &World, job: &SelfJob) -> Result<(), String> {
-    match &*job.ended.borrow() {
-        None => Err(format!("{} is not finished", job.client)),
-        Some(Some(_)) => Ok(()),
-        Some(None) => {
-            for index in 0..world.mix.records {
-                let row = Row { job: 100 + job.number, partition: 0, index };
-                let times = world.sink.borrow().times(row);
-                if times != 1 {
-                    return Err(format!("every record is visible exactly once: {row:?} is {times} times"));
-                }
-            }
-            job.destination.as_ref().map_or(Ok(()), |destination| destination.has_all(world.mix.records))
-        }
     }
 }
