@@ -2,11 +2,11 @@
 
 /// What is done wrong on purpose.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Mistake {
+pub enum SeededDefect {
     /// Nothing.
     None,
     /// The sink shows what is only staged.
-    ShowsStaged,
+    PublishesStaged,
     /// The coordinator answers before the sync.
     RepliesBeforeSync,
     /// The coordinator's load acts on what it read without making it durable first (KAFKA-21349).
@@ -17,13 +17,13 @@ pub enum Mistake {
     CommitsTwice,
     /// The engine starts an attempt while an older one is still opening. Not among those that must be found: what it used to
     /// lose is refused by `open` as unnamed, and an engine that numbers its attempts fences the late one.
-    OpensOvertaken,
+    SupersededAttemptOpens,
 }
 
-impl Mistake {
+impl SeededDefect {
     /// Every mistake that must be found.
     pub const ALL: [Self; 5] = [
-        Self::ShowsStaged,
+        Self::PublishesStaged,
         Self::RepliesBeforeSync,
         Self::LoadNotRewritten,
         Self::AcksBeforeApplied,

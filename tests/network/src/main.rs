@@ -8,8 +8,8 @@ use std::{
 
 use clap::Parser;
 use ratified_network::{
-    defects::Mistake,
-    run::{Outcomes, run},
+    defects::SeededDefect,
+    run::{RunResult, run},
 };
 
 /// Tries to make the whole write a record twice, or not at all.
@@ -69,7 +69,7 @@ fn run_apart(seed: u64) -> Printed {
     printed
 }
 
-fn print(outcomes: &Outcomes) {
+fn print(outcomes: &RunResult) {
     if let Some(violation) = &outcomes.violation {
         println!("violation {}", violation.replace('\n', " "));
     }
@@ -82,12 +82,12 @@ fn print(outcomes: &Outcomes) {
 fn main() -> ExitCode {
     let args = Args::parse();
     if let Some(seed) = args.trace {
-        let outcomes = run(seed, Mistake::None, true);
+        let outcomes = run(seed, SeededDefect::None, true);
         println!("{outcomes:#?}");
         return if outcomes.violation.is_some() { ExitCode::FAILURE } else { ExitCode::SUCCESS };
     }
     if let Some(seed) = args.only {
-        print(&run(seed, Mistake::None, false));
+        print(&run(seed, SeededDefect::None, false));
         return ExitCode::SUCCESS;
     }
     let began = Instant::now();

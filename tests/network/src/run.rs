@@ -6,14 +6,14 @@ use turmoil::{Builder, Sim};
 
 use crate::{
     actors::{api_client, engine_job, participant, self_checkpointing_job},
-    defects::Mistake,
-    faults::{bad_records::Variant, chaos::Chaos},
-    invariants::convergence::{check_finale, has_converged},
+    defects::SeededDefect,
+    faults::{bad_records::JobVariant, chaos::Chaos},
+    invariants::convergence::{check_final_state, has_converged},
     model::{
         clock::set_thread_time,
         coordinator,
-        entropy::{Dice, align_task_ids, seed_thread},
-        world::{COORDINATOR, OTHERS, Shared, World},
+        entropy::{Rng, align_task_ids, seed_thread},
+        world::{CLIENT_HOSTS, COORDINATOR, World, WorldState},
     },
 };
 
@@ -24,7 +24,7 @@ const CONVERGENCE_MS: u64 = 60_000;
 
 /// What came of a seed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Outcomes {
+pub struct RunResult {
     /// What must not have happened.
     pub violation: Option<String>,
     /// The hash of the trace.
@@ -36,7 +36,7 @@ pub struct Outcomes {
 }
 
 /// Runs one seed, on a thread of its own: std and `rand` keep randomness for each thread.
-pub fn run(seed: u64, mistake: Mistake, verbose: bool) -> Outcomes {
+pub fn run(seed: u64, mistake: SeededDefect, verbose: bool) -> RunResult {
     let thread = std::thread::Builder::new().name(format!("seed {seed}"));
     let running = thread.spawn(move || {
         seed_thread(seed);
@@ -50,31 +50,31 @@ pub fn run(seed: u64, mistake: Mistake, verbose: bool) -> Outcomes {
             let what = panic.downcast_ref::<String>().cloned();
             let what = what.or_else(|| panic.downcast_ref::<&str>().map(|what| (*what).to_owned()));
             let violation = Some(format!("panic: {}", what.unwrap_or_default()));
-            Outcomes { violation, hash: 0, lines: 0, counts: BTreeMap::new() }
+            RunResult { violation, hash: 0, lines: 0, counts: BTreeMap::new() }
         }
     }
 }
 
-fn run_here(seed: u64, mistake: Mistake, verbose: bool) -> Outcomes {
-    let mut dice = Dice::new(seed);
-    let world = Shared::new(Dice::new(dice.draw()), mistake, Variant::draw(&mut dice), verbose);
+fn run_here(seed: u64, mistake: SeededDefect, verbose: bool) -> RunResult {
+    let mut rng = Rng::new(seed);
+    let world = WorldState::new(Rng::new(rng.next_u64()), mistake, JobVariant::draw(&mut rng), verbose);
     let mut sim = Builder::new()
-        .rng_seed(dice.draw())
+        .rng_seed(rng.next_u64())
         .tick_duration(Duration::from_millis(TICK_MS))
         .min_message_latency(Duration::from_millis(1))
-        .max_message_latency(Duration::from_millis(dice.pick(&[10, 30, 80])))
+        .max_message_latency(Duration::from_millis(rng.pick(&[10, 30, 80])))
         .tcp_capacity(4096)
         .enable_random_order()
         .simulation_duration(Duration::from_secs(600))
         .build();
     populate(&mut sim, &world);
-    let mut chaos = Chaos::new(world.clone(), dice);
+    let mut chaos = Chaos::new(world.clone(), rng);
     let end_ms = chaos.heal_at_ms() + CONVERGENCE_MS;
     loop {
         world.set_now_ms(sim.elapsed().as_millis() as u64);
         chaos.step(&mut sim);
         if let Err(error) = sim.step() {
-            world.violate(format!("a host failed: {error}"));
+            world.record_violation(format!("a host failed: {error}"));
         }
         let now = world.now_ms();
         let is_over = now >= end_ms || (world.is_healed() && now.is_multiple_of(100) && has_converged(&world));
@@ -83,13 +83,13 @@ fn run_here(seed: u64, mistake: Mistake, verbose: bool) -> Outcomes {
         }
     }
     if world.violation().is_none() {
-        check_finale(&world);
+        check_final_state(&world);
     }
     drop(sim);
-    let (hash, lines) = world.trace();
+    let (hash, lines) = world.trace_hash_and_lines();
     let mut counts = world.counts();
     counts.insert("simulated seconds", world.now_ms() / 1000);
-    Outcomes { violation: world.violation(), hash, lines, counts }
+    RunResult { violation: world.violation(), hash, lines, counts }
 }
 
 fn populate(sim: &mut Sim<'_>, world: &World) {
@@ -101,7 +101,7 @@ fn populate(sim: &mut Sim<'_>, world: &World) {
             Ok(())
         }
     });
-    for host in OTHERS {
+    for host in CLIENT_HOSTS {
         let shared = world.clone();
         sim.host(host, move || {
             let world = shared.clone();

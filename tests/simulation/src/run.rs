@@ -11,7 +11,7 @@ use std::{
 
 use crate::{
     coverage::probes::Probes,
-    defects::model_defect::Faults,
+    defects::model_defect::SeededDefect,
     faults::mix::Mix,
     model::{rng::Rng, world::World},
 };
@@ -21,7 +21,7 @@ const CONVERGENCE_MS: u64 = 40_000;
 
 /// What came of a seed.
 #[derive(Debug, Clone, Default)]
-pub struct Outcome {
+pub struct RunResult {
     /// The invariant that did not hold.
     pub violation: Option<String>,
     /// The hash of the trace.
@@ -33,32 +33,32 @@ pub struct Outcome {
 }
 
 /// Runs one seed.
-pub fn run(seed: u64, faults: Faults, verbose: bool) -> Outcome {
-    faults.seed();
+pub fn run(seed: u64, faults: SeededDefect, verbose: bool) -> RunResult {
+    faults.activate();
     match catch_unwind(AssertUnwindSafe(|| run_seed(seed, faults, verbose))) {
         Ok(outcome) => outcome,
         Err(panic) => {
             let what = panic.downcast_ref::<String>().cloned();
             let what = what.or_else(|| panic.downcast_ref::<&str>().map(|s| (*s).to_owned()));
             let violation = Some(format!("panic: {}", what.unwrap_or_default()));
-            Outcome { violation, ..Outcome::default() }
+            RunResult { violation, ..RunResult::default() }
         }
     }
 }
 
-fn run_seed(seed: u64, faults: Faults, verbose: bool) -> Outcome {
+fn run_seed(seed: u64, faults: SeededDefect, verbose: bool) -> RunResult {
     let mut rng = Rng::new(seed);
     let mix = Mix::draw(&mut rng, faults);
     let world = World::new(mix, rng, verbose);
-    world.note(|| format!("{:?}", world.mix));
-    world.populate();
+    world.trace(|| format!("{:?}", world.mix));
+    world.start_actors();
     let end = world.mix.heal_at + CONVERGENCE_MS;
     let mut look_at = world.mix.heal_at + 300;
     let (mut events, mut backup_at) = (0, world.mix.backup_at);
-    while world.violation().is_none() && world.now() < end && world.turn() {
+    while world.violation().is_none() && world.now() < end && world.run_next_event() {
         events += 1;
         if backup_at.take_if(|at| world.now() >= *at).is_some() {
-            world.oracle.borrow_mut().back_up();
+            world.oracle.borrow_mut().take_backup();
         }
         if world.now() >= look_at {
             look_at = world.now() + 100;
@@ -68,18 +68,18 @@ fn run_seed(seed: u64, faults: Faults, verbose: bool) -> Outcome {
         }
     }
     if world.violation().is_none() {
-        world.check(world.finale());
-        let put_back = world.oracle.borrow().put_back(&mut world.probes.borrow_mut());
+        world.check(world.check_final_state());
+        let put_back = world.oracle.borrow().check_restore(&mut world.probes.borrow_mut());
         world.check(put_back);
     }
-    world.clear();
+    world.drop_tasks();
     let probes = world.probes.borrow().clone();
-    Outcome { violation: world.violation(), hash: world.hash(), probes, events }
+    RunResult { violation: world.violation(), hash: world.trace_hash(), probes, events }
 }
 
 /// What came of many seeds.
 #[derive(Debug, Default)]
-pub struct Campaign {
+pub struct CampaignResult {
     /// How many were run.
     pub runs: u64,
     /// Events in all of them.
@@ -89,29 +89,29 @@ pub struct Campaign {
     /// Paths taken.
     pub probes: Probes,
     /// How long it took.
-    pub took: Duration,
+    pub elapsed: Duration,
 }
 
-impl Campaign {
+impl CampaignResult {
     /// Runs per minute.
     pub fn runs_per_minute(&self) -> f64 {
-        self.runs as f64 * 60.0 / self.took.as_secs_f64().max(1e-9)
+        self.runs as f64 * 60.0 / self.elapsed.as_secs_f64().max(1e-9)
     }
 }
 
 /// Runs these seeds on as many threads, until one fails. Seeds are handed out in order, so that the failure told is
 /// the same however many threads there are.
-pub fn campaign(seeds: impl Iterator<Item = u64> + Send, faults: Faults, threads: usize) -> Campaign {
+pub fn run_campaign(seeds: impl Iterator<Item = u64> + Send, faults: SeededDefect, threads: usize) -> CampaignResult {
     let began = Instant::now();
     let seeds = Mutex::new(seeds.enumerate());
     let stop = AtomicBool::new(false);
     let first_failed = AtomicU64::new(u64::MAX);
-    let total = Mutex::new((Campaign::default(), u64::MAX));
+    let total = Mutex::new((CampaignResult::default(), u64::MAX));
     let next = || seeds.lock().unwrap_or_else(PoisonError::into_inner).next();
     std::thread::scope(|scope| {
         for _ in 0..threads.max(1) {
             scope.spawn(|| {
-                let mut own = Campaign::default();
+                let mut own = CampaignResult::default();
                 while !stop.load(Ordering::Relaxed) {
                     let Some((index, seed)) = next() else { break };
                     let outcome = run(seed, faults, false);
@@ -136,6 +136,6 @@ pub fn campaign(seeds: impl Iterator<Item = u64> + Send, faults: Faults, threads
         }
     });
     let (mut all, _) = total.into_inner().unwrap_or_else(PoisonError::into_inner);
-    all.took = began.elapsed();
+    all.elapsed = began.elapsed();
     all
 }

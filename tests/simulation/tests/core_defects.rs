@@ -4,9 +4,9 @@
 
 use ratified_simulation::defects::{
     core_defect::CoreDefect,
-    model_defect::Faults,
-    search::{check, is_found, simulate},
-    source_edits::{Defect, listed},
+    model_defect::SeededDefect,
+    search::{find_by_model_checking, find_by_simulation, is_found_by_simulation},
+    source_edits::{Defect, listed_defects},
 };
 
 fn threads() -> usize {
@@ -14,13 +14,13 @@ fn threads() -> usize {
 }
 
 /// The names of those of the defects that the search does not find.
-fn missed(search: impl Fn(&Defect, Faults) -> bool) -> Vec<String> {
-    let simulated: Vec<_> = listed().into_iter().filter(|defect| defect.seed.is_some()).collect();
+fn missed(search: impl Fn(&Defect, SeededDefect) -> bool) -> Vec<String> {
+    let simulated: Vec<_> = listed_defects().into_iter().filter(|defect| defect.seed.is_some()).collect();
     assert_eq!(CoreDefect::all().count(), simulated.len(), "nothing is seeded here: run this in the copy");
     // A defect may well run into an assertion of the state machine; that is a finding, not news.
     std::panic::set_hook(Box::new(|_| {}));
     let seeded = simulated.into_iter().zip(CoreDefect::all());
-    let missed = seeded.filter(|(defect, seeded)| !search(defect, Faults::Core(*seeded)));
+    let missed = seeded.filter(|(defect, seeded)| !search(defect, SeededDefect::Core(*seeded)));
     let missed = missed.map(|(defect, _)| defect.name).collect();
     let _ = std::panic::take_hook();
     missed
@@ -28,17 +28,17 @@ fn missed(search: impl Fn(&Defect, Faults) -> bool) -> Vec<String> {
 
 #[test]
 fn the_simulation_finds_every_defect() {
-    let missed = missed(|defect, fault| is_found(fault, defect.seed.unwrap(), threads()));
+    let missed = missed(|defect, fault| is_found_by_simulation(fault, defect.seed.unwrap(), threads()));
     assert_eq!(missed, Vec::<String>::new());
 }
 
 #[test]
 fn model_checking_finds_the_defects_that_it_can_see() {
-    let missed = missed(|defect, fault| !defect.model_checking || check(fault).is_some());
+    let missed = missed(|defect, fault| !defect.model_checking || find_by_model_checking(fault).is_some());
     assert_eq!(missed, Vec::<String>::new());
 }
 
 #[test]
 fn while_no_defect_is_on_nothing_is_found() {
-    assert_eq!(simulate(Faults::None, 20, threads()), None);
+    assert_eq!(find_by_simulation(SeededDefect::None, 20, threads()), None);
 }

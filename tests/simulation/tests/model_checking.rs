@@ -1,9 +1,9 @@
 //! Model checking: every order of everything, for one and two transactions. `scripts/campaign models` allows more
 //! crashes and timeouts.
 
-use ratified_simulation::model_checking::Space;
+use ratified_simulation::model_checking::StateSpace;
 
-fn must_hold(space: Space, at_least: usize) {
+fn must_hold(space: StateSpace, at_least: usize) {
     let threads = std::thread::available_parallelism().map_or(2, std::num::NonZero::get);
     let found = space.search(threads);
     println!("{} states", found.states);
@@ -14,10 +14,10 @@ fn must_hold(space: Space, at_least: usize) {
 
 #[test]
 fn one_prepared_transaction_holds_in_every_order() {
-    must_hold(Space { crashes: 2, ticks: 1, ..Space::prepared() }, 40_000);
+    must_hold(StateSpace { crashes: 2, ticks: 1, ..StateSpace::one_prepared_txn() }, 40_000);
 }
 
 #[test]
 fn two_transactions_hold_in_every_order() {
-    must_hold(Space { crashes: 1, ..Space::two() }, 40_000);
+    must_hold(StateSpace { crashes: 1, ..StateSpace::two_txns() }, 40_000);
 }

@@ -9,8 +9,8 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use ratified_simulation::{
-    defects::model_defect::{Fault, Faults},
-    run::{Campaign, campaign, run},
+    defects::model_defect::{ModelDefect, SeededDefect},
+    run::{CampaignResult, run, run_campaign},
 };
 
 /// The fresh seeds of one CI run. `RATIFIED_SIM_SEEDS` changes the number, as in `scripts/campaign`.
@@ -33,7 +33,7 @@ fn threads() -> usize {
     std::thread::available_parallelism().map_or(2, std::num::NonZero::get)
 }
 
-fn must_hold(all: &Campaign) {
+fn must_hold(all: &CampaignResult) {
     if let Some((seed, what)) = &all.failure {
         panic!(
             "seed {seed}: {what}\nTrace: cargo run -p ratified-simulation -F programs --bin simulate -- --trace {seed}\n\
@@ -44,20 +44,20 @@ fn must_hold(all: &Campaign) {
 
 #[test]
 fn kept_seeds_hold_and_take_every_rare_path() {
-    let mut all = campaign(kept_seeds().into_iter(), Faults::None, threads());
+    let mut all = run_campaign(kept_seeds().into_iter(), SeededDefect::None, threads());
     must_hold(&all);
     // A change can move a path out of the kept seeds.
     for seed in 0..MAX_COVERAGE_SEEDS {
-        let cold = all.probes.cold();
+        let cold = all.probes.never_hit();
         if cold.is_empty() {
             break;
         }
-        all.probes.merge(&run(seed, Faults::None, false).probes);
-        if all.probes.cold() != cold {
+        all.probes.merge(&run(seed, SeededDefect::None, false).probes);
+        if all.probes.never_hit() != cold {
             println!("add seed {seed} to seeds.txt, for one of {cold:?}");
         }
     }
-    assert_eq!(all.probes.cold(), [], "paths that no seed took");
+    assert_eq!(all.probes.never_hit(), [], "paths that no seed took");
 }
 
 #[test]
@@ -68,7 +68,7 @@ fn fresh_seeds_hold() {
         now.as_secs() << 20
     });
     println!("{count} seeds from {base} (RATIFIED_SIM_SEEDS, RATIFIED_SIM_BASE)");
-    let all = campaign(base..base + count, Faults::None, threads());
+    let all = run_campaign(base..base + count, SeededDefect::None, threads());
     println!("{} runs, {} events, {:.0} runs a minute", all.runs, all.events, all.runs_per_minute());
     must_hold(&all);
 }
@@ -76,15 +76,15 @@ fn fresh_seeds_hold() {
 #[test]
 fn the_same_seed_gives_the_same_trace() {
     for seed in 0..20 {
-        let (first, second) = (run(seed, Faults::None, false), run(seed, Faults::None, false));
+        let (first, second) = (run(seed, SeededDefect::None, false), run(seed, SeededDefect::None, false));
         assert_eq!((first.hash, first.events), (second.hash, second.events), "seed {seed}");
     }
-    assert_ne!(run(1, Faults::None, false).hash, run(2, Faults::None, false).hash);
+    assert_ne!(run(1, SeededDefect::None, false).hash, run(2, SeededDefect::None, false).hash);
 }
 
 #[test]
 fn the_canary_dies() {
-    let all = campaign(0..500, Faults::Model(Fault::SyncSkipped), threads());
+    let all = run_campaign(0..500, SeededDefect::Model(ModelDefect::SyncSkipped), threads());
     let (_, what) = all.failure.expect("a store whose sync reaches nothing must be noticed");
     assert!(what.contains("survives"), "{what}");
 }

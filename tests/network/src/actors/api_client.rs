@@ -12,14 +12,14 @@ use ratified_runtime::{
 };
 use uuid::Uuid;
 
-use crate::model::world::{Host, World, client};
+use crate::model::world::{Host, World, coordinator_api};
 
 const CLIENT: &str = "ledger";
 const TRANSACTIONS: usize = 8;
 
 /// What the client keeps on its own disk.
 #[derive(Debug, Default)]
-pub struct LedgerState {
+pub struct ApiClientState {
     drawn: Vec<(TxnId, bool)>,
     has_opened: bool,
     /// Whether every transaction is known to have come to its end.
@@ -35,48 +35,49 @@ struct Session {
 
 /// Runs sessions until everything is ended.
 pub async fn run(world: World, host: Host) {
-    while !world.ledger().is_done {
+    while !world.api_client().is_done {
         if let Err(error) = session(&world, host).await {
             // Its own older duplicates may be in the way; a refusal that never may come is the oracle's to judge.
             let code = error.code().map_or_else(|| "no answer".to_owned(), |code| format!("{code:?}"));
-            world.note(format!("ledger fails: {code}"));
-            world.linger(200).await;
+            world.trace(format!("ledger fails: {code}"));
+            world.sleep_up_to(200).await;
         }
     }
     std::future::pending::<()>().await;
 }
 
 async fn session(world: &World, host: Host) -> Result<(), ApiError> {
-    let coordinator = client(world, host);
+    let coordinator = coordinator_api(world, host);
     let client: ClientName = CLIENT.parse().expect("a name");
-    let create = !world.ledger().has_opened;
+    let create = !world.api_client().has_opened;
     let request = OpenRequest { incarnation: Incarnation::new(Uuid::new_v4()), owner: None, create, generation: None };
     let epoch = coordinator.open(&client, &request).await?.epoch;
-    world.ledger().has_opened = true;
+    world.api_client().has_opened = true;
     let session = Session { world: world.clone(), coordinator, client, epoch };
     session.settle().await?;
-    while world.ledger().drawn.len() < TRANSACTIONS {
+    while world.api_client().drawn.len() < TRANSACTIONS {
         session.one().await?;
-        world.linger(150).await;
+        world.sleep_up_to(150).await;
     }
     session.settle().await?;
-    world.ledger().is_done = true;
+    world.api_client().is_done = true;
     Ok(())
 }
 
 impl Session {
     fn end(&self, id: TxnId) {
-        self.world.ledger().drawn.iter_mut().filter(|(drawn, _)| *drawn == id).for_each(|(_, ended)| *ended = true);
+        self.world.api_client().drawn.iter_mut().filter(|(drawn, _)| *drawn == id).for_each(|(_, ended)| *ended = true);
     }
 
     /// Brings to an end whatever has none.
     async fn settle(&self) -> Result<(), ApiError> {
-        let open: Vec<_> = self.world.ledger().drawn.iter().filter(|(_, ended)| !ended).map(|(id, _)| *id).collect();
+        let open: Vec<_> =
+            self.world.api_client().drawn.iter().filter(|(_, ended)| !ended).map(|(id, _)| *id).collect();
         for id in open {
             loop {
                 match self.coordinator.get(&self.client, id, Some(Duration::from_secs(1))).await {
                     Ok(txn) if txn.state.is_terminal() => break,
-                    Ok(txn) if txn.state == TxnState::Prepared && self.world.roll(2) == 0 => {
+                    Ok(txn) if txn.state == TxnState::Prepared && self.world.random_below(2) == 0 => {
                         self.commit(id, None).await?
                     }
                     Ok(txn) if txn.state.outcome().is_none() => self.abort(id).await?,
@@ -93,15 +94,15 @@ impl Session {
 
     async fn one(&self) -> Result<(), ApiError> {
         let id = TxnId::try_from(Uuid::now_v7()).expect("a UUIDv7");
-        self.world.ledger().drawn.push((id, false));
-        let plan = self.world.roll(9);
-        self.world.note(format!("ledger {} plan {plan}", self.world.name(id)));
+        self.world.api_client().drawn.push((id, false));
+        let plan = self.world.random_below(9);
+        self.world.trace(format!("ledger {} plan {plan}", self.world.short_id(id)));
         if plan == 8 {
             return self.batch(id).await;
         }
         let begun = self.begin_request(if plan == 5 { 300 } else { 4000 });
         self.coordinator.begin(&self.client, id, &begun).await?;
-        if self.world.roll(3) == 0 {
+        if self.world.random_below(3) == 0 {
             self.coordinator.register(&self.client, id, &participant(1), self.epoch).await?;
         }
         match plan {
@@ -118,12 +119,12 @@ impl Session {
             4 => self.race(id).await?,
             5 => {
                 // Its deadline is not far off.
-                self.world.linger(600).await;
+                self.world.sleep_up_to(600).await;
                 self.commit(id, Some(self.epoch)).await?;
             }
             6 => {
                 self.prepare(id, Some(300)).await?;
-                self.world.linger(600).await;
+                self.world.sleep_up_to(600).await;
                 self.commit(id, None).await?;
             }
             _ => {}
@@ -132,7 +133,7 @@ impl Session {
     }
 
     fn begin_request(&self, timeout_ms: u64) -> BeginRequest {
-        let names: Vec<_> = (0..=self.world.roll(2)).map(participant).collect();
+        let names: Vec<_> = (0..=self.world.random_below(2)).map(participant).collect();
         BeginRequest {
             epoch: Some(self.epoch),
             timeout_ms: serde_json::from_value(timeout_ms.into()).expect("a timeout"),
@@ -195,8 +196,8 @@ fn is_ended(answer: Result<Txn, ApiError>) -> Result<(), ApiError> {
 }
 
 /// The outcome that every participant of a transaction must have applied: what was told.
-pub fn outcomes(world: &World) -> Vec<(TxnId, Option<Outcome>)> {
+pub fn reported_outcomes(world: &World) -> Vec<(TxnId, Option<Outcome>)> {
     let client: ClientName = CLIENT.parse().expect("a name");
-    let drawn = world.ledger().drawn.clone();
-    drawn.into_iter().map(|(id, _)| (id, world.answers().outcome(&(client.clone(), id)))).collect()
+    let drawn = world.api_client().drawn.clone();
+    drawn.into_iter().map(|(id, _)| (id, world.oracle().outcome(&(client.clone(), id)))).collect()
 }

@@ -3,7 +3,7 @@
 //! lost or late, and attempts it has given up may live on.
 //!
 //! The last condition is needed: whoever opens last owns the sink, and an overtaken attempt that opens late aborts what
-//! is prepared for a checkpoint it has not heard of. [`Mistake::OpensOvertaken`] shows it.
+//! is prepared for a checkpoint it has not heard of. [`SeededDefect::SupersededAttemptOpens`] shows it.
 
 use std::time::Duration;
 
@@ -13,16 +13,16 @@ use ratified_runtime::{
     testkit::MemorySink,
 };
 
-use super::{owner, runtime_kind, timeout};
+use super::{error_variant_name, owner_name, transaction_timeout};
 use crate::{
-    defects::Mistake,
+    defects::SeededDefect,
     faults::chaos,
-    invariants::job_errors::is_never,
+    invariants::job_errors::is_unexpected,
     model::{
         pending_store::PendingDisk,
         sink,
         sink::Record,
-        world::{Host, RECORDS, World, client},
+        world::{Host, RECORDS, World, coordinator_api},
     },
 };
 
@@ -33,7 +33,7 @@ const STALE: u64 = 1_000_000;
 
 /// What the engine remembers.
 #[derive(Debug, Default)]
-pub struct EngineState {
+pub struct EngineJobState {
     attempt: u64,
     newest_checkpoint: u64,
     completed: Completed,
@@ -50,8 +50,8 @@ struct Completed {
 }
 
 /// A host dies, and with it the attempt that may have been opening there.
-pub fn crash(world: &World, host: Host) {
-    let mut engine = world.engine();
+pub fn on_host_crash(world: &World, host: Host) {
+    let mut engine = world.engine_job();
     engine.opening = engine.opening.filter(|opening| *opening != host);
 }
 
@@ -65,36 +65,36 @@ struct Attempt {
 /// Runs attempts whenever the job is placed on this host, until it is done.
 pub async fn run(world: World, host: Host) {
     loop {
-        let is_busy = world.engine().opening.is_some() && world.mistake != Mistake::OpensOvertaken;
-        if world.placement(JOB) != host || world.engine().is_done || is_busy {
+        let is_busy = world.engine_job().opening.is_some() && world.defect != SeededDefect::SupersededAttemptOpens;
+        if world.placement(JOB) != host || world.engine_job().is_done || is_busy {
             tokio::time::sleep(Duration::from_millis(100)).await;
             continue;
         }
         let (number, from) = {
-            let mut engine = world.engine();
+            let mut engine = world.engine_job();
             engine.attempt += 1;
             engine.opening = Some(host);
             (engine.attempt, engine.completed.clone())
         };
-        world.note(format!("{host} attempt {number} from checkpoint {} at {}", from.id, from.offset));
+        world.trace(format!("{host} attempt {number} from checkpoint {} at {}", from.id, from.offset));
         if let Err(error) = attempt(&world, host, number, from).await {
-            world.note(format!("{host} attempt {number} fails: {}", runtime_kind(&error)));
+            world.trace(format!("{host} attempt {number} fails: {}", error_variant_name(&error)));
             // An attempt that was overtaken may be told anything; the newest one must be able to go on.
-            if is_never(&error) && world.engine().attempt == number {
-                world.violate(format!("{host} attempt {number}: {error}"));
+            if is_unexpected(&error) && world.engine_job().attempt == number {
+                world.record_violation(format!("{host} attempt {number}: {error}"));
             }
         }
-        world.linger(150).await;
+        world.sleep_up_to(150).await;
     }
 }
 
 async fn attempt(world: &World, host: Host, number: u64, from: Completed) -> Result<(), RuntimeError> {
     world.count("engine attempts");
-    let parallelism = 1 + world.roll(3) as u32;
+    let parallelism = 1 + world.random_below(3) as u32;
     let mut dealt = vec![Vec::new(); parallelism as usize];
     for bytes in &from.elements {
         let element = SnapshotElement::from_bytes(bytes)?;
-        dealt[world.roll(u64::from(parallelism)) as usize].push(element);
+        dealt[world.random_below(u64::from(parallelism)) as usize].push(element);
     }
     let opens = dealt.into_iter().zip(0..).map(|(elements, index)| {
         let snapshot = Snapshot::from_elements(elements);
@@ -106,7 +106,7 @@ async fn attempt(world: &World, host: Host, number: u64, from: Completed) -> Res
     });
     let mut workers = Vec::new();
     let opened = join_all(opens).await;
-    world.engine().opening = None;
+    world.engine_job().opening = None;
     for opened in opened {
         workers.push(opened?);
     }
@@ -130,41 +130,41 @@ fn name() -> SinkName {
 }
 
 fn builder(world: &World, host: Host, is_first: bool, worker: Worker) -> EngineSinkBuilder<MemorySink<Record>> {
-    EngineSinkBuilder::new(sink::output(world), client(world, host))
+    EngineSinkBuilder::new(sink::output_sink(world), coordinator_api(world, host))
         .pending(PendingDisk { world: world.clone(), host })
-        .owner(owner(host))
+        .owner(owner_name(host))
         .worker(worker)
-        .transaction_timeout(timeout())
+        .transaction_timeout(transaction_timeout())
         .open_deadline(Duration::from_secs(3))
         .close_deadline(Duration::from_secs(1))
         .batch_records(2)
         .max_pending(2)
         .first_start(is_first)
-        .on_point(chaos::kill_at_points(world, host))
+        .on_point(chaos::crash_at_points(world, host))
 }
 
 impl Attempt {
     async fn work(&mut self) -> Result<(), RuntimeError> {
         while self.offset < RECORDS {
-            for _ in 0..=self.world.roll(4).min(RECORDS - self.offset - 1) {
-                let worker = self.world.roll(self.workers.len() as u64) as usize;
+            for _ in 0..=self.world.random_below(4).min(RECORDS - self.offset - 1) {
+                let worker = self.world.random_below(self.workers.len() as u64) as usize;
                 self.workers[worker].write(Record(JOB, self.offset)).await?;
                 self.offset += 1;
             }
-            self.world.linger(200).await;
+            self.world.sleep_up_to(200).await;
             if !self.checkpoint(self.offset == RECORDS).await? {
                 return Ok(());
             }
         }
         // Whatever was not told is told at the end; what an attempt before this one left was finished by `open`.
-        let newest = self.world.engine().completed.id;
+        let newest = self.world.engine_job().completed.id;
         for worker in &mut self.workers {
             worker.checkpoint_completed(CheckpointId::new(newest))?;
         }
         for worker in &self.workers {
             worker.flush_commits().await?;
         }
-        let mut engine = self.world.engine();
+        let mut engine = self.world.engine_job();
         engine.is_done |= engine.attempt == self.number && engine.completed.offset == RECORDS;
         Ok(())
     }
@@ -172,12 +172,12 @@ impl Attempt {
     /// One checkpoint over all workers; `false`: this attempt was overtaken.
     async fn checkpoint(&mut self, is_last: bool) -> Result<bool, RuntimeError> {
         let number = {
-            let mut engine = self.world.engine();
+            let mut engine = self.world.engine_job();
             engine.newest_checkpoint += 1;
             engine.newest_checkpoint
         };
         let id = CheckpointId::new(number);
-        let is_savepoint = self.world.mischief(6);
+        let is_savepoint = self.world.draw_fault_one_in(6);
         let barrier = if is_savepoint { Barrier::savepoint(id) } else { Barrier::checkpoint(id) };
         let drawn = join_all(self.workers.iter_mut().map(|worker| worker.pre_commit(barrier))).await;
         let mut elements = Vec::new();
@@ -185,21 +185,21 @@ impl Attempt {
             let snapshot = Snapshot::from_bytes(&snapshot?.to_bytes())?;
             elements.extend(snapshot.elements().iter().map(SnapshotElement::to_bytes));
         }
-        if !is_last && self.world.mischief(5) {
+        if !is_last && self.world.draw_fault_one_in(5) {
             self.world.count("checkpoints declined");
             self.workers.iter_mut().try_for_each(|worker| worker.checkpoint_aborted(id))?;
             return Ok(true);
         }
         {
-            let mut engine = self.world.engine();
+            let mut engine = self.world.engine_job();
             if engine.attempt != self.number {
                 return Ok(false);
             }
             engine.completed = Completed { id: number, offset: self.offset, elements };
         }
-        self.world.note(format!("checkpoint {number} completes at {}", self.offset));
+        self.world.trace(format!("checkpoint {number} completes at {}", self.offset));
         for worker in &mut self.workers {
-            if is_savepoint || self.world.mischief(4) {
+            if is_savepoint || self.world.draw_fault_one_in(4) {
                 self.world.count("notifications lost");
             } else {
                 worker.checkpoint_completed(id)?;
@@ -210,7 +210,7 @@ impl Attempt {
 
     /// The engine gives the attempt up; now and then its workers do not hear of it.
     fn give_up(&mut self) {
-        if !self.world.mischief(2) {
+        if !self.world.draw_fault_one_in(2) {
             return;
         }
         for worker in std::mem::take(&mut self.workers) {
@@ -221,16 +221,16 @@ impl Attempt {
 }
 
 async fn live_on(world: World, mut worker: EngineSink<MemorySink<Record>>) {
-    world.linger(1500).await;
-    match world.roll(4) {
+    world.sleep_up_to(1500).await;
+    match world.random_below(4) {
         0 => {
-            let newest = CheckpointId::new(world.engine().completed.id);
+            let newest = CheckpointId::new(world.engine_job().completed.id);
             drop(worker.checkpoint_completed(newest));
-            world.linger(1500).await;
+            world.sleep_up_to(1500).await;
         }
         1 => {
             drop(worker.write(Record(JOB, STALE)).await);
-            world.linger(500).await;
+            world.sleep_up_to(500).await;
         }
         2 => {
             drop(worker.write(Record(JOB, STALE)).await);

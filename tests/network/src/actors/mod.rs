@@ -13,17 +13,17 @@ use ratified_runtime::{
 use crate::model::world::Host;
 
 /// Who a host is.
-fn owner(host: Host) -> ShortText {
+fn owner_name(host: Host) -> ShortText {
     ShortText::try_from(host.to_owned()).expect("a short text")
 }
 
 /// How long an OPEN transaction lives without its owner.
-fn timeout() -> TimeoutMs {
+fn transaction_timeout() -> TimeoutMs {
     serde_json::from_value(1500.into()).expect("a timeout")
 }
 
 /// The variant's name. The rest can hold the process id, which differs from run to run.
-fn runtime_kind(error: &RuntimeError) -> String {
+fn error_variant_name(error: &RuntimeError) -> String {
     let text = format!("{error:?}");
     text.split([' ', '(', '{']).next().unwrap_or_default().to_owned()
 }

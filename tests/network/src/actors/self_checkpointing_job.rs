@@ -8,15 +8,15 @@ use ratified_runtime::{
     job::{CustomSource, Job, JobError, Read, Source, SourceCapabilities},
 };
 
-use super::{owner, runtime_kind, timeout};
+use super::{error_variant_name, owner_name, transaction_timeout};
 use crate::{
     faults::{bad_records, chaos},
-    invariants::job_errors::is_never,
+    invariants::job_errors::is_unexpected,
     model::{
         pending_store::PendingDisk,
         sink,
         sink::Record,
-        world::{Host, RECORDS, World, client},
+        world::{Host, RECORDS, World, coordinator_api},
     },
 };
 
@@ -28,7 +28,7 @@ const BATCH_RECORDS: usize = 3;
 
 /// What is known of the job outside of it.
 #[derive(Debug, Default)]
-pub struct SplitState {
+pub struct SelfCheckpointingJobState {
     has_opened: bool,
     /// Whether a run came to the end of the source.
     pub is_done: bool,
@@ -37,26 +37,26 @@ pub struct SplitState {
 /// Runs the job whenever it is placed on this host, until it is done.
 pub async fn run(world: World, host: Host) {
     loop {
-        if world.placement(JOB) != host || world.split().is_done {
+        if world.placement(JOB) != host || world.self_checkpointing_job().is_done {
             tokio::time::sleep(Duration::from_millis(100)).await;
             continue;
         }
-        let is_first = !world.split().has_opened;
+        let is_first = !world.self_checkpointing_job().has_opened;
         match attempt(&world, host, is_first).await {
             Ok(position) => {
-                world.note(format!("{host} has read to {position}"));
-                world.split().is_done = position == RECORDS;
+                world.trace(format!("{host} has read to {position}"));
+                world.self_checkpointing_job().is_done = position == RECORDS;
             }
             Err(error) => judge(&world, host, is_first, &error),
         }
-        world.linger(150).await;
+        world.sleep_up_to(150).await;
     }
 }
 
 async fn attempt(world: &World, host: Host, is_first: bool) -> Result<u64, JobError> {
     world.count("split job starts");
     let source = SimSource { world: world.clone(), next: 0 };
-    if world.variant.is_named() {
+    if world.job_variant.is_named() {
         run_named(world, host, is_first, source).await
     } else {
         run_unsupervised(world, host, is_first, source).await
@@ -68,9 +68,9 @@ async fn run_named(world: &World, host: Host, is_first: bool, source: SimSource)
     let job = Job::named(JOB)
         .source(CustomSource::new(source))
         .parse(|place| bad_records::parse(*place))
-        .sink(sink::output(world))
-        .dead_letters_with(sink::dead_letters(world), bad_records::to_record)
-        .coordinator_api(client(world, host))
+        .sink(sink::output_sink(world))
+        .dead_letters_with(sink::dead_letter_sink(world), bad_records::to_record)
+        .coordinator_api(coordinator_api(world, host))
         .sink_options(move |options| configure(options, &shared, host, is_first))
         .checkpoint_records(CHECKPOINT_RECORDS)
         .checkpoint_interval(CHECKPOINT_INTERVAL)
@@ -82,7 +82,8 @@ async fn run_named(world: &World, host: Host, is_first: bool, source: SimSource)
 }
 
 async fn run_unsupervised(world: &World, host: Host, is_first: bool, source: SimSource) -> Result<u64, JobError> {
-    let sink = configure(JobSinkBuilder::new(sink::output(world), client(world, host)), world, host, is_first);
+    let sink =
+        configure(JobSinkBuilder::new(sink::output_sink(world), coordinator_api(world, host)), world, host, is_first);
     let transform = |place: u64, emit: &mut Vec<Record>| {
         emit.push(Record(JOB, place));
         Ok::<_, Cause>(())
@@ -98,32 +99,32 @@ async fn run_unsupervised(world: &World, host: Host, is_first: bool, source: Sim
 fn configure<S>(options: JobSinkBuilder<S>, world: &World, host: Host, is_first: bool) -> JobSinkBuilder<S> {
     options
         .pending(PendingDisk { world: world.clone(), host })
-        .owner(owner(host))
-        .transaction_timeout(timeout())
+        .owner(owner_name(host))
+        .transaction_timeout(transaction_timeout())
         .open_deadline(Duration::from_secs(3))
         .close_deadline(Duration::from_secs(1))
         .batch_records(2)
         .max_pending(2)
         .first_start(is_first)
-        .on_point(chaos::kill_at_points(world, host))
+        .on_point(chaos::crash_at_points(world, host))
 }
 
 fn judge(world: &World, host: Host, was_first: bool, error: &JobError) {
-    world.note(format!("{host} fails: {}", kind(error)));
+    world.trace(format!("{host} fails: {}", kind(error)));
     let is_never = match error {
         JobError::Runtime(RuntimeError::ClientUnknown { .. }) => !was_first,
-        JobError::Runtime(error) => is_never(error),
+        JobError::Runtime(error) => is_unexpected(error),
         _ => true,
     };
     if is_never {
-        world.violate(format!("{host}: {error}"));
+        world.record_violation(format!("{host}: {error}"));
     }
 }
 
 /// A short form of an error, for the trace.
 fn kind(error: &JobError) -> String {
     match error {
-        JobError::Runtime(error) => runtime_kind(error),
+        JobError::Runtime(error) => error_variant_name(error),
         other => other.to_string(),
     }
 }
@@ -139,22 +140,22 @@ impl Source for SimSource {
     type Position = u64;
 
     async fn seek(&mut self, position: Option<&u64>) -> Result<(), Cause> {
-        self.world.split().has_opened = true;
+        self.world.self_checkpointing_job().has_opened = true;
         self.next = position.copied().unwrap_or_default();
-        self.world.note(format!("split goes on from {}", self.next));
+        self.world.trace(format!("split goes on from {}", self.next));
         Ok(())
     }
 
     async fn read(&mut self, max_records: usize) -> Result<Read<u64>, Cause> {
-        self.world.linger(150).await;
-        if self.world.variant.is_named() && self.world.mischief(30) {
+        self.world.sleep_up_to(150).await;
+        if self.world.job_variant.is_named() && self.world.draw_fault_one_in(30) {
             self.world.count("source outages");
             return Err(Cause::temporary("the source is down"));
         }
         if self.next == RECORDS {
             return Ok(Read::End);
         }
-        let count = self.world.roll(max_records as u64 + 1).min(RECORDS - self.next);
+        let count = self.world.random_below(max_records as u64 + 1).min(RECORDS - self.next);
         if count == 0 {
             return Ok(Read::Idle);
         }
@@ -168,13 +169,13 @@ impl Source for SimSource {
     }
 
     fn capabilities(&self) -> SourceCapabilities {
-        SourceCapabilities::default().can_rewind(self.world.variant.can_rewind())
+        SourceCapabilities::default().can_rewind(self.world.job_variant.can_rewind())
     }
 
     async fn acknowledge(&mut self, position: &u64) -> Result<(), Cause> {
-        let visible = bad_records::visible_places(&self.world);
+        let visible = bad_records::visible_offsets(&self.world);
         if !(0..*position).all(|place| visible.contains(&place)) {
-            self.world.violate(format!("the source is acknowledged to {position}, visible are {visible:?}"));
+            self.world.record_violation(format!("the source is acknowledged to {position}, visible are {visible:?}"));
         }
         Ok(())
     }

@@ -5,7 +5,7 @@ use ratified_runtime::{BoxError, SinkError, job::DeadLetter};
 use crate::{
     actors::self_checkpointing_job::JOB,
     model::{
-        entropy::Dice,
+        entropy::Rng,
         sink::Record,
         world::{RECORDS, World},
     },
@@ -18,13 +18,13 @@ const UNEXPLAINED: &str = "unexplained";
 
 /// The API of a run's split job.
 #[derive(Debug, Clone, Copy)]
-pub enum Variant {
+pub enum JobVariant {
     /// `Job::new`, without bad records.
     Unsupervised,
     /// `Job::named` with dead letters.
     Named {
         /// How the sink reports a bad record.
-        report: Report,
+        rejection_point: RejectionPoint,
         /// Whether the job reads a rejected checkpoint again instead of keeping its outputs.
         can_rewind: bool,
     },
@@ -32,20 +32,23 @@ pub enum Variant {
 
 /// How the sink reports a bad record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Report {
+pub enum RejectionPoint {
     /// `write` names its index.
     AtWrite,
     /// `pre_commit` fails without a scope, so the job must search for it.
     AtPreCommit,
 }
 
-impl Variant {
+impl JobVariant {
     /// Three runs in four use `Job::named`.
-    pub fn draw(dice: &mut Dice) -> Self {
-        if dice.one_in(4) {
+    pub fn draw(rng: &mut Rng) -> Self {
+        if rng.one_in(4) {
             return Self::Unsupervised;
         }
-        Self::Named { report: dice.pick(&[Report::AtWrite, Report::AtPreCommit]), can_rewind: dice.one_in(2) }
+        Self::Named {
+            rejection_point: rng.pick(&[RejectionPoint::AtWrite, RejectionPoint::AtPreCommit]),
+            can_rewind: rng.one_in(2),
+        }
     }
 
     /// Whether the job runs under `Job::named`.
@@ -80,12 +83,12 @@ pub fn parse(place: u64) -> Result<Record, BoxError> {
 ///
 /// # Errors
 /// One of them is forbidden, and the run's sink reports that in this call.
-pub fn check(world: &World, call: Report, records: &[Record]) -> Result<(), SinkError> {
-    let is_checked = matches!(world.variant, Variant::Named { report, .. } if report == call);
+pub fn reject_forbidden(world: &World, call: RejectionPoint, records: &[Record]) -> Result<(), SinkError> {
+    let is_checked = matches!(world.job_variant, JobVariant::Named { rejection_point, .. } if rejection_point == call);
     let found =
         records.iter().position(|Record(job, place)| is_checked && *job == JOB && destination(*place) == FORBIDDEN);
     let Some(index) = found else { return Ok(()) };
-    if call == Report::AtWrite {
+    if call == RejectionPoint::AtWrite {
         world.count("records rejected at write");
         Err(SinkError::invalid_record(FORBIDDEN).at_record(index))
     } else {
@@ -102,21 +105,24 @@ pub fn to_record(letter: &DeadLetter) -> Record {
 }
 
 /// The inputs that are visible as output or as dead letters.
-pub fn visible_places(world: &World) -> Vec<u64> {
-    let output = world.sink().visible(JOB);
+pub fn visible_offsets(world: &World) -> Vec<u64> {
+    let output = world.sink().visible_offsets(JOB);
     let letters = world.dead_letters();
-    [output, letters.visible(UNREADABLE), letters.visible(FORBIDDEN)].concat()
+    [output, letters.visible_offsets(UNREADABLE), letters.visible_offsets(FORBIDDEN)].concat()
 }
 
 /// Every input is visible exactly where it belongs.
-pub fn check_finale(world: &World) {
-    let belongs_in = |place| if world.variant.is_named() { destination(place) } else { JOB };
+pub fn check_final_state(world: &World) {
+    let belongs_in = |place| if world.job_variant.is_named() { destination(place) } else { JOB };
     for name in [JOB, UNREADABLE, FORBIDDEN, UNEXPLAINED] {
-        let visible = if name == JOB { world.sink().visible(name) } else { world.dead_letters().visible(name) };
+        let visible =
+            if name == JOB { world.sink().visible_offsets(name) } else { world.dead_letters().visible_offsets(name) };
         let expected: Vec<_> = (0..RECORDS).filter(|place| belongs_in(*place) == name).collect();
         if visible != expected {
-            world.violate(format!("the visible records of kind {name} are {visible:?} instead of {expected:?}"));
+            world.record_violation(format!(
+                "the visible records of kind {name} are {visible:?} instead of {expected:?}"
+            ));
         }
     }
-    world.count(if world.variant.is_named() { "runs of Job::named" } else { "runs of Job::new" });
+    world.count(if world.job_variant.is_named() { "runs of Job::named" } else { "runs of Job::new" });
 }

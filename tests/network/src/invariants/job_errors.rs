@@ -3,10 +3,10 @@
 use ratified_runtime::RuntimeError;
 
 /// Errors that no fault of a run may lead to.
-pub fn is_never(error: &RuntimeError) -> bool {
+pub fn is_unexpected(error: &RuntimeError) -> bool {
     use RuntimeError as E;
     match error {
-        E::OpenIncomplete { cause, .. } => is_never(cause),
+        E::OpenIncomplete { cause, .. } => is_unexpected(cause),
         E::Coordinator(error) => {
             matches!(error, ratified_runtime::ApiError::StoreChanged { .. } | ratified_runtime::ApiError::Setup(_))
         }

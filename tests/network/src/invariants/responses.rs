@@ -6,61 +6,61 @@ use ratified_runtime::{ClientName, Outcome, TxnId, TxnState};
 use serde_json::Value;
 
 use crate::{
-    actors::participant::Applied,
+    actors::participant::AppliedOutcomes,
     model::world::{Host, World},
 };
 
 /// A transaction's name for ever.
-pub type Key = (ClientName, TxnId);
+pub type TxnKey = (ClientName, TxnId);
 
 /// What was told.
 #[derive(Debug, Default)]
-pub struct Answers {
-    outcomes: BTreeMap<Key, Outcome>,
-    begun: BTreeSet<Key>,
+pub struct Oracle {
+    outcomes: BTreeMap<TxnKey, Outcome>,
+    begun: BTreeSet<TxnKey>,
     opened: BTreeSet<ClientName>,
     epochs: BTreeMap<(ClientName, u64), String>,
     greatest: BTreeMap<ClientName, u64>,
     /// What pulling participants have applied.
-    pub applied: Applied,
+    pub applied: AppliedOutcomes,
 }
 
-impl Answers {
+impl Oracle {
     /// The outcome that was told of a transaction.
-    pub fn outcome(&self, key: &Key) -> Option<Outcome> {
+    pub fn outcome(&self, key: &TxnKey) -> Option<Outcome> {
         self.outcomes.get(key).copied()
     }
 
     /// Every transaction whose begin was acknowledged.
-    pub fn begun(&self) -> &BTreeSet<Key> {
+    pub fn begun(&self) -> &BTreeSet<TxnKey> {
         &self.begun
     }
 
-    fn told(&mut self, key: Key, outcome: Outcome) -> Result<(), String> {
+    fn told(&mut self, key: TxnKey, outcome: Outcome) -> Result<(), String> {
         let known = *self.outcomes.entry(key.clone()).or_insert(outcome);
         if known == outcome { Ok(()) } else { Err(format!("{} of {} was told {known}, now {outcome}", key.1, key.0)) }
     }
 }
 
 /// A request, and what was known when it was sent.
-pub struct Question {
+pub struct SentRequest {
     host: Host,
     method: String,
     path: String,
     client: Option<ClientName>,
-    key: Option<Key>,
+    key: Option<TxnKey>,
     incarnation: Option<String>,
     outcome: Option<Outcome>,
     was_begun: bool,
     was_opened: bool,
     least_epoch: u64,
     /// What each operation of a call over many clients asks, as if it were asked alone.
-    operations: Vec<Question>,
+    operations: Vec<SentRequest>,
 }
 
-impl Question {
+impl SentRequest {
     /// Takes down a request that is about to be sent.
-    pub fn of(world: &World, host: Host, request: &reqwest::Request) -> Self {
+    pub fn new(world: &World, host: Host, request: &reqwest::Request) -> Self {
         let body = request.body().and_then(reqwest::Body::as_bytes).unwrap_or_default();
         let body: Value = serde_json::from_slice(body).unwrap_or_default();
         Self::about(world, host, request.method().as_str(), request.url().path(), &body)
@@ -83,7 +83,7 @@ impl Question {
             _ => (None, None),
         };
         let key = client.clone().zip(id);
-        let answers = world.answers();
+        let answers = world.oracle();
         Self {
             host,
             method: method.to_owned(),
@@ -100,19 +100,19 @@ impl Question {
     }
 
     /// Judges its answer.
-    pub fn answered(self, world: &World, status: u16, body: &[u8]) {
+    pub fn check_response(self, world: &World, status: u16, body: &[u8]) {
         self.told(world, status, &serde_json::from_slice(body).unwrap_or_default());
     }
 
     fn told(self, world: &World, status: u16, body: &Value) {
         let shown = match &self.key {
-            Some((_, id)) => self.path.replace(&id.to_string(), &world.name(*id)),
+            Some((_, id)) => self.path.replace(&id.to_string(), &world.short_id(*id)),
             None => self.path.clone(),
         };
         let what = body["code"].as_str().or(body["state"].as_str()).unwrap_or_default();
-        world.note(format!("{} {} {shown} -> {status} {what}", self.host, self.method));
+        world.trace(format!("{} {} {shown} -> {status} {what}", self.host, self.method));
         if let Err(violation) = self.judge(world, status, body) {
-            world.violate(violation);
+            world.record_violation(violation);
         }
         for (operation, result) in self.operations.into_iter().zip(body["results"].as_array().into_iter().flatten()) {
             world.count("calls gathered");
@@ -122,7 +122,7 @@ impl Question {
     }
 
     fn judge(&self, world: &World, status: u16, body: &Value) -> Result<(), String> {
-        let mut answers = world.answers();
+        let mut answers = world.oracle();
         let mut facts = Vec::new();
         collect(body, &mut facts);
         for (key, state) in &facts {
@@ -148,7 +148,7 @@ impl Question {
         }
     }
 
-    fn judge_success(&self, answers: &mut Answers, body: &Value) -> Result<(), String> {
+    fn judge_success(&self, answers: &mut Oracle, body: &Value) -> Result<(), String> {
         let Some(client) = &self.client else { return Ok(()) };
         if let Some(key) = &self.key {
             answers.begun.insert(key.clone());
@@ -172,7 +172,7 @@ impl Question {
 }
 
 /// Every statement about a transaction, wherever in an answer it is.
-fn collect(value: &Value, facts: &mut Vec<(Key, TxnState)>) {
+fn collect(value: &Value, facts: &mut Vec<(TxnKey, TxnState)>) {
     match value {
         Value::Object(members) => {
             let text = |name: &str| members.get(name).and_then(Value::as_str);

@@ -5,28 +5,31 @@ use std::collections::BTreeSet;
 use ratified_runtime::{Outcome, TxnContext};
 
 use crate::{
-    defects::Mistake,
+    defects::SeededDefect,
     model::{
-        sink::{Faults, key},
+        sink::{SinkHooks, txn_key},
         world::RECORDS,
     },
 };
 
-impl Faults {
+impl SinkHooks {
     pub(crate) fn before_commit(&self, txn: &TxnContext) {
         let world = &self.world;
-        if world.answers().outcome(&key(txn)) != Some(Outcome::Committed) {
-            world.violate(format!("sink.commit of {}, of which nobody was told that it is committed", txn.txn_id));
+        if world.oracle().outcome(&txn_key(txn)) != Some(Outcome::Committed) {
+            world.record_violation(format!(
+                "sink.commit of {}, of which nobody was told that it is committed",
+                txn.txn_id
+            ));
         }
-        if self.state().aborted.lock().expect("no panic").contains(&key(txn)) {
-            world.violate(format!("the sink heard both outcomes of {}", txn.txn_id));
+        if self.state().aborted.lock().expect("no panic").contains(&txn_key(txn)) {
+            world.record_violation(format!("the sink heard both outcomes of {}", txn.txn_id));
         }
         if self.is_committed(txn) {
             world.count("commits repeated");
         }
-        if world.mistake == Mistake::CommitsTwice {
+        if world.defect == SeededDefect::CommitsTwice {
             self.state().memory.with_contents(|contents| {
-                let earlier = contents.committed.iter().find(|(known, _)| *known == key(txn)).cloned();
+                let earlier = contents.committed.iter().find(|(known, _)| *known == txn_key(txn)).cloned();
                 contents.committed.extend(earlier);
             });
         }
@@ -34,13 +37,14 @@ impl Faults {
 
     pub(crate) fn before_abort(&self, txn: &TxnContext) {
         let world = &self.world;
-        if world.answers().outcome(&key(txn)) != Some(Outcome::Aborted) {
-            world.violate(format!("sink.abort of {}, of which nobody was told that it is aborted", txn.txn_id));
+        if world.oracle().outcome(&txn_key(txn)) != Some(Outcome::Aborted) {
+            world
+                .record_violation(format!("sink.abort of {}, of which nobody was told that it is aborted", txn.txn_id));
         }
-        self.state().aborted.lock().expect("no panic").insert(key(txn));
-        world.note(format!("sink aborts {}", world.name(txn.txn_id)));
+        self.state().aborted.lock().expect("no panic").insert(txn_key(txn));
+        world.trace(format!("sink aborts {}", world.short_id(txn.txn_id)));
         if self.is_committed(txn) {
-            world.violate(format!("the sink heard both outcomes of {}", txn.txn_id));
+            world.record_violation(format!("the sink heard both outcomes of {}", txn.txn_id));
         }
     }
 
@@ -48,10 +52,10 @@ impl Faults {
         let mut seen = BTreeSet::new();
         for record in self.state().memory.visible() {
             if !seen.insert(record) {
-                self.world.violate(format!("{record:?} is visible twice after {}", newest.txn_id));
+                self.world.record_violation(format!("{record:?} is visible twice after {}", newest.txn_id));
             }
             if record.1 >= RECORDS {
-                self.world.violate(format!("{record:?} of an attempt that was given up is visible"));
+                self.world.record_violation(format!("{record:?} of an attempt that was given up is visible"));
             }
         }
     }

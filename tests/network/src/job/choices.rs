@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::LazyLock};
 use serde::{Deserialize, Serialize};
 
 use self::Choice::*;
-use crate::model::entropy::Dice;
+use crate::model::entropy::Rng;
 
 /// A property of a simulated job, or a kind of event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -216,9 +216,9 @@ impl Choice {
         }
     }
 
-    /// Each row, event and option has its own dice, so that adding one changes no other choice of a seed.
-    fn dice(self, seed: u64) -> Dice {
-        format!("{self:?}").bytes().fold(Dice::new(seed), |mut dice, byte| Dice::new(dice.draw() ^ u64::from(byte)))
+    /// Each row, event and option has its own generator, so that adding one changes no other choice of a seed.
+    fn rng(self, seed: u64) -> Rng {
+        format!("{self:?}").bytes().fold(Rng::new(seed), |mut rng, byte| Rng::new(rng.next_u64() ^ u64::from(byte)))
     }
 }
 
@@ -244,11 +244,11 @@ pub fn draw(seed: u64, with: &[Choice], without: &[Choice]) -> Option<Choices> {
         if weighted.is_empty() {
             return None;
         }
-        chosen.insert(row[0].dice(seed).pick(&weighted));
+        chosen.insert(row[0].rng(seed).pick(&weighted));
     }
     for choice in EVENTS.iter().chain(OPTIONS).chain(STREAM_OPTIONS) {
         let applies = chosen.contains(&Stream) || !STREAM_OPTIONS.contains(choice);
-        if applies && choice.dice(seed).one_in(2) && fits(&chosen, choice) {
+        if applies && choice.rng(seed).one_in(2) && fits(&chosen, choice) {
             chosen.insert(*choice);
         }
     }

@@ -57,7 +57,7 @@ fn move_cursor(link: &Link, database: &Database, previous: Option<u64>, next: u6
         && moves == database.moves
         && previous.unwrap_or(0) != position
     {
-        link.sim.world.violate(format!("a commit follows {previous:?}, but the cursor row has {position}"));
+        link.sim.world.record_violation(format!("a commit follows {previous:?}, but the cursor row has {position}"));
     }
     (CURSOR.to_owned(), Some(serde_json::to_vec(&(next, database.moves)).expect("JSON")))
 }
@@ -138,10 +138,10 @@ impl<R: Row> DirectSink for Table<R> {
         // The position of a paged source is not a number.
         let positions = marker.positions.and_then(|positions| positions.decode::<u64>().ok());
         if let Some(Err(violation)) = positions.map(|(previous, next)| transaction.check_positions(previous, next)) {
-            self.link.sim.world.violate(violation);
+            self.link.sim.world.record_violation(violation);
         }
         if let Err(violation) = check_listed_commits(&self.link, R::TABLE == Record::TABLE, marker) {
-            self.link.sim.world.violate(violation);
+            self.link.sim.world.record_violation(violation);
         }
         let name = marker_name::<R>(marker.key);
         let label = format!("compare and set {name}");
@@ -171,7 +171,7 @@ impl<R: Row> DirectSink for Table<R> {
         link.sim.disturb(link.sim.max_commit_delay_ms());
         let timeout = link.fault("the commit has timed out");
         tokio::spawn(async move {
-            link.sim.world.linger(link.sim.max_commit_delay_ms()).await;
+            link.sim.world.sleep_up_to(link.sim.max_commit_delay_ms()).await;
             link.apply(&format!("late {label}"), commit)
         });
         Err(SinkError::indeterminate(timeout))

@@ -39,7 +39,7 @@ pub(super) async fn outlast_deadlines(fleet: &mut Fleet) -> Checked {
     let sim = &fleet.sim.clone();
     let duration_ms = open_deadline(sim).as_millis() as u64 + sim.pick(&[2000, 10_000]);
     let end = sim.world.now_ms() + duration_ms;
-    match sim.world.roll(4) {
+    match sim.world.random_below(4) {
         0 => freeze(fleet, duration_ms),
         1 => cut_off(fleet, duration_ms),
         _ => shut_down_server(sim, duration_ms),
@@ -58,7 +58,7 @@ pub(super) async fn outlast_deadlines(fleet: &mut Fleet) -> Checked {
 }
 
 pub(super) fn fail_over(sim: &Sim) {
-    let max_writes = 1 + sim.world.roll(sim.pick(&[3, 10, 30]));
+    let max_writes = 1 + sim.world.random_below(sim.pick(&[3, 10, 30]));
     let lost = sim.state().database.fail_over(max_writes as usize);
     sim.log(format!("the database loses {lost} writes"));
     sim.disturb(0);

@@ -92,7 +92,7 @@ impl Fleet {
     pub(super) fn victim(&self) -> usize {
         match self.copies.iter().position(|copy| copy.link.name == self.sim.state().writer) {
             Some(writer) if self.sim.one_in(2) => writer,
-            _ => self.sim.world.roll(self.copies.len() as u64) as usize,
+            _ => self.sim.world.random_below(self.copies.len() as u64) as usize,
         }
     }
 

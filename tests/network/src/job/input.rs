@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::entropy::Dice;
+use crate::model::entropy::Rng;
 
 /// The inputs per transaction of a source with boundaries.
 pub(super) const TRANSACTION_INPUTS: u64 = 3;
@@ -59,8 +59,8 @@ impl Defects {
         if self.kinds.is_empty() || !self.ids.contains(&record.id) || record.origin == Origin::Redrive {
             return None;
         }
-        let mut dice = Dice::new(self.seed ^ (record.id * 3 + record.origin as u64));
-        let defect = dice.one_in(self.one_in).then(|| dice.pick(&self.kinds))?;
+        let mut rng = Rng::new(self.seed ^ (record.id * 3 + record.origin as u64));
+        let defect = rng.one_in(self.one_in).then(|| rng.pick(&self.kinds))?;
         // A timer's output passes no step.
         (record.origin == Origin::Input || matches!(defect, Defect::Write | Defect::Flush)).then_some(defect)
     }

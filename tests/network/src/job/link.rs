@@ -71,7 +71,7 @@ impl Link {
     }
 
     pub(super) fn note_bad_record(&self, record: Record) {
-        self.sim.world.note(format!("  {}: meets the bad {:?} {}", self.name, record.origin, record.id));
+        self.sim.world.trace(format!("  {}: meets the bad {:?} {}", self.name, record.origin, record.id));
         self.life().met_bad_record = true;
         let life = self.life().clone();
         if life.is_skipping && !life.is_preview {
@@ -132,14 +132,14 @@ impl Link {
     }
 
     async fn travel(&self) {
-        sleep_ms(1 + self.sim.world.roll(self.sim.max_latency_ms)).await;
+        sleep_ms(1 + self.sim.world.random_below(self.sim.max_latency_ms)).await;
         self.until_running().await;
     }
 
     pub(super) fn fault(&self, what: &str) -> Cause {
         self.sim.disturb(0);
         self.life().met_fault = true;
-        self.sim.world.note(format!("  {}: {what}", self.name));
+        self.sim.world.trace(format!("  {}: {what}", self.name));
         Cause::temporary(what)
     }
 
@@ -208,14 +208,14 @@ impl Link {
         } else {
             self.note_write(&format!("{label}, with {letters} letters and rows {rows:?}"));
             if must_not_publish {
-                self.sim.world.violate(format!("{} has written output during a pause", self.name));
+                self.sim.world.record_violation(format!("{} has written output during a pause", self.name));
             }
         }
         result
     }
 
     fn note_write(&self, label: &str) {
-        self.sim.world.note(format!("  {}: {label}", self.name));
+        self.sim.world.trace(format!("  {}: {label}", self.name));
         self.sim.state().last_writes.insert(self.name.clone(), self.sim.world.now_ms());
     }
 

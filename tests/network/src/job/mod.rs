@@ -61,16 +61,16 @@ pub fn run(seed: u64, choices: Choices, is_verbose: bool) -> Outcome {
     let (sim, frontend) = Simulation::new(seed, choices, is_verbose);
     executor.run(sim.world.clone(), async {
         if let Some(frontend) = frontend {
-            tokio::spawn(crate::model::coordinator::run_behind(frontend, sim.world.clone()));
+            tokio::spawn(crate::model::coordinator::run_writer(frontend, sim.world.clone()));
         }
         if let Err(violation) = schedule::run(&sim, seed).await {
-            sim.world.violate(violation);
+            sim.world.record_violation(violation);
         }
         let state = sim.state();
         Outcome {
             covered: state.covered.clone(),
             events: state.events.clone(),
-            hash: sim.world.trace().0,
+            hash: sim.world.trace_hash_and_lines().0,
             violation: sim.world.violation(),
         }
     })

@@ -146,7 +146,7 @@ async fn seek(fleet: &mut Fleet) -> Checked {
         apply(sim, &Command::Seek(SeekTarget::Initial)).await?;
     }
     let end = sim.input.borrow().count;
-    let target = end.saturating_sub(sim.world.roll(sim.pick(&[1, 15, 50])));
+    let target = end.saturating_sub(sim.world.random_below(sim.pick(&[1, 15, 50])));
     let target = target - target % TRANSACTION_INPUTS;
     let command = Command::Seek(SeekTarget::At(format!("cursor:{target}")));
     let options = CommandOptions::default().forward(target == end);
@@ -169,7 +169,7 @@ async fn seek(fleet: &mut Fleet) -> Checked {
 async fn seek_beside_copies(sim: &Sim) -> Checked {
     let was_calm = sim.calm_down().await;
     sim.settle().await;
-    let target = (sim.input.borrow().count + 2 * TRANSACTION_INPUTS).saturating_sub(sim.world.roll(15));
+    let target = (sim.input.borrow().count + 2 * TRANSACTION_INPUTS).saturating_sub(sim.world.random_below(15));
     let target = target - target % TRANSACTION_INPUTS;
     let command = Command::Seek(SeekTarget::At(format!("cursor:{target}")));
     let link = Link::new(sim, "command");

@@ -140,7 +140,7 @@ impl Loop {
         let sim = &self.link.sim;
         let decided = &mut sim.state().decided;
         if let Some(other) = decided.iter().find(|other| other.start < inputs.end && inputs.start < other.end) {
-            sim.world.violate(format!("the inputs {inputs:?} are committed, and so are {other:?}"));
+            sim.world.record_violation(format!("the inputs {inputs:?} are committed, and so are {other:?}"));
         }
         decided.push(inputs);
     }

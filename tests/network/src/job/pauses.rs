@@ -62,7 +62,7 @@ pub(super) async fn hold(fleet: &mut Fleet) -> Checked {
         return Ok(());
     }
     fleet.reap().await?;
-    fleet.copies.truncate(sim.world.roll(4) as usize);
+    fleet.copies.truncate(sim.world.random_below(4) as usize);
     fleet.start_missing_copies();
     sleep_ms(sim.pick(&[500, 10_000])).await;
     // Under faults, `status` may report that it cannot read the pause.

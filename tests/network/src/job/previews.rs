@@ -30,7 +30,7 @@ async fn prepare(fleet: &mut Fleet) -> Checked<(Link, Command)> {
     sim.end_source_transaction();
     let link = Link::new(sim, "command");
     link.life().is_preview = true;
-    Ok((link, commands.swap_remove(sim.world.roll(commands.len() as u64) as usize)))
+    Ok((link, commands.swap_remove(sim.world.random_below(commands.len() as u64) as usize)))
 }
 
 fn check_unapplied(link: &Link, command: &Command, response: Option<Response>) -> Checked {
@@ -65,7 +65,7 @@ pub(super) async fn leave_unconfirmed(fleet: &mut Fleet) -> Checked {
     let hesitate = async {
         prompt.opened().await;
         if is_healthy && !keeps_writing(fleet).await {
-            sim.world.violate(format!("{command:?} holds a healthy job while it waits for an answer"));
+            sim.world.record_violation(format!("{command:?} holds a healthy job while it waits for an answer"));
         }
         sleep_ms(sim.pick(&[200, 1000, 7000])).await;
         if sim.one_in(2) {

@@ -113,7 +113,7 @@ pub(super) fn end(sim: &Sim) -> bool {
 
 /// Few interleavings show a given fault, so an event has several races.
 pub(super) async fn run(fleet: &mut Fleet) -> Checked {
-    for _ in 0..=fleet.sim.world.roll(MAX_RACES) {
+    for _ in 0..=fleet.sim.world.random_below(MAX_RACES) {
         if !run_one(fleet).await? {
             break;
         }
@@ -123,9 +123,9 @@ pub(super) async fn run(fleet: &mut Fleet) -> Checked {
 
 fn later_switch(sim: &Sim) -> Switch {
     if sim.one_in(3) {
-        Switch { writes: sim.world.roll(12), counted: Counted::All }
+        Switch { writes: sim.world.random_below(12), counted: Counted::All }
     } else {
-        Switch { writes: sim.world.roll(4), counted: Counted::Conflicting }
+        Switch { writes: sim.world.random_below(4), counted: Counted::Conflicting }
     }
 }
 
@@ -166,7 +166,7 @@ async fn freeze_subject(fleet: &mut Fleet, is_takeover: bool) -> Checked<bool> {
     let mut race = Race::default();
     if is_takeover {
         // The first writes decide who has the job.
-        race.switches.push(Switch { writes: sim.world.roll(sim.pick(&[1, 4, 16])), counted: Counted::All });
+        race.switches.push(Switch { writes: sim.world.random_below(sim.pick(&[1, 4, 16])), counted: Counted::All });
         for owner in fleet.copies.iter().filter(|copy| copy.state() == JobState::Active) {
             race.spared.push(owner.link.name.clone());
             if sim.has(Choice::Standbys) {
@@ -179,7 +179,7 @@ async fn freeze_subject(fleet: &mut Fleet, is_takeover: bool) -> Checked<bool> {
         }
     } else {
         let counted = if sim.one_in(4) { Counted::All } else { Counted::ExceptDeletes };
-        race.switches.push(Switch { writes: sim.world.roll(6), counted });
+        race.switches.push(Switch { writes: sim.world.random_below(6), counted });
     }
     sim.state().race = Some(race);
     for poll in 0..FIRST_FREEZE_LIMIT_MS / POLL_MS {

@@ -12,7 +12,7 @@ use super::{
     race,
     simulation::{Checked, Sim, sleep_ms},
 };
-use crate::model::entropy::Dice;
+use crate::model::entropy::Rng;
 
 /// The job must catch up within this time after the last event, or after the last command that a stop has advised.
 const CATCH_UP_MS: u64 = 120_000;
@@ -30,19 +30,19 @@ pub(super) async fn run(sim: &Sim, seed: u64) -> Checked {
         // About half of the events are races.
         events.extend(vec![Choice::Race; events.len() - 1]);
     }
-    // With their own dice, a seed keeps its events when the job's requests change.
-    let mut dice = Dice::new(!seed);
+    // With their own generator, a seed keeps its events when the job's requests change.
+    let mut rng = Rng::new(!seed);
     let mut fleet = Fleet::new(sim);
     fleet.start_missing_copies();
-    for _ in 0..dice.between(2, 8) {
+    for _ in 0..rng.between(2, 8) {
         // Some events follow each other at once, and others meet a job that has resumed.
-        if !dice.one_in(3) {
+        if !rng.one_in(3) {
             run_until_output(&mut fleet).await?;
         }
-        sim.produce(dice.pick(&[1, 3, 8, 30]));
+        sim.produce(rng.pick(&[1, 3, 8, 30]));
         sim.after_requests(40).await;
         supervise(&mut fleet).await?;
-        inject(&mut fleet, dice.pick(&events)).await?;
+        inject(&mut fleet, rng.pick(&events)).await?;
         fleet.start_missing_copies();
     }
     finish(&mut fleet).await
@@ -102,7 +102,7 @@ async fn bad_deploy(fleet: &mut Fleet) -> Checked {
                 return Err(format!("{} hangs in its deploy check", copy.link.name));
             }
             sim.produce(1);
-            sim.world.linger(300).await;
+            sim.world.sleep_up_to(300).await;
         }
         if has_passed() && !is_owner_failing() {
             return Err(format!("{} cannot read the state, but has passed the deploy check", copy.link.name));

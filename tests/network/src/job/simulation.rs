@@ -21,11 +21,11 @@ use super::{
     race::Race,
 };
 use crate::{
-    defects::Mistake,
-    faults::bad_records::Variant,
+    defects::SeededDefect,
+    faults::bad_records::JobVariant,
     model::{
-        entropy::Dice,
-        world::{Shared, World},
+        entropy::Rng,
+        world::{World, WorldState},
     },
 };
 
@@ -111,14 +111,14 @@ impl State {
 
 impl Simulation {
     pub(super) fn new(seed: u64, choices: Choices, is_verbose: bool) -> (Sim, Option<Frontend>) {
-        let mut dice = Dice::new(seed);
-        let world = Shared::new(Dice::new(dice.draw()), Mistake::None, Variant::Unsupervised, is_verbose);
+        let mut rng = Rng::new(seed);
+        let world = WorldState::new(Rng::new(rng.next_u64()), SeededDefect::None, JobVariant::Unsupervised, is_verbose);
         // The network simulation covers the coordinator's own faults.
         world.heal();
-        let frontend = choices.contains(&Choice::Coordinator).then(crate::model::coordinator::frontend);
+        let frontend = choices.contains(&Choice::Coordinator).then(crate::model::coordinator::new_frontend);
         let must_occur = |choice: &Choice| choices::EVENTS.contains(choice) || *choice == Choice::ExceededBudget;
         let state = State {
-            model: Model::new(choices.clone(), defects(&choices, dice.draw())),
+            model: Model::new(choices.clone(), defects(&choices, rng.next_u64())),
             covered: choices.iter().copied().filter(|choice| !must_occur(choice)).collect(),
             ..State::default()
         };
@@ -126,7 +126,7 @@ impl Simulation {
             world,
             choices,
             coordinator: frontend.as_ref().map(Frontend::router),
-            max_latency_ms: dice.pick(&[1, 4, 16]),
+            max_latency_ms: rng.pick(&[1, 4, 16]),
             input: watch::Sender::default(),
             requests: watch::Sender::default(),
             state: Mutex::new(state),
@@ -185,16 +185,16 @@ impl Simulation {
     }
 
     pub(super) fn log(&self, event: impl AsRef<str>) {
-        self.world.note(&event);
+        self.world.trace(&event);
         self.state().events.push(format!("{:>6} {}", self.world.now_ms(), event.as_ref()));
     }
 
     pub(super) fn one_in(&self, sides: u64) -> bool {
-        self.world.roll(sides) == 0
+        self.world.random_below(sides) == 0
     }
 
     pub(super) fn pick<T: Copy>(&self, values: &[T]) -> T {
-        values[self.world.roll(values.len() as u64) as usize]
+        values[self.world.random_below(values.len() as u64) as usize]
     }
 
     /// Whether a fault of this kind occurs now.
@@ -230,7 +230,7 @@ impl Simulation {
 
     /// Returns between a request and its response, unless the job is idle. A random time would rarely fall within a commit.
     pub(super) async fn after_requests(&self, max_count: u64) {
-        let due = *self.requests.borrow() + 1 + self.world.roll(max_count);
+        let due = *self.requests.borrow() + 1 + self.world.random_below(max_count);
         let _ = timeout(Duration::from_secs(1), self.requests.subscribe().wait_for(|count| *count >= due)).await;
     }
 
@@ -244,7 +244,7 @@ impl Simulation {
                 return;
             }
             if state.lost_writes_at < Some(link.started_ms) {
-                self.world.violate(format!("position {position} is acknowledged, but {why}"));
+                self.world.record_violation(format!("position {position} is acknowledged, but {why}"));
             }
         }
         state.acknowledged = state.acknowledged.max(position);

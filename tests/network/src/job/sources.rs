@@ -98,7 +98,10 @@ impl Source for Log {
 
     async fn acknowledge(&mut self, position: &u64) -> Result<(), Cause> {
         if !self.is_boundary(*position) {
-            self.link.sim.world.violate(format!("the commit at {position} splits a transaction of the source"));
+            self.link
+                .sim
+                .world
+                .record_violation(format!("the commit at {position} splits a transaction of the source"));
         }
         self.link.sim.acknowledge(*position, &self.link);
         Ok(())

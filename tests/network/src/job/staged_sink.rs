@@ -149,7 +149,7 @@ impl<R: Row> SinkCommitter for Staged<R> {
         // Guarantee 1. A failover can lose a decision, and `seek --to start` drops pending commits.
         let is_final = state.lost_writes_at.is_none() && !state.has_dropped_commits;
         if existed && is_final && state.decided_objects.contains(&name) {
-            link.sim.world.violate(format!("{} aborts {name}, which is decided", link.name));
+            link.sim.world.record_violation(format!("{} aborts {name}, which is decided", link.name));
         }
         Ok(())
     }

@@ -31,7 +31,7 @@ use super::{
     disk::Disk,
     world::{COORDINATOR, World},
 };
-use crate::defects::Mistake;
+use crate::defects::SeededDefect;
 
 const ROOM: Room = Room { requests: 8, bytes: 1 << 20 };
 const PERIODS: Periods = Periods { timeouts_ms: 1000, expiry_ms: 300_000, gc_ms: 300_000 };
@@ -55,7 +55,7 @@ impl Clock for SimClock {
     }
 }
 
-pub(crate) fn frontend() -> Frontend {
+pub(crate) fn new_frontend() -> Frontend {
     let mut config = Config::local("not-used");
     config.server_names = vec!["coordinator".parse().expect("a DNS name")];
     // The first metrics recorder of a process calibrates its clock for 200 ms.
@@ -64,22 +64,22 @@ pub(crate) fn frontend() -> Frontend {
 
 /// Runs until it is crashed; asks to be when its store fails, as the real one exits.
 pub async fn run(world: World) {
-    let frontend = frontend();
+    let frontend = new_frontend();
     let listener = turmoil::net::TcpListener::bind("0.0.0.0:7117").await.expect("a free port");
     tokio::spawn(serve(listener, frontend.router()));
-    world.linger(200).await;
-    run_behind(frontend, world).await;
+    world.sleep_up_to(200).await;
+    run_writer(frontend, world).await;
 }
 
 /// Loads the store, and handles the requests that reach the frontend's router.
-pub(crate) async fn run_behind(frontend: Frontend, world: World) {
+pub(crate) async fn run_writer(frontend: Frontend, world: World) {
     let clock = Arc::new(SimClock { world: world.clone(), started_ms: world.now_ms(), offset_ms: AtomicU64::new(0) });
     let mut disk = Disk(world.clone());
     let nonce = LoadNonce::new(Uuid::from_u128(world.now_ms().into()));
     let drawn = Drawn { cluster_id: Uuid::from_bytes([7; 16]), nonce };
     match load(&mut disk, Limits::default(), ROOM, clock.as_ref(), drawn) {
         Ok(loaded) => {
-            world.note(format!("coordinator load {}", loaded.history.store_id().newest_loads()));
+            world.trace(format!("coordinator load {}", loaded.history.store_id().newest_loads()));
             let inbox = Arc::new(Inbox::new(clock.clone(), 100, 1 << 20));
             frontend.open(inbox.clone(), loaded.history);
             let sweeps = Sweeps::new(PERIODS, clock.now().uptime);
@@ -99,16 +99,16 @@ pub(crate) async fn run_behind(frontend: Frontend, world: World) {
             writer.run().await;
         }
         Err(error) => {
-            world.note(format!("coordinator load failed: {error}"));
+            world.trace(format!("coordinator load failed: {error}"));
             if !error.to_string().contains("input/output error") {
-                world.violate(format!("the load is refused: {error}"));
+                world.record_violation(format!("the load is refused: {error}"));
             }
         }
     }
     frontend.close(Code::StorageUnavailable);
     world.count("coordinator exits");
-    world.linger(100).await;
-    world.ask_kill(COORDINATOR);
+    world.sleep_up_to(100).await;
+    world.request_crash(COORDINATOR);
     std::future::pending::<()>().await;
 }
 
@@ -142,7 +142,7 @@ impl Writer {
     /// Until the store fails; then everybody who waits is told so.
     async fn run(mut self) {
         let Err(error) = self.serve().await;
-        self.world.note(format!("coordinator: {error}"));
+        self.world.trace(format!("coordinator: {error}"));
         self.inbox.close(Code::StorageUnavailable);
         for (ticket, code) in self.pipeline.fail() {
             self.reply(ticket, Err(code));
@@ -193,21 +193,21 @@ impl Writer {
         let Some(batch) = self.pipeline.seal()? else { return Ok(()) };
         self.world.count("batches");
         self.disk.write(self.claim, batch)?;
-        if self.world.mistake == Mistake::RepliesBeforeSync {
+        if self.world.defect == SeededDefect::RepliesBeforeSync {
             self.pipeline.synced();
         }
-        if self.world.mischief(60) {
+        if self.world.draw_fault_one_in(60) {
             self.world.count("killed before the sync");
-            self.world.ask_kill(COORDINATOR);
+            self.world.request_crash(COORDINATOR);
         }
         let (world, inbox, mut disk) = (self.world.clone(), self.inbox.clone(), self.disk.clone());
         let ended = self.synced.clone();
         tokio::spawn(async move {
-            if world.mischief(30) {
+            if world.draw_fault_one_in(30) {
                 world.count("slow syncs");
-                world.linger(900).await;
+                world.sleep_up_to(900).await;
             } else {
-                world.linger(12).await;
+                world.sleep_up_to(12).await;
             }
             *ended.lock().expect("no panic") = Some(disk.sync());
             inbox.call();

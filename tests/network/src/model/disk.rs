@@ -6,8 +6,8 @@ use std::{collections::BTreeMap, sync::Arc};
 use ratified_coordinator::store::{Batch, Change, Claim, Store, StoreError, StoreStatus, Visit, codec};
 use ratified_core::Record;
 
-use super::{entropy::Dice, world::World};
-use crate::defects::Mistake;
+use super::{entropy::Rng, world::World};
+use crate::defects::SeededDefect;
 
 type Map = BTreeMap<Vec<u8>, Vec<u8>>;
 
@@ -16,7 +16,7 @@ const SLACK_BYTES: u64 = 4000;
 
 /// The state of the disk.
 #[derive(Debug, Default)]
-pub struct Platter {
+pub struct DiskState {
     /// What no crash takes.
     base: Map,
     /// The batches that made it so, since the last round of rewriting began; a load leaves one that puts everything.
@@ -28,11 +28,11 @@ pub struct Platter {
     leftover: usize,
     last_batch: u64,
     /// So many writes and syncs succeed before one fails.
-    pub fails_after: Option<u64>,
+    pub successes_before_failure: Option<u64>,
 }
 
-impl Platter {
-    fn fold(&mut self) {
+impl DiskState {
+    fn apply_synced(&mut self) {
         let synced = self.tail.iter().take_while(|(_, synced)| *synced).count();
         for (batch, _) in self.tail.drain(..synced) {
             apply(&mut self.base, &batch);
@@ -57,23 +57,23 @@ impl Platter {
 
     /// The process dies: some suffix of what was never synced is gone. Tells how many batches were lost, and how many
     /// survived by chance.
-    pub fn crash(&mut self, dice: &mut Dice) -> (u64, u64) {
+    pub fn crash(&mut self, rng: &mut Rng) -> (u64, u64) {
         let all = self.tail.iter().filter(|(_, synced)| !synced).count() as u64;
-        let kept = dice.roll(all + 1);
+        let kept = rng.below(all + 1);
         let mut seen = 0;
         self.tail.retain(|(_, synced)| {
             seen += u64::from(!synced);
             *synced || seen <= kept
         });
-        self.fold();
+        self.apply_synced();
         self.leftover = self.tail.len();
         self.last_batch = 0;
-        self.fails_after = None;
+        self.successes_before_failure = None;
         (all - kept, kept)
     }
 
     /// The live transactions a process that starts now would find.
-    pub fn live(&self) -> Vec<String> {
+    pub fn unfinished_txns(&self) -> Vec<String> {
         let entries = self.readable();
         let live = entries.iter().filter_map(|(key, value)| match codec::decode(key, value) {
             Ok(codec::Entry::Record(Record::Transaction(client, id, header))) => {
@@ -85,7 +85,7 @@ impl Platter {
     }
 
     fn fails(&mut self) -> Result<(), StoreError> {
-        match &mut self.fails_after {
+        match &mut self.successes_before_failure {
             Some(0) => Err(StoreError::indeterminate("write or sync", "input/output error")),
             Some(left) => {
                 *left -= 1;
@@ -111,15 +111,15 @@ pub struct Disk(pub World);
 
 impl Store for Disk {
     fn status(&self) -> Arc<StoreStatus> {
-        self.0.platter().status.clone()
+        self.0.disk().status.clone()
     }
 
     fn load(&mut self, visit: &mut Visit<'_>) -> Result<(), StoreError> {
-        let map = self.0.platter().readable();
+        let map = self.0.disk().readable();
         map.iter().try_for_each(|(key, value)| visit(key, value))?;
-        let mut platter = self.0.platter();
+        let mut platter = self.0.disk();
         platter.fails()?;
-        if self.0.mistake != Mistake::LoadNotRewritten {
+        if self.0.defect != SeededDefect::LoadNotRewritten {
             let changes = map.iter().map(|(key, value)| Change { key: key.clone(), value: Some(value.clone()) });
             platter.history = vec![Batch { changes: changes.collect(), ..Batch::default() }];
             platter.base = map;
@@ -130,7 +130,7 @@ impl Store for Disk {
     }
 
     fn write(&mut self, _claim: Claim, batch: Batch) -> Result<(), StoreError> {
-        let mut platter = self.0.platter();
+        let mut platter = self.0.disk();
         platter.fails()?;
         assert!(platter.last_batch == 0 || batch.number == platter.last_batch + 1, "batch {}", batch.number);
         platter.last_batch = batch.number;
@@ -139,11 +139,11 @@ impl Store for Disk {
     }
 
     fn sync(&mut self) -> Result<(), StoreError> {
-        let mut platter = self.0.platter();
+        let mut platter = self.0.disk();
         platter.fails()?;
         let leftover = platter.leftover;
         platter.tail.iter_mut().skip(leftover).for_each(|(_, synced)| *synced = true);
-        platter.fold();
+        platter.apply_synced();
         Ok(())
     }
 }

@@ -7,16 +7,16 @@ use std::{cell::Cell, io::Read};
 
 /// A small generator, and all the randomness of a run.
 #[derive(Debug, Clone)]
-pub struct Dice(u64);
+pub struct Rng(u64);
 
-impl Dice {
+impl Rng {
     /// A generator of this seed.
     pub fn new(seed: u64) -> Self {
         Self(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ 0x5851_f42d_4c95_7f2d)
     }
 
     /// The next number.
-    pub fn draw(&mut self) -> u64 {
+    pub fn next_u64(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut mixed = self.0;
         mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -25,23 +25,23 @@ impl Dice {
     }
 
     /// A number below `sides`.
-    pub fn roll(&mut self, sides: u64) -> u64 {
-        self.draw() % sides.max(1)
+    pub fn below(&mut self, sides: u64) -> u64 {
+        self.next_u64() % sides.max(1)
     }
 
     /// A number from `from` to below `to`.
     pub fn between(&mut self, from: u64, to: u64) -> u64 {
-        from + self.roll(to - from)
+        from + self.below(to - from)
     }
 
     /// True once in so many.
     pub fn one_in(&mut self, sides: u64) -> bool {
-        self.roll(sides) == 0
+        self.below(sides) == 0
     }
 
     /// One of them.
     pub fn pick<T: Copy>(&mut self, from: &[T]) -> T {
-        from[self.roll(from.len() as u64) as usize]
+        from[self.below(from.len() as u64) as usize]
     }
 }
 
@@ -61,12 +61,12 @@ fn fill(buffer: &mut [u8]) {
         urandom.read_exact(buffer).expect("the system's randomness");
         return;
     };
-    let mut dice = Dice(seed);
+    let mut rng = Rng(seed);
     buffer.chunks_mut(8).for_each(|chunk| {
-        let bytes = dice.draw().to_le_bytes();
+        let bytes = rng.next_u64().to_le_bytes();
         chunk.copy_from_slice(&bytes[..chunk.len()]);
     });
-    SEEDED.set(Some(dice.0));
+    SEEDED.set(Some(rng.0));
 }
 
 /// Stands in for the C library's: std and the `getrandom` crate find this one first.

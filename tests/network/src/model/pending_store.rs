@@ -34,12 +34,12 @@ struct OpenLog {
 }
 
 /// A host dies.
-pub fn crash(world: &World, host: Host) {
-    if world.mischief(8) {
+pub fn on_host_crash(world: &World, host: Host) {
+    if world.draw_fault_one_in(8) {
         world.count("job disks lost");
-        world.pending().0.retain(|(owner, _), _| *owner != host);
-    } else if world.roll(2) == 0 {
-        for (_, log) in world.pending().0.iter_mut().filter(|((owner, _), _)| *owner == host) {
+        world.pending_disks().0.retain(|(owner, _), _| *owner != host);
+    } else if world.random_below(2) == 0 {
+        for (_, log) in world.pending_disks().0.iter_mut().filter(|((owner, _), _)| *owner == host) {
             log.current = log.durable.clone();
         }
     }
@@ -49,14 +49,14 @@ pub fn crash(world: &World, host: Host) {
 impl PendingStore for PendingDisk {
     async fn open(&self, client: &ClientName) -> Result<Arc<dyn PendingLog>, PendingError> {
         let key = (self.host, client.clone());
-        self.world.pending().0.entry(key.clone()).or_default();
+        self.world.pending_disks().0.entry(key.clone()).or_default();
         Ok(Arc::new(OpenLog { world: self.world.clone(), key }))
     }
 }
 
 impl OpenLog {
     fn with<T>(&self, change: impl FnOnce(&mut Log) -> T) -> T {
-        change(self.world.pending().0.entry(self.key.clone()).or_default())
+        change(self.world.pending_disks().0.entry(self.key.clone()).or_default())
     }
 }
 
@@ -67,7 +67,7 @@ impl PendingLog for OpenLog {
     }
 
     async fn begin(&self, id: TxnId) -> Result<(), PendingError> {
-        self.world.linger(6).await;
+        self.world.sleep_up_to(6).await;
         self.with(|log| {
             log.current.entries.entry(id).or_default();
             log.durable = log.current.clone();
@@ -76,7 +76,7 @@ impl PendingLog for OpenLog {
     }
 
     async fn begin_at_least_once(&self, id: TxnId) -> Result<(), PendingError> {
-        self.world.linger(6).await;
+        self.world.sleep_up_to(6).await;
         self.with(|log| {
             log.current.at_least_once.insert(id);
             log.durable = log.current.clone();

@@ -11,9 +11,9 @@ use ratified_runtime::{
 
 use super::world::World;
 use crate::{
-    defects::Mistake,
-    faults::{bad_records, bad_records::Report},
-    invariants::responses::Key,
+    defects::SeededDefect,
+    faults::{bad_records, bad_records::RejectionPoint},
+    invariants::responses::TxnKey,
 };
 
 /// Longest a call of the sink takes, in simulated milliseconds.
@@ -27,12 +27,12 @@ pub struct Record(pub &'static str, pub u64);
 #[derive(Debug, Default)]
 pub struct SinkState {
     pub(crate) memory: MemorySink<Record>,
-    pub(crate) aborted: Mutex<BTreeSet<Key>>,
+    pub(crate) aborted: Mutex<BTreeSet<TxnKey>>,
 }
 
 impl SinkState {
     /// The places of a job's visible records, ascending.
-    pub fn visible(&self, job: &str) -> Vec<u64> {
+    pub fn visible_offsets(&self, job: &str) -> Vec<u64> {
         let records = self.memory.visible().into_iter();
         let mut places: Vec<_> =
             records.filter(|Record(owner, _)| *owner == job).map(|Record(_, place)| place).collect();
@@ -42,33 +42,33 @@ impl SinkState {
 }
 
 /// The sink of all jobs' output.
-pub fn output(world: &World) -> MemorySink<Record> {
-    Faults { world: world.clone(), is_dead_letters: false }.into_sink()
+pub fn output_sink(world: &World) -> MemorySink<Record> {
+    SinkHooks { world: world.clone(), is_dead_letters: false }.into_sink()
 }
 
 /// A separate sink for dead letters, which fails independently.
-pub fn dead_letters(world: &World) -> MemorySink<Record> {
-    Faults { world: world.clone(), is_dead_letters: true }.into_sink()
+pub fn dead_letter_sink(world: &World) -> MemorySink<Record> {
+    SinkHooks { world: world.clone(), is_dead_letters: true }.into_sink()
 }
 
-pub(crate) struct Faults {
+pub(crate) struct SinkHooks {
     pub(crate) world: World,
     is_dead_letters: bool,
 }
 
-pub(crate) fn key(txn: &TxnContext) -> Key {
+pub(crate) fn txn_key(txn: &TxnContext) -> TxnKey {
     (txn.client.clone(), txn.txn_id)
 }
 
 /// A call takes effect at some moment within its duration, and can fail before or after that.
 #[async_trait]
-impl MemoryHooks<Record> for Faults {
+impl MemoryHooks<Record> for SinkHooks {
     async fn before(&self, call: SinkCall<'_>) -> Result<(), SinkError> {
         let world = &self.world;
-        world.linger(CALL_MS).await;
-        if world.mischief(25) {
+        world.sleep_up_to(CALL_MS).await;
+        if world.draw_fault_one_in(25) {
             world.count("sink failures");
-            return Err(if world.roll(2) == 0 {
+            return Err(if world.random_below(2) == 0 {
                 SinkError::determinate("not now")
             } else {
                 SinkError::indeterminate("lost")
@@ -84,8 +84,9 @@ impl MemoryHooks<Record> for Faults {
     }
 
     fn check_records(&self, call: SinkCall<'_>, records: &[Record]) -> Result<(), SinkError> {
-        let report = if call.method == SinkMethod::Write { Report::AtWrite } else { Report::AtPreCommit };
-        bad_records::check(&self.world, report, records)
+        let report =
+            if call.method == SinkMethod::Write { RejectionPoint::AtWrite } else { RejectionPoint::AtPreCommit };
+        bad_records::reject_forbidden(&self.world, report, records)
     }
 
     async fn after(&self, call: SinkCall<'_>, error: Option<&SinkError>) -> Result<(), SinkError> {
@@ -93,16 +94,16 @@ impl MemoryHooks<Record> for Faults {
         match (call.method, call.txn, error) {
             (SinkMethod::PreCommit, Some(txn), None) => self.after_staging(txn),
             (SinkMethod::Commit, Some(txn), None) => {
-                world.note(format!("sink commits {}", world.name(txn.txn_id)));
+                world.trace(format!("sink commits {}", world.short_id(txn.txn_id)));
                 self.check_visible(txn);
             }
             (SinkMethod::Commit, Some(txn), Some(error)) => {
-                world.violate(format!("{} is committed, but the sink cannot publish it: {error}", txn.txn_id));
+                world.record_violation(format!("{} is committed, but the sink cannot publish it: {error}", txn.txn_id));
             }
             _ => {}
         }
-        world.linger(CALL_MS).await;
-        if world.mischief(25) {
+        world.sleep_up_to(CALL_MS).await;
+        if world.draw_fault_one_in(25) {
             world.count("sink answers lost");
             return Err(SinkError::indeterminate("the answer is lost"));
         }
@@ -110,7 +111,7 @@ impl MemoryHooks<Record> for Faults {
     }
 }
 
-impl Faults {
+impl SinkHooks {
     fn into_sink(self) -> MemorySink<Record> {
         self.state().memory.clone().store_claims(false).hooks(self)
     }
@@ -126,17 +127,17 @@ impl Faults {
     /// This sink does not fence: a replaced writer can stage a transaction again after its abort.
     fn allow_late_staging(&self, txn: &TxnContext) {
         self.state().memory.with_contents(|contents| {
-            contents.staged.entry(key(txn)).or_default();
+            contents.staged.entry(txn_key(txn)).or_default();
         });
     }
 
     fn after_staging(&self, txn: &TxnContext) {
         let world = &self.world;
         let memory = &self.state().memory;
-        let records = memory.with_contents(|contents| contents.staged[&key(txn)].clone());
-        world.note(format!("sink stages {} records of {}", records.len(), world.name(txn.txn_id)));
-        if world.mistake == Mistake::ShowsStaged {
-            memory.with_contents(|contents| contents.committed.push((key(txn), records)));
+        let records = memory.with_contents(|contents| contents.staged[&txn_key(txn)].clone());
+        world.trace(format!("sink stages {} records of {}", records.len(), world.short_id(txn.txn_id)));
+        if world.defect == SeededDefect::PublishesStaged {
+            memory.with_contents(|contents| contents.committed.push((txn_key(txn), records)));
             self.check_visible(txn);
         }
     }

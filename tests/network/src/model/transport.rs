@@ -28,7 +28,7 @@ use ratified_runtime::{Cause, transport::HttpTransport};
 use turmoil::net::TcpStream;
 
 use super::world::{Host, World};
-use crate::invariants::responses::Question;
+use crate::invariants::responses::SentRequest;
 
 /// A connection over simulated sockets.
 pub struct Socket(TokioIo<TcpStream>);
@@ -100,7 +100,7 @@ impl SimTransport {
         self.world.count("requests duplicated");
         let (world, host, client) = (self.world.clone(), self.host, self.client.clone());
         tokio::spawn(async move {
-            world.linger(2500).await;
+            world.sleep_up_to(2500).await;
             let late = Self { world, host, client };
             if let Ok(Ok(mut response)) = tokio::time::timeout(Duration::from_secs(5), late.send(copy)).await {
                 while let Ok(Some(_)) = response.chunk().await {}
@@ -109,7 +109,7 @@ impl SimTransport {
     }
 
     async fn send(&self, request: reqwest::Request) -> Result<reqwest::Response, Cause> {
-        let question = Question::of(&self.world, self.host, &request);
+        let question = SentRequest::new(&self.world, self.host, &request);
         let request: http::Request<reqwest::Body> = request.try_into().map_err(|e: reqwest::Error| Cause::new(e))?;
         let response = self.client.request(request).await.map_err(Cause::new)?;
         let (parts, body) = response.into_parts();
@@ -128,15 +128,15 @@ impl SimTransport {
 #[async_trait]
 impl HttpTransport for SimTransport {
     async fn execute(&self, request: reqwest::Request) -> Result<reqwest::Response, Cause> {
-        if self.world.mischief(15) {
+        if self.world.draw_fault_one_in(15) {
             self.duplicate(&request);
         }
         let mut response = self.send(request).await?;
-        if self.world.mischief(40) {
+        if self.world.draw_fault_one_in(40) {
             // It arrived and was carried out; its answer is lost, or something that is no answer comes instead.
             while let Ok(Some(_)) = response.chunk().await {}
             self.world.count("answers replaced");
-            return match self.world.roll(3) {
+            return match self.world.random_below(3) {
                 0 => Err(Cause::new("connection reset")),
                 1 => Ok(instead(502, "<html>bad gateway</html>")),
                 _ => Ok(instead(200, "<html>welcome to the hotel</html>")),
@@ -155,7 +155,7 @@ struct Tap {
     body: Incoming,
     kept: Vec<u8>,
     status: u16,
-    question: Option<Question>,
+    question: Option<SentRequest>,
     world: World,
 }
 
@@ -172,7 +172,7 @@ impl Body for Tap {
             }
             Poll::Ready(None) => {
                 if let Some(question) = self.question.take() {
-                    question.answered(&self.world, self.status, &self.kept);
+                    question.check_response(&self.world, self.status, &self.kept);
                 }
             }
             _ => {}

@@ -1,4 +1,4 @@
-//! What the hosts of one run share: time, dice, the trace, what is durable, and what went wrong.
+//! What the hosts of one run share: time, rng, the trace, what is durable, and what went wrong.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -9,14 +9,16 @@ use std::{
 use ratified_runtime::{ApiOptions, CoordinatorApi, RetryDelays, TxnId};
 
 use super::{
-    clock::set_thread_time, disk::Platter, entropy::Dice, pending_store::PendingDisks, sink::SinkState,
+    clock::set_thread_time, disk::DiskState, entropy::Rng, pending_store::PendingDisks, sink::SinkState,
     transport::SimTransport,
 };
 use crate::{
-    actors::{api_client::LedgerState, engine_job::EngineState, self_checkpointing_job::SplitState},
-    defects::Mistake,
-    faults::bad_records::Variant,
-    invariants::responses::Answers,
+    actors::{
+        api_client::ApiClientState, engine_job::EngineJobState, self_checkpointing_job::SelfCheckpointingJobState,
+    },
+    defects::SeededDefect,
+    faults::bad_records::JobVariant,
+    invariants::responses::Oracle,
 };
 
 /// A host by its name.
@@ -25,14 +27,14 @@ pub type Host = &'static str;
 /// The host of the coordinator.
 pub const COORDINATOR: Host = "coordinator";
 /// All other hosts.
-pub const OTHERS: [Host; 7] = ["split-a", "split-b", "engine-a", "engine-b", "ledger", "p-0", "p-1"];
+pub const CLIENT_HOSTS: [Host; 7] = ["split-a", "split-b", "engine-a", "engine-b", "ledger", "p-0", "p-1"];
 /// How many records each job's source has.
 pub const RECORDS: u64 = 24;
 
 /// The state that belongs to no part alone.
 #[derive(Debug)]
 struct Core {
-    dice: Dice,
+    rng: Rng,
     now_ms: u64,
     hash: u64,
     lines: u64,
@@ -40,41 +42,41 @@ struct Core {
     ids: BTreeMap<TxnId, usize>,
     counts: BTreeMap<&'static str, u64>,
     violation: Option<String>,
-    kills: BTreeSet<Host>,
+    crash_requests: BTreeSet<Host>,
     placement: BTreeMap<&'static str, Host>,
     is_healed: bool,
 }
 
 /// The world; see [`World`].
 #[derive(Debug)]
-pub struct Shared {
+pub struct WorldState {
     /// What is done wrong on purpose.
-    pub mistake: Mistake,
+    pub defect: SeededDefect,
     /// The API of the split job.
-    pub variant: Variant,
+    pub job_variant: JobVariant,
     core: Mutex<Core>,
-    platter: Mutex<Platter>,
-    answers: Mutex<Answers>,
+    disk: Mutex<DiskState>,
+    oracle: Mutex<Oracle>,
     sink: SinkState,
     dead_letters: SinkState,
-    pending: Mutex<PendingDisks>,
-    split: Mutex<SplitState>,
-    engine: Mutex<EngineState>,
-    ledger: Mutex<LedgerState>,
+    pending_disks: Mutex<PendingDisks>,
+    self_checkpointing_job: Mutex<SelfCheckpointingJobState>,
+    engine_job: Mutex<EngineJobState>,
+    api_client: Mutex<ApiClientState>,
 }
 
 /// Shared by all hosts of a run and the harness around them; all of them are on one thread.
-pub type World = Arc<Shared>;
+pub type World = Arc<WorldState>;
 
-impl Shared {
+impl WorldState {
     /// A world before its first moment.
-    pub fn new(dice: Dice, mistake: Mistake, variant: Variant, verbose: bool) -> World {
+    pub fn new(rng: Rng, mistake: SeededDefect, variant: JobVariant, verbose: bool) -> World {
         let placement = BTreeMap::from([("split", "split-a"), ("engine", "engine-a")]);
         Arc::new(Self {
-            mistake,
-            variant,
+            defect: mistake,
+            job_variant: variant,
             core: Mutex::new(Core {
-                dice,
+                rng,
                 now_ms: 0,
                 hash: 0xcbf2_9ce4_8422_2325,
                 lines: 0,
@@ -82,18 +84,18 @@ impl Shared {
                 ids: BTreeMap::new(),
                 counts: BTreeMap::new(),
                 violation: None,
-                kills: BTreeSet::new(),
+                crash_requests: BTreeSet::new(),
                 placement,
                 is_healed: false,
             }),
-            platter: Mutex::default(),
-            answers: Mutex::default(),
+            disk: Mutex::default(),
+            oracle: Mutex::default(),
             sink: SinkState::default(),
             dead_letters: SinkState::default(),
-            pending: Mutex::default(),
-            split: Mutex::default(),
-            engine: Mutex::default(),
-            ledger: Mutex::default(),
+            pending_disks: Mutex::default(),
+            self_checkpointing_job: Mutex::default(),
+            engine_job: Mutex::default(),
+            api_client: Mutex::default(),
         })
     }
 
@@ -102,13 +104,13 @@ impl Shared {
     }
 
     /// The coordinator's disk.
-    pub fn platter(&self) -> MutexGuard<'_, Platter> {
-        self.platter.lock().expect("no panic")
+    pub fn disk(&self) -> MutexGuard<'_, DiskState> {
+        self.disk.lock().expect("no panic")
     }
 
     /// Everything the coordinator has told.
-    pub fn answers(&self) -> MutexGuard<'_, Answers> {
-        self.answers.lock().expect("no panic")
+    pub fn oracle(&self) -> MutexGuard<'_, Oracle> {
+        self.oracle.lock().expect("no panic")
     }
 
     /// The sink.
@@ -122,23 +124,23 @@ impl Shared {
     }
 
     /// The jobs' own disks.
-    pub fn pending(&self) -> MutexGuard<'_, PendingDisks> {
-        self.pending.lock().expect("no panic")
+    pub fn pending_disks(&self) -> MutexGuard<'_, PendingDisks> {
+        self.pending_disks.lock().expect("no panic")
     }
 
     /// The job that checkpoints itself.
-    pub fn split(&self) -> MutexGuard<'_, SplitState> {
-        self.split.lock().expect("no panic")
+    pub fn self_checkpointing_job(&self) -> MutexGuard<'_, SelfCheckpointingJobState> {
+        self.self_checkpointing_job.lock().expect("no panic")
     }
 
     /// The job on an engine.
-    pub fn engine(&self) -> MutexGuard<'_, EngineState> {
-        self.engine.lock().expect("no panic")
+    pub fn engine_job(&self) -> MutexGuard<'_, EngineJobState> {
+        self.engine_job.lock().expect("no panic")
     }
 
     /// Transactions with pulling participants.
-    pub fn ledger(&self) -> MutexGuard<'_, LedgerState> {
-        self.ledger.lock().expect("no panic")
+    pub fn api_client(&self) -> MutexGuard<'_, ApiClientState> {
+        self.api_client.lock().expect("no panic")
     }
 
     /// Milliseconds since the beginning of the run, to the tick.
@@ -163,24 +165,24 @@ impl Shared {
     }
 
     /// A number below `sides`.
-    pub fn roll(&self, sides: u64) -> u64 {
-        self.core().dice.roll(sides)
+    pub fn random_below(&self, sides: u64) -> u64 {
+        self.core().rng.below(sides)
     }
 
     /// True once in so many, and never after the healing: for faults.
-    pub fn mischief(&self, sides: u64) -> bool {
+    pub fn draw_fault_one_in(&self, sides: u64) -> bool {
         let mut core = self.core();
-        !core.is_healed && core.dice.one_in(sides)
+        !core.is_healed && core.rng.one_in(sides)
     }
 
     /// Lets simulated time pass, at most this long.
-    pub async fn linger(&self, max_ms: u64) {
-        let pause = self.roll(max_ms);
+    pub async fn sleep_up_to(&self, max_ms: u64) {
+        let pause = self.random_below(max_ms);
         tokio::time::sleep(Duration::from_millis(pause)).await;
     }
 
     /// A line of the trace; only what is the same in every run of a seed may be in it.
-    pub fn note(&self, line: impl AsRef<str>) {
+    pub fn trace(&self, line: impl AsRef<str>) {
         let mut core = self.core();
         let line = format!("{:>6} {}", core.now_ms, line.as_ref());
         for byte in line.bytes() {
@@ -193,20 +195,20 @@ impl Shared {
     }
 
     /// The hash of the trace, and how many lines it has.
-    pub fn trace(&self) -> (u64, u64) {
+    pub fn trace_hash_and_lines(&self) -> (u64, u64) {
         let core = self.core();
         (core.hash, core.lines)
     }
 
     /// A short name for an id. The trace gets the id itself once, so that real time or randomness in it fails every
     /// comparison of two runs.
-    pub fn name(&self, id: TxnId) -> String {
+    pub fn short_id(&self, id: TxnId) -> String {
         let mut core = self.core();
         let next = core.ids.len();
         let number = *core.ids.entry(id).or_insert(next);
         drop(core);
         if number == next {
-            self.note(format!("t{number} is {id}"));
+            self.trace(format!("t{number} is {id}"));
         }
         format!("t{number}")
     }
@@ -222,9 +224,9 @@ impl Shared {
     }
 
     /// Something that must never happen did; the first stays.
-    pub fn violate(&self, what: impl Into<String>) {
+    pub fn record_violation(&self, what: impl Into<String>) {
         let what = what.into();
-        self.note(format!("VIOLATION {what}"));
+        self.trace(format!("VIOLATION {what}"));
         self.core().violation.get_or_insert(what);
     }
 
@@ -234,13 +236,13 @@ impl Shared {
     }
 
     /// Asks the harness to crash a host after this moment.
-    pub fn ask_kill(&self, host: Host) {
-        self.core().kills.insert(host);
+    pub fn request_crash(&self, host: Host) {
+        self.core().crash_requests.insert(host);
     }
 
     /// Who is to be crashed.
-    pub fn take_kills(&self) -> BTreeSet<Host> {
-        std::mem::take(&mut self.core().kills)
+    pub fn take_crash_requests(&self) -> BTreeSet<Host> {
+        std::mem::take(&mut self.core().crash_requests)
     }
 
     /// Where a job is to run.
@@ -255,7 +257,7 @@ impl Shared {
 }
 
 /// The coordinator as seen from a host.
-pub fn client(world: &World, host: Host) -> CoordinatorApi {
+pub fn coordinator_api(world: &World, host: Host) -> CoordinatorApi {
     let delays = RetryDelays { first: Duration::from_millis(20), longest: Duration::from_millis(300) };
     let options = ApiOptions::default()
         .request_timeout(Duration::from_millis(400))

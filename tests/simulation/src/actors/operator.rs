@@ -5,7 +5,7 @@ use std::rc::Rc;
 use ratified_core::{Act, Answer, ClientNames, Operate, Page, Request, TxnFilter};
 use ratified_protocol::{NameSet, Outcome, ShortText, Txn, TxnState};
 
-use super::participant;
+use super::participant_name;
 use crate::model::world::World;
 
 fn operate(act: Act) -> Request {
@@ -27,13 +27,13 @@ fn resolve(txn: &Txn, outcome: Outcome) -> Request {
 
 /// Starts an operator.
 pub fn start(world: &Rc<World>) {
-    let proc = world.kernel.borrow_mut().process();
+    let proc = world.scheduler.borrow_mut().new_process();
     let w = world.clone();
     world.spawn(proc, async move {
         loop {
             let pause = w.draw(|rng| rng.between(20, 250));
             w.sleep(pause).await;
-            if w.healed.get() {
+            if w.is_healed.get() {
                 return;
             }
             act(&w).await;
@@ -46,21 +46,21 @@ async fn act(world: &Rc<World>) {
         0..=4 => resolve_some(world).await,
         5 | 6 => {
             let number = world.draw(|rng| rng.below(2));
-            let participant = participant(&format!("p{number}"));
+            let participant = participant_name(&format!("p{number}"));
             let request = if world.draw(|rng| rng.permille(400)) {
                 operate(Act::Retire(participant))
             } else {
                 operate(Act::Reinstate(participant))
             };
-            world.ask(&request).await;
+            world.call_once(&request).await;
         }
         7 => {
             let name = world.draw(|rng| *rng.pick(&["r0", "r1", "r0", "r1", "j0.1", "s0.0"]));
-            world.ask(&operate(Act::Forget(super::client(name)))).await;
+            world.call_once(&operate(Act::Forget(super::client_name(name)))).await;
         }
         _ => {
             world
-                .ask(&Request::Clients {
+                .call_once(&Request::Clients {
                     names: ClientNames::All,
                     visible: NameSet::all(),
                     page: Page { size: Some(1), token: None },
@@ -73,7 +73,7 @@ async fn act(world: &Rc<World>) {
 async fn resolve_some(world: &Rc<World>) {
     let filter = TxnFilter { state: Some(TxnState::Prepared), ..TxnFilter::default() };
     let Some(Answer::Txns(list)) =
-        world.ask(&Request::Txns { filter, visible: NameSet::all(), page: Page::default() }).await
+        world.call_once(&Request::Txns { filter, visible: NameSet::all(), page: Page::default() }).await
     else {
         return;
     };
@@ -87,28 +87,28 @@ async fn resolve_some(world: &Rc<World>) {
     }
     let outcome = world.draw(|rng| *rng.pick(&Outcome::ALL));
     // An operator looks first, and then mostly acts.
-    world.ask(&tried(resolve(txn, outcome))).await;
+    world.call_once(&tried(resolve(txn, outcome))).await;
     if world.draw(|rng| rng.permille(200)) {
         return;
     }
-    world.oracle.borrow_mut().meddle((txn.client_name.clone(), txn.txn_id));
-    world.ask(&resolve(txn, outcome)).await;
+    world.oracle.borrow_mut().mark_overridden((txn.client_name.clone(), txn.txn_id));
+    world.call_once(&resolve(txn, outcome)).await;
 }
 
 /// After the healing: takes back whom jobs need, declares the others gone, and resolves what nobody holds any more.
-pub fn start_healer(world: &Rc<World>, gone: Vec<String>) {
-    let proc = world.kernel.borrow_mut().process();
+pub fn start_cleanup(world: &Rc<World>, gone: Vec<String>) {
+    let proc = world.scheduler.borrow_mut().new_process();
     let w = world.clone();
     world.spawn(proc, async move {
         retire(&w, gone).await;
-        while !w.jobs_ended() {
+        while !w.have_jobs_ended() {
             // A retirement that was on its way when faults stopped may still come in.
-            let back = operate(Act::Reinstate(participant("p0")));
-            let _ = w.insist(&back, None).await;
+            let back = operate(Act::Reinstate(participant_name("p0")));
+            let _ = w.call_with_retries(&back, None).await;
             w.sleep(200).await;
         }
-        w.check(w.left_overs());
-        retire(&w, w.ended_clients()).await;
+        w.check(w.check_outcomes_applied());
+        retire(&w, w.job_client_names()).await;
         loop {
             resolve_all(&w).await;
             w.sleep(50).await;
@@ -118,16 +118,17 @@ pub fn start_healer(world: &Rc<World>, gone: Vec<String>) {
 
 async fn retire(world: &Rc<World>, names: Vec<String>) {
     for name in names {
-        let request = operate(Act::Retire(participant(&name)));
-        let _ = world.insist(&request, None).await;
+        let request = operate(Act::Retire(participant_name(&name)));
+        let _ = world.call_with_retries(&request, None).await;
     }
 }
 
 async fn resolve_all(world: &Rc<World>) {
     let filter = TxnFilter { state: Some(TxnState::Prepared), ..TxnFilter::default() };
-    let answer = world.insist(&Request::Txns { filter, visible: NameSet::all(), page: Page::default() }, None).await;
+    let answer =
+        world.call_with_retries(&Request::Txns { filter, visible: NameSet::all(), page: Page::default() }, None).await;
     let Ok(Answer::Txns(list)) = answer else { return };
     for txn in list.items {
-        let _ = world.insist(&resolve(&txn, Outcome::Aborted), None).await;
+        let _ = world.call_with_retries(&resolve(&txn, Outcome::Aborted), None).await;
     }
 }

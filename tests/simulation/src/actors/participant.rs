@@ -5,39 +5,43 @@ use std::{cell::RefCell, collections::BTreeMap, rc::Rc};
 use ratified_core::{Answer, Request, TxnCall};
 use ratified_protocol::{AckRequest, Code, Outcome, ParticipantName};
 
-use super::{call, participant};
+use super::{participant_name, txn_request};
 use crate::{
     invariants::TxnKey,
-    model::{scheduler::ProcId, world::World},
+    model::{scheduler::ProcessId, world::World},
 };
 
 /// A resource. What it has applied survives its own crashes.
 #[derive(Debug)]
-pub struct Resource {
+pub struct Participant {
     /// Its name.
     pub name: ParticipantName,
     heard: RefCell<BTreeMap<TxnKey, Outcome>>,
-    proc: RefCell<Option<ProcId>>,
+    proc: RefCell<Option<ProcessId>>,
 }
 
-impl Resource {
+impl Participant {
     /// A resource that is not running.
     pub fn new(number: u64) -> Rc<Self> {
-        Rc::new(Self { name: participant(&format!("p{number}")), heard: RefCell::default(), proc: RefCell::default() })
+        Rc::new(Self {
+            name: participant_name(&format!("p{number}")),
+            heard: RefCell::default(),
+            proc: RefCell::default(),
+        })
     }
 
     /// No participant hears both outcomes.
     fn hear(&self, world: &World, key: &TxnKey, outcome: Outcome) {
         let before = self.heard.borrow_mut().insert(key.clone(), outcome);
         if before.is_some_and(|before| before != outcome) {
-            world.fail(|| format!("no participant hears both outcomes: {} of {key:?}", self.name));
+            world.record_violation(|| format!("no participant hears both outcomes: {} of {key:?}", self.name));
         }
     }
 }
 
 /// Starts the resource, or starts it again after a crash.
-pub fn start(world: &Rc<World>, resource: &Rc<Resource>) {
-    let proc = world.kernel.borrow_mut().process();
+pub fn start(world: &Rc<World>, resource: &Rc<Participant>) {
+    let proc = world.scheduler.borrow_mut().new_process();
     if let Some(before) = resource.proc.borrow_mut().replace(proc) {
         world.kill(before);
     }
@@ -45,12 +49,12 @@ pub fn start(world: &Rc<World>, resource: &Rc<Resource>) {
     world.spawn(proc, async move { serve(&w, &r).await });
 }
 
-async fn serve(world: &Rc<World>, resource: &Rc<Resource>) {
+async fn serve(world: &Rc<World>, resource: &Rc<Participant>) {
     let mut cursor = None;
     loop {
         let wait_ms = world.draw(|rng| *rng.pick(&[0, 20, 60]));
         let request = Request::Decisions { participant: resource.name.clone(), after: cursor.clone(), wait_ms };
-        let answer = world.ask_for(&request, wait_ms + 90).await;
+        let answer = world.call_with_timeout(&request, wait_ms + 90).await;
         cursor = None;
         if let Some(Answer::Decisions(answer)) = answer {
             let mut failed = false;
@@ -68,16 +72,16 @@ async fn serve(world: &Rc<World>, resource: &Rc<Resource>) {
     }
 }
 
-async fn acknowledge(world: &Rc<World>, resource: &Resource, key: &TxnKey, outcome: Outcome) -> bool {
-    if world.strikes(100) {
+async fn acknowledge(world: &Rc<World>, resource: &Participant, key: &TxnKey, outcome: Outcome) -> bool {
+    if world.draw_fault(100) {
         return false;
     }
-    let request = call(&key.0, key.1, TxnCall::Ack(resource.name.clone(), AckRequest { outcome }));
-    match world.ask(&request).await {
+    let request = txn_request(&key.0, key.1, TxnCall::Ack(resource.name.clone(), AckRequest { outcome }));
+    match world.call_once(&request).await {
         Some(Answer::Problem(problem)) => {
             let ended = problem.retryable || problem.code == Code::OutcomeExpired;
             if !ended {
-                world.fail(|| format!("an ack of the told outcome is taken: {key:?} {outcome} {problem}"));
+                world.record_violation(|| format!("an ack of the told outcome is taken: {key:?} {outcome} {problem}"));
             }
             ended && !problem.retryable
         }

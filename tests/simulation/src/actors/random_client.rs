@@ -9,20 +9,20 @@ use ratified_protocol::{
     TxnState,
 };
 
-use super::{check_back_group::GROUP, client, handle, id_of, number_of, participant};
+use super::{check_back_group::GROUP, client_name, handle_payload, participant_name, txn_id_from_number, txn_number};
 use crate::model::{rng::Rng, world::World};
 
 /// What all strangers know of each other.
 #[derive(Debug, Default)]
-pub struct Gossip {
+pub struct SharedHistory {
     ids: RefCell<Vec<(ClientName, TxnId)>>,
     epochs: RefCell<Vec<(ClientName, Epoch)>>,
     incarnations: RefCell<Vec<Incarnation>>,
 }
 
-impl Gossip {
+impl SharedHistory {
     /// A transaction somebody has heard of.
-    pub fn any_id(&self, rng: &mut Rng) -> Option<(ClientName, TxnId)> {
+    pub fn pick_txn(&self, rng: &mut Rng) -> Option<(ClientName, TxnId)> {
         let ids = self.ids.borrow();
         // The newest are the ones where something happens.
         let among = if rng.coin() { ids.len().min(4) } else { ids.len() };
@@ -32,19 +32,19 @@ impl Gossip {
 }
 
 /// Starts a stranger.
-pub fn start(world: &Rc<World>, number: u64, gossip: &Rc<Gossip>) {
-    let proc = world.kernel.borrow_mut().process();
-    world.mortals.borrow_mut().insert(proc, ());
+pub fn start(world: &Rc<World>, number: u64, gossip: &Rc<SharedHistory>) {
+    let proc = world.scheduler.borrow_mut().new_process();
+    world.killable.borrow_mut().insert(proc, ());
     let (w, g) = (world.clone(), gossip.clone());
-    let name = client(&format!("r{}", number % 2));
+    let name = client_name(&format!("r{}", number % 2));
     world.spawn(proc, async move { run(&w, &name, &g).await });
 }
 
-async fn run(world: &Rc<World>, name: &ClientName, gossip: &Gossip) {
-    while !world.healed.get() {
+async fn run(world: &Rc<World>, name: &ClientName, gossip: &SharedHistory) {
+    while !world.is_healed.get() {
         let request = world.draw(|rng| any_request(rng, name, gossip, world.mix.participants));
         let patience = world.draw(|rng| *rng.pick(&[0, 20, 90]));
-        let answer = world.ask_for(&request, patience).await;
+        let answer = world.call_with_timeout(&request, patience).await;
         match (answer, &request) {
             (Some(Answer::Open(open)), _) => {
                 gossip.epochs.borrow_mut().push((name.clone(), open.epoch));
@@ -62,7 +62,7 @@ async fn run(world: &Rc<World>, name: &ClientName, gossip: &Gossip) {
     }
 }
 
-fn any_request(rng: &mut Rng, name: &ClientName, gossip: &Gossip, participants: u64) -> Request {
+fn any_request(rng: &mut Rng, name: &ClientName, gossip: &SharedHistory, participants: u64) -> Request {
     match rng.below(24) {
         0 => open(rng, name, gossip),
         1 => Request::Preserver { client: name.clone() },
@@ -90,7 +90,7 @@ fn any_request(rng: &mut Rng, name: &ClientName, gossip: &Gossip, participants: 
     }
 }
 
-fn open(rng: &mut Rng, name: &ClientName, gossip: &Gossip) -> Request {
+fn open(rng: &mut Rng, name: &ClientName, gossip: &SharedHistory) -> Request {
     let mut known = gossip.incarnations.borrow_mut();
     let again = !known.is_empty() && rng.permille(400);
     let incarnation = if again {
@@ -105,18 +105,18 @@ fn open(rng: &mut Rng, name: &ClientName, gossip: &Gossip) -> Request {
     Request::Open { client: name.clone(), body, by: None }
 }
 
-fn some_id(rng: &mut Rng, name: &ClientName, gossip: &Gossip) -> (ClientName, TxnId) {
-    let known = gossip.any_id(rng);
+fn some_id(rng: &mut Rng, name: &ClientName, gossip: &SharedHistory) -> (ClientName, TxnId) {
+    let known = gossip.pick_txn(rng);
     if let Some(key) = known.clone().filter(|_| rng.permille(750)) {
         return key;
     }
-    let newest = known.map_or(0, |(_, id)| number_of(id));
+    let newest = known.map_or(0, |(_, id)| txn_number(id));
     let ahead = *rng.pick(&[1, 1, 1, 3, 60]);
     let number = if rng.permille(100) { newest.saturating_sub(2).max(1) } else { newest + ahead };
-    (name.clone(), id_of(number))
+    (name.clone(), txn_id_from_number(number))
 }
 
-fn some_epoch(rng: &mut Rng, name: &ClientName, gossip: &Gossip) -> Option<Epoch> {
+fn some_epoch(rng: &mut Rng, name: &ClientName, gossip: &SharedHistory) -> Option<Epoch> {
     let epochs = gossip.epochs.borrow();
     let newest = epochs.iter().filter(|(c, _)| c == name).map(|(_, e)| *e).max().unwrap_or(Epoch::FIRST);
     match rng.below(20) {
@@ -129,10 +129,10 @@ fn some_epoch(rng: &mut Rng, name: &ClientName, gossip: &Gossip) -> Option<Epoch
 
 fn some_participant(rng: &mut Rng, name: &ClientName, participants: u64) -> ParticipantName {
     let number = rng.below(participants + 2);
-    if number >= participants { name.into() } else { participant(&format!("p{number}")) }
+    if number >= participants { name.into() } else { participant_name(&format!("p{number}")) }
 }
 
-fn any_call(rng: &mut Rng, name: &ClientName, id: TxnId, gossip: &Gossip, participants: u64) -> TxnCall {
+fn any_call(rng: &mut Rng, name: &ClientName, id: TxnId, gossip: &SharedHistory, participants: u64) -> TxnCall {
     let epoch = some_epoch(rng, name, gossip);
     match rng.below(20) {
         0..=4 => TxnCall::Begin(begin(rng, name, id, epoch, participants)),
@@ -151,7 +151,7 @@ fn any_call(rng: &mut Rng, name: &ClientName, id: TxnId, gossip: &Gossip, partic
 
 fn begin(rng: &mut Rng, name: &ClientName, id: TxnId, epoch: Option<Epoch>, participants: u64) -> BeginRequest {
     // Mostly as the id says, so that repeats are equal.
-    let draw = if rng.permille(50) { rng.next() } else { number_of(id).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 20 };
+    let draw = if rng.permille(50) { rng.next() } else { txn_number(id).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 20 };
     let mut among = Rng::new(draw);
     let count = among.below(3);
     let names: Vec<_> = (0..count).map(|_| some_participant(&mut among, name, participants)).collect();
@@ -165,13 +165,13 @@ fn begin(rng: &mut Rng, name: &ClientName, id: TxnId, epoch: Option<Epoch>, part
 }
 
 fn prepare(rng: &mut Rng, id: TxnId, epoch: Option<Epoch>) -> PrepareRequest {
-    let timeout = number_of(id).is_multiple_of(3);
+    let timeout = txn_number(id).is_multiple_of(3);
     PrepareRequest {
         epoch,
         checkpoint_id: Some(CheckpointId::new(if rng.permille(30) { 99 } else { 7 })),
-        payload: number_of(id).is_multiple_of(2).then(|| handle(id)),
+        payload: txn_number(id).is_multiple_of(2).then(|| handle_payload(id)),
         prepared_timeout_ms: timeout.then(|| 90.try_into().unwrap()),
-        check_back: (number_of(id) % 5 < 2).then(|| check_back(id)),
+        check_back: (txn_number(id) % 5 < 2).then(|| check_back(id)),
     }
 }
 
@@ -180,8 +180,8 @@ fn check_back(id: TxnId) -> CheckBack {
     CheckBack {
         after_ms: 20.try_into().unwrap(),
         every_ms: 45.try_into().unwrap(),
-        max_checks: (!number_of(id).is_multiple_of(4)).then(|| 2.try_into().unwrap()),
-        ..CheckBack::new(participant(GROUP))
+        max_checks: (!txn_number(id).is_multiple_of(4)).then(|| 2.try_into().unwrap()),
+        ..CheckBack::new(participant_name(GROUP))
     }
 }
 
@@ -190,11 +190,12 @@ fn commit(rng: &mut Rng, id: TxnId, epoch: Option<Epoch>) -> CommitRequest {
     CommitRequest {
         epoch: epoch.filter(|_| !rng.permille(200)),
         checkpoint_id: (!bare).then(|| CheckpointId::new(7)),
-        payload: (!bare && rng.coin()).then(|| if rng.permille(30) { Payload::new(vec![1]) } else { handle(id) }),
+        payload: (!bare && rng.coin())
+            .then(|| if rng.permille(30) { Payload::new(vec![1]) } else { handle_payload(id) }),
     }
 }
 
-fn batch(rng: &mut Rng, name: &ClientName, gossip: &Gossip, participants: u64) -> Request {
+fn batch(rng: &mut Rng, name: &ClientName, gossip: &SharedHistory, participants: u64) -> Request {
     let count = rng.between(1, 5);
     let mut items = Vec::new();
     let mut id = some_id(rng, name, gossip).1;

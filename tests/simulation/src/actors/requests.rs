@@ -10,7 +10,7 @@ use ratified_protocol::{
 ///
 /// # Panics
 /// The number needs more than 60 bits.
-pub fn id_of(number: u64) -> TxnId {
+pub fn txn_id_from_number(number: u64) -> TxnId {
     let mut bytes = [0; 16];
     bytes[..6].copy_from_slice(&number.to_be_bytes()[..6]);
     bytes[6] = 0x70;
@@ -19,8 +19,8 @@ pub fn id_of(number: u64) -> TxnId {
     TxnId::from_bytes(bytes).unwrap()
 }
 
-/// See [`id_of`].
-pub fn number_of(id: TxnId) -> u64 {
+/// See [`txn_id_from_number`].
+pub fn txn_number(id: TxnId) -> u64 {
     let bytes = id.as_bytes();
     let mut number = [0; 8];
     number[..6].copy_from_slice(&bytes[..6]);
@@ -32,7 +32,7 @@ pub fn number_of(id: TxnId) -> u64 {
 ///
 /// # Panics
 /// The text is none.
-pub fn client(text: &str) -> ClientName {
+pub fn client_name(text: &str) -> ClientName {
     text.parse().unwrap()
 }
 
@@ -40,12 +40,12 @@ pub fn client(text: &str) -> ClientName {
 ///
 /// # Panics
 /// The text is none.
-pub fn participant(text: &str) -> ParticipantName {
+pub fn participant_name(text: &str) -> ParticipantName {
     text.parse().unwrap()
 }
 
 /// A call about one transaction.
-pub fn call(client: &ClientName, txn_id: TxnId, call: TxnCall) -> Request {
+pub fn txn_request(client: &ClientName, txn_id: TxnId, call: TxnCall) -> Request {
     Request::Txn { client: client.clone(), txn_id, call, wait_ms: 0 }
 }
 
@@ -88,11 +88,11 @@ pub fn abort(epoch: Epoch) -> TxnCall {
 }
 
 /// `ack` of an outcome, by the client's own sink.
-pub fn ack_own(client: &ClientName, outcome: Outcome) -> TxnCall {
+pub fn ack_as_own_sink(client: &ClientName, outcome: Outcome) -> TxnCall {
     TxnCall::Ack(client.into(), AckRequest { outcome })
 }
 
 /// The handle of a transaction: enough for another process to finish it.
-pub fn handle(id: TxnId) -> Payload {
+pub fn handle_payload(id: TxnId) -> Payload {
     Payload::new(id.as_bytes().to_vec())
 }

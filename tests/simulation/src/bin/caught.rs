@@ -21,7 +21,7 @@ struct Args {
 
 fn main() -> ExitCode {
     let Args { features, threads, only } = Args::parse();
-    match named_tests::look(&features, threads, &only) {
+    match named_tests::check_defects_are_caught(&features, threads, &only) {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
         Err(error) => {

@@ -22,5 +22,5 @@ fn main() -> ExitCode {
 
 /// Whether Cargo succeeded.
 fn run() -> Result<bool, Box<dyn Error>> {
-    Ok(workspace_copy::cargo()?.args(env::args_os().skip(1)).status()?.success())
+    Ok(workspace_copy::cargo_command()?.args(env::args_os().skip(1)).status()?.success())
 }

@@ -6,8 +6,8 @@ use std::process::ExitCode;
 use clap::Parser;
 use ratified_simulation::{
     coverage::probes::Probe,
-    defects::model_defect::Faults,
-    run::{campaign, run},
+    defects::model_defect::SeededDefect,
+    run::{run, run_campaign},
 };
 
 /// Tries to make the coordinator give a wrong answer.
@@ -35,18 +35,18 @@ struct Args {
 
 fn main() -> ExitCode {
     let args = Args::parse();
-    let faults = Faults::all().find(|fault| fault.name() == args.fault).unwrap_or_default();
+    let faults = SeededDefect::all().find(|fault| fault.name() == args.fault).unwrap_or_default();
     if let Some(seed) = args.trace {
         let outcome = run(seed, faults, true);
         println!("{} events, {:?}", outcome.events, outcome.violation);
         return if outcome.violation.is_some() { ExitCode::FAILURE } else { ExitCode::SUCCESS };
     }
-    let all = campaign(args.base..args.base.saturating_add(args.seeds), faults, args.threads);
+    let all = run_campaign(args.base..args.base.saturating_add(args.seeds), faults, args.threads);
     println!("{} runs, {} events, {:.0} runs a minute", all.runs, all.events, all.runs_per_minute());
     if args.probes {
         Probe::ALL.iter().for_each(|probe| println!("{:>9} {probe:?}", all.probes.count(*probe)));
     }
-    println!("cold: {:?}", all.probes.cold());
+    println!("cold: {:?}", all.probes.never_hit());
     match all.failure {
         Some((seed, what)) => {
             println!("seed {seed}: {what}");

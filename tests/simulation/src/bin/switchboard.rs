@@ -4,7 +4,7 @@
 use std::process::ExitCode;
 
 use clap::Parser;
-use ratified_simulation::defects::{model_defect::Faults, search};
+use ratified_simulation::defects::{model_defect::SeededDefect, search};
 
 /// Seeds each defect in turn and looks which tests find it.
 #[derive(Debug, Parser)]
@@ -26,15 +26,15 @@ fn main() -> ExitCode {
     std::panic::set_hook(Box::new(|_| {}));
     let mut missed = 0;
     println!("| defect | found by | seed | steps | seen as |\n|---|---|---|---|---|");
-    for fault in Faults::all().filter(|fault| fault.name().contains(&args.only)) {
-        let found = search::find(fault, args.seeds, args.threads);
+    for fault in SeededDefect::all().filter(|fault| fault.name().contains(&args.only)) {
+        let found = search::find_defect(fault, args.seeds, args.threads);
         missed += u32::from(found.simulation.is_none() && found.model_checking.is_none());
         let seed = found.simulation.as_ref().map_or_else(|| "-".to_owned(), |(seed, _)| seed.to_string());
         let steps = found.model_checking.as_ref().map_or_else(|| "-".to_owned(), |(steps, _)| steps.to_string());
         let seen = found.simulation.as_ref().or(None).map(|(_, what)| what.clone());
         let seen = seen.or(found.model_checking.as_ref().map(|(_, what)| what.clone())).unwrap_or_default();
         let seen: String = seen.split(": ").filter(|part| !part.starts_with("at ")).take(1).collect();
-        println!("| {} | {} | {seed} | {steps} | {seen} |", fault.name(), found.by());
+        println!("| {} | {} | {seed} | {steps} | {seen} |", fault.name(), found.found_by());
     }
     if missed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }

@@ -22,9 +22,9 @@ probes! {
     /// C1: the same; it survived.
     C01DecisionSurvived,
     /// C2: a crash after the sync, before memory heard of it.
-    C02SyncedNotNoted,
+    C02SyncedNotReleased,
     /// C3, C4: a crash with decisions noted and participants not yet told.
-    C03NobodyTold,
+    C03NoneAcked,
     /// C5, C6: a crash with some acknowledgements there and some missing.
     C05SomeAcked,
     /// C7 to C9: a crash with outcomes of terminal transactions in a batch that is not synced.
@@ -50,7 +50,7 @@ probes! {
     /// C18: the store still failed at the next load.
     C18LoadFailed,
     /// Somebody was told that the decision is durable although the store failed.
-    PreserverClosedTold,
+    PreserverClosedReported,
     /// A batch that was never synced was there at a load.
     LoadedUnsyncedTail,
     /// Such a batch vanished at a second crash.
@@ -60,13 +60,13 @@ probes! {
     /// A step joined the batch after the one in flight.
     SteppedWhileSyncing,
     /// An answer left at once while a sync was in flight.
-    AnsweredWhileSyncing,
+    RepliedWhileSyncing,
     /// A batch was full.
     BatchFull,
     /// A batch ended a round of rewriting: what came before the round was given up.
-    RoundRewritten,
+    CompactionFinished,
     /// A sweep was judged at the arrival of a request that waited.
-    SweepJudgedAtArrival,
+    SweepAtArrivalTime,
     /// An outcome was evicted by count.
     EvictedByCount,
     /// An outcome was evicted by the limit.
@@ -98,9 +98,9 @@ probes! {
     /// A deadline was given anew after a load.
     DeadlineRenewed,
     /// A commit was told the abort.
-    CommitToldAborted,
+    CommitFoundAborted,
     /// An abort was told the commit.
-    AbortToldCommitted,
+    AbortFoundCommitted,
     /// A commit came without epoch.
     CommitWithoutEpoch,
     /// A commit of a PREPARED transaction by an epoch that was not its own.
@@ -110,9 +110,9 @@ probes! {
     /// A commit was replayed.
     CommitReplayed,
     /// A begin of an id at or below the watermark was refused.
-    TooOldRefused,
+    TooOldRejected,
     /// A begin of a decided id told its outcome.
-    BeginToldOutcome,
+    BeginReturnedOutcome,
     /// An outcome was no longer kept.
     OutcomeExpired,
     /// An id had never begun.
@@ -124,7 +124,7 @@ probes! {
     /// A client became a tombstone by `forget`.
     Forgotten,
     /// A client became a tombstone by idleness.
-    IdleShrunk,
+    IdleClientForgotten,
     /// A tombstone was opened again.
     TombstoneOpened,
     /// A participant was retired with acknowledgements missing.
@@ -134,7 +134,7 @@ probes! {
     /// A participant joined an OPEN transaction.
     Registered,
     /// A participant was refused once the transaction was not OPEN.
-    RegisterRefused,
+    RegisterRejected,
     /// An acknowledgement came before the decision.
     AckTooEarly,
     /// An acknowledgement came again.
@@ -142,7 +142,7 @@ probes! {
     /// An operator resolved a transaction.
     Resolved,
     /// A group was asked for an outcome.
-    CheckTold,
+    CheckBackSent,
     /// One of the group has decided.
     CheckDecided,
     /// An UNKNOWN answer came again.
@@ -154,7 +154,7 @@ probes! {
     /// A request waited until a participant had something to apply.
     WaitedDecision,
     /// A wait ran out.
-    WaitRanOut,
+    WaitTimedOut,
     /// A batch call stopped at a failed item.
     BatchStopped,
     /// A keep-alive renewed a deadline.
@@ -182,23 +182,23 @@ probes! {
     /// A worker rolled back what an earlier one had left aborting.
     FinishedAborting,
     /// A worker aborted what was prepared for a checkpoint that never completed.
-    AbortedBeyond,
+    AbortedUncheckpointed,
     /// A worker left a prepared transaction to whoever restored its handle.
     LeftPrepared,
     /// A worker committed a transaction of another client's snapshot.
     CommittedForOther,
     /// The sink had already committed.
-    SinkAlready,
+    SinkAlreadyCommitted,
     /// One notification committed several checkpoints' transactions.
     CommittedSeveral,
     /// A restore from an older checkpoint was refused.
-    RewindRefused,
+    RewindRejected,
     /// A restore from an older checkpoint went through.
     RewindAccepted,
     /// A checkpointed transaction could not be committed, and the job said so.
-    LoudFailure,
+    JobHalted,
     /// A self-checkpointing job resumed at lastCommitted.
-    SelfResumed,
+    ResumedFromLastCommitted,
     /// A direct commit reported an error, and settling found it committed.
     DirectErrorCommitted,
     /// A direct commit reported an error, and settling found it aborted.
@@ -214,7 +214,7 @@ probes! {
     /// Staged data of an aborted transaction was found at open.
     StagedCleaned,
     /// A decision that somebody was told of was not in the backup that was put back.
-    LostWithTheStore,
+    DecisionLostInRestore,
 }
 
 /// How often each path was taken.
@@ -247,7 +247,7 @@ impl Probes {
     }
 
     /// Paths that were never taken.
-    pub fn cold(&self) -> Vec<Probe> {
+    pub fn never_hit(&self) -> Vec<Probe> {
         Probe::ALL.iter().copied().filter(|probe| self.count(*probe) == 0).collect()
     }
 }

@@ -4,17 +4,17 @@ use ratified_core::{Act, Answer, Input, Key, Record, Request, Stats, Success, Sw
 use ratified_protocol::{Code, EndReason, Problem, TxnState};
 
 use super::probes::{Probe, Probes};
-use crate::invariants::{Asked, calls, calls::Call};
+use crate::invariants::{PendingRequest, calls, calls::Call};
 
 /// Paths that the state machine counts itself.
-pub fn of_step(probes: &mut Probes, before: &Stats, after: &Stats) {
+pub fn count_step(probes: &mut Probes, before: &Stats, after: &Stats) {
     probes.add(Probe::EvictedByCount, after.evicted_by_count - before.evicted_by_count);
     probes.add(Probe::EvictedByLimit, after.evicted_by_limit - before.evicted_by_limit);
     probes.add(Probe::Expired, after.expired - before.expired);
 }
 
 /// Paths that a change shows.
-pub fn of_change(probes: &mut Probes, change: &Summary<'_>) {
+pub fn count_change(probes: &mut Probes, change: &ChangeSummary<'_>) {
     let sweep = matches!(change.input, Input::Sweep(_));
     let open = matches!(change.input, Input::Request { request: Request::Open { .. }, .. });
     match change.key {
@@ -29,7 +29,7 @@ pub fn of_change(probes: &mut Probes, change: &Summary<'_>) {
                 Some(EndReason::ChecksExhausted) => probes.hit(Probe::ChecksExhausted),
                 _ => {}
             }
-            for call in calls::about(change.input, client, *id) {
+            for call in calls::of_txn(change.input, client, *id) {
                 match call {
                     Call::Commit(_) if change.from == Some(TxnState::Open) => probes.hit(Probe::CommitFromOpen),
                     Call::Commit(request) if change.from == Some(TxnState::Prepared) && request.epoch.is_none() => {
@@ -39,20 +39,20 @@ pub fn of_change(probes: &mut Probes, change: &Summary<'_>) {
                     _ => {}
                 }
             }
-            if let Some(Act::Retire(_)) = calls::act(change.input) {
+            if let Some(Act::Retire(_)) = calls::operator_action(change.input) {
                 probes.add(Probe::RetiredPending, u64::from(change.from.is_some_and(|f| f.outcome().is_some())));
             }
         }
         Key::Client(_) => of_client(probes, change, open),
         Key::Participant(_) => {
-            let back = matches!(calls::act(change.input), Some(Act::Reinstate(_)));
+            let back = matches!(calls::operator_action(change.input), Some(Act::Reinstate(_)));
             probes.add(Probe::Reinstated, u64::from(back));
         }
         _ => {}
     }
 }
 
-fn of_client(probes: &mut Probes, change: &Summary<'_>, open: bool) {
+fn of_client(probes: &mut Probes, change: &ChangeSummary<'_>, open: bool) {
     let Some(Record::Client(_, after)) = change.after else { return };
     let before = match change.before {
         Some(Record::Client(_, before)) => Some(before),
@@ -61,13 +61,13 @@ fn of_client(probes: &mut Probes, change: &Summary<'_>, open: bool) {
     let was_forgotten = before.is_some_and(|b| b.forgotten);
     if after.forgotten && !was_forgotten {
         let idle = matches!(change.input, Input::Sweep(Sweep::IdleClients));
-        probes.hit(if idle { Probe::IdleShrunk } else { Probe::Forgotten });
+        probes.hit(if idle { Probe::IdleClientForgotten } else { Probe::Forgotten });
     }
     probes.add(Probe::TombstoneOpened, u64::from(open && was_forgotten && !after.forgotten));
 }
 
 /// Paths that an answer shows.
-pub fn of_answer(probes: &mut Probes, asked: &Asked, answer: &Answer) {
+pub fn count_response(probes: &mut Probes, asked: &PendingRequest, answer: &Answer) {
     let calls = calls::of_request(&asked.request);
     match answer {
         Answer::Txn(success, txn) => {
@@ -75,14 +75,14 @@ pub fn of_answer(probes: &mut Probes, asked: &Asked, answer: &Answer) {
             if waited && txn.state.is_terminal() && !txn.replayed {
                 probes.hit(Probe::WaitedTerminal);
             }
-            probes.add(Probe::WaitRanOut, u64::from(waited && *success == Success::Accepted));
+            probes.add(Probe::WaitTimedOut, u64::from(waited && *success == Success::Accepted));
             for (_, _, call) in &calls {
                 match call {
                     Call::Commit(_) if txn.replayed => probes.hit(Probe::CommitReplayed),
                     Call::Commit(request) if request.epoch.is_some() && request.epoch != txn.epoch => {
                         probes.add(Probe::LateCommit, u64::from(txn.epoch.is_some() && !txn.replayed));
                     }
-                    Call::Begin(_) if txn.state.outcome().is_some() => probes.hit(Probe::BeginToldOutcome),
+                    Call::Begin(_) if txn.state.outcome().is_some() => probes.hit(Probe::BeginReturnedOutcome),
                     Call::Ack(..) if txn.replayed => probes.hit(Probe::AckRepeated),
                     Call::Check(_) if txn.replayed && txn.state == TxnState::Prepared => {
                         probes.hit(Probe::CheckRepeated)
@@ -94,7 +94,7 @@ pub fn of_answer(probes: &mut Probes, asked: &Asked, answer: &Answer) {
             }
         }
         Answer::Open(open) => {
-            probes.add(Probe::OpenRepeated, u64::from(!asked.changed));
+            probes.add(Probe::OpenRepeated, u64::from(!asked.has_changed_state));
             let prepared = open.unfinished.iter().filter(|t| t.state == TxnState::Prepared).count() as u64;
             probes.add(Probe::OpenKeptPrepared, prepared);
         }
@@ -111,7 +111,7 @@ pub fn of_answer(probes: &mut Probes, asked: &Asked, answer: &Answer) {
                 if *wait_ms > 0 && after.is_some());
             probes.add(Probe::WaitedDecision, u64::from(waited && !all.decisions.is_empty()));
         }
-        Answer::Checks(all) => probes.add(Probe::CheckTold, all.checks.len() as u64),
+        Answer::Checks(all) => probes.add(Probe::CheckBackSent, all.checks.len() as u64),
         Answer::Problem(problem) => {
             let open = matches!(asked.request, Request::Open { .. });
             probes.add(Probe::FencedOpen, u64::from(open && problem.code == Code::Fenced));
@@ -125,13 +125,13 @@ fn of_problem(probes: &mut Probes, call: Option<&Call<'_>>, problem: &Problem) {
     let probe = match (problem.code.known(), call) {
         (Some(Code::Fenced), Some(_)) => Probe::FencedCall,
         (Some(Code::EpochUnknown), _) => Probe::EpochUnknown,
-        (Some(Code::OutcomeAborted), Some(Call::Commit(_))) => Probe::CommitToldAborted,
-        (Some(Code::OutcomeCommitted), Some(Call::Abort(_))) => Probe::AbortToldCommitted,
-        (Some(Code::TxnIdTooOld), _) => Probe::TooOldRefused,
+        (Some(Code::OutcomeAborted), Some(Call::Commit(_))) => Probe::CommitFoundAborted,
+        (Some(Code::OutcomeCommitted), Some(Call::Abort(_))) => Probe::AbortFoundCommitted,
+        (Some(Code::TxnIdTooOld), _) => Probe::TooOldRejected,
         (Some(Code::OutcomeExpired), _) => Probe::OutcomeExpired,
         (Some(Code::TxnNotFound), _) => Probe::NotFound,
         (Some(Code::InvalidTxnState), Some(Call::Ack(..))) => Probe::AckTooEarly,
-        (Some(Code::InvalidTxnState), Some(Call::Register(..))) => Probe::RegisterRefused,
+        (Some(Code::InvalidTxnState), Some(Call::Register(..))) => Probe::RegisterRejected,
         (Some(Code::TxnIdReused), _) => Probe::IdReused,
         (Some(Code::TooManyOpen), _) => Probe::TooManyOpen,
         _ => return,
@@ -141,7 +141,7 @@ fn of_problem(probes: &mut Probes, call: Option<&Call<'_>>, problem: &Problem) {
 
 /// A change, for the counting of rare paths.
 #[derive(Debug)]
-pub struct Summary<'a> {
+pub struct ChangeSummary<'a> {
     /// What lies behind it.
     pub input: &'a Input,
     /// The header before.
@@ -158,13 +158,13 @@ pub struct Summary<'a> {
     pub after: Option<&'a Record>,
 }
 
-/// Describes one changed record for [`of_change`].
-pub fn change_summary<'a>(
+/// Describes one changed record for [`count_change`].
+pub fn summarize_change<'a>(
     key: &'a Key,
     before: Option<&'a Record>,
     after: Option<&'a Record>,
     input: &'a Input,
-) -> Summary<'a> {
+) -> ChangeSummary<'a> {
     fn header(record: Option<&Record>) -> Option<&TransactionRecord> {
         match record {
             Some(Record::Transaction(_, _, header)) => Some(header),
@@ -173,5 +173,5 @@ pub fn change_summary<'a>(
     }
     let (from, to) = (header(before), header(after));
     let reason = to.and_then(|h| h.decision).map(|d| d.reason);
-    Summary { input, from: from.map(|h| h.state), to: to.map(|h| h.state), reason, key, before, after }
+    ChangeSummary { input, from: from.map(|h| h.state), to: to.map(|h| h.state), reason, key, before, after }
 }

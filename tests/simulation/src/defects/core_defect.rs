@@ -18,4 +18,4 @@ impl CoreDefect {
 }
 
 /// Switches on a defect in every state machine of this thread, or none.
-pub const fn seed(_: Option<CoreDefect>) {}
+pub const fn activate(_: Option<CoreDefect>) {}

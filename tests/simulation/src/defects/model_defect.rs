@@ -2,19 +2,19 @@
 
 use super::{core_defect, core_defect::CoreDefect};
 
-macro_rules! faults {
+macro_rules! model_defects {
     ($($(#[$doc:meta])* $name:ident),* $(,)?) => {
         /// A defect of the store double or of the client model.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-        pub enum Fault { $($(#[$doc])* $name),* }
-        impl Fault {
+        pub enum ModelDefect { $($(#[$doc])* $name),* }
+        impl ModelDefect {
             /// Every fault of this crate.
             pub const ALL: &'static [Self] = &[$(Self::$name),*];
         }
     };
 }
 
-faults! {
+model_defects! {
     /// The store double: a sync that reaches nothing.
     SyncSkipped,
     /// The store double: a load that does not rewrite what was never synced.
@@ -42,7 +42,7 @@ faults! {
     /// The client: a worker aborts prepared transactions that its snapshots do not name.
     AbortsUnnamed,
     /// The client: a restore from an older checkpoint is not refused.
-    RewindNotRefused,
+    RewindNotRejected,
     /// The client: one incarnation for all attempts on a host.
     IncarnationPerHost,
     /// The client: a snapshot leaves out transactions that are decided but not finished.
@@ -52,7 +52,7 @@ faults! {
     /// The client: reads the source on before the commit's answer came.
     CommitNotAwaited,
     /// The client: takes a refusal of its commit for success.
-    RefusalIsSuccess,
+    RejectionIsSuccess,
     /// The client: runs sink.commit before the decision.
     SinkCommitBeforeDecision,
     /// The client: draws ids from its own counter, not above what `open` told.
@@ -79,25 +79,25 @@ faults! {
 
 /// The faults of a run: none, or one.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum Faults {
+pub enum SeededDefect {
     /// None.
     #[default]
     None,
     /// In the store double or the client model.
-    Model(Fault),
+    Model(ModelDefect),
     /// In the state machine.
     Core(CoreDefect),
 }
 
-impl Faults {
+impl SeededDefect {
     /// Whether this fault is in.
-    pub fn has(self, fault: Fault) -> bool {
+    pub fn is(self, fault: ModelDefect) -> bool {
         self == Self::Model(fault)
     }
 
     /// Every fault there is.
     pub fn all() -> impl Iterator<Item = Self> {
-        let model = Fault::ALL.iter().copied().map(Self::Model);
+        let model = ModelDefect::ALL.iter().copied().map(Self::Model);
         model.chain(CoreDefect::all().map(Self::Core))
     }
 
@@ -111,8 +111,8 @@ impl Faults {
     }
 
     /// Seeds the state machine's part in this thread.
-    pub fn seed(self) {
-        core_defect::seed(match self {
+    pub fn activate(self) {
+        core_defect::activate(match self {
             Self::Core(defect) => Some(defect),
             _ => None,
         });

@@ -19,7 +19,7 @@ use std::{
 use serde_json::Value;
 
 use super::{
-    source_edits::{Defect, Test, listed},
+    source_edits::{Defect, Test, listed_defects},
     workspace_copy,
 };
 
@@ -28,14 +28,14 @@ const MAX_SECONDS: &str = "60";
 
 /// What came of a test with a defect.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Verdict {
+enum TestResult {
     /// It failed, at this place.
     Caught(String),
     /// It did not fail, or not by itself.
     Missed(String),
 }
 
-impl Verdict {
+impl TestResult {
     /// Reads what the test's process has said. One that was ended from outside shows nothing.
     fn of(name: &str, code: Option<i32>, said: &str) -> Self {
         match code {
@@ -82,8 +82,8 @@ type Targets = BTreeMap<String, Target>;
 ///
 /// # Errors
 /// The copy cannot be made or built, or a test fails without a defect.
-pub fn look(features: &str, threads: usize, only: &str) -> Result<bool, Box<dyn Error>> {
-    let listed: Vec<_> = listed().into_iter().enumerate().collect();
+pub fn check_defects_are_caught(features: &str, threads: usize, only: &str) -> Result<bool, Box<dyn Error>> {
+    let listed: Vec<_> = listed_defects().into_iter().enumerate().collect();
     let sought = listed.iter().filter(|(_, defect)| defect.name.contains(only));
     let sought: Vec<_> =
         sought.filter_map(|(place, defect)| Some((*place, defect, defect.caught_by.as_ref()?))).collect();
@@ -108,7 +108,7 @@ pub fn look(features: &str, threads: usize, only: &str) -> Result<bool, Box<dyn 
 }
 
 fn build(features: &str, tests: &BTreeSet<&Test>) -> Result<Targets, Box<dyn Error>> {
-    let mut cargo = workspace_copy::cargo()?;
+    let mut cargo = workspace_copy::cargo_command()?;
     cargo.args(["test", "--workspace", "--features", features, "--no-run", "--message-format=json-render-diagnostics"]);
     for target in tests.iter().map(|test| test.target_in_copy()).collect::<BTreeSet<_>>() {
         cargo.args(["--test", &target]);
@@ -138,15 +138,15 @@ fn check_sound(targets: &Targets, tests: &BTreeSet<&Test>) -> Result<(), Box<dyn
 fn try_one(targets: &Targets, place: usize, defect: &Defect, test: &Test) -> bool {
     let run = |target: &Target| target.run(&[&test.name], Some(place)).ok();
     let verdict = match targets.get(&test.target_in_copy()).and_then(run) {
-        Some(output) => Verdict::of(&test.name, output.status.code(), &String::from_utf8_lossy(&output.stdout)),
-        None => Verdict::Missed("the test cannot be run".to_owned()),
+        Some(output) => TestResult::of(&test.name, output.status.code(), &String::from_utf8_lossy(&output.stdout)),
+        None => TestResult::Missed("the test cannot be run".to_owned()),
     };
     let (name, Test { target, name: by }) = (&defect.name, test);
     match &verdict {
-        Verdict::Caught(at) => println!("caught  {name} by {target} {by}, at {at}"),
-        Verdict::Missed(why) => println!("MISSED  {name} by {target} {by}: {why}"),
+        TestResult::Caught(at) => println!("caught  {name} by {target} {by}, at {at}"),
+        TestResult::Missed(why) => println!("MISSED  {name} by {target} {by}: {why}"),
     }
-    matches!(verdict, Verdict::Caught(_))
+    matches!(verdict, TestResult::Caught(_))
 }
 
 #[cfg(test)]
@@ -157,7 +157,7 @@ mod tests {
     fn only_a_test_that_fails_by_itself_catches_a_defect() {
         let failed = "\nrunning 1 test\ntest a::b ... FAILED\n\nfailures:\n\n---- a::b stdout ----\n\
                       thread 'a::b' panicked at src/a.rs:7:9:\nassertion failed\n";
-        assert_eq!(Verdict::of("a::b", Some(101), failed), Verdict::Caught("src/a.rs:7:9".to_owned()));
+        assert_eq!(TestResult::of("a::b", Some(101), failed), TestResult::Caught("src/a.rs:7:9".to_owned()));
         for (name, code, said) in [
             ("a::b", Some(0), "\nrunning 1 test\ntest a::b ... ok\n"),
             ("a::b", Some(0), "\nrunning 0 tests\n"),
@@ -165,7 +165,7 @@ mod tests {
             ("a::b", Some(124), "\nrunning 1 test\n"),
             ("a::b", None, failed),
         ] {
-            assert!(matches!(Verdict::of(name, code, said), Verdict::Missed(_)), "{name} {code:?} {said}");
+            assert!(matches!(TestResult::of(name, code, said), TestResult::Missed(_)), "{name} {code:?} {said}");
         }
     }
 

@@ -4,10 +4,10 @@ use std::collections::{HashSet, VecDeque};
 
 use stateright::{Expectation, Model};
 
-use super::{model_defect::Faults, source_edits::listed};
+use super::{model_defect::SeededDefect, source_edits::listed_defects};
 use crate::{
-    model_checking::{Space, properties},
-    run::{campaign, run},
+    model_checking::{StateSpace, properties},
+    run::{run, run_campaign},
 };
 
 /// The rarest defect shows in about one of 1,000 seeds.
@@ -15,16 +15,16 @@ const MAX_SEEDS: u64 = 10_000;
 
 /// What found a defect.
 #[derive(Debug, Default)]
-pub struct Finding {
+pub struct Detection {
     /// The first seed with which the seeded simulation found it, and what it saw.
     pub simulation: Option<(u64, String)>,
     /// Which property model checking saw broken, and after how many steps.
     pub model_checking: Option<(usize, String)>,
 }
 
-impl Finding {
+impl Detection {
     /// Which tests found it.
-    pub const fn by(&self) -> &'static str {
+    pub const fn found_by(&self) -> &'static str {
         match (&self.simulation, &self.model_checking) {
             (Some(_), Some(_)) => "simulation, model checking",
             (Some(_), None) => "simulation",
@@ -36,31 +36,34 @@ impl Finding {
 
 /// Looks for a defect with at most so many seeds, and by model checking if that is on record as finding it: where it finds
 /// nothing, it has to go through everything.
-pub fn find(fault: Faults, seeds: u64, threads: usize) -> Finding {
-    let is_seen = listed().iter().any(|defect| defect.name == fault.name() && defect.model_checking);
-    Finding { simulation: simulate(fault, seeds, threads), model_checking: is_seen.then(|| check(fault)).flatten() }
+pub fn find_defect(fault: SeededDefect, seeds: u64, threads: usize) -> Detection {
+    let is_seen = listed_defects().iter().any(|defect| defect.name == fault.name() && defect.model_checking);
+    Detection {
+        simulation: find_by_simulation(fault, seeds, threads),
+        model_checking: is_seen.then(|| find_by_model_checking(fault)).flatten(),
+    }
 }
 
 /// Looks for a defect with at most so many seeds.
-pub fn simulate(fault: Faults, seeds: u64, threads: usize) -> Option<(u64, String)> {
-    campaign(0..seeds, fault, threads).failure
+pub fn find_by_simulation(fault: SeededDefect, seeds: u64, threads: usize) -> Option<(u64, String)> {
+    run_campaign(0..seeds, fault, threads).failure
 }
 
 /// Whether the simulation finds a defect. The recorded seed saves the search, until a change alters that seed's run.
-pub fn is_found(fault: Faults, recorded: u64, threads: usize) -> bool {
+pub fn is_found_by_simulation(fault: SeededDefect, recorded: u64, threads: usize) -> bool {
     run(recorded, fault, false).violation.is_some()
-        || simulate(fault, MAX_SEEDS, threads)
+        || find_by_simulation(fault, MAX_SEEDS, threads)
             .inspect(|(seed, what)| println!("{}: record seed {seed} in place of {recorded} ({what})", fault.name()))
             .is_some()
 }
 
 /// Looks for a defect of the state machine in every order of everything, within small bounds.
 /// Both spaces share one breadth-first search, which ends at the first violation. Stateright would finish its block of states.
-pub fn check(fault: Faults) -> Option<(usize, String)> {
-    if !matches!(fault, Faults::Core(_)) {
+pub fn find_by_model_checking(fault: SeededDefect) -> Option<(usize, String)> {
+    if !matches!(fault, SeededDefect::Core(_)) {
         return None;
     }
-    let spaces = [Space::prepared().with(fault), Space::two().with(fault)];
+    let spaces = [StateSpace::one_prepared_txn().with_defect(fault), StateSpace::two_txns().with_defect(fault)];
     let mut invariants = properties::all();
     invariants.retain(|property| property.expectation == Expectation::Always);
     let starts = spaces.iter().enumerate().map(|(index, space)| (index, space.init_states().remove(0), 0));
@@ -81,7 +84,7 @@ pub fn check(fault: Faults) -> Option<(usize, String)> {
 ///
 /// # Panics
 /// A line of the record is not of the form `name seed`.
-pub fn recorded() -> Vec<(String, u64)> {
+pub fn recorded_seeds() -> Vec<(String, u64)> {
     let lines = include_str!("../../faults.txt").lines().map(str::trim);
     let lines = lines.filter(|line| !line.is_empty() && !line.starts_with('#'));
     lines

@@ -37,7 +37,7 @@ pub struct Test {
 
 impl Test {
     /// The package and the file of the crate whose unit test it is.
-    pub fn unit(&self) -> Option<(&str, &str)> {
+    pub fn unit_test_crate(&self) -> Option<(&str, &str)> {
         let (package, _) = self.target.split_once("/src/")?;
         Some((package, self.target.get(package.len() + 1..)?))
     }
@@ -45,7 +45,8 @@ impl Test {
     /// The name of the target that has it in the copy. Unit tests are one there, too: so those of one package can be built
     /// without those of all.
     pub fn target_in_copy(&self) -> String {
-        self.unit().map_or_else(|| self.target.clone(), |(package, _)| format!("{}_units", package.replace('/', "_")))
+        self.unit_test_crate()
+            .map_or_else(|| self.target.clone(), |(package, _)| format!("{}_units", package.replace('/', "_")))
     }
 }
 
@@ -64,7 +65,7 @@ pub struct Change {
 /// A defect that cannot be put where the list says.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error("{defect}: {file} {problem}: `{find}`; bring its entry in tests/simulation/defects.toml up to date")]
-pub struct Misfit {
+pub struct EditError {
     /// The defect.
     pub defect: String,
     /// The file.
@@ -79,7 +80,7 @@ pub struct Misfit {
 ///
 /// # Panics
 /// It is not of its form.
-pub fn listed() -> Vec<Defect> {
+pub fn listed_defects() -> Vec<Defect> {
     #[derive(Deserialize)]
     #[serde(deny_unknown_fields)]
     struct List {
@@ -93,7 +94,7 @@ pub fn listed() -> Vec<Defect> {
 ///
 /// # Errors
 /// Each place where a text is not there exactly once, or where two overlap; the sources are then as they were.
-pub fn seed(defects: &[Defect], sources: &mut BTreeMap<String, String>) -> Result<(), Vec<Misfit>> {
+pub fn apply_defects(defects: &[Defect], sources: &mut BTreeMap<String, String>) -> Result<(), Vec<EditError>> {
     let mut edits: BTreeMap<&str, Vec<Edit<'_>>> = BTreeMap::new();
     let mut misfits = Vec::new();
     for (number, defect) in defects.iter().enumerate() {
@@ -140,8 +141,8 @@ impl Edit<'_> {
     }
 }
 
-fn misfit(defect: &Defect, change: &Change, problem: String) -> Misfit {
-    Misfit { defect: defect.name.clone(), file: change.file.clone(), find: change.find.clone(), problem }
+fn misfit(defect: &Defect, change: &Change, problem: String) -> EditError {
+    EditError { defect: defect.name.clone(), file: change.file.clone(), find: change.find.clone(), problem }
 }
 
 fn place(source: Option<&str>, change: &Change) -> Result<Range<usize>, String> {
@@ -190,14 +191,15 @@ mod tests {
 
     fn seeded(text: &str, defects: &[Defect]) -> Result<String, Vec<String>> {
         let mut sources = BTreeMap::from([("a.rs".to_owned(), text.to_owned())]);
-        let result = seed(defects, &mut sources);
+        let result = apply_defects(defects, &mut sources);
         let text = sources.remove("a.rs").unwrap();
         result.map(|()| text).map_err(|misfits| misfits.iter().map(|m| m.problem.clone()).collect())
     }
 
     #[test]
     fn each_defect_of_the_list_is_looked_for() {
-        let forgotten = listed().into_iter().filter(|defect| defect.seed.is_none() && defect.caught_by.is_none());
+        let forgotten =
+            listed_defects().into_iter().filter(|defect| defect.seed.is_none() && defect.caught_by.is_none());
         assert_eq!(forgotten.map(|defect| defect.name).collect::<Vec<_>>(), Vec::<String>::new());
     }
 
@@ -225,7 +227,7 @@ mod tests {
 
     #[test]
     fn a_file_that_is_not_there_is_refused_and_the_error_says_what_to_do() {
-        let misfits = seed(&[defect("A", "b();", "")], &mut BTreeMap::new()).unwrap_err();
+        let misfits = apply_defects(&[defect("A", "b();", "")], &mut BTreeMap::new()).unwrap_err();
         assert_eq!(
             misfits[0].to_string(),
             "A: a.rs is not there: `b();`; bring its entry in tests/simulation/defects.toml up to date"

@@ -11,7 +11,7 @@ use std::{
 
 use toml::{Table, Value};
 
-use super::source_edits::{Defect, Test, listed, seed};
+use super::source_edits::{Defect, Test, apply_defects, listed_defects};
 
 /// Where the copied packages are, below the copy's root. Their paths must differ from the originals': Cargo tells
 /// packages of workspaces apart by these, and both keep what they build in one directory.
@@ -27,12 +27,12 @@ type Files = BTreeMap<PathBuf, Vec<u8>>;
 /// the caller.
 ///
 /// # Errors
-/// See [`make`].
-pub fn cargo() -> Result<Command, Box<dyn Error>> {
+/// See [`update_copy`].
+pub fn cargo_command() -> Result<Command, Box<dyn Error>> {
     let root = absolute(Path::new(env!("CARGO_MANIFEST_DIR")).join("../.."))?;
     let target = absolute(env::var_os("CARGO_TARGET_DIR").map_or_else(|| root.join("target"), PathBuf::from))?;
     let copy = target.join("seeded");
-    make(&root, &copy, &listed())?;
+    update_copy(&root, &copy, &listed_defects())?;
     // Dependencies are the workspace's own, built once for both; what is made of the copy stays apart.
     let build = env::var_os("CARGO_BUILD_BUILD_DIR").map_or(target, PathBuf::from);
     let mut cargo = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
@@ -46,7 +46,7 @@ pub fn cargo() -> Result<Command, Box<dyn Error>> {
 ///
 /// # Errors
 /// A defect does not fit the sources, or a file cannot be read or written.
-pub fn make(root: &Path, into: &Path, defects: &[Defect]) -> Result<(), Box<dyn Error>> {
+pub fn update_copy(root: &Path, into: &Path, defects: &[Defect]) -> Result<(), Box<dyn Error>> {
     let mut manifest: Table = fs::read_to_string(root.join("Cargo.toml"))?.parse()?;
     let mut files = Files::new();
     for member in move_members(&mut manifest) {
@@ -115,7 +115,7 @@ fn seed_files(defects: &[Defect], files: &mut Files) -> Result<(), Box<dyn Error
             sources.insert(file.to_string(), String::from_utf8(content.clone())?);
         }
     }
-    seed(defects, &mut sources).map_err(|misfits| {
+    apply_defects(defects, &mut sources).map_err(|misfits| {
         let lines: Vec<_> = misfits.iter().map(ToString::to_string).collect();
         lines.join("\n")
     })?;
@@ -135,7 +135,8 @@ fn seed_files(defects: &[Defect], files: &mut Files) -> Result<(), Box<dyn Error
 /// Gives the unit tests that catch defects a target with a name.
 fn add_unit_tests(defects: &[Defect], files: &mut Files) {
     let tests = defects.iter().filter_map(|defect| defect.caught_by.as_ref());
-    let units: BTreeSet<_> = tests.filter_map(|test| Some((Test::target_in_copy(test), test.unit()?))).collect();
+    let units: BTreeSet<_> =
+        tests.filter_map(|test| Some((Test::target_in_copy(test), test.unit_test_crate()?))).collect();
     for (name, (package, file)) in units {
         if let Some(manifest) = files.get_mut(&Path::new(package).join("Cargo.toml")) {
             let target = format!("\n[[test]]\nname = \"{name}\"\npath = \"{file}\"\n");
@@ -208,7 +209,7 @@ mod tests {
     #[test]
     fn a_copy_has_the_packages_elsewhere_the_defects_and_the_overlay() {
         let (root, copy) = (workspace(), tempfile::tempdir().unwrap());
-        make(root.path(), copy.path(), &[defect("check();")]).unwrap();
+        update_copy(root.path(), copy.path(), &[defect("check();")]).unwrap();
         let mut files = files(copy.path());
         let (_, manifest) = files.remove(1);
         let manifest: Table = manifest.parse().unwrap();
@@ -238,13 +239,13 @@ mod tests {
     #[test]
     fn a_second_copy_writes_what_has_changed_and_removes_what_is_gone() {
         let (root, copy) = (workspace(), tempfile::tempdir().unwrap());
-        make(root.path(), copy.path(), &[defect("check();")]).unwrap();
+        update_copy(root.path(), copy.path(), &[defect("check();")]).unwrap();
         let lib = copy.path().join(TREE).join(CORE);
         let before = fs::metadata(&lib).unwrap().modified().unwrap();
         fs::remove_file(root.path().join("tests/simulation/src/which.rs")).unwrap();
         fs::remove_dir_all(root.path().join("tests/simulation/overlay")).unwrap();
         write(&root.path().join("coordinator/core/src/rules.rs"), b"fn rule() { check(); more(); }").unwrap();
-        make(root.path(), copy.path(), &[defect("more();")]).unwrap();
+        update_copy(root.path(), copy.path(), &[defect("more();")]).unwrap();
         let names: Vec<_> = files(copy.path()).into_iter().map(|(path, _)| path).collect();
         let rules = "tree/coordinator/core/src/rules.rs";
         let of_core = ["Cargo.toml", "src/lib.rs", "src/rules.rs", "src/seeded.rs"];
@@ -260,7 +261,7 @@ mod tests {
     #[test]
     fn a_defect_that_does_not_fit_is_named() {
         let (root, copy) = (workspace(), tempfile::tempdir().unwrap());
-        let error = make(root.path(), copy.path(), &[defect("gone();")]).unwrap_err();
+        let error = update_copy(root.path(), copy.path(), &[defect("gone();")]).unwrap_err();
         assert_eq!(
             error.to_string(),
             "A: coordinator/core/src/rules.rs does not have it: `gone();`; bring its entry in \

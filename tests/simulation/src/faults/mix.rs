@@ -6,17 +6,17 @@ use ratified_coordinator::{Periods, writer::Room};
 use ratified_core::Limits;
 use ratified_runtime::UnnamedPolicy;
 
-use crate::{defects::model_defect::Faults, model::rng::Rng};
+use crate::{defects::model_defect::SeededDefect, model::rng::Rng};
 
 /// The mix of one run. Chances are per mille, times in milliseconds.
 #[derive(Debug, Clone)]
 pub struct Mix {
     /// Seeded defects, for the tests of this harness.
-    pub faults: Faults,
+    pub defect: SeededDefect,
     /// The coordinator's bounds.
     pub limits: Limits,
     /// What a batch takes.
-    pub room: Room,
+    pub batch_capacity: Room,
     /// How often which sweep runs.
     pub periods: Periods,
     /// When faults stop.
@@ -34,7 +34,7 @@ pub struct Mix {
     /// A write or sync of the store fails.
     pub storage_error: u64,
     /// How long the coordinator gathers requests.
-    pub gather_ms: u64,
+    pub batch_delay_ms: u64,
     /// The longest sync.
     pub sync_ms: u64,
     /// How often chaos strikes at all; 0 = never.
@@ -52,7 +52,7 @@ pub struct Mix {
     /// The first of these commits directly.
     pub direct: bool,
     /// Callers that keep to no rule.
-    pub strangers: u64,
+    pub random_clients: u64,
     /// Instances of a group that is asked for what strangers prepare.
     pub groups: u64,
     /// Resources that pull decisions.
@@ -79,14 +79,14 @@ pub struct Mix {
 
 impl Mix {
     /// The mix of a seed.
-    pub fn draw(rng: &mut Rng, faults: Faults) -> Self {
+    pub fn draw(rng: &mut Rng, faults: SeededDefect) -> Self {
         let calm = rng.permille(60);
         let level = |rng: &mut Rng, levels: &[u64]| if calm { 0 } else { *rng.pick(levels) };
         let retention = *rng.pick(&[None, None, Some(400), Some(1500)]);
         Self {
-            faults,
+            defect: faults,
             limits: limits(rng, retention),
-            room: Room { requests: *rng.pick(&[1, 2, 8, 64]), bytes: *rng.pick(&[64, 600, 1 << 20]) },
+            batch_capacity: Room { requests: *rng.pick(&[1, 2, 8, 64]), bytes: *rng.pick(&[64, 600, 1 << 20]) },
             periods: Periods {
                 timeouts_ms: *rng.pick(&[40, 150, 600]),
                 expiry_ms: *rng.pick(&[50, 300, 900]),
@@ -99,7 +99,7 @@ impl Mix {
             long_delay: level(rng, &[0, 0, 5, 30, 80]),
             crash: level(rng, &[0, 1, 3, 8, 25]),
             storage_error: level(rng, &[0, 0, 0, 5, 30]),
-            gather_ms: *rng.pick(&[0, 1, 4, 12]),
+            batch_delay_ms: *rng.pick(&[0, 1, 4, 12]),
             sync_ms: *rng.pick(&[1, 4, 15, 60]),
             chaos_every_ms: level(rng, &[0, 20, 60, 200]),
             clock_jumps: rng.coin(),
@@ -107,7 +107,7 @@ impl Mix {
             jobs: *rng.pick(&[0, 1, 1, 2]),
             records: *rng.pick(&[6, 14, 30]),
             self_jobs: *rng.pick(&[0, 0, 1, 2]),
-            strangers: *rng.pick(&[0, 0, 1, 2, 3]),
+            random_clients: *rng.pick(&[0, 0, 1, 2, 3]),
             participants: *rng.pick(&[0, 1, 2]),
             restarts: level(rng, &[0, 0, 5, 30]),
             sink_failure: level(rng, &[0, 4, 4, 30]),

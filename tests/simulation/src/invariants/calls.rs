@@ -45,7 +45,7 @@ impl Call<'_> {
 }
 
 /// Every call about a transaction that an input makes.
-pub fn calls(input: &Input) -> Vec<(&ClientName, TxnId, Call<'_>)> {
+pub fn of_input(input: &Input) -> Vec<(&ClientName, TxnId, Call<'_>)> {
     match input {
         Input::Request { request, .. } => of_request(request),
         Input::Sweep(_) => Vec::new(),
@@ -94,7 +94,7 @@ fn of_item(op: &BatchOp) -> Call<'_> {
 }
 
 /// What an operator does by an input; nothing if it is only tried.
-pub fn act(input: &Input) -> Option<&Act> {
+pub fn operator_action(input: &Input) -> Option<&Act> {
     match input {
         Input::Request { request: Request::Operate(operate), .. } if !operate.is_dry_run => Some(&operate.act),
         _ => None,
@@ -102,6 +102,6 @@ pub fn act(input: &Input) -> Option<&Act> {
 }
 
 /// The calls of an input about this transaction.
-pub fn about<'a>(input: &'a Input, client: &ClientName, id: TxnId) -> impl Iterator<Item = Call<'a>> {
-    calls(input).into_iter().filter(move |(c, i, _)| *c == client && *i == id).map(|(_, _, call)| call)
+pub fn of_txn<'a>(input: &'a Input, client: &ClientName, id: TxnId) -> impl Iterator<Item = Call<'a>> {
+    of_input(input).into_iter().filter(move |(c, i, _)| *c == client && *i == id).map(|(_, _, call)| call)
 }

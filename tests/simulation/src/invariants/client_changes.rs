@@ -3,9 +3,9 @@
 use ratified_core::{ClientRecord, Input, Record, Request, Sweep};
 use ratified_protocol::{ClientName, Epoch, OpenRequest};
 
-use super::{Verdict, ensure, state_changes::Change};
+use super::{CheckResult, ensure, state_changes::RecordChange};
 
-type Check = fn(&Change<'_>, &ClientName, Option<&ClientRecord>, &ClientRecord) -> Verdict;
+type Check = fn(&RecordChange<'_>, &ClientName, Option<&ClientRecord>, &ClientRecord) -> CheckResult;
 
 const CHECKS: &[(&str, Check)] = &[
     ("an epoch grows by one, by an open", epoch_grows_by_open),
@@ -19,7 +19,7 @@ const CHECKS: &[(&str, Check)] = &[
 ///
 /// # Errors
 /// The property that does not hold, and where.
-pub fn check(change: &Change<'_>, name: &ClientName) -> Verdict {
+pub fn check(change: &RecordChange<'_>, name: &ClientName) -> CheckResult {
     let Some(after) = as_client(change.after) else { return Err(format!("a client never vanishes: {name}")) };
     for (property, check) in CHECKS {
         check(change, name, as_client(change.before), after).map_err(|place| format!("{property}: {name} {place}"))?;
@@ -34,7 +34,7 @@ fn as_client(record: Option<&Record>) -> Option<&ClientRecord> {
     }
 }
 
-fn open_of<'a>(change: &'a Change<'_>, name: &ClientName) -> Option<&'a OpenRequest> {
+fn open_of<'a>(change: &'a RecordChange<'_>, name: &ClientName) -> Option<&'a OpenRequest> {
     match change.input {
         Input::Request { request: Request::Open { client, body, .. }, .. } if client == name => Some(body),
         _ => None,
@@ -42,11 +42,11 @@ fn open_of<'a>(change: &'a Change<'_>, name: &ClientName) -> Option<&'a OpenRequ
 }
 
 fn epoch_grows_by_open(
-    change: &Change<'_>,
+    change: &RecordChange<'_>,
     name: &ClientName,
     before: Option<&ClientRecord>,
     after: &ClientRecord,
-) -> Verdict {
+) -> CheckResult {
     let was = before.map_or(Epoch::new(0), |b| b.epoch);
     if was == after.epoch {
         return Ok(());
@@ -59,22 +59,22 @@ fn epoch_grows_by_open(
 }
 
 fn old_opens_disturb_nobody(
-    change: &Change<'_>,
+    change: &RecordChange<'_>,
     name: &ClientName,
     before: Option<&ClientRecord>,
     after: &ClientRecord,
-) -> Verdict {
+) -> CheckResult {
     let (Some(before), Some(open)) = (before, open_of(change, name)) else { return Ok(()) };
     let known = before.incarnations.contains(&open.incarnation);
     ensure(!known || before.epoch == after.epoch, || format!("{} changed it again", open.incarnation))
 }
 
 fn watermarks_never_fall(
-    _: &Change<'_>,
+    _: &RecordChange<'_>,
     _: &ClientName,
     before: Option<&ClientRecord>,
     after: &ClientRecord,
-) -> Verdict {
+) -> CheckResult {
     let Some(before) = before else { return Ok(()) };
     let evicted = before.evicted_through <= after.evicted_through;
     ensure(evicted && before.newest_txn_id <= after.newest_txn_id, || {
@@ -83,11 +83,11 @@ fn watermarks_never_fall(
 }
 
 fn last_committed_is_greatest(
-    change: &Change<'_>,
+    change: &RecordChange<'_>,
     name: &ClientName,
     before: Option<&ClientRecord>,
     after: &ClientRecord,
-) -> Verdict {
+) -> CheckResult {
     let was = before.and_then(|b| b.last_committed).map(|l| l.txn_id);
     let is = after.last_committed.map(|l| l.txn_id);
     ensure(after.forgotten || was <= is, || format!("{was:?} became {is:?}"))?;
@@ -96,11 +96,11 @@ fn last_committed_is_greatest(
 }
 
 fn forgotten_only_when_idle(
-    change: &Change<'_>,
+    change: &RecordChange<'_>,
     name: &ClientName,
     before: Option<&ClientRecord>,
     after: &ClientRecord,
-) -> Verdict {
+) -> CheckResult {
     let was = before.is_some_and(|b| b.forgotten);
     if was && !after.forgotten {
         let revived = open_of(change, name).is_some_and(|body| body.create);
@@ -116,7 +116,7 @@ fn forgotten_only_when_idle(
         }
         input => change.oracle.may_forget(input, name),
     };
-    let busy = change.oracle.live().any(|(client, id, _)| {
+    let busy = change.oracle.unfinished_txns().any(|(client, id, _)| {
         let key = ratified_core::Key::Transaction(client.clone(), id);
         client == name && change.machine.record_at(&key).is_some()
     });

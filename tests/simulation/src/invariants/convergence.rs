@@ -4,41 +4,43 @@ use ratified_coordinator::Periods;
 use ratified_core::{Key, Record, Uptime};
 use ratified_protocol::{Outcome, ParticipantName, TxnState};
 
-use super::{Oracle, Verdict, ensure, exactly_once};
-use crate::{actors::participant, model::world::World};
+use super::{CheckResult, Oracle, ensure, exactly_once};
+use crate::{actors::participant_name, model::world::World};
 
 impl World {
     /// Whether everything has ended that can.
     pub fn has_converged(&self) -> bool {
-        let stuck = self.mix.stuck_participant.then(|| participant("p1"));
-        let node = self.node.borrow();
-        let drained = node.up.as_ref().is_some_and(|up| up.forgotten_request(1000).is_none());
-        drained && self.jobs_ended() && self.oracle.borrow().has_converged(stuck.as_ref())
+        let stuck = self.mix.stuck_participant.then(|| participant_name("p1"));
+        let node = self.coordinator.borrow();
+        let drained = node.process.as_ref().is_some_and(|up| up.overdue_request(1000).is_none());
+        drained && self.have_jobs_ended() && self.oracle.borrow().has_converged(stuck.as_ref())
     }
 
     /// Nothing is left by the jobs that are done.
     ///
     /// # Errors
     /// What is.
-    pub fn left_overs(&self) -> Verdict {
-        self.cast.borrow().jobs.iter().try_for_each(|job| exactly_once::check_outcomes_applied(self, job))
+    pub fn check_outcomes_applied(&self) -> CheckResult {
+        self.actors.borrow().engine_jobs.iter().try_for_each(|job| exactly_once::check_outcomes_applied(self, job))
     }
 
     /// What must hold once everything had the time to converge.
     ///
     /// # Errors
     /// What does not.
-    pub fn finale(&self) -> Verdict {
-        let cast = self.cast.borrow();
-        cast.jobs.iter().try_for_each(|job| exactly_once::check_engine_job(self, job))?;
-        cast.self_jobs.iter().try_for_each(|job| exactly_once::check_self_checkpointing_job(self, job))?;
-        let node = self.node.borrow();
-        let up = node.up.as_ref().ok_or("the coordinator is not up")?;
-        if let Some(request) = up.forgotten_request(1000) {
+    pub fn check_final_state(&self) -> CheckResult {
+        let cast = self.actors.borrow();
+        cast.engine_jobs.iter().try_for_each(|job| exactly_once::check_engine_job(self, job))?;
+        cast.self_checkpointing_jobs
+            .iter()
+            .try_for_each(|job| exactly_once::check_self_checkpointing_job(self, job))?;
+        let node = self.coordinator.borrow();
+        let up = node.process.as_ref().ok_or("the coordinator is not up")?;
+        if let Some(request) = up.overdue_request(1000) {
             return Err(format!("queues drain: {request:?} was never answered"));
         }
-        let stuck = self.mix.stuck_participant.then(|| participant("p1"));
-        self.oracle.borrow().finale(up.uptime(), &self.mix.periods, stuck.as_ref())
+        let stuck = self.mix.stuck_participant.then(|| participant_name("p1"));
+        self.oracle.borrow().check_final_state(up.uptime(), &self.mix.periods, stuck.as_ref())
     }
 }
 
@@ -52,15 +54,15 @@ impl Oracle {
     ///
     /// # Errors
     /// What did not converge, or is kept too long.
-    pub fn finale(&self, now: Uptime, periods: &Periods, stuck: Option<&ParticipantName>) -> Verdict {
+    pub fn check_final_state(&self, now: Uptime, periods: &Periods, stuck: Option<&ParticipantName>) -> CheckResult {
         self.everything_ends(stuck)?;
         // Sweeps run first one period after the load.
         self.bounds_hold(now, self.loaded_at, periods)
     }
 
     /// Expired and ending transactions terminate without a client; a stuck participant delays only its own.
-    fn everything_ends(&self, stuck: Option<&ParticipantName>) -> Verdict {
-        for (client, id, header) in self.live() {
+    fn everything_ends(&self, stuck: Option<&ParticipantName>) -> CheckResult {
+        for (client, id, header) in self.unfinished_txns() {
             let waits_for = header.participants.iter().filter(|p| !p.retired).map(|p| &p.name).find(|name| {
                 let acked = self.memory.contains_key(&Key::Ack(client.clone(), id, (*name).clone()));
                 Some(*name) == stuck && !acked
@@ -72,7 +74,7 @@ impl Oracle {
     }
 
     /// At most N outcomes per client and outcome, but for the young; none older than the persist time.
-    fn bounds_hold(&self, now: Uptime, loaded_at: Uptime, periods: &Periods) -> Verdict {
+    fn bounds_hold(&self, now: Uptime, loaded_at: Uptime, periods: &Periods) -> CheckResult {
         let slack = 100;
         let limits = self.limits;
         let clients: Vec<_> = self
@@ -103,9 +105,10 @@ impl Oracle {
                 });
                 ensure(expired.is_none(), || format!("outcomes expire: {name} {expired:?}"))?;
             }
-            let busy = self.live().any(|(client, ..)| client == name) || self.outcomes(name).next().is_some();
+            let busy =
+                self.unfinished_txns().any(|(client, ..)| client == name) || self.outcomes(name).next().is_some();
             let idle = !busy && record.last_committed.is_none() && !record.forgotten;
-            let active = self.active.get(name).copied().unwrap_or_default();
+            let active = self.last_active_at.get(name).copied().unwrap_or_default();
             let overdue = limits.client_retention_ms.is_some_and(|retention| {
                 let since = active.plus_millis(retention).max(loaded_at);
                 now.millis_since(since) > periods.gc_ms + slack
@@ -116,7 +119,7 @@ impl Oracle {
     }
 
     /// Transactions that are OPEN or PREPARED in memory.
-    pub fn undecided(&self) -> usize {
-        self.live().filter(|(_, _, h)| matches!(h.state, TxnState::Open | TxnState::Prepared)).count()
+    pub fn undecided_count(&self) -> usize {
+        self.unfinished_txns().filter(|(_, _, h)| matches!(h.state, TxnState::Open | TxnState::Prepared)).count()
     }
 }

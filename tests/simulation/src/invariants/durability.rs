@@ -9,7 +9,7 @@ use ratified_coordinator::store::{
 use ratified_core::{Key, Now, Record, Recovery, StateMachine, Uptime};
 use ratified_protocol::{Outcome, TxnState};
 
-use super::{Oracle, TxnKey, Verdict, ensure};
+use super::{CheckResult, Oracle, TxnKey, ensure};
 use crate::{
     coverage::probes::{Probe, Probes},
     model::disk::Disk,
@@ -68,13 +68,13 @@ impl Oracle {
     ///
     /// # Errors
     /// The invariant that does not hold.
-    pub fn sealed(&mut self, batch: &Batch, machine: &StateMachine) -> Verdict {
+    pub fn check_batch(&mut self, batch: &Batch, machine: &StateMachine) -> CheckResult {
         // Every batch is compared with the memory here, and one in four is read back and compared with the state machine's.
         let thorough = batch.number.is_multiple_of(4);
         let (writes, uptime) = self.writes_of(batch, machine, thorough)?;
-        apply(&mut self.ahead, &writes);
-        ensure(same(&self.ahead, &self.memory), || {
-            format!("a batch writes all that its steps changed: {}", difference(&self.ahead, &self.memory))
+        apply(&mut self.after_sync, &writes);
+        ensure(same(&self.after_sync, &self.memory), || {
+            format!("a batch writes all that its steps changed: {}", difference(&self.after_sync, &self.memory))
         })?;
         if thorough {
             let held = of_machine(machine);
@@ -84,7 +84,7 @@ impl Oracle {
         }
         self.flushed_with_terminal(&writes)?;
         ensure(uptime >= machine.uptime(), || "no stored stamp exceeds the stored uptime".to_owned())?;
-        self.written = Some(writes);
+        self.in_flight_writes = Some(writes);
         Ok(())
     }
 
@@ -92,7 +92,7 @@ impl Oracle {
         let mut writes = Vec::new();
         let mut uptime = Uptime::default();
         for change in &batch.changes {
-            let known = self.keys.get(&change.key).cloned();
+            let known = self.decoded_keys.get(&change.key).cloned();
             match (&change.value, known) {
                 (None, Some(key)) => writes.push((key, None)),
                 // Removed before it was ever written.
@@ -103,7 +103,7 @@ impl Oracle {
                 }
                 (Some(value), _) => match codec::decode(&change.key, value).map_err(|e| e.to_string())? {
                     Entry::Record(record) => {
-                        let key = self.keys.entry(change.key.clone()).or_insert_with(|| record.key()).clone();
+                        let key = self.decoded_keys.entry(change.key.clone()).or_insert_with(|| record.key()).clone();
                         writes.push((key, Some(record)));
                     }
                     Entry::Meta(Meta::Uptime(at)) => uptime = at,
@@ -115,7 +115,7 @@ impl Oracle {
     }
 
     /// Order: decision durable <= told <= preserver flushed <= terminal. The last two share a batch.
-    fn flushed_with_terminal(&self, writes: &[(Key, Option<Record>)]) -> Verdict {
+    fn flushed_with_terminal(&self, writes: &[(Key, Option<Record>)]) -> CheckResult {
         for (key, record) in writes {
             let (Key::Transaction(client, id), None) = (key, record) else { continue };
             if !self.durable.contains_key(key) {
@@ -131,14 +131,14 @@ impl Oracle {
     }
 
     /// The batch in flight is durable.
-    pub fn synced(&mut self) {
-        let writes = self.written.take().unwrap_or_default();
+    pub fn record_sync(&mut self) {
+        let writes = self.in_flight_writes.take().unwrap_or_default();
         apply(&mut self.durable, &writes);
     }
 
     /// The coordinator died.
-    pub fn crashed(&mut self, probes: &mut Probes) {
-        self.forgetting.clear();
+    pub fn record_crash(&mut self, probes: &mut Probes) {
+        self.forget_requested.clear();
         for record in self.memory.values() {
             let Record::Transaction(client, id, header) = record else { continue };
             if header.decision.is_none() {
@@ -149,7 +149,7 @@ impl Oracle {
                 .iter()
                 .filter(|p| self.memory.contains_key(&Key::Ack(client.clone(), *id, p.name.clone())));
             match acked.count() {
-                0 => probes.hit(Probe::C03NobodyTold),
+                0 => probes.hit(Probe::C03NoneAcked),
                 _ => probes.hit(Probe::C05SomeAcked),
             }
         }
@@ -159,8 +159,14 @@ impl Oracle {
     ///
     /// # Errors
     /// The invariant that does not hold.
-    pub fn recovered(&mut self, machine: &StateMachine, disk: &Disk, now: Now, probes: &mut Probes) -> Verdict {
-        let (on_disk, loads, uptime) = decode(&disk.readable())?;
+    pub fn check_recovery(
+        &mut self,
+        machine: &StateMachine,
+        disk: &Disk,
+        now: Now,
+        probes: &mut Probes,
+    ) -> CheckResult {
+        let (on_disk, loads, uptime) = decode(&disk.readable_entries())?;
         let held = of_machine(machine);
         ensure(same(&on_disk, &held), || format!("recovered as on disk: {}", difference(&on_disk, &held)))?;
         self.nothing_synced_is_lost(&held)?;
@@ -168,27 +174,33 @@ impl Oracle {
         self.recovering_twice_is_recovering_once(&on_disk, &held, loads, now)?;
         self.memory = held;
         self.durable = self.memory.clone();
-        self.ahead = self.memory.clone();
-        self.written = None;
+        self.after_sync = self.memory.clone();
+        self.in_flight_writes = None;
         self.loaded_at = now.uptime;
         self.facts_survive()?;
         self.renew_deadlines(now, probes);
         Ok(())
     }
 
-    fn nothing_synced_is_lost(&self, held: &Records) -> Verdict {
+    fn nothing_synced_is_lost(&self, held: &Records) -> CheckResult {
         if same(&self.durable, held) {
             return Ok(());
         }
         let mut with_tail = self.durable.clone();
-        apply(&mut with_tail, self.written.as_deref().unwrap_or_default());
+        apply(&mut with_tail, self.in_flight_writes.as_deref().unwrap_or_default());
         ensure(same(&with_tail, held), || {
             let (plain, tail) = (difference(&self.durable, held), difference(&with_tail, held));
             format!("what was synced survives, and a batch survives whole or not at all: {plain} / {tail}")
         })
     }
 
-    fn recovering_twice_is_recovering_once(&self, on_disk: &Records, held: &Records, loads: u64, now: Now) -> Verdict {
+    fn recovering_twice_is_recovering_once(
+        &self,
+        on_disk: &Records,
+        held: &Records,
+        loads: u64,
+        now: Now,
+    ) -> CheckResult {
         let mut recovery = Recovery::new(self.limits, loads + 1);
         for record in on_disk.values() {
             recovery.add(record.clone()).map_err(|e| e.to_string())?;
@@ -198,13 +210,13 @@ impl Oracle {
         ensure(same(&again, held), || format!("recovering twice is recovering once: {}", difference(&again, held)))
     }
 
-    fn facts_survive(&self) -> Verdict {
-        for (key, fact) in &self.facts {
+    fn facts_survive(&self) -> CheckResult {
+        for (key, fact) in &self.reported_txns {
             if fact.exists || fact.expired {
                 self.fact_survives(key)?;
             }
         }
-        for (name, fact) in &self.clients {
+        for (name, fact) in &self.reported_clients {
             let record = self.client(name);
             let newest = fact.epochs.keys().max().copied();
             let kept = record.is_some_and(|r| Some(r.epoch) >= newest && r.evicted_through >= fact.evicted_through);
@@ -213,15 +225,15 @@ impl Oracle {
         Ok(())
     }
 
-    fn fact_survives(&self, key: &TxnKey) -> Verdict {
-        let Some(fact) = self.facts.get(key) else { return Ok(()) };
+    fn fact_survives(&self, key: &TxnKey) -> CheckResult {
+        let Some(fact) = self.reported_txns.get(key) else { return Ok(()) };
         let place = |now: &str| format!("what was acknowledged survives any crash: {key:?} {fact:?} is {now}");
         let (client, id) = key;
-        if self.was_evicted(key) && self.header(client, *id).is_none() {
+        if self.was_evicted(key) && self.unfinished_txn(client, *id).is_none() {
             return Ok(());
         }
         ensure(!fact.expired, || place("below no watermark"))?;
-        if let Some(header) = self.header(client, *id) {
+        if let Some(header) = self.unfinished_txn(client, *id) {
             let decided = fact.outcome.is_none() || fact.outcome == header.state.outcome();
             let prepared = !fact.prepared || header.state != TxnState::Open;
             return ensure(decided && prepared && !fact.terminal, || place(header.state.as_str()));
@@ -240,7 +252,8 @@ impl Oracle {
 
     fn renew_deadlines(&mut self, now: Now, probes: &mut Probes) {
         self.deadlines.clear();
-        let live: Vec<_> = self.live().map(|(client, id, header)| ((client.clone(), id), header.clone())).collect();
+        let live: Vec<_> =
+            self.unfinished_txns().map(|(client, id, header)| ((client.clone(), id), header.clone())).collect();
         for (key, header) in live {
             self.set_deadline(&key, &header, now.uptime);
             probes.add(Probe::DeadlineRenewed, u64::from(self.deadlines.contains_key(&key)));

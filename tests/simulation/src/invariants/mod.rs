@@ -26,14 +26,14 @@ pub mod state_changes;
 
 use ratified_protocol::{ClientName, TxnId};
 
-pub use self::oracle::{Asked, ClientFact, Fact, Marks, Oracle};
+pub use self::oracle::{BatchStats, Oracle, PendingRequest, ReportedClient, ReportedTxn};
 
 /// A transaction.
 pub type TxnKey = (ClientName, TxnId);
 
 /// What a check comes to: what is wrong, if anything.
-pub type Verdict = Result<(), String>;
+pub type CheckResult = Result<(), String>;
 
-pub(crate) fn ensure(holds: bool, what: impl FnOnce() -> String) -> Verdict {
+pub(crate) fn ensure(holds: bool, what: impl FnOnce() -> String) -> CheckResult {
     if holds { Ok(()) } else { Err(what()) }
 }

@@ -19,50 +19,50 @@ use crate::coverage::{
 
 /// A request that was stepped and waits for its answer.
 #[derive(Debug, Clone)]
-pub struct Asked {
+pub struct PendingRequest {
     /// What was asked.
     pub request: Request,
     /// When it came.
-    pub now: Now,
+    pub arrived_at: Now,
     /// Whether its step changed anything durable.
-    pub changed: bool,
+    pub has_changed_state: bool,
 }
 
 /// What the steps of a batch did.
 #[derive(Debug, Clone, Default)]
-pub struct Marks {
+pub struct BatchStats {
     /// Steps.
     pub steps: u64,
     /// Decisions made.
     pub decisions: u64,
     /// Headers removed.
-    pub terminals: u64,
+    pub terminated: u64,
     /// Outcomes dropped.
-    pub drops: u64,
+    pub evicted: u64,
     flushed: BTreeMap<ClientName, u64>,
 }
 
-impl Marks {
+impl BatchStats {
     /// What one more step did.
     pub fn add(&mut self, other: Self) {
         self.steps += other.steps;
         self.decisions += other.decisions;
-        self.terminals += other.terminals;
-        self.drops += other.drops;
+        self.terminated += other.terminated;
+        self.evicted += other.evicted;
         for (client, count) in other.flushed {
             *self.flushed.entry(client).or_default() += count;
         }
     }
 
     /// How many outcomes of one client the batch brings, at most.
-    pub fn most_flushed(&self) -> u64 {
+    pub fn max_outcomes_per_client(&self) -> u64 {
         self.flushed.values().max().copied().unwrap_or_default()
     }
 }
 
 /// What was told about a transaction, to anybody, ever.
 #[derive(Debug, Clone, Default)]
-pub struct Fact {
+pub struct ReportedTxn {
     /// It was said to exist.
     pub exists: bool,
     /// It was said to be prepared, or further.
@@ -81,7 +81,7 @@ pub struct Fact {
 
 /// What was told about a client, to anybody, ever.
 #[derive(Debug, Clone, Default)]
-pub struct ClientFact {
+pub struct ReportedClient {
     /// Who was given which epoch.
     pub epochs: BTreeMap<Epoch, Incarnation>,
     /// The greatest watermark told.
@@ -94,22 +94,22 @@ pub struct Oracle {
     pub(super) limits: Limits,
     pub(super) memory: BTreeMap<Key, Record>,
     pub(super) durable: BTreeMap<Key, Record>,
-    pub(super) written: Option<Vec<(Key, Option<Record>)>>,
+    pub(super) in_flight_writes: Option<Vec<(Key, Option<Record>)>>,
     /// What the disk holds once the batch in flight is durable.
-    pub(super) ahead: BTreeMap<Key, Record>,
-    pub(super) keys: BTreeMap<Vec<u8>, Key>,
-    pub(super) facts: BTreeMap<TxnKey, Fact>,
-    pub(super) clients: BTreeMap<ClientName, ClientFact>,
+    pub(super) after_sync: BTreeMap<Key, Record>,
+    pub(super) decoded_keys: BTreeMap<Vec<u8>, Key>,
+    pub(super) reported_txns: BTreeMap<TxnKey, ReportedTxn>,
+    pub(super) reported_clients: BTreeMap<ClientName, ReportedClient>,
     pub(super) deadlines: BTreeMap<TxnKey, Uptime>,
     pub(super) acks: BTreeSet<(TxnKey, ParticipantName)>,
-    /// Transactions that a step has decided by an operator, a prepared timeout or a zombie: see [`Oracle::meddle`].
-    meddled: BTreeSet<TxnKey>,
+    /// Transactions that a step has decided by an operator, a prepared timeout or a zombie: see [`Oracle::mark_overridden`].
+    overridden: BTreeSet<TxnKey>,
     pub(super) loaded_at: Uptime,
     /// When anything of a client last changed.
-    pub(super) active: BTreeMap<ClientName, Uptime>,
+    pub(super) last_active_at: BTreeMap<ClientName, Uptime>,
     forgotten: BTreeSet<ClientName>,
     /// Clients that an operator wants to be forgotten, since the coordinator started.
-    pub(super) forgetting: BTreeSet<ClientName>,
+    pub(super) forget_requested: BTreeSet<ClientName>,
     /// What was durable when a backup was taken.
     pub(super) backup: Option<BTreeMap<Key, Record>>,
 }
@@ -121,18 +121,18 @@ impl Oracle {
             limits,
             memory: BTreeMap::new(),
             durable: BTreeMap::new(),
-            written: None,
-            ahead: BTreeMap::new(),
-            keys: BTreeMap::new(),
-            facts: BTreeMap::new(),
-            clients: BTreeMap::new(),
+            in_flight_writes: None,
+            after_sync: BTreeMap::new(),
+            decoded_keys: BTreeMap::new(),
+            reported_txns: BTreeMap::new(),
+            reported_clients: BTreeMap::new(),
             deadlines: BTreeMap::new(),
             acks: BTreeSet::new(),
-            meddled: BTreeSet::new(),
+            overridden: BTreeSet::new(),
             loaded_at: Uptime::default(),
-            active: BTreeMap::new(),
+            last_active_at: BTreeMap::new(),
             forgotten: BTreeSet::new(),
-            forgetting: BTreeSet::new(),
+            forget_requested: BTreeSet::new(),
             backup: None,
         }
     }
@@ -141,31 +141,39 @@ impl Oracle {
     ///
     /// # Errors
     /// The invariant that does not hold.
-    pub fn stepped(
+    pub fn check_step(
         &mut self,
         now: Now,
         input: &Input,
         machine: &StateMachine,
         probes: &mut Probes,
-    ) -> Result<Marks, String> {
+    ) -> Result<BatchStats, String> {
         self.note_acks(now, input);
-        if let Some(Act::Forget(client)) = calls::act(input) {
-            self.forgetting.insert(client.clone());
+        if let Some(Act::Forget(client)) = calls::operator_action(input) {
+            self.forget_requested.insert(client.clone());
         }
-        let mut marks = Marks { steps: 1, ..Marks::default() };
+        let mut marks = BatchStats { steps: 1, ..BatchStats::default() };
         let changed = self.changed(machine);
         for (key, after) in &changed {
             let (before, after) = (self.memory.get(key), after.as_ref());
-            state_changes::check(&state_changes::Change { now, input, key, before, after, machine, oracle: self })?;
+            state_changes::check(&state_changes::RecordChange {
+                now,
+                input,
+                key,
+                before,
+                after,
+                machine,
+                oracle: self,
+            })?;
             self.mark(key, after, &mut marks);
             self.probe(key, after, probes);
-            rare_paths::of_change(probes, &rare_paths::change_summary(key, before, after, input));
+            rare_paths::count_change(probes, &rare_paths::summarize_change(key, before, after, input));
         }
         for (key, after) in changed {
             self.take_in(now, key, after);
         }
         self.renew(now, input, probes);
-        state_changes::after_step(self, now, input, machine)?;
+        state_changes::check_after_step(self, now, input, machine)?;
         Ok(marks)
     }
 
@@ -190,16 +198,16 @@ impl Oracle {
         changed
     }
 
-    fn mark(&self, key: &Key, after: Option<&Record>, marks: &mut Marks) {
+    fn mark(&self, key: &Key, after: Option<&Record>, marks: &mut BatchStats) {
         match key {
             Key::Transaction(client, id) => {
-                let was = self.header(client, *id).and_then(|h| h.decision).is_some();
+                let was = self.unfinished_txn(client, *id).and_then(|h| h.decision).is_some();
                 let is = matches!(after, Some(Record::Transaction(_, _, h)) if h.decision.is_some());
                 marks.decisions += u64::from(!was && (is || after.is_none()));
-                marks.terminals += u64::from(after.is_none());
+                marks.terminated += u64::from(after.is_none());
             }
             Key::Outcome(client, _) if after.is_some() => *marks.flushed.entry(client.clone()).or_default() += 1,
-            Key::Outcome(..) => marks.drops += 1,
+            Key::Outcome(..) => marks.evicted += 1,
             _ => {}
         }
     }
@@ -207,14 +215,14 @@ impl Oracle {
     fn probe(&self, key: &Key, after: Option<&Record>, probes: &mut Probes) {
         match (key, after) {
             (Key::Outcome(..), None) => {
-                let in_flight = self.written.iter().flatten().any(|(k, _)| k == key);
+                let in_flight = self.in_flight_writes.iter().flatten().any(|(k, _)| k == key);
                 let unflushed = !in_flight && !self.durable.contains_key(key);
                 probes.add(Probe::DroppedUnflushed, u64::from(unflushed));
             }
             (Key::Transaction(client, id), Some(Record::Transaction(_, _, header))) => {
                 let last = self.client(client).and_then(|c| c.last_committed).map(|l| l.txn_id);
                 let late = header.state == TxnState::Committing && last > Some(*id);
-                let was = self.header(client, *id).and_then(|h| h.decision).is_some();
+                let was = self.unfinished_txn(client, *id).and_then(|h| h.decision).is_some();
                 probes.add(Probe::CommitOutOfOrder, u64::from(late && !was));
             }
             _ => {}
@@ -222,8 +230,8 @@ impl Oracle {
     }
 
     /// Whether a deadline of a transaction this request is about has passed between its arrival and its step.
-    pub fn outran_deadline(&self, arrived: Uptime, stepped: Uptime, input: &Input) -> bool {
-        calls::calls(input).into_iter().any(|(client, id, _)| {
+    pub fn has_deadline_passed_in_queue(&self, arrived: Uptime, stepped: Uptime, input: &Input) -> bool {
+        calls::of_input(input).into_iter().any(|(client, id, _)| {
             let deadline = self.deadlines.get(&(client.clone(), id));
             deadline.is_some_and(|d| arrived < *d && *d <= stepped)
         })
@@ -234,7 +242,7 @@ impl Oracle {
             let key = (client.clone(), *id);
             match &after {
                 Some(Record::Transaction(_, _, header)) => {
-                    let before = self.header(client, *id).map(|h| h.state);
+                    let before = self.unfinished_txn(client, *id).map(|h| h.state);
                     if before != Some(header.state) {
                         self.set_deadline(&key, header, now.uptime);
                     }
@@ -245,7 +253,7 @@ impl Oracle {
             }
         }
         if let Some(client) = client_of(&key) {
-            self.active.insert(client.clone(), now.uptime);
+            self.last_active_at.insert(client.clone(), now.uptime);
         }
         if let (Key::Client(client), Some(Record::Client(_, record))) = (&key, &after)
             && record.forgotten
@@ -271,9 +279,9 @@ impl Oracle {
     }
 
     fn note_acks(&mut self, now: Now, input: &Input) {
-        for (client, id, call) in calls::calls(input) {
+        for (client, id, call) in calls::of_input(input) {
             if let calls::Call::Ack(participant, outcome) = call {
-                let header = self.header(client, id);
+                let header = self.unfinished_txn(client, id);
                 let decided = header.and_then(|h| h.state.outcome());
                 // An earlier item of the same batch may have decided, or the deadline that this call meets, or a newer owner.
                 let batch = matches!(input, Input::Request { request: Request::Batch { .. }, .. });
@@ -289,10 +297,12 @@ impl Oracle {
     }
 
     fn renew(&mut self, now: Now, input: &Input, probes: &mut Probes) {
-        for (client, id, call) in calls::calls(input) {
+        for (client, id, call) in calls::of_input(input) {
             let calls::Call::KeepAlive(epoch) = call else { continue };
             let current = self.client(client).map(|c| c.epoch);
-            let Some(header) = self.header(client, id).filter(|h| h.state == TxnState::Open && epoch == current) else {
+            let Some(header) =
+                self.unfinished_txn(client, id).filter(|h| h.state == TxnState::Open && epoch == current)
+            else {
                 continue;
             };
             let renewed = now.uptime.plus_millis(header.timeout_ms.as_millis());
@@ -302,7 +312,7 @@ impl Oracle {
         }
     }
 
-    pub(crate) fn header(&self, client: &ClientName, id: TxnId) -> Option<&TransactionRecord> {
+    pub(crate) fn unfinished_txn(&self, client: &ClientName, id: TxnId) -> Option<&TransactionRecord> {
         match self.memory.get(&Key::Transaction(client.clone(), id)) {
             Some(Record::Transaction(_, _, header)) => Some(header),
             _ => None,
@@ -328,7 +338,7 @@ impl Oracle {
     /// The greatest id of a client that memory, or the state machine by now, has committed.
     pub(crate) fn newest_commit(&self, client: &ClientName, machine: &StateMachine) -> Option<TxnId> {
         let ended = self.outcomes(client).filter(|(_, o)| o.outcome == Outcome::Committed).map(|(id, _)| id);
-        let ending = self.live().filter(|(name, ..)| *name == client).filter_map(|(_, id, _)| {
+        let ending = self.unfinished_txns().filter(|(name, ..)| *name == client).filter_map(|(_, id, _)| {
             let record = machine.record_at(&Key::Transaction(client.clone(), id))?;
             matches!(record, Record::Transaction(_, _, h) if h.state == TxnState::Committing).then_some(id)
         });
@@ -336,7 +346,7 @@ impl Oracle {
     }
 
     /// Headers that are live in memory.
-    pub fn live(&self) -> impl Iterator<Item = (&ClientName, TxnId, &TransactionRecord)> {
+    pub fn unfinished_txns(&self) -> impl Iterator<Item = (&ClientName, TxnId, &TransactionRecord)> {
         self.memory.values().filter_map(|record| match record {
             Record::Transaction(client, id, header) => Some((client, *id, header)),
             _ => None,
@@ -344,46 +354,47 @@ impl Oracle {
     }
 
     /// A transaction of a sink that the sink has not applied to the end.
-    pub fn unapplied(&self, sink: &str) -> Option<TxnKey> {
-        let unapplied = self.live().filter(|(client, ..)| is_of(client, sink)).find(|(client, id, header)| {
-            let own = Key::Ack((*client).clone(), *id, ParticipantName::from(*client));
-            header.state != TxnState::Open && !self.memory.contains_key(&own)
-        });
+    pub fn find_unapplied(&self, sink: &str) -> Option<TxnKey> {
+        let unapplied =
+            self.unfinished_txns().filter(|(client, ..)| belongs_to_sink(client, sink)).find(|(client, id, header)| {
+                let own = Key::Ack((*client).clone(), *id, ParticipantName::from(*client));
+                header.state != TxnState::Open && !self.memory.contains_key(&own)
+            });
         unapplied.map(|(client, id, _)| (client.clone(), id))
     }
 
     /// What was told about a transaction.
-    pub fn fact(&self, key: &TxnKey) -> Option<&Fact> {
-        self.facts.get(key)
+    pub fn reported_txn(&self, key: &TxnKey) -> Option<&ReportedTxn> {
+        self.reported_txns.get(key)
     }
 
     /// Somebody who may decide against the job has had his hand in this transaction.
-    pub fn meddle(&mut self, key: TxnKey) {
-        self.meddled.insert(key);
+    pub fn mark_overridden(&mut self, key: TxnKey) {
+        self.overridden.insert(key);
     }
 
     /// Whether this step may forget a client because an operator wants it: it is asked to, or it goes on with calls that were
     /// not done.
     pub(crate) fn may_forget(&self, input: &Input, client: &ClientName) -> bool {
         match input {
-            Input::Sweep(Sweep::Calls) => self.forgetting.contains(client),
-            input => matches!(calls::act(input), Some(Act::Forget(asked)) if asked == client),
+            Input::Sweep(Sweep::Calls) => self.forget_requested.contains(client),
+            input => matches!(calls::operator_action(input), Some(Act::Forget(asked)) if asked == client),
         }
     }
 
-    /// Whether somebody has, see [`Oracle::meddle`].
-    pub fn was_meddled(&self, key: &TxnKey) -> bool {
-        self.meddled.contains(key)
+    /// Whether somebody has, see [`Oracle::mark_overridden`].
+    pub fn was_overridden(&self, key: &TxnKey) -> bool {
+        self.overridden.contains(key)
     }
 
     /// Whether somebody has, in any transaction of a sink.
-    pub fn any_meddled(&self, sink: &str) -> bool {
-        self.meddled.iter().any(|(client, _)| is_of(client, sink))
+    pub fn has_overridden_txn(&self, sink: &str) -> bool {
+        self.overridden.iter().any(|(client, _)| belongs_to_sink(client, sink))
     }
 
     /// Whether any client of a sink became a tombstone at some time.
-    pub fn any_forgotten(&self, sink: &str) -> bool {
-        self.forgotten.iter().any(|client| is_of(client, sink))
+    pub fn has_forgotten_client(&self, sink: &str) -> bool {
+        self.forgotten.iter().any(|client| belongs_to_sink(client, sink))
     }
 
     /// Whether the client became a tombstone at some time.
@@ -409,7 +420,7 @@ fn client_of(key: &Key) -> Option<&ClientName> {
 }
 
 /// Whether a client is one of a sink's: `<sink>.<slot>`.
-fn is_of(client: &ClientName, sink: &str) -> bool {
+fn belongs_to_sink(client: &ClientName, sink: &str) -> bool {
     client.as_str().strip_prefix(sink).is_some_and(|rest| rest.starts_with('.'))
 }
 

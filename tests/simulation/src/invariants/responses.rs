@@ -6,12 +6,12 @@ use ratified_protocol::{
     Verdict as Known,
 };
 
-use super::{Asked, Oracle, TxnKey, Verdict, calls, calls::Call, ensure};
+use super::{CheckResult, Oracle, PendingRequest, TxnKey, calls, calls::Call, ensure};
 use crate::coverage::probes::Probes;
 
 /// One thing that an answer says.
 #[derive(Debug)]
-enum Said<'a> {
+enum Statement<'a> {
     Txn(&'a Txn),
     Outcome(TxnKey, Outcome, Option<EndReason>),
     NotFound(TxnKey),
@@ -24,7 +24,7 @@ enum Said<'a> {
     ClientUnknown(&'a ClientName),
 }
 
-type Check = fn(&Oracle, &Said<'_>) -> Verdict;
+type Check = fn(&Oracle, &Statement<'_>) -> CheckResult;
 
 const CHECKS: &[(&str, Check)] = &[
     ("all answers ever given about one id agree", answers_agree),
@@ -45,14 +45,14 @@ impl Oracle {
     ///
     /// # Errors
     /// The invariant that does not hold.
-    pub fn told(&mut self, asked: &Asked, answer: &Answer, probes: &mut Probes) -> Verdict {
+    pub fn check_response(&mut self, asked: &PendingRequest, answer: &Answer, probes: &mut Probes) -> CheckResult {
         let mut said = statements(asked, answer);
         if let Request::Batch { .. } = &asked.request {
             // An item that read what a later item changed: whoever waited for that change may have heard of it first.
             let (begun, decided) = changed_by(&asked.request);
             said.retain(|one| match one {
-                Said::Txn(txn) => txn.state.outcome().is_some() || !decided.contains(&txn.txn_id),
-                Said::NotFound((_, id)) => !begun.contains(id),
+                Statement::Txn(txn) => txn.state.outcome().is_some() || !decided.contains(&txn.txn_id),
+                Statement::NotFound((_, id)) => !begun.contains(id),
                 _ => true,
             });
         }
@@ -66,7 +66,7 @@ impl Oracle {
         for one in &said {
             self.remember(asked, one);
         }
-        crate::coverage::rare_paths::of_answer(probes, asked, answer);
+        crate::coverage::rare_paths::count_response(probes, asked, answer);
         Ok(())
     }
 
@@ -74,7 +74,7 @@ impl Oracle {
     ///
     /// # Errors
     /// It is not.
-    pub fn preserver_closed(&self, asked: &Asked) -> Verdict {
+    pub fn check_preserver_closed(&self, asked: &PendingRequest) -> CheckResult {
         for (client, id, call) in calls::of_request(&asked.request) {
             let outcome = match call {
                 Call::Commit(_) => Outcome::Committed,
@@ -90,11 +90,11 @@ impl Oracle {
         Ok(())
     }
 
-    fn remember(&mut self, asked: &Asked, said: &Said<'_>) {
+    fn remember(&mut self, asked: &PendingRequest, said: &Statement<'_>) {
         match said {
-            Said::Txn(txn) => {
+            Statement::Txn(txn) => {
                 let key = (txn.client_name.clone(), txn.txn_id);
-                let fact = self.facts.entry(key).or_default();
+                let fact = self.reported_txns.entry(key).or_default();
                 fact.exists = true;
                 fact.prepared |= txn.state != TxnState::Open;
                 fact.terminal |= txn.state.is_terminal();
@@ -106,20 +106,20 @@ impl Oracle {
                     fact.payload = Some(payload.to_bytes());
                 }
             }
-            Said::Outcome(key, outcome, reason) => {
-                let fact = self.facts.entry(key.clone()).or_default();
+            Statement::Outcome(key, outcome, reason) => {
+                let fact = self.reported_txns.entry(key.clone()).or_default();
                 fact.exists = true;
                 fact.prepared = true;
                 fact.outcome = Some(*outcome);
                 fact.reason = fact.reason.or(*reason);
             }
-            Said::Asked(key) => {
-                let fact = self.facts.entry(key.clone()).or_default();
+            Statement::Asked(key) => {
+                let fact = self.reported_txns.entry(key.clone()).or_default();
                 (fact.exists, fact.prepared) = (true, true);
             }
-            Said::Expired(key) => self.facts.entry(key.clone()).or_default().expired = true,
-            Said::Opened(client, answer, incarnation) => {
-                let fact = self.clients.entry((*client).clone()).or_default();
+            Statement::Expired(key) => self.reported_txns.entry(key.clone()).or_default().expired = true,
+            Statement::Opened(client, answer, incarnation) => {
+                let fact = self.reported_clients.entry((*client).clone()).or_default();
                 fact.epochs.insert(answer.epoch, *incarnation);
                 fact.evicted_through = fact.evicted_through.max(answer.evicted_through);
             }
@@ -172,34 +172,34 @@ fn changed_by(request: &Request) -> (Vec<TxnId>, Vec<TxnId>) {
 }
 
 /// The payload that this call set, if it was the one that did.
-fn given_payload<'a>(asked: &'a Asked, txn: &Txn) -> Option<&'a Payload> {
+fn given_payload<'a>(asked: &'a PendingRequest, txn: &Txn) -> Option<&'a Payload> {
     let Request::Txn { call, .. } = &asked.request else { return None };
     let committed = txn.state.outcome() == Some(Outcome::Committed);
     match call {
         TxnCall::Prepare(request) if txn.state == TxnState::Prepared => request.payload.as_ref(),
-        TxnCall::Commit(request) if committed && asked.changed => request.payload.as_ref(),
+        TxnCall::Commit(request) if committed && asked.has_changed_state => request.payload.as_ref(),
         _ => None,
     }
 }
 
-fn statements<'a>(asked: &'a Asked, answer: &'a Answer) -> Vec<Said<'a>> {
+fn statements<'a>(asked: &'a PendingRequest, answer: &'a Answer) -> Vec<Statement<'a>> {
     let mut said = Vec::new();
     let client = client_of(&asked.request);
     match answer {
-        Answer::Txn(_, txn) => said.push(Said::Txn(txn)),
+        Answer::Txn(_, txn) => said.push(Statement::Txn(txn)),
         Answer::Open(open) => {
             let (Some(client), Request::Open { body, .. }) = (client, &asked.request) else { return said };
-            said.push(Said::Opened(client, open, body.incarnation));
-            said.extend(open.unfinished.iter().map(Said::Txn));
+            said.push(Statement::Opened(client, open, body.incarnation));
+            said.extend(open.unfinished.iter().map(Statement::Txn));
             if let Some(last) = &open.last_committed {
                 let key = (client.clone(), last.txn_id);
-                said.push(Said::Outcome(key, Outcome::Committed, last.end_reason.known()));
+                said.push(Statement::Outcome(key, Outcome::Committed, last.end_reason.known()));
             }
         }
         Answer::Batch(batch) => {
             let calls = calls::of_request(&asked.request);
             for (result, (client, id, call)) in batch.results.iter().zip(calls) {
-                said.extend(result.txn.as_ref().map(Said::Txn));
+                said.extend(result.txn.as_ref().map(Statement::Txn));
                 if let Some(problem) = &result.problem {
                     refusal(&mut said, client, Some((id, call.epoch())), problem);
                 }
@@ -209,22 +209,24 @@ fn statements<'a>(asked: &'a Asked, answer: &'a Answer) -> Vec<Said<'a>> {
             decisions
                 .decisions
                 .iter()
-                .filter_map(|d| Some(Said::Outcome((d.client_name.clone(), d.txn_id), d.outcome.known()?, None))),
+                .filter_map(|d| Some(Statement::Outcome((d.client_name.clone(), d.txn_id), d.outcome.known()?, None))),
         ),
         Answer::Checks(told) => {
-            said.extend(told.checks.iter().map(|check| Said::Asked((check.client_name.clone(), check.txn_id))));
+            said.extend(told.checks.iter().map(|check| Statement::Asked((check.client_name.clone(), check.txn_id))));
         }
         Answer::Preserver(all) => said.extend(
             all.outcomes
                 .iter()
                 .filter_map(|o| Some((o, o.outcome.known()?)))
-                .map(|(o, out)| Said::Outcome((all.client_name.clone(), o.txn_id), out, o.end_reason.known())),
+                .map(|(o, out)| Statement::Outcome((all.client_name.clone(), o.txn_id), out, o.end_reason.known())),
         ),
         Answer::Preserved(one) => {
             let key = client.map(|client| (client.clone(), one.txn_id));
-            said.extend(key.zip(one.outcome.known()).map(|(key, out)| Said::Outcome(key, out, one.end_reason.known())));
+            said.extend(
+                key.zip(one.outcome.known()).map(|(key, out)| Statement::Outcome(key, out, one.end_reason.known())),
+            );
         }
-        Answer::Txns(list) => said.extend(list.items.iter().map(Said::Txn)),
+        Answer::Txns(list) => said.extend(list.items.iter().map(Statement::Txn)),
         Answer::Problem(problem) => {
             let Some(client) = client else { return said };
             let call = calls::of_request(&asked.request).into_iter().next();
@@ -236,20 +238,20 @@ fn statements<'a>(asked: &'a Asked, answer: &'a Answer) -> Vec<Said<'a>> {
 }
 
 fn refusal<'a>(
-    said: &mut Vec<Said<'a>>,
+    said: &mut Vec<Statement<'a>>,
     client: &'a ClientName,
     call: Option<(TxnId, Option<Epoch>)>,
     problem: &'a Problem,
 ) {
-    said.extend(problem.txn.as_deref().map(Said::Txn));
+    said.extend(problem.txn.as_deref().map(Statement::Txn));
     let epoch = call.and_then(|(_, epoch)| epoch);
     let key = call.map(|(id, _)| (client.clone(), id));
     match (problem.code.known(), key) {
-        (Some(Code::TxnNotFound), Some(key)) => said.push(Said::NotFound(key)),
-        (Some(Code::OutcomeExpired | Code::TxnIdTooOld), Some(key)) => said.push(Said::Expired(key)),
-        (Some(Code::Fenced), _) => said.push(Said::Fenced(client, problem, epoch)),
-        (Some(Code::EpochUnknown), _) => said.push(Said::EpochUnknown(client, epoch)),
-        (Some(Code::ClientNotFound), _) => said.push(Said::ClientUnknown(client)),
+        (Some(Code::TxnNotFound), Some(key)) => said.push(Statement::NotFound(key)),
+        (Some(Code::OutcomeExpired | Code::TxnIdTooOld), Some(key)) => said.push(Statement::Expired(key)),
+        (Some(Code::Fenced), _) => said.push(Statement::Fenced(client, problem, epoch)),
+        (Some(Code::EpochUnknown), _) => said.push(Statement::EpochUnknown(client, epoch)),
+        (Some(Code::ClientNotFound), _) => said.push(Statement::ClientUnknown(client)),
         _ => {}
     }
 }
@@ -274,14 +276,14 @@ fn reason_of(txn: &Txn) -> Option<EndReason> {
     txn.end_reason.as_ref().and_then(Told::known)
 }
 
-fn answers_agree(oracle: &Oracle, said: &Said<'_>) -> Verdict {
+fn answers_agree(oracle: &Oracle, said: &Statement<'_>) -> CheckResult {
     let (key, outcome, reason) = match said {
-        Said::Txn(txn) => ((txn.client_name.clone(), txn.txn_id), txn.state.outcome(), reason_of(txn)),
-        Said::Outcome(key, outcome, reason) => (key.clone(), Some(*outcome), *reason),
-        Said::Asked(key) => (key.clone(), None, None),
+        Statement::Txn(txn) => ((txn.client_name.clone(), txn.txn_id), txn.state.outcome(), reason_of(txn)),
+        Statement::Outcome(key, outcome, reason) => (key.clone(), Some(*outcome), *reason),
+        Statement::Asked(key) => (key.clone(), None, None),
         _ => return Ok(()),
     };
-    let Some(fact) = oracle.fact(&key) else { return Ok(()) };
+    let Some(fact) = oracle.reported_txn(&key) else { return Ok(()) };
     let live_again = outcome.is_none() && fact.outcome.is_some();
     let other = outcome.is_some() && fact.outcome.is_some() && outcome != fact.outcome;
     let other_reason = reason.is_some() && fact.reason.is_some() && reason != fact.reason;
@@ -289,22 +291,22 @@ fn answers_agree(oracle: &Oracle, said: &Said<'_>) -> Verdict {
     ensure(outcome.is_some() || !fact.expired, || format!("{key:?} was told to be expired"))
 }
 
-fn outcome_is_durable(oracle: &Oracle, said: &Said<'_>) -> Verdict {
+fn outcome_is_durable(oracle: &Oracle, said: &Statement<'_>) -> CheckResult {
     let (key, outcome) = match said {
-        Said::Txn(txn) => ((txn.client_name.clone(), txn.txn_id), txn.state.outcome()),
-        Said::Outcome(key, outcome, _) => (key.clone(), Some(*outcome)),
+        Statement::Txn(txn) => ((txn.client_name.clone(), txn.txn_id), txn.state.outcome()),
+        Statement::Outcome(key, outcome, _) => (key.clone(), Some(*outcome)),
         _ => return Ok(()),
     };
     let Some(outcome) = outcome else { return Ok(()) };
     ensure(oracle.is_decided_durably(&key, outcome), || format!("{key:?} {outcome}"))
 }
 
-fn state_is_durable(oracle: &Oracle, said: &Said<'_>) -> Verdict {
+fn state_is_durable(oracle: &Oracle, said: &Statement<'_>) -> CheckResult {
     let (key, is_open) = match said {
-        Said::Txn(txn) if txn.state.outcome().is_none() => {
+        Statement::Txn(txn) if txn.state.outcome().is_none() => {
             ((txn.client_name.clone(), txn.txn_id), txn.state == TxnState::Open)
         }
-        Said::Asked(key) => (key.clone(), false),
+        Statement::Asked(key) => (key.clone(), false),
         _ => return Ok(()),
     };
     let durable = match oracle.durable.get(&Key::Transaction(key.0.clone(), key.1)) {
@@ -314,39 +316,39 @@ fn state_is_durable(oracle: &Oracle, said: &Said<'_>) -> Verdict {
     ensure(durable, || format!("{key:?} OPEN {is_open}"))
 }
 
-fn terminal_is_durable(oracle: &Oracle, said: &Said<'_>) -> Verdict {
-    let Said::Txn(txn) = said else { return Ok(()) };
+fn terminal_is_durable(oracle: &Oracle, said: &Statement<'_>) -> CheckResult {
+    let Statement::Txn(txn) = said else { return Ok(()) };
     let live = oracle.durable.contains_key(&Key::Transaction(txn.client_name.clone(), txn.txn_id));
     ensure(!(txn.state.is_terminal() && live), || format!("{} still has its header", txn.txn_id))
 }
 
-fn payload_is_true(oracle: &Oracle, said: &Said<'_>) -> Verdict {
-    let Said::Txn(txn) = said else { return Ok(()) };
+fn payload_is_true(oracle: &Oracle, said: &Statement<'_>) -> CheckResult {
+    let Statement::Txn(txn) = said else { return Ok(()) };
     let key = (txn.client_name.clone(), txn.txn_id);
-    let Some(given) = oracle.fact(&key).and_then(|f| f.payload.as_ref()) else { return Ok(()) };
+    let Some(given) = oracle.reported_txn(&key).and_then(|f| f.payload.as_ref()) else { return Ok(()) };
     let told = txn.payload.as_ref().map(Payload::as_bytes);
     let must = !txn.state.is_terminal() && !txn.payload_omitted;
     let right = told.map_or(!must, |told| told == given.as_ref());
     ensure(right, || format!("{key:?} {told:?} instead of {given:?}"))
 }
 
-fn not_found_is_true(oracle: &Oracle, said: &Said<'_>) -> Verdict {
-    let Said::NotFound(key) = said else { return Ok(()) };
-    let fact = oracle.fact(key);
+fn not_found_is_true(oracle: &Oracle, said: &Statement<'_>) -> CheckResult {
+    let Statement::NotFound(key) = said else { return Ok(()) };
+    let fact = oracle.reported_txn(key);
     ensure(fact.is_none_or(|f| !f.exists && !f.expired), || format!("{key:?} was told as {fact:?}"))
 }
 
-fn expired_is_true(oracle: &Oracle, said: &Said<'_>) -> Verdict {
-    let Said::Expired(key) = said else { return Ok(()) };
+fn expired_is_true(oracle: &Oracle, said: &Statement<'_>) -> CheckResult {
+    let Statement::Expired(key) = said else { return Ok(()) };
     ensure(oracle.is_evicted_durably(key), || format!("{key:?}"))
 }
 
-fn epoch_is_unique(oracle: &Oracle, said: &Said<'_>) -> Verdict {
-    let Said::Opened(client, answer, incarnation) = said else { return Ok(()) };
+fn epoch_is_unique(oracle: &Oracle, said: &Statement<'_>) -> CheckResult {
+    let Statement::Opened(client, answer, incarnation) = said else { return Ok(()) };
     let durable = oracle.durable_client(client);
     let is_durable = durable.is_some_and(|c| c.epoch >= answer.epoch);
     ensure(is_durable, || format!("{client} {} is not durable", answer.epoch))?;
-    let Some(fact) = oracle.clients.get(*client) else { return Ok(()) };
+    let Some(fact) = oracle.reported_clients.get(*client) else { return Ok(()) };
     let newest = fact.epochs.keys().max();
     let holder = fact.epochs.get(&answer.epoch);
     ensure(holder.is_none_or(|holder| holder == incarnation), || {
@@ -358,26 +360,26 @@ fn epoch_is_unique(oracle: &Oracle, said: &Said<'_>) -> Verdict {
     ensure(!lower, || format!("{client} watermark {:?} fell", fact.evicted_through))
 }
 
-fn fenced_is_true(oracle: &Oracle, said: &Said<'_>) -> Verdict {
-    let Said::Fenced(client, problem, given) = said else { return Ok(()) };
+fn fenced_is_true(oracle: &Oracle, said: &Statement<'_>) -> CheckResult {
+    let Statement::Fenced(client, problem, given) = said else { return Ok(()) };
     let durable = oracle.durable_client(client).map(|c| c.epoch);
     let newer = given.is_none_or(|given| Some(given) < problem.current_epoch);
     ensure(newer && problem.current_epoch <= durable, || format!("{client} {given:?} against {durable:?}"))
 }
 
-fn epoch_unknown_is_true(oracle: &Oracle, said: &Said<'_>) -> Verdict {
-    let Said::EpochUnknown(client, Some(given)) = said else { return Ok(()) };
-    let told = oracle.clients.get(*client).is_some_and(|f| f.epochs.contains_key(given));
+fn epoch_unknown_is_true(oracle: &Oracle, said: &Statement<'_>) -> CheckResult {
+    let Statement::EpochUnknown(client, Some(given)) = said else { return Ok(()) };
+    let told = oracle.reported_clients.get(*client).is_some_and(|f| f.epochs.contains_key(given));
     ensure(!told, || format!("{client} {given} was told"))
 }
 
-fn client_unknown_is_true(oracle: &Oracle, said: &Said<'_>) -> Verdict {
-    let Said::ClientUnknown(client) = said else { return Ok(()) };
-    let opened = oracle.clients.get(*client).is_some_and(|f| !f.epochs.is_empty());
+fn client_unknown_is_true(oracle: &Oracle, said: &Statement<'_>) -> CheckResult {
+    let Statement::ClientUnknown(client) = said else { return Ok(()) };
+    let opened = oracle.reported_clients.get(*client).is_some_and(|f| !f.epochs.is_empty());
     ensure(!opened || oracle.was_forgotten(client), || format!("{client} had been opened"))
 }
 
-fn success_fits(asked: &Asked, answer: &Answer) -> Verdict {
+fn success_fits(asked: &PendingRequest, answer: &Answer) -> CheckResult {
     let Answer::Txn(success, txn) = answer else { return Ok(()) };
     let decides = calls::of_request(&asked.request).iter().any(|(_, _, call)| match call {
         Call::Check(request) => request.answer != Known::Unknown,
@@ -388,12 +390,12 @@ fn success_fits(asked: &Asked, answer: &Answer) -> Verdict {
     ensure(fits, || format!("202 while acknowledgements are missing, 200 when terminal: {success:?} {}", txn.state))
 }
 
-fn repeats_change_nothing(asked: &Asked, answer: &Answer) -> Verdict {
+fn repeats_change_nothing(asked: &PendingRequest, answer: &Answer) -> CheckResult {
     let Answer::Txn(_, txn) = answer else { return Ok(()) };
     // What was over already, and is ended by the first call that meets it, is no work of the call.
     let over = [EndReason::Timeout, EndReason::PreparedTimeout, EndReason::Fenced];
     let was_over = reason_of(txn).is_some_and(|reason| over.contains(&reason));
-    ensure(!(txn.replayed && asked.changed) || was_over, || {
+    ensure(!(txn.replayed && asked.has_changed_state) || was_over, || {
         format!("a repeat changes no durable byte: {} {}", txn.txn_id, txn.state)
     })
 }

@@ -13,7 +13,7 @@ use ratified_protocol::{
 };
 use uuid::Uuid;
 
-use super::{Fact, Oracle, TxnKey, Verdict, ensure};
+use super::{CheckResult, Oracle, ReportedTxn, TxnKey, ensure};
 use crate::coverage::probes::{Probe, Probes};
 
 /// The load that the backup is of; any number would do.
@@ -69,7 +69,7 @@ impl Restored {
 
 impl Oracle {
     /// Keeps a backup of what is durable now.
-    pub fn back_up(&mut self) {
+    pub fn take_backup(&mut self) {
         self.backup = Some(self.durable.clone());
     }
 
@@ -77,17 +77,18 @@ impl Oracle {
     ///
     /// # Errors
     /// What the restored store says or does against what anybody was told.
-    pub fn put_back(&self, probes: &mut Probes) -> Verdict {
+    pub fn check_restore(&self, probes: &mut Probes) -> CheckResult {
         let Some(backup) = &self.backup else { return Ok(()) };
         let mut restored = Restored::of(backup, self.limits)?;
         let is_known = |client: &ClientName| backup.contains_key(&Key::Client(client.clone()));
-        let facts: Vec<_> = self.facts.iter().filter(|((client, _), fact)| fact.exists && is_known(client)).collect();
+        let facts: Vec<_> =
+            self.reported_txns.iter().filter(|((client, _), fact)| fact.exists && is_known(client)).collect();
         for (key, fact) in &facts {
             nothing_is_contradicted(&mut restored, key, fact, probes)?;
             nothing_changes_unasked(&mut restored, key)?;
         }
-        for (client, fact) in &self.clients {
-            let newest = self.facts.iter().rev().find(|((name, _), fact)| name == client && fact.exists);
+        for (client, fact) in &self.reported_clients {
+            let newest = self.reported_txns.iter().rev().find(|((name, _), fact)| name == client && fact.exists);
             let newest = newest.map(|((_, id), _)| *id);
             nothing_is_given_out_again(&mut restored, client, (fact.epochs.keys().max().copied(), newest))?;
         }
@@ -95,13 +96,18 @@ impl Oracle {
     }
 }
 
-fn nothing_is_contradicted(restored: &mut Restored, key: &TxnKey, fact: &Fact, probes: &mut Probes) -> Verdict {
+fn nothing_is_contradicted(
+    restored: &mut Restored,
+    key: &TxnKey,
+    fact: &ReportedTxn,
+    probes: &mut Probes,
+) -> CheckResult {
     let place = |said: &dyn std::fmt::Debug| format!("a restore contradicts nobody: {key:?} was {fact:?}, is {said:?}");
     match restored.ask_about(key, TxnCall::Get) {
         Answer::Txn(_, txn) => {
             let outcome = txn.state.outcome();
             let agrees = outcome.is_none() || fact.outcome.is_none() || outcome == fact.outcome;
-            probes.add(Probe::LostWithTheStore, u64::from(outcome.is_none() && fact.outcome.is_some()));
+            probes.add(Probe::DecisionLostInRestore, u64::from(outcome.is_none() && fact.outcome.is_some()));
             ensure(agrees && txn.state != TxnState::Open, || place(&txn))
         }
         Answer::Problem(problem) => ensure(problem.code.known() != Some(Code::TxnNotFound), || place(&problem)),
@@ -110,7 +116,7 @@ fn nothing_is_contradicted(restored: &mut Restored, key: &TxnKey, fact: &Fact, p
 }
 
 /// A call of a job that does not know of the restore.
-fn nothing_changes_unasked(restored: &mut Restored, key: &TxnKey) -> Verdict {
+fn nothing_changes_unasked(restored: &mut Restored, key: &TxnKey) -> CheckResult {
     let before = restored.machine.revision();
     let answer = restored.ask_about(key, TxnCall::Commit(CommitRequest::default()));
     let is_unchanged = restored.machine.revision() == before;
@@ -122,7 +128,7 @@ fn nothing_is_given_out_again(
     restored: &mut Restored,
     client: &ClientName,
     given: (Option<Epoch>, Option<TxnId>),
-) -> Verdict {
+) -> CheckResult {
     let place = |answer: &Answer| format!("a restore gives out nothing again: {client} had {given:?}, now {answer:?}");
     let reason = ShortText::try_from("compared".to_owned()).ok();
     restored.ask(Request::Operate(Box::new(Operate::new(Act::Accept(client.clone()), reason))));

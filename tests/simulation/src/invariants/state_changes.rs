@@ -7,11 +7,11 @@ use ratified_core::{
 };
 use ratified_protocol::{ActKind, ClientName, EndReason, Outcome, TxnId, TxnState, Verdict as Known};
 
-use super::{Oracle, Verdict, calls, calls::Call, ensure};
+use super::{CheckResult, Oracle, calls, calls::Call, ensure};
 
 /// A record that a step changed.
 #[derive(Debug, Clone, Copy)]
-pub struct Change<'a> {
+pub struct RecordChange<'a> {
     /// When the step was judged.
     pub now: Now,
     /// What was carried out.
@@ -30,17 +30,17 @@ pub struct Change<'a> {
 
 /// A changed header.
 #[derive(Clone, Copy)]
-struct Header<'a> {
-    change: &'a Change<'a>,
+struct TxnChange<'a> {
+    change: &'a RecordChange<'a>,
     client: &'a ClientName,
     id: TxnId,
     before: Option<&'a TransactionRecord>,
     after: Option<&'a TransactionRecord>,
 }
 
-type HeaderCheck = fn(&Header<'_>) -> Verdict;
+type TxnCheck = fn(&TxnChange<'_>) -> CheckResult;
 
-const HEADER_CHECKS: &[(&str, HeaderCheck)] = &[
+const TXN_CHECKS: &[(&str, TxnCheck)] = &[
     ("a transaction moves along the table of transitions", header_moves_legally),
     ("nothing but begin creates a live transaction", only_begin_creates),
     ("what begin and prepare said stays", header_keeps_identity),
@@ -55,12 +55,12 @@ const HEADER_CHECKS: &[(&str, HeaderCheck)] = &[
 ///
 /// # Errors
 /// The property that does not hold, and where.
-pub fn check(change: &Change<'_>) -> Verdict {
+pub fn check(change: &RecordChange<'_>) -> CheckResult {
     match change.key {
         Key::Transaction(client, id) => {
             let header =
-                Header { change, client, id: *id, before: as_header(change.before), after: as_header(change.after) };
-            for (name, check) in HEADER_CHECKS {
+                TxnChange { change, client, id: *id, before: as_header(change.before), after: as_header(change.after) };
+            for (name, check) in TXN_CHECKS {
                 check(&header).map_err(|place| format!("{name}: {client}/{id} {place}"))?;
             }
             Ok(())
@@ -77,7 +77,8 @@ pub fn check(change: &Change<'_>) -> Verdict {
         Key::Payload(client, id) => payload_is_written_once(change, client, *id),
         Key::Client(client) => super::client_changes::check(change, client),
         Key::Participant(name) => {
-            let asked = matches!(calls::act(change.input), Some(Act::Retire(p) | Act::Reinstate(p)) if p == name);
+            let asked =
+                matches!(calls::operator_action(change.input), Some(Act::Retire(p) | Act::Reinstate(p)) if p == name);
             ensure(asked, || format!("only an operator retires and reinstates: {name}"))
         }
         Key::Audit(number) => acts_are_recorded(change, *number),
@@ -98,7 +99,7 @@ fn as_outcome(record: Option<&Record>) -> Option<&OutcomeRecord> {
     }
 }
 
-impl Change<'_> {
+impl RecordChange<'_> {
     fn header_now(&self, client: &ClientName, id: TxnId) -> Option<TransactionRecord> {
         match self.machine.record_at(&Key::Transaction(client.clone(), id)) {
             Some(Record::Transaction(_, _, header)) => Some(header),
@@ -106,7 +107,7 @@ impl Change<'_> {
         }
     }
 
-    pub(super) fn client_now(&self, client: &ClientName) -> Option<ratified_core::ClientRecord> {
+    pub(super) fn client_after_step(&self, client: &ClientName) -> Option<ratified_core::ClientRecord> {
         match self.machine.record_at(&Key::Client(client.clone())) {
             Some(Record::Client(_, record)) => Some(record),
             _ => None,
@@ -121,7 +122,7 @@ impl Change<'_> {
     }
 }
 
-impl Change<'_> {
+impl RecordChange<'_> {
     /// What the state machine keeps of a client by now: what it had and still has, and what ended in this step.
     fn outcomes_now(&self, client: &ClientName) -> BTreeMap<TxnId, OutcomeRecord> {
         let ended = self.machine.touched().filter_map(|key| match key {
@@ -133,9 +134,9 @@ impl Change<'_> {
     }
 }
 
-impl Header<'_> {
+impl TxnChange<'_> {
     fn calls(&self) -> impl Iterator<Item = Call<'_>> {
-        calls::about(self.change.input, self.client, self.id)
+        calls::of_txn(self.change.input, self.client, self.id)
     }
 
     fn is_current(&self, call: &Call<'_>) -> bool {
@@ -166,7 +167,7 @@ const fn rank(state: TxnState) -> u8 {
     }
 }
 
-fn header_moves_legally(header: &Header<'_>) -> Verdict {
+fn header_moves_legally(header: &TxnChange<'_>) -> CheckResult {
     let (Some(before), Some(after)) = (header.before, header.after) else {
         let gone = header.before.and_then(|h| h.state.outcome());
         let outcome = header.change.outcome_now(header.client, header.id).map(|o| o.outcome);
@@ -179,7 +180,7 @@ fn header_moves_legally(header: &Header<'_>) -> Verdict {
     ensure(onward && same, || format!("{} became {}", before.state, after.state))
 }
 
-fn only_begin_creates(header: &Header<'_>) -> Verdict {
+fn only_begin_creates(header: &TxnChange<'_>) -> CheckResult {
     if header.before.is_some() {
         return Ok(());
     }
@@ -188,14 +189,14 @@ fn only_begin_creates(header: &Header<'_>) -> Verdict {
     ensure(begun, || "appeared without a begin of the current epoch".to_owned())?;
     let key = (header.client.clone(), header.id);
     ensure(!oracle.was_evicted(&key), || "began at or below the watermark".to_owned())?;
-    let fact = oracle.fact(&key);
+    let fact = oracle.reported_txn(&key);
     let known = fact.is_some_and(|f| f.outcome.is_some() || f.expired);
     let kept = oracle.memory.contains_key(&Key::Outcome(header.client.clone(), header.id));
     let last = oracle.client(header.client).and_then(|c| c.last_committed).is_some_and(|l| l.txn_id == header.id);
     ensure(!known && !kept && !last, || "was resurrected".to_owned())
 }
 
-fn header_keeps_identity(header: &Header<'_>) -> Verdict {
+fn header_keeps_identity(header: &TxnChange<'_>) -> CheckResult {
     let (Some(b), Some(a)) = (header.before, header.after) else { return Ok(()) };
     let same = b.epoch == a.epoch
         && b.timeout_ms == a.timeout_ms
@@ -210,7 +211,7 @@ fn header_keeps_identity(header: &Header<'_>) -> Verdict {
     ensure(b.decision.is_none() || b.decision == a.decision, || "was decided otherwise".to_owned())
 }
 
-fn prepare_has_a_cause(header: &Header<'_>) -> Verdict {
+fn prepare_has_a_cause(header: &TxnChange<'_>) -> CheckResult {
     let becomes = header.after.is_some_and(|h| h.state == TxnState::Prepared);
     let was = header.before.is_some_and(|h| h.state == TxnState::Prepared);
     let asked = header.calls().any(|c| matches!(c, Call::Prepare(_)) && header.is_current(&c));
@@ -218,12 +219,12 @@ fn prepare_has_a_cause(header: &Header<'_>) -> Verdict {
 }
 
 /// What the group had answered before the step.
-fn asked<'a>(header: &Header<'a>) -> Option<&'a CheckBackRecord> {
+fn asked<'a>(header: &TxnChange<'a>) -> Option<&'a CheckBackRecord> {
     header.before.filter(|h| h.state == TxnState::Prepared)?.check_back.as_deref()
 }
 
 /// Whether the step brings this answer of the group that is asked.
-fn is_answered(header: &Header<'_>, answer: Known, number: Option<u64>) -> bool {
+fn is_answered(header: &TxnChange<'_>, answer: Known, number: Option<u64>) -> bool {
     let Some(asked) = asked(header) else { return false };
     let fits = |call: Call<'_>| {
         matches!(call, Call::Check(request) if request.answer == answer && request.group == asked.group
@@ -232,14 +233,14 @@ fn is_answered(header: &Header<'_>, answer: Known, number: Option<u64>) -> bool 
     header.calls().any(fits)
 }
 
-fn unknown_answers_count_once(header: &Header<'_>) -> Verdict {
+fn unknown_answers_count_once(header: &TxnChange<'_>) -> CheckResult {
     let now = header.after.and_then(|h| h.check_back.as_ref()).map(|asked| asked.unknown_answers);
     let Some((before, now)) = asked(header).map(|asked| asked.unknown_answers).zip(now) else { return Ok(()) };
     let is_next = now == before + 1 && is_answered(header, Known::Unknown, Some(now));
     ensure(now == before || is_next, || format!("{before} became {now}"))
 }
 
-fn decision_has_its_cause(header: &Header<'_>) -> Verdict {
+fn decision_has_its_cause(header: &TxnChange<'_>) -> CheckResult {
     let Some((outcome, reason)) = header.decided() else { return Ok(()) };
     let Some(reason) = reason else { return Ok(()) };
     let held = match reason {
@@ -266,7 +267,7 @@ fn decision_has_its_cause(header: &Header<'_>) -> Verdict {
     ensure(held, || format!("{from:?} was {outcome} for {reason:?} without cause"))
 }
 
-fn committed_by_client(header: &Header<'_>) -> bool {
+fn committed_by_client(header: &TxnChange<'_>) -> bool {
     let from = header.before.map(|h| h.state);
     let requires = header.before.or(header.after).is_some_and(|h| h.require_prepare);
     let prepared_here = header.calls().any(|c| matches!(c, Call::Prepare(_)));
@@ -281,7 +282,7 @@ fn committed_by_client(header: &Header<'_>) -> bool {
     })
 }
 
-fn was_due(header: &Header<'_>, state: TxnState) -> bool {
+fn was_due(header: &TxnChange<'_>, state: TxnState) -> bool {
     let key = (header.client.clone(), header.id);
     let deadline = header.change.oracle.deadlines.get(&key);
     header.before.is_some_and(|h| h.state == state) && deadline.is_some_and(|d| *d <= header.change.now.uptime)
@@ -289,12 +290,12 @@ fn was_due(header: &Header<'_>, state: TxnState) -> bool {
 
 /// An `open` has raised the client's epoch above the transaction's, in this step or in an earlier one whose pages have not
 /// come to it yet.
-fn overtaken_by_open(header: &Header<'_>) -> bool {
-    let Some(now) = header.change.client_now(header.client) else { return false };
+fn overtaken_by_open(header: &TxnChange<'_>) -> bool {
+    let Some(now) = header.change.client_after_step(header.client) else { return false };
     header.before.is_some_and(|h| h.state == TxnState::Open && h.epoch < now.epoch)
 }
 
-fn terminal_when_all_acked(header: &Header<'_>) -> Verdict {
+fn terminal_when_all_acked(header: &TxnChange<'_>) -> CheckResult {
     let (Some(before), None) = (header.before, header.after) else { return Ok(()) };
     let key = (header.client.clone(), header.id);
     let is_gone = |name| {
@@ -310,7 +311,7 @@ fn terminal_when_all_acked(header: &Header<'_>) -> Verdict {
     ensure(missing.is_none(), || format!("{missing:?} has not"))
 }
 
-fn participants_join_only_open(header: &Header<'_>) -> Verdict {
+fn participants_join_only_open(header: &TxnChange<'_>) -> CheckResult {
     let (Some(before), Some(after)) = (header.before, header.after) else { return Ok(()) };
     if before.participants == after.participants {
         return Ok(());
@@ -328,7 +329,7 @@ fn participants_join_only_open(header: &Header<'_>) -> Verdict {
                     let record = header.change.machine.record_at(&Key::Participant(entry.name.clone()));
                     matches!(record, Some(Record::Participant(_, record)) if record.retired)
                 }
-                input => matches!(calls::act(input), Some(Act::Retire(name)) if *name == entry.name),
+                input => matches!(calls::operator_action(input), Some(Act::Retire(name)) if *name == entry.name),
             };
             ensure(leaves, || format!("{} left by itself", entry.name))?;
         }
@@ -336,7 +337,7 @@ fn participants_join_only_open(header: &Header<'_>) -> Verdict {
     ensure(before.participants.len() <= after.participants.len(), || "somebody was dropped".to_owned())
 }
 
-fn acks_follow_decisions(change: &Change<'_>, client: &ClientName, id: TxnId) -> Verdict {
+fn acks_follow_decisions(change: &RecordChange<'_>, client: &ClientName, id: TxnId) -> CheckResult {
     let header = change.header_now(client, id);
     match change.after {
         Some(_) => {
@@ -347,16 +348,16 @@ fn acks_follow_decisions(change: &Change<'_>, client: &ClientName, id: TxnId) ->
     }
 }
 
-fn payload_is_written_once(change: &Change<'_>, client: &ClientName, id: TxnId) -> Verdict {
+fn payload_is_written_once(change: &RecordChange<'_>, client: &ClientName, id: TxnId) -> CheckResult {
     let live = change.header_now(client, id).is_some();
-    let last = change.client_now(client).and_then(|c| c.last_committed).is_some_and(|l| l.txn_id == id);
+    let last = change.client_after_step(client).and_then(|c| c.last_committed).is_some_and(|l| l.txn_id == id);
     ensure(change.before.is_none() || change.after.is_none(), || format!("{client}/{id} payload rewritten"))?;
     let needed = live || last;
     ensure(change.after.is_some() == needed, || format!("{client}/{id} payload, needed {needed}"))
 }
 
 /// An act is recorded once, by the step that takes effect, behind all others; nothing but its age removes it.
-fn acts_are_recorded(change: &Change<'_>, number: u64) -> Verdict {
+fn acts_are_recorded(change: &RecordChange<'_>, number: u64) -> CheckResult {
     let place = |why: &str| format!("audit {number}: {why}");
     let numbers =
         || change.oracle.memory.keys().filter_map(|key| if let Key::Audit(n) = key { Some(*n) } else { None });
@@ -364,7 +365,7 @@ fn acts_are_recorded(change: &Change<'_>, number: u64) -> Verdict {
         (None, Some(Record::Audit(_, act))) => {
             // A client is forgotten page by page, and the act takes effect with the last of them.
             let is_ended = act.act == ActKind::Forget && matches!(change.input, Input::Sweep(Sweep::Calls));
-            ensure(is_ended || calls::act(change.input).is_some(), || place("nobody acted"))?;
+            ensure(is_ended || calls::operator_action(change.input).is_some(), || place("nobody acted"))?;
             ensure(numbers().max().unwrap_or(0) + 1 == number, || place("left a gap"))
         }
         (Some(Record::Audit(_, act)), None) => {
@@ -375,16 +376,16 @@ fn acts_are_recorded(change: &Change<'_>, number: u64) -> Verdict {
     }
 }
 
-fn outcome_agrees(change: &Change<'_>, client: &ClientName, id: TxnId, after: &OutcomeRecord) -> Verdict {
+fn outcome_agrees(change: &RecordChange<'_>, client: &ClientName, id: TxnId, after: &OutcomeRecord) -> CheckResult {
     let place = || format!("the preserver keeps what was decided: {client}/{id} {after:?}");
-    let header = change.oracle.header(client, id);
+    let header = change.oracle.unfinished_txn(client, id);
     match header.and_then(|h| h.decision) {
         Some(decision) => {
             let outcome = header.and_then(|h| h.state.outcome());
             ensure(outcome == Some(after.outcome) && decision.reason == after.end_reason, place)?;
         }
         None => {
-            let begun = calls::about(change.input, client, id).any(|c| matches!(c, Call::Begin(_)));
+            let begun = calls::of_txn(change.input, client, id).any(|c| matches!(c, Call::Begin(_)));
             ensure(header.is_some() || begun, place)?;
         }
     }
@@ -392,15 +393,20 @@ fn outcome_agrees(change: &Change<'_>, client: &ClientName, id: TxnId, after: &O
     ensure(after.ended <= change.machine.uptime(), || format!("a stamp from the future: {client}/{id}"))?;
     let later = change.oracle.outcomes(client).find(|(i, o)| *i != id && o.termination >= after.termination);
     // Outcomes of the same step come in order of ids, not of termination.
-    let same_step = later.is_some_and(|(i, _)| calls::about(change.input, client, i).next().is_some());
+    let same_step = later.is_some_and(|(i, _)| calls::of_txn(change.input, client, i).next().is_some());
     ensure(later.is_none() || same_step || !matches!(change.input, Input::Request { .. }), || {
         format!("terminations are in order: {client}/{id}")
     })
 }
 
-fn outcome_is_dropped_legally(change: &Change<'_>, client: &ClientName, id: TxnId, before: &OutcomeRecord) -> Verdict {
+fn outcome_is_dropped_legally(
+    change: &RecordChange<'_>,
+    client: &ClientName,
+    id: TxnId,
+    before: &OutcomeRecord,
+) -> CheckResult {
     let place = |why: &str| format!("eviction is legal: {client}/{id} {before:?} {why}");
-    let record = change.client_now(client).ok_or_else(|| place("its client is gone"))?;
+    let record = change.client_after_step(client).ok_or_else(|| place("its client is gone"))?;
     let covered = record.evicted_through.is_some_and(|through| id <= through);
     let last = record.last_committed.is_some_and(|l| l.txn_id == id);
     ensure(covered || last, || place("left no watermark"))?;
@@ -433,9 +439,9 @@ fn outcome_is_dropped_legally(change: &Change<'_>, client: &ClientName, id: TxnI
 ///
 /// # Errors
 /// The property that does not hold, and where.
-pub fn after_step(oracle: &Oracle, now: Now, input: &Input, machine: &StateMachine) -> Verdict {
+pub fn check_after_step(oracle: &Oracle, now: Now, input: &Input, machine: &StateMachine) -> CheckResult {
     let due = |key: &super::TxnKey| oracle.deadlines.get(key).is_some_and(|d| *d <= now.uptime);
-    for (client, id, _) in calls::calls(input) {
+    for (client, id, _) in calls::of_input(input) {
         let key = (client.clone(), id);
         // A call behind the item that stopped its batch is not looked at.
         let single = !matches!(input, Input::Request { request: Request::Batch { .. }, .. });

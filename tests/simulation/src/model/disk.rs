@@ -12,11 +12,11 @@ use std::{
 use ratified_coordinator::store::{Batch, Change, Claim, Store, StoreError, StoreStatus, Visit};
 
 use super::rng::Rng;
-use crate::defects::model_defect::{Fault, Faults};
+use crate::defects::model_defect::{ModelDefect, SeededDefect};
 
 /// Where a load is cut short.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum LoadCut {
+pub enum LoadCrashPoint {
     /// After some of it was read; nothing was rewritten.
     Reading,
     /// Everything was rewritten, but the load record was not written.
@@ -34,38 +34,38 @@ const SLACK_BYTES: u64 = 2000;
 
 /// The state of the disk, shared by the process that uses it and the world that breaks it.
 #[derive(Debug, Default)]
-pub struct Platter {
+pub struct DiskState {
     /// What no crash takes.
     base: Map,
     /// The batches that made it so, since the last round of rewriting began; a load leaves one that puts everything.
     history: Vec<Batch>,
     /// How often what came before a round was given up.
-    pub rounds: u64,
+    pub compactions: u64,
     /// Written after that, oldest first, and whether a sync reached it.
     tail: Vec<(Batch, bool)>,
     /// How much of the tail was there when the process started: syncing the file again does not reach it.
     leftover: usize,
     last_batch: u64,
     /// Cut the next load here.
-    pub cut: Option<LoadCut>,
+    pub load_crash_point: Option<LoadCrashPoint>,
     /// So many writes and syncs succeed before ...
-    pub failing_after: u64,
+    pub successes_before_failure: u64,
     /// ... so many fail.
-    pub failing: u64,
+    pub failures_left: u64,
     /// What the store was told wrongly.
-    pub misuse: Option<String>,
+    pub contract_violation: Option<String>,
 }
 
 /// A handle on the disk.
 #[derive(Debug, Clone)]
 pub struct Disk {
-    platter: Arc<Mutex<Platter>>,
+    state: Arc<Mutex<DiskState>>,
     status: Arc<StoreStatus>,
-    faults: Faults,
+    faults: SeededDefect,
 }
 
-impl Platter {
-    fn fold(&mut self) {
+impl DiskState {
+    fn apply_synced(&mut self) {
         let synced = self.tail.iter().take_while(|(_, synced)| *synced).count();
         for (batch, _) in self.tail.drain(..synced) {
             apply(&mut self.base, &batch);
@@ -75,7 +75,7 @@ impl Platter {
                 self.history.retain(|batch| batch.number >= since);
                 self.base.clear();
                 self.history.iter().for_each(|batch| apply(&mut self.base, batch));
-                self.rounds += 1;
+                self.compactions += 1;
             }
         }
     }
@@ -102,25 +102,25 @@ fn apply(map: &mut Map, batch: &Batch) {
 
 impl Disk {
     /// An empty disk.
-    pub fn new(faults: Faults) -> Self {
+    pub fn new(faults: SeededDefect) -> Self {
         let status = StoreStatus::default();
         status.set_slack_bytes(SLACK_BYTES);
-        Self { platter: Arc::default(), status: Arc::new(status), faults }
+        Self { state: Arc::default(), status: Arc::new(status), faults }
     }
 
     /// The state of the disk.
-    pub fn platter(&self) -> std::sync::MutexGuard<'_, Platter> {
-        self.platter.lock().unwrap_or_else(PoisonError::into_inner)
+    pub fn state(&self) -> std::sync::MutexGuard<'_, DiskState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// What no crash takes.
     pub fn with_synced<R>(&self, look: impl FnOnce(&Map) -> R) -> R {
-        look(&self.platter().base)
+        look(&self.state().base)
     }
 
     /// What a process that starts now would read.
-    pub fn readable(&self) -> Map {
-        let platter = self.platter();
+    pub fn readable_entries(&self) -> Map {
+        let platter = self.state();
         let mut map = platter.base.clone();
         platter.tail.iter().for_each(|(batch, _)| apply(&mut map, batch));
         map
@@ -129,7 +129,7 @@ impl Disk {
     /// The process dies: some suffix of what was never synced is gone. Returns how many batches were lost and how
     /// many survived unsynced.
     pub fn crash(&self, rng: &mut Rng) -> (usize, usize) {
-        let mut platter = self.platter();
+        let mut platter = self.state();
         let all = platter.unsynced().count();
         let kept = rng.below(all as u64 + 1) as usize;
         let mut seen = 0;
@@ -137,27 +137,27 @@ impl Disk {
             seen += usize::from(!synced);
             *synced || seen <= kept
         });
-        platter.fold();
+        platter.apply_synced();
         platter.leftover = platter.tail.len();
         platter.last_batch = 0;
         (all - kept, kept)
     }
 
-    fn cut_here(&self, cut: LoadCut) -> Result<(), StoreError> {
-        let mut platter = self.platter();
-        if platter.cut == Some(cut) {
-            platter.cut = None;
+    fn cut_here(&self, cut: LoadCrashPoint) -> Result<(), StoreError> {
+        let mut platter = self.state();
+        if platter.load_crash_point == Some(cut) {
+            platter.load_crash_point = None;
             return Err(StoreError::indeterminate("load", "cut short"));
         }
         Ok(())
     }
 
     fn fails(&self) -> Result<(), StoreError> {
-        let mut platter = self.platter();
-        if platter.failing > 0 && platter.failing_after > 0 {
-            platter.failing_after -= 1;
-        } else if platter.failing > 0 {
-            platter.failing -= 1;
+        let mut platter = self.state();
+        if platter.failures_left > 0 && platter.successes_before_failure > 0 {
+            platter.successes_before_failure -= 1;
+        } else if platter.failures_left > 0 {
+            platter.failures_left -= 1;
             return Err(StoreError::indeterminate("write or sync", "input/output error"));
         }
         Ok(())
@@ -170,44 +170,44 @@ impl Store for Disk {
     }
 
     fn load(&mut self, visit: &mut Visit<'_>) -> Result<(), StoreError> {
-        let map = self.readable();
+        let map = self.readable_entries();
         map.iter().try_for_each(|(key, value)| visit(key, value))?;
-        self.cut_here(LoadCut::Reading)?;
+        self.cut_here(LoadCrashPoint::Reading)?;
         self.fails()?;
-        if !self.faults.has(Fault::LoadNotRewritten) {
-            let mut platter = self.platter();
+        if !self.faults.is(ModelDefect::LoadNotRewritten) {
+            let mut platter = self.state();
             let changes = map.iter().map(|(key, value)| Change { key: key.clone(), value: Some(value.clone()) });
             platter.history = vec![Batch { changes: changes.collect(), ..Batch::default() }];
             platter.base = map;
             platter.tail.clear();
             platter.leftover = 0;
         }
-        self.cut_here(LoadCut::Rewritten)
+        self.cut_here(LoadCrashPoint::Rewritten)
     }
 
     fn write(&mut self, _claim: Claim, batch: Batch) -> Result<(), StoreError> {
         self.fails()?;
-        let mut platter = self.platter();
+        let mut platter = self.state();
         if platter.last_batch > 0 && batch.number != platter.last_batch + 1 {
-            platter.misuse = Some(format!("batch {} after {}", batch.number, platter.last_batch));
+            platter.contract_violation = Some(format!("batch {} after {}", batch.number, platter.last_batch));
         }
         platter.last_batch = batch.number;
         platter.tail.push((batch, false));
         drop(platter);
-        self.cut_here(LoadCut::Written)
+        self.cut_here(LoadCrashPoint::Written)
     }
 
     fn sync(&mut self) -> Result<(), StoreError> {
         self.fails()?;
-        if !self.faults.has(Fault::SyncSkipped) {
-            let mut platter = self.platter();
+        if !self.faults.is(ModelDefect::SyncSkipped) {
+            let mut platter = self.state();
             // The leftover of an earlier process looks clean to this one's sync.
             let leftover = platter.leftover;
             platter.tail.iter_mut().skip(leftover).for_each(|(_, synced)| *synced = true);
-            platter.fold();
+            platter.apply_synced();
             let bytes = platter.history.iter().map(Batch::bytes).sum::<usize>() as u64;
             self.status.set_log_bytes(bytes, bytes);
         }
-        self.cut_here(LoadCut::Synced)
+        self.cut_here(LoadCrashPoint::Synced)
     }
 }

@@ -19,11 +19,11 @@ pub struct Row {
 
 /// How a commit went.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Committed {
+pub enum CommitResult {
     /// It became visible now.
-    Now,
+    Published,
     /// It was visible already; the marker is the proof.
-    Already,
+    AlreadyPublished,
 }
 
 /// Staged and visible rows, by transaction.
@@ -44,16 +44,16 @@ impl Sink {
     ///
     /// # Errors
     /// Neither staged nor visible: lost by the sink.
-    pub fn commit(&mut self, key: &TxnKey) -> Result<Committed, String> {
+    pub fn commit(&mut self, key: &TxnKey) -> Result<CommitResult, String> {
         if self.markers.contains(key) {
-            return Ok(Committed::Already);
+            return Ok(CommitResult::AlreadyPublished);
         }
         let rows = self.staged.remove(key).ok_or_else(|| format!("{key:?} is not staged"))?;
         self.markers.insert(key.clone());
         for row in rows {
             *self.visible.entry(row).or_default() += 1;
         }
-        Ok(Committed::Now)
+        Ok(CommitResult::Published)
     }
 
     /// Removes what is staged under a transaction.
@@ -79,12 +79,12 @@ impl Sink {
     }
 
     /// A row that is visible more than once.
-    pub fn twice(&self) -> Option<Row> {
+    pub fn find_duplicate(&self) -> Option<Row> {
         self.visible.iter().find(|(_, times)| **times > 1).map(|(row, _)| *row)
     }
 
     /// How often a row is visible.
-    pub fn times(&self, row: Row) -> u64 {
+    pub fn visible_count(&self, row: Row) -> u64 {
         self.visible.get(&row).copied().unwrap_or_default()
     }
 }

@@ -15,8 +15,8 @@ pub use state::State;
 use stateright::{Checker, Expectation, HasDiscoveries, Model, Property};
 
 use crate::{
-    actors::{begin, call, client, commit, handle, id_of, participant, prepare},
-    defects::model_defect::Faults,
+    actors::{begin, client_name, commit, handle_payload, participant_name, prepare, txn_id_from_number, txn_request},
+    defects::model_defect::SeededDefect,
 };
 
 /// How long an OPEN transaction lives, in ticks of [`Action::Elapse`].
@@ -24,15 +24,15 @@ pub const TIMEOUT_MS: u64 = 10;
 
 /// What is searched.
 #[derive(Debug, Clone)]
-pub struct Space {
+pub struct StateSpace {
     /// Messages that may arrive at any time, any number of times.
     pub messages: Vec<Request>,
     /// The transactions they are about.
     pub ids: Vec<TxnId>,
     /// A defect to find.
-    pub fault: Faults,
+    pub defect: SeededDefect,
     /// How many steps may wait for the batch in flight.
-    pub queue: u8,
+    pub max_queued_steps: u8,
     /// How often the coordinator crashes.
     pub crashes: u8,
     /// How often time passes, with or without a sweep.
@@ -42,8 +42,8 @@ pub struct Space {
 }
 
 /// Whose transactions they are.
-pub fn owner() -> ClientName {
-    client("c")
+pub fn owning_client() -> ClientName {
+    client_name("c")
 }
 
 fn incarnation(number: u128) -> Incarnation {
@@ -52,12 +52,12 @@ fn incarnation(number: u128) -> Incarnation {
 
 fn open(number: u128) -> Request {
     let body = OpenRequest { incarnation: incarnation(number), owner: None, create: true, generation: None };
-    Request::Open { client: owner(), body, by: None }
+    Request::Open { client: owning_client(), body, by: None }
 }
 
 /// What a search came to.
 #[derive(Debug)]
-pub struct Found {
+pub struct SearchResult {
     /// Different states.
     pub states: usize,
     /// The first `always` property that was broken, what was wrong, and the way there.
@@ -66,13 +66,13 @@ pub struct Found {
     pub unreached: Vec<String>,
 }
 
-impl Space {
+impl StateSpace {
     /// Searches all of it, on as many threads.
-    pub fn search(self, threads: usize) -> Found {
+    pub fn search(self, threads: usize) -> SearchResult {
         let sometimes: Vec<_> =
             self.properties().into_iter().filter(|p| matches!(p.expectation, Expectation::Sometimes)).collect();
         let checker = self.checker().threads(threads).finish_when(HasDiscoveries::AnyFailures).spawn_bfs().join();
-        let mut found = Found { states: checker.unique_state_count(), broken: None, unreached: Vec::new() };
+        let mut found = SearchResult { states: checker.unique_state_count(), broken: None, unreached: Vec::new() };
         let discoveries = checker.discoveries();
         for property in &sometimes {
             if !discoveries.contains_key(property.name) {
@@ -81,7 +81,7 @@ impl Space {
         }
         for (name, path) in discoveries {
             if sometimes.iter().all(|p| p.name != name) {
-                let what = path.last_state().wrong.as_ref().map_or_else(String::new, |(_, what)| what.clone());
+                let what = path.last_state().violation.as_ref().map_or_else(String::new, |(_, what)| what.clone());
                 found.broken.get_or_insert((name.to_owned(), what, path.into_actions()));
             }
         }
@@ -89,17 +89,17 @@ impl Space {
     }
 
     /// One transaction with two participants, prepared: an owner, a second owner, a committer, an aborter, late acks.
-    pub fn prepared() -> Self {
-        let id = id_of(1);
+    pub fn one_prepared_txn() -> Self {
+        let id = txn_id_from_number(1);
         let epoch = Epoch::FIRST;
-        let txn = |txn_call| call(&owner(), id, txn_call);
-        let ack = |name: &str, outcome| txn(TxnCall::Ack(participant(name), AckRequest { outcome }));
-        let members = vec![participant("p"), participant("q")];
+        let txn = |txn_call| txn_request(&owning_client(), id, txn_call);
+        let ack = |name: &str, outcome| txn(TxnCall::Ack(participant_name(name), AckRequest { outcome }));
+        let members = vec![participant_name("p"), participant_name("q")];
         let messages = vec![
             open(1),
             open(2),
             txn(begin(epoch, TIMEOUT_MS, true, members)),
-            txn(prepare(epoch, 5, handle(id), None)),
+            txn(prepare(epoch, 5, handle_payload(id), None)),
             txn(commit(None)),
             txn(TxnCall::Abort(EpochRequest { epoch: Some(Epoch::new(2)) })),
             ack("p", Outcome::Committed),
@@ -107,27 +107,44 @@ impl Space {
             ack("p", Outcome::Aborted),
             ack("q", Outcome::Aborted),
         ];
-        Self { messages, ids: vec![id], fault: Faults::None, queue: 2, crashes: 3, ticks: 3, evictions: 1 }
+        Self {
+            messages,
+            ids: vec![id],
+            defect: SeededDefect::None,
+            max_queued_steps: 2,
+            crashes: 3,
+            ticks: 3,
+            evictions: 1,
+        }
     }
 
     /// Two transactions of one client, committed straight from OPEN: their outcomes share batches and watermarks.
-    pub fn two() -> Self {
-        let ids = [id_of(1), id_of(2)];
+    pub fn two_txns() -> Self {
+        let ids = [txn_id_from_number(1), txn_id_from_number(2)];
         let epoch = Epoch::FIRST;
         let mut messages = vec![open(1)];
         for id in ids {
-            messages.push(call(&owner(), id, begin(epoch, TIMEOUT_MS, false, Vec::new())));
-            let request = CommitRequest { epoch: Some(epoch), payload: Some(handle(id)), ..CommitRequest::default() };
-            messages.push(call(&owner(), id, TxnCall::Commit(request)));
-            messages.push(call(&owner(), id, TxnCall::Abort(EpochRequest { epoch: Some(epoch) })));
+            messages.push(txn_request(&owning_client(), id, begin(epoch, TIMEOUT_MS, false, Vec::new())));
+            let request =
+                CommitRequest { epoch: Some(epoch), payload: Some(handle_payload(id)), ..CommitRequest::default() };
+            messages.push(txn_request(&owning_client(), id, TxnCall::Commit(request)));
+            messages.push(txn_request(&owning_client(), id, TxnCall::Abort(EpochRequest { epoch: Some(epoch) })));
         }
-        Self { messages, ids: ids.to_vec(), fault: Faults::None, queue: 2, crashes: 3, ticks: 1, evictions: 1 }
+        Self {
+            messages,
+            ids: ids.to_vec(),
+            defect: SeededDefect::None,
+            max_queued_steps: 2,
+            crashes: 3,
+            ticks: 1,
+            evictions: 1,
+        }
     }
 
     /// A smaller one with this defect.
     #[must_use]
-    pub fn with(self, fault: Faults) -> Self {
-        Self { fault, queue: 1, crashes: 1, ticks: 1, evictions: 1, ..self }
+    pub fn with_defect(self, fault: SeededDefect) -> Self {
+        Self { defect: fault, max_queued_steps: 1, crashes: 1, ticks: 1, evictions: 1, ..self }
     }
 
     /// N = 0 and no retention: a sweep evicts whatever has ended.
@@ -142,7 +159,7 @@ pub enum Action {
     /// A message arrives.
     Deliver(usize),
     /// The participants pull.
-    Pull,
+    PollDecisions,
     /// The batch is synced.
     Sync,
     /// The coordinator dies; whether the written batch survives.
@@ -157,17 +174,17 @@ pub enum Action {
     Evict,
 }
 
-impl Model for Space {
+impl Model for StateSpace {
     type State = State;
     type Action = Action;
 
     fn init_states(&self) -> Vec<State> {
-        self.fault.seed();
+        self.defect.activate();
         vec![State::new(self)]
     }
 
     fn actions(&self, state: &State, actions: &mut Vec<Action>) {
-        if state.wrong.is_some() {
+        if state.violation.is_some() {
             return;
         }
         if !state.is_up() {
@@ -177,31 +194,31 @@ impl Model for Space {
         if state.is_in_flight() {
             actions.push(Action::Sync);
         }
-        if state.crashes > 0 {
+        if state.crashes_left > 0 {
             actions.push(Action::Crash(false));
             if state.is_in_flight() {
                 actions.push(Action::Crash(true));
             }
         }
-        if state.is_full(self) {
+        if state.is_queue_full(self) {
             return;
         }
         actions.extend((0..self.messages.len()).map(Action::Deliver));
-        actions.push(Action::Pull);
-        if state.ticks > 0 {
+        actions.push(Action::PollDecisions);
+        if state.ticks_left > 0 {
             actions.extend([Action::Elapse, Action::Sweep]);
         }
-        if state.evictions > 0 {
+        if state.evictions_left > 0 {
             actions.push(Action::Evict);
         }
     }
 
     fn next_state(&self, last: &State, action: Action) -> Option<State> {
-        self.fault.seed();
+        self.defect.activate();
         let mut state = last.clone();
         match action {
             Action::Deliver(index) => state.deliver(self, index),
-            Action::Pull => state.pull(self),
+            Action::PollDecisions => state.poll_decisions(self),
             Action::Sync => state.sync(self),
             Action::Crash(survives) => state.crash(survives),
             Action::Load => state.load(self),
@@ -211,12 +228,12 @@ impl Model for Space {
                 state.step(self, None, Input::Sweep(Sweep::Timeouts));
             }
             Action::Evict => {
-                state.evictions -= 1;
+                state.evictions_left -= 1;
                 state.step(self, None, Input::Sweep(Sweep::Gc));
             }
         }
-        state.hand_over();
-        state.settle();
+        state.write_batch();
+        state.update_fingerprint();
         (state != *last).then_some(state)
     }
 

@@ -4,8 +4,8 @@ use ratified_protocol::{Outcome, TxnId, TxnState};
 use stateright::Property;
 
 use super::{
-    Space, State,
-    state::{Level, Told},
+    State, StateSpace,
+    state::{Observation, ReportedStatus},
 };
 
 /// Properties that a step or an answer can break; each is an `always` of its own.
@@ -25,24 +25,26 @@ const AT_STEPS: &[&str] = &[
 ];
 
 /// Every property.
-pub fn all() -> Vec<Property<Space>> {
+pub fn all() -> Vec<Property<StateSpace>> {
     let mut all = vec![
-        Property::<Space>::always("no participant hears both outcomes", |_, state: &State| {
-            !state.heard.iter().any(|(name, id, outcome)| {
-                Outcome::ALL.iter().any(|other| other != outcome && state.heard.contains(&(name.clone(), *id, *other)))
+        Property::<StateSpace>::always("no participant hears both outcomes", |_, state: &State| {
+            !state.received_decisions.iter().any(|(name, id, outcome)| {
+                Outcome::ALL
+                    .iter()
+                    .any(|other| other != outcome && state.received_decisions.contains(&(name.clone(), *id, *other)))
             })
         }),
-        Property::<Space>::always("all answers about one id agree", |space: &Space, state: &State| {
-            space.ids.iter().all(|id| state.told.get(id) != Some(&Level::Torn))
+        Property::<StateSpace>::always("all answers about one id agree", |space: &StateSpace, state: &State| {
+            space.ids.iter().all(|id| state.reported.get(id) != Some(&ReportedStatus::BothOutcomes))
         }),
-        Property::<Space>::sometimes("a commit is told", |space: &Space, state: &State| {
-            space.ids.iter().any(|id| state.told.get(id) == Some(&Level::Terminal(Outcome::Committed)))
+        Property::<StateSpace>::sometimes("a commit is told", |space: &StateSpace, state: &State| {
+            space.ids.iter().any(|id| state.reported.get(id) == Some(&ReportedStatus::Terminal(Outcome::Committed)))
         }),
-        Property::<Space>::sometimes("an abort is told", |space: &Space, state: &State| {
-            space.ids.iter().any(|id| state.told.get(id) == Some(&Level::Terminal(Outcome::Aborted)))
+        Property::<StateSpace>::sometimes("an abort is told", |space: &StateSpace, state: &State| {
+            space.ids.iter().any(|id| state.reported.get(id) == Some(&ReportedStatus::Terminal(Outcome::Aborted)))
         }),
-        Property::<Space>::sometimes("an outcome expires", |space: &Space, state: &State| {
-            space.ids.iter().any(|id| state.told.get(id) == Some(&Level::Expired))
+        Property::<StateSpace>::sometimes("an outcome expires", |space: &StateSpace, state: &State| {
+            space.ids.iter().any(|id| state.reported.get(id) == Some(&ReportedStatus::Expired))
         }),
     ];
     all.extend(AT_STEPS.iter().map(|name| always(name)));
@@ -51,12 +53,12 @@ pub fn all() -> Vec<Property<Space>> {
 
 /// A property that is looked after at the steps. Stateright takes plain functions, so the name cannot be captured:
 /// there is one function per name.
-fn always(name: &'static str) -> Property<Space> {
+fn always(name: &'static str) -> Property<StateSpace> {
     macro_rules! by_index {
         ($($index:literal),*) => {
             match AT_STEPS.iter().position(|n| *n == name) {
-                $(Some($index) => Property::<Space>::always(name, |_, state: &State| holds(state, $index)),)*
-                _ => Property::<Space>::always(name, |_, _| false),
+                $(Some($index) => Property::<StateSpace>::always(name, |_, state: &State| holds(state, $index)),)*
+                _ => Property::<StateSpace>::always(name, |_, _| false),
             }
         };
     }
@@ -64,44 +66,44 @@ fn always(name: &'static str) -> Property<Space> {
 }
 
 fn holds(state: &State, index: usize) -> bool {
-    state.wrong.as_ref().is_none_or(|(name, _)| *name != AT_STEPS[index])
+    state.violation.as_ref().is_none_or(|(name, _)| *name != AT_STEPS[index])
 }
 
 /// Judges an answer as it leaves.
-pub fn at_telling(state: &mut State, told: Told) {
+pub fn check_observation(state: &mut State, told: Observation) {
     match told {
-        Told::Began(id) => {
+        Observation::Began(id) => {
             let kept = state.durable_state(id).is_some() || has_ended(state, id);
             durable(state, kept, told);
         }
-        Told::Prepared(id) => {
+        Observation::Prepared(id) => {
             let kept = state.durable_state(id).is_some_and(|s| s != TxnState::Open) || has_ended(state, id);
             durable(state, kept, told);
         }
-        Told::Outcome(id, outcome) => {
+        Observation::Outcome(id, outcome) => {
             let kept = state.durable_outcome(id) == Some(outcome) || state.is_evicted(id);
             durable(state, kept, told);
         }
-        Told::Terminal(id, _) => {
+        Observation::Terminal(id, _) => {
             let live = state.durable_state(id).is_some();
             durable(state, !live, told);
         }
-        Told::NotFound(id) => {
-            if state.told.contains_key(&id) {
-                state.wrong("NOT_FOUND is never told of what was acknowledged", || format!("{id}"));
+        Observation::NotFound(id) => {
+            if state.reported.contains_key(&id) {
+                state.record_violation("NOT_FOUND is never told of what was acknowledged", || format!("{id}"));
             }
         }
-        Told::Expired(id) => {
+        Observation::Expired(id) => {
             if !state.is_evicted(id) {
-                state.wrong("EXPIRED is told only below a durable watermark", || format!("{id}"));
+                state.record_violation("EXPIRED is told only below a durable watermark", || format!("{id}"));
             }
         }
-        Told::Opened(incarnation, epoch) => {
+        Observation::Opened(incarnation, epoch) => {
             if state.epochs.get(&epoch).is_some_and(|holder| *holder != incarnation) {
-                state.wrong("an epoch is given to one incarnation", || format!("{epoch}"));
+                state.record_violation("an epoch is given to one incarnation", || format!("{epoch}"));
             }
         }
-        Told::Fenced => {}
+        Observation::Fenced => {}
     }
 }
 
@@ -109,8 +111,8 @@ fn has_ended(state: &State, id: TxnId) -> bool {
     state.durable_outcome(id).is_some() || state.is_evicted(id)
 }
 
-fn durable(state: &mut State, kept: bool, told: Told) {
+fn durable(state: &mut State, kept: bool, told: Observation) {
     if !kept {
-        state.wrong("what is told is durable", || format!("{told:?}"));
+        state.record_violation("what is told is durable", || format!("{told:?}"));
     }
 }

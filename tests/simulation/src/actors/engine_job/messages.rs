@@ -61,7 +61,7 @@ pub enum Failure {
     /// The runtime's end.
     Runtime(Rc<RuntimeError>),
     /// While it opened another owner did, and has written.
-    Overtaken,
+    Superseded,
     /// The sink refused a write or a flush.
     Sink,
     /// The sink has neither the data nor the marker of a committed transaction.

@@ -17,7 +17,7 @@ use self::messages::{Checkpoint, Command, Element, Failure, Report};
 use crate::{
     coverage::probes::Probe,
     model::{
-        scheduler::{ProcId, TaskId},
+        scheduler::{ProcessId, TaskId},
         world::World,
     },
 };
@@ -40,9 +40,9 @@ pub enum Status {
 
 /// How the engine reaches a worker.
 #[derive(Debug, Clone)]
-pub struct Link {
+pub struct WorkerHandle {
     /// Its process.
-    pub proc: ProcId,
+    pub process: ProcessId,
     /// Its main task.
     pub task: TaskId,
     /// What it was told.
@@ -51,18 +51,18 @@ pub struct Link {
 
 /// A job.
 #[derive(Debug)]
-pub struct Job {
+pub struct EngineJob {
     /// Its number.
     pub number: u64,
     /// The name of its sink.
-    pub sink: String,
+    pub sink_name: String,
     /// What the engine knows.
-    pub state: RefCell<State>,
+    pub state: RefCell<EngineState>,
 }
 
 /// What the engine knows.
 #[derive(Debug)]
-pub struct State {
+pub struct EngineState {
     /// Where it stands.
     pub status: Status,
     /// Completed checkpoints, oldest first.
@@ -70,13 +70,13 @@ pub struct State {
     /// The attempt that counts.
     pub attempt: u64,
     /// Workers of that attempt.
-    pub links: Vec<Link>,
+    pub workers: Vec<WorkerHandle>,
     /// Workers of earlier ones that may live on.
-    pub zombies: Vec<ProcId>,
+    pub zombies: Vec<ProcessId>,
     /// Whether any attempt lived on after it was given up.
     pub had_zombies: bool,
     /// Whether it was ever restored from anything but the newest checkpoint.
-    pub rewound: bool,
+    pub was_rewound: bool,
     reports: VecDeque<(u64, u64, Report)>,
     next_checkpoint: u64,
     parallelism: u64,
@@ -84,24 +84,24 @@ pub struct State {
     master: Option<TaskId>,
 }
 
-impl Job {
+impl EngineJob {
     /// A job that has not started.
     pub fn new(number: u64) -> Rc<Self> {
-        let state = State {
+        let state = EngineState {
             status: Status::Running,
             retained: Vec::new(),
             attempt: 0,
-            links: Vec::new(),
+            workers: Vec::new(),
             zombies: Vec::new(),
             had_zombies: false,
-            rewound: false,
+            was_rewound: false,
             reports: VecDeque::new(),
             next_checkpoint: 1,
             parallelism: 0,
             has_completed: false,
             master: None,
         };
-        Rc::new(Self { number, sink: format!("j{number}"), state: RefCell::new(state) })
+        Rc::new(Self { number, sink_name: format!("j{number}"), state: RefCell::new(state) })
     }
 
     /// A worker reports.
@@ -125,8 +125,8 @@ impl Job {
 }
 
 /// Starts the engine of a job.
-pub fn start(world: &Rc<World>, job: &Rc<Job>) {
-    let proc = world.kernel.borrow_mut().process();
+pub fn start(world: &Rc<World>, job: &Rc<EngineJob>) {
+    let proc = world.scheduler.borrow_mut().new_process();
     let (w, j) = (world.clone(), job.clone());
     let task = world.spawn(proc, async move { run(&w, &j).await });
     job.state.borrow_mut().master = Some(task);
@@ -138,19 +138,19 @@ enum End {
     Failed(Option<Failure>),
 }
 
-async fn run(world: &Rc<World>, job: &Rc<Job>) {
+async fn run(world: &Rc<World>, job: &Rc<EngineJob>) {
     let mut older = false;
     loop {
         let restored = choose(world, job, older);
         let newest = job.state.borrow().retained.last().map(|c| c.id);
         let is_rewind = restored.as_ref().map(|c| c.id) != newest;
-        job.state.borrow_mut().rewound |= is_rewind;
+        job.state.borrow_mut().was_rewound |= is_rewind;
         launch(world, job, restored.as_ref());
         let process_faults = u64::from(world.mix.process_faults);
-        if world.strikes(60 * process_faults) {
+        if world.draw_fault(60 * process_faults) {
             // Two starts at once: the first one lives on.
             abandon(world, job, true);
-            world.hit(Probe::ZombieAttempt);
+            world.hit_probe(Probe::ZombieAttempt);
             continue;
         }
         let end = attempt(world, job, is_rewind.then(|| restored.as_ref().map(|c| c.id))).await;
@@ -162,28 +162,28 @@ async fn run(world: &Rc<World>, job: &Rc<Job>) {
             }
             End::Failed(failure) => {
                 older = is_rewind && !failure.as_ref().is_some_and(is_refused_rewind);
-                let zombie = world.strikes(300 * process_faults);
+                let zombie = world.draw_fault(300 * process_faults);
                 world.probes.borrow_mut().add(Probe::ZombieAttempt, u64::from(zombie));
                 abandon(world, job, zombie);
                 if let Some(why) = failure.and_then(|f| judge(world, job, &f, is_rewind)) {
-                    world.note(|| format!("job {} halts: {why}", job.sink));
-                    world.hit(Probe::LoudFailure);
+                    world.trace(|| format!("job {} halts: {why}", job.sink_name));
+                    world.hit_probe(Probe::JobHalted);
                     job.halt(why);
                     return;
                 }
             }
         }
-        world.hit(Probe::JobRestarted);
+        world.hit_probe(Probe::JobRestarted);
         let pause = world.draw(|rng| rng.between(1, 40));
         world.sleep(pause).await;
     }
 }
 
 /// The checkpoint to restore: the newest, or by an operator's order an older one, or none.
-fn choose(world: &World, job: &Job, older: bool) -> Option<Checkpoint> {
+fn choose(world: &World, job: &EngineJob, older: bool) -> Option<Checkpoint> {
     let state = job.state.borrow();
     let newest = state.retained.last().cloned();
-    if older || (world.mix.rewinds && world.strikes(150)) {
+    if older || (world.mix.rewinds && world.draw_fault(150)) {
         let among = state.retained.len() as u64 + 1;
         let index = world.draw(|rng| rng.below(among)) as usize;
         return state.retained.get(index).cloned();
@@ -191,14 +191,14 @@ fn choose(world: &World, job: &Job, older: bool) -> Option<Checkpoint> {
     newest
 }
 
-fn launch(world: &Rc<World>, job: &Rc<Job>, restored: Option<&Checkpoint>) {
+fn launch(world: &Rc<World>, job: &Rc<EngineJob>, restored: Option<&Checkpoint>) {
     let parallelism = world.draw(|rng| rng.between(1, 3));
     let (attempt, first_start) = {
         let mut state = job.state.borrow_mut();
         state.attempt += 1;
         state.reports.clear();
         if state.parallelism != 0 && state.parallelism != parallelism {
-            world.hit(Probe::JobRescaled);
+            world.hit_probe(Probe::JobRescaled);
         }
         state.parallelism = parallelism;
         (state.attempt, !state.has_completed)
@@ -214,29 +214,29 @@ fn launch(world: &Rc<World>, job: &Rc<Job>, restored: Option<&Checkpoint>) {
         let positions = (0..PARTITIONS)
             .filter(|p| p % parallelism == index)
             .map(|p| (p, restored.and_then(|c| c.positions.get(&p)).copied().unwrap_or_default()));
-        let start = worker::Start {
+        let start = worker::WorkerConfig {
             attempt,
-            place: Place::new(index as u32, parallelism as u32).unwrap(),
+            assignment: Place::new(index as u32, parallelism as u32).unwrap(),
             restored: restored.map(|c| c.id),
-            first_start,
+            is_first_start: first_start,
             elements,
             positions: positions.collect(),
         };
         links.push(worker::spawn(world, job, start));
     }
-    job.state.borrow_mut().links = links;
+    job.state.borrow_mut().workers = links;
 }
 
 /// Leaves an attempt: its workers are killed, told to close, or live on as zombies.
-fn abandon(world: &World, job: &Job, as_zombies: bool) {
-    let links = std::mem::take(&mut job.state.borrow_mut().links);
+fn abandon(world: &World, job: &EngineJob, as_zombies: bool) {
+    let links = std::mem::take(&mut job.state.borrow_mut().workers);
     job.state.borrow_mut().had_zombies |= as_zombies;
     for link in links {
-        let closes = world.strikes(500);
+        let closes = world.draw_fault(500);
         if as_zombies || closes {
-            job.state.borrow_mut().zombies.push(link.proc);
+            job.state.borrow_mut().zombies.push(link.process);
         } else {
-            world.kill(link.proc);
+            world.kill(link.process);
         }
         if closes && !as_zombies {
             link.inbox.borrow_mut().push_back(Command::Close);
@@ -251,7 +251,7 @@ fn is_refused_rewind(failure: &Failure) -> bool {
 }
 
 /// Why a failure is the end of the job; `None` if another attempt may help. A job may only halt for a reason.
-fn judge(world: &World, job: &Job, failure: &Failure, is_rewind: bool) -> Option<String> {
+fn judge(world: &World, job: &EngineJob, failure: &Failure, is_rewind: bool) -> Option<String> {
     let state = job.state.borrow();
     let oracle = world.oracle.borrow();
     let is_listed = |client: &ClientName, id: TxnId| {
@@ -259,26 +259,26 @@ fn judge(world: &World, job: &Job, failure: &Failure, is_rewind: bool) -> Option
         listed.any(|element| element.client == *client && element.txn_id == id)
     };
     let (why, legitimate) = match failure {
-        Failure::Sink | Failure::Overtaken => return None,
+        Failure::Sink | Failure::Superseded => return None,
         Failure::LostBySink(key) => (format!("{key:?} is lost by the sink"), false),
         Failure::Runtime(_) if is_rewind && is_refused_rewind(failure) => return None,
         Failure::Runtime(error) => {
             let legitimate = match &**error {
                 RuntimeError::Rewound { .. } | RuntimeError::SinkAhead { .. } => {
-                    state.rewound || oracle.any_meddled(&job.sink)
+                    state.was_rewound || oracle.has_overridden_txn(&job.sink_name)
                 }
                 RuntimeError::TxnAborted { client, txn_id, .. } if is_listed(client, *txn_id) => {
-                    let was_meddled = oracle.was_meddled(&(client.clone(), *txn_id));
-                    was_meddled || state.rewound || world.mix.prepared_timeouts
+                    let was_meddled = oracle.was_overridden(&(client.clone(), *txn_id));
+                    was_meddled || state.was_rewound || world.mix.prepared_timeouts
                 }
                 RuntimeError::TxnExpired { client, txn_id } | RuntimeError::TxnNotFound { client, txn_id }
                     if is_listed(client, *txn_id) =>
                 {
                     oracle.was_evicted(&(client.clone(), *txn_id))
                 }
-                RuntimeError::ClientUnknown { .. } => oracle.any_forgotten(&job.sink),
+                RuntimeError::ClientUnknown { .. } => oracle.has_forgotten_client(&job.sink_name),
                 // What an attempt that lives on prepares late is in no snapshot.
-                RuntimeError::Unnamed { .. } => state.had_zombies || state.rewound,
+                RuntimeError::Unnamed { .. } => state.had_zombies || state.was_rewound,
                 // What is in no completed checkpoint is written again.
                 RuntimeError::TxnAborted { .. }
                 | RuntimeError::TxnExpired { .. }
@@ -296,7 +296,7 @@ fn judge(world: &World, job: &Job, failure: &Failure, is_rewind: bool) -> Option
     };
     drop(oracle);
     if !legitimate {
-        world.fail(|| format!("a job halts only for a reason: {} {why}", job.sink));
+        world.record_violation(|| format!("a job halts only for a reason: {} {why}", job.sink_name));
     }
     Some(why)
 }
@@ -308,9 +308,9 @@ struct Pending {
     until: u64,
 }
 
-async fn attempt(world: &Rc<World>, job: &Rc<Job>, rewind_to: Option<Option<u64>>) -> End {
+async fn attempt(world: &Rc<World>, job: &Rc<EngineJob>, rewind_to: Option<Option<u64>>) -> End {
     let attempt = job.state.borrow().attempt;
-    let workers = job.state.borrow().links.len();
+    let workers = job.state.borrow().workers.len();
     let interval = world.draw(|rng| rng.between(15, 70));
     let mut opened = 0;
     let mut closing = 0;
@@ -342,8 +342,8 @@ async fn attempt(world: &Rc<World>, job: &Rc<Job>, rewind_to: Option<Option<u64>
         if closing == workers {
             return End::Done;
         }
-        let dead = job.state.borrow().links.iter().any(|link| !world.kernel.borrow().is_alive(link.proc));
-        if dead || (opened < workers && world.now() > give_up) || world.strikes(world.mix.restarts) {
+        let dead = job.state.borrow().workers.iter().any(|link| !world.scheduler.borrow().is_alive(link.process));
+        if dead || (opened < workers && world.now() > give_up) || world.draw_fault(world.mix.restarts) {
             return End::Failed(None);
         }
         if pending.as_ref().is_some_and(|p| p.parts.len() == workers) {
@@ -363,20 +363,20 @@ async fn attempt(world: &Rc<World>, job: &Rc<Job>, rewind_to: Option<Option<u64>
     }
 }
 
-fn pop(job: &Job) -> Option<(u64, u64, Report)> {
+fn pop(job: &EngineJob) -> Option<(u64, u64, Report)> {
     job.state.borrow_mut().reports.pop_front()
 }
 
-fn forget_beyond(world: &World, job: &Job, restored: Option<u64>) {
+fn forget_beyond(world: &World, job: &EngineJob, restored: Option<u64>) {
     let mut state = job.state.borrow_mut();
     let before = state.retained.len();
     state.retained.retain(|c| Some(c.id) <= restored);
     if state.retained.len() < before {
-        world.hit(Probe::RewindAccepted);
+        world.hit_probe(Probe::RewindAccepted);
     }
 }
 
-fn trigger(world: &Rc<World>, job: &Rc<Job>) -> Pending {
+fn trigger(world: &Rc<World>, job: &Rc<EngineJob>) -> Pending {
     let id = {
         let mut state = job.state.borrow_mut();
         state.next_checkpoint += 1;
@@ -386,7 +386,7 @@ fn trigger(world: &Rc<World>, job: &Rc<Job>) -> Pending {
     Pending { id, parts: BTreeMap::new(), until: world.now() + 500 }
 }
 
-fn complete(world: &Rc<World>, job: &Rc<Job>, pending: Pending) {
+fn complete(world: &Rc<World>, job: &Rc<EngineJob>, pending: Pending) {
     let mut checkpoint = Checkpoint { id: pending.id, positions: BTreeMap::new(), elements: Vec::new() };
     for (positions, elements) in pending.parts.into_values() {
         checkpoint.positions.extend(positions);
@@ -395,7 +395,7 @@ fn complete(world: &Rc<World>, job: &Rc<Job>, pending: Pending) {
     let id = checkpoint.id;
     let at_end = checkpoint.positions.values().all(|p| *p == world.mix.records);
     let finished = at_end && checkpoint.elements.is_empty();
-    world.note(|| format!("job {} checkpoint {id} complete: {checkpoint:?}", job.sink));
+    world.trace(|| format!("job {} checkpoint {id} complete: {checkpoint:?}", job.sink_name));
     let mut state = job.state.borrow_mut();
     state.retained.push(checkpoint);
     let surplus = state.retained.len().saturating_sub(RETAINED);
@@ -410,8 +410,8 @@ fn complete(world: &Rc<World>, job: &Rc<Job>, pending: Pending) {
 
 /// Tells the workers of the attempt; notifications get lost, come late, twice and out of order, barriers and the
 /// order to stop do not.
-fn notify(world: &Rc<World>, job: &Rc<Job>, command: Command) {
-    let links = job.state.borrow().links.clone();
+fn notify(world: &Rc<World>, job: &Rc<EngineJob>, command: Command) {
+    let links = job.state.borrow().workers.clone();
     let reliable = matches!(command, Command::Barrier(_) | Command::Close);
     for link in links {
         if reliable {
@@ -420,15 +420,15 @@ fn notify(world: &Rc<World>, job: &Rc<Job>, command: Command) {
             world.wake(link.task);
             continue;
         }
-        if world.strikes(world.mix.loss) {
+        if world.draw_fault(world.mix.loss) {
             continue;
         }
-        let copies = if world.strikes(world.mix.duplication) { 2 } else { 1 };
+        let copies = if world.draw_fault(world.mix.duplication) { 2 } else { 1 };
         for _ in 0..copies {
-            let late = world.strikes(100);
+            let late = world.draw_fault(100);
             let delay = if late { world.draw(|rng| rng.between(20, 300)) } else { 0 };
             let (w, to) = (world.clone(), link.clone());
-            world.spawn(link.proc, async move {
+            world.spawn(link.process, async move {
                 w.sleep(delay).await;
                 to.inbox.borrow_mut().push_back(command);
                 w.wake(to.task);

@@ -18,9 +18,9 @@ use ratified_runtime::{
 
 use super::{
     messages::Failure,
-    worker::{LIMIT_MS, Worker},
+    worker::{RETRY_TIMEOUT_MS, Worker},
 };
-use crate::{actors::Refused, coverage::probes::Probe, defects::model_defect::Fault, invariants::TxnKey};
+use crate::{actors::CallError, coverage::probes::Probe, defects::model_defect::ModelDefect, invariants::TxnKey};
 
 /// Opens; returns once everything that an earlier owner left is finished.
 ///
@@ -28,7 +28,7 @@ use crate::{actors::Refused, coverage::probes::Probe, defects::model_defect::Fau
 /// Another owner, a checkpoint that must not be restored, or a checkpointed transaction that cannot be committed.
 pub async fn open(worker: &Rc<Worker>) -> Result<(), Failure> {
     for _ in 0..MAX_LOOKS {
-        if look(worker).await? == Finished::Done {
+        if look(worker).await? == RecoveryPass::Done {
             return Ok(());
         }
     }
@@ -37,11 +37,11 @@ pub async fn open(worker: &Rc<Worker>) -> Result<(), Failure> {
 
 /// Whether a look came to its end.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Finished {
+pub enum RecoveryPass {
     /// It did.
     Done,
     /// Somebody committed what was to be aborted: everything must be looked at again.
-    LookAgain,
+    Retry,
 }
 
 /// A client whose epoch was raised.
@@ -50,12 +50,12 @@ struct Raised {
     answer: OpenAnswer,
 }
 
-async fn look(worker: &Rc<Worker>) -> Result<Finished, Failure> {
-    let has = |fault| worker.world.mix.faults.has(fault);
-    let is_first_start = worker.start.first_start;
+async fn look(worker: &Rc<Worker>) -> Result<RecoveryPass, Failure> {
+    let has = |fault| worker.world.mix.defect.is(fault);
+    let is_first_start = worker.config.is_first_start;
     let known = clients(worker).await?;
-    let mut to_raise = to_raise(&worker.name, worker.start.place, &known, is_first_start).unwrap();
-    if has(Fault::NoTakeOver) {
+    let mut to_raise = to_raise(&worker.sink_name, worker.config.assignment, &known, is_first_start).unwrap();
+    if has(ModelDefect::NoTakeOver) {
         to_raise.truncate(1);
     }
     let mut raised = Vec::new();
@@ -64,23 +64,23 @@ async fn look(worker: &Rc<Worker>) -> Result<Finished, Failure> {
     }
     let findings = find(worker, &raised).await?;
     note_own(worker, &raised[0], &findings.owned[0]);
-    if !has(Fault::RewindNotRefused) {
-        check_restore(&worker.rules, &findings).inspect_err(|_| worker.world.hit(Probe::RewindRefused))?;
+    if !has(ModelDefect::RewindNotRejected) {
+        check_restore(&worker.rules, &findings).inspect_err(|_| worker.world.hit_probe(Probe::RewindRejected))?;
     }
     if let Err(error) = check_sink(&worker.rules, &findings, is_first_start) {
-        return Err(if is_overtaken(worker, &raised) { Failure::Overtaken } else { error.into() });
+        return Err(if is_overtaken(worker, &raised) { Failure::Superseded } else { error.into() });
     }
     let commands = plan(&worker.rules, &findings)?;
-    worker.state.borrow_mut().left_alone.clear();
+    worker.state.borrow_mut().unclaimed.clear();
     for command in commands {
-        if carry_out(worker, &raised, &findings, command).await? == Finished::LookAgain {
-            return Ok(Finished::LookAgain);
+        if carry_out(worker, &raised, &findings, command).await? == RecoveryPass::Retry {
+            return Ok(RecoveryPass::Retry);
         }
     }
     for one in &raised {
         clean_up(worker, &one.client).await?;
     }
-    Ok(Finished::Done)
+    Ok(RecoveryPass::Done)
 }
 
 /// Every client of the sink that is not forgotten.
@@ -88,11 +88,13 @@ async fn clients(worker: &Worker) -> Result<Vec<(Slot, ClientItem)>, Failure> {
     let mut items = Vec::new();
     let mut token = None;
     loop {
-        let names = ClientNames::From(format!("{}.", worker.job.sink));
+        let names = ClientNames::From(format!("{}.", worker.job.sink_name));
         let request = Request::Clients { names, visible: NameSet::all(), page: Page { size: Some(2), token } };
-        let answer = worker.world.insist(&request, Some(LIMIT_MS)).await;
-        let Answer::Clients(list) = of_client(&worker.client, answer.map_err(Refused::told))? else { return Ok(items) };
-        items.extend(list.items.into_iter().filter_map(|item| of_sink(&worker.name, item)));
+        let answer = worker.world.call_with_retries(&request, Some(RETRY_TIMEOUT_MS)).await;
+        let Answer::Clients(list) = of_client(&worker.client, answer.map_err(CallError::into_api_error))? else {
+            return Ok(items);
+        };
+        items.extend(list.items.into_iter().filter_map(|item| of_sink(&worker.sink_name, item)));
         token = list.next_page_token;
         if token.is_none() {
             return Ok(items);
@@ -103,7 +105,7 @@ async fn clients(worker: &Worker) -> Result<Vec<(Slot, ClientItem)>, Failure> {
 /// Raises the epoch of a client: whoever held it before is fenced from here on.
 async fn raise(worker: &Worker, one: ToRaise) -> Result<Raised, Failure> {
     let ToRaise { client, may_create, .. } = one;
-    let attempt = worker.start.attempt;
+    let attempt = worker.config.attempt;
     let body = OpenRequest {
         owner: ShortText::try_from(format!("{}#{attempt}", worker.client)).ok(),
         create: may_create,
@@ -111,16 +113,17 @@ async fn raise(worker: &Worker, one: ToRaise) -> Result<Raised, Failure> {
         ..OpenRequest::new(worker.incarnation)
     };
     let request = Request::Open { client: client.clone(), body, by: None };
-    let answer = worker.world.insist(&request, Some(LIMIT_MS)).await.map_err(Refused::told);
+    let answer =
+        worker.world.call_with_retries(&request, Some(RETRY_TIMEOUT_MS)).await.map_err(CallError::into_api_error);
     match of_client(&client, answer) {
         Ok(Answer::Open(answer)) => Ok(Raised { client, answer: *answer }),
         Ok(other) => {
-            worker.world.fail(|| format!("open of {client} was answered {other:?}"));
+            worker.world.record_violation(|| format!("open of {client} was answered {other:?}"));
             Err(RuntimeError::Contended { client }.into())
         }
         Err(error) => {
             if matches!(error, RuntimeError::Fenced { .. }) {
-                worker.world.hit(Probe::WorkerFenced);
+                worker.world.hit_probe(Probe::WorkerFenced);
             }
             Err(error.into())
         }
@@ -153,17 +156,17 @@ fn is_overtaken(worker: &Worker, raised: &[Raised]) -> bool {
 
 /// Everything PREPARED of the sink, with the runs that began it.
 async fn prepared(worker: &Worker) -> Result<Vec<Labelled>, Failure> {
-    let client_prefix = Some(format!("{}.", worker.job.sink));
+    let client_prefix = Some(format!("{}.", worker.job.sink_name));
     let filter = TxnFilter { state: Some(TxnState::Prepared), client_prefix, ..TxnFilter::default() };
     let mut prepared = Vec::new();
     let mut token = None;
     loop {
         let request =
             Request::Txns { filter: filter.clone(), visible: NameSet::all(), page: Page { size: Some(2), token } };
-        let answer = worker.world.insist(&request, Some(LIMIT_MS)).await;
-        let answer = of_client(&worker.client, answer.map_err(Refused::told))?;
+        let answer = worker.world.call_with_retries(&request, Some(RETRY_TIMEOUT_MS)).await;
+        let answer = of_client(&worker.client, answer.map_err(CallError::into_api_error))?;
         let Answer::Txns(list) = answer else { return Ok(prepared) };
-        prepared.extend(list.items.into_iter().filter_map(|txn| Labelled::of(&worker.name, txn)));
+        prepared.extend(list.items.into_iter().filter_map(|txn| Labelled::of(&worker.sink_name, txn)));
         token = list.next_page_token;
         if token.is_none() {
             return Ok(prepared);
@@ -175,12 +178,12 @@ async fn prepared(worker: &Worker) -> Result<Vec<Labelled>, Failure> {
 fn note_own(worker: &Worker, own: &Raised, found: &OwnedClient) {
     let mut state = worker.state.borrow_mut();
     state.epoch = own.answer.epoch;
-    if worker.world.mix.faults.has(Fault::IdsRestart) {
+    if worker.world.mix.defect.is(ModelDefect::IdsRestart) {
         return;
     }
-    let named = worker.start.elements.iter().filter(|element| element.client == own.client);
+    let named = worker.config.elements.iter().filter(|element| element.client == own.client);
     let met = named.map(|element| element.txn_id).chain(found.visible.iter().flatten().chain(&found.staged).copied());
-    state.newest = met.chain(newest_of(&own.answer)).chain(state.newest).max();
+    state.newest_txn_id = met.chain(newest_of(&own.answer)).chain(state.newest_txn_id).max();
 }
 
 async fn carry_out(
@@ -188,52 +191,52 @@ async fn carry_out(
     raised: &[Raised],
     findings: &Findings,
     command: Command,
-) -> Result<Finished, Failure> {
-    let has = |fault| worker.world.mix.faults.has(fault);
+) -> Result<RecoveryPass, Failure> {
+    let has = |fault| worker.world.mix.defect.is(fault);
     match command {
         Command::Commit((id, client)) => commit(worker, findings, (client, id)).await?,
-        Command::Apply(_) if has(Fault::OpenSkipsCommitting) => {}
+        Command::Apply(_) if has(ModelDefect::OpenSkipsCommitting) => {}
         Command::Apply((id, client)) => {
-            worker.world.hit(Probe::FinishedCommitting);
-            worker.finish(&(client, id), Course::decided(&TxnState::Committing.into())).await?;
+            worker.world.hit_probe(Probe::FinishedCommitting);
+            worker.finish_commit(&(client, id), Course::decided(&TxnState::Committing.into())).await?;
         }
         Command::Remove((id, client)) => {
-            worker.world.hit(Probe::FinishedAborting);
+            worker.world.hit_probe(Probe::FinishedAborting);
             remove(worker, &(client, id)).await?;
         }
-        Command::LeaveAlone((id, client)) if !has(Fault::AbortsUnnamed) => {
-            worker.world.hit(Probe::LeftPrepared);
-            worker.state.borrow_mut().left_alone.push((client, id));
+        Command::LeaveAlone((id, client)) if !has(ModelDefect::AbortsUnnamed) => {
+            worker.world.hit_probe(Probe::LeftPrepared);
+            worker.state.borrow_mut().unclaimed.push((client, id));
         }
         Command::Abort((id, client)) | Command::LeaveAlone((id, client)) => {
-            worker.world.hit(Probe::AbortedBeyond);
+            worker.world.hit_probe(Probe::AbortedUncheckpointed);
             let raised = raised.iter().find(|one| one.client == client);
             let (key, epoch) = ((client, id), raised.map_or(Epoch::FIRST, |one| one.answer.epoch));
             // An attempt that no longer counts, or that was restored from an older checkpoint, may decide against the job.
-            if !worker.job.is_current(worker.start.attempt, worker.start.restored) {
-                worker.world.oracle.borrow_mut().meddle(key.clone());
+            if !worker.job.is_current(worker.config.attempt, worker.config.restored) {
+                worker.world.oracle.borrow_mut().mark_overridden(key.clone());
             }
             return abort(worker, &key, epoch).await;
         }
     }
-    Ok(Finished::Done)
+    Ok(RecoveryPass::Done)
 }
 
 /// What the restored checkpoint names; given up if the policy says so, which no job of this simulation wants.
 async fn commit(worker: &Worker, findings: &Findings, key: TxnKey) -> Result<(), Failure> {
     if key.0 != worker.client {
-        worker.world.hit(Probe::CommittedForOther);
+        worker.world.hit_probe(Probe::CommittedForOther);
     }
-    match worker.decide(&key).await {
-        Ok(course) => worker.finish(&key, course).await,
+    match worker.request_commit(&key).await {
+        Ok(course) => worker.finish_commit(&key, course).await,
         Err(Failure::Runtime(error)) if is_given_up(worker, findings, &error, &key) => Ok(()),
         Err(failure) => Err(failure),
     }
 }
 
 fn is_given_up(worker: &Worker, findings: &Findings, error: &RuntimeError, (client, id): &TxnKey) -> bool {
-    let skipped = [(Fault::SkipOnAborted, Lost::Aborted), (Fault::SkipOnExpired, Lost::Expired)];
-    let skipped = skipped.into_iter().filter(|(fault, _)| worker.world.mix.faults.has(*fault));
+    let skipped = [(ModelDefect::SkipOnAborted, Lost::Aborted), (ModelDefect::SkipOnExpired, Lost::Expired)];
+    let skipped = skipped.into_iter().filter(|(fault, _)| worker.world.mix.defect.is(*fault));
     let policies: BTreeMap<_, _> = skipped.map(|(_, lost)| (lost, LostPolicy::Skip)).collect();
     let last = findings.clients.iter().find(|one| one.client == *client).and_then(|one| one.last_committed);
     given_up(&worker.rules, &policies, error, *id, last).is_some()
@@ -243,13 +246,13 @@ fn is_given_up(worker: &Worker, findings: &Findings, error: &RuntimeError, (clie
 ///
 /// # Errors
 /// A refusal other than that it is committed.
-pub async fn abort(worker: &Worker, key: &TxnKey, epoch: Epoch) -> Result<Finished, Failure> {
+pub async fn abort(worker: &Worker, key: &TxnKey, epoch: Epoch) -> Result<RecoveryPass, Failure> {
     let (client, id) = key;
-    if of_abort(client, *id, worker.world.about((client, *id), crate::actors::abort(epoch), None).await)?.is_none() {
-        return Ok(Finished::LookAgain);
+    if of_abort(client, *id, worker.world.call_txn((client, *id), crate::actors::abort(epoch), None).await)?.is_none() {
+        return Ok(RecoveryPass::Retry);
     }
     remove(worker, key).await?;
-    Ok(Finished::Done)
+    Ok(RecoveryPass::Done)
 }
 
 async fn remove(worker: &Worker, key: &TxnKey) -> Result<(), Failure> {
@@ -262,9 +265,9 @@ async fn remove(worker: &Worker, key: &TxnKey) -> Result<(), Failure> {
 async fn clean_up(worker: &Worker, client: &ClientName) -> Result<(), Failure> {
     let found = worker.world.sink.borrow().staged(client);
     for id in found {
-        let txn = of_look_up(client, worker.world.about((client, id), TxnCall::Get, Some(LIMIT_MS)).await)?;
+        let txn = of_look_up(client, worker.world.call_txn((client, id), TxnCall::Get, Some(RETRY_TIMEOUT_MS)).await)?;
         if staged(txn.as_ref().map(|txn| &txn.state)) == Staged::Remove {
-            worker.world.hit(Probe::StagedCleaned);
+            worker.world.hit_probe(Probe::StagedCleaned);
             let aborted = worker.world.sink.borrow_mut().abort(&(client.clone(), id));
             worker.world.check(aborted);
         }

@@ -14,12 +14,12 @@ use ratified_runtime::{
     runtime::decide::{Settlement, of_txn, settlement},
 };
 
-use super::Stop;
+use super::StopReason;
 use crate::{
     actors::prepare,
     coverage::probes::Probe,
-    defects::model_defect::Fault,
-    invariants::{TxnKey, Verdict},
+    defects::model_defect::ModelDefect,
+    invariants::{CheckResult, TxnKey},
     model::world::World,
 };
 
@@ -44,7 +44,7 @@ impl Destination {
         self.0.borrow_mut().open.insert(id, rows);
     }
 
-    fn commit(&self, id: TxnId) -> Verdict {
+    fn commit(&self, id: TxnId) -> CheckResult {
         let mut tables = self.0.borrow_mut();
         let Some(rows) = tables.open.remove(&id) else { return Ok(()) };
         if rows.start != tables.rows {
@@ -64,12 +64,12 @@ impl Destination {
     }
 
     /// The staged member may apply only the destination's outcome.
-    pub(super) fn agrees(&self, key: &TxnKey, applied: Outcome) -> Verdict {
+    pub(super) fn check_same_outcome(&self, key: &TxnKey, applied: Outcome) -> CheckResult {
         let found = self.marker(key.1);
         if found == applied { Ok(()) } else { Err(format!("the members agree: {key:?} is {found} and {applied}")) }
     }
 
-    pub(crate) fn has_all(&self, records: u64) -> Verdict {
+    pub(crate) fn check_has_all_records(&self, records: u64) -> CheckResult {
         let rows = self.0.borrow().rows;
         if rows == records {
             Ok(())
@@ -86,28 +86,28 @@ pub(super) async fn commit(
     destination: &Rc<Destination>,
     key: &TxnKey,
     request: CommitRequest,
-) -> Result<(), Stop> {
+) -> Result<(), StopReason> {
     let ((client, id), epoch) = (key, request.epoch.unwrap());
     let payload = with_decider(&request.payload.unwrap());
     let call = prepare(epoch, request.checkpoint_id.unwrap().as_u64(), payload.clone(), None);
     let is_prepared =
-        world.mix.faults.has(Fault::DecidesUnprepared) || world.about((client, *id), call, None).await.is_ok();
-    if !is_prepared && !world.mix.faults.has(Fault::FailedPrepareIgnored) {
+        world.mix.defect.is(ModelDefect::DecidesUnprepared) || world.call_txn((client, *id), call, None).await.is_ok();
+    if !is_prepared && !world.mix.defect.is(ModelDefect::FailedPrepareIgnored) {
         destination.roll_back(*id);
-        return Err(Stop::Restart);
+        return Err(StopReason::Restart);
     }
     if !decide(world, destination, *id).await {
         if settle(world, destination, *id).await == Outcome::Aborted {
-            world.hit(Probe::DirectErrorAborted);
-            return Err(Stop::Restart);
+            world.hit_probe(Probe::DirectErrorAborted);
+            return Err(StopReason::Restart);
         }
-        world.hit(Probe::DirectErrorCommitted);
+        world.hit_probe(Probe::DirectErrorCommitted);
     }
     let request = CommitRequest { payload: Some(payload), ..request };
-    match of_txn(client, *id, world.about((client, *id), TxnCall::Commit(request), None).await) {
+    match of_txn(client, *id, world.call_txn((client, *id), TxnCall::Commit(request), None).await) {
         Ok(_) => Ok(()),
         Err(RuntimeError::TxnAborted { .. }) => Err(contradicted(world, key, Probe::DirectUnrecorded)),
-        Err(_) => Err(Stop::Restart),
+        Err(_) => Err(StopReason::Restart),
     }
 }
 
@@ -119,35 +119,35 @@ fn with_decider(staged: &Payload) -> Payload {
 
 /// Sends the commit, which outlives the job's process. Returns whether the job has received a confirmation.
 async fn decide(world: &Rc<World>, destination: &Rc<Destination>, id: TxnId) -> bool {
-    let longest = if world.strikes(150) { 20 * RESPONSE_MS } else { RESPONSE_MS };
+    let longest = if world.draw_fault(150) { 20 * RESPONSE_MS } else { RESPONSE_MS };
     let delay = world.draw(|rng| rng.below(longest));
-    if world.strikes(50) {
+    if world.draw_fault(50) {
         // The destination's own timeout.
         destination.roll_back(id);
     }
-    if !world.strikes(world.mix.loss) {
-        let (server, w, destination) = (world.kernel.borrow_mut().process(), world.clone(), destination.clone());
+    if !world.draw_fault(world.mix.loss) {
+        let (server, w, destination) = (world.scheduler.borrow_mut().new_process(), world.clone(), destination.clone());
         world.spawn(server, async move {
             w.sleep(delay).await;
             w.check(destination.commit(id));
         });
     }
     world.sleep(delay.min(RESPONSE_MS) + 1).await;
-    destination.marker(id) == Outcome::Committed && !world.strikes(100)
+    destination.marker(id) == Outcome::Committed && !world.draw_fault(100)
 }
 
 async fn settle(world: &Rc<World>, destination: &Destination, id: TxnId) -> Outcome {
     // An outage of the destination only delays it.
-    let longest = if world.strikes(100) { 400 } else { 5 };
+    let longest = if world.draw_fault(100) { 400 } else { 5 };
     let pause = world.draw(|rng| rng.below(longest));
     world.sleep(pause).await;
-    let has = |fault| world.mix.faults.has(fault);
-    if !has(Fault::MarkerReadEarly) {
+    let has = |fault| world.mix.defect.is(fault);
+    if !has(ModelDefect::MarkerReadEarly) {
         destination.roll_back(id);
     }
-    if has(Fault::AbortPresumed) {
+    if has(ModelDefect::AbortPresumed) {
         Outcome::Aborted
-    } else if has(Fault::CommitPresumed) {
+    } else if has(ModelDefect::CommitPresumed) {
         Outcome::Committed
     } else {
         destination.marker(id)
@@ -155,7 +155,11 @@ async fn settle(world: &Rc<World>, destination: &Destination, id: TxnId) -> Outc
 }
 
 /// Settles the direct commits that earlier owners have left.
-pub(super) async fn recover(world: &Rc<World>, destination: &Destination, opened: &OpenAnswer) -> Result<(), Stop> {
+pub(super) async fn recover(
+    world: &Rc<World>,
+    destination: &Destination,
+    opened: &OpenAnswer,
+) -> Result<(), StopReason> {
     for txn in &opened.unfinished {
         if txn.payload.as_ref().is_none_or(|payload| deciding_sink(payload.as_bytes()).is_none()) {
             continue;
@@ -163,7 +167,7 @@ pub(super) async fn recover(world: &Rc<World>, destination: &Destination, opened
         let key = (txn.client_name.clone(), txn.txn_id);
         match settlement(txn.state.known(), settle(world, destination, txn.txn_id).await) {
             Settlement::RecordCommit => record_at_open(world, &key, opened.epoch).await?,
-            Settlement::Aborted if txn.state == TxnState::Prepared => world.hit(Probe::DirectAbortedAtOpen),
+            Settlement::Aborted if txn.state == TxnState::Prepared => world.hit_probe(Probe::DirectAbortedAtOpen),
             Settlement::Aborted | Settlement::Committed => {}
             Settlement::Missing => return Err(contradicted(world, &key, Probe::DirectMissing)),
             Settlement::Unrecorded => return Err(contradicted(world, &key, Probe::DirectUnrecorded)),
@@ -173,17 +177,17 @@ pub(super) async fn recover(world: &Rc<World>, destination: &Destination, opened
 }
 
 /// The job then opens again, because its position has moved.
-async fn record_at_open(world: &Rc<World>, (client, id): &TxnKey, epoch: Epoch) -> Result<(), Stop> {
-    let is_recorded = world.about((client, *id), crate::actors::commit(Some(epoch)), None).await.is_ok();
+async fn record_at_open(world: &Rc<World>, (client, id): &TxnKey, epoch: Epoch) -> Result<(), StopReason> {
+    let is_recorded = world.call_txn((client, *id), crate::actors::commit(Some(epoch)), None).await.is_ok();
     world.probes.borrow_mut().add(Probe::DirectRecordedAtOpen, is_recorded.into());
-    if is_recorded && world.mix.faults.has(Fault::PositionFromOpen) { Ok(()) } else { Err(Stop::Restart) }
+    if is_recorded && world.mix.defect.is(ModelDefect::PositionFromOpen) { Ok(()) } else { Err(StopReason::Restart) }
 }
 
 /// Only an operator can make the coordinator contradict the destination.
-fn contradicted(world: &World, key: &TxnKey, how: Probe) -> Stop {
-    world.hit(how);
-    if !world.oracle.borrow().was_meddled(key) {
-        world.fail(|| format!("the coordinator has the destination's outcome: {key:?} is {how:?}"));
+fn contradicted(world: &World, key: &TxnKey, how: Probe) -> StopReason {
+    world.hit_probe(how);
+    if !world.oracle.borrow().was_overridden(key) {
+        world.record_violation(|| format!("the coordinator has the destination's outcome: {key:?} is {how:?}"));
     }
-    Stop::Halt(format!("{how:?}"))
+    StopReason::Halt(format!("{how:?}"))
 }

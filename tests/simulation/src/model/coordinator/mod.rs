@@ -21,17 +21,17 @@ use ratified_protocol::{Code, Problem, WallTime};
 use uuid::Uuid;
 
 use super::{
-    scheduler::{Envelope, Event, Reply, Token},
+    scheduler::{CallId, Envelope, Event, Reply},
     world::World,
 };
 use crate::{
     coverage::probes::Probe,
-    defects::model_defect::Fault,
-    invariants::{Asked, Marks},
+    defects::model_defect::ModelDefect,
+    invariants::{BatchStats, PendingRequest},
 };
 
 /// The cluster id of every simulated store.
-const CLUSTER: Uuid = Uuid::from_u128(0x5eed);
+const CLUSTER_ID: Uuid = Uuid::from_u128(0x5eed);
 
 /// What every request is taken to weigh.
 const REQUEST_BYTES: usize = 40;
@@ -64,28 +64,28 @@ struct Arrival {
 
 /// A coordinator that serves.
 #[derive(Debug)]
-pub struct Up {
+pub struct CoordinatorProcess {
     /// The rules of group commit, and the state machine behind them.
     pub pipeline: Pipeline,
     sweeps: Sweeps,
     clock: SimClock,
     started_at: u64,
     /// How far this process's monotonic clock has run ahead of the others'.
-    skew: u64,
+    clock_skew_ms: u64,
     claim: Claim,
     inbox: VecDeque<Arrival>,
-    asked: BTreeMap<Ticket, (Token, Asked)>,
-    syncing: Option<u64>,
-    staged: Marks,
-    in_flight: Marks,
+    pending: BTreeMap<Ticket, (CallId, PendingRequest)>,
+    sync_number: Option<u64>,
+    next_batch: BatchStats,
+    in_flight_batch: BatchStats,
 }
 
 /// The coordinator's host.
 #[derive(Debug, Default)]
-pub struct Node {
+pub struct CoordinatorHost {
     /// The process, while there is one.
-    pub up: Option<Up>,
-    number: u64,
+    pub process: Option<CoordinatorProcess>,
+    turn_number: u64,
     turn_at: Option<u64>,
     next_ticket: u64,
     wall_skew: i64,
@@ -93,18 +93,18 @@ pub struct Node {
 
 /// Why a coordinator ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Down {
+pub enum ExitReason {
     /// The machine lost power.
     Crash,
     /// The store failed: everybody is told what is known, then the process exits.
-    Storage,
+    StorageFailure,
 }
 
-impl Up {
+impl CoordinatorProcess {
     /// A request that has waited this long, although no wait is that long.
-    pub fn forgotten_request(&self, millis: u64) -> Option<&Request> {
-        let overdue = |asked: &&Asked| self.uptime().millis_since(asked.now.uptime) > millis;
-        self.asked.values().map(|(_, asked)| asked).find(overdue).map(|asked| &asked.request)
+    pub fn overdue_request(&self, millis: u64) -> Option<&Request> {
+        let overdue = |asked: &&PendingRequest| self.uptime().millis_since(asked.arrived_at.uptime) > millis;
+        self.pending.values().map(|(_, asked)| asked).find(overdue).map(|asked| &asked.request)
     }
 
     /// The coordinator's own time.
@@ -114,91 +114,91 @@ impl Up {
 }
 
 impl World {
-    fn set_clock(&self, up: &Up, wall_skew: i64) {
-        let elapsed = self.now() - up.started_at + up.skew;
+    fn set_clock(&self, up: &CoordinatorProcess, wall_skew: i64) {
+        let elapsed = self.now() - up.started_at + up.clock_skew_ms;
         up.clock.monotonic.store(elapsed, Ordering::Relaxed);
         let wall = (1_700_000_000_000 + self.now() as i64 + wall_skew).max(0) as u64;
         up.clock.wall.store(wall, Ordering::Relaxed);
     }
 
     /// Runs the process for one action, and buries it if that ends it.
-    fn with_node(self: &Rc<Self>, act: impl FnOnce(&mut Up) -> Result<(), Down>) {
-        let mut node = self.node.borrow_mut();
-        let Some(mut up) = node.up.take() else { return };
+    fn with_coordinator(self: &Rc<Self>, act: impl FnOnce(&mut CoordinatorProcess) -> Result<(), ExitReason>) {
+        let mut node = self.coordinator.borrow_mut();
+        let Some(mut up) = node.process.take() else { return };
         self.set_clock(&up, node.wall_skew);
         drop(node);
         match act(&mut up) {
             Ok(()) => {
-                self.plan_turn(&up);
-                self.node.borrow_mut().up = Some(up);
+                self.schedule_writer_turn(&up);
+                self.coordinator.borrow_mut().process = Some(up);
             }
-            Err(Down::Crash) => self.bury(&up),
-            Err(Down::Storage) => {
-                self.tell_failure(&mut up);
-                self.bury(&up);
+            Err(ExitReason::Crash) => self.handle_exit(&up),
+            Err(ExitReason::StorageFailure) => {
+                self.report_storage_failure(&mut up);
+                self.handle_exit(&up);
             }
         }
     }
 
-    fn plan_turn(&self, up: &Up) {
+    fn schedule_writer_turn(&self, up: &CoordinatorProcess) {
         let has_room = up.pipeline.room_left().requests > 0;
         let wait = if has_room && !up.inbox.is_empty() {
-            self.draw(|rng| rng.between(0, self.mix.gather_ms))
+            self.draw(|rng| rng.between(0, self.mix.batch_delay_ms))
         } else if has_room {
             let wake_at = up.sweeps.wake_at(up.pipeline.machine().next_deadline());
             wake_at.millis_since(up.uptime()).max(1)
         } else {
             return;
         };
-        let mut node = self.node.borrow_mut();
+        let mut node = self.coordinator.borrow_mut();
         let at = self.now() + wait;
         if node.turn_at.is_none_or(|planned| at < planned || planned < self.now()) {
-            node.number += 1;
+            node.turn_number += 1;
             node.turn_at = Some(at);
-            let number = node.number;
-            self.kernel.borrow_mut().at(at, Event::Turn(number));
+            let number = node.turn_number;
+            self.scheduler.borrow_mut().schedule_at(at, Event::WriterTurn(number));
         }
     }
 
-    fn crash_point(&self) -> Result<(), Down> {
-        if self.strikes(self.mix.crash) { Err(Down::Crash) } else { Ok(()) }
+    fn crash_point(&self) -> Result<(), ExitReason> {
+        if self.draw_fault(self.mix.crash) { Err(ExitReason::Crash) } else { Ok(()) }
     }
 
     /// A request reaches the coordinator's host.
-    pub fn arrive(self: &Rc<Self>, envelope: Envelope) {
-        if self.node.borrow().up.is_none() {
+    pub fn receive_request(self: &Rc<Self>, envelope: Envelope) {
+        if self.coordinator.borrow().process.is_none() {
             if self.draw(super::rng::Rng::coin) {
-                self.refuse(envelope.token, Code::CoordinatorLoading);
+                self.reject(envelope.call_id, Code::CoordinatorLoading);
             }
             return;
         }
-        self.with_node(|up| {
+        self.with_coordinator(|up| {
             up.inbox.push_back(Arrival { now: up.clock.now(), envelope });
             Ok(())
         });
     }
 
-    fn refuse(&self, token: Token, code: Code) {
+    fn reject(&self, token: CallId, code: Code) {
         let answer = Answer::Problem(Box::new(Problem::new(code, "")));
-        self.send_back(token, &Reply { loads: 0, answer });
+        self.send_reply(token, &Reply { loads: 0, answer });
     }
 
     /// The writer takes a turn.
-    pub fn node_turn(self: &Rc<Self>, number: u64) {
-        if self.node.borrow().number != number {
+    pub fn run_writer_turn(self: &Rc<Self>, number: u64) {
+        if self.coordinator.borrow().turn_number != number {
             return;
         }
-        self.node.borrow_mut().turn_at = None;
-        self.with_node(|up| {
+        self.coordinator.borrow_mut().turn_at = None;
+        self.with_coordinator(|up| {
             self.crash_point()?;
             self.sweep(up)?;
             self.step_arrivals(up)?;
-            self.release(up)?;
-            self.hand_over(up, &[])
+            self.release_replies(up)?;
+            self.write_batch(up, &[])
         });
     }
 
-    fn sweep(&self, up: &mut Up) -> Result<(), Down> {
+    fn sweep(&self, up: &mut CoordinatorProcess) -> Result<(), ExitReason> {
         if up.pipeline.room_left().requests == 0 {
             return Ok(());
         }
@@ -206,63 +206,66 @@ impl World {
         let deadline = up.pipeline.machine().next_deadline();
         for sweep in up.sweeps.take_due(now.uptime, deadline) {
             if now.uptime < up.uptime() {
-                self.hit(Probe::SweepJudgedAtArrival);
+                self.hit_probe(Probe::SweepAtArrivalTime);
             }
             self.step(up, now, Input::Sweep(sweep))?;
         }
         Ok(())
     }
 
-    fn step_arrivals(&self, up: &mut Up) -> Result<(), Down> {
+    fn step_arrivals(&self, up: &mut CoordinatorProcess) -> Result<(), ExitReason> {
         while !up.inbox.is_empty() {
             if up.pipeline.room_left().requests == 0 {
-                self.hit(Probe::BatchFull);
+                self.hit_probe(Probe::BatchFull);
                 break;
             }
             let Some(Arrival { now, envelope }) = up.inbox.pop_front() else { break };
             let ticket = {
-                let mut node = self.node.borrow_mut();
+                let mut node = self.coordinator.borrow_mut();
                 node.next_ticket += 1;
                 Ticket(node.next_ticket)
             };
-            let Envelope { token, request } = envelope;
-            up.asked.insert(ticket, (token, Asked { request: request.clone(), now, changed: false }));
+            let Envelope { call_id: token, request } = envelope;
+            up.pending.insert(
+                ticket,
+                (token, PendingRequest { request: request.clone(), arrived_at: now, has_changed_state: false }),
+            );
             self.step(up, now, Input::Request { ticket, request })?;
         }
         Ok(())
     }
 
-    fn step(&self, up: &mut Up, now: Now, input: Input) -> Result<(), Down> {
+    fn step(&self, up: &mut CoordinatorProcess, now: Now, input: Input) -> Result<(), ExitReason> {
         self.crash_point()?;
         if up.pipeline.is_in_flight() {
-            self.hit(Probe::SteppedWhileSyncing);
+            self.hit_probe(Probe::SteppedWhileSyncing);
         }
-        if self.oracle.borrow().outran_deadline(now.uptime, up.uptime(), &input) {
-            self.hit(Probe::ArrivedBeforeDeadline);
+        if self.oracle.borrow().has_deadline_passed_in_queue(now.uptime, up.uptime(), &input) {
+            self.hit_probe(Probe::ArrivedBeforeDeadline);
         }
         let before = up.pipeline.machine().revision();
         let stats = *up.pipeline.machine().stats();
-        self.note(|| format!("step at {} {}", now.uptime.as_millis(), brief(&input)));
+        self.trace(|| format!("step at {} {}", now.uptime.as_millis(), brief(&input)));
         if up.pipeline.step(now, input.clone(), REQUEST_BYTES).is_err() {
-            self.fail(|| "a record could not be written down".to_owned());
+            self.record_violation(|| "a record could not be written down".to_owned());
         }
         let machine = up.pipeline.machine();
-        self.stamp(machine.revision().0);
+        self.add_to_hash(machine.revision().0);
         if machine.revision() != before {
             if let Input::Request { ticket, .. } = &input
-                && let Some((_, asked)) = up.asked.get_mut(ticket)
+                && let Some((_, asked)) = up.pending.get_mut(ticket)
             {
-                asked.changed = true;
+                asked.has_changed_state = true;
             }
             self.check(ratified_core::check_all(machine));
         }
         let mut probes = self.probes.borrow_mut();
-        let stepped = self.oracle.borrow_mut().stepped(now, &input, machine, &mut probes);
-        crate::coverage::rare_paths::of_step(&mut probes, &stats, machine.stats());
+        let stepped = self.oracle.borrow_mut().check_step(now, &input, machine, &mut probes);
+        crate::coverage::rare_paths::count_step(&mut probes, &stats, machine.stats());
         drop(probes);
         match stepped {
-            Ok(marks) => up.staged.add(marks),
-            Err(what) => self.fail(|| what),
+            Ok(marks) => up.next_batch.add(marks),
+            Err(what) => self.record_violation(|| what),
         }
         for sweep in up.pipeline.take_again() {
             up.sweeps.again(sweep);
@@ -271,119 +274,121 @@ impl World {
     }
 
     /// Closes the batch and writes it; the sync ends later.
-    fn hand_over(&self, up: &mut Up, meta: &[Meta]) -> Result<(), Down> {
-        if up.staged.steps > 0 {
+    fn write_batch(&self, up: &mut CoordinatorProcess, meta: &[Meta]) -> Result<(), ExitReason> {
+        if up.next_batch.steps > 0 {
             self.crash_point()?;
         }
         let Ok(batch) = up.pipeline.seal_with(meta) else {
-            self.fail(|| "a batch could not be written down".to_owned());
+            self.record_violation(|| "a batch could not be written down".to_owned());
             return Ok(());
         };
         let Some(batch) = batch else { return Ok(()) };
-        self.note(|| format!("batch {} with {} changes", batch.number, batch.changes.len()));
-        let verdict = self.oracle.borrow_mut().sealed(&batch, up.pipeline.machine());
+        self.trace(|| format!("batch {} with {} changes", batch.number, batch.changes.len()));
+        let verdict = self.oracle.borrow_mut().check_batch(&batch, up.pipeline.machine());
         self.check(verdict);
-        up.in_flight = std::mem::take(&mut up.staged);
-        self.probes.borrow_mut().add(Probe::BatchShared, u64::from(up.in_flight.steps > 1));
-        self.probes.borrow_mut().add(Probe::FlushCoalesced, u64::from(up.in_flight.most_flushed() > 1));
-        self.probes.borrow_mut().add(Probe::RoundRewritten, u64::from(batch.rewritten_since.is_some()));
+        up.in_flight_batch = std::mem::take(&mut up.next_batch);
+        self.probes.borrow_mut().add(Probe::BatchShared, u64::from(up.in_flight_batch.steps > 1));
+        self.probes
+            .borrow_mut()
+            .add(Probe::FlushCoalesced, u64::from(up.in_flight_batch.max_outcomes_per_client() > 1));
+        self.probes.borrow_mut().add(Probe::CompactionFinished, u64::from(batch.rewritten_since.is_some()));
         self.crash_point()?;
         self.plan_storage_error();
         if self.disk.clone().write(up.claim, batch).is_err() {
-            self.hit(Probe::C18WriteFailed);
-            return Err(Down::Storage);
+            self.hit_probe(Probe::C18WriteFailed);
+            return Err(ExitReason::StorageFailure);
         }
         self.crash_point()?;
-        if self.mix.faults.has(Fault::ReleasedBeforeSync) {
+        if self.mix.defect.is(ModelDefect::ReleasedBeforeSync) {
             up.pipeline.synced();
         }
-        let number = self.kernel.borrow_mut().unique();
-        up.syncing = Some(number);
+        let number = self.scheduler.borrow_mut().next_unique_id();
+        up.sync_number = Some(number);
         let sync_ms = self.draw(|rng| rng.between(1, self.mix.sync_ms));
-        self.kernel.borrow_mut().after(sync_ms, Event::SyncEnded(number));
+        self.scheduler.borrow_mut().schedule_after(sync_ms, Event::SyncEnded(number));
         Ok(())
     }
 
     fn plan_storage_error(&self) {
-        if self.strikes(self.mix.storage_error) {
+        if self.draw_fault(self.mix.storage_error) {
             let (skip, failing) = self.draw(|rng| (rng.below(2), rng.between(1, 3)));
-            let mut platter = self.disk.platter();
-            platter.failing_after = skip;
-            platter.failing = failing;
+            let mut platter = self.disk.state();
+            platter.successes_before_failure = skip;
+            platter.failures_left = failing;
         }
     }
 
     /// The sync ends.
-    pub fn sync_ended(self: &Rc<Self>, number: u64) {
-        self.with_node(|up| {
-            if up.syncing != Some(number) {
+    pub fn on_sync_ended(self: &Rc<Self>, number: u64) {
+        self.with_coordinator(|up| {
+            if up.sync_number != Some(number) {
                 return Ok(());
             }
             self.finish_sync(up)?;
-            self.release(up)?;
-            self.hand_over(up, &[])
+            self.release_replies(up)?;
+            self.write_batch(up, &[])
         });
     }
 
-    fn finish_sync(&self, up: &mut Up) -> Result<(), Down> {
-        up.syncing = None;
-        if self.disk.clone().sync().is_err() && !self.mix.faults.has(Fault::FailedSyncIgnored) {
-            self.hit(Probe::C18SyncFailed);
-            return Err(Down::Storage);
+    fn finish_sync(&self, up: &mut CoordinatorProcess) -> Result<(), ExitReason> {
+        up.sync_number = None;
+        if self.disk.clone().sync().is_err() && !self.mix.defect.is(ModelDefect::FailedSyncIgnored) {
+            self.hit_probe(Probe::C18SyncFailed);
+            return Err(ExitReason::StorageFailure);
         }
-        self.oracle.borrow_mut().synced();
-        if self.strikes(self.mix.crash) {
-            self.probes.borrow_mut().add(Probe::C02SyncedNotNoted, up.in_flight.decisions);
-            up.in_flight = Marks::default();
-            return Err(Down::Crash);
+        self.oracle.borrow_mut().record_sync();
+        if self.draw_fault(self.mix.crash) {
+            self.probes.borrow_mut().add(Probe::C02SyncedNotReleased, up.in_flight_batch.decisions);
+            up.in_flight_batch = BatchStats::default();
+            return Err(ExitReason::Crash);
         }
-        up.in_flight = Marks::default();
+        up.in_flight_batch = BatchStats::default();
         up.pipeline.synced();
         Ok(())
     }
 
     /// Lets go what may be told.
-    fn release(&self, up: &mut Up) -> Result<(), Down> {
+    fn release_replies(&self, up: &mut CoordinatorProcess) -> Result<(), ExitReason> {
         let released = up.pipeline.take_released();
         let mut told = 0;
         for one in released {
             let Release::Reply(ticket, answer) = one else { continue };
-            let Some((token, asked)) = up.asked.remove(&ticket) else {
-                self.fail(|| format!("{ticket:?} was answered twice"));
+            let Some((token, asked)) = up.pending.remove(&ticket) else {
+                self.record_violation(|| format!("{ticket:?} was answered twice"));
                 continue;
             };
-            if told > 0 && self.strikes(self.mix.crash) {
-                self.hit(Probe::C13RepliesLost);
-                return Err(Down::Crash);
+            if told > 0 && self.draw_fault(self.mix.crash) {
+                self.hit_probe(Probe::C13RepliesLost);
+                return Err(ExitReason::Crash);
             }
             told += 1;
             if up.pipeline.is_in_flight() {
-                self.hit(Probe::AnsweredWhileSyncing);
+                self.hit_probe(Probe::RepliedWhileSyncing);
             }
-            self.note(|| format!("tell {ticket:?} {}", brief_answer(&answer)));
+            self.trace(|| format!("tell {ticket:?} {}", brief_answer(&answer)));
             let mut probes = self.probes.borrow_mut();
-            let verdict = self.oracle.borrow_mut().told(&asked, &answer, &mut probes);
+            let verdict = self.oracle.borrow_mut().check_response(&asked, &answer, &mut probes);
             drop(probes);
             self.check(verdict);
-            self.stamp(ticket.0);
-            self.send_back(token, &Reply { loads: up.claim.loads, answer });
+            self.add_to_hash(ticket.0);
+            self.send_reply(token, &Reply { loads: up.claim.loads, answer });
         }
         Ok(())
     }
 
-    fn tell_failure(&self, up: &mut Up) {
+    fn report_storage_failure(&self, up: &mut CoordinatorProcess) {
         let closed = up.pipeline.fail();
         for (ticket, code) in closed {
-            let Some((token, asked)) = up.asked.remove(&ticket) else { continue };
+            let Some((token, asked)) = up.pending.remove(&ticket) else { continue };
             if code == Code::TransactionPreserverClosed {
-                self.hit(Probe::PreserverClosedTold);
-                let verdict = self.oracle.borrow().preserver_closed(&asked);
+                self.hit_probe(Probe::PreserverClosedReported);
+                let verdict = self.oracle.borrow().check_preserver_closed(&asked);
                 self.check(verdict);
             }
-            self.refuse(token, code);
+            self.reject(token, code);
         }
         for arrival in std::mem::take(&mut up.inbox) {
-            self.refuse(arrival.envelope.token, Code::StorageUnavailable);
+            self.reject(arrival.envelope.call_id, Code::StorageUnavailable);
         }
     }
 }

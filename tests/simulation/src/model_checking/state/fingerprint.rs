@@ -8,10 +8,10 @@ use ratified_core::{Record, Uptime, Write};
 use super::State;
 
 /// Stands for what it was made of: two hashes, since one may be another's by chance.
-pub(super) type Form = [u64; 2];
+pub(super) type Fingerprint = [u64; 2];
 
 /// The form of writes that go together. It is made when they are, since most steps leave them as they are.
-pub(super) fn form_of(writes: impl IntoIterator<Item = Write>) -> Form {
+pub(super) fn fingerprint_of(writes: impl IntoIterator<Item = Write>) -> Fingerprint {
     let mut form = Vec::with_capacity(512);
     writes.into_iter().for_each(|write| push(&mut form, write));
     hash_of(&form)
@@ -19,7 +19,7 @@ pub(super) fn form_of(writes: impl IntoIterator<Item = Write>) -> Form {
 
 impl State {
     /// Brings the canonical form up to date: all that can make a difference later. Stamps cannot, but for the deadline.
-    pub fn settle(&mut self) {
+    pub fn update_fingerprint(&mut self) {
         let machine = self.machine.as_ref().map(|machine| {
             let mut form = Vec::with_capacity(512);
             machine.records().into_iter().for_each(|record| push(&mut form, Write::Put(record)));
@@ -27,21 +27,21 @@ impl State {
             machine.touched().for_each(|key| form.extend(codec::encode_key(key)));
             (form, machine.next_deadline().map(|d| d.as_millis() > self.now_ms))
         });
-        let flight = self.flight.as_ref().map(|flight| (flight.form, &flight.held));
-        let left = (self.crashes, self.ticks, self.evictions, self.wrong.is_some());
-        let told = (&self.held, &self.told, &self.epochs, &self.heard);
-        self.canonical = hash_of(&(machine, self.durable_form, flight, left, told));
+        let flight = self.in_flight.as_ref().map(|flight| (flight.fingerprint, &flight.held));
+        let left = (self.crashes_left, self.ticks_left, self.evictions_left, self.violation.is_some());
+        let told = (&self.held, &self.reported, &self.epochs, &self.received_decisions);
+        self.fingerprint = hash_of(&(machine, self.durable_fingerprint, flight, left, told));
     }
 }
 
-fn hash_of(form: &impl Hash) -> Form {
+fn hash_of(form: &impl Hash) -> Fingerprint {
     let mut hasher = Both([0x243f_6a88_85a3_08d3, 0x1319_8a2e_0370_7344]);
     form.hash(&mut hasher);
     hasher.0
 }
 
 /// Makes both in one go. The standard library's hasher is not optimised in a build for tests, and took a fifth of the search.
-struct Both(Form);
+struct Both(Fingerprint);
 
 fn mixed(hash: u64, word: u64, odd: u64) -> u64 {
     let product = u128::from(hash ^ word) * u128::from(odd);

@@ -5,7 +5,7 @@ use ratified_protocol::{Code, Epoch, Outcome, ParticipantName, Txn, TxnId, TxnSt
 
 /// Something that was told to somebody.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Told {
+pub enum Observation {
     /// It began.
     Began(TxnId),
     /// It is prepared.
@@ -26,7 +26,7 @@ pub enum Told {
 
 /// How much was told about a transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Level {
+pub enum ReportedStatus {
     /// That it began.
     Began,
     /// Its outcome.
@@ -36,17 +36,17 @@ pub enum Level {
     /// That it is no longer known, after its end or before.
     Expired,
     /// Both outcomes.
-    Torn,
+    BothOutcomes,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Hash)]
-pub(super) struct Held {
+pub(super) struct HeldResponses {
     /// In order: what is told once the batch is synced.
-    pub(super) told: Vec<Told>,
-    pub(super) heard: Vec<(ParticipantName, TxnId, Outcome)>,
+    pub(super) observations: Vec<Observation>,
+    pub(super) decisions: Vec<(ParticipantName, TxnId, Outcome)>,
 }
 
-impl Level {
+impl ReportedStatus {
     pub(super) const fn outcome(self) -> Option<Outcome> {
         match self {
             Self::Outcome(outcome) | Self::Terminal(outcome) => Some(outcome),
@@ -55,36 +55,36 @@ impl Level {
     }
 }
 
-impl Held {
+impl HeldResponses {
     pub(super) fn extend(&mut self, other: Self) {
         // Told again is told.
-        self.told.extend(other.told);
-        self.told.sort_unstable();
-        self.told.dedup();
-        self.heard.extend(other.heard);
-        self.heard.sort_unstable();
-        self.heard.dedup();
+        self.observations.extend(other.observations);
+        self.observations.sort_unstable();
+        self.observations.dedup();
+        self.decisions.extend(other.decisions);
+        self.decisions.sort_unstable();
+        self.decisions.dedup();
     }
 }
 
-pub(super) fn held_of(request: Option<&Request>, answer: Answer) -> Held {
-    let mut held = Held::default();
+pub(super) fn observations_of(request: Option<&Request>, answer: Answer) -> HeldResponses {
+    let mut held = HeldResponses::default();
     match (request, answer) {
         (Some(Request::Open { body, .. }), Answer::Open(open)) => {
-            held.told.push(Told::Opened(body.incarnation.as_uuid().as_u128(), open.epoch));
+            held.observations.push(Observation::Opened(body.incarnation.as_uuid().as_u128(), open.epoch));
         }
-        (_, Answer::Txn(_, txn)) => held.told.extend(about(&txn)),
+        (_, Answer::Txn(_, txn)) => held.observations.extend(about(&txn)),
         (Some(Request::Decisions { participant, .. }), Answer::Decisions(answer)) => {
-            held.heard.extend(
+            held.decisions.extend(
                 answer.decisions.into_iter().filter_map(|d| Some((participant.clone(), d.txn_id, d.outcome.known()?))),
             );
         }
         (Some(Request::Txn { txn_id, .. }), Answer::Problem(problem)) => {
-            held.told.extend(problem.txn.as_deref().into_iter().flat_map(about));
+            held.observations.extend(problem.txn.as_deref().into_iter().flat_map(about));
             match problem.code.known() {
-                Some(Code::TxnNotFound) => held.told.push(Told::NotFound(*txn_id)),
-                Some(Code::OutcomeExpired | Code::TxnIdTooOld) => held.told.push(Told::Expired(*txn_id)),
-                Some(Code::Fenced) => held.told.push(Told::Fenced),
+                Some(Code::TxnNotFound) => held.observations.push(Observation::NotFound(*txn_id)),
+                Some(Code::OutcomeExpired | Code::TxnIdTooOld) => held.observations.push(Observation::Expired(*txn_id)),
+                Some(Code::Fenced) => held.observations.push(Observation::Fenced),
                 _ => {}
             }
         }
@@ -93,15 +93,15 @@ pub(super) fn held_of(request: Option<&Request>, answer: Answer) -> Held {
     held
 }
 
-fn about(txn: &Txn) -> Vec<Told> {
+fn about(txn: &Txn) -> Vec<Observation> {
     let id = txn.txn_id;
     match (txn.state.known(), txn.state.outcome()) {
-        (Some(TxnState::Open), _) => vec![Told::Began(id)],
-        (Some(TxnState::Prepared), _) => vec![Told::Began(id), Told::Prepared(id)],
+        (Some(TxnState::Open), _) => vec![Observation::Began(id)],
+        (Some(TxnState::Prepared), _) => vec![Observation::Began(id), Observation::Prepared(id)],
         (Some(state), Some(outcome)) if state.is_terminal() => {
-            vec![Told::Began(id), Told::Outcome(id, outcome), Told::Terminal(id, outcome)]
+            vec![Observation::Began(id), Observation::Outcome(id, outcome), Observation::Terminal(id, outcome)]
         }
-        (_, Some(outcome)) => vec![Told::Began(id), Told::Outcome(id, outcome)],
+        (_, Some(outcome)) => vec![Observation::Began(id), Observation::Outcome(id, outcome)],
         _ => Vec::new(),
     }
 }

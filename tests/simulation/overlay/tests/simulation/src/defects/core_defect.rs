@@ -1,6 +1,6 @@
 //! Which defect of the state machine is on: in this copy of the workspace all are seeded.
 
-use super::source_edits::listed;
+use super::source_edits::listed_defects;
 
 /// A defect that the simulation looks for, by its place in the list.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -9,16 +9,20 @@ pub struct CoreDefect(usize);
 impl CoreDefect {
     /// Every one of them.
     pub fn all() -> impl Iterator<Item = Self> {
-        listed().into_iter().enumerate().filter(|(_, defect)| defect.seed.is_some()).map(|(place, _)| Self(place))
+        listed_defects()
+            .into_iter()
+            .enumerate()
+            .filter(|(_, defect)| defect.seed.is_some())
+            .map(|(place, _)| Self(place))
     }
 
     /// Its name.
     pub fn name(self) -> String {
-        listed().swap_remove(self.0).name
+        listed_defects().swap_remove(self.0).name
     }
 }
 
 /// Switches on a defect in every state machine of this thread, or none.
-pub fn seed(defect: Option<CoreDefect>) {
+pub fn activate(defect: Option<CoreDefect>) {
     ratified_core::seeded::seed(defect.map(|defect| defect.0));
 }
