@@ -1,16 +1,26 @@
-//! The whole in a network that fails: the coordinator's real router and writer, the SDK's real runtime and client, and
-//! between them simulated sockets, disks and clocks.
+//! A deterministic simulation of the whole system: the coordinator's real router and writer, and the SDK's real runtime
+//! and client. Sockets (turmoil), disks and clocks are simulated, and they fail.
 //!
-//! One run is one seed: hosts crash and come back, links fall silent in one direction or both, hold messages back and
-//! deliver them late, disks refuse to write, jobs are started twice. Then everything heals and has to converge. Checked
-//! all the time: every record of a source is visible once, no participant hears both outcomes, all answers about one
-//! transaction agree. Same seed, same trace.
+//! One seed is one run, in `run.rs`:
 //!
-//! Most seeds run the self-checkpointing job under `Job::named`, with unreadable and rejected records: see [`letters`].
+//! 1. The seed replaces the thread's randomness and clocks (`model/entropy.rs`, `model/clock.rs`).
+//! 2. The coordinator (`model/coordinator.rs`) and each of the [`actors`] start on hosts of their own.
+//! 3. Hosts crash and restart, links drop or delay messages, disks fail, and jobs start twice (`faults/chaos.rs`).
+//! 4. Each HTTP response must agree with all earlier ones (`invariants/responses.rs`). The sink must apply only one
+//!    outcome per transaction, and show no record twice (`invariants/sink.rs`).
+//! 5. The faults stop. Every actor must then finish, with each record visible once (`invariants/convergence.rs`).
 //!
-//! `cargo run -p ratified-network -- --seeds 300`; one seed again with its trace: `--trace 17`.
+//! | Module | Contents |
+//! |---|---|
+//! | [`model`] | The simulated clocks, randomness, transport, disks, sink and coordinator process |
+//! | [`actors`] | The jobs, client and participants that call the coordinator |
+//! | [`faults`] | The failures that a correct system must survive |
+//! | [`invariants`] | What must hold in every run |
+//! | [`defects`] | Deliberate bugs, which prove that the simulation can fail |
+//! | [`job`] | A second simulation, of whole jobs and their commands |
 //!
-//! [`job`] is a second simulation, of whole jobs and their commands.
+//! `cargo run -p ratified-network -- --seeds 300` runs seeds, and `--trace 17` replays one. A seed always gives the
+//! same trace.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,

@@ -1,30 +1,36 @@
-//! Tries to make the coordinator give a wrong answer.
+//! A deterministic simulation of the coordinator's real state machine and group commit. The disk, the clock and the
+//! network are simulated, and they fail.
 //!
-//! Two kinds of tests of the same core. The seeded simulation ([`run`]) drives the real state machine and the real pipeline of
-//! group commit on a disk, a clock and a network that fail, with clients that follow the SDK's rules, zombies of them,
-//! operators, and strangers that follow none; an [`oracle`] outside checks every change, every batch and every answer.
+//! One seed is one run, in `run.rs`:
 //!
-//! [`model_checking`] takes the same core through every order of everything, for one and two transactions.
-//! The [`switchboard`] proves that neither is blind: it seeds defects, and each must be found. Those of the core are no
-//! part of it: they are listed in `defects.toml` and seeded in a [`copy`] of the workspace. So are defects of what is around
-//! the core, each of which has to be [`caught`] by a test that the list names.
+//! 1. The seed chooses the actors, the coordinator's limits and the fault rates (`faults/mix.rs`).
+//! 2. The actors start (`actors/mod.rs`), and one event queue drives them all (`model/scheduler.rs`).
+//! 3. Each request crosses a lossy network (`faults/network.rs`). The coordinator applies it, writes and syncs a batch,
+//!    and replies. It may crash between any two of these actions (`model/coordinator/`).
+//! 4. Each state change, batch and response is checked against a reference model (`invariants/oracle.rs`).
+//! 5. The faults stop (`faults/chaos.rs`). Every transaction must then end (`invariants/convergence.rs`), and each
+//!    source record must be visible once (`invariants/exactly_once.rs`).
+//!
+//! | Folder | Contents |
+//! |---|---|
+//! | [`model`] | The simulated time, processes, coordinator host, disk and sink |
+//! | [`actors`] | The jobs, participants, operators and random clients that call the coordinator |
+//! | [`faults`] | The failures that a correct coordinator must survive |
+//! | [`invariants`] | What must hold in every run |
+//! | [`coverage`](mod@coverage) | Counters that prove that the seeds reach each rare path |
+//! | [`model_checking`] | A separate, exhaustive search of the same state machine, for one and two transactions |
+//! | [`defects`] | Deliberate bugs, which prove that the tests can fail |
 //!
 //! ```sh
-//! # The kept seeds, fresh ones, and the defects of the models
+//! # The kept seeds, fresh seeds, and the defects of the model
 //! cargo test -p ratified-simulation
 //! # One seed with its trace
 //! cargo run -p ratified-simulation -F programs --bin simulate -- --trace 42
-//! # Every defect of the core is found
-//! cargo run -p ratified-simulation -F programs --bin seeded -- test --test core_defects
-//! # Every defect as a table, and one defect alone
-//! cargo run -p ratified-simulation -F programs --bin seeded -- run -p ratified-simulation -F programs --bin switchboard
-//! cargo run -p ratified-simulation -F programs --bin seeded -- run -p ratified-simulation -F programs --bin simulate -- --fault SharedN
-//! # Every other defect is caught by its test
-//! cargo run -p ratified-simulation -F programs --bin caught
 //! ```
 //!
-//! Same seed, same run: a failing seed is kept in `seeds.txt` and run first from then on. For long runs, add
-//! `--config .config/campaign.toml`, which optimizes the simulation and keeps its assertions and overflow checks.
+//! A seed always gives the same run. Add a failing seed to `seeds.txt`, so that every later test run repeats it. For
+//! long runs, add `--config .config/campaign.toml`, which optimizes the simulation and keeps its assertions and
+//! overflow checks.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,

@@ -1,4 +1,11 @@
-//! TODO
+//! The programs that call the coordinator, each through the real SDK.
+//!
+//! | Module | Hosts | Actor |
+//! |---|---|---|
+//! | [`self_checkpointing_job`] | `split-a`, `split-b` | A job that stores its source position with each commit |
+//! | [`engine_job`] | `engine-a`, `engine-b` | A job under a checkpointing engine such as Flink |
+//! | [`api_client`] | `ledger` | A client that begins and ends transactions through the API directly |
+//! | [`participant`] | `p-0`, `p-1` | Participants in that client's transactions, which poll for decisions |
 
 pub mod api_client;
 pub mod engine_job;

@@ -1,4 +1,4 @@
-//! What befalls processes and clocks, and the day it stops.
+//! Injects process and clock faults at random times, and stops all faults at `Mix::heal_at`.
 
 use std::{cell::RefCell, rc::Rc};
 

@@ -1,4 +1,11 @@
-//! A job under an engine: attempts, checkpoints, notifications. The engine itself never fails; what it starts does.
+//! A job under a checkpointing engine such as Flink. This file is the engine. It never fails, but its workers do.
+//!
+//! 1. The engine starts an attempt: a set of workers, restored from a checkpoint.
+//! 2. Each worker fences earlier owners, and finishes the transactions that they left ([`recovery`]).
+//! 3. The workers write records, and prepare their transactions at each checkpoint barrier ([`worker`]).
+//! 4. The engine reports the completed checkpoint ([`messages`]), and the workers commit. That notification may be
+//!    lost, duplicated or late.
+//! 5. After a failure, the engine starts another attempt. The old workers may keep running as zombies.
 
 pub mod messages;
 pub mod recovery;

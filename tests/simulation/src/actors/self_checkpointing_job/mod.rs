@@ -1,5 +1,7 @@
-//! A job without an engine: its position travels with the commit, straight from OPEN. What it does is what the SDK's runtime
-//! decides; here it is carried out against the simulated coordinator and sink. With a [`Destination`], it commits directly.
+//! A job without an engine. It commits straight from OPEN, and the commit stores its source position.
+//!
+//! The SDK's runtime takes the decisions, and this file executes them against the simulated coordinator and sink. A job
+//! with a [`Destination`] lets that database decide each outcome instead: see [`direct_commit`].
 
 pub mod direct_commit;
 

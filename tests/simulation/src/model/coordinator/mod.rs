@@ -1,7 +1,7 @@
-//! The coordinator as a process: the real pipeline, load and timetable, on a disk and a clock that the world breaks.
+//! The coordinator as a simulated process: the real pipeline, load and sweep schedule, on a disk and clock that fail.
 //!
-//! Between any two of its actions lies a crash point. What a thread of its own does in production (the sync) is an
-//! event here, so that stepping goes on meanwhile, as it does there.
+//! There is a crash point between any two of its actions. Production syncs on a separate thread. Here the end of a sync
+//! is an event, so requests are also applied while a sync is in flight. `lifecycle.rs` starts and stops the process.
 
 mod lifecycle;
 

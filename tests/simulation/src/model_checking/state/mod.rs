@@ -1,4 +1,5 @@
-//! Where the search stands: a state machine or none, what is durable, what is in flight, and what everybody was told.
+//! One state of the search: the state machine if it is up, the durable records, the batch in flight, and what the
+//! responses have reported (`observations.rs`). States are compared by a hash (`fingerprint.rs`).
 
 mod fingerprint;
 mod observations;
