@@ -1,63 +1,57 @@
 //! The protocol by which several coordinators share one etcd. This crate is internal to `ratified-coordinator`.
 //!
-//! It has no clock, randomness or I/O. etcd requests are data ([`kv`]), produced by state machines ([`Machine`]) that
-//! an [`Exchange`] drives. [`keys`] and [`records`] define the stored format.
+//! Clients are hashed to partitions. Each partition has one owner, and a log in etcd. The crate has no clock,
+//! randomness or I/O: each step below is a state machine that returns etcd transactions for the server to send.
+//!
+//! # The protocol
+//!
+//! 1. Join. A node registers under an etcd lease, and polls the members and owners (`membership/register.rs`,
+//!    `membership/view.rs`).
+//! 2. Claim. It picks its share of the free partitions (`ownership/assignment.rs`), and writes a unique value, the
+//!    *claim*, for each (`ownership/claim.rs`). Every later write compares the claim, which fences earlier owners.
+//! 3. Load. It then reads the partition's compacted records and replays the log (`log/load.rs`).
+//! 4. Route. Any node accepts a request, and forwards it to the owner (`routing/forwarding.rs`).
+//! 5. Append. The owner writes each batch of changes to the log before it responds (`log/append.rs`). Before it returns
+//!    mutable state, it confirms that it is still the owner (`ownership/confirm.rs`).
+//! 6. Compact. It copies each record's latest value out of the log, then truncates the log (`compaction/compact.rs`).
+//! 7. Release. It gives a partition up to rebalance or to stop (`ownership/release.rs`). After a crash, its lease
+//!    expires. Either way, another node continues at step 2.
 //!
 //! Leases decide who may attempt a claim. Safety rests on etcd's compares, never on a clock.
 //!
-//! # Keys
+//! # Modules
 //!
-//! All keys are under `etcd_prefix`.
+//! A module imports only from the rows below its own.
 //!
-//! | Key | Value |
+//! | Module | Subject |
 //! |---|---|
-//! | `meta` | Cluster id, partition count, whether the store may be served |
-//! | `members/<node>` | A live coordinator, attached to its lease |
-//! | `claims/<partition>` | Owner, load number and a unique nonce |
-//! | `log/<partition>/<seq>` | Batches. A split batch counts only if all parts exist |
-//! | `map/<partition>/<key>` | Compacted records. A client and its outcomes share a key |
-//! | `fold/<partition>` | Compaction count and start of the log |
-//!
-//! # Rules
-//!
-//! - **Claim, then read.** A claim succeeds only if the partition is free or its owner is gone. A read at the claim's revision
-//!   then returns everything that was acknowledged.
-//! - **Append** requires an unchanged claim, a free position and the previous entry. After a timeout, the same bytes go to
-//!   another member and are applied once.
-//! - **Compaction** copies each record's latest value to the map, then truncates the log. Its writes compare the claim and the
-//!   compaction count. An interruption leaves the whole log, which is replayed over the map.
-//! - **Reads** of mutable state wait for a later append or a linearizable read of the claim. Final outcomes return at once.
+//! | [`routing`] | Forwarding requests, and merging the responses of several partitions |
+//! | [`migration`] | Importing a store into etcd, or exporting it |
+//! | [`log`] | Loading and appending to a partition's log |
+//! | [`compaction`] | Keeping the log short |
+//! | [`ownership`] | Assignment, claims and fencing |
+//! | [`membership`] | Bootstrap, live nodes and the view of the cluster |
+//! | [`machine`] | The interface of the state machines, and their retries |
+//! | [`schema`] | The keys and values in etcd |
+//! | [`etcd`] | etcd's requests, responses and errors as data |
+//! | [`partition`] | Which partition a client belongs to |
+//! | [`limits`] | Sizes that keep requests within etcd's limits |
 
-pub mod announce;
-pub mod append;
-pub mod assign;
-pub mod bounds;
-pub mod claim;
-pub mod confirm;
-pub mod exchange;
-pub mod fault;
-pub mod fold;
-pub mod found;
-pub mod hold;
-pub mod identity;
-pub mod keys;
-pub mod kv;
-pub mod load;
+pub mod compaction;
+mod deprecated;
+pub mod etcd;
+pub mod limits;
 pub mod log;
-mod mapped;
-pub mod moving;
-mod page_size;
+pub mod machine;
+pub mod membership;
+pub mod migration;
+pub mod ownership;
 pub mod partition;
-pub mod records;
-pub mod release;
-mod replay;
-pub mod route;
-pub mod view;
+pub mod routing;
+pub mod schema;
 
-pub use exchange::{Exchange, Landed, Machine, Next, Progress, Stop};
-pub use fault::Fault;
-pub use hold::Hold;
-pub use keys::{Keys, NodeId, Seq};
-pub use log::{FoldLimits, Log};
+pub use deprecated::*;
+pub use log::Log;
+pub use membership::View;
 pub use partition::{Partition, Partitions, PartitionsError};
-pub use view::View;
+pub use schema::{Keys, NodeId, Seq};

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use proptest::{collection::vec, prelude::*};
 use ratified_cluster::{
     Partition, Partitions,
-    route::{Cursors, Fitted, Heard, Owner, Place, Places, Ranked, Step, Way, fit, merge, ranked},
+    routing::{Cursors, Fitted, Heard, Owner, Place, Places, Ranked, Step, Way, fit, merge, ranked},
 };
 use ratified_protocol::{ClientItem, ClientName, Decision, DecisionsAnswer, Epoch, List, Outcome};
 

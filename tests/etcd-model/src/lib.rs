@@ -1,7 +1,15 @@
-//! What etcd is to a cluster of coordinators: keys with their versions, transactions, leases, compaction, a quota.
+//! An in-memory model of etcd for the tests of `ratified-cluster`: versioned keys, transactions, leases, compaction and
+//! a quota.
 //!
-//! It answers as one that is linearizable and never fails. Who tests with it loses, delays and repeats requests, and puts
-//! an older copy in its place.
+//! [`Etcd::txn`] applies one transaction:
+//!
+//! 1. Reject it if it exceeds etcd's default limits, or if it has a put and the quota is used up.
+//! 2. Evaluate its compares, which select a branch.
+//! 3. Reject that branch if it names an unknown lease, or a compacted or future revision.
+//! 4. Apply its operations. If they change anything, they share one new revision.
+//!
+//! The model is linearizable and always available. Tests add the faults: they drop, delay and duplicate requests, or
+//! call [`Etcd::restore`]. [`Etcd::run`] drives a machine without faults.
 #![allow(clippy::panic, clippy::indexing_slicing, reason = "a test harness: a failure here is a failed test")]
 
 use std::{
@@ -11,8 +19,8 @@ use std::{
 
 use bytes::Bytes;
 use ratified_cluster::{
-    Exchange, Fault, Machine, Next, Stop,
-    kv::{Answer, Compare, Found, KeyRange, LeaseId, Op, OpResult, Revision, Txn},
+    etcd::{Answer, Compare, Fault, Found, KeyRange, LeaseId, Op, OpResult, Revision, Txn},
+    machine::{Exchange, Machine, Next, Stop},
 };
 
 /// Most operations of a transaction, and most bytes of a request: etcd's defaults.

@@ -1,6 +1,7 @@
 use ratified_cluster::{
-    Landed, Machine, Seq, Stop,
-    kv::{Op, Txn},
+    Seq,
+    etcd::{Op, Txn},
+    machine::{Landed, Machine, Stop},
 };
 
 use crate::support::{append, batch, fold, keys, load, overtake, owned, partition};

@@ -1,10 +1,9 @@
 use ratified_cluster::{
-    Landed, Machine, Seq, Stop,
-    claim::Claimed,
-    confirm::Confirming,
-    found::{Founding, Probing, SetState},
-    records::{Claim, ClusterState, Record, Tenure},
-    release::Releasing,
+    Seq,
+    machine::{Landed, Machine, Stop},
+    membership::{Founding, Probing, SetState},
+    ownership::{Claimed, Confirming, Releasing},
+    schema::{Claim, ClusterState, Record, Tenure},
 };
 
 use crate::support::{claim, claiming, cluster, expire, join, keys, look, member, nonce, partition};

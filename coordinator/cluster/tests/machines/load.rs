@@ -2,10 +2,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ratified_cluster::{
-    Exchange, Hold, Log, Machine, Next, Partitions, Progress, Seq, Stop,
-    kv::Op,
-    load::Loading,
-    records::{Entry, Part},
+    Log, Partitions, Seq,
+    etcd::Op,
+    log::Loading,
+    machine::{Exchange, Machine, Next, Progress, Stop},
+    ownership::Hold,
+    schema::{Entry, Part},
 };
 use ratified_etcd_model::Etcd;
 

@@ -8,11 +8,11 @@
 )]
 
 mod append;
-mod assign;
+mod assignment;
 mod claim;
-mod exchange;
-mod fold;
+mod compaction;
+mod driver;
 mod load;
-mod moving;
-mod pages;
+mod migration;
+mod page_size;
 mod support;

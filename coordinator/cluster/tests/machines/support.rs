@@ -3,14 +3,13 @@
 use std::collections::BTreeSet;
 
 use ratified_cluster::{
-    Hold, Keys, Log, NodeId, Partition, Partitions, Stop, View,
-    announce::Announcing,
-    claim::{Claimed, Claiming},
-    found::Founding,
-    kv::LeaseId,
-    load::Loading,
-    records::{Batch, Change, ClusterState, Home, Layout, Member, Meta},
-    view::Looking,
+    Keys, Log, NodeId, Partition, Partitions, View,
+    etcd::LeaseId,
+    log::Loading,
+    machine::Stop,
+    membership::{Announcing, Founding, Looking},
+    ownership::{Claimed, Claiming, Hold},
+    schema::{Batch, Change, ClusterState, Home, Layout, Member, Meta},
 };
 use ratified_etcd_model::Etcd;
 use ratified_protocol::LoadNonce;

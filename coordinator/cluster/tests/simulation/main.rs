@@ -1,7 +1,11 @@
-//! Three nodes, two partitions and a model of etcd, under all that a network and processes do: the machines of the cluster
-//! carried out as a node does, with clients that notice what is lost, reversed or told stale.
+//! A deterministic simulation of three nodes, two partitions and a model of etcd. The same seed gives the same run.
 //!
-//! Same seed, same run. That it is not blind is shown by faults, each of which must be found.
+//! 1. Nodes claim and serve partitions while users send requests (`model/`).
+//! 2. Messages are lost, delayed and duplicated, nodes crash or pause, and etcd is restored (`faults/`).
+//! 3. Each response is checked against all earlier ones (`invariants/`).
+//! 4. The faults stop, and every outcome must be readable again.
+//!
+//! To show that the checks work, a second test gives the nodes one deliberate bug at a time. Each must be detected.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,
@@ -10,19 +14,13 @@
     reason = "a test harness: a failure here is a failed test"
 )]
 
-mod drive;
-mod engine;
-mod fault;
-mod incomplete;
-mod node;
-mod request;
+mod faults;
+mod invariants;
+mod model;
 mod rng;
-mod tenure;
-mod users;
-mod world;
 
-use fault::Fault;
-use world::World;
+use faults::Fault;
+use model::simulation::World;
 
 /// Seeds of each run of the tests.
 const SEEDS: u64 = 150;

@@ -1,0 +1,21 @@
+//! Log compaction: keeps a partition's log short by moving its changes to the *map*, which has one value per record.
+//!
+//! This is separate from etcd's own compaction of old revisions. Stored keys and settings call it `fold`.
+//!
+//! 1. The log reaches a size limit (`thresholds.rs`).
+//! 2. The latest value of each changed record is written to the map (`compact.rs`). A record that was created and
+//!    deleted since the last compaction needs no write (`map_keys.rs`).
+//! 3. The log is truncated, except for its newest batch (`compact.rs`).
+//!
+//! Each write compares the claim and the compaction count. An interruption leaves the whole log, which the next owner
+//! replays over the map.
+
+mod compact;
+mod map_keys;
+mod thresholds;
+
+pub(crate) use self::map_keys::Mapped;
+pub use self::{
+    compact::{Folded, Folding},
+    thresholds::FoldLimits,
+};

@@ -1,0 +1,41 @@
+//! The number of keys to read at once, adapted to the size of their values.
+
+use bytes::Bytes;
+
+use crate::limits::PAGE_BYTES;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub(crate) struct PageSize {
+    keys: usize,
+    max_keys: usize,
+}
+
+impl PageSize {
+    pub(crate) const fn new(max_keys: usize) -> Self {
+        Self { keys: max_keys, max_keys }
+    }
+
+    pub(crate) const fn keys(self) -> usize {
+        self.keys
+    }
+
+    pub(crate) fn limit(self) -> u32 {
+        u32::try_from(self.keys).unwrap_or(u32::MAX)
+    }
+
+    /// Returns `false` if the page is a single key already.
+    pub(crate) fn shrink(&mut self) -> bool {
+        let before = self.keys;
+        self.keys = before.div_ceil(4);
+        self.keys < before
+    }
+
+    /// Sizes the next page from the last one. It at most doubles, because large values tend to be adjacent.
+    pub(crate) fn adapt<'a>(&mut self, page: impl IntoIterator<Item = &'a (Bytes, Bytes)>) {
+        let (count, bytes) =
+            page.into_iter().fold((0, 0), |(count, bytes), (key, value)| (count + 1, bytes + key.len() + value.len()));
+        if let Some(fitting) = PAGE_BYTES.saturating_mul(count).checked_div(bytes) {
+            self.keys = fitting.clamp(1, self.max_keys.min(self.keys * 2));
+        }
+    }
+}

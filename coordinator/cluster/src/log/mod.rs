@@ -1,0 +1,23 @@
+//! A partition's write-ahead log in etcd.
+//!
+//! 1. Load. After its claim, the owner reads the compacted records and the log at one revision (`load.rs`). That read
+//!    returns everything that was acknowledged.
+//! 2. Replay. It validates the entries and applies each complete batch (`replay.rs`).
+//! 3. Append. Each write requires an unchanged claim, a free position and the previous entry (`append.rs`). After a
+//!    timeout, the same bytes go to another etcd member and are applied once.
+//! 4. Compact. [`Log`] tracks the next position and the batches that await [`compaction`](crate::compaction)
+//!    (`state.rs`).
+
+mod append;
+mod load;
+mod replay;
+mod state;
+
+pub use self::{
+    append::{Appended, Appending},
+    load::{Loaded, Loading},
+    state::Log,
+};
+// A released path. `deprecated.rs` has the others.
+#[cfg_attr(not(released_paths), doc(hidden))]
+pub use crate::compaction::FoldLimits;

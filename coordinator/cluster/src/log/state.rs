@@ -1,0 +1,100 @@
+//! What the owner of a partition knows of its log: where it goes on, and what of it is not yet in the map.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use bytes::Bytes;
+
+use super::{Appended, Appending};
+use crate::{
+    compaction::{FoldLimits, Folded, Folding, Mapped},
+    ownership::Hold,
+    schema::{Batch, EntryError, Folds, Seq},
+};
+
+/// See the module.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct Log {
+    next: Seq,
+    folds: Folds,
+    /// Complete, acknowledged, and not yet folded; oldest first.
+    batches: VecDeque<Kept>,
+    bytes: usize,
+    mapped: Mapped,
+}
+
+/// A batch and where it lies.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub(crate) struct Kept {
+    pub(crate) first: Seq,
+    pub(crate) batch: Batch,
+}
+
+impl Log {
+    pub(crate) fn new(next: Seq, folds: Folds, batches: VecDeque<Kept>, mapped: Mapped) -> Self {
+        let bytes = batches.iter().map(|kept| kept.batch.bytes()).sum();
+        Self { next, folds, batches, bytes, mapped }
+    }
+
+    /// Where the next entry belongs.
+    pub const fn next(&self) -> Seq {
+        self.next
+    }
+
+    /// Bytes of keys and values that are not yet folded.
+    pub const fn unfolded_bytes(&self) -> usize {
+        self.bytes
+    }
+
+    fn unfolded_entries(&self) -> u64 {
+        self.batches.front().map_or(0, |oldest| self.next.0.saturating_sub(oldest.first.0))
+    }
+
+    /// Whether it is time to fold.
+    pub fn wants_fold(&self, limits: &FoldLimits) -> bool {
+        self.bytes >= limits.bytes || self.unfolded_entries() >= limits.entries
+    }
+
+    /// Whether nothing may be appended before a fold is done.
+    pub fn must_wait(&self, limits: &FoldLimits) -> bool {
+        self.bytes >= limits.bytes.saturating_mul(FoldLimits::TIMES)
+            || self.unfolded_entries() >= limits.entries.saturating_mul(FoldLimits::TIMES as u64)
+    }
+
+    /// Writes a batch. One is written at a time; the caller must say [`Log::appended`] before the next one.
+    ///
+    /// # Errors
+    /// A record by itself is too large for an entry.
+    pub fn append(&self, hold: Hold, batch: Batch, max_entry_bytes: usize) -> Result<Appending, EntryError> {
+        Appending::new(hold, self.next, batch, max_entry_bytes)
+    }
+
+    /// A batch is written.
+    pub fn appended(&mut self, appended: Appended) {
+        self.next = appended.next;
+        self.bytes += appended.kept.batch.bytes();
+        self.batches.push_back(appended.kept);
+    }
+
+    /// Folds what is written by now: appends go on meanwhile. One fold runs at a time; the caller must say [`Log::folded`]
+    /// when it is done. Nothing if all is folded.
+    pub fn fold(&self, hold: Hold) -> Option<Folding> {
+        let newest = self.batches.back()?;
+        let mut changes: BTreeMap<&Bytes, Option<&Bytes>> = BTreeMap::new();
+        for change in self.batches.iter().flat_map(|kept| &kept.batch.changes) {
+            changes.insert(&change.key, change.value.as_ref());
+        }
+        let changes = changes.into_iter().filter(|(key, value)| value.is_some() || self.mapped.may_have(key));
+        let changes = changes.map(|(key, value)| (key.clone(), value.cloned()));
+        Some(Folding::new(hold, self.mapped.layout(), self.folds, changes, newest.first, newest.batch.number))
+    }
+
+    /// A fold is done.
+    pub fn folded(&mut self, folded: Folded) {
+        self.folds = folded.folds;
+        let rest = self.batches.partition_point(|kept| kept.batch.number <= folded.through);
+        for kept in self.batches.drain(..rest) {
+            kept.batch.changes.iter().for_each(|change| self.mapped.note(change));
+        }
+        self.bytes = self.batches.iter().map(|kept| kept.batch.bytes()).sum();
+    }
+}

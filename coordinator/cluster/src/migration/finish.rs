@@ -1,0 +1,58 @@
+//! Ends a migration: updates the cluster's metadata, provided that the migration still holds every claim.
+
+use ratified_protocol::LoadNonce;
+
+use crate::{
+    etcd::{Answer, Compare, Op, Txn},
+    machine::{Machine, Progress, Stop},
+    membership::View,
+    ownership::Hold,
+    partition::Partition,
+    schema::{ClusterState, Keys, Meta, Record, Seen},
+};
+
+/// Brings a cluster to its next state if these claims still own their partitions; whether it did.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct Settling {
+    keys: Keys,
+    seen: Seen<Meta>,
+    wanted: Seen<Meta>,
+    holds: Vec<Hold>,
+}
+
+impl Settling {
+    /// Makes this of the cluster that was seen so.
+    pub fn new(keys: Keys, seen: Seen<Meta>, wanted: Meta, holds: Vec<Hold>) -> Self {
+        Self { keys, seen, wanted: Seen { bytes: wanted.encode(), record: wanted }, holds }
+    }
+}
+
+impl Machine for Settling {
+    type Done = bool;
+
+    fn command(&self) -> Txn {
+        let meta = self.keys.meta();
+        let mut compares = vec![Compare::Equals(meta.clone(), self.seen.bytes.clone())];
+        compares.extend(self.holds.iter().map(Hold::compare));
+        let first = self.keys.claim(Partition::FIRST);
+        let then = vec![Op::put(meta.clone(), self.wanted.bytes.clone())];
+        Txn { compares, then, otherwise: vec![Op::get(meta), Op::get(first)] }
+    }
+
+    fn answer(&mut self, answer: Answer) -> Result<Progress<bool>, Stop> {
+        // An earlier attempt may have landed, and its answer was lost. A cluster that is ready may have an owner by now.
+        let is_ready = self.wanted.record.state == ClusterState::Ready;
+        let is_ours = is_ready || self.holds.first().is_none_or(|hold| hold.is(answer.value(1)));
+        let has_landed = answer.value(0) == Some(&self.wanted.bytes) && is_ours;
+        Ok(Progress::Done(answer.succeeded || has_landed))
+    }
+}
+
+/// The claims of a cluster, if all of them are of the move that has drawn this nonce.
+pub fn claims_of(keys: &Keys, view: &View, nonce: LoadNonce) -> Option<Vec<Hold>> {
+    let hold = |partition: Partition| {
+        let claim = view.claims.get(&partition).filter(|claim| claim.record.nonce == nonce)?;
+        Some(Hold::new(keys.clone(), partition, claim.clone()))
+    };
+    view.meta.record.partitions.all().map(hold).collect()
+}

@@ -1,0 +1,21 @@
+//! Migrates a store into etcd or out of it.
+//!
+//! An import has these steps. An export claims and reads the partitions, then takes the last step.
+//!
+//! 1. Check that the prefix holds no data that is still needed (`check_target.rs`).
+//! 2. Delete what an earlier migration left there (`reset.rs`).
+//! 3. Claim every partition with one nonce, and write its records (`import.rs`). Each write compares its claim.
+//! 4. Update the cluster's metadata, comparing all claims (`finish.rs`). This fails if a node or another migration has
+//!    claimed a partition since it was read or written.
+
+mod check_target;
+mod finish;
+mod import;
+mod reset;
+
+pub use self::{
+    check_target::{Occupied, check_vacant},
+    finish::{Settling, claims_of},
+    import::{Oversized, fill},
+    reset::Emptying,
+};

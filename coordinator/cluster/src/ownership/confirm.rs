@@ -1,0 +1,32 @@
+//! Proof of ownership: what was stepped before it began may be told as the present.
+
+use super::Hold;
+use crate::{
+    etcd::{Answer, Op, Txn},
+    machine::{Landed, Machine, Progress, Stop},
+};
+
+/// One linearizable read of the claim, for all who wait. An append is a proof as well, if it began after what is to be
+/// told was stepped: one that was under way may have been carried out before.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct Confirming(Hold);
+
+impl Confirming {
+    /// A proof for this owner.
+    pub const fn new(hold: Hold) -> Self {
+        Self(hold)
+    }
+}
+
+impl Machine for Confirming {
+    type Done = ();
+
+    fn command(&self) -> Txn {
+        Txn { then: vec![Op::get(self.0.key())], ..Txn::default() }
+    }
+
+    fn answer(&mut self, answer: Answer) -> Result<Progress<()>, Stop> {
+        let found = answer.value(0);
+        if self.0.is(found) { Ok(Progress::Done(())) } else { Err(self.0.lost(found, Landed::No)) }
+    }
+}

@@ -1,0 +1,65 @@
+//! What a node has of a partition that it owns: every write to it carries this.
+
+use bytes::Bytes;
+
+use crate::{
+    etcd::Compare,
+    machine::{Landed, Stop},
+    partition::Partition,
+    schema::{Claim, Keys, Record, Seen},
+};
+
+/// A partition and the claim by which it is owned.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct Hold {
+    keys: Keys,
+    partition: Partition,
+    claim: Seen<Claim>,
+}
+
+impl Hold {
+    pub(crate) const fn new(keys: Keys, partition: Partition, claim: Seen<Claim>) -> Self {
+        Self { keys, partition, claim }
+    }
+
+    /// Which partition.
+    pub const fn partition(&self) -> Partition {
+        self.partition
+    }
+
+    /// By which claim.
+    pub const fn claim(&self) -> &Claim {
+        &self.claim.record
+    }
+
+    /// Where everything lies.
+    pub const fn keys(&self) -> &Keys {
+        &self.keys
+    }
+
+    pub(crate) fn key(&self) -> Bytes {
+        self.keys.claim(self.partition)
+    }
+
+    /// The claim as it is written.
+    pub(crate) fn bytes(&self) -> Bytes {
+        self.claim.bytes.clone()
+    }
+
+    /// What a write is bound to.
+    pub(crate) fn compare(&self) -> Compare {
+        Compare::Equals(self.key(), self.bytes())
+    }
+
+    /// Whether the claim that was read is this one.
+    pub(crate) fn is(&self, found: Option<&Bytes>) -> bool {
+        found == Some(&self.claim.bytes)
+    }
+
+    /// The partition has another claim.
+    pub(crate) fn lost(&self, found: Option<&Bytes>, landed: Landed) -> Stop {
+        // One that cannot be read is one of a newer program.
+        let found = found.and_then(|bytes| Claim::decode(&self.key(), bytes).ok()).map(Box::new);
+        Stop::Lost { found, landed }
+    }
+}

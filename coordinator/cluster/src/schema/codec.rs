@@ -1,0 +1,103 @@
+//! What lies in etcd: each value is a version byte and the record. A record is written in the lowest version that can hold
+//! it, every version is read, and what is unknown is refused, never skipped.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize, Serializer, de::DeserializeOwned};
+use thiserror::Error;
+
+pub(super) const VERSION: u8 = 1;
+
+/// What is in etcd cannot be what a node wrote. The caller must not serve it: a backup has to be restored.
+#[derive(Debug, Clone, PartialEq, Eq, Error)]
+#[error("damaged or unknown data at {place}: {problem}")]
+pub struct Damage {
+    /// The key.
+    pub place: String,
+    /// What is wrong there.
+    pub problem: String,
+}
+
+impl Damage {
+    pub(crate) fn at(key: &[u8], problem: impl Into<String>) -> Self {
+        Self { place: key.escape_ascii().to_string(), problem: problem.into() }
+    }
+}
+
+/// A record as it was read, with its bytes: they are what it is compared by.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct Seen<T> {
+    /// What it says.
+    pub record: T,
+    /// How it is written.
+    pub bytes: Bytes,
+}
+
+/// A record that is written with its version and read back.
+pub trait Record: Sized {
+    /// The record as bytes; the same record is the same bytes.
+    fn encode(&self) -> Bytes;
+
+    /// Reads it back; `key` is where it lies, for the error.
+    ///
+    /// # Errors
+    /// An unknown version, or bytes that are not what was written.
+    fn decode(key: &[u8], bytes: &[u8]) -> Result<Self, Damage>;
+
+    /// Reads it back, and keeps its bytes.
+    ///
+    /// # Errors
+    /// See [`Record::decode`].
+    fn see(key: &[u8], bytes: &Bytes) -> Result<Seen<Self>, Damage> {
+        Ok(Seen { record: Self::decode(key, bytes)?, bytes: bytes.clone() })
+    }
+}
+
+/// Records in postcard form.
+pub(super) trait Plain: Serialize + DeserializeOwned {}
+
+impl<T: Plain> Record for T {
+    fn encode(&self) -> Bytes {
+        let mut bytes = vec![VERSION];
+        push(&mut bytes, self);
+        bytes.into()
+    }
+
+    fn decode(key: &[u8], bytes: &[u8]) -> Result<Self, Damage> {
+        let mut rest = unversioned(key, bytes)?;
+        let record = take(key, &mut rest)?;
+        if rest.is_empty() { Ok(record) } else { Err(Damage::at(key, format!("{} trailing bytes", rest.len()))) }
+    }
+}
+
+pub(super) fn unversioned<'a>(key: &[u8], bytes: &'a [u8]) -> Result<&'a [u8], Damage> {
+    match bytes.split_first() {
+        Some((&VERSION, rest)) => Ok(rest),
+        Some((version, _)) => {
+            Err(Damage::at(key, format!("unknown version {version} of this record; upgrade ratifyd")))
+        }
+        None => Err(Damage::at(key, "the value is empty")),
+    }
+}
+
+/// Appends something in postcard form.
+pub(super) fn push<T: Serialize + ?Sized>(bytes: &mut Vec<u8>, what: &T) {
+    let before = std::mem::take(bytes);
+    // Neither numbers nor texts nor lists of them can fail to be written to memory.
+    *bytes = postcard::to_extend(what, before).unwrap_or_default();
+}
+
+/// Takes something in postcard form off the front.
+pub(super) fn take<'a, T: Deserialize<'a>>(key: &[u8], rest: &mut &'a [u8]) -> Result<T, Damage> {
+    let (what, behind) = postcard::take_from_bytes(rest).map_err(|e| Damage::at(key, e.to_string()))?;
+    *rest = behind;
+    Ok(what)
+}
+
+/// Bytes that are written as a whole, not one after the other.
+pub(super) struct Raw<'a>(pub(super) &'a [u8]);
+
+impl Serialize for Raw<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_bytes(self.0)
+    }
+}
