@@ -44,25 +44,25 @@ pub struct Etcd {
     keys: BTreeMap<Bytes, Vec<Version>>,
     leases: BTreeSet<LeaseId>,
     /// Whether it has room.
-    pub space: Space,
+    pub quota: Quota,
 }
 
 /// Whether the quota of an etcd is used up.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
-pub enum Space {
+pub enum Quota {
     /// It is not.
     #[default]
-    Free,
+    Available,
     /// The next write exceeds it: it is carried out, and answered as if it had not been.
-    LastWrite,
+    ExceededByNextWrite,
     /// It is: nothing that puts is carried out.
-    Full,
+    Exceeded,
 }
 
 impl Default for Etcd {
     fn default() -> Self {
         let (keys, leases) = (BTreeMap::new(), BTreeSet::new());
-        Self { revision: 1, compacted: 0, keys, leases, space: Space::Free }
+        Self { revision: 1, compacted: 0, keys, leases, quota: Quota::Available }
     }
 }
 
@@ -93,7 +93,7 @@ impl Etcd {
     }
 
     /// The revision at which a key was written last; another key may have it, too, or the same one once more, after a restore.
-    pub fn modified(&self, key: &[u8]) -> Option<Revision> {
+    pub fn mod_revision(&self, key: &[u8]) -> Option<Revision> {
         self.keys.get(key)?.last().map(|version| Revision(version.revision))
     }
 
@@ -113,12 +113,12 @@ impl Etcd {
     }
 
     /// Grants a lease.
-    pub fn grant(&mut self, lease: LeaseId) {
+    pub fn grant_lease(&mut self, lease: LeaseId) {
         self.leases.insert(lease);
     }
 
     /// Ends a lease, and removes what is bound to it.
-    pub fn expire(&mut self, lease: LeaseId) {
+    pub fn expire_lease(&mut self, lease: LeaseId) {
         self.leases.remove(&lease);
         let is_bound = |versions: &Vec<Version>| {
             versions.last().is_some_and(|v| v.value.as_ref().is_some_and(|(_, of)| *of == Some(lease)))
@@ -157,7 +157,7 @@ impl Etcd {
         assert!(!txn.then.is_empty() || !txn.otherwise.is_empty(), "answered by a member that may be behind: {txn:?}");
         let puts = |operations: &[Op]| operations.iter().any(|op| matches!(op, Op::Put { .. }));
         let no_space = || error(8, "mvcc: database space exceeded");
-        if self.space == Space::Full && (puts(&txn.then) || puts(&txn.otherwise)) {
+        if self.quota == Quota::Exceeded && (puts(&txn.then) || puts(&txn.otherwise)) {
             return Err(no_space());
         }
         let succeeded = txn.compares.iter().all(|compare| self.holds(compare));
@@ -166,8 +166,8 @@ impl Etcd {
         let removes = |op: &Op| matches!(op, Op::Delete(keys) if !self.range(keys).is_empty());
         self.revision += u64::from(puts(operations) || operations.iter().any(removes));
         let results = operations.iter().map(|op| self.apply(op)).collect();
-        if self.space == Space::LastWrite && puts(operations) {
-            self.space = Space::Full;
+        if self.quota == Quota::ExceededByNextWrite && puts(operations) {
+            self.quota = Quota::Exceeded;
             return Err(no_space());
         }
         Ok(Answer { revision: Revision(self.revision), succeeded, results })

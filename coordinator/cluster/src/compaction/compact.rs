@@ -19,8 +19,8 @@ use crate::{
 /// to the count of the writes before it: a late one of an earlier fold would otherwise set a record back whose log is gone.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Folding {
-    hold: Hold,
-    folds: Folds,
+    token: Hold,
+    state: Folds,
     /// By the keys of the map; what is to be done to each.
     rest: BTreeMap<Bytes, Change>,
     /// To be written next.
@@ -28,7 +28,7 @@ pub struct Folding {
     stage: Stage,
     /// The newest batch stays in the log, whole: the next entry is bound to the one before it.
     keep_from: Seq,
-    through: u64,
+    last_batch: u64,
     page: PageSize,
 }
 
@@ -51,9 +51,9 @@ enum Stage {
 /// A fold that is done.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Folded {
-    pub(crate) folds: Folds,
+    pub(crate) state: Folds,
     /// The newest batch that is in the map.
-    pub(crate) through: u64,
+    pub(crate) last_batch: u64,
 }
 
 impl Folding {
@@ -75,13 +75,13 @@ impl Folding {
             }
         }
         let mut folding = Self {
-            hold,
-            folds,
+            token: hold,
+            state: folds,
             rest,
             ready: VecDeque::new(),
             stage: Stage::Cut,
             keep_from,
-            through,
+            last_batch: through,
             page: PageSize::new(CELL_PAGE),
         };
         folding.go_on();
@@ -89,11 +89,19 @@ impl Folding {
     }
 
     /// Fills the map of a partition that was just begun: nothing is there to merge with, and its log stays.
-    pub(crate) fn of_new(hold: Hold, changes: BTreeMap<Bytes, Bytes>) -> Self {
+    pub(crate) fn for_import(hold: Hold, changes: BTreeMap<Bytes, Bytes>) -> Self {
         let rest = changes.into_iter().map(|(key, value)| (key, Change::Record(Some(value)))).collect();
         let (folds, ready, keep_from) = (Folds::default(), VecDeque::new(), Seq(0));
-        let mut folding =
-            Self { hold, folds, rest, ready, stage: Stage::Cut, keep_from, through: 0, page: PageSize::new(CELL_PAGE) };
+        let mut folding = Self {
+            token: hold,
+            state: folds,
+            rest,
+            ready,
+            stage: Stage::Cut,
+            keep_from,
+            last_batch: 0,
+            page: PageSize::new(CELL_PAGE),
+        };
         folding.go_on();
         folding
     }
@@ -136,7 +144,7 @@ impl Folding {
     /// Readies the next records, up to some cells that have to be read first: their keys.
     fn take_some(&mut self) -> Vec<Bytes> {
         let cells = self.rest.iter().take_while(|(_, change)| matches!(change, Change::Cell(_)));
-        let cells: Vec<_> = cells.map(|(key, _)| key.clone()).take(self.page.keys()).collect();
+        let cells: Vec<_> = cells.map(|(key, _)| key.clone()).take(self.page.key_count()).collect();
         if cells.is_empty()
             && let Some((key, Change::Record(value))) = self.rest.pop_first()
         {
@@ -146,7 +154,7 @@ impl Folding {
     }
 
     fn change(&self, key: &[u8], value: Option<Bytes>) -> Op {
-        let key = self.hold.keys().record(self.hold.partition(), key);
+        let key = self.token.keys().record(self.token.partition(), key);
         value.map_or_else(|| Op::Delete(KeyRange::one(key.clone())), |value| Op::put(key.clone(), value))
     }
 
@@ -172,16 +180,16 @@ impl Folding {
 
     /// The count once the write at hand has landed.
     fn next_folds(&self) -> Folds {
-        let log_from = if self.stage == Stage::Cut { self.keep_from } else { self.folds.log_from };
-        Folds { done: self.folds.done.saturating_add(1), log_from }
+        let log_from = if self.stage == Stage::Cut { self.keep_from } else { self.state.log_from };
+        Folds { done: self.state.done.saturating_add(1), log_from }
     }
 
     fn check_landed(&self, answer: &Answer) -> Result<(), Stop> {
         let (claim, folds) = (answer.value(0), answer.value(1));
         if answer.succeeded {
             Ok(())
-        } else if !self.hold.is(claim) {
-            Err(self.hold.lost(claim, Landed::Unknown))
+        } else if !self.token.is_same_claim(claim) {
+            Err(self.token.fenced_error(claim, Landed::Unknown))
         } else if folds == Some(&self.next_folds().encode()) {
             // An earlier attempt has landed, and its answer was lost.
             Ok(())
@@ -195,7 +203,7 @@ impl Machine for Folding {
     type Done = Folded;
 
     fn command(&self) -> Txn {
-        let (keys, partition) = (self.hold.keys(), self.hold.partition());
+        let (keys, partition) = (self.token.keys(), self.token.partition());
         let mut then: Vec<_> = match &self.stage {
             Stage::Read(cells) => {
                 let cells = cells.iter().map(|key| Op::get(keys.record(partition, key)));
@@ -203,7 +211,7 @@ impl Machine for Folding {
             }
             Stage::Write(count) => self.ready.iter().take(*count).cloned().collect(),
             Stage::Cut => {
-                let (from, to) = (self.folds.log_from, self.keep_from);
+                let (from, to) = (self.state.log_from, self.keep_from);
                 let cut = KeyRange { from: keys.entry(partition, from), to: Some(keys.entry(partition, to)) };
                 vec![Op::Delete(cut)]
             }
@@ -211,9 +219,9 @@ impl Machine for Folding {
         let count = keys.fold(partition);
         then.push(Op::put(count.clone(), self.next_folds().encode()));
         Txn {
-            compares: vec![self.hold.compare(), Compare::Equals(count.clone(), self.folds.encode())],
+            compares: vec![self.token.claim_compare(), Compare::Equals(count.clone(), self.state.encode())],
             then,
-            otherwise: vec![Op::get(self.hold.key()), Op::get(count)],
+            otherwise: vec![Op::get(self.token.claim_key()), Op::get(count)],
         }
     }
 
@@ -226,19 +234,19 @@ impl Machine for Folding {
             return Ok(Progress::Goes);
         }
         self.check_landed(&answer)?;
-        self.folds = self.next_folds();
+        self.state = self.next_folds();
         if let Stage::Write(count) = self.stage {
             self.ready.drain(..count);
             self.go_on();
             return Ok(Progress::Goes);
         }
-        Ok(Progress::Done(Folded { folds: self.folds, through: self.through }))
+        Ok(Progress::Done(Folded { state: self.state, last_batch: self.last_batch }))
     }
 
     fn shrink(&mut self) -> bool {
         let Stage::Read(cells) = &mut self.stage else { return false };
         let has_shrunk = self.page.shrink();
-        cells.truncate(self.page.keys());
+        cells.truncate(self.page.key_count());
         has_shrunk
     }
 }

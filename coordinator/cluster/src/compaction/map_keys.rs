@@ -8,12 +8,12 @@ use crate::schema::{Change, Home, Layout};
 /// The keys of the map, but for those of cells: a cell is read before it is written. They are known for certain, since nobody but
 /// the owner of a partition writes to its map.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub(crate) struct Mapped {
+pub(crate) struct MapKeys {
     layout: Layout,
     keys: BTreeSet<Box<[u8]>>,
 }
 
-impl Mapped {
+impl MapKeys {
     /// An empty map.
     pub(crate) const fn new(layout: Layout) -> Self {
         Self { layout, keys: BTreeSet::new() }
@@ -25,24 +25,24 @@ impl Mapped {
     }
 
     /// Takes note of a record that was read from the map under its own key.
-    pub(crate) fn found(&mut self, record: &[u8]) {
+    pub(crate) fn insert(&mut self, record: &[u8]) {
         self.keys.insert(record.into());
     }
 
     /// Takes note of a change that was brought into the map.
-    pub(crate) fn note(&mut self, change: &Change) {
+    pub(crate) fn apply(&mut self, change: &Change) {
         if self.is_in_cell(&change.key) {
             return;
         }
         if change.value.is_some() {
-            self.found(&change.key);
+            self.insert(&change.key);
         } else {
             self.keys.remove(&*change.key);
         }
     }
 
     /// Whether a record has to be removed from the map for it not to be there.
-    pub(crate) fn may_have(&self, record: &[u8]) -> bool {
+    pub(crate) fn may_contain(&self, record: &[u8]) -> bool {
         self.is_in_cell(record) || self.keys.contains(record)
     }
 

@@ -14,7 +14,7 @@ mod compact;
 mod map_keys;
 mod thresholds;
 
-pub(crate) use self::map_keys::Mapped;
+pub(crate) use self::map_keys::MapKeys;
 pub use self::{
     compact::{Folded, Folding},
     thresholds::FoldLimits,

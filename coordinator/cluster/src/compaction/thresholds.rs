@@ -13,5 +13,5 @@ impl FoldLimits {
     /// Entries of a log that is to be folded, however short they are: a load reads them one after the other.
     pub const ENTRIES: u64 = 1000;
     /// How often longer than this a log gets before appends wait for the fold.
-    pub(crate) const TIMES: usize = 4;
+    pub(crate) const BACKPRESSURE_FACTOR: usize = 4;
 }

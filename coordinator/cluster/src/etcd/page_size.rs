@@ -6,28 +6,28 @@ use crate::limits::PAGE_BYTES;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) struct PageSize {
-    keys: usize,
+    key_count: usize,
     max_keys: usize,
 }
 
 impl PageSize {
     pub(crate) const fn new(max_keys: usize) -> Self {
-        Self { keys: max_keys, max_keys }
+        Self { key_count: max_keys, max_keys }
     }
 
-    pub(crate) const fn keys(self) -> usize {
-        self.keys
+    pub(crate) const fn key_count(self) -> usize {
+        self.key_count
     }
 
     pub(crate) fn limit(self) -> u32 {
-        u32::try_from(self.keys).unwrap_or(u32::MAX)
+        u32::try_from(self.key_count).unwrap_or(u32::MAX)
     }
 
     /// Returns `false` if the page is a single key already.
     pub(crate) fn shrink(&mut self) -> bool {
-        let before = self.keys;
-        self.keys = before.div_ceil(4);
-        self.keys < before
+        let before = self.key_count;
+        self.key_count = before.div_ceil(4);
+        self.key_count < before
     }
 
     /// Sizes the next page from the last one. It at most doubles, because large values tend to be adjacent.
@@ -35,7 +35,7 @@ impl PageSize {
         let (count, bytes) =
             page.into_iter().fold((0, 0), |(count, bytes), (key, value)| (count + 1, bytes + key.len() + value.len()));
         if let Some(fitting) = PAGE_BYTES.saturating_mul(count).checked_div(bytes) {
-            self.keys = fitting.clamp(1, self.max_keys.min(self.keys * 2));
+            self.key_count = fitting.clamp(1, self.max_keys.min(self.key_count * 2));
         }
     }
 }

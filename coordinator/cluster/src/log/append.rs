@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 
-use super::state::Kept;
+use super::state::LoggedBatch;
 use crate::{
     etcd::{Answer, Compare, Op, Txn},
     machine::{Landed, Machine, Progress, Stop},
@@ -16,8 +16,8 @@ use crate::{
 /// entry before it being there: a late duplicate would otherwise land again when a fold has cut its entry.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Appending {
-    hold: Hold,
-    kept: Kept,
+    token: Hold,
+    logged: LoggedBatch,
     /// Where the next one belongs.
     seq: Seq,
     entries: VecDeque<Bytes>,
@@ -26,26 +26,26 @@ pub struct Appending {
 /// A batch that is written: it is durable, and its owner was the owner when it was.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Appended {
-    pub(crate) kept: Kept,
-    pub(crate) next: Seq,
+    pub(crate) logged: LoggedBatch,
+    pub(crate) next_seq: Seq,
 }
 
 impl Appending {
     pub(crate) fn new(hold: Hold, first: Seq, batch: Batch, max_entry_bytes: usize) -> Result<Self, EntryError> {
         let entries = encode_batch(hold.partition(), first, hold.claim().loads, &batch, max_entry_bytes)?;
-        Ok(Self { hold, kept: Kept { first, batch }, seq: first, entries: entries.into() })
+        Ok(Self { token: hold, logged: LoggedBatch { first_seq: first, batch }, seq: first, entries: entries.into() })
     }
 
     fn key(&self, seq: Seq) -> Bytes {
-        self.hold.keys().entry(self.hold.partition(), seq)
+        self.token.keys().entry(self.token.partition(), seq)
     }
 
     fn why_not(&self, answer: &Answer) -> Stop {
         let (claim, there, before) = (answer.value(0), answer.value(1), answer.value(2));
-        if !self.hold.is(claim) {
+        if !self.token.is_same_claim(claim) {
             // A fold cuts from the front: as long as this place or the one before it is taken, what was here would be.
             let landed = if there.or(before).is_some() { Landed::No } else { Landed::Unknown };
-            return self.hold.lost(claim, landed);
+            return self.token.fenced_error(claim, landed);
         }
         Stop::Restored(if there.is_some() {
             "the log has an entry that its owner did not write"
@@ -59,8 +59,8 @@ impl Machine for Appending {
     type Done = Appended;
 
     fn command(&self) -> Txn {
-        let (key, claim) = (self.key(self.seq), self.hold.key());
-        let mut compares = vec![self.hold.compare(), Compare::Absent(key.clone())];
+        let (key, claim) = (self.key(self.seq), self.token.claim_key());
+        let mut compares = vec![self.token.claim_compare(), Compare::Absent(key.clone())];
         let mut otherwise = vec![Op::get(claim), Op::get(key.clone())];
         if let Some(before) = self.seq.before() {
             compares.push(Compare::Present(self.key(before)));
@@ -80,6 +80,6 @@ impl Machine for Appending {
         if !self.entries.is_empty() {
             return Ok(Progress::Goes);
         }
-        Ok(Progress::Done(Appended { kept: self.kept.clone(), next: self.seq }))
+        Ok(Progress::Done(Appended { logged: self.logged.clone(), next_seq: self.seq }))
     }
 }

@@ -10,7 +10,7 @@ use bytes::Bytes;
 
 use super::{Log, replay::Replay};
 use crate::{
-    compaction::Mapped,
+    compaction::MapKeys,
     etcd::{Answer, KeyRange, Op, PageSize, Revision, Txn},
     limits::{LOG_PAGE, MAP_PAGE},
     machine::{Landed, Machine, Progress, Stop},
@@ -23,12 +23,12 @@ use crate::{
 /// expires or lists anything.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Loading {
-    hold: Hold,
+    token: Hold,
     partitions: Partitions,
     layout: Layout,
     stage: Stage,
     records: BTreeMap<Bytes, Bytes>,
-    mapped: Mapped,
+    map_keys: MapKeys,
     replay: Replay,
     map_page: PageSize,
     log_page: PageSize,
@@ -63,22 +63,32 @@ impl Loading {
     /// Reads this partition, of so many.
     pub fn new(hold: Hold, partitions: Partitions, layout: Layout) -> Self {
         let replay = Replay::new(hold.partition(), Folds::default());
-        let (records, mapped) = (BTreeMap::new(), Mapped::new(layout));
+        let (records, mapped) = (BTreeMap::new(), MapKeys::new(layout));
         let (map_page, log_page) = (PageSize::new(MAP_PAGE as usize), PageSize::new(LOG_PAGE as usize));
-        Self { hold, partitions, layout, stage: Stage::Begin, records, mapped, replay, map_page, log_page }
+        Self {
+            token: hold,
+            partitions,
+            layout,
+            stage: Stage::Begin,
+            records,
+            map_keys: mapped,
+            replay,
+            map_page,
+            log_page,
+        }
     }
 
     /// Gives what is still to be read, if anything is.
     fn begin(&mut self, answer: &Answer) -> Result<Option<Stage>, Stop> {
-        if !self.hold.is(answer.value(CLAIM)) {
-            return Err(self.hold.lost(answer.value(CLAIM), Landed::No));
+        if !self.token.is_same_claim(answer.value(CLAIM)) {
+            return Err(self.token.fenced_error(answer.value(CLAIM), Landed::No));
         }
-        let (keys, partition) = (self.hold.keys(), self.hold.partition());
+        let (keys, partition) = (self.token.keys(), self.token.partition());
         let (place, map, log) = (keys.fold(partition), keys.map(partition), keys.log(partition));
-        let folds = answer.value(FOLDS).ok_or_else(|| Damage::at(&place, "the record is missing"))?;
+        let folds = answer.value(FOLDS).ok_or_else(|| Damage::at_key(&place, "the record is missing"))?;
         self.replay = Replay::new(partition, Folds::decode(&place, folds)?);
         self.records.clear();
-        self.mapped = Mapped::new(self.layout);
+        self.map_keys = MapKeys::new(self.layout);
         if let Some(more) = self.take_map(answer, MAP, &map)? {
             return Ok(Some(Stage::Map(more, answer.revision)));
         }
@@ -87,16 +97,16 @@ impl Loading {
 
     /// Gives the keys that are still to be read, if any are; so does [`take_log`](Self::take_log).
     fn take_map(&mut self, answer: &Answer, operation: usize, keys: &KeyRange) -> Result<Option<KeyRange>, Stop> {
-        let partition = self.hold.partition();
+        let partition = self.token.partition();
         for (key, value) in answer.found(operation) {
-            let record = self.hold.keys().record_of(partition, key);
-            let record = record.ok_or_else(|| Damage::at(key, "the key does not belong to this partition"))?;
+            let record = self.token.keys().record_of(partition, key);
+            let record = record.ok_or_else(|| Damage::at_key(key, "the key does not belong to this partition"))?;
             if Cell::is_at(&record) {
                 for (record, value) in Cell::decode(key, value)?.0 {
                     self.put(key, record, Some(value))?;
                 }
             } else {
-                self.mapped.found(&record);
+                self.map_keys.insert(&record);
                 self.put(key, record, Some(value.clone()))?;
             }
         }
@@ -106,8 +116,8 @@ impl Loading {
 
     fn take_log(&mut self, answer: &Answer, operation: usize, keys: &KeyRange) -> Result<Option<KeyRange>, Stop> {
         for (key, value) in answer.found(operation) {
-            let seq = self.hold.keys().entry_of(self.hold.partition(), key);
-            for change in self.replay.take(seq, key, value)?.to_vec() {
+            let seq = self.token.keys().entry_of(self.token.partition(), key);
+            for change in self.replay.apply_entry(seq, key, value)?.to_vec() {
                 self.put(key, change.key, change.value)?;
             }
         }
@@ -121,9 +131,9 @@ impl Loading {
             return Ok(());
         };
         let belongs_to = self.partitions.of_name(client);
-        if belongs_to != self.hold.partition() {
+        if belongs_to != self.token.partition() {
             let client = client.escape_ascii();
-            return Err(Damage::at(place, format!("client {client} belongs to partition {belongs_to}")));
+            return Err(Damage::at_key(place, format!("client {client} belongs to partition {belongs_to}")));
         }
         self.change(record, value);
         Ok(())
@@ -137,9 +147,9 @@ impl Loading {
     }
 
     fn finish(&mut self) -> Result<Loaded, Damage> {
-        let place = self.hold.keys().log(self.hold.partition()).from;
-        let none = Replay::new(self.hold.partition(), Folds::default());
-        let mapped = std::mem::replace(&mut self.mapped, Mapped::new(self.layout));
+        let place = self.token.keys().log(self.token.partition()).from;
+        let none = Replay::new(self.token.partition(), Folds::default());
+        let mapped = std::mem::replace(&mut self.map_keys, MapKeys::new(self.layout));
         let log = std::mem::replace(&mut self.replay, none).finish(&place, mapped)?;
         Ok(Loaded { records: std::mem::take(&mut self.records), log })
     }
@@ -155,11 +165,11 @@ impl Machine for Loading {
     type Done = Loaded;
 
     fn command(&self) -> Txn {
-        let (keys, partition) = (self.hold.keys(), self.hold.partition());
+        let (keys, partition) = (self.token.keys(), self.token.partition());
         let page = |keys: KeyRange, limit, at| Op::Range { keys, limit, at };
         let then = match &self.stage {
             Stage::Begin => vec![
-                Op::get(self.hold.key()),
+                Op::get(self.token.claim_key()),
                 Op::get(keys.fold(partition)),
                 page(keys.map(partition), self.map_page.limit(), None),
                 page(keys.log(partition), self.log_page.limit(), None),
@@ -175,7 +185,7 @@ impl Machine for Loading {
             Stage::Begin => self.begin(&answer)?,
             Stage::Map(keys, at) => Some(match self.take_map(&answer, 0, &keys)? {
                 Some(more) => Stage::Map(more, at),
-                None => Stage::Log(self.hold.keys().log(self.hold.partition()), at),
+                None => Stage::Log(self.token.keys().log(self.token.partition()), at),
             }),
             Stage::Log(keys, at) => self.take_log(&answer, 0, &keys)?.map(|more| Stage::Log(more, at)),
         };

@@ -4,9 +4,9 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 
-use super::{Log, state::Kept};
+use super::{Log, state::LoggedBatch};
 use crate::{
-    compaction::Mapped,
+    compaction::MapKeys,
     partition::Partition,
     schema::{Batch, Change, Damage, Entry, Folds, Part, Seq},
 };
@@ -15,32 +15,40 @@ use crate::{
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) struct Replay {
     partition: Partition,
-    folds: Folds,
-    next: Seq,
+    compaction_state: Folds,
+    next_seq: Seq,
     /// The newest complete batch and its load.
     newest: Option<(u64, u64)>,
     /// Parts of a batch that is not complete.
-    pending: Option<(Part, Kept)>,
-    batches: VecDeque<Kept>,
+    pending: Option<(Part, LoggedBatch)>,
+    batches: VecDeque<LoggedBatch>,
 }
 
 impl Replay {
     pub(crate) fn new(partition: Partition, folds: Folds) -> Self {
         let next = folds.log_from;
-        Self { partition, folds, next, newest: None, pending: None, batches: VecDeque::new() }
+        Self {
+            partition,
+            compaction_state: folds,
+            next_seq: next,
+            newest: None,
+            pending: None,
+            batches: VecDeque::new(),
+        }
     }
 
     /// Takes the next entry; gives the changes of the batch that it completes.
-    pub(crate) fn take(&mut self, seq: Option<Seq>, key: &[u8], bytes: &Bytes) -> Result<&[Change], Damage> {
-        if seq != Some(self.next) {
-            return Err(Damage::at(key, format!("entry {} of the log is missing", self.next)));
+    pub(crate) fn apply_entry(&mut self, seq: Option<Seq>, key: &[u8], bytes: &Bytes) -> Result<&[Change], Damage> {
+        if seq != Some(self.next_seq) {
+            return Err(Damage::at_key(key, format!("entry {} of the log is missing", self.next_seq)));
         }
-        let Entry { part, changes } = Entry::decode(self.partition, self.next, key, bytes)?;
-        self.check(part).map_err(|problem| Damage::at(key, problem))?;
-        let first = self.next;
-        self.next = self.next.next();
+        let Entry { part, changes } = Entry::decode(self.partition, self.next_seq, key, bytes)?;
+        self.check(part).map_err(|problem| Damage::at_key(key, problem))?;
+        let first = self.next_seq;
+        self.next_seq = self.next_seq.next();
         let begun = self.pending.take().filter(|_| part.index > 0).map(|(_, kept)| kept);
-        let mut kept = begun.unwrap_or(Kept { first, batch: Batch { number: part.batch, changes: Vec::new() } });
+        let mut kept =
+            begun.unwrap_or(LoggedBatch { first_seq: first, batch: Batch { number: part.batch, changes: Vec::new() } });
         kept.batch.changes.extend(changes);
         if !part.is_last {
             self.pending = Some((part, kept));
@@ -69,10 +77,10 @@ impl Replay {
     }
 
     /// The log, once all of it was taken, over a map that has this. It is never empty: the newest batch stays when it is folded.
-    pub(crate) fn finish(self, place: &[u8], mapped: Mapped) -> Result<Log, Damage> {
+    pub(crate) fn finish(self, place: &[u8], mapped: MapKeys) -> Result<Log, Damage> {
         if self.batches.is_empty() {
-            return Err(Damage::at(place, "the log is missing"));
+            return Err(Damage::at_key(place, "the log is missing"));
         }
-        Ok(Log::new(self.next, self.folds, self.batches, mapped))
+        Ok(Log::new(self.next_seq, self.compaction_state, self.batches, mapped))
     }
 }

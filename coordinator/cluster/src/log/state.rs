@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::{Appended, Appending};
 use crate::{
-    compaction::{FoldLimits, Folded, Folding, Mapped},
+    compaction::{FoldLimits, Folded, Folding, MapKeys},
     ownership::Hold,
     schema::{Batch, EntryError, Folds, Seq},
 };
@@ -14,50 +14,50 @@ use crate::{
 /// See the module.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Log {
-    next: Seq,
-    folds: Folds,
+    next_seq: Seq,
+    compaction_state: Folds,
     /// Complete, acknowledged, and not yet folded; oldest first.
-    batches: VecDeque<Kept>,
-    bytes: usize,
-    mapped: Mapped,
+    batches: VecDeque<LoggedBatch>,
+    uncompacted_bytes: usize,
+    map_keys: MapKeys,
 }
 
 /// A batch and where it lies.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub(crate) struct Kept {
-    pub(crate) first: Seq,
+pub(crate) struct LoggedBatch {
+    pub(crate) first_seq: Seq,
     pub(crate) batch: Batch,
 }
 
 impl Log {
-    pub(crate) fn new(next: Seq, folds: Folds, batches: VecDeque<Kept>, mapped: Mapped) -> Self {
+    pub(crate) fn new(next: Seq, folds: Folds, batches: VecDeque<LoggedBatch>, mapped: MapKeys) -> Self {
         let bytes = batches.iter().map(|kept| kept.batch.bytes()).sum();
-        Self { next, folds, batches, bytes, mapped }
+        Self { next_seq: next, compaction_state: folds, batches, uncompacted_bytes: bytes, map_keys: mapped }
     }
 
     /// Where the next entry belongs.
     pub const fn next(&self) -> Seq {
-        self.next
+        self.next_seq
     }
 
     /// Bytes of keys and values that are not yet folded.
     pub const fn unfolded_bytes(&self) -> usize {
-        self.bytes
+        self.uncompacted_bytes
     }
 
-    fn unfolded_entries(&self) -> u64 {
-        self.batches.front().map_or(0, |oldest| self.next.0.saturating_sub(oldest.first.0))
+    fn uncompacted_entries(&self) -> u64 {
+        self.batches.front().map_or(0, |oldest| self.next_seq.0.saturating_sub(oldest.first_seq.0))
     }
 
     /// Whether it is time to fold.
     pub fn wants_fold(&self, limits: &FoldLimits) -> bool {
-        self.bytes >= limits.bytes || self.unfolded_entries() >= limits.entries
+        self.uncompacted_bytes >= limits.bytes || self.uncompacted_entries() >= limits.entries
     }
 
     /// Whether nothing may be appended before a fold is done.
     pub fn must_wait(&self, limits: &FoldLimits) -> bool {
-        self.bytes >= limits.bytes.saturating_mul(FoldLimits::TIMES)
-            || self.unfolded_entries() >= limits.entries.saturating_mul(FoldLimits::TIMES as u64)
+        self.uncompacted_bytes >= limits.bytes.saturating_mul(FoldLimits::BACKPRESSURE_FACTOR)
+            || self.uncompacted_entries() >= limits.entries.saturating_mul(FoldLimits::BACKPRESSURE_FACTOR as u64)
     }
 
     /// Writes a batch. One is written at a time; the caller must say [`Log::appended`] before the next one.
@@ -65,14 +65,14 @@ impl Log {
     /// # Errors
     /// A record by itself is too large for an entry.
     pub fn append(&self, hold: Hold, batch: Batch, max_entry_bytes: usize) -> Result<Appending, EntryError> {
-        Appending::new(hold, self.next, batch, max_entry_bytes)
+        Appending::new(hold, self.next_seq, batch, max_entry_bytes)
     }
 
     /// A batch is written.
     pub fn appended(&mut self, appended: Appended) {
-        self.next = appended.next;
-        self.bytes += appended.kept.batch.bytes();
-        self.batches.push_back(appended.kept);
+        self.next_seq = appended.next_seq;
+        self.uncompacted_bytes += appended.logged.batch.bytes();
+        self.batches.push_back(appended.logged);
     }
 
     /// Folds what is written by now: appends go on meanwhile. One fold runs at a time; the caller must say [`Log::folded`]
@@ -83,18 +83,25 @@ impl Log {
         for change in self.batches.iter().flat_map(|kept| &kept.batch.changes) {
             changes.insert(&change.key, change.value.as_ref());
         }
-        let changes = changes.into_iter().filter(|(key, value)| value.is_some() || self.mapped.may_have(key));
+        let changes = changes.into_iter().filter(|(key, value)| value.is_some() || self.map_keys.may_contain(key));
         let changes = changes.map(|(key, value)| (key.clone(), value.cloned()));
-        Some(Folding::new(hold, self.mapped.layout(), self.folds, changes, newest.first, newest.batch.number))
+        Some(Folding::new(
+            hold,
+            self.map_keys.layout(),
+            self.compaction_state,
+            changes,
+            newest.first_seq,
+            newest.batch.number,
+        ))
     }
 
     /// A fold is done.
     pub fn folded(&mut self, folded: Folded) {
-        self.folds = folded.folds;
-        let rest = self.batches.partition_point(|kept| kept.batch.number <= folded.through);
+        self.compaction_state = folded.state;
+        let rest = self.batches.partition_point(|kept| kept.batch.number <= folded.last_batch);
         for kept in self.batches.drain(..rest) {
-            kept.batch.changes.iter().for_each(|change| self.mapped.note(change));
+            kept.batch.changes.iter().for_each(|change| self.map_keys.apply(change));
         }
-        self.bytes = self.batches.iter().map(|kept| kept.batch.bytes()).sum();
+        self.uncompacted_bytes = self.batches.iter().map(|kept| kept.batch.bytes()).sum();
     }
 }

@@ -48,17 +48,17 @@ impl Machine for Looking {
         let meta = answer.value(0).ok_or(Stop::Restored("the store's metadata key is missing"))?;
         let meta = Meta::see(&keys.meta(), meta)?;
         if answer.has_more(1) {
-            return Err(Damage::at(&keys.members().from, format!("more than {MAX_MEMBERS} nodes")).into());
+            return Err(Damage::at_key(&keys.members().from, format!("more than {MAX_MEMBERS} nodes")).into());
         }
         let mut members = BTreeMap::new();
         for (key, value) in answer.found(1) {
-            let node = keys.member_of(key).ok_or_else(|| Damage::at(key, "invalid coordinator ID"))?;
+            let node = keys.parse_member(key).ok_or_else(|| Damage::at_key(key, "invalid coordinator ID"))?;
             members.insert(node, Member::decode(key, value)?);
         }
         let mut claims = BTreeMap::new();
         for (key, value) in answer.found(2) {
-            let partition = keys.claim_of(key).and_then(|number| meta.record.partitions.get(number));
-            let partition = partition.ok_or_else(|| Damage::at(key, "invalid partition number"))?;
+            let partition = keys.parse_claim(key).and_then(|number| meta.record.partitions.get(number));
+            let partition = partition.ok_or_else(|| Damage::at_key(key, "invalid partition number"))?;
             claims.insert(partition, Claim::see(key, value)?);
         }
         Ok(Progress::Done(View { revision: answer.revision, meta, members, claims }))

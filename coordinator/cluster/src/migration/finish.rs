@@ -17,13 +17,13 @@ pub struct Settling {
     keys: Keys,
     seen: Seen<Meta>,
     wanted: Seen<Meta>,
-    holds: Vec<Hold>,
+    tokens: Vec<Hold>,
 }
 
 impl Settling {
     /// Makes this of the cluster that was seen so.
     pub fn new(keys: Keys, seen: Seen<Meta>, wanted: Meta, holds: Vec<Hold>) -> Self {
-        Self { keys, seen, wanted: Seen { bytes: wanted.encode(), record: wanted }, holds }
+        Self { keys, seen, wanted: Seen { bytes: wanted.encode(), record: wanted }, tokens: holds }
     }
 }
 
@@ -33,7 +33,7 @@ impl Machine for Settling {
     fn command(&self) -> Txn {
         let meta = self.keys.meta();
         let mut compares = vec![Compare::Equals(meta.clone(), self.seen.bytes.clone())];
-        compares.extend(self.holds.iter().map(Hold::compare));
+        compares.extend(self.tokens.iter().map(Hold::claim_compare));
         let first = self.keys.claim(Partition::FIRST);
         let then = vec![Op::put(meta.clone(), self.wanted.bytes.clone())];
         Txn { compares, then, otherwise: vec![Op::get(meta), Op::get(first)] }
@@ -42,7 +42,7 @@ impl Machine for Settling {
     fn answer(&mut self, answer: Answer) -> Result<Progress<bool>, Stop> {
         // An earlier attempt may have landed, and its answer was lost. A cluster that is ready may have an owner by now.
         let is_ready = self.wanted.record.state == ClusterState::Ready;
-        let is_ours = is_ready || self.holds.first().is_none_or(|hold| hold.is(answer.value(1)));
+        let is_ours = is_ready || self.tokens.first().is_none_or(|hold| hold.is_same_claim(answer.value(1)));
         let has_landed = answer.value(0) == Some(&self.wanted.bytes) && is_ours;
         Ok(Progress::Done(answer.succeeded || has_landed))
     }

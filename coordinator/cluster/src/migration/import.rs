@@ -44,5 +44,5 @@ pub fn fill(hold: Hold, layout: Layout, records: &BTreeMap<Bytes, Bytes>) -> Res
         }
         map.insert(key, bytes);
     }
-    Ok(Folding::of_new(hold, map))
+    Ok(Folding::for_import(hold, map))
 }

@@ -39,7 +39,7 @@ impl Machine for Emptying {
         let otherwise = vec![Op::get(meta.clone()), Op::get(claim.clone())];
         if self.is_taken {
             let compares = vec![Compare::Equals(meta, self.wanted.bytes.clone()), Compare::Absent(claim)];
-            let then = self.keys.contents().map(Op::Delete).into();
+            let then = self.keys.data_ranges().map(Op::Delete).into();
             return Txn { compares, then, otherwise };
         }
         let as_seen = |bytes: &Bytes| Compare::Equals(claim.clone(), bytes.clone());

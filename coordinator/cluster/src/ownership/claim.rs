@@ -16,7 +16,7 @@ use crate::{
 /// members would otherwise steal from each other in turn.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Claiming {
-    hold: Hold,
+    token: Hold,
     compares: Vec<Compare>,
     /// Whether the partition was never owned: its log has to begin.
     is_first: bool,
@@ -57,12 +57,12 @@ impl Claiming {
         let as_seen = |old: &Seen<Claim>| Compare::Equals(key.clone(), old.bytes.clone());
         compares.push(old.map_or_else(|| Compare::Absent(key.clone()), as_seen));
         let claim = Seen { bytes: claim.encode(), record: claim };
-        Self { hold: Hold::new(keys, partition, claim), compares, is_first: old.is_none() }
+        Self { token: Hold::new(keys, partition, claim), compares, is_first: old.is_none() }
     }
 
     /// The partition that it takes.
     pub const fn partition(&self) -> Partition {
-        self.hold.partition()
+        self.token.partition()
     }
 }
 
@@ -75,20 +75,20 @@ impl Machine for Claiming {
     type Done = Claimed;
 
     fn command(&self) -> Txn {
-        let (keys, partition) = (self.hold.keys(), self.hold.partition());
-        let mut then = vec![Op::put(self.hold.key(), self.hold.bytes())];
+        let (keys, partition) = (self.token.keys(), self.token.partition());
+        let mut then = vec![Op::put(self.token.claim_key(), self.token.claim_bytes())];
         if self.is_first {
-            let entry = first_entry(self.hold.claim().loads).encode(partition, Seq(0));
+            let entry = first_entry(self.token.claim().loads).encode(partition, Seq(0));
             then.push(Op::put(keys.entry(partition, Seq(0)), entry));
             then.push(Op::put(keys.fold(partition), Folds::default().encode()));
         }
-        Txn { compares: self.compares.clone(), then, otherwise: vec![Op::get(self.hold.key())] }
+        Txn { compares: self.compares.clone(), then, otherwise: vec![Op::get(self.token.claim_key())] }
     }
 
     fn answer(&mut self, answer: Answer) -> Result<Progress<Claimed>, Stop> {
         // An earlier attempt may have landed, and its answer was lost.
-        let is_ours = answer.succeeded || self.hold.is(answer.value(0));
-        let ours = || Claimed::Ours(Box::new(self.hold.clone()));
+        let is_ours = answer.succeeded || self.token.is_same_claim(answer.value(0));
+        let ours = || Claimed::Ours(Box::new(self.token.clone()));
         Ok(Progress::Done(if is_ours { ours() } else { Claimed::Missed }))
     }
 }

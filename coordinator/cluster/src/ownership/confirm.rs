@@ -22,11 +22,11 @@ impl Machine for Confirming {
     type Done = ();
 
     fn command(&self) -> Txn {
-        Txn { then: vec![Op::get(self.0.key())], ..Txn::default() }
+        Txn { then: vec![Op::get(self.0.claim_key())], ..Txn::default() }
     }
 
     fn answer(&mut self, answer: Answer) -> Result<Progress<()>, Stop> {
         let found = answer.value(0);
-        if self.0.is(found) { Ok(Progress::Done(())) } else { Err(self.0.lost(found, Landed::No)) }
+        if self.0.is_same_claim(found) { Ok(Progress::Done(())) } else { Err(self.0.fenced_error(found, Landed::No)) }
     }
 }

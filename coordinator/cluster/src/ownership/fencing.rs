@@ -37,29 +37,29 @@ impl Hold {
         &self.keys
     }
 
-    pub(crate) fn key(&self) -> Bytes {
+    pub(crate) fn claim_key(&self) -> Bytes {
         self.keys.claim(self.partition)
     }
 
     /// The claim as it is written.
-    pub(crate) fn bytes(&self) -> Bytes {
+    pub(crate) fn claim_bytes(&self) -> Bytes {
         self.claim.bytes.clone()
     }
 
     /// What a write is bound to.
-    pub(crate) fn compare(&self) -> Compare {
-        Compare::Equals(self.key(), self.bytes())
+    pub(crate) fn claim_compare(&self) -> Compare {
+        Compare::Equals(self.claim_key(), self.claim_bytes())
     }
 
     /// Whether the claim that was read is this one.
-    pub(crate) fn is(&self, found: Option<&Bytes>) -> bool {
+    pub(crate) fn is_same_claim(&self, found: Option<&Bytes>) -> bool {
         found == Some(&self.claim.bytes)
     }
 
     /// The partition has another claim.
-    pub(crate) fn lost(&self, found: Option<&Bytes>, landed: Landed) -> Stop {
+    pub(crate) fn fenced_error(&self, found: Option<&Bytes>, landed: Landed) -> Stop {
         // One that cannot be read is one of a newer program.
-        let found = found.and_then(|bytes| Claim::decode(&self.key(), bytes).ok()).map(Box::new);
+        let found = found.and_then(|bytes| Claim::decode(&self.claim_key(), bytes).ok()).map(Box::new);
         Stop::Lost { found, landed }
     }
 }

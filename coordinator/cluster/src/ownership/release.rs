@@ -15,7 +15,7 @@ use crate::{
 /// uptime, has landed, or whether it has is not asked any more.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Releasing {
-    hold: Hold,
+    token: Hold,
     free: Bytes,
 }
 
@@ -23,7 +23,7 @@ impl Releasing {
     /// Frees this one. The nonce must have been drawn at random for it.
     pub fn new(hold: Hold, nonce: LoadNonce) -> Self {
         let free = Claim { tenure: Tenure::Free, nonce, ..hold.claim().clone() };
-        Self { hold, free: free.encode() }
+        Self { token: hold, free: free.encode() }
     }
 
     /// Frees what a node holds by a claim that it knows only from a view: see [`super::Act::Release`].
@@ -36,9 +36,9 @@ impl Machine for Releasing {
     type Done = ();
 
     fn command(&self) -> Txn {
-        let key = self.hold.key();
+        let key = self.token.claim_key();
         Txn {
-            compares: vec![self.hold.compare()],
+            compares: vec![self.token.claim_compare()],
             then: vec![Op::put(key.clone(), self.free.clone())],
             otherwise: vec![Op::get(key)],
         }

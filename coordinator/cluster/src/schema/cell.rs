@@ -8,7 +8,7 @@ use std::{
 
 use bytes::Bytes;
 
-use super::codec::{Damage, Raw, VERSION, push, take, unversioned};
+use super::codec::{Damage, RawBytes, VERSION, decode_next, encode_into, strip_version};
 
 /// Where a record belongs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -73,7 +73,7 @@ impl Cell {
         for (key, value) in &self.0 {
             let shared = key.iter().zip(before).take_while(|(a, b)| a == b).count().min(usize::from(u8::MAX));
             let rest = key.get(shared..).unwrap_or_default();
-            push(&mut bytes, &(u8::try_from(shared).unwrap_or_default(), Raw(rest), Raw(value)));
+            encode_into(&mut bytes, &(u8::try_from(shared).unwrap_or_default(), RawBytes(rest), RawBytes(value)));
             before = key;
         }
         bytes.into()
@@ -84,17 +84,17 @@ impl Cell {
     /// # Errors
     /// An unknown version, or bytes that are not what was written.
     pub fn decode(at: &[u8], bytes: &Bytes) -> Result<Self, Damage> {
-        let mut rest = unversioned(at, bytes)?;
+        let mut rest = strip_version(at, bytes)?;
         let mut records = BTreeMap::new();
         let mut before = Bytes::new();
         while !rest.is_empty() {
-            let (shared, suffix, value): (u8, &[u8], &[u8]) = take(at, &mut rest)?;
+            let (shared, suffix, value): (u8, &[u8], &[u8]) = decode_next(at, &mut rest)?;
             let Some(shared) = before.get(..usize::from(shared)) else {
-                return Err(Damage::at(at, "a key's shared prefix is longer than the previous key"));
+                return Err(Damage::at_key(at, "a key's shared prefix is longer than the previous key"));
             };
             let key = Bytes::from([shared, suffix].concat());
             if !records.is_empty() && key <= before {
-                return Err(Damage::at(at, "the keys of the cell are not in order"));
+                return Err(Damage::at_key(at, "the keys of the cell are not in order"));
             }
             records.insert(key.clone(), bytes.slice_ref(value));
             before = key;

@@ -6,7 +6,7 @@ use ratified_protocol::LoadNonce;
 use serde::{Deserialize, Serialize, Serializer, de};
 use uuid::Uuid;
 
-use super::{NodeId, codec::Plain};
+use super::{NodeId, codec::PostcardRecord};
 
 /// Who owns a partition. Whatever is written to the partition compares it, byte by byte; no two are equal, so that
 /// nothing of an earlier owner, or of the same node's earlier claim, can land.
@@ -35,7 +35,7 @@ pub enum Tenure {
     Free,
 }
 
-impl Plain for Claim {}
+impl PostcardRecord for Claim {}
 
 impl fmt::Display for Claim {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -18,7 +18,7 @@ pub struct Damage {
 }
 
 impl Damage {
-    pub(crate) fn at(key: &[u8], problem: impl Into<String>) -> Self {
+    pub(crate) fn at_key(key: &[u8], problem: impl Into<String>) -> Self {
         Self { place: key.escape_ascii().to_string(), problem: problem.into() }
     }
 }
@@ -53,50 +53,50 @@ pub trait Record: Sized {
 }
 
 /// Records in postcard form.
-pub(super) trait Plain: Serialize + DeserializeOwned {}
+pub(super) trait PostcardRecord: Serialize + DeserializeOwned {}
 
-impl<T: Plain> Record for T {
+impl<T: PostcardRecord> Record for T {
     fn encode(&self) -> Bytes {
         let mut bytes = vec![VERSION];
-        push(&mut bytes, self);
+        encode_into(&mut bytes, self);
         bytes.into()
     }
 
     fn decode(key: &[u8], bytes: &[u8]) -> Result<Self, Damage> {
-        let mut rest = unversioned(key, bytes)?;
-        let record = take(key, &mut rest)?;
-        if rest.is_empty() { Ok(record) } else { Err(Damage::at(key, format!("{} trailing bytes", rest.len()))) }
+        let mut rest = strip_version(key, bytes)?;
+        let record = decode_next(key, &mut rest)?;
+        if rest.is_empty() { Ok(record) } else { Err(Damage::at_key(key, format!("{} trailing bytes", rest.len()))) }
     }
 }
 
-pub(super) fn unversioned<'a>(key: &[u8], bytes: &'a [u8]) -> Result<&'a [u8], Damage> {
+pub(super) fn strip_version<'a>(key: &[u8], bytes: &'a [u8]) -> Result<&'a [u8], Damage> {
     match bytes.split_first() {
         Some((&VERSION, rest)) => Ok(rest),
         Some((version, _)) => {
-            Err(Damage::at(key, format!("unknown version {version} of this record; upgrade ratifyd")))
+            Err(Damage::at_key(key, format!("unknown version {version} of this record; upgrade ratifyd")))
         }
-        None => Err(Damage::at(key, "the value is empty")),
+        None => Err(Damage::at_key(key, "the value is empty")),
     }
 }
 
 /// Appends something in postcard form.
-pub(super) fn push<T: Serialize + ?Sized>(bytes: &mut Vec<u8>, what: &T) {
+pub(super) fn encode_into<T: Serialize + ?Sized>(bytes: &mut Vec<u8>, what: &T) {
     let before = std::mem::take(bytes);
     // Neither numbers nor texts nor lists of them can fail to be written to memory.
     *bytes = postcard::to_extend(what, before).unwrap_or_default();
 }
 
 /// Takes something in postcard form off the front.
-pub(super) fn take<'a, T: Deserialize<'a>>(key: &[u8], rest: &mut &'a [u8]) -> Result<T, Damage> {
-    let (what, behind) = postcard::take_from_bytes(rest).map_err(|e| Damage::at(key, e.to_string()))?;
+pub(super) fn decode_next<'a, T: Deserialize<'a>>(key: &[u8], rest: &mut &'a [u8]) -> Result<T, Damage> {
+    let (what, behind) = postcard::take_from_bytes(rest).map_err(|e| Damage::at_key(key, e.to_string()))?;
     *rest = behind;
     Ok(what)
 }
 
 /// Bytes that are written as a whole, not one after the other.
-pub(super) struct Raw<'a>(pub(super) &'a [u8]);
+pub(super) struct RawBytes<'a>(pub(super) &'a [u8]);
 
-impl Serialize for Raw<'_> {
+impl Serialize for RawBytes<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.serialize_bytes(self.0)
     }

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Seq, codec::Plain};
+use super::{Seq, codec::PostcardRecord};
 
 /// Every write of a fold compares it and counts it up: a late one of an earlier step cannot set a record back whose log
 /// is gone.
@@ -14,4 +14,4 @@ pub struct Folds {
     pub log_from: Seq,
 }
 
-impl Plain for Folds {}
+impl PostcardRecord for Folds {}

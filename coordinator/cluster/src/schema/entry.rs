@@ -6,7 +6,7 @@ use thiserror::Error;
 
 use super::{
     Seq,
-    codec::{Damage, Raw, VERSION, push, take, unversioned},
+    codec::{Damage, RawBytes, VERSION, decode_next, encode_into, strip_version},
 };
 use crate::partition::Partition;
 
@@ -94,23 +94,23 @@ impl Entry {
     /// An unknown version, a wrong checksum (it was written for another place, if it is not damaged), or bytes that are
     /// not what was written.
     pub fn decode(partition: Partition, seq: Seq, key: &[u8], bytes: &Bytes) -> Result<Self, Damage> {
-        let rest = unversioned(key, bytes)?;
+        let rest = strip_version(key, bytes)?;
         let Some((sum, mut rest)) = rest.split_first_chunk::<4>() else {
-            return Err(Damage::at(key, "the entry is truncated"));
+            return Err(Damage::at_key(key, "the entry is truncated"));
         };
         if u32::from_le_bytes(*sum) != checksum(partition, seq, rest) {
-            return Err(Damage::at(key, "checksum mismatch"));
+            return Err(Damage::at_key(key, "checksum mismatch"));
         }
-        let (part, count): (Part, u32) = take(key, &mut rest)?;
+        let (part, count): (Part, u32) = decode_next(key, &mut rest)?;
         let mut changes = Vec::with_capacity(rest.len().min(count as usize));
         for _ in 0..count {
-            let (record, value): (&[u8], Option<&[u8]>) = take(key, &mut rest)?;
+            let (record, value): (&[u8], Option<&[u8]>) = decode_next(key, &mut rest)?;
             changes.push(Change { key: bytes.slice_ref(record), value: value.map(|value| bytes.slice_ref(value)) });
         }
         if rest.is_empty() {
             Ok(Self { part, changes })
         } else {
-            Err(Damage::at(key, format!("{} trailing bytes", rest.len())))
+            Err(Damage::at_key(key, format!("{} trailing bytes", rest.len())))
         }
     }
 }
@@ -160,9 +160,9 @@ fn encode(partition: Partition, seq: Seq, part: Part, changes: &[Change]) -> Byt
     let most = changes.iter().map(Change::encoded_bytes).sum::<usize>();
     let mut bytes = Vec::with_capacity(HEAD_BYTES + most);
     bytes.extend([VERSION, 0, 0, 0, 0]);
-    push(&mut bytes, &(part, u32::try_from(changes.len()).unwrap_or(u32::MAX)));
+    encode_into(&mut bytes, &(part, u32::try_from(changes.len()).unwrap_or(u32::MAX)));
     for change in changes {
-        push(&mut bytes, &(Raw(&change.key), change.value.as_deref().map(Raw)));
+        encode_into(&mut bytes, &(RawBytes(&change.key), change.value.as_deref().map(RawBytes)));
     }
     let sum = bytes.get(5..).map_or(0, |rest| checksum(partition, seq, rest));
     if let Some(place) = bytes.get_mut(1..5) {

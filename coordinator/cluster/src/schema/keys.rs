@@ -163,7 +163,7 @@ impl Keys {
     }
 
     /// What the partitions hold, of all of them: logs, records, and how often they were folded.
-    pub(crate) fn contents(&self) -> [KeyRange; 3] {
+    pub(crate) fn data_ranges(&self) -> [KeyRange; 3] {
         ["log", "map", "fold"].map(|what| self.below(format_args!("{what}")))
     }
 
@@ -173,14 +173,14 @@ impl Keys {
     }
 
     /// Whose key it is, of those of the members.
-    pub(crate) fn member_of(&self, key: &[u8]) -> Option<NodeId> {
+    pub(crate) fn parse_member(&self, key: &[u8]) -> Option<NodeId> {
         let name = str::from_utf8(behind(key, &self.members())?).ok()?;
         // One member has one spelling.
         Uuid::try_parse(name).ok().map(NodeId).filter(|node| node.to_string() == name)
     }
 
     /// Of which partition a claim is.
-    pub(crate) fn claim_of(&self, key: &[u8]) -> Option<u16> {
+    pub(crate) fn parse_claim(&self, key: &[u8]) -> Option<u16> {
         let number = str::from_utf8(behind(key, &self.claims())?).ok()?;
         number.parse().ok().filter(|parsed| format!("{parsed:02}") == number)
     }
@@ -224,8 +224,8 @@ mod tests {
         assert_eq!(keys.entry(three, Seq(41)), "ratified/prod/log/03/00000000000000000041");
         assert_eq!(keys.record(three, b"\x02a"), "ratified/prod/map/03/\x02a");
         assert_eq!(keys.fold(three), "ratified/prod/fold/03");
-        assert_eq!(keys.member_of(&keys.member(node)), Some(node));
-        assert_eq!(keys.claim_of(&keys.claim(three)), Some(3));
+        assert_eq!(keys.parse_member(&keys.member(node)), Some(node));
+        assert_eq!(keys.parse_claim(&keys.claim(three)), Some(3));
         assert_eq!(keys.entry_of(three, &keys.entry(three, Seq(u64::MAX))), Some(Seq(u64::MAX)));
         assert_eq!(keys.record_of(three, &keys.record(three, b"\x02a")), Some(Bytes::from_static(b"\x02a")));
     }
@@ -246,11 +246,11 @@ mod tests {
     #[test]
     fn what_is_spelled_otherwise_is_not_ours() {
         let keys = keys();
-        assert_eq!(keys.claim_of(b"ratified/prod/claims/3"), None);
-        assert_eq!(keys.claim_of(b"ratified/prod/claims/+3"), None);
-        assert_eq!(keys.claim_of(b"ratified/claims/03"), None);
+        assert_eq!(keys.parse_claim(b"ratified/prod/claims/3"), None);
+        assert_eq!(keys.parse_claim(b"ratified/prod/claims/+3"), None);
+        assert_eq!(keys.parse_claim(b"ratified/claims/03"), None);
         assert_eq!(keys.entry_of(partition(3), b"ratified/prod/log/03/41"), None);
-        assert_eq!(keys.member_of(b"ratified/prod/members/0190F2C4-7A61-7C3E-9D0A-0D0F6B1C2E3F"), None);
+        assert_eq!(keys.parse_member(b"ratified/prod/members/0190F2C4-7A61-7C3E-9D0A-0D0F6B1C2E3F"), None);
     }
 
     #[test]

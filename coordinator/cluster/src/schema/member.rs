@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use super::codec::Plain;
+use super::codec::PostcardRecord;
 use crate::partition::Partition;
 
 /// What a node says of itself, as long as its lease lives.
@@ -20,4 +20,4 @@ pub struct Member {
     pub refuses: BTreeSet<Partition>,
 }
 
-impl Plain for Member {}
+impl PostcardRecord for Member {}

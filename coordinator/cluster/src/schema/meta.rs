@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::codec::Plain;
+use super::codec::PostcardRecord;
 use crate::partition::Partitions;
 
 /// Written by the first node that serves, and compared by every claim.
@@ -33,4 +33,4 @@ pub enum ClusterState {
     Halted,
 }
 
-impl Plain for Meta {}
+impl PostcardRecord for Meta {}

@@ -4,11 +4,11 @@ use ratified_cluster::{
     machine::{Landed, Machine, Stop},
 };
 
-use crate::support::{append, batch, fold, keys, load, overtake, owned, partition};
+use crate::support::{append, batch, compact, keys, load, owned_partition, partition, take_over};
 
 #[test]
 fn what_is_appended_is_read_back() {
-    let (mut etcd, hold, mut log) = owned();
+    let (mut etcd, hold, mut log) = owned_partition();
     append(&mut etcd, &hold, &mut log, batch(1, &["ma=1", "mb=1"]));
     append(&mut etcd, &hold, &mut log, batch(2, &["ma=2", "mb"]));
     let (read, records) = load(&mut etcd, &hold).unwrap();
@@ -18,21 +18,21 @@ fn what_is_appended_is_read_back() {
 
 #[test]
 fn an_append_whose_answer_was_lost_is_found_to_have_landed() {
-    let (mut etcd, hold, mut log) = owned();
+    let (mut etcd, hold, mut log) = owned_partition();
     let machine = log.append(hold.clone(), batch(1, &["ma=1"]), 4096).unwrap();
     etcd.txn(&machine.command()).unwrap();
     let revision = etcd.revision();
     log.appended(etcd.run(machine.clone()).unwrap());
     assert_eq!((log.next(), etcd.revision()), (Seq(2), revision), "it is not written twice");
     // Even when the partition has another owner by now: what it has is told truly.
-    overtake(&mut etcd, 2);
+    take_over(&mut etcd, 2);
     assert!(etcd.run(machine).is_ok());
 }
 
 #[test]
 fn nothing_of_an_owner_that_was_overtaken_lands() {
-    let (mut etcd, old, log) = owned();
-    let new = overtake(&mut etcd, 2);
+    let (mut etcd, old, log) = owned_partition();
+    let new = take_over(&mut etcd, 2);
     let machine = log.append(old.clone(), batch(1, &["ma=old"]), 4096).unwrap();
     let Err(Stop::Lost { found, landed }) = etcd.run(machine.clone()) else { panic!("it must be lost") };
     assert_eq!((found.as_deref(), landed), (Some(new.claim()), Landed::No));
@@ -43,19 +43,19 @@ fn nothing_of_an_owner_that_was_overtaken_lands() {
     assert!(matches!(etcd.run(machine.clone()), Err(Stop::Lost { landed: Landed::No, .. })));
     append(&mut etcd, &new, &mut log, batch(2, &["ma=newer"]));
     append(&mut etcd, &new, &mut log, batch(3, &["ma=newest"]));
-    fold(&mut etcd, &new, &mut log);
+    compact(&mut etcd, &new, &mut log);
     assert!(matches!(etcd.run(machine), Err(Stop::Lost { landed: Landed::Unknown, .. })));
     assert_eq!(load(&mut etcd, &new).unwrap().1, ["ma=newest"]);
 }
 
 #[test]
 fn a_late_duplicate_does_not_land_when_a_fold_has_cut_its_entry() {
-    let (mut etcd, hold, mut log) = owned();
+    let (mut etcd, hold, mut log) = owned_partition();
     let late = log.append(hold.clone(), batch(1, &["ma=old"]), 4096).unwrap().command();
     append(&mut etcd, &hold, &mut log, batch(1, &["ma=old"]));
     append(&mut etcd, &hold, &mut log, batch(2, &["ma=2"]));
     append(&mut etcd, &hold, &mut log, batch(3, &["ma=new"]));
-    fold(&mut etcd, &hold, &mut log);
+    compact(&mut etcd, &hold, &mut log);
     assert_eq!(etcd.get(&keys().entry(partition(0), Seq(1))), None, "its place is free");
     assert!(!etcd.txn(&late).unwrap().succeeded);
     append(&mut etcd, &hold, &mut log, batch(4, &["mb=1"]));
@@ -64,7 +64,7 @@ fn a_late_duplicate_does_not_land_when_a_fold_has_cut_its_entry() {
 
 #[test]
 fn a_batch_counts_when_all_its_parts_are_there() {
-    let (mut etcd, old, log) = owned();
+    let (mut etcd, old, log) = owned_partition();
     let large = batch(1, &["ma=11111111", "mb=22222222", "mc=33333333"]);
     let mut machine = log.append(old, large.clone(), 70).unwrap();
     for _ in 0..2 {
@@ -72,7 +72,7 @@ fn a_batch_counts_when_all_its_parts_are_there() {
         machine.answer(answer).unwrap();
     }
     // Its owner dies before the last part.
-    let new = overtake(&mut etcd, 2);
+    let new = take_over(&mut etcd, 2);
     let (mut log, records) = load(&mut etcd, &new).unwrap();
     assert_eq!((records, log.next()), (Vec::new(), Seq(3)));
     append(&mut etcd, &new, &mut log, batch(1, &["md=1"]));
@@ -85,7 +85,7 @@ fn a_batch_counts_when_all_its_parts_are_there() {
 
 #[test]
 fn an_owner_whose_last_entry_is_gone_has_met_a_restored_etcd() {
-    let (mut etcd, hold, mut log) = owned();
+    let (mut etcd, hold, mut log) = owned_partition();
     let snapshot = etcd.clone();
     append(&mut etcd, &hold, &mut log, batch(1, &["ma=1"]));
     append(&mut etcd, &hold, &mut log, batch(2, &["ma=2"]));
@@ -100,7 +100,7 @@ fn an_owner_whose_last_entry_is_gone_has_met_a_restored_etcd() {
     // A fold finds it, too.
     append(&mut etcd, &hold, &mut log, batch(3, &["ma=3"]));
     let before = etcd.clone();
-    fold(&mut etcd, &hold, &mut log);
+    compact(&mut etcd, &hold, &mut log);
     append(&mut etcd, &hold, &mut log, batch(4, &["ma=4"]));
     let mut restored = before;
     let folding = log.fold(hold).unwrap();

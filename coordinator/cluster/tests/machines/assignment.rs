@@ -8,11 +8,11 @@ use ratified_cluster::{
 };
 use ratified_etcd_model::Etcd;
 
-use crate::support::{claim, cluster, expire, join, keys, look, member, node, partition};
+use crate::support::{bootstrapped_etcd, claim, expire_lease, join, keys, member, node, partition, read_view};
 
 /// What a node does that is busy with what it holds.
 fn acts(etcd: &mut Etcd, of: u128, is_calm: bool) -> Vec<Act> {
-    let view = look(etcd);
+    let view = read_view(etcd);
     let held = view.claims.iter().filter(|(_, claim)| claim.record.node == node(of));
     let busy: BTreeSet<Partition> = held.map(|(partition, _)| *partition).collect();
     assign(&view, &Own { node: node(of), busy: &busy, loading: 0, is_calm })
@@ -30,7 +30,7 @@ fn settle(etcd: &mut Etcd, nodes: &[u128]) -> (usize, Vec<usize>) {
                 match act {
                     Act::Claim(partition) => drop(claim(etcd, partition.number(), *of, drawn)),
                     Act::Release(partition) => {
-                        let seen = look(etcd).claims.remove(&partition).unwrap();
+                        let seen = read_view(etcd).claims.remove(&partition).unwrap();
                         let nonce = crate::support::nonce(drawn);
                         etcd.run(ratified_cluster::ownership::Releasing::seen(keys(), partition, seen, nonce)).unwrap();
                     }
@@ -38,7 +38,7 @@ fn settle(etcd: &mut Etcd, nodes: &[u128]) -> (usize, Vec<usize>) {
             }
         }
         if is_done {
-            let view = look(etcd);
+            let view = read_view(etcd);
             let held = |of: &u128| view.claims.values().filter(|claim| claim.record.node == node(*of)).count();
             return (round, nodes.iter().map(held).collect());
         }
@@ -48,11 +48,11 @@ fn settle(etcd: &mut Etcd, nodes: &[u128]) -> (usize, Vec<usize>) {
 
 #[test]
 fn what_is_free_is_dealt_evenly_and_four_are_claimed_at_once() {
-    let mut etcd = cluster(16);
+    let mut etcd = bootstrapped_etcd(16);
     for number in [1, 2, 3] {
         join(&mut etcd, number, &member(number));
     }
-    let view = look(&mut etcd);
+    let view = read_view(&mut etcd);
     let nothing = BTreeSet::new();
     let acts = |number, loading| assign(&view, &Own { node: node(number), busy: &nothing, loading, is_calm: true });
     assert_eq!([1, 2, 3].map(|number| acts(number, 0).len()), [4, 4, 4]);
@@ -66,12 +66,12 @@ fn what_is_free_is_dealt_evenly_and_four_are_claimed_at_once() {
 
 #[test]
 fn what_a_dead_node_held_goes_to_those_that_live_and_a_new_one_gets_its_share() {
-    let mut etcd = cluster(16);
+    let mut etcd = bootstrapped_etcd(16);
     for number in [1, 2] {
         join(&mut etcd, number, &member(number));
     }
     assert_eq!(settle(&mut etcd, &[1, 2]).1, [8, 8]);
-    expire(&mut etcd, 1);
+    expire_lease(&mut etcd, 1);
     assert_eq!(settle(&mut etcd, &[2]).1, [16]);
     join(&mut etcd, 3, &member(3));
     assert_eq!(settle(&mut etcd, &[2, 3]).1, [8, 8]);
@@ -79,7 +79,7 @@ fn what_a_dead_node_held_goes_to_those_that_live_and_a_new_one_gets_its_share() 
 
 #[test]
 fn one_partition_moves_at_a_time_and_only_when_the_members_are_calm() {
-    let mut etcd = cluster(4);
+    let mut etcd = bootstrapped_etcd(4);
     join(&mut etcd, 1, &member(1));
     settle(&mut etcd, &[1]);
     join(&mut etcd, 2, &member(2));
@@ -90,7 +90,7 @@ fn one_partition_moves_at_a_time_and_only_when_the_members_are_calm() {
 
 #[test]
 fn a_node_that_refuses_a_partition_does_not_get_it_and_nobody_gives_it_up_for_it() {
-    let mut etcd = cluster(2);
+    let mut etcd = bootstrapped_etcd(2);
     join(&mut etcd, 1, &member(1));
     let mut refusing = member(2);
     refusing.refuses = BTreeSet::from([partition(0), partition(1)]);
@@ -101,7 +101,7 @@ fn a_node_that_refuses_a_partition_does_not_get_it_and_nobody_gives_it_up_for_it
 
 #[test]
 fn a_node_that_leaves_gives_up_everything_and_takes_nothing() {
-    let mut etcd = cluster(2);
+    let mut etcd = bootstrapped_etcd(2);
     join(&mut etcd, 1, &member(1));
     settle(&mut etcd, &[1]);
     let mut leaving = member(1);
@@ -114,10 +114,10 @@ fn a_node_that_leaves_gives_up_everything_and_takes_nothing() {
 
 #[test]
 fn a_claim_that_its_node_knows_nothing_of_is_given_up() {
-    let mut etcd = cluster(1);
+    let mut etcd = bootstrapped_etcd(1);
     join(&mut etcd, 1, &member(1));
     claim(&mut etcd, 0, 1, 10);
-    let view = look(&mut etcd);
+    let view = read_view(&mut etcd);
     let nothing = BTreeSet::new();
     let own = Own { node: node(1), busy: &nothing, loading: 0, is_calm: false };
     assert_eq!(assign(&view, &own), [Act::Release(partition(0))]);
@@ -125,9 +125,9 @@ fn a_claim_that_its_node_knows_nothing_of_is_given_up() {
 
 #[test]
 fn nobody_takes_anything_of_a_cluster_that_is_not_ready() {
-    let mut etcd = cluster(1);
+    let mut etcd = bootstrapped_etcd(1);
     join(&mut etcd, 1, &member(1));
-    let meta = look(&mut etcd).meta;
+    let meta = read_view(&mut etcd).meta;
     etcd.run(SetState::new(keys(), meta, ClusterState::Halted)).unwrap();
     assert_eq!(acts(&mut etcd, 1, true), []);
 }

@@ -6,11 +6,13 @@ use ratified_cluster::{
     schema::{Claim, ClusterState, Record, Tenure},
 };
 
-use crate::support::{claim, claiming, cluster, expire, join, keys, look, member, nonce, partition};
+use crate::support::{
+    bootstrapped_etcd, claim, claim_machine, expire_lease, join, keys, member, nonce, partition, read_view,
+};
 
 #[test]
 fn the_first_claim_begins_the_log_and_the_next_one_leaves_it_alone() {
-    let mut etcd = cluster(2);
+    let mut etcd = bootstrapped_etcd(2);
     join(&mut etcd, 1, &member(1));
     let hold = claim(&mut etcd, 0, 1, 10);
     assert!(etcd.get(&keys().entry(partition(0), Seq(0))).is_some());
@@ -23,9 +25,9 @@ fn the_first_claim_begins_the_log_and_the_next_one_leaves_it_alone() {
 
 #[test]
 fn loads_grow_with_each_claim_and_are_above_the_revision_it_was_decided_at() {
-    let mut etcd = cluster(1);
+    let mut etcd = bootstrapped_etcd(1);
     join(&mut etcd, 1, &member(1));
-    let seen = look(&mut etcd).revision;
+    let seen = read_view(&mut etcd).revision;
     let first = claim(&mut etcd, 0, 1, 10);
     assert_eq!(first.claim().loads, seen.0);
     etcd.run(Releasing::new(first, nonce(11))).unwrap();
@@ -37,48 +39,48 @@ fn loads_grow_with_each_claim_and_are_above_the_revision_it_was_decided_at() {
 
 #[test]
 fn of_two_who_saw_the_same_one_gets_it() {
-    let mut etcd = cluster(1);
+    let mut etcd = bootstrapped_etcd(1);
     join(&mut etcd, 1, &member(1));
     join(&mut etcd, 2, &member(2));
-    let view = look(&mut etcd);
-    assert!(matches!(etcd.run(claiming(&view, 0, 1, 10)), Ok(Claimed::Ours(..))));
-    assert_eq!(etcd.run(claiming(&view, 0, 2, 20)), Ok(Claimed::Missed));
+    let view = read_view(&mut etcd);
+    assert!(matches!(etcd.run(claim_machine(&view, 0, 1, 10)), Ok(Claimed::Ours(..))));
+    assert_eq!(etcd.run(claim_machine(&view, 0, 2, 20)), Ok(Claimed::Missed));
 }
 
 #[test]
 fn who_holds_a_partition_and_is_a_member_again_keeps_it() {
-    let mut etcd = cluster(1);
+    let mut etcd = bootstrapped_etcd(1);
     join(&mut etcd, 1, &member(1));
     join(&mut etcd, 2, &member(2));
     let hold = claim(&mut etcd, 0, 1, 10);
-    expire(&mut etcd, 1);
-    let without = look(&mut etcd);
+    expire_lease(&mut etcd, 1);
+    let without = read_view(&mut etcd);
     join(&mut etcd, 1, &member(1));
-    assert_eq!(etcd.run(claiming(&without, 0, 2, 20)), Ok(Claimed::Missed));
+    assert_eq!(etcd.run(claim_machine(&without, 0, 2, 20)), Ok(Claimed::Missed));
     assert_eq!(etcd.run(Confirming::new(hold)), Ok(()));
-    expire(&mut etcd, 1);
-    assert!(matches!(etcd.run(claiming(&without, 0, 2, 21)), Ok(Claimed::Ours(..))));
+    expire_lease(&mut etcd, 1);
+    assert!(matches!(etcd.run(claim_machine(&without, 0, 2, 21)), Ok(Claimed::Ours(..))));
 }
 
 #[test]
 fn who_is_no_member_or_sees_another_cluster_gets_nothing() {
-    let mut etcd = cluster(1);
+    let mut etcd = bootstrapped_etcd(1);
     join(&mut etcd, 1, &member(1));
-    let view = look(&mut etcd);
-    expire(&mut etcd, 1);
-    assert_eq!(etcd.run(claiming(&view, 0, 1, 10)), Ok(Claimed::Missed));
+    let view = read_view(&mut etcd);
+    expire_lease(&mut etcd, 1);
+    assert_eq!(etcd.run(claim_machine(&view, 0, 1, 10)), Ok(Claimed::Missed));
     join(&mut etcd, 1, &member(1));
     let halted = etcd.run(SetState::new(keys(), view.meta.clone(), ClusterState::Halted)).unwrap();
     assert_eq!(halted.record.state, ClusterState::Halted);
-    assert_eq!(etcd.run(claiming(&view, 0, 1, 10)), Ok(Claimed::Missed));
+    assert_eq!(etcd.run(claim_machine(&view, 0, 1, 10)), Ok(Claimed::Missed));
 }
 
 #[test]
 fn a_claim_whose_answer_was_lost_is_ours_when_it_is_asked_again() {
-    let mut etcd = cluster(1);
+    let mut etcd = bootstrapped_etcd(1);
     join(&mut etcd, 1, &member(1));
-    let view = look(&mut etcd);
-    let machine = claiming(&view, 0, 1, 10);
+    let view = read_view(&mut etcd);
+    let machine = claim_machine(&view, 0, 1, 10);
     etcd.txn(&machine.command()).unwrap();
     let Ok(Claimed::Ours(hold)) = etcd.run(machine) else { panic!("it is ours") };
     assert_eq!(etcd.run(Confirming::new(*hold)), Ok(()));
@@ -86,11 +88,11 @@ fn a_claim_whose_answer_was_lost_is_ours_when_it_is_asked_again() {
 
 #[test]
 fn an_owner_that_was_overtaken_has_no_proof_and_frees_nothing() {
-    let mut etcd = cluster(1);
+    let mut etcd = bootstrapped_etcd(1);
     join(&mut etcd, 1, &member(1));
     join(&mut etcd, 2, &member(2));
     let old = claim(&mut etcd, 0, 1, 10);
-    expire(&mut etcd, 1);
+    expire_lease(&mut etcd, 1);
     let new = claim(&mut etcd, 0, 2, 20);
     let found = Some(Box::new(new.claim().clone()));
     assert_eq!(etcd.run(Confirming::new(old.clone())), Err(Stop::Lost { found, landed: Landed::No }));
@@ -100,18 +102,18 @@ fn an_owner_that_was_overtaken_has_no_proof_and_frees_nothing() {
 
 #[test]
 fn a_node_frees_what_it_holds_without_knowing() {
-    let mut etcd = cluster(1);
+    let mut etcd = bootstrapped_etcd(1);
     join(&mut etcd, 1, &member(1));
     claim(&mut etcd, 0, 1, 10);
-    let seen = look(&mut etcd).claims.remove(&partition(0)).unwrap();
+    let seen = read_view(&mut etcd).claims.remove(&partition(0)).unwrap();
     etcd.run(Releasing::seen(keys(), partition(0), seen, nonce(11))).unwrap();
-    assert_eq!(look(&mut etcd).claims[&partition(0)].record.tenure, Tenure::Free);
+    assert_eq!(read_view(&mut etcd).claims[&partition(0)].record.tenure, Tenure::Free);
 }
 
 #[test]
 fn a_cluster_is_made_once() {
-    let mut etcd = cluster(16);
-    let mut other = look(&mut etcd).meta.record;
+    let mut etcd = bootstrapped_etcd(16);
+    let mut other = read_view(&mut etcd).meta.record;
     other.partitions = 8.try_into().unwrap();
     let found = etcd.run(Founding::new(keys(), other)).unwrap();
     assert_eq!(found.record.partitions.count(), 16);
@@ -119,7 +121,7 @@ fn a_cluster_is_made_once() {
 
 #[test]
 fn an_etcd_that_passes_over_compares_is_refused() {
-    let mut etcd = cluster(1);
+    let mut etcd = bootstrapped_etcd(1);
     assert_eq!(etcd.run(Probing(keys())), Ok(()));
     let mut machine = Probing(keys());
     let mut without = machine.command();

@@ -12,7 +12,7 @@ use ratified_cluster::{
 };
 use ratified_etcd_model::Etcd;
 
-use crate::support::{append, batch, fold, keys, load, overtake, owned, partition};
+use crate::support::{append, batch, compact, keys, load, owned_partition, partition, take_over};
 
 fn entries(etcd: &Etcd) -> Vec<Seq> {
     let log = etcd.range(&keys().log(partition(0)));
@@ -25,24 +25,24 @@ fn map(etcd: &Etcd) -> Vec<Bytes> {
 
 #[test]
 fn a_fold_brings_what_is_last_into_the_map_and_leaves_the_newest_batch_in_the_log() {
-    let (mut etcd, hold, mut log) = owned();
+    let (mut etcd, hold, mut log) = owned_partition();
     append(&mut etcd, &hold, &mut log, batch(1, &["ma=1", "ca/1=x", "ca/2=x", "cb/1=x", "pa/1=x"]));
     append(&mut etcd, &hold, &mut log, batch(2, &["ma=2", "ca/1", "ca/3=y"]));
-    fold(&mut etcd, &hold, &mut log);
+    compact(&mut etcd, &hold, &mut log);
     assert_eq!(entries(&etcd), [Seq(2)]);
     assert_eq!(map(&etcd), ["r/map/00/\0a", "r/map/00/\0b", "r/map/00/ma", "r/map/00/pa/1"]);
     let expected = ["ca/2=x", "ca/3=y", "cb/1=x", "ma=2", "pa/1=x"];
     assert_eq!(load(&mut etcd, &hold).unwrap().1, expected);
     assert!(log.fold(hold.clone()).is_none(), "all is folded");
     append(&mut etcd, &hold, &mut log, batch(3, &["ca/2", "ca/3", "cb/1=z", "pa/1"]));
-    fold(&mut etcd, &hold, &mut log);
+    compact(&mut etcd, &hold, &mut log);
     assert_eq!(load(&mut etcd, &hold).unwrap().1, ["cb/1=z", "ma=2"]);
     assert!(etcd.get(b"r/map/00/\0a").is_none(), "an empty cell is removed");
 }
 
 #[test]
 fn what_began_and_ended_since_the_last_fold_is_not_removed_from_the_map() {
-    let (mut etcd, hold, mut log) = owned();
+    let (mut etcd, hold, mut log) = owned_partition();
     append(&mut etcd, &hold, &mut log, batch(1, &["pa/1=x", "pa/2=x", "pa/3=x"]));
     append(&mut etcd, &hold, &mut log, batch(2, &["pa/1"]));
     let changed = |op: &Op| match op {
@@ -51,14 +51,14 @@ fn what_began_and_ended_since_the_last_fold_is_not_removed_from_the_map() {
     };
     let Txn { then, .. } = log.fold(hold.clone()).unwrap().command();
     assert_eq!(then.iter().map(changed).collect::<Vec<_>>(), ["r/map/00/pa/2", "r/map/00/pa/3", "r/fold/00"]);
-    fold(&mut etcd, &hold, &mut log);
+    compact(&mut etcd, &hold, &mut log);
     append(&mut etcd, &hold, &mut log, batch(3, &["pa/2"]));
-    fold(&mut etcd, &hold, &mut log);
+    compact(&mut etcd, &hold, &mut log);
     assert_eq!(map(&etcd), ["r/map/00/pa/3"], "this one was there");
     append(&mut etcd, &hold, &mut log, batch(4, &["pa/3"]));
-    let heir = overtake(&mut etcd, 2);
+    let heir = take_over(&mut etcd, 2);
     let mut log = load(&mut etcd, &heir).unwrap().0;
-    fold(&mut etcd, &heir, &mut log);
+    compact(&mut etcd, &heir, &mut log);
     assert_eq!(map(&etcd), Vec::<Bytes>::new(), "an heir knows what is there");
 }
 
@@ -68,7 +68,7 @@ proptest! {
     /// Records are written and removed, folds end or die half-way, owners follow each other.
     #[test]
     fn whoever_reads_a_partition_reads_what_was_written_last(steps in vec((0..9_u8, 0..5_usize, 0..3_u8), 1..60)) {
-        let (mut etcd, mut hold, mut log) = owned();
+        let (mut etcd, mut hold, mut log) = owned_partition();
         let (mut number, mut owner, mut expected) = (0, 1, BTreeMap::new());
         for (what, key, value) in steps {
             let folding = log.fold(hold.clone()).filter(|_| what > 5);
@@ -92,7 +92,7 @@ proptest! {
                         }
                     }
                     owner += 1;
-                    hold = overtake(&mut etcd, owner);
+                    hold = take_over(&mut etcd, owner);
                     log = load(&mut etcd, &hold).unwrap().0;
                 }
             }
@@ -104,7 +104,7 @@ proptest! {
 
 #[test]
 fn what_is_appended_while_a_fold_is_under_way_stays_in_the_log() {
-    let (mut etcd, hold, mut log) = owned();
+    let (mut etcd, hold, mut log) = owned_partition();
     append(&mut etcd, &hold, &mut log, batch(1, &["ma=1"]));
     append(&mut etcd, &hold, &mut log, batch(2, &["mb=1"]));
     let folding = log.fold(hold.clone()).unwrap();
@@ -117,7 +117,7 @@ fn what_is_appended_while_a_fold_is_under_way_stays_in_the_log() {
 /// Whenever a fold dies, another owner reads the same; and no write of it lands late.
 #[test]
 fn a_fold_may_die_anywhere() {
-    let (mut etcd, hold, mut log) = owned();
+    let (mut etcd, hold, mut log) = owned_partition();
     for n in 1..=60 {
         let text = [format!("ca{n}/1={n}"), format!("ma={n}"), format!("pa{n}={n}")];
         append(&mut etcd, &hold, &mut log, batch(n, &text.each_ref().map(String::as_str)));
@@ -127,11 +127,11 @@ fn a_fold_may_die_anywhere() {
     let mut sent = Vec::new();
     loop {
         let mut died = etcd.clone();
-        let new = overtake(&mut died, 2);
+        let new = take_over(&mut died, 2);
         let (mut its, records) = load(&mut died, &new).unwrap();
         assert_eq!(records, expected);
         append(&mut died, &new, &mut its, batch(61, &["ma=new", "ca1/1=new"]));
-        fold(&mut died, &new, &mut its);
+        compact(&mut died, &new, &mut its);
         let after = load(&mut died, &new).unwrap().1;
         for late in &sent {
             let _ = died.txn(late);
@@ -149,7 +149,7 @@ fn a_fold_may_die_anywhere() {
     assert_eq!(load(&mut etcd, &hold).unwrap().1, expected);
     // Nor does a late one land on what the same owner has folded since.
     append(&mut etcd, &hold, &mut log, batch(61, &["ma=new", "ca1/1=new"]));
-    fold(&mut etcd, &hold, &mut log);
+    compact(&mut etcd, &hold, &mut log);
     let after = load(&mut etcd, &hold).unwrap().1;
     for late in &sent {
         assert!(late.compares.is_empty() || !etcd.txn(late).unwrap().succeeded);
@@ -159,7 +159,7 @@ fn a_fold_may_die_anywhere() {
 
 #[test]
 fn a_write_of_a_fold_whose_answer_was_lost_is_found_to_have_landed() {
-    let (mut etcd, hold, mut log) = owned();
+    let (mut etcd, hold, mut log) = owned_partition();
     append(&mut etcd, &hold, &mut log, batch(1, &["ma=1", "ca/1=1"]));
     let mut folding = log.fold(hold).unwrap();
     let mut writes = 0;
@@ -178,10 +178,10 @@ fn a_write_of_a_fold_whose_answer_was_lost_is_found_to_have_landed() {
 
 #[test]
 fn an_owner_that_was_overtaken_folds_nothing() {
-    let (mut etcd, old, mut log) = owned();
+    let (mut etcd, old, mut log) = owned_partition();
     append(&mut etcd, &old, &mut log, batch(1, &["ma=1"]));
     let folding = log.fold(old).unwrap();
-    overtake(&mut etcd, 2);
+    take_over(&mut etcd, 2);
     let before = etcd.clone();
     assert!(matches!(etcd.run(folding), Err(Stop::Lost { .. })));
     assert_eq!(etcd, before);
@@ -189,7 +189,7 @@ fn an_owner_that_was_overtaken_folds_nothing() {
 
 #[test]
 fn what_a_fold_writes_at_once_is_bounded() {
-    let (mut etcd, hold, mut log) = owned();
+    let (mut etcd, hold, mut log) = owned_partition();
     let value = "x".repeat(3000);
     let mut changes = BTreeMap::new();
     for n in 0..400 {
@@ -220,7 +220,7 @@ fn what_a_fold_writes_at_once_is_bounded() {
 
 #[test]
 fn a_log_is_folded_when_it_is_long_and_waited_for_when_it_is_four_times_that() {
-    let (mut etcd, hold, mut log) = owned();
+    let (mut etcd, hold, mut log) = owned_partition();
     let (bytes, entries) = (FoldLimits { bytes: 10, entries: 1000 }, FoldLimits { bytes: 1000, entries: 3 });
     let mut seen = Vec::new();
     for n in 1..=12 {

@@ -6,7 +6,7 @@ use ratified_cluster::{
     ownership::Confirming,
 };
 
-use crate::support::{batch, claim, cluster, join, member, owned};
+use crate::support::{batch, bootstrapped_etcd, claim, join, member, owned_partition};
 
 const PATIENCE: Duration = Duration::from_secs(10);
 
@@ -19,7 +19,7 @@ fn error(code: u32, message: &str) -> Fault {
 }
 
 fn exchange() -> (ratified_etcd_model::Etcd, Exchange<Confirming>) {
-    let mut etcd = cluster(1);
+    let mut etcd = bootstrapped_etcd(1);
     join(&mut etcd, 1, &member(1));
     let hold = claim(&mut etcd, 0, 1, 10);
     (etcd, Exchange::new(Confirming::new(hold), PATIENCE))
@@ -82,7 +82,7 @@ fn an_old_revision_that_the_raft_log_confirms_means_a_restored_etcd() {
 
 #[test]
 fn a_write_that_reuses_a_known_revision_means_a_restored_etcd() {
-    let (mut etcd, hold, log) = owned();
+    let (mut etcd, hold, log) = owned_partition();
     let mut exchange = Exchange::new(log.append(hold, batch(1, &["ma=1"]), 4096).unwrap(), PATIENCE);
     let write = exchange.command(at(0), Revision(etcd.revision().0 + 1));
     assert_eq!(exchange.heard(at(0), etcd.txn(&write)), Err(Stop::REVISION_DECREASED));

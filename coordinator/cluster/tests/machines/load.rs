@@ -12,16 +12,17 @@ use ratified_cluster::{
 use ratified_etcd_model::Etcd;
 
 use crate::support::{
-    LAYOUT, append, batch, claim, cluster, fold, join, keys, load, member, overtake, owned, partition,
+    LAYOUT, append, batch, bootstrapped_etcd, claim, compact, join, keys, load, member, owned_partition, partition,
+    take_over,
 };
 
 /// A partition whose map has so many records, and its log so many entries.
 fn filled(records: usize, entries: u64) -> (Etcd, Hold, Log) {
-    let (mut etcd, hold, mut log) = owned();
+    let (mut etcd, hold, mut log) = owned_partition();
     let records: Vec<_> = (0..records).map(|n| format!("m{n:04}={n}")).collect();
     let texts: Vec<_> = records.iter().map(String::as_str).collect();
     append(&mut etcd, &hold, &mut log, batch(1, &texts));
-    fold(&mut etcd, &hold, &mut log);
+    compact(&mut etcd, &hold, &mut log);
     for n in 2..=entries {
         append(&mut etcd, &hold, &mut log, batch(n, &[&format!("n{n:03}={n}")]));
     }
@@ -46,7 +47,7 @@ fn load_while_compacted(mut etcd: Etcd, hold: Hold) -> Option<(usize, usize)> {
 #[test]
 fn it_reads_in_pages_and_what_is_acknowledged_before_the_claim_is_there() {
     let (mut etcd, _, _) = filled(1200, 300);
-    let new = overtake(&mut etcd, 2);
+    let new = take_over(&mut etcd, 2);
     let loaded = load(&mut etcd, &new).unwrap().1;
     assert_eq!((loaded.len(), loaded[0].as_str(), loaded[1498].as_str()), (1499, "m0000=0", "n300=300"));
 }
@@ -81,14 +82,14 @@ fn a_load_whose_revision_is_compacted_begins_anew_if_the_partition_is_still_its_
     etcd.compact(etcd.revision());
     let mut overtaken = etcd.clone();
     assert_eq!(etcd.run(loading.clone()).unwrap().records.len(), 501);
-    overtake(&mut overtaken, 2);
+    take_over(&mut overtaken, 2);
     assert!(matches!(overtaken.run(loading), Err(Stop::Lost { .. })));
 }
 
 fn damaged(etcd: &mut Etcd, damage: impl FnOnce(&mut Etcd)) -> String {
     let mut copy = etcd.clone();
     damage(&mut copy);
-    let hold = overtake(&mut copy, 2);
+    let hold = take_over(&mut copy, 2);
     match load(&mut copy, &hold) {
         Err(Stop::Damaged(damage)) => damage.to_string().replace("damaged or unknown data at ", ""),
         other => panic!("{other:?}"),
@@ -97,7 +98,7 @@ fn damaged(etcd: &mut Etcd, damage: impl FnOnce(&mut Etcd)) -> String {
 
 #[test]
 fn damage_is_refused_with_its_place() {
-    let (mut etcd, hold, mut log) = owned();
+    let (mut etcd, hold, mut log) = owned_partition();
     for n in 1..=3 {
         append(&mut etcd, &hold, &mut log, batch(n, &["ma=1"]));
     }
@@ -132,7 +133,7 @@ fn damage_is_refused_with_its_place() {
 
 #[test]
 fn a_client_of_another_partition_is_damage() {
-    let mut etcd = cluster(2);
+    let mut etcd = bootstrapped_etcd(2);
     join(&mut etcd, 1, &member(1));
     let hold = claim(&mut etcd, 0, 1, 10);
     let (mut log, _) = load(&mut etcd, &hold).unwrap();
@@ -145,9 +146,9 @@ fn a_client_of_another_partition_is_damage() {
 
 #[test]
 fn a_load_reads_nothing_without_its_claim() {
-    let (mut etcd, hold, _) = owned();
+    let (mut etcd, hold, _) = owned_partition();
     let reads = Loading::new(hold.clone(), Partitions::ONE, LAYOUT).command();
     assert!(reads.compares.is_empty() && reads.then.contains(&Op::get(keys().claim(partition(0)))));
-    overtake(&mut etcd, 2);
+    take_over(&mut etcd, 2);
     assert!(matches!(load(&mut etcd, &hold), Err(Stop::Lost { .. })));
 }

@@ -12,16 +12,17 @@ use ratified_etcd_model::Etcd;
 use uuid::Uuid;
 
 use crate::support::{
-    LAYOUT, append, batch, claim, claiming, cluster, join, keys, load, look, member, node, nonce, partition,
+    LAYOUT, append, batch, bootstrapped_etcd, claim, claim_machine, join, keys, load, member, node, nonce, partition,
+    read_view,
 };
 
 fn meta(etcd: &mut Etcd, state: ClusterState) -> Meta {
-    Meta { state, ..look(etcd).meta.record }
+    Meta { state, ..read_view(etcd).meta.record }
 }
 
 /// Somebody who moves the store takes all partitions.
 fn take_all(etcd: &mut Etcd, drawn: u128, loads: u64) -> Vec<Hold> {
-    let view = look(etcd);
+    let view = read_view(etcd);
     let mut take = |partition| {
         let claim = Claim { loads, node: node(99), url: String::new(), tenure: Tenure::Free, nonce: nonce(drawn) };
         match etcd.run(Claiming::by_stranger(keys(), &view, partition, claim)).unwrap() {
@@ -33,7 +34,7 @@ fn take_all(etcd: &mut Etcd, drawn: u128, loads: u64) -> Vec<Hold> {
 }
 
 fn settle(etcd: &mut Etcd, to: ClusterState, holds: &[Hold]) -> bool {
-    let (seen, wanted) = (look(etcd).meta, meta(etcd, to));
+    let (seen, wanted) = (read_view(etcd).meta, meta(etcd, to));
     etcd.run(Settling::new(keys(), seen, wanted, holds.to_vec())).unwrap()
 }
 
@@ -43,7 +44,7 @@ fn records(of: &[(&str, &str)]) -> BTreeMap<Bytes, Bytes> {
 
 /// A cluster of one partition that was given up, with records of its old owner.
 fn left() -> Etcd {
-    let mut etcd = cluster(1);
+    let mut etcd = bootstrapped_etcd(1);
     join(&mut etcd, 1, &member(1));
     let hold = claim(&mut etcd, 0, 1, 10);
     let mut log = load(&mut etcd, &hold).unwrap().0;
@@ -61,7 +62,7 @@ fn empty(etcd: &mut Etcd, view: &View) -> bool {
 #[test]
 fn a_store_takes_the_place_of_a_cluster_that_was_left_and_goes_on_above_its_loads() {
     let mut etcd = left();
-    let view = look(&mut etcd);
+    let view = read_view(&mut etcd);
     assert!(empty(&mut etcd, &view));
     let holds = take_all(&mut etcd, 60, 700);
     assert_eq!(holds[0].claim().loads, 700);
@@ -80,17 +81,17 @@ fn a_store_takes_the_place_of_a_cluster_that_was_left_and_goes_on_above_its_load
 
 #[test]
 fn a_cluster_is_given_up_only_as_it_was_read() {
-    let mut etcd = cluster(2);
+    let mut etcd = bootstrapped_etcd(2);
     join(&mut etcd, 1, &member(1));
     let holds = take_all(&mut etcd, 50, 0);
     claim(&mut etcd, 1, 1, 10);
     assert!(!settle(&mut etcd, ClusterState::Moved, &holds), "a coordinator was started");
     let (first, second) = (take_all(&mut etcd, 51, 0), take_all(&mut etcd, 52, 0));
     assert!(!settle(&mut etcd, ClusterState::Moved, &first), "it is moved elsewhere");
-    let ready = look(&mut etcd);
+    let ready = read_view(&mut etcd);
     assert!(settle(&mut etcd, ClusterState::Moved, &second));
-    assert_eq!(etcd.run(claiming(&ready, 0, 1, 11)), Ok(Claimed::Missed), "nobody takes what was moved");
-    let view = look(&mut etcd);
+    assert_eq!(etcd.run(claim_machine(&ready, 0, 1, 11)), Ok(Claimed::Missed), "nobody takes what was moved");
+    let view = read_view(&mut etcd);
     assert_eq!(claims_of(&keys(), &view, nonce(52)), Some(second));
     assert_eq!(claims_of(&keys(), &view, nonce(51)), None);
 }
@@ -99,7 +100,7 @@ fn a_cluster_is_given_up_only_as_it_was_read() {
 #[test]
 fn nothing_of_a_move_that_died_lands_on_the_next_one() {
     let mut etcd = left();
-    let view = look(&mut etcd);
+    let view = read_view(&mut etcd);
     let wanted = meta(&mut etcd, ClusterState::Importing);
     let mut dying = Emptying::new(keys(), &view, wanted);
     let mut sent = vec![dying.command()];
@@ -108,9 +109,9 @@ fn nothing_of_a_move_that_died_lands_on_the_next_one() {
     dying.answer(etcd.txn(&sent[1]).unwrap()).unwrap();
     let old = take_all(&mut etcd, 60, 5);
     sent.push(fill(old[0].clone(), LAYOUT, &records(&[("ma", "dead")])).unwrap().command());
-    sent.push(Settling::new(keys(), look(&mut etcd).meta, meta(&mut etcd, ClusterState::Ready), old).command());
+    sent.push(Settling::new(keys(), read_view(&mut etcd).meta, meta(&mut etcd, ClusterState::Ready), old).command());
 
-    let view = look(&mut etcd);
+    let view = read_view(&mut etcd);
     assert!(empty(&mut etcd, &view));
     let holds = take_all(&mut etcd, 61, 5);
     etcd.run(fill(holds[0].clone(), LAYOUT, &records(&[("ma", "alive")])).unwrap()).unwrap();
@@ -125,13 +126,13 @@ fn nothing_of_a_move_that_died_lands_on_the_next_one() {
 #[test]
 fn an_answer_that_was_lost_is_found_to_have_come_to_something() {
     let mut etcd = left();
-    let view = look(&mut etcd);
+    let view = read_view(&mut etcd);
     let wanted = meta(&mut etcd, ClusterState::Importing);
     let emptying = Emptying::new(keys(), &view, wanted);
     etcd.txn(&emptying.command()).unwrap();
     assert_eq!(etcd.run(emptying), Ok(true));
     let holds = take_all(&mut etcd, 60, 5);
-    let settling = Settling::new(keys(), look(&mut etcd).meta, meta(&mut etcd, ClusterState::Ready), holds);
+    let settling = Settling::new(keys(), read_view(&mut etcd).meta, meta(&mut etcd, ClusterState::Ready), holds);
     etcd.txn(&settling.command()).unwrap();
     assert_eq!(etcd.run(settling), Ok(true));
 }
@@ -139,19 +140,19 @@ fn an_answer_that_was_lost_is_found_to_have_come_to_something() {
 #[test]
 fn a_place_is_vacant_if_the_same_store_was_moved_from_it_and_this_one_is_newer() {
     let (mut etcd, own) = (left(), Uuid::from_u128(9));
-    let view = look(&mut etcd);
+    let view = read_view(&mut etcd);
     let loads = view.claims[&partition(0)].record.loads;
     assert_eq!(check_vacant(&view, own, loads), Ok(()));
     assert_eq!(check_vacant(&view, own, loads - 1), Err(Occupied::Newer));
     assert_eq!(check_vacant(&view, Uuid::nil(), loads), Err(Occupied::Other(own)));
     assert!(empty(&mut etcd, &view));
-    assert_eq!(check_vacant(&look(&mut etcd), own, 0), Ok(()), "an earlier attempt");
-    assert_eq!(check_vacant(&look(&mut cluster(1)), own, loads), Err(Occupied::Served));
+    assert_eq!(check_vacant(&read_view(&mut etcd), own, 0), Ok(()), "an earlier attempt");
+    assert_eq!(check_vacant(&read_view(&mut bootstrapped_etcd(1)), own, loads), Err(Occupied::Served));
 }
 
 #[test]
 fn outcomes_that_no_value_has_room_for_are_told() {
-    let mut etcd = cluster(1);
+    let mut etcd = bootstrapped_etcd(1);
     let hold = take_all(&mut etcd, 50, 0).remove(0);
     let record = |n: usize| (Bytes::from(format!("ca/{n}")), Bytes::from(vec![0; 100_000]));
     assert!(fill(hold.clone(), LAYOUT, &(0..10).map(record).collect()).is_ok());

@@ -11,7 +11,7 @@ use ratified_cluster::{
 };
 use ratified_etcd_model::Etcd;
 
-use crate::support::{LAYOUT, batch, owned};
+use crate::support::{LAYOUT, batch, owned_partition};
 
 const LIMIT: usize = 4 << 20;
 
@@ -33,7 +33,7 @@ fn run<M: Machine>(etcd: &mut Etcd, machine: M, limit: usize) -> Result<(M::Done
 
 #[test]
 fn large_log_entries_records_and_cells_are_read_in_smaller_pages() {
-    let (mut etcd, hold, mut log) = owned();
+    let (mut etcd, hold, mut log) = owned_partition();
     let (value, mut numbers) = ("x".repeat(400_000), 1..);
     for round in 1..=2 {
         for client in 0..12 {
@@ -54,7 +54,7 @@ fn large_log_entries_records_and_cells_are_read_in_smaller_pages() {
 
 #[test]
 fn a_limit_that_no_page_fits_is_a_permanent_error() {
-    let (mut etcd, hold, _) = owned();
+    let (mut etcd, hold, _) = owned_partition();
     let loaded = run(&mut etcd, Loading::new(hold, Partitions::ONE, LAYOUT), 1);
     assert!(matches!(loaded, Err(Stop::Refused(problem)) if problem.contains("larger than max")));
 }

@@ -37,7 +37,7 @@ pub(crate) fn member(number: u128) -> Member {
 }
 
 /// An etcd with a cluster of so many partitions.
-pub(crate) fn cluster(partitions: u16) -> Etcd {
+pub(crate) fn bootstrapped_etcd(partitions: u16) -> Etcd {
     let mut etcd = Etcd::default();
     let partitions = Partitions::new(partitions).unwrap();
     let meta = Meta { cluster_id: Uuid::from_u128(9), partitions, state: ClusterState::Ready };
@@ -48,27 +48,27 @@ pub(crate) fn cluster(partitions: u16) -> Etcd {
 /// A node comes, or says something else of itself.
 pub(crate) fn join(etcd: &mut Etcd, number: u128, member: &Member) {
     let lease = LeaseId(number as i64);
-    etcd.grant(lease);
+    etcd.grant_lease(lease);
     etcd.run(Announcing::new(&keys(), node(number), member, lease)).unwrap();
 }
 
 /// The lease of a node runs out.
-pub(crate) fn expire(etcd: &mut Etcd, number: u128) {
-    etcd.expire(LeaseId(number as i64));
+pub(crate) fn expire_lease(etcd: &mut Etcd, number: u128) {
+    etcd.expire_lease(LeaseId(number as i64));
 }
 
-pub(crate) fn look(etcd: &mut Etcd) -> View {
+pub(crate) fn read_view(etcd: &mut Etcd) -> View {
     etcd.run(Looking::new(keys())).unwrap()
 }
 
-pub(crate) fn claiming(view: &View, of: u16, by: u128, drawn: u128) -> Claiming {
+pub(crate) fn claim_machine(view: &View, of: u16, by: u128, drawn: u128) -> Claiming {
     Claiming::new(keys(), view, partition(of), node(by), format!("http://{by}"), nonce(drawn))
 }
 
 /// A node takes a partition that is free.
 pub(crate) fn claim(etcd: &mut Etcd, of: u16, by: u128, drawn: u128) -> Hold {
-    let view = look(etcd);
-    match etcd.run(claiming(&view, of, by, drawn)).unwrap() {
+    let view = read_view(etcd);
+    match etcd.run(claim_machine(&view, of, by, drawn)).unwrap() {
         Claimed::Ours(hold) => *hold,
         Claimed::Missed => panic!("{by} did not get {of}"),
     }
@@ -95,7 +95,7 @@ pub(crate) fn batch(number: u64, changes: &[&str]) -> Batch {
 
 /// Reads a partition back as it is, and its records as `key=value`.
 pub(crate) fn load(etcd: &mut Etcd, hold: &Hold) -> Result<(Log, Vec<String>), Stop> {
-    let partitions = look(etcd).meta.record.partitions;
+    let partitions = read_view(etcd).meta.record.partitions;
     let loaded = etcd.run(Loading::new(hold.clone(), partitions, LAYOUT))?;
     let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).unwrap();
     let records = loaded.records.iter().map(|(key, value)| format!("{}={}", text(key), text(value)));
@@ -109,14 +109,14 @@ pub(crate) fn append(etcd: &mut Etcd, hold: &Hold, log: &mut Log, batch: Batch) 
 }
 
 /// Folds what there is.
-pub(crate) fn fold(etcd: &mut Etcd, hold: &Hold, log: &mut Log) {
+pub(crate) fn compact(etcd: &mut Etcd, hold: &Hold, log: &mut Log) {
     let folded = etcd.run(log.fold(hold.clone()).unwrap()).unwrap();
     log.folded(folded);
 }
 
 /// A partition with an owner, and its empty log.
-pub(crate) fn owned() -> (Etcd, Hold, Log) {
-    let mut etcd = cluster(1);
+pub(crate) fn owned_partition() -> (Etcd, Hold, Log) {
+    let mut etcd = bootstrapped_etcd(1);
     join(&mut etcd, 1, &member(1));
     let hold = claim(&mut etcd, 0, 1, 10);
     let (log, records) = load(&mut etcd, &hold).unwrap();
@@ -125,9 +125,9 @@ pub(crate) fn owned() -> (Etcd, Hold, Log) {
 }
 
 /// Another node takes the partition over.
-pub(crate) fn overtake(etcd: &mut Etcd, by: u128) -> Hold {
-    for (node, _) in look(etcd).members {
-        etcd.expire(LeaseId(u128::from_be_bytes(*node.as_bytes()) as i64));
+pub(crate) fn take_over(etcd: &mut Etcd, by: u128) -> Hold {
+    for (node, _) in read_view(etcd).members {
+        etcd.expire_lease(LeaseId(u128::from_be_bytes(*node.as_bytes()) as i64));
     }
     join(etcd, by, &member(by));
     claim(etcd, 0, by, by * 100)

@@ -19,8 +19,8 @@ mod invariants;
 mod model;
 mod rng;
 
-use faults::Fault;
-use model::simulation::World;
+use faults::Defect;
+use model::simulation::Simulation;
 
 /// Seeds of each run of the tests.
 const SEEDS: u64 = 150;
@@ -28,8 +28,8 @@ const SEEDS: u64 = 150;
 const MAX_FAULT_SEEDS: u64 = 3000;
 
 /// The first seed, and what it has found.
-fn find(fault: Option<Fault>, seeds: u64) -> Option<(u64, String)> {
-    (0..seeds).find_map(|seed| World::run(seed, fault).err().map(|found| (seed, found)))
+fn find(fault: Option<Defect>, seeds: u64) -> Option<(u64, String)> {
+    (0..seeds).find_map(|seed| Simulation::run(seed, fault).err().map(|found| (seed, found)))
 }
 
 #[test]
@@ -40,8 +40,8 @@ fn nothing_acknowledged_is_lost_reversed_or_told_stale() {
 #[test]
 fn each_fault_is_found() {
     let mut missed = Vec::new();
-    for (fault, recorded) in Fault::ALL {
-        if World::run(recorded, Some(fault)).is_err() {
+    for (fault, recorded) in Defect::ALL {
+        if Simulation::run(recorded, Some(fault)).is_err() {
             continue;
         }
         match find(Some(fault), MAX_FAULT_SEEDS) {

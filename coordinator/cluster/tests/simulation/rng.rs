@@ -8,7 +8,7 @@ impl Rng {
     }
 
     /// The next one (splitmix64).
-    pub(crate) fn draw(&mut self) -> u64 {
+    pub(crate) fn next_u64(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
@@ -16,11 +16,11 @@ impl Rng {
     }
 
     pub(crate) fn below(&mut self, end: usize) -> usize {
-        (self.draw() % end.max(1) as u64) as usize
+        (self.next_u64() % end.max(1) as u64) as usize
     }
 
     /// Whether something happens that does so many times in a thousand.
-    pub(crate) fn happens(&mut self, in_a_thousand: u64) -> bool {
-        self.draw() % 1000 < in_a_thousand
+    pub(crate) fn chance_per_mille(&mut self, in_a_thousand: u64) -> bool {
+        self.next_u64() % 1000 < in_a_thousand
     }
 }

@@ -9,7 +9,7 @@ use ratified_cluster::{
     schema::Record,
 };
 
-pub(crate) fn cut(hold: &Hold, next: Seq) -> Txn {
+pub(crate) fn truncation_txn(hold: &Hold, next: Seq) -> Txn {
     let (keys, partition): (_, Partition) = (hold.keys(), hold.partition());
     let range = KeyRange { to: Some(keys.entry(partition, Seq(next.0 - 1))), ..keys.log(partition) };
     let compares = vec![Compare::Equals(keys.claim(partition), hold.claim().encode())];
@@ -17,22 +17,22 @@ pub(crate) fn cut(hold: &Hold, next: Seq) -> Txn {
 }
 
 /// A fold that begins with its end.
-pub(crate) struct CutsFirst {
-    pub(crate) cut: Option<Txn>,
-    pub(crate) folding: Folding,
+pub(crate) struct EarlyTruncation {
+    pub(crate) truncation: Option<Txn>,
+    pub(crate) compaction: Folding,
 }
 
-impl Machine for CutsFirst {
+impl Machine for EarlyTruncation {
     type Done = Folded;
 
     fn command(&self) -> Txn {
-        self.cut.clone().unwrap_or_else(|| self.folding.command())
+        self.truncation.clone().unwrap_or_else(|| self.compaction.command())
     }
 
     fn answer(&mut self, answer: Answer) -> Result<Progress<Folded>, Stop> {
-        if self.cut.take().is_some() {
+        if self.truncation.take().is_some() {
             return Ok(Progress::Goes);
         }
-        self.folding.answer(answer)
+        self.compaction.answer(answer)
     }
 }

@@ -10,14 +10,14 @@ use ratified_cluster::{
 
 use crate::model::node::keys;
 
-pub(crate) struct TakesIncomplete {
+pub(crate) struct IncompleteBatchLoad {
     loading: Loading,
     partition: Partition,
     /// Of the batch that has no end so far.
     begun: Vec<Change>,
 }
 
-impl TakesIncomplete {
+impl IncompleteBatchLoad {
     pub(crate) fn new(loading: Loading, partition: Partition) -> Self {
         Self { loading, partition, begun: Vec::new() }
     }
@@ -37,7 +37,7 @@ impl TakesIncomplete {
     }
 }
 
-impl Machine for TakesIncomplete {
+impl Machine for IncompleteBatchLoad {
     type Done = Loaded;
 
     fn command(&self) -> Txn {

@@ -10,7 +10,7 @@ mod environment;
 mod incomplete_batch;
 
 pub(crate) use self::{
-    defect::{Fault, tamper},
-    early_truncation::{CutsFirst, cut},
-    incomplete_batch::TakesIncomplete,
+    defect::{Defect, apply_defect},
+    early_truncation::{EarlyTruncation, truncation_txn},
+    incomplete_batch::IncompleteBatchLoad,
 };

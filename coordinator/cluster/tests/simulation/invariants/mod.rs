@@ -13,4 +13,4 @@
 mod history;
 mod responses;
 
-pub(crate) use self::history::{Before, Known};
+pub(crate) use self::history::{History, HistoryAtSend};

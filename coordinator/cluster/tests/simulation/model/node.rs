@@ -15,12 +15,12 @@ use ratified_protocol::{ClientName, LoadNonce};
 use uuid::Uuid;
 
 use super::{
-    ownership_term::{Asked, PATIENCE, Tenure},
-    state_machine::{LAYOUT, Told},
-    task::{Done, Driven, Message, Task, Work},
+    ownership_term::{MACHINE_TIMEOUT, OwnerRequest, OwnershipTerm},
+    state_machine::{LAYOUT, Response},
+    task::{AnyDriver, EtcdRequest, Task, TaskKind, TaskResult},
 };
 use crate::{
-    faults::{Fault, TakesIncomplete, tamper},
+    faults::{Defect, IncompleteBatchLoad, apply_defect},
     rng::Rng,
 };
 
@@ -28,7 +28,7 @@ use crate::{
 const TIMEOUT: Duration = Duration::from_millis(150);
 
 /// An answer of a node: the ticket, what it says, and which load of which partition says so.
-pub(crate) type Reply = (u64, Told, Option<(Partition, u64)>);
+pub(crate) type Reply = (u64, Response, Option<(Partition, u64)>);
 
 /// A partition that the node has claimed, or claims.
 struct Held {
@@ -36,7 +36,7 @@ struct Held {
     /// When it had its last owner, if it had one.
     before: Option<Revision>,
     claimed_at: Revision,
-    tenure: Option<Tenure>,
+    term: Option<OwnershipTerm>,
 }
 
 pub(crate) struct Node {
@@ -44,14 +44,14 @@ pub(crate) struct Node {
     pub(crate) url: String,
     pub(crate) is_paused: bool,
     /// Whether it has seen that it is no member.
-    pub(crate) wants_lease: bool,
-    pub(crate) looks: u64,
-    pub(crate) answers: Vec<(u64, u64, Result<Answer, ratified_cluster::etcd::Fault>)>,
+    pub(crate) needs_lease: bool,
+    pub(crate) polls: u64,
+    pub(crate) etcd_responses: Vec<(u64, u64, Result<Answer, ratified_cluster::etcd::Fault>)>,
     pub(crate) replies: Vec<Reply>,
-    fault: Option<Fault>,
+    defect: Option<Defect>,
     partitions: Partitions,
     view: Option<View>,
-    known: Revision,
+    known_revision: Revision,
     drawn: u64,
     tasks: BTreeMap<u64, Task>,
     held: BTreeMap<Partition, Held>,
@@ -64,20 +64,20 @@ pub(crate) fn keys() -> Keys {
 }
 
 impl Node {
-    pub(crate) fn new(number: u128, partitions: Partitions, fault: Option<Fault>) -> Self {
-        let is_odd = fault == Some(Fault::OtherPartitions) && number.is_multiple_of(3);
+    pub(crate) fn new(number: u128, partitions: Partitions, fault: Option<Defect>) -> Self {
+        let is_odd = fault == Some(Defect::WrongPartitionCount) && number.is_multiple_of(3);
         Self {
             number,
             url: format!("http://{number}"),
             is_paused: false,
-            wants_lease: true,
-            looks: 0,
-            answers: Vec::new(),
+            needs_lease: true,
+            polls: 0,
+            etcd_responses: Vec::new(),
             replies: Vec::new(),
-            fault,
+            defect: fault,
             partitions: if is_odd { Partitions::ONE } else { partitions },
             view: None,
-            known: Revision(0),
+            known_revision: Revision(0),
             drawn: 0,
             tasks: BTreeMap::new(),
             held: BTreeMap::new(),
@@ -95,7 +95,7 @@ impl Node {
     }
 
     fn nonce(&mut self) -> LoadNonce {
-        let drawn = if self.fault == Some(Fault::EqualClaims) { 0 } else { self.draw() };
+        let drawn = if self.defect == Some(Defect::EqualClaims) { 0 } else { self.draw() };
         LoadNonce::new(Uuid::from_u128(self.number * 1_000_000 + u128::from(drawn)))
     }
 
@@ -104,18 +104,18 @@ impl Node {
     }
 
     /// Where a partition is, as this node sees it.
-    pub(crate) fn place(&self, partition: Partition) -> Place {
+    pub(crate) fn locate(&self, partition: Partition) -> Place {
         match self.held.get(&partition) {
-            Some(Held { tenure: Some(tenure), .. }) if tenure.is_open => Place::Here,
+            Some(Held { term: Some(tenure), .. }) if tenure.is_serving => Place::Here,
             Some(_) => Place::Loading,
             None => self.view.as_ref().map_or(Place::Nowhere, |view| view.place(partition, self.id())),
         }
     }
 
     /// Carries a request out.
-    pub(crate) fn ask(&mut self, partition: Partition, asked: &Asked<'_>) {
-        if let Some(tenure) = self.held.get_mut(&partition).and_then(|held| held.tenure.as_mut()) {
-            tenure.ask(asked);
+    pub(crate) fn handle_request(&mut self, partition: Partition, asked: &OwnerRequest<'_>) {
+        if let Some(tenure) = self.held.get_mut(&partition).and_then(|held| held.term.as_mut()) {
+            tenure.handle_request(asked);
         }
     }
 
@@ -123,19 +123,19 @@ impl Node {
     ///
     /// # Errors
     /// What no node may meet.
-    pub(crate) fn act(&mut self, now: Duration, rng: &mut Rng) -> Result<Vec<Message>, String> {
-        for (task, number, heard) in std::mem::take(&mut self.answers) {
+    pub(crate) fn step(&mut self, now: Duration, rng: &mut Rng) -> Result<Vec<EtcdRequest>, String> {
+        for (task, number, heard) in std::mem::take(&mut self.etcd_responses) {
             self.hear(now, rng, task, number, heard)?;
         }
-        let is_late = |task: &Task| task.sent.is_some_and(|(_, at)| now - at > TIMEOUT);
+        let is_late = |task: &Task| task.in_flight.is_some_and(|(_, at)| now - at > TIMEOUT);
         let late: Vec<_> = self.tasks.iter().filter(|(_, task)| is_late(task)).map(|(id, _)| *id).collect();
         for id in late {
-            let Some((number, _)) = self.tasks.get(&id).and_then(|task| task.sent) else { continue };
+            let Some((number, _)) = self.tasks.get(&id).and_then(|task| task.in_flight) else { continue };
             let nothing = ratified_cluster::etcd::Fault::Unanswered("late".to_owned());
             self.hear(now, rng, id, number, Err(nothing))?;
         }
-        if !self.tasks.values().any(|task| task.work == Work::Look) {
-            self.start(Work::Look, None, Box::new(Exchange::new(Looking::new(keys()), PATIENCE)));
+        if !self.tasks.values().any(|task| task.kind == TaskKind::ReadView) {
+            self.start(TaskKind::ReadView, None, Box::new(Exchange::new(Looking::new(keys()), MACHINE_TIMEOUT)));
         }
         for partition in self.held.keys().copied().collect::<Vec<_>>() {
             self.serve(partition);
@@ -144,35 +144,44 @@ impl Node {
     }
 
     fn serve(&mut self, partition: Partition) {
-        let Some(Held { number, tenure: Some(tenure), .. }) = self.held.get_mut(&partition) else { return };
-        let (number, begun) = (*number, tenure.begin());
-        let loads = tenure.hold.claim().loads;
-        let signed = match self.fault {
-            Some(Fault::OtherStoreId) => self.partitions.get(1 - partition.number()).unwrap_or(partition),
+        let Some(Held { number, term: Some(tenure), .. }) = self.held.get_mut(&partition) else { return };
+        let (number, begun) = (*number, tenure.start_tasks());
+        let loads = tenure.token.claim().loads;
+        let signed = match self.defect {
+            Some(Defect::WrongStoreId) => self.partitions.get(1 - partition.number()).unwrap_or(partition),
             _ => partition,
         };
-        self.replies.extend(tenure.told().into_iter().map(|(ticket, told)| (ticket, told, Some((signed, loads)))));
+        self.replies.extend(
+            tenure.take_ready_responses().into_iter().map(|(ticket, told)| (ticket, told, Some((signed, loads)))),
+        );
         for (work, machine) in begun {
             self.start(work, Some((partition, number)), machine);
         }
     }
 
-    fn start(&mut self, work: Work, of: Option<(Partition, u64)>, machine: Box<dyn Driven>) {
+    fn start(&mut self, work: TaskKind, of: Option<(Partition, u64)>, machine: Box<dyn AnyDriver>) {
         let id = self.draw();
-        self.tasks.insert(id, Task { work, of, machine, sent: None });
+        self.tasks.insert(id, Task { kind: work, term: of, machine, in_flight: None });
     }
 
-    fn send(&mut self, now: Duration) -> Vec<Message> {
+    fn send(&mut self, now: Duration) -> Vec<EtcdRequest> {
         let mut messages = Vec::new();
-        for (id, task) in self.tasks.iter_mut().filter(|(_, task)| task.sent.is_none()) {
+        for (id, task) in self.tasks.iter_mut().filter(|(_, task)| task.in_flight.is_none()) {
             self.drawn += 1;
-            task.sent = Some((self.drawn, now));
-            let mut txn = task.machine.ask(now, self.known);
-            let held = task.of.and_then(|(partition, _)| Some((partition, self.held.get(&partition)?)));
-            tamper(self.fault, task.work, held.and_then(|(_, held)| held.before), &mut txn);
-            let is_write = matches!(task.work, Work::Append | Work::Fold);
+            task.in_flight = Some((self.drawn, now));
+            let mut txn = task.machine.next_txn(now, self.known_revision);
+            let held = task.term.and_then(|(partition, _)| Some((partition, self.held.get(&partition)?)));
+            apply_defect(self.defect, task.kind, held.and_then(|(_, held)| held.before), &mut txn);
+            let is_write = matches!(task.kind, TaskKind::Append | TaskKind::Compact);
             let claimed = held.filter(|_| is_write).map(|(partition, held)| (partition, held.claimed_at));
-            messages.push(Message { node: self.number, task: *id, number: self.drawn, txn, work: task.work, claimed });
+            messages.push(EtcdRequest {
+                node: self.number,
+                task: *id,
+                request_id: self.drawn,
+                txn,
+                kind: task.kind,
+                claimed,
+            });
         }
         messages
     }
@@ -186,19 +195,19 @@ impl Node {
         heard: Result<Answer, ratified_cluster::etcd::Fault>,
     ) -> Result<(), String> {
         // An answer to an earlier request is dropped.
-        let Some(task) = self.tasks.get_mut(&id).filter(|task| task.sent.is_some_and(|(sent, _)| sent == number))
+        let Some(task) = self.tasks.get_mut(&id).filter(|task| task.in_flight.is_some_and(|(sent, _)| sent == number))
         else {
             return Ok(());
         };
-        task.sent = None;
+        task.in_flight = None;
         let revision = heard.as_ref().map_or(Revision(0), |answer| answer.revision);
-        self.known = self.known.max(revision);
-        let done = match task.machine.hear(now, heard) {
+        self.known_revision = self.known_revision.max(revision);
+        let done = match task.machine.handle_response(now, heard) {
             Ok(None) => return Ok(()),
             Ok(Some(done)) => Ok(done),
             Err(stop) => Err(stop),
         };
-        let Some(Task { work, of, .. }) = self.tasks.remove(&id) else { return Ok(()) };
+        let Some(Task { kind: work, term: of, .. }) = self.tasks.remove(&id) else { return Ok(()) };
         // What an earlier claim had begun is nobody's business any more.
         let is_ours =
             |(partition, number): (Partition, u64)| self.held.get(&partition).is_some_and(|held| held.number == number);
@@ -208,7 +217,7 @@ impl Node {
         match done {
             Ok(done) => {
                 let of = of.map(|(partition, _)| partition);
-                if let Some(held) = of.filter(|_| work == Work::Claim).and_then(|of| self.held.get_mut(&of)) {
+                if let Some(held) = of.filter(|_| work == TaskKind::Claim).and_then(|of| self.held.get_mut(&of)) {
                     held.claimed_at = revision;
                 }
                 self.done(rng, work, of, done);
@@ -218,45 +227,45 @@ impl Node {
         }
     }
 
-    fn done(&mut self, rng: &mut Rng, work: Work, of: Option<Partition>, done: Done) {
-        if let Done::Looked(view) = done {
+    fn done(&mut self, rng: &mut Rng, work: TaskKind, of: Option<Partition>, done: TaskResult) {
+        if let TaskResult::View(view) = done {
             return self.looked(rng, *view);
         }
         let Some(partition) = of else { return };
-        if let Done::Claimed(claimed) = done {
+        if let TaskResult::Claimed(claimed) = done {
             return self.claimed(partition, claimed);
         }
         let Some(held) = self.held.get_mut(&partition) else { return };
-        match (done, &mut held.tenure) {
-            (Done::Loaded(_), Some(_)) => {}
-            (Done::Loaded(loaded), tenure) => {
+        match (done, &mut held.term) {
+            (TaskResult::Loaded(_), Some(_)) => {}
+            (TaskResult::Loaded(loaded), tenure) => {
                 let hold = self.holds.remove(&partition);
-                *tenure = hold.map(|hold| Tenure::new(hold, *loaded, self.fault));
+                *tenure = hold.map(|hold| OwnershipTerm::new(hold, *loaded, self.defect));
             }
-            (Done::Appended(appended), Some(tenure)) => tenure.appended(appended),
-            (Done::Folded(folded), Some(tenure)) => tenure.folded(folded),
-            (Done::Nothing, Some(tenure)) if work == Work::Confirm => tenure.confirmed(),
+            (TaskResult::Appended(appended), Some(tenure)) => tenure.on_appended(appended),
+            (TaskResult::Compacted(folded), Some(tenure)) => tenure.on_compacted(folded),
+            (TaskResult::Nothing, Some(tenure)) if work == TaskKind::Confirm => tenure.on_confirmed(),
             _ => {}
         }
     }
 
     fn looked(&mut self, rng: &mut Rng, view: View) {
-        self.looks += 1;
-        self.wants_lease = !view.members.contains_key(&self.id());
+        self.polls += 1;
+        self.needs_lease = !view.members.contains_key(&self.id());
         let busy = self.held.keys().copied().collect();
-        let is_open = |held: &Held| held.tenure.as_ref().is_some_and(|tenure| tenure.is_open);
+        let is_open = |held: &Held| held.term.as_ref().is_some_and(|tenure| tenure.is_serving);
         let loading = self.held.values().filter(|held| !is_open(held)).count();
-        let acts = assign(&view, &Own { node: self.id(), busy: &busy, loading, is_calm: rng.happens(200) });
+        let acts = assign(&view, &Own { node: self.id(), busy: &busy, loading, is_calm: rng.chance_per_mille(200) });
         for act in acts {
             match act {
                 Act::Claim(partition) => self.claim(&view, partition),
-                Act::Release(partition) => match self.held.get(&partition).map(|held| held.tenure.as_ref()) {
+                Act::Release(partition) => match self.held.get(&partition).map(|held| held.term.as_ref()) {
                     Some(Some(tenure)) if tenure.is_idle() => self.give_up(partition),
                     Some(_) => {}
                     None => {
                         let nonce = self.nonce();
                         let stray = Releasing::seen(keys(), partition, view.claims[&partition].clone(), nonce);
-                        self.start(Work::Release, None, Box::new(Exchange::new(stray, PATIENCE)));
+                        self.start(TaskKind::Release, None, Box::new(Exchange::new(stray, MACHINE_TIMEOUT)));
                     }
                 },
             }
@@ -266,7 +275,7 @@ impl Node {
 
     fn claim(&mut self, view: &View, partition: Partition) {
         let mut seen = view.clone();
-        if self.fault == Some(Fault::EqualClaims) {
+        if self.defect == Some(Defect::EqualClaims) {
             seen.revision = Revision(0);
             if let Some(claim) = seen.claims.get_mut(&partition) {
                 claim.record.loads = 0;
@@ -276,8 +285,8 @@ impl Node {
         let machine = Claiming::new(keys(), &seen, partition, self.id(), self.url.clone(), nonce);
         let number = self.draw();
         let before = view.claims.contains_key(&partition).then_some(view.revision);
-        self.held.insert(partition, Held { number, before, claimed_at: Revision(0), tenure: None });
-        self.start(Work::Claim, Some((partition, number)), Box::new(Exchange::new(machine, PATIENCE)));
+        self.held.insert(partition, Held { number, before, claimed_at: Revision(0), term: None });
+        self.start(TaskKind::Claim, Some((partition, number)), Box::new(Exchange::new(machine, MACHINE_TIMEOUT)));
     }
 
     fn claimed(&mut self, partition: Partition, claimed: Claimed) {
@@ -289,23 +298,23 @@ impl Node {
         let partitions = Partitions::new(2).unwrap();
         let loading = Loading::new(hold.as_ref().clone(), partitions, LAYOUT);
         self.holds.insert(partition, *hold);
-        let machine: Box<dyn Driven> = if self.fault == Some(Fault::TakesIncomplete) {
-            Box::new(Exchange::new(TakesIncomplete::new(loading, partition), PATIENCE))
+        let machine: Box<dyn AnyDriver> = if self.defect == Some(Defect::LoadsIncompleteBatch) {
+            Box::new(Exchange::new(IncompleteBatchLoad::new(loading, partition), MACHINE_TIMEOUT))
         } else {
-            Box::new(Exchange::new(loading, PATIENCE))
+            Box::new(Exchange::new(loading, MACHINE_TIMEOUT))
         };
-        self.start(Work::Load, Some((partition, number)), machine);
+        self.start(TaskKind::Load, Some((partition, number)), machine);
     }
 
-    fn stopped(&mut self, work: Work, of: Option<Partition>, stop: Stop) -> Result<(), String> {
+    fn stopped(&mut self, work: TaskKind, of: Option<Partition>, stop: Stop) -> Result<(), String> {
         let is_timeout = matches!(stop, Stop::TimedOut { .. });
         match stop {
             Stop::Lost { .. } | Stop::TimedOut { .. } => {}
             stop => return Err(format!("{work:?}: {stop}")),
         }
         let Some(partition) = of else { return Ok(()) };
-        let tenure = self.held.get_mut(&partition).and_then(|held| held.tenure.as_mut());
-        if is_timeout && work == Work::Append && tenure.is_some_and(Tenure::overlooks_timeout) {
+        let tenure = self.held.get_mut(&partition).and_then(|held| held.term.as_mut());
+        if is_timeout && work == TaskKind::Append && tenure.is_some_and(OwnershipTerm::ignore_append_timeout) {
             return Ok(());
         }
         self.give_up(partition);
@@ -315,13 +324,13 @@ impl Node {
     /// Serves a partition no longer, and frees it if it is still its own.
     fn give_up(&mut self, partition: Partition) {
         let Some(held) = self.held.remove(&partition) else { return };
-        self.tasks.retain(|_, task| task.of != Some((partition, held.number)));
+        self.tasks.retain(|_, task| task.term != Some((partition, held.number)));
         let loading = self.holds.remove(&partition);
-        let waiting = held.tenure.iter().flat_map(Tenure::waiting);
-        self.replies.extend(waiting.map(|ticket| (ticket, Told::Unknown, None)));
-        if let Some(hold) = held.tenure.map(|tenure| tenure.hold).or(loading) {
+        let waiting = held.term.iter().flat_map(OwnershipTerm::waiting_tickets);
+        self.replies.extend(waiting.map(|ticket| (ticket, Response::Unknown, None)));
+        if let Some(hold) = held.term.map(|tenure| tenure.token).or(loading) {
             let nonce = self.nonce();
-            self.start(Work::Release, None, Box::new(Exchange::new(Releasing::new(hold, nonce), PATIENCE)));
+            self.start(TaskKind::Release, None, Box::new(Exchange::new(Releasing::new(hold, nonce), MACHINE_TIMEOUT)));
         }
     }
 }

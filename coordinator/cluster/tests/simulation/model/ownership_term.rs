@@ -14,13 +14,13 @@ use ratified_cluster::{
 use ratified_protocol::ClientName;
 
 use super::{
-    state_machine::{Call, Engine, Stepped, Told},
-    task::{Driven, Work},
+    state_machine::{Call, Response, StateMachine, StepResult},
+    task::{AnyDriver, TaskKind},
 };
-use crate::faults::{CutsFirst, Fault, cut};
+use crate::faults::{Defect, EarlyTruncation, truncation_txn};
 
 /// How long a machine is patient.
-pub(crate) const PATIENCE: Duration = Duration::from_millis(600);
+pub(crate) const MACHINE_TIMEOUT: Duration = Duration::from_millis(600);
 /// A batch of more is written in parts.
 const MAX_ENTRY_BYTES: usize = 150;
 /// The same, so that nearly every batch is.
@@ -30,7 +30,7 @@ const LIMITS: FoldLimits = FoldLimits { bytes: 400, entries: 5 };
 /// An answer that waits until it may be told.
 struct Staged {
     ticket: u64,
-    told: Told,
+    response: Response,
     /// The step that has made it.
     step: u64,
     after: u64,
@@ -45,13 +45,13 @@ struct UnderWay {
     steps: u64,
 }
 
-pub(crate) struct Tenure {
-    pub(crate) hold: Hold,
+pub(crate) struct OwnershipTerm {
+    pub(crate) token: Hold,
     log: Log,
-    engine: Engine,
-    fault: Option<Fault>,
+    state_machine: StateMachine,
+    defect: Option<Defect>,
     /// Whether the load record has landed.
-    pub(crate) is_open: bool,
+    pub(crate) is_serving: bool,
     steps: u64,
     /// The newest batch that has landed.
     synced: u64,
@@ -64,66 +64,85 @@ pub(crate) struct Tenure {
 }
 
 /// What was asked for.
-pub(crate) struct Asked<'a> {
+pub(crate) struct OwnerRequest<'a> {
     pub(crate) ticket: u64,
     pub(crate) client: Option<&'a ClientName>,
     pub(crate) call: &'a Call,
     /// The load that the caller knows of the partition.
-    pub(crate) known: Option<u64>,
+    pub(crate) known_load: Option<u64>,
 }
 
-impl Tenure {
-    pub(crate) fn new(hold: Hold, loaded: Loaded, fault: Option<Fault>) -> Self {
-        let mut engine = Engine::new(loaded.records, hold.claim().loads);
-        engine.note_load();
-        let synced = engine.batch - 1;
-        let is_open = fault == Some(Fault::ServesBeforeLoadRecord);
+impl OwnershipTerm {
+    pub(crate) fn new(hold: Hold, loaded: Loaded, fault: Option<Defect>) -> Self {
+        let mut engine = StateMachine::new(loaded.records, hold.claim().loads);
+        engine.record_load();
+        let synced = engine.next_batch - 1;
+        let is_open = fault == Some(Defect::ServesBeforeLoadRecord);
         let (append, confirms, folds, staged) = (None, None, false, Vec::new());
         let log = loaded.log;
-        Self { hold, log, engine, fault, is_open, steps: 0, synced, proven: 0, append, confirms, folds, staged }
+        Self {
+            token: hold,
+            log,
+            state_machine: engine,
+            defect: fault,
+            is_serving: is_open,
+            steps: 0,
+            synced,
+            proven: 0,
+            append,
+            confirms,
+            folds,
+            staged,
+        }
     }
 
-    pub(crate) fn ask(&mut self, asked: &Asked<'_>) {
+    pub(crate) fn handle_request(&mut self, asked: &OwnerRequest<'_>) {
         self.steps += 1;
         let (ticket, step) = (asked.ticket, self.steps);
-        if asked.known.is_some_and(|known| !self.engine.knows_load(known)) {
-            let after = self.engine.newest();
-            self.staged.push(Staged { ticket, told: Told::StoreChanged, step, after, may_change: true });
+        if asked.known_load.is_some_and(|known| !self.state_machine.has_load(known)) {
+            let after = self.state_machine.newest_batch();
+            self.staged.push(Staged { ticket, response: Response::StoreChanged, step, after, may_change: true });
             return;
         }
-        let Stepped { told, after, may_change } = self.engine.step(asked.client, asked.call, self.fault);
-        self.staged.push(Staged { ticket, told, step, after, may_change });
+        let StepResult { response: told, required_batch: after, needs_confirmation: may_change } =
+            self.state_machine.step(asked.client, asked.call, self.defect);
+        self.staged.push(Staged { ticket, response: told, step, after, may_change });
     }
 
     /// The answers that may be told by now.
-    pub(crate) fn told(&mut self) -> Vec<(u64, Told)> {
+    pub(crate) fn take_ready_responses(&mut self) -> Vec<(u64, Response)> {
         let (synced, proven) = (self.synced, self.proven);
         let is_due = |one: &Staged| one.after <= synced && (!one.may_change || one.step <= proven);
         let (due, rest) = std::mem::take(&mut self.staged).into_iter().partition(is_due);
         self.staged = rest;
-        due.into_iter().map(|one| (one.ticket, one.told)).collect()
+        due.into_iter().map(|one| (one.ticket, one.response)).collect()
     }
 
     /// Who waits, when the partition is given up.
-    pub(crate) fn waiting(&self) -> impl Iterator<Item = u64> {
+    pub(crate) fn waiting_tickets(&self) -> impl Iterator<Item = u64> {
         self.staged.iter().map(|one| one.ticket)
     }
 
     pub(crate) fn is_idle(&self) -> bool {
-        self.is_open && self.append.is_none() && !self.folds && self.staged.is_empty() && self.engine.changes.is_empty()
+        self.is_serving
+            && self.append.is_none()
+            && !self.folds
+            && self.staged.is_empty()
+            && self.state_machine.pending_changes.is_empty()
     }
 
     /// What is to be begun.
-    pub(crate) fn begin(&mut self) -> Vec<(Work, Box<dyn Driven>)> {
-        let mut begun: Vec<(Work, Box<dyn Driven>)> = Vec::new();
-        let may_append = self.append.is_none() && !self.engine.changes.is_empty() && !self.log.must_wait(&LIMITS);
+    pub(crate) fn start_tasks(&mut self) -> Vec<(TaskKind, Box<dyn AnyDriver>)> {
+        let mut begun: Vec<(TaskKind, Box<dyn AnyDriver>)> = Vec::new();
+        let may_append =
+            self.append.is_none() && !self.state_machine.pending_changes.is_empty() && !self.log.must_wait(&LIMITS);
         if may_append {
-            let (number, changes) = self.engine.take_batch();
+            let (number, changes) = self.state_machine.take_batch();
             let batch = Batch { number, changes };
-            let is_cut = self.fault == Some(Fault::TakesIncomplete);
+            let is_cut = self.defect == Some(Defect::LoadsIncompleteBatch);
             let max_bytes = if is_cut { FEW_ENTRY_BYTES } else { MAX_ENTRY_BYTES };
-            let machine = self.log.append(self.hold.clone(), batch.clone(), max_bytes).unwrap();
-            begun.push((Work::Append, Box::new(Exchange::new(machine.clone(), PATIENCE))));
+            let machine = self.log.append(self.token.clone(), batch.clone(), max_bytes).unwrap();
+            begun.push((TaskKind::Append, Box::new(Exchange::new(machine.clone(), MACHINE_TIMEOUT))));
             self.append = Some(UnderWay { machine, batch, steps: self.steps });
         }
         if !self.folds
@@ -131,62 +150,68 @@ impl Tenure {
             && let Some(machine) = self.fold()
         {
             self.folds = true;
-            begun.push((Work::Fold, machine));
+            begun.push((TaskKind::Compact, machine));
         }
         let wants_proof = self.staged.iter().any(|one| one.may_change && one.step > self.proven);
         if wants_proof && self.append.is_none() && self.confirms.is_none() {
             self.confirms = Some(self.steps);
-            begun.push((Work::Confirm, Box::new(Exchange::new(Confirming::new(self.hold.clone()), PATIENCE))));
+            begun.push((
+                TaskKind::Confirm,
+                Box::new(Exchange::new(Confirming::new(self.token.clone()), MACHINE_TIMEOUT)),
+            ));
         }
         begun
     }
 
-    fn fold(&self) -> Option<Box<dyn Driven>> {
+    fn fold(&self) -> Option<Box<dyn AnyDriver>> {
         let mut log = self.log.clone();
-        if let Some(append) = self.append.as_ref().filter(|_| self.fault == Some(Fault::FoldsUnacknowledged)) {
+        if let Some(append) = self.append.as_ref().filter(|_| self.defect == Some(Defect::CompactsUnacknowledged)) {
             log.appended(pretend(append.machine.clone()));
         }
-        let folding = log.fold(self.hold.clone())?;
-        if self.fault == Some(Fault::CutsEarly) {
-            let cut = Some(cut(&self.hold, log.next()));
-            return Some(Box::new(Exchange::new(CutsFirst { cut, folding }, PATIENCE)));
+        let folding = log.fold(self.token.clone())?;
+        if self.defect == Some(Defect::TruncatesEarly) {
+            let cut = Some(truncation_txn(&self.token, log.next()));
+            return Some(Box::new(Exchange::new(
+                EarlyTruncation { truncation: cut, compaction: folding },
+                MACHINE_TIMEOUT,
+            )));
         }
-        Some(Box::new(Exchange::new(folding, PATIENCE)))
+        Some(Box::new(Exchange::new(folding, MACHINE_TIMEOUT)))
     }
 
-    pub(crate) fn appended(&mut self, appended: Appended) {
+    pub(crate) fn on_appended(&mut self, appended: Appended) {
         self.log.appended(appended);
         let Some(append) = self.append.take() else { return };
         self.synced = append.batch.number;
-        let steps = if self.fault == Some(Fault::ProofUnderWay) { self.steps } else { append.steps };
+        let steps = if self.defect == Some(Defect::ConfirmsByEarlierAppend) { self.steps } else { append.steps };
         self.proven = self.proven.max(steps);
-        self.is_open = true;
+        self.is_serving = true;
     }
 
-    pub(crate) fn folded(&mut self, folded: Folded) {
+    pub(crate) fn on_compacted(&mut self, folded: Folded) {
         self.folds = false;
         self.log.folded(folded);
     }
 
-    pub(crate) fn confirmed(&mut self) {
+    pub(crate) fn on_confirmed(&mut self) {
         self.proven = self.proven.max(self.confirms.take().unwrap_or_default());
     }
 
     /// Goes on after an append without an answer, as no node may; whether it does.
-    pub(crate) fn overlooks_timeout(&mut self) -> bool {
-        match self.fault {
-            Some(Fault::SeqReused) => {
+    pub(crate) fn ignore_append_timeout(&mut self) -> bool {
+        match self.defect {
+            Some(Defect::SeqReused) => {
                 let Some(append) = self.append.take() else { return false };
-                self.engine.batch = append.batch.number;
+                self.state_machine.next_batch = append.batch.number;
                 for change in append.batch.changes {
-                    self.engine.changes.entry(change.key).or_insert(change.value);
+                    self.state_machine.pending_changes.entry(change.key).or_insert(change.value);
                 }
                 true
             }
-            Some(Fault::SeqSkipped) => {
+            Some(Defect::SeqSkipped) => {
                 let Some(append) = &self.append else { return false };
                 let appended = pretend(append.machine.clone());
-                self.appended(appended);
+                self.on_appended(appended);
                 true
             }
             _ => false,

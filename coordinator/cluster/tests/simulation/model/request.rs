@@ -10,10 +10,10 @@ use ratified_protocol::ClientName;
 
 use super::{
     node::Node,
-    ownership_term::Asked,
-    state_machine::{Call, PAGE, Told},
+    ownership_term::OwnerRequest,
+    state_machine::{Call, PAGE_SIZE, Response},
 };
-use crate::faults::Fault;
+use crate::faults::Defect;
 
 /// How long a node holds a request whose partition nobody serves.
 const HOLD: Duration = Duration::from_millis(800);
@@ -24,11 +24,11 @@ const PATIENCE: Duration = Duration::from_millis(1500);
 pub(crate) type Nodes = BTreeMap<u128, Node>;
 
 /// An answer, and which load of which partition gives it.
-pub(crate) type Reply = (Told, Option<(Partition, u64)>);
+pub(crate) type Reply = (Response, Option<(Partition, u64)>);
 
 /// The nodes, and what they have answered.
 #[derive(Default)]
-pub(crate) struct Floor {
+pub(crate) struct Cluster {
     pub(crate) nodes: Nodes,
     /// By their tickets.
     pub(crate) replies: BTreeMap<u64, Reply>,
@@ -39,10 +39,10 @@ pub(crate) struct Floor {
 struct Part {
     partition: Partition,
     call: Call,
-    known: Option<u64>,
+    known_load: Option<u64>,
     way: Way,
     at: At,
-    told: Option<Reply>,
+    reply: Option<Reply>,
 }
 
 /// Where a call is.
@@ -64,8 +64,8 @@ pub(crate) struct Request {
 }
 
 /// What became of a call, and which loads of which partitions have said so.
-pub(crate) struct Answer {
-    pub(crate) told: Told,
+pub(crate) struct MergedResponse {
+    pub(crate) response: Response,
     pub(crate) loads: Vec<(Partition, u64)>,
 }
 
@@ -81,13 +81,13 @@ impl Request {
         let all = Partitions::new(2).unwrap();
         let part = |partition: Partition, call: Call| {
             let known = known.get(&partition).copied();
-            Part { partition, call, known, way: Way::new(false), at: At::First, told: None }
+            Part { partition, call, known_load: known, way: Way::new(false), at: At::First, reply: None }
         };
         let parts = match (&client, &call) {
             (Some(client), call) => vec![part(first.partition_of(client), call.clone())],
-            (None, Call::Pull(after)) => {
+            (None, Call::PollDecisions(after)) => {
                 let cursors = after.as_deref().map_or_else(Cursors::default, |after| after.parse().unwrap());
-                all.all().map(|p| part(p, Call::Pull(cursors.of(p).map(str::to_owned)))).collect()
+                all.all().map(|p| part(p, Call::PollDecisions(cursors.of(p).map(str::to_owned)))).collect()
             }
             (None, call) => all.all().map(|partition| part(partition, call.clone())).collect(),
         };
@@ -98,15 +98,15 @@ impl Request {
     ///
     /// # Errors
     /// It went where no request may go.
-    pub(crate) fn go(&mut self, floor: &mut Floor, now: Duration, fault: Option<Fault>) -> Result<(), String> {
+    pub(crate) fn advance(&mut self, floor: &mut Cluster, now: Duration, fault: Option<Defect>) -> Result<(), String> {
         let waited = now - self.since;
         for part in &mut self.parts {
-            if part.told.is_none() {
+            if part.reply.is_none() {
                 let is_gone = waited > PATIENCE || !floor.nodes.contains_key(&self.first);
-                part.told = if is_gone {
-                    Some((Told::Unknown, None))
+                part.reply = if is_gone {
+                    Some((Response::Unknown, None))
                 } else {
-                    part.go(self.first, self.client.as_ref(), floor, waited > HOLD, fault)?
+                    part.advance(self.first, self.client.as_ref(), floor, waited > HOLD, fault)?
                 };
             }
         }
@@ -114,50 +114,54 @@ impl Request {
     }
 
     /// The answer, once all have answered.
-    pub(crate) fn answer(&self, fault: Option<Fault>, turn: usize) -> Option<Answer> {
-        let told: Option<Vec<_>> = self.parts.iter().map(|part| part.told.as_ref()).collect();
+    pub(crate) fn merged_response(&self, fault: Option<Defect>, turn: usize) -> Option<MergedResponse> {
+        let told: Option<Vec<_>> = self.parts.iter().map(|part| part.reply.as_ref()).collect();
         let told = told?;
         let loads = told.iter().filter_map(|(_, from)| *from).collect();
         let told = match &self.call {
-            Call::Clients(_) => {
+            Call::ListClients(_) => {
                 let pages = told.iter().filter_map(|(told, _)| match told {
-                    Told::Clients(page) => Some(page.clone()),
+                    Response::Clients(page) => Some(page.clone()),
                     _ => None,
                 });
                 let pages: Vec<_> = pages.collect();
-                let is_missing = pages.len() < told.len() && fault != Some(Fault::PartialPage);
-                if is_missing || pages.is_empty() { Told::Unknown } else { Told::Clients(merge(pages, PAGE).unwrap()) }
+                let is_missing = pages.len() < told.len() && fault != Some(Defect::PartialPage);
+                if is_missing || pages.is_empty() {
+                    Response::Unknown
+                } else {
+                    Response::Clients(merge(pages, PAGE_SIZE).unwrap())
+                }
             }
-            Call::Pull(after) => {
+            Call::PollDecisions(after) => {
                 let answers: BTreeMap<_, _> = self
                     .parts
                     .iter()
                     .zip(&told)
                     .filter_map(|(part, (told, _))| match told {
-                        Told::Decisions(answer) => Some((part.partition, answer.clone())),
+                        Response::Decisions(answer) => Some((part.partition, answer.clone())),
                         _ => None,
                     })
                     .collect();
                 let cursors = after.as_deref().map_or_else(Cursors::default, |after| after.parse().unwrap());
-                if answers.is_empty() { Told::Unknown } else { Told::Decisions(cursors.gather(answers, turn)) }
+                if answers.is_empty() { Response::Unknown } else { Response::Decisions(cursors.gather(answers, turn)) }
             }
-            _ => told.first().map_or(Told::Unknown, |(told, _)| told.clone()),
+            _ => told.first().map_or(Response::Unknown, |(told, _)| told.clone()),
         };
-        Some(Answer { told, loads })
+        Some(MergedResponse { response: told, loads })
     }
 }
 
 impl Part {
-    fn go(
+    fn advance(
         &mut self,
         first: u128,
         client: Option<&ClientName>,
-        floor: &mut Floor,
+        floor: &mut Cluster,
         is_late: bool,
-        fault: Option<Fault>,
+        fault: Option<Defect>,
     ) -> Result<Option<Reply>, String> {
-        let Floor { nodes, replies, tickets } = floor;
-        let unknown = Ok(Some((Told::Unknown, None)));
+        let Cluster { nodes, replies, tickets } = floor;
+        let unknown = Ok(Some((Response::Unknown, None)));
         let at = match &self.at {
             At::First => first,
             At::Second(at, _) => *at,
@@ -172,17 +176,17 @@ impl Part {
         }
         let is_its = client.is_none_or(|client| node.partition_of(client) == self.partition);
         let place = match &self.at {
-            At::Second(..) if !is_its && fault != Some(Fault::OtherPartitions) => Place::Nowhere,
-            _ => node.place(self.partition),
+            At::Second(..) if !is_its && fault != Some(Defect::WrongPartitionCount) => Place::Nowhere,
+            _ => node.locate(self.partition),
         };
         let way = if let At::Second(_, way) = &mut self.at { way } else { &mut self.way };
-        match way.next(&place, node.looks, is_late) {
+        match way.next(&place, node.polls, is_late) {
             Step::Wait => Ok(None),
             Step::Serve => {
                 *tickets += 1;
-                let asked = Asked { ticket: *tickets, client, call: &self.call, known: self.known };
+                let asked = OwnerRequest { ticket: *tickets, client, call: &self.call, known_load: self.known_load };
                 if let Some(node) = nodes.get_mut(&at) {
-                    node.ask(self.partition, &asked);
+                    node.handle_request(self.partition, &asked);
                 }
                 self.at = At::Queued(at, *tickets);
                 Ok(None)
@@ -192,7 +196,7 @@ impl Part {
             }
             Step::Forward(owner) => {
                 match nodes.values().find(|node| node.url == owner.url) {
-                    Some(node) => self.at = At::Second(node.number, Way::new(fault != Some(Fault::Loops))),
+                    Some(node) => self.at = At::Second(node.number, Way::new(fault != Some(Defect::ForwardsTwice))),
                     None => {
                         self.way.heard(Heard::Unreached);
                     }
@@ -201,7 +205,7 @@ impl Part {
             }
             Step::Refuse(Refusal::NotOwner) => {
                 self.at = At::First;
-                Ok(self.way.heard(Heard::NotOwner).map(|_| (Told::Unknown, None)))
+                Ok(self.way.heard(Heard::NotOwner).map(|_| (Response::Unknown, None)))
             }
             Step::Refuse(_) => unknown,
         }

@@ -7,7 +7,7 @@ use ratified_cluster::schema::{Change, Home, Layout};
 use ratified_protocol::{ClientItem, ClientName, Decision, DecisionsAnswer, Epoch, List, Outcome, TxnId};
 use uuid::Uuid;
 
-use crate::faults::Fault;
+use crate::faults::Defect;
 
 /// `m...` is the partition's, `p<client>` the client's, `c<client>/<txn>` in its cell.
 pub(crate) const LAYOUT: Layout = Layout(|key| {
@@ -22,7 +22,7 @@ pub(crate) const LAYOUT: Layout = Layout(|key| {
 /// The number of the newest batch.
 const BATCH: &str = "mbatch";
 /// Items of a page, and decisions of an answer.
-pub(crate) const PAGE: usize = 2;
+pub(crate) const PAGE_SIZE: usize = 2;
 
 /// What is asked of a partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -34,14 +34,14 @@ pub(crate) enum Call {
     /// Asks for its outcome.
     Get(u8),
     /// Lists clients behind a token.
-    Clients(Option<String>),
+    ListClients(Option<String>),
     /// Pulls decisions behind a cursor.
-    Pull(Option<String>),
+    PollDecisions(Option<String>),
 }
 
 /// What is answered.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) enum Told {
+pub(crate) enum Response {
     Epoch(u64),
     Outcome(bool),
     Absent,
@@ -54,15 +54,15 @@ pub(crate) enum Told {
 }
 
 /// What a request comes to.
-pub(crate) struct Stepped {
-    pub(crate) told: Told,
+pub(crate) struct StepResult {
+    pub(crate) response: Response,
     /// The batch that it depends on.
-    pub(crate) after: u64,
+    pub(crate) required_batch: u64,
     /// Whether it may be otherwise by now at another owner.
-    pub(crate) may_change: bool,
+    pub(crate) needs_confirmation: bool,
 }
 
-pub(crate) struct Engine {
+pub(crate) struct StateMachine {
     records: BTreeMap<Bytes, Bytes>,
     /// Which batch has written a key; those that were loaded are not here.
     written: BTreeMap<Bytes, u64>,
@@ -70,9 +70,9 @@ pub(crate) struct Engine {
     decided: Vec<Bytes>,
     loads: u64,
     /// What the next batch changes.
-    pub(crate) changes: BTreeMap<Bytes, Option<Bytes>>,
+    pub(crate) pending_changes: BTreeMap<Bytes, Option<Bytes>>,
     /// Its number.
-    pub(crate) batch: u64,
+    pub(crate) next_batch: u64,
 }
 
 pub(crate) fn txn_id(number: u8) -> TxnId {
@@ -80,52 +80,52 @@ pub(crate) fn txn_id(number: u8) -> TxnId {
     id.to_string().parse().unwrap()
 }
 
-impl Engine {
+impl StateMachine {
     pub(crate) fn new(records: BTreeMap<Bytes, Bytes>, loads: u64) -> Self {
         let decided = records.keys().filter(|key| key.starts_with(b"c")).cloned().collect();
         let batch = records.get(BATCH.as_bytes()).map_or(0, |number| text(number).parse::<u64>().unwrap());
         let (written, changes) = (BTreeMap::new(), BTreeMap::new());
-        Self { records, written, decided, loads, changes, batch: batch + 1 }
+        Self { records, written, decided, loads, pending_changes: changes, next_batch: batch + 1 }
     }
 
     /// Notes this load: later ones know that it was one.
-    pub(crate) fn note_load(&mut self) {
+    pub(crate) fn record_load(&mut self) {
         self.put(format!("mloads/{}", self.loads), String::new());
     }
 
-    pub(crate) fn knows_load(&self, loads: u64) -> bool {
+    pub(crate) fn has_load(&self, loads: u64) -> bool {
         loads <= self.loads && self.records.contains_key(format!("mloads/{loads}").as_bytes())
     }
 
     fn put(&mut self, key: String, value: String) {
         let (key, value) = (Bytes::from(key), Bytes::from(value));
-        self.written.insert(key.clone(), self.batch);
+        self.written.insert(key.clone(), self.next_batch);
         self.records.insert(key.clone(), value.clone());
-        self.changes.insert(key, Some(value));
+        self.pending_changes.insert(key, Some(value));
     }
 
     /// What is to be appended.
     pub(crate) fn take_batch(&mut self) -> (u64, Vec<Change>) {
-        let number = self.batch;
+        let number = self.next_batch;
         self.put(BATCH.to_owned(), number.to_string());
-        self.batch += 1;
-        let changes = std::mem::take(&mut self.changes);
+        self.next_batch += 1;
+        let changes = std::mem::take(&mut self.pending_changes);
         (number, changes.into_iter().map(|(key, value)| Change { key, value }).collect())
     }
 
     /// The newest batch that anything depends on.
-    pub(crate) fn newest(&self) -> u64 {
-        if self.changes.is_empty() { self.batch - 1 } else { self.batch }
+    pub(crate) fn newest_batch(&self) -> u64 {
+        if self.pending_changes.is_empty() { self.next_batch - 1 } else { self.next_batch }
     }
 
-    pub(crate) fn step(&mut self, client: Option<&ClientName>, call: &Call, fault: Option<Fault>) -> Stepped {
+    pub(crate) fn step(&mut self, client: Option<&ClientName>, call: &Call, fault: Option<Defect>) -> StepResult {
         let name = client.map_or("", ClientName::as_str);
         let told = match call {
             Call::Open => {
                 let key = format!("p{name}");
                 let epoch = self.records.get(key.as_bytes()).map_or(0, |epoch| text(epoch).parse::<u64>().unwrap()) + 1;
                 self.put(key, epoch.to_string());
-                Told::Epoch(epoch)
+                Response::Epoch(epoch)
             }
             Call::Decide(txn, outcome) => {
                 let key = format!("c{name}/{txn}");
@@ -140,35 +140,35 @@ impl Engine {
                 if self.records.contains_key(key.as_bytes()) {
                     return self.outcome(&key);
                 }
-                Told::Absent
+                Response::Absent
             }
-            Call::Clients(after) => Told::Clients(self.clients(after.as_deref())),
-            Call::Pull(after) => Told::Decisions(self.pull(after.as_deref(), fault)),
+            Call::ListClients(after) => Response::Clients(self.clients(after.as_deref())),
+            Call::PollDecisions(after) => Response::Decisions(self.pull(after.as_deref(), fault)),
         };
-        Stepped { told, after: self.newest(), may_change: true }
+        StepResult { response: told, required_batch: self.newest_batch(), needs_confirmation: true }
     }
 
     /// What is decided is true for ever.
-    fn outcome(&self, key: &str) -> Stepped {
+    fn outcome(&self, key: &str) -> StepResult {
         let outcome = text(&self.records[key.as_bytes()]).parse().unwrap();
         let after = self.written.get(key.as_bytes()).copied().unwrap_or_default();
-        Stepped { told: Told::Outcome(outcome), after, may_change: false }
+        StepResult { response: Response::Outcome(outcome), required_batch: after, needs_confirmation: false }
     }
 
     fn clients(&self, after: Option<&str>) -> List<ClientItem> {
         let from = after.map_or_else(|| Bytes::from_static(b"p"), |after| format!("p{after}").into());
         let all = self.records.range((Bound::Excluded(from), Bound::Unbounded)).map(|(key, _)| key);
         let mut names = all.take_while(|key| key.starts_with(b"p")).map(|key| text(&key[1..]));
-        let page: Vec<_> = names.by_ref().take(PAGE).collect();
+        let page: Vec<_> = names.by_ref().take(PAGE_SIZE).collect();
         let token = page.last().filter(|_| names.next().is_some()).map(|last| (*last).to_owned());
         List::new(page.iter().map(|name| ClientItem::new(name.parse().unwrap(), Epoch::FIRST)).collect(), token)
     }
 
-    fn pull(&self, after: Option<&str>, fault: Option<Fault>) -> DecisionsAnswer {
+    fn pull(&self, after: Option<&str>, fault: Option<Defect>) -> DecisionsAnswer {
         let (loads, number) = after.map_or(("0", "0"), |after| after.split_once('.').unwrap());
-        let is_ours = loads == self.loads.to_string() || fault == Some(Fault::CursorOfOtherLoad);
+        let is_ours = loads == self.loads.to_string() || fault == Some(Defect::CursorOfOtherLoad);
         let heard = if is_ours { number.parse().unwrap() } else { 0 };
-        let next: Vec<_> = self.decided.iter().skip(heard).take(PAGE).collect();
+        let next: Vec<_> = self.decided.iter().skip(heard).take(PAGE_SIZE).collect();
         let decision = |key: &&Bytes| {
             let (client, txn) = text(&key[1..]).split_once('/').unwrap();
             let outcome = if text(&self.records[*key]) == "true" { Outcome::Committed } else { Outcome::Aborted };

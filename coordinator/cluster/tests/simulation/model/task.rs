@@ -13,40 +13,40 @@ use ratified_cluster::{
 
 /// What a machine is there for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Work {
-    Look,
+pub(crate) enum TaskKind {
+    ReadView,
     Claim,
     Load,
     Append,
-    Fold,
+    Compact,
     Confirm,
     Release,
 }
 
 /// What a machine comes to.
-pub(crate) enum Done {
-    Looked(Box<View>),
+pub(crate) enum TaskResult {
+    View(Box<View>),
     Claimed(Claimed),
     Loaded(Box<Loaded>),
     Appended(Appended),
-    Folded(Folded),
+    Compacted(Folded),
     Nothing,
 }
 
-pub(crate) trait Driven {
-    fn ask(&mut self, now: Duration, known: Revision) -> Txn;
-    fn hear(&mut self, now: Duration, heard: Result<Answer, Fault>) -> Result<Option<Done>, Stop>;
+pub(crate) trait AnyDriver {
+    fn next_txn(&mut self, now: Duration, known: Revision) -> Txn;
+    fn handle_response(&mut self, now: Duration, heard: Result<Answer, Fault>) -> Result<Option<TaskResult>, Stop>;
 }
 
-impl<M: Machine> Driven for Exchange<M>
+impl<M: Machine> AnyDriver for Exchange<M>
 where
-    M::Done: Into<Done>,
+    M::Done: Into<TaskResult>,
 {
-    fn ask(&mut self, now: Duration, known: Revision) -> Txn {
+    fn next_txn(&mut self, now: Duration, known: Revision) -> Txn {
         self.command(now, known)
     }
 
-    fn hear(&mut self, now: Duration, heard: Result<Answer, Fault>) -> Result<Option<Done>, Stop> {
+    fn handle_response(&mut self, now: Duration, heard: Result<Answer, Fault>) -> Result<Option<TaskResult>, Stop> {
         Ok(match self.heard(now, heard)? {
             Next::Done(done) => Some(done.into()),
             Next::Ask | Next::AskAnother(_) | Next::Login(_) => None,
@@ -54,37 +54,37 @@ where
     }
 }
 
-impl From<View> for Done {
+impl From<View> for TaskResult {
     fn from(view: View) -> Self {
-        Self::Looked(Box::new(view))
+        Self::View(Box::new(view))
     }
 }
 
-impl From<Claimed> for Done {
+impl From<Claimed> for TaskResult {
     fn from(claimed: Claimed) -> Self {
         Self::Claimed(claimed)
     }
 }
 
-impl From<Loaded> for Done {
+impl From<Loaded> for TaskResult {
     fn from(loaded: Loaded) -> Self {
         Self::Loaded(Box::new(loaded))
     }
 }
 
-impl From<Appended> for Done {
+impl From<Appended> for TaskResult {
     fn from(appended: Appended) -> Self {
         Self::Appended(appended)
     }
 }
 
-impl From<Folded> for Done {
+impl From<Folded> for TaskResult {
     fn from(folded: Folded) -> Self {
-        Self::Folded(folded)
+        Self::Compacted(folded)
     }
 }
 
-impl From<()> for Done {
+impl From<()> for TaskResult {
     fn from((): ()) -> Self {
         Self::Nothing
     }
@@ -92,22 +92,22 @@ impl From<()> for Done {
 
 /// A machine of a node, and what it waits for.
 pub(crate) struct Task {
-    pub(crate) work: Work,
+    pub(crate) kind: TaskKind,
     /// For which tenure of which partition.
-    pub(crate) of: Option<(Partition, u64)>,
-    pub(crate) machine: Box<dyn Driven>,
+    pub(crate) term: Option<(Partition, u64)>,
+    pub(crate) machine: Box<dyn AnyDriver>,
     /// The number of the request that is under way, and since when.
-    pub(crate) sent: Option<(u64, Duration)>,
+    pub(crate) in_flight: Option<(u64, Duration)>,
 }
 
 /// A request on its way to etcd.
 #[derive(Clone)]
-pub(crate) struct Message {
+pub(crate) struct EtcdRequest {
     pub(crate) node: u128,
     pub(crate) task: u64,
-    pub(crate) number: u64,
+    pub(crate) request_id: u64,
     pub(crate) txn: Txn,
-    pub(crate) work: Work,
+    pub(crate) kind: TaskKind,
     /// The partition that it writes to, and at which revision that was claimed.
     pub(crate) claimed: Option<(Partition, Revision)>,
 }
