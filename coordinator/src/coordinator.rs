@@ -9,14 +9,17 @@ use tokio::{net::TcpListener, sync::watch, task::JoinHandle};
 use crate::{
     access::Access,
     clock::{Clock, SystemClock},
-    cluster::{self, ClusterError, Doors, Node, Relay, Tenancy},
+    cluster::{Node, Relay},
     config::{Config, StoreKind},
-    failure::{Failure, StartError},
+    error::{ClusterError, Failure, StartError},
     http::{Bounds, Forwarder, Frontend, follow_overview, route_labels, serve_connections},
-    metrics::{Metrics, follow_disk},
+    partitions::{self, Doors, Tenancy},
     reload::{Kept, Reloader},
-    spans::Spans,
     store::{EmbeddedOptions, EmbeddedStore, Store},
+    telemetry::{
+        metrics::{Metrics, follow_disk},
+        spans::Spans,
+    },
     tls::Tls,
 };
 
@@ -120,7 +123,7 @@ impl Coordinator {
         store.wait_out_outages(handle.stop.subscribe(), handle.shutdown_timeout);
         // The store decides when to give up, so the writer must not.
         config.storage_timeout_ms = NO_STORAGE_TIMEOUT_MS;
-        tokio::spawn(crate::http::heartbeat::run(parts.frontend.clone()));
+        tokio::spawn(crate::http::ownership_check::run(parts.frontend.clone()));
         parts.run(config, Box::new(store))?;
         Ok(handle)
     }
@@ -365,7 +368,7 @@ impl Run {
     fn run(self) {
         let Self { config, store, tenancy, parts: Parts { frontend, metrics, phase, .. } } = self;
         let loaded = || drop(phase.send_replace(Phase::Serving));
-        end(cluster::serve(&config, store, &tenancy, &metrics, loaded), &frontend, &phase);
+        end(partitions::serve(&config, store, &tenancy, &metrics, loaded), &frontend, &phase);
     }
 }
 

@@ -17,31 +17,31 @@ mod clock;
 mod cluster;
 mod config;
 mod coordinator;
-mod failure;
-mod files;
+mod deprecated;
+mod error;
 mod http;
-mod log;
-mod metrics;
-pub mod moving;
-mod notify;
+pub mod migration;
+mod partitions;
 mod reload;
-mod signature;
-mod spans;
+mod secure_file;
 pub mod store;
+mod systemd;
+mod telemetry;
 mod tls;
 mod ui;
 pub mod writer;
 
 pub use access::{check_files, issue_token};
 pub use clock::{Clock, SystemClock};
-pub use cluster::ClusterError;
 pub use config::{
     ClientAuth, Config, ConfigError, EtcdConfig, Periods, PostgresConfig, ServerName, ServerNameError, Sources,
     StoreKind, TlsVersion,
 };
 pub use coordinator::{Coordinator, Handle};
-pub use failure::{Failure, StartError};
+#[cfg_attr(not(released_paths), doc(hidden))]
+pub use deprecated::moving;
+pub use error::{ClusterError, Failure, StartError};
 pub use http::{Frontend, OPENAPI};
-pub use log::{LogFormat, flush_log, log_to_stderr, say_last};
-pub use notify::Supervisor;
 pub use reload::Reloader;
+pub use systemd::Supervisor;
+pub use telemetry::log::{LogFormat, flush_log, log_to_stderr, say_last};

@@ -10,7 +10,7 @@ use std::{
 
 use tokio::sync::{Notify, watch};
 
-use crate::{access::Access, files::Reloaded, metrics::Metrics, store::etcd::Gateway, tls::Tls};
+use crate::{access::Access, secure_file::Reloaded, store::etcd::Gateway, telemetry::metrics::Metrics, tls::Tls};
 
 /// How often the files are looked at.
 const EVERY: Duration = Duration::from_secs(5);

@@ -1,9 +1,9 @@
 //! Who calls, and what it may do: a table of rights, looked up for every request. What follows from the rights is judged
 //! by `ratified-protocol`.
 
-mod issue;
-mod quota;
-mod table;
+mod issue_token;
+mod rate_limit;
+mod token_file;
 
 use std::{
     path::PathBuf,
@@ -11,15 +11,14 @@ use std::{
     time::Instant,
 };
 
+pub use issue_token::issue_token;
+use rate_limit::Quota;
 use ratified_protocol::{CallerName, Grants, Rights, WallTime, WhoAmIAnswer, check_token};
-
-pub use issue::issue_token;
-use quota::Quota;
-use table::Table;
+use token_file::Table;
 
 use crate::{
     config::{Config, ConfigError},
-    files::{Reloaded, WRITTEN_IN},
+    secure_file::{Reloaded, WRITTEN_IN},
     tls::{Presented, Tls},
 };
 

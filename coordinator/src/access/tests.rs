@@ -2,7 +2,7 @@ use std::fs;
 
 use ratified_protocol::{Act, token_of};
 
-use super::{table::written_hash, *};
+use super::{token_file::written_hash, *};
 
 fn token(number: u8) -> String {
     token_of(&[number; 32])

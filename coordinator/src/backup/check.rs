@@ -5,7 +5,7 @@ use std::path::Path;
 use ratified_core::{Limits, check_all};
 use ratified_protocol::StoreId;
 
-use super::source::{self, Map};
+use super::read::{Map, read_records};
 use crate::{
     clock::SystemClock,
     store::{Batch, Claim, Store, StoreError, Visit, codec::Decoder},
@@ -44,7 +44,7 @@ pub struct Checked {
 /// # Errors
 /// The path cannot be read, is in use, needs migration, or is not a store.
 pub fn check(path: &Path) -> Result<Checked, StoreError> {
-    match source::read(path) {
+    match read_records(path) {
         Ok(map) => Ok(check_map(map)),
         Err(error @ (StoreError::Damaged { .. } | StoreError::Missing { .. })) => {
             let finding = Finding { problem: error.to_string(), remedy: RESTORE };

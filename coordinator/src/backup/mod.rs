@@ -14,20 +14,20 @@
 //!
 //! `ratified_core::Restoration` makes these changes to the records.
 
+mod bulk_write;
 mod check;
-mod fill;
-mod import;
+mod legacy_import;
+mod read;
 mod restore;
-mod send;
-mod source;
+mod stream;
 
+pub(crate) use bulk_write::fill;
+#[cfg(feature = "postgres")]
+pub(crate) use bulk_write::fill_after;
 pub(crate) use check::check_map;
 pub use check::{Checked, Finding, check};
-pub(crate) use fill::fill;
-#[cfg(feature = "postgres")]
-pub(crate) use fill::fill_after;
 #[doc(hidden)]
-pub use import::import_legacy;
+pub use legacy_import::import_legacy;
 pub(crate) use restore::restoration;
 pub use restore::{RestoreError, Restored, restore};
-pub(crate) use send::{Progress, send};
+pub(crate) use stream::{Progress, send};

@@ -11,9 +11,9 @@ use thiserror::Error;
 use uuid::Uuid;
 
 use super::{
+    bulk_write::fill,
     check::{Finding, check},
-    fill::fill,
-    source,
+    read::read_records,
 };
 use crate::{
     clock::{Clock as _, SystemClock},
@@ -79,7 +79,7 @@ pub struct Restored {
 /// See [`RestoreError`].
 pub fn restore(from: &Path, data_dir: &Path) -> Result<Restored, RestoreError> {
     refuse_used(data_dir)?;
-    let read = Contents::read(source::read(from)?)?;
+    let read = Contents::read(read_records(from)?)?;
     let restoration = restoration(&read)?;
     let unfinished = data_dir.join(UNFINISHED);
     let made = make(read, &restoration, &unfinished);

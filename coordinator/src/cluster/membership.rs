@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use ratified_cluster::{Fault, Stop, announce::Announcing, kv::LeaseId, records::Member};
 
-use super::site::Site;
+use super::context::Site;
 
 /// A failed step of the periodic exchange with etcd.
 #[derive(Debug, thiserror::Error)]

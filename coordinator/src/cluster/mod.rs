@@ -1,21 +1,23 @@
-//! The partitions of a store that this process serves: all of them are one partition, always owned, when the store is
-//! embedded. With etcd this process is a node of a cluster, and takes and gives up partitions.
+//! Membership in a cluster of coordinators that share a store in etcd. A single coordinator does not use this module.
+//!
+//! The protocol's rules are in the crate `ratified-cluster`. This module runs them against a real etcd:
+//!
+//! 1. Join. The node finds or bootstraps the store in etcd (`node.rs`).
+//! 2. Announce. It publishes a member key under a lease, and renews the lease (`membership.rs`).
+//! 3. Poll. It reads the members and claims, and computes which partitions to claim or release (`node.rs`).
+//! 4. Own. Each claimed partition gets a thread, which runs it as a single coordinator would (`owned_partition.rs`,
+//!    then `partitions/run.rs`). The claim fences earlier owners. The lease only tells other nodes when to take over.
+//! 5. Forward. A request for another node's partition goes to that node (`http/forwarding/`, `peer_client.rs`).
+//! 6. Release. A node that stops or rebalances releases its claims, so that others need not wait for its lease.
+//!
+//! `etcd_maintenance.rs` compacts etcd's history and watches its quota. `context.rs` has what these steps share.
 
-mod doors;
-mod error;
-mod health;
+mod context;
+mod etcd_maintenance;
 mod membership;
 mod node;
-mod relay;
-mod site;
-mod tenant;
-mod tenure;
-mod upkeep;
+mod owned_partition;
+mod peer_client;
 
-pub(crate) use doors::{Door, Doors, Open, Seen, Tenancy};
-pub use error::ClusterError;
-pub(crate) use error::check_state;
-pub(crate) use health::{Condition, Health};
 pub(crate) use node::Node;
-pub(crate) use relay::{Brought, Errand, Relay};
-pub(crate) use tenure::serve;
+pub(crate) use peer_client::{Brought, Errand, Relay};

@@ -22,15 +22,18 @@ use tokio::{
 use uuid::Uuid;
 
 use super::{
-    doors::Doors,
-    error::{ClusterError, check_state},
-    health::{Condition, Health},
+    context::Site,
+    etcd_maintenance,
     membership::{Membership, PollError, poll_interval},
-    site::Site,
-    tenant::{Left, Tenant, dismiss},
-    upkeep,
+    owned_partition::{Left, Tenant, dismiss},
 };
-use crate::{config::Config, failure::Failure, metrics::Metrics, store::etcd::Gateway};
+use crate::{
+    config::Config,
+    error::{ClusterError, Failure, check_state},
+    partitions::Doors,
+    store::etcd::{Condition, Gateway, GatewayOptions, Health},
+    telemetry::metrics::{Metrics, PartitionFailure},
+};
 
 /// How long this node does not take a partition again that it has failed to write to, or to load.
 const REFUSES_AFTER_FAILURE: Duration = Duration::from_secs(10);
@@ -70,7 +73,7 @@ impl Node {
         if let Some(warning) = config.etcd.ignored_tls() {
             tracing::warn!("{warning}");
         }
-        let gateway = Arc::new(Gateway::new(config.etcd.gateway_options())?);
+        let gateway = Arc::new(Gateway::new(GatewayOptions::from_config(&config.etcd))?);
         let lease_ttl = Duration::from_secs(config.etcd.lease_ttl_seconds);
         let health = Arc::new(Health::new(gateway.clone(), url.clone(), lease_ttl));
         doors.follow(health.clone());
@@ -116,8 +119,8 @@ impl Node {
         };
         // Dropping the set ends the tasks.
         let mut maintenance = JoinSet::new();
-        maintenance.spawn(upkeep::compact(self.site.clone()));
-        maintenance.spawn(upkeep::monitor(self.site.clone()));
+        maintenance.spawn(etcd_maintenance::compact(self.site.clone()));
+        maintenance.spawn(etcd_maintenance::monitor(self.site.clone()));
         let poll = poll_interval(self.site.lease_ttl());
         let mut joined = Some(joined);
         loop {
@@ -286,7 +289,7 @@ impl Node {
         if let Err(failure) = &result
             && was_ours
         {
-            self.site.metrics.shared().iter().for_each(|metrics| metrics.given_up(failure));
+            self.site.metrics.shared().iter().for_each(|metrics| metrics.given_up(failure_kind(failure)));
         }
         let refuses = match result {
             Ok(()) => {
@@ -328,6 +331,15 @@ impl Node {
             Err(error) => tracing::error!(%error, "cannot record the halt in etcd; stop the other coordinators"),
         }
         ClusterError::Halted
+    }
+}
+
+/// The category under which the metrics count a failure.
+fn failure_kind(failure: &Failure) -> PartitionFailure {
+    match failure {
+        Failure::LostOwnership(_) => PartitionFailure::LostOwnership,
+        Failure::Load(_) => PartitionFailure::Load,
+        _ => PartitionFailure::Other,
     }
 }
 

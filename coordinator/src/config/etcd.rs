@@ -3,14 +3,12 @@
 use std::{
     net::{Ipv4Addr, SocketAddr},
     path::PathBuf,
-    time::Duration,
 };
 
 use ratified_cluster::{Keys, Partitions, bounds};
 use ratified_core::Limits;
 
-use super::{Config, ConfigError};
-use crate::store::etcd::{Endpoint, GatewayOptions, Login, TlsFiles};
+use super::{Config, ConfigError, Endpoint};
 
 /// Most outcomes that are kept of a client: all of them have to fit a value of etcd.
 const MAX_OUTCOMES: usize = 10_000;
@@ -80,17 +78,6 @@ impl Default for EtcdConfig {
 }
 
 impl EtcdConfig {
-    /// How etcd is reached.
-    pub(crate) fn gateway_options(&self) -> GatewayOptions {
-        let login = |password_file| Login { user: self.user.clone(), password_file };
-        GatewayOptions {
-            endpoints: self.endpoints.clone(),
-            request_timeout: Duration::from_millis(self.request_timeout_ms),
-            login: self.password_file.clone().filter(|_| !self.user.is_empty()).map(login),
-            tls: TlsFiles { ca: self.ca_file.clone(), identity: self.cert_file.clone().zip(self.key_file.clone()) },
-        }
-    }
-
     /// A warning if TLS files are configured but an endpoint does not use them.
     pub(crate) fn ignored_tls(&self) -> Option<String> {
         let endpoint = self.endpoints.iter().find(|endpoint| !endpoint.is_secure())?;

@@ -1,21 +1,22 @@
 //! What the coordinator is told: a TOML file, `RATIFIED_*` environment variables and flags, the later winning.
 
+mod endpoint;
 mod etcd;
 mod keys;
-mod names;
 mod postgres;
+mod server_name;
 mod sources;
 mod tls;
 mod values;
 
 use std::{net::SocketAddr, path::PathBuf};
 
+pub use endpoint::{Endpoint, EndpointError};
+pub use etcd::EtcdConfig;
+pub use postgres::PostgresConfig;
 use ratified_core::Limits;
 use ratified_protocol::ConfigAnswer;
-
-pub use etcd::EtcdConfig;
-pub use names::{ServerName, ServerNameError};
-pub use postgres::PostgresConfig;
+pub use server_name::{ServerName, ServerNameError};
 pub use sources::{ConfigError, Sources};
 pub use tls::{ClientAuth, TlsVersion};
 

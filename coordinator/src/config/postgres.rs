@@ -2,6 +2,9 @@
 
 use std::{fmt, path::PathBuf};
 
+#[cfg(feature = "postgres")]
+use ratified_postgres_connect::{Parsed, parse, variable, with_causes};
+
 use super::{Config, ConfigError, StoreKind};
 
 /// PostgreSQL truncates longer names, which could give two stores the same schema.
@@ -74,6 +77,12 @@ impl PostgresConfig {
         }
         Ok(())
     }
+
+    /// Parses `postgres_url`, with defaults from libpq's environment variables.
+    #[cfg(feature = "postgres")]
+    pub(crate) fn parse_url(&self) -> Result<Parsed, ConfigError> {
+        parse(&self.url, variable).map_err(|error| ConfigError::of_file("postgres_url", with_causes(&*error)))
+    }
 }
 
 impl Config {
@@ -106,7 +115,7 @@ impl Config {
         }
         self.postgres.check()?;
         #[cfg(feature = "postgres")]
-        crate::store::postgres::PostgresOptions::new(self)?;
+        self.postgres.parse_url()?;
         Ok(())
     }
 }

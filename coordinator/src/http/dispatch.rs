@@ -16,26 +16,25 @@ use ratified_cluster::Partition;
 use ratified_protocol::{Code, EmptyRequest, Problem, TraceParent, decode_body};
 
 use super::{
-    forwarding::{self, Call, Forwarder},
+    connection::OtherEnd,
+    forwarding,
+    forwarding::{Call, Forwarder},
+    frontend::Frontend,
     handlers::{
-        ask::{Ask, ask_at},
-        backup, operations,
+        backup, server_info,
+        submit::{Ask, ask_at},
     },
     middleware::{
         body::{Received, Upload},
-        forwarded, known, origin,
-        rights::{self, Refusal},
-        traces,
+        forwarded, known_store, origin, permissions,
+        permissions::Refusal,
+        trace_context,
     },
-    paths::{self, Found},
+    request::{Target, UNCOUNTED},
+    response::{empty, refuse},
+    route_match,
+    route_match::Found,
     routes::{Action, RESOURCES, Resource, Takes},
-    shared::{
-        budget::UNCOUNTED,
-        frontend::Frontend,
-        other_end::OtherEnd,
-        problem::{empty, refuse},
-        target::Target,
-    },
 };
 use crate::ui;
 
@@ -50,14 +49,14 @@ pub(super) async fn answer(frontend: &Frontend, forwarder: Option<Forwarder>, re
             let response = served.unwrap_or_else(Refusal::respond);
             let (status, took) = (response.status().as_u16(), began.elapsed());
             frontend.metrics().calls.took(found.at, status, took);
-            traces::record(frontend, &parts, found.resource.path, status, took);
+            trace_context::record(frontend, &parts, found.resource.path, status, took);
             (found.at, response)
         }
         None => match ui::file(parts.uri.path()) {
             Some(file) => {
                 (RESOURCES.len(), dashboard(frontend, &parts, file).unwrap_or_else(|refused| refuse(&refused)))
             }
-            None => (paths::labels().count(), no_such_path(&parts)),
+            None => (route_match::labels().count(), no_such_path(&parts)),
         },
     };
     count(frontend, at, &parts.method, &response);
@@ -120,7 +119,7 @@ async fn serve(
     let Some(route) = route else {
         return Ok(with_allow(empty(StatusCode::NO_CONTENT), resource));
     };
-    let caller = rights::identify(frontend, route.needs, parts)?;
+    let caller = permissions::identify(frontend, route.needs, parts)?;
     // What another coordinator sends on was counted there: one call may be one to each partition.
     if !forwarded::was_sent_on(frontend, parts) && !caller.is_within_quota() {
         let detail = "the caller exceeded its requests_per_second in token_file; retry later or raise the limit";
@@ -129,16 +128,16 @@ async fn serve(
     let mut target = Target::parse(&found.names()?, route.query, parts.uri.query())?;
     target.peer = forwarded::address_of_caller(frontend, parts);
     target.caller = caller.name().cloned();
-    let trace = traces::parent(parts).map(TraceParent::trace_id);
+    let trace = trace_context::parent(parts).map(TraceParent::trace_id);
     target.trace = trace;
     let known = match route.action {
-        Action::Core(_) | Action::View(_) | Action::Backup => known::parse(&parts.headers)?,
+        Action::Core(_) | Action::View(_) | Action::Backup => known_store::parse(&parts.headers)?,
         Action::Operation(_) => None,
     };
-    rights::check_target(route.needs, &caller, &mut target)?;
+    permissions::check_target(route.needs, &caller, &mut target)?;
     let received = receive(frontend, route.takes, parts, upload).await?;
     let ask = match route.action {
-        Action::Operation(operation) => return Ok(Box::pin(operations::answer(frontend, operation, &caller)).await?),
+        Action::Operation(operation) => return Ok(Box::pin(server_info::answer(frontend, operation, &caller)).await?),
         Action::Backup => {
             decode_body::<EmptyRequest>(&received.bytes)?;
             let sender = route.needs.sender(&caller, parts, trace);
@@ -147,7 +146,7 @@ async fn serve(
         Action::View(view) => Ask::view(view, target),
         Action::Core(parse) => {
             let mut request = parse(target, &received.bytes)?;
-            rights::check_body(&caller, &mut request)?;
+            permissions::check_body(&caller, &mut request)?;
             Ask::Step(request)
         }
     };

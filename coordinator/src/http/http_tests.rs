@@ -5,8 +5,9 @@ use serde_json::{Value, json};
 
 use super::{
     OPENAPI,
-    middleware::rights::Needs,
-    routes::{self, Action, RESOURCES, Resource, Takes},
+    middleware::permissions::Needs,
+    routes,
+    routes::{Action, RESOURCES, Resource, Takes},
 };
 
 fn document() -> Value {

@@ -16,36 +16,38 @@
 //! - A 403 never reveals whether a name exists. Its `WWW-Authenticate` header names the missing permission.
 //! - Batch items are authorized individually.
 
-mod connections;
+mod connection;
 mod dispatch;
 mod forwarding;
+mod frontend;
 mod handlers;
-#[cfg(feature = "postgres")]
-pub(crate) mod heartbeat;
+mod listener;
 mod middleware;
-mod paths;
+mod request;
+mod response;
+mod route_match;
 mod routes;
-mod sampler;
-mod shared;
 
 use std::sync::Arc;
 
 use axum::{Router, extract::Request};
 use ratified_cluster::Partitions;
 
+#[cfg(feature = "postgres")]
+pub(crate) use self::frontend::ownership_check;
 pub(crate) use self::{
-    connections::{Bounds, serve as serve_connections},
     forwarding::Forwarder,
-    paths::labels as route_labels,
-    sampler::follow as follow_overview,
+    frontend::overview_sampler::follow as follow_overview,
+    listener::{Bounds, serve as serve_connections},
+    route_match::labels as route_labels,
 };
-pub use self::{handlers::operations::OPENAPI, shared::frontend::Frontend};
+pub use self::{frontend::Frontend, handlers::server_info::OPENAPI};
 use crate::{
     access::Access,
-    cluster::Doors,
     config::{Config, ConfigError},
-    metrics::Metrics,
+    partitions::Doors,
     reload::Kept,
+    telemetry::metrics::Metrics,
 };
 
 impl Frontend {

@@ -5,10 +5,11 @@ use ratified_protocol::Problem;
 
 use super::{
     handlers::{
-        batch, clients, groups, operations::Operation, operators, participants, preserver, transactions, views::View,
+        batch, check_back, clients, monitoring::View, operators, participants, preserver, server_info::Operation,
+        transactions,
     },
-    middleware::rights::Needs,
-    shared::target::Target,
+    middleware::permissions::Needs,
+    request::Target,
 };
 
 /// Makes the state machine's request of what a call says.
@@ -135,8 +136,8 @@ pub(super) const RESOURCES: &[Resource] = &[
     at("/v1/clients/{clientName}/txns/{txnId}/abort", &[post_with(Needs::Write, &["waitMs"], transactions::abort)]),
     at("/v1/clients/{clientName}/txns/{txnId}/keep-alive", &[post(Needs::Write, transactions::keep_alive)]),
     at("/v1/clients/{clientName}/txns/{txnId}/resolve", &[act(Needs::OperateClient, operators::resolve)]),
-    at("/v1/clients/{clientName}/txns/{txnId}/check", &[post(Needs::ApplyNamed, groups::check)]),
-    at("/v1/groups/{group}/checks", &[get(Needs::Apply, &["waitMs", "max"], groups::checks)]),
+    at("/v1/clients/{clientName}/txns/{txnId}/check", &[post(Needs::ApplyNamed, check_back::check)]),
+    at("/v1/groups/{group}/checks", &[get(Needs::Apply, &["waitMs", "max"], check_back::checks)]),
     at(
         "/v1/clients/{clientName}/txns/{txnId}/participants/{participant}",
         &[put(Needs::Enlist, transactions::register)],

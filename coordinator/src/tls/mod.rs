@@ -2,6 +2,8 @@
 //! with what they said before end once their request is answered.
 
 mod certificate;
+mod client;
+mod failure;
 
 use std::{
     path::{Path, PathBuf},
@@ -9,6 +11,10 @@ use std::{
     time::Duration,
 };
 
+pub(crate) use certificate::Presented;
+pub(crate) use client::client_config;
+pub use client::{TlsError, TlsFiles};
+pub(crate) use failure::{TlsFailure, causes};
 use ring::digest::{Context, SHA256};
 use rustls::{
     RootCertStore, ServerConfig, SupportedProtocolVersion,
@@ -20,11 +26,10 @@ use rustls::{
 use tokio::{net::TcpStream, sync::watch};
 use tokio_rustls::{TlsAcceptor, server::TlsStream};
 
-pub(crate) use certificate::Presented;
-
 use crate::{
     config::{ClientAuth, Config, ConfigError, TlsVersion},
-    files::{self, Privacy, Reloaded, WRITTEN_IN},
+    secure_file,
+    secure_file::{Privacy, Reloaded, WRITTEN_IN},
 };
 
 /// How long a caller may take to say hello.
@@ -222,7 +227,7 @@ fn in_file(key: &'static str, path: &Path, problem: &dyn std::fmt::Display) -> P
 }
 
 fn read(key: &'static str, path: &Path, privacy: Privacy) -> Result<Vec<u8>, Problem> {
-    files::read(path, privacy).map_err(|e| in_file(key, path, &e))
+    secure_file::read(path, privacy).map_err(|e| in_file(key, path, &e))
 }
 
 fn certificates(key: &'static str, path: &Path, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, Problem> {

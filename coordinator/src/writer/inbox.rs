@@ -12,9 +12,9 @@ use tokio::sync::oneshot;
 
 use super::{
     events::Events,
-    fair::Fair,
+    fair_queue::Fair,
     pipeline::Room,
-    queued::{Part, Queued},
+    queue_usage::{Part, Queued},
 };
 use crate::{
     clock::Clock,

@@ -17,23 +17,23 @@
 //! transactions resume without their client. Every timeout restarts with a full period. A damaged, contradictory or unknown
 //! record fails the load, and the error gives its location.
 
+mod compaction;
+mod driver;
 mod events;
-mod fair;
+mod fair_queue;
 mod inbox;
+mod linger;
 mod load;
-mod pair;
 mod pipeline;
-mod queued;
-mod returning;
-mod rewriting;
+mod queue_usage;
 mod sweeps;
-mod thread;
+mod threads;
 
+pub(crate) use driver::{Ended, Writer};
 pub use events::{Events, MAX_EVENTS, Watched};
 pub use inbox::{Arrival, FreezeReply, Inbox, Refused, Sender, Turn};
 pub use load::{Drawn, LoadError, Loaded, load};
-pub(crate) use pair::Pair;
 pub use pipeline::{Pipeline, Release, Room};
-pub use queued::Queued;
+pub use queue_usage::Queued;
 pub use sweeps::Sweeps;
-pub(crate) use thread::{Ended, Writer};
+pub(crate) use threads::Pair;

@@ -11,7 +11,7 @@ use ratified_core::{
 };
 use ratified_protocol::{Code, Problem, TraceId};
 
-use super::rewriting::Rewriting;
+use super::compaction::Rewriting;
 use crate::store::{
     Batch, BatchLimits, Change, StoreError, StoreStatus,
     codec::{self, Meta},

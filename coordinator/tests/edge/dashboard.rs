@@ -1,9 +1,9 @@
 //! The files of the dashboard, as a browser asks for them.
 
 use crate::{
-    raw::{say, short},
+    raw_http::{say, short},
     support::{Control, start},
-    tokens::Tokens,
+    token_files::Tokens,
 };
 
 fn header<'a>(answer: &'a str, name: &str) -> &'a str {

@@ -21,9 +21,9 @@ use tokio::{
 use tokio_rustls::{TlsConnector, client::TlsStream};
 
 use crate::{
-    raw::{say, short},
+    raw_http::{say, short},
     support::{Control, start},
-    tokens::Tokens,
+    token_files::Tokens,
 };
 
 /// Files of a coordinator that speaks TLS, and the authority of everybody's certificates.

@@ -11,8 +11,9 @@
 mod support;
 
 mod backup;
-mod bounds;
 mod cluster;
+mod compaction;
+mod connection_limits;
 mod durability;
 mod etcd_gateway;
 mod etcd_store;
@@ -24,5 +25,4 @@ mod ownership;
 #[cfg(feature = "postgres")]
 mod postgres;
 mod process;
-mod rewriting;
 mod simulation;

@@ -4,10 +4,7 @@ use ratified_cluster::Partitions;
 use ratified_protocol::MAX_PARTITIONS;
 
 use super::{Key, Kind};
-use crate::{
-    config::{Config, ServerName},
-    store::etcd::Endpoint,
-};
+use crate::config::{Config, ServerName, endpoint::Endpoint};
 
 macro_rules! optional_file {
     ($name:literal, $field:ident, $about:literal) => {

@@ -9,14 +9,15 @@ use ratified_core::{AuditFrom, Request};
 use ratified_protocol::{AuditItem, Code, Feed, NameSet, Problem};
 
 use super::{
-    audit_rows::{self, Direction},
+    audit_rows,
+    audit_rows::Direction,
     fan_out::{all, stores, together, whole, with},
     feeds::cursors,
-    owners::Call,
+    routed_request::Call,
 };
 use crate::{
     clock::{Clock as _, SystemClock},
-    http::{handlers::ask::Ask, shared::frontend::Frontend},
+    http::{frontend::Frontend, handlers::submit::Ask},
 };
 
 /// Extra records read from each partition, to find the copies of actions that were recorded in a different order.

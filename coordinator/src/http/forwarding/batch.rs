@@ -14,9 +14,9 @@ use serde_json::value::RawValue;
 
 use super::{
     fan_out::{Told, all, stores, together},
-    owners::Call,
+    routed_request::Call,
 };
-use crate::http::{handlers::ask::Ask, shared::frontend::Frontend};
+use crate::http::{frontend::Frontend, handlers::submit::Ask};
 
 /// The operations as they came.
 #[derive(Deserialize, Serialize)]

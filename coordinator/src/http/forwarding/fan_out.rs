@@ -21,10 +21,13 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 
-use super::owners::{Call, at_owner, refused};
-use crate::http::shared::{
+use super::{
+    routed_request::Call,
+    to_owner::{at_owner, refused},
+};
+use crate::http::{
     frontend::Frontend,
-    problem::{json, refuse},
+    response::{json, refuse},
 };
 
 /// How long a partition may be late when the others are not to wait for it.

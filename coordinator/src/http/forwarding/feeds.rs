@@ -16,11 +16,11 @@ use tokio::time::Instant;
 
 use super::{
     fan_out::{LATE, Said, Told, ask, fitted, some, stores, together, until, with},
-    owners::Call,
+    routed_request::Call,
 };
 use crate::http::{
-    handlers::{ask::Ask, views::Watch},
-    shared::frontend::Frontend,
+    frontend::Frontend,
+    handlers::{monitoring::Watch, submit::Ask},
 };
 
 /// Longest wait for what is new in one partition: others may have some meanwhile.

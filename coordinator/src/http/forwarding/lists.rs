@@ -15,14 +15,14 @@ use tokio::time::Instant;
 
 use super::{
     fan_out::{LATE, Told, all, ask, fitted, stores, together, until, whole, with},
-    owners::Call,
+    routed_request::Call,
 };
 use crate::{
-    cluster::Door,
     http::{
-        handlers::{ask::Ask, views},
-        shared::frontend::Frontend,
+        frontend::Frontend,
+        handlers::{monitoring, submit::Ask},
     },
+    partitions::Door,
 };
 
 /// One page of what is listed by names.
@@ -120,7 +120,7 @@ pub(super) async fn overview(frontend: &Frontend, call: &Call) -> Result<Respons
         }
     }
     let asked = ask(frontend, others.values().map(|partition| (*partition, call.clone())));
-    let own = views::overview(frontend).await;
+    let own = monitoring::overview(frontend).await;
     let answers = until(asked, Instant::now() + LATE, |_| None).await;
     let mut all = vec![own];
     let mut warnings = Vec::new();

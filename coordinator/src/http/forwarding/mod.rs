@@ -6,7 +6,8 @@ mod batch;
 mod fan_out;
 mod feeds;
 mod lists;
-mod owners;
+mod routed_request;
+mod to_owner;
 
 use std::{pin::Pin, time::Duration};
 
@@ -15,9 +16,9 @@ use ratified_cluster::route::{Refusal, page_size, whom};
 use ratified_core::Request;
 use ratified_protocol::{ClientItem, ParticipantItem, Problem, Txn};
 
-pub(super) use self::owners::{Call, refuse_if_sent_on};
-use self::owners::{at_owner, refused};
-use super::{handlers::ask::Ask, shared::frontend::Frontend};
+use self::to_owner::{at_owner, refused};
+pub(super) use self::{routed_request::Call, to_owner::refuse_if_sent_on};
+use super::{frontend::Frontend, handlers::submit::Ask};
 
 type Forwarded<'a> = Pin<Box<dyn Future<Output = Result<Response, Problem>> + Send + 'a>>;
 

@@ -20,16 +20,16 @@ use ratified_core::Answer;
 use ratified_protocol::{BACKUP_MEDIA_TYPE, BackupHeader, Code, KnownStore, Problem};
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 
-use super::{ask::submit, operators};
+use super::{operators, submit::submit};
 use crate::{
-    backup::{self, Progress},
+    backup,
+    backup::Progress,
     clock::{Clock as _, SystemClock},
-    http::shared::{
-        conversation::{Conversation, Streamed},
+    http::{
+        connection::{Conversation, OtherEnd, Streamed},
         frontend::Frontend,
-        other_end::OtherEnd,
-        problem::{closed, with_type},
-        target::Target,
+        request::Target,
+        response::{closed, with_type},
     },
     store::Frozen,
     writer::Sender,

@@ -3,7 +3,7 @@
 use ratified_core::Request;
 use ratified_protocol::{BatchItem, BatchRequest, ManyItem, Problem, decode_body};
 
-use crate::http::shared::target::Target;
+use crate::http::request::Target;
 
 /// `POST /v1/clients/{clientName}/batch`
 pub(crate) fn batch(mut target: Target, body: &[u8]) -> Result<Request, Problem> {

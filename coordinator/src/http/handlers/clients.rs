@@ -3,7 +3,7 @@
 use ratified_core::{ClientNames, Request};
 use ratified_protocol::{Code, OpenRequest, Problem, decode_body};
 
-use crate::http::shared::target::Target;
+use crate::http::request::Target;
 
 /// `POST /v1/clients/{clientName}/open`
 pub(crate) fn open(mut target: Target, body: &[u8]) -> Result<Request, Problem> {

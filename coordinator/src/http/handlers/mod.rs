@@ -1,13 +1,13 @@
 //! Turns validated requests into state machine requests, and their results into responses.
 
-pub(super) mod ask;
 pub(super) mod backup;
 pub(super) mod batch;
+pub(super) mod check_back;
 pub(super) mod clients;
-pub(super) mod groups;
-pub(super) mod operations;
+pub(super) mod monitoring;
 pub(super) mod operators;
 pub(super) mod participants;
 pub(super) mod preserver;
+pub(super) mod server_info;
+pub(super) mod submit;
 pub(super) mod transactions;
-pub(super) mod views;

@@ -6,7 +6,7 @@ use ratified_protocol::{
     decode_body,
 };
 
-use crate::http::shared::target::Target;
+use crate::http::request::Target;
 
 /// `POST .../txns/{txnId}/resolve`
 pub(crate) fn resolve(mut target: Target, body: &[u8]) -> Result<Request, Problem> {

@@ -3,7 +3,7 @@
 use ratified_core::Request;
 use ratified_protocol::Problem;
 
-use crate::http::shared::target::Target;
+use crate::http::request::Target;
 
 /// `GET /v1/preserver/{clientName}`
 pub(crate) fn list(mut target: Target, _body: &[u8]) -> Result<Request, Problem> {

@@ -3,7 +3,7 @@
 use ratified_core::{Request, TxnCall};
 use ratified_protocol::{Problem, decode_body};
 
-use crate::http::shared::target::Target;
+use crate::http::request::Target;
 
 pub(crate) fn about(mut target: Target, call: TxnCall) -> Result<Request, Problem> {
     let txn_id = target.txn_id()?;

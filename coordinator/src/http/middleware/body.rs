@@ -13,10 +13,10 @@ use axum::{
 use bytes::{Bytes, BytesMut};
 use ratified_protocol::{Code, Problem};
 
-use crate::http::shared::{
-    budget::{Reservation, overloaded},
+use crate::http::{
+    connection::OtherEnd,
     frontend::Frontend,
-    other_end::OtherEnd,
+    request::{Reservation, overloaded},
 };
 
 /// A body in memory; it counts against its budget until this is dropped.

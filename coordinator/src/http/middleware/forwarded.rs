@@ -6,7 +6,10 @@ use axum::http::{HeaderName, request::Parts};
 use ratified_protocol::{CALLER_HEADER, HOPS_HEADER};
 
 use crate::{
-    http::shared::{frontend::Frontend, other_end::OtherEnd, peers::Peer},
+    http::{
+        connection::{OtherEnd, Peer},
+        frontend::Frontend,
+    },
     tls::Presented,
 };
 

@@ -2,7 +2,7 @@
 
 pub(super) mod body;
 pub(super) mod forwarded;
-pub(super) mod known;
+pub(super) mod known_store;
 pub(super) mod origin;
-pub(super) mod rights;
-pub(super) mod traces;
+pub(super) mod permissions;
+pub(super) mod trace_context;

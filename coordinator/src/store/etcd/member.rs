@@ -19,11 +19,12 @@ use serde_json::json;
 use tokio::{sync::Mutex, time::Instant};
 
 use super::{
-    Endpoint, EtcdVersion, Login,
-    diagnosis::{Kind, RequestError},
+    EtcdVersion, Login,
+    request_error::{Kind, RequestError},
     transport::Transport,
     wire::Envelope,
 };
+use crate::config::Endpoint;
 
 /// The pause after a rejected login. Each attempt costs etcd a bcrypt hash.
 const LOGIN_BACKOFF: Duration = Duration::from_secs(1);

@@ -6,19 +6,22 @@
 //! A coordinator that reads an older revision pauses its requests and checks through etcd's Raft log. A stale read is discarded.
 //! A confirmed loss halts the cluster until an operator runs `ratifyd accept-restore`.
 
-mod diagnosis;
-mod endpoint;
 mod gateway;
+mod health;
 mod member;
+mod request_error;
 mod store;
-mod tls;
 mod transport;
+mod version;
 mod wire;
 
-pub(crate) use diagnosis::{TlsFailure, causes};
-pub use endpoint::{Endpoint, EndpointError, EtcdVersion};
 pub(crate) use gateway::MemberStatus;
 pub use gateway::{DbSize, Gateway, GatewayError, GatewayOptions, Login};
+pub(crate) use health::{Condition, Health};
 pub use store::{EtcdOptions, EtcdStore, Seat};
-pub(crate) use tls::client_config;
-pub use tls::{TlsError, TlsFiles};
+pub use version::EtcdVersion;
+
+pub use crate::{
+    config::{Endpoint, EndpointError},
+    tls::{TlsError, TlsFiles},
+};

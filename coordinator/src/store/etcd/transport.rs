@@ -4,8 +4,12 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use ring::digest::{Context, SHA256};
 
-use super::{Endpoint, GatewayError, GatewayOptions, TlsFiles, tls};
-use crate::files::WRITTEN_IN;
+use super::{GatewayError, GatewayOptions};
+use crate::{
+    config::Endpoint,
+    secure_file::WRITTEN_IN,
+    tls::{TlsFiles, client_config},
+};
 
 #[derive(Debug)]
 pub(super) struct Transport {
@@ -45,7 +49,7 @@ fn build(options: &GatewayOptions) -> Result<(reqwest::Client, Vec<u8>), Gateway
     let fingerprint = fingerprint(&options.tls);
     let uses_tls = options.endpoints.iter().any(Endpoint::is_secure);
     let client = reqwest::Client::builder()
-        .tls_backend_preconfigured(tls::client_config(&options.tls, uses_tls)?)
+        .tls_backend_preconfigured(client_config(&options.tls, uses_tls)?)
         .connect_timeout(options.request_timeout)
         // Per read: a whole page of a load may take longer.
         .read_timeout(options.request_timeout)

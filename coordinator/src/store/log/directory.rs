@@ -7,12 +7,12 @@ use std::{
 };
 
 use super::{
-    FIRST_SEGMENT_BYTES,
-    ahead::NEXT,
-    files::{self, file_error},
+    FIRST_SEGMENT_BYTES, files,
+    files::file_error,
     format::HEADER_BLOCK,
     identity::{FIRST_BATCH, Identity},
-    notice::{IMPORTING, IMPORTING_UNFINISHED, MOVED},
+    migration::{IMPORTING, IMPORTING_UNFINISHED, MOVED},
+    preallocator::NEXT,
     segment,
 };
 use crate::store::StoreError;

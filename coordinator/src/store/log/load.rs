@@ -18,16 +18,21 @@ use std::{
 
 use super::{
     Ahead, Closed, Dir, EmbeddedOptions, FIRST_SEGMENT_BYTES, Held, LOG, Log, MARK, Segment,
-    ahead::NEXT,
     chain::Chain,
-    directory::{self, COPY, Found, STORE},
-    files::{self, file_error},
-    format::{self, HEADER_BLOCK, SegmentHeader},
+    directory,
+    directory::{COPY, Found, STORE},
+    files,
+    files::file_error,
+    format,
+    format::{HEADER_BLOCK, SegmentHeader},
     identity::{FIRST_BATCH, Identity},
-    map::Map,
-    mark::{self, Marker},
+    mark,
+    mark::Marker,
     next_bytes,
-    replay::{self, End, Position, Problem},
+    preallocator::NEXT,
+    replay,
+    replay::{End, Position, Problem},
+    replay_map::Map,
     segment,
 };
 use crate::store::{StoreError, StoreStatus, Visit};

@@ -44,38 +44,38 @@ pub mod format;
 #[doc(hidden)]
 pub mod legacy;
 
-mod ahead;
-mod copies;
 mod directory;
 mod files;
-mod frozen;
-mod held;
 mod identity;
 mod load;
-mod map;
+mod locked_dir;
 mod mark;
-mod notice;
+mod migration;
+mod offline;
+mod preallocator;
 mod replay;
+mod replay_map;
 mod segment;
+mod snapshot;
 
 use std::{io, path::PathBuf, sync::Arc, time::Duration};
 
 use uuid::Uuid;
 
 use self::{
-    ahead::Ahead,
     chain::{Chain, Key},
     directory::{LOG, MARK},
     files::file_error,
     format::{HEADER_BLOCK, Place, SECTOR, SegmentHeader},
-    held::{Dir, Held},
     identity::Identity,
+    locked_dir::{Dir, Held},
     mark::Marker,
+    preallocator::Ahead,
     segment::Segment,
 };
 pub(crate) use self::{
     directory::entries,
-    notice::{Notice, Occupant},
+    migration::{Notice, Occupant},
 };
 use super::{Batch, BatchLimits, Claim, Frozen, Store, StoreError, StoreStatus, Visit};
 
@@ -169,7 +169,7 @@ impl EmbeddedStore {
     /// [`StoreError::Moved`] if its store was moved, is being moved or needs migration, or an I/O error.
     pub fn open(options: EmbeddedOptions) -> Result<Self, StoreError> {
         let store = Self::take(options)?;
-        notice::refuse(&store.options.data_dir)?;
+        migration::refuse(&store.options.data_dir)?;
         Ok(store)
     }
 
@@ -221,10 +221,10 @@ impl Log {
     /// Ends the current segment and takes the one that was made ahead, or makes one that this batch fits into.
     fn begin_segment(&mut self, first: u64, batch_bytes: usize) -> Result<(), StoreError> {
         let least = segment::least_bytes(batch_bytes);
-        let next = self.dir.path_of(ahead::NEXT);
+        let next = self.dir.path_of(preallocator::NEXT);
         let mut ready = self.ahead.take().map_err(file_error("allocate", &next))?;
         if ready.bytes < least {
-            let made = self.dir.make(ahead::NEXT).and_then(|file| segment::allocate(file, least, || false));
+            let made = self.dir.make(preallocator::NEXT).and_then(|file| segment::allocate(file, least, || false));
             ready.file = made.map_err(file_error("allocate", &next))?;
             ready.bytes = least;
         }
@@ -235,7 +235,7 @@ impl Log {
         let mut begun = Segment { first, bytes: ready.bytes, at: 0, file: ready.file };
         let failed = |e: io::Error| StoreError::indeterminate("beginning a segment", e);
         begun.append(&block).and_then(|()| begun.file.sync_data()).map_err(failed)?;
-        self.dir.rename(ahead::NEXT, &name).map_err(failed)?;
+        self.dir.rename(preallocator::NEXT, &name).map_err(failed)?;
         self.dir.sync().map_err(failed)?;
         // Only now: an end without a successor means that one is missing.
         let place = Place { number: first, oldest: self.oldest, before: self.chain };
@@ -329,10 +329,10 @@ impl Store for EmbeddedStore {
 }
 
 #[cfg(test)]
-mod damages;
-#[cfg(test)]
-mod frozen_tests;
+mod corruption_tests;
 #[cfg(test)]
 mod segment_tests;
+#[cfg(test)]
+mod snapshot_tests;
 #[cfg(test)]
 mod tests;

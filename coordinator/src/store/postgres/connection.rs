@@ -13,7 +13,7 @@ use tokio_postgres::{
     types::{ToSql, Type},
 };
 
-use super::{fault::Fault, options::PostgresOptions};
+use super::{attempt_error::Fault, options::PostgresOptions};
 use crate::store::StoreError;
 
 const CANCEL_TIMEOUT: Duration = Duration::from_secs(1);

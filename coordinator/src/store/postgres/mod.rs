@@ -31,14 +31,14 @@
 //! The store uses one connection, and a second during a backup. A read-only standby counts as an outage. A running coordinator
 //! waits for the database indefinitely. A start waits for `storage_timeout_ms`, then exits with code 3.
 
+mod attempt_error;
 mod connection;
 mod encoding;
-mod extent;
-mod fault;
-mod frozen;
+mod log_size;
 mod options;
 mod owner;
 mod retry;
+mod snapshot;
 mod statements;
 mod store;
 mod tables;

@@ -2,9 +2,7 @@
 
 use std::{fmt, fs, path::PathBuf, time::Duration};
 
-use ratified_postgres_connect::{
-    Parsed, TlsFiles, address, parse, read_passfile, set_network_defaults, variable, with_causes,
-};
+use ratified_postgres_connect::{Parsed, TlsFiles, address, read_passfile, set_network_defaults};
 use tokio_postgres::config::{SslMode, TargetSessionAttrs};
 
 use crate::config::{Config, ConfigError};
@@ -36,9 +34,7 @@ impl PostgresOptions {
     pub fn new(config: &Config) -> Result<Self, ConfigError> {
         let settings = &config.postgres;
         settings.check()?;
-        let parsed = parse(&settings.url, variable);
-        let parsed = parsed.map_err(|error| ConfigError::of_file("postgres_url", with_causes(&*error)))?;
-        let Parsed { config: mut driver, tls_files, password_file: passfile, .. } = parsed;
+        let Parsed { config: mut driver, tls_files, password_file: passfile, .. } = settings.parse_url()?;
         let request_timeout = Duration::from_millis(settings.request_timeout_ms);
         // Of several hosts, only the primary is of use.
         driver.target_session_attrs(TargetSessionAttrs::ReadWrite);

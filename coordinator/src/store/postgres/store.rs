@@ -7,13 +7,13 @@ use tokio::sync::watch;
 use uuid::Uuid;
 
 use super::{
+    attempt_error::Fault,
     encoding::encode,
-    extent::Extent,
-    fault::Fault,
-    frozen::FrozenLog,
+    log_size::Extent,
     options::PostgresOptions,
     owner::{Hold, LogEnd, Owner, State},
     retry::Retry,
+    snapshot::FrozenLog,
     tables::{Order, Tables},
 };
 use crate::store::{Batch, Claim, Frozen, Store, StoreError, StoreStatus, Visit};

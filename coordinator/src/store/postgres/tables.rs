@@ -8,9 +8,9 @@ use tokio_postgres::{Row, types::Type};
 use uuid::Uuid;
 
 use super::{
+    attempt_error::Fault,
     connection::Connection,
     encoding::{ChangeRef, decode},
-    fault::Fault,
     options::PostgresOptions,
     owner::{Hold, LogEnd, Observation, Owner, State},
     retry::Retry,

@@ -6,13 +6,13 @@ import { clients, oneClient } from "./clients.js";
 import { cluster } from "./cluster.js";
 import { h, show } from "./dom.js";
 import { jobs, oneJob } from "./jobs.js";
-import { follow, listen, refresh } from "./live.js";
+import { follow, listen, refresh } from "./refresh.js";
 import { overview } from "./overview.js";
 import { participants } from "./participants.js";
-import { notice } from "./parts.js";
-import { mayRead, me, setMe } from "./rights.js";
+import { notice } from "./components.js";
+import { mayRead, me, setMe } from "./permissions.js";
 import { stuck } from "./stuck.js";
-import { age, plain } from "./text.js";
+import { age, plain } from "./format.js";
 import { transaction } from "./transaction.js";
 
 /** From this age on, what is shown may no longer be true. */

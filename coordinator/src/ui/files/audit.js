@@ -2,8 +2,8 @@
 
 import { ask } from "./api.js";
 import { h } from "./dom.js";
-import { client, column, cut, empty, none, other, pager, standing, table, time, transaction } from "./parts.js";
-import { plain } from "./text.js";
+import { client, column, cut, empty, none, other, pager, standing, table, time, transaction } from "./components.js";
+import { plain } from "./format.js";
 
 export const audit = {
   title: "Audit",

@@ -1,11 +1,11 @@
 // Clients: the stable names of jobs' sinks.
 
-import { accept, act, forget } from "./acts.js";
+import { accept, act, forget } from "./actions.js";
 import { Refused, ask, path } from "./api.js";
 import { h } from "./dom.js";
 import { search } from "./filters.js";
-import { actions, client, column, cut, empty, facts, notice, other, pager, standing, table, time, none } from "./parts.js";
-import { number } from "./text.js";
+import { actions, client, column, cut, empty, facts, notice, other, pager, standing, table, time, none } from "./components.js";
+import { number } from "./format.js";
 
 const ending = (counts) => (counts.COMMITTING ?? 0) + (counts.ABORTING ?? 0);
 const count = (value) => (value ? number(value) : none());

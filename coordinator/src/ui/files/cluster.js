@@ -2,9 +2,9 @@
 
 import { ask, askIfAllowed } from "./api.js";
 import { h } from "./dom.js";
-import { column, empty, facts, none, problems, standing, table } from "./parts.js";
-import { me } from "./rights.js";
-import { number, plain } from "./text.js";
+import { column, empty, facts, none, problems, standing, table } from "./components.js";
+import { me } from "./permissions.js";
+import { number, plain } from "./format.js";
 
 export const cluster = {
   title: "Cluster",

@@ -2,10 +2,10 @@
 
 import { Refused, Unanswered, ask } from "./api.js";
 import { h, show } from "./dom.js";
-import { refresh } from "./live.js";
-import { facts, notice, standing } from "./parts.js";
-import { me } from "./rights.js";
-import { plain } from "./text.js";
+import { refresh } from "./refresh.js";
+import { facts, notice, standing } from "./components.js";
+import { me } from "./permissions.js";
+import { plain } from "./format.js";
 
 const ACTOR = "ratified.actor";
 const MAX_BYTES = 256;

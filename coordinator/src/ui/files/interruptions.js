@@ -1,8 +1,8 @@
 // Parked and paused jobs. A job reports either state as the owner of its client `<job>.standby`.
 
 import { h } from "./dom.js";
-import { column, notice, other, standing, table } from "./parts.js";
-import { many } from "./text.js";
+import { column, notice, other, standing, table } from "./components.js";
+import { many } from "./format.js";
 
 const SUFFIX = ".standby";
 const REPORT = /^\((paused|parked)\) ?(.*)$/s;

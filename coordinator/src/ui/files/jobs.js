@@ -1,12 +1,12 @@
 // Jobs, each with its partitions, workers and helper clients.
 
 import { Refused, serverNow } from "./api.js";
-import { MAX_CLIENTS, findTransactions, isTxnId, loadJobs } from "./directory.js";
+import { MAX_CLIENTS, findTransactions, isTxnId, loadJobs } from "./job-search.js";
 import { h } from "./dom.js";
 import { search } from "./filters.js";
 import { interruptions } from "./interruptions.js";
-import { ago, column, cut, empty, facts, none, notice, other, pager, standing, table, time, transaction } from "./parts.js";
-import { age, many, number } from "./text.js";
+import { ago, column, cut, empty, facts, none, notice, other, pager, standing, table, time, transaction } from "./components.js";
+import { age, many, number } from "./format.js";
 
 const JOBS_PER_PAGE = 50;
 const MEMBERS_IN_LIST = 6;

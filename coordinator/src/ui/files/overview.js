@@ -1,12 +1,12 @@
 // The jobs that need attention, the coordinator's last hour, and the oldest stuck transactions.
 
 import { ask, askIfAllowed } from "./api.js";
-import { MAX_CLIENTS, loadJobs } from "./directory.js";
+import { MAX_CLIENTS, loadJobs } from "./job-search.js";
 import { h } from "./dom.js";
 import { needingAttention } from "./interruptions.js";
-import { column, empty, notice, problems, spark, standing, table, transaction } from "./parts.js";
-import { mayRead } from "./rights.js";
-import { age, clock, many, number, plain } from "./text.js";
+import { column, empty, notice, problems, spark, standing, table, transaction } from "./components.js";
+import { mayRead } from "./permissions.js";
+import { age, clock, many, number, plain } from "./format.js";
 import { since } from "./stuck.js";
 
 const A_MINUTE = 6;

@@ -1,11 +1,11 @@
 // Who applies outcomes elsewhere, and who has stopped doing so.
 
-import { act, reinstate, retire } from "./acts.js";
+import { act, reinstate, retire } from "./actions.js";
 import { ask } from "./api.js";
 import { h } from "./dom.js";
 import { search } from "./filters.js";
-import { actions, ago, column, cut, empty, none, other, pager, standing, table } from "./parts.js";
-import { age, number } from "./text.js";
+import { actions, ago, column, cut, empty, none, other, pager, standing, table } from "./components.js";
+import { age, number } from "./format.js";
 
 export const participants = {
   title: "Participants",

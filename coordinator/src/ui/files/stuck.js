@@ -1,10 +1,10 @@
 // What is unfinished: who holds it, what it waits for, and what can be done.
 
-import { choicesOf } from "./acts.js";
+import { choicesOf } from "./actions.js";
 import { ask } from "./api.js";
 import { h } from "./dom.js";
-import { actions, ago, column, cut, empty, other, pager, standing, table, transaction } from "./parts.js";
-import { age, plain } from "./text.js";
+import { actions, ago, column, cut, empty, other, pager, standing, table, transaction } from "./components.js";
+import { age, plain } from "./format.js";
 import { search, select } from "./filters.js";
 
 const AGES = [["0", "none"], ["60000", "1 minute"], ["600000", "10 minutes"], ["3600000", "1 hour"], ["86400000", "1 day"]];

@@ -1,11 +1,11 @@
 // One transaction: where it stands, what it waits for, and what each choice does to its job.
 
-import { choicesOf } from "./acts.js";
+import { choicesOf } from "./actions.js";
 import { ask, askIfAllowed, path } from "./api.js";
 import { h } from "./dom.js";
-import { ago, client, column, facts, notice, other, standing, table, time } from "./parts.js";
+import { ago, client, column, facts, notice, other, standing, table, time } from "./components.js";
 import { waits } from "./stuck.js";
-import { age, many, number, plain } from "./text.js";
+import { age, many, number, plain } from "./format.js";
 
 const DECIDED = ["COMMITTED", "ABORTED"];
 const VERBS = { START_JOB: "Restart the job", COMMIT: "Commit", ABORT: "Abort", RETIRE: "Retire participants", ACCEPT: "Accept" };

@@ -18,11 +18,13 @@ use ratified_cluster::{
 use tokio::{task::JoinSet, time::Instant};
 
 use super::{Gateway, GatewayError};
-use crate::store::etcd::{
-    Endpoint,
-    diagnosis::{Kind, RequestError},
-    member::Member,
-    wire,
+use crate::{
+    config::Endpoint,
+    store::etcd::{
+        member::Member,
+        request_error::{Kind, RequestError},
+        wire,
+    },
 };
 
 const RETRY_PAUSE: Duration = Duration::from_millis(250);

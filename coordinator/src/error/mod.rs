@@ -1,0 +1,85 @@
+//! Why a coordinator failed to start, or stopped after it had started.
+
+mod cluster;
+
+use std::sync::Arc;
+
+use thiserror::Error;
+
+pub use self::cluster::ClusterError;
+pub(crate) use self::cluster::check_state;
+use crate::{config::ConfigError, store::StoreError, writer::LoadError};
+
+/// Why a coordinator failed to start. It served no request.
+#[derive(Debug, Error)]
+#[non_exhaustive]
+pub enum StartError {
+    /// The configuration contradicts itself.
+    #[error(transparent)]
+    Config(#[from] ConfigError),
+    /// The data directory cannot be opened or locked.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    /// The address cannot be listened on, or a thread cannot be started.
+    #[error("{action}: {source}")]
+    System {
+        /// The operation that failed.
+        action: String,
+        /// The cause.
+        source: std::io::Error,
+    },
+    /// Loading the store failed.
+    #[error(transparent)]
+    Failed(Arc<Failure>),
+}
+
+impl StartError {
+    /// Whether the cause is an I/O error rather than the configuration or the stored data. Restart once it is fixed.
+    pub fn is_of_the_disk(&self) -> bool {
+        match self {
+            Self::Store(error) => error.is_of_the_disk(),
+            Self::Failed(failure) => failure.is_of_the_disk(),
+            Self::Config(_) | Self::System { .. } => false,
+        }
+    }
+}
+
+/// Why a coordinator that was started has ended.
+#[derive(Debug, Error)]
+#[non_exhaustive]
+pub enum Failure {
+    /// The store cannot be loaded.
+    #[error("the load {verdict}: {0}", verdict = if _0.is_of_the_disk() { "failed" } else { "was rejected" })]
+    Load(#[source] LoadError),
+    /// The store failed while serving. A new coordinator may be started on it.
+    #[error("the store failed: {0}")]
+    Storage(#[source] StoreError),
+    /// Another coordinator took over the store. Do not reopen it.
+    #[error("lost ownership of the store: {0}")]
+    LostOwnership(#[source] StoreError),
+    /// The coordinator could not join, or had to leave, its cluster.
+    #[error(transparent)]
+    Cluster(#[from] ClusterError),
+    /// A bug in the coordinator. Only durable results were returned.
+    #[error("internal error in the writer: {0}; restart the coordinator and report this bug")]
+    Defect(String),
+}
+
+impl Failure {
+    /// Whether the cause is an I/O error rather than the configuration or the stored data. Restart once it is fixed.
+    pub fn is_of_the_disk(&self) -> bool {
+        match self {
+            Self::Load(error) => error.is_of_the_disk(),
+            Self::Storage(_) => true,
+            Self::LostOwnership(_) | Self::Cluster(_) | Self::Defect(_) => false,
+        }
+    }
+
+    /// Whether the store has forgotten what it had acknowledged.
+    pub(crate) fn is_of_a_restored_store(&self) -> bool {
+        matches!(
+            self,
+            Self::Load(LoadError::Store(StoreError::Restored { .. })) | Self::Storage(StoreError::Restored { .. })
+        )
+    }
+}

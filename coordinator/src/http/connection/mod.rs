@@ -1,0 +1,13 @@
+//! What is known about one accepted connection. The listener creates these values, and middleware reads them.
+//!
+//! - `info.rs`: the caller's address and certificate, attached to each request.
+//! - `state.rs`: whether a request is running, which decides how the connection may be closed.
+//! - `address_limit.rs`: limits per remote address, for connections and for body memory.
+
+mod address_limit;
+mod info;
+mod state;
+
+pub(super) use address_limit::{Peer, Share, Shares};
+pub(super) use info::OtherEnd;
+pub(super) use state::{Conversation, Streamed};

@@ -1,0 +1,17 @@
+//! Calls of groups that are asked for the outcome of what their instances have prepared (PIP-31).
+
+use ratified_core::{Request, TxnCall};
+use ratified_protocol::{Problem, decode_body};
+
+use super::transactions::about;
+use crate::http::request::Target;
+
+/// `GET /v1/groups/{group}/checks`
+pub(crate) fn checks(mut target: Target, _body: &[u8]) -> Result<Request, Problem> {
+    Ok(Request::Checks { group: target.participant()?, most: target.page.size, wait_ms: target.wait_ms })
+}
+
+/// `POST .../check`
+pub(crate) fn check(target: Target, body: &[u8]) -> Result<Request, Problem> {
+    about(target, TxnCall::Check(decode_body(body)?))
+}

@@ -1,0 +1,78 @@
+//! What the coordinator shows of itself beside the state machine, once it is loaded.
+
+use std::time::Duration;
+
+use axum::{http::StatusCode, response::Response};
+use ratified_protocol::{Code, NameSet, OverviewAnswer, Problem};
+
+use crate::{
+    http::{frontend::Frontend, request::Target, response::json},
+    partitions::Open,
+    writer::Watched,
+};
+
+/// Most items of an answer, and how many there are when the caller does not say.
+const MAX_PAGE_SIZE: u64 = 1000;
+const DEFAULT_PAGE_SIZE: u64 = 50;
+
+/// What there is to see.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum View {
+    Config,
+    Events,
+    Overview,
+}
+
+/// Which changes of transactions somebody wants to see.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Watch {
+    /// The cursor of an earlier answer.
+    pub(crate) after: Option<String>,
+    pub(crate) client_prefix: String,
+    /// Of clients whose transactions the caller may be shown.
+    pub(crate) visible: NameSet,
+    pub(crate) size: usize,
+    /// How long the first of them is waited for.
+    pub(crate) wait: Duration,
+}
+
+impl From<Target> for Watch {
+    fn from(target: Target) -> Self {
+        let size = target.page.size.unwrap_or(DEFAULT_PAGE_SIZE).clamp(1, MAX_PAGE_SIZE);
+        Self {
+            after: target.after,
+            client_prefix: target.filter.client_prefix.unwrap_or_default(),
+            visible: target.visible,
+            size: usize::try_from(size).unwrap_or(1),
+            wait: Duration::from_millis(target.wait_ms),
+        }
+    }
+}
+
+/// How this process is.
+pub(crate) async fn overview(frontend: &Frontend) -> OverviewAnswer {
+    let is_available = frontend.doors().unavailable().is_none();
+    let numbers = frontend.numbers().await;
+    let mut answer = frontend.overview().answer(numbers, frontend.metrics().is_short_of_room());
+    answer.ready &= is_available;
+    // The store comes first, because its problems cause the others.
+    answer.warnings.splice(..0, frontend.doors().warnings());
+    answer
+}
+
+/// What has happened in a partition.
+pub(crate) async fn events(frontend: &Frontend, open: &Open, watch: Watch) -> Result<Response, Problem> {
+    let loads = open.history.store_id().newest_loads();
+    let Watch { after, client_prefix, visible, size, wait } = watch;
+    let watched = Watched { after: after.as_deref().map(cursor).transpose()?, client_prefix, visible, size };
+    tokio::select! {
+        feed = open.inbox.events().watch(loads, &watched, wait) => json(StatusCode::OK, &feed),
+        closed = frontend.closed() => Err(closed),
+    }
+}
+
+/// The load and the number that an answer ended with.
+fn cursor(text: &str) -> Result<(u64, u64), Problem> {
+    let parts = text.split_once('.').and_then(|(loads, number)| Some((loads.parse().ok()?, number.parse().ok()?)));
+    parts.ok_or_else(|| Problem::new(Code::InvalidArgument, "after: must be the cursor of an earlier response"))
+}

@@ -1,0 +1,10 @@
+//! The inputs of a request.
+//!
+//! - `params.rs`: its parsed path and query parameters.
+//! - `body_budget.rs`: the limit on memory for bodies that are being received.
+
+mod body_budget;
+mod params;
+
+pub(super) use body_budget::{Budget, Reservation, UNCOUNTED, overloaded};
+pub(super) use params::Target;

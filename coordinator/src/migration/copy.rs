@@ -1,0 +1,83 @@
+//! Builds, writes and verifies an unpartitioned copy of a store. Migrations from etcd and PostgreSQL share these steps.
+
+use std::collections::BTreeMap;
+
+use ratified_core::{Lineage, LoadHistory, StorePart};
+use ratified_protocol::{LoadNonce, StoreId};
+use uuid::Uuid;
+
+use super::{MoveError, Progress, Step, Tell};
+use crate::{
+    backup::fill,
+    config::Config,
+    store::{Contents, EmbeddedOptions, EmbeddedStore, Occupant, StoreError, codec},
+};
+
+/// What every batch has, beside what is asked for: its number, and the clock.
+const STAMPS: usize = 2;
+
+/// Locks the directory that the store moves to.
+pub(super) fn open_target(config: &Config, cluster_id: Uuid) -> Result<(EmbeddedStore, Occupant), StoreError> {
+    let mut options = EmbeddedOptions::new(&config.data_dir);
+    options.segment_bytes = config.log_segment_bytes;
+    options.cluster_id = Some(cluster_id);
+    EmbeddedStore::open_to_fill(options)
+}
+
+pub(super) fn check_vacant(config: &Config, occupant: &Occupant, cluster_id: Uuid) -> Result<(), MoveError> {
+    match occupant {
+        Occupant::Nobody => Ok(()),
+        // It may be all that there is of another store.
+        Occupant::Unfinished(_, of) if of.is_none_or(|of| of == cluster_id) => Ok(()),
+        Occupant::Unfinished(..) | Occupant::Store(_) => {
+            let dir = config.data_dir.display();
+            Err(MoveError::Refused(format!("data_dir: {dir} already contains a store; choose an empty directory")))
+        }
+    }
+}
+
+/// What the store will hold.
+pub(super) fn join(parts: Vec<Contents>, store: StoreId, nonce: LoadNonce) -> Contents {
+    let histories: Vec<_> = parts.iter().map(|part| part.history.clone()).collect();
+    let mut history = LoadHistory::join(&histories);
+    history.push((store.newest_loads(), nonce));
+    let lineage = parts.iter().map(|part| part.lineage.clone()).reduce(Lineage::join).unwrap_or_default();
+    let part = StorePart::join(parts.into_iter().map(|part| part.part).collect());
+    Contents { store, batch: 0, history, lineage, part }
+}
+
+/// Writes it, reads it back, and compares.
+pub(super) fn write(
+    store: &mut EmbeddedStore,
+    contents: Contents,
+    all: u64,
+    tell: &mut Tell<'_>,
+) -> Result<(), MoveError> {
+    tell(Step::Write.begins(all));
+    fill(store, contents.clone(), &mut |done| tell(Progress { step: Step::Write, done: done.min(all), all }))?;
+    tell(Step::Compare.begins(all));
+    let mut map = BTreeMap::new();
+    store.read(&mut |key, value| {
+        map.insert(key.to_vec(), value.to_vec());
+        Ok(())
+    })?;
+    verify(contents, map)
+}
+
+/// Checks that a copy holds exactly these contents, and that a coordinator can load it.
+pub(super) fn verify(expected: Contents, map: BTreeMap<Vec<u8>, Vec<u8>>) -> Result<(), MoveError> {
+    let differs =
+        |key: &[u8]| StoreError::damaged(codec::place(key), "verification failed: the copy differs from the source");
+    let mut count = 0;
+    for change in expected.into_changes() {
+        let change = change?;
+        if map.get(&change.key) != change.value.as_ref() {
+            return Err(differs(&change.key).into());
+        }
+        count += 1;
+    }
+    if map.len() != count + STAMPS {
+        return Err(StoreError::damaged("the new store", "it has records that were never written").into());
+    }
+    MoveError::if_unsound(map.into_iter())
+}

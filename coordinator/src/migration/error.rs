@@ -1,0 +1,81 @@
+//! Why a store was not moved.
+
+use ratified_cluster::{
+    Stop,
+    moving::{Occupied, Oversized},
+    records::EntryError,
+};
+use ratified_core::LineageFull;
+use thiserror::Error;
+
+use crate::{
+    backup::{Finding, check_map},
+    config::ConfigError,
+    error::ClusterError,
+    store::{StoreError, etcd::GatewayError},
+};
+
+/// A move or [`accept_restore`](super::accept_restore) failed. It is safe to repeat, and the source remains usable
+/// unless the message says otherwise.
+#[derive(Debug, Error)]
+#[non_exhaustive]
+pub enum MoveError {
+    /// The settings of etcd or PostgreSQL are missing or invalid.
+    #[error(transparent)]
+    Config(#[from] ConfigError),
+    /// etcd cannot be used as configured.
+    #[error(transparent)]
+    Gateway(#[from] GatewayError),
+    /// An etcd request timed out or was rejected.
+    #[error("{0}")]
+    Etcd(#[from] Stop),
+    /// The data directory or PostgreSQL cannot be read or written.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    /// The store's state does not allow a move. The message gives the remedy.
+    #[error(transparent)]
+    Cluster(#[from] ClusterError),
+    /// The destination prefix is in use.
+    #[error("etcd_prefix: {0}; choose another prefix")]
+    Occupied(#[from] Occupied),
+    /// A client's outcomes exceed the size of an etcd value.
+    #[error(
+        "{0}; start the coordinator once with max_outcomes_per_client = 10000, which drops the oldest, and try again"
+    )]
+    Oversized(#[from] Oversized),
+    /// A record exceeds `etcd_max_entry_bytes`.
+    #[error(transparent)]
+    Entry(#[from] EntryError),
+    /// The store has reached its limit of restores.
+    #[error(transparent)]
+    Lineage(#[from] LineageFull),
+    /// The records are inconsistent, so no coordinator could load them.
+    #[error("the store cannot be used: {}; {}", .0.problem, .0.remedy)]
+    Unsound(Finding),
+    /// A coordinator or another move conflicts with this one. The message gives the remedy.
+    #[error("{0}")]
+    Refused(String),
+}
+
+impl MoveError {
+    /// Whether the cause is an I/O failure of the disk or etcd, which a retry may fix.
+    pub fn is_of_the_disk(&self) -> bool {
+        match self {
+            Self::Store(error) => error.is_of_the_disk(),
+            Self::Etcd(stop) => matches!(stop, Stop::TimedOut { .. }),
+            _ => false,
+        }
+    }
+
+    /// Refuses what no coordinator would start on.
+    pub(super) fn if_unsound(records: impl Iterator<Item = (Vec<u8>, Vec<u8>)>) -> Result<(), Self> {
+        match check_map(records.collect()).findings.into_iter().next() {
+            Some(finding) => Err(Self::Unsound(finding)),
+            None => Ok(()),
+        }
+    }
+
+    pub(super) fn refused(problem: impl Into<String>) -> Self {
+        Self::Refused(problem.into())
+    }
+}

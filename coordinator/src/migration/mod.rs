@@ -1,0 +1,102 @@
+//! Moves a store between a data directory and etcd or PostgreSQL, and resumes it after either has lost writes.
+//!
+//! An interrupted operation is safe to repeat. At most one copy is live: the destination is enabled only after the
+//! source is retired, and both carry the move's nonce.
+//!
+//! A move rebuilds the store from its records. It keeps the cluster id, load history and record ages, so jobs recognize the
+//! store. On etcd, the mover claims every partition with one nonce.
+//!
+//! The source can be served until the copy is verified and the source is retired. A retired directory contains a `MOVED` file,
+//! and a retired store in a database is marked there. After an interruption in the last step, neither copy can be served until
+//! the move is repeated. Repeating a finished move exits with 0.
+//!
+//! Accepting a restored etcd or PostgreSQL changes the records as [restoring a backup](crate::backup) does, in one batch per
+//! partition.
+
+mod accept_restore;
+mod copy;
+mod error;
+mod etcd_session;
+#[cfg(feature = "postgres")]
+pub mod postgres;
+mod to_dir;
+mod to_etcd;
+
+use std::fmt;
+
+use ratified_protocol::StoreId;
+
+pub use self::{
+    accept_restore::{Accepted, accept_restore},
+    error::MoveError,
+    to_dir::to_dir,
+    to_etcd::to_etcd,
+};
+
+/// The result of a move.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Moved {
+    /// The store's ID after the move.
+    pub store: StoreId,
+    /// The number of records copied; `None` if an earlier attempt copied them.
+    pub records: Option<u64>,
+}
+
+/// A progress report.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Progress {
+    /// The current step.
+    pub step: Step,
+    /// Completed units: records, unless the step says otherwise.
+    pub done: u64,
+    /// Total units.
+    pub all: u64,
+}
+
+/// The steps of an operation, in order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Step {
+    /// Connecting to etcd. The units are seconds until the timeout.
+    Reach,
+    /// Waiting for the leases of stopped coordinators to expire.
+    Wait,
+    /// Reading the source.
+    Read,
+    /// Writing the destination.
+    Write,
+    /// Verifying the destination.
+    Compare,
+    /// Recording the restore. The units are partitions.
+    Accept,
+    /// Retiring the source.
+    GiveUp,
+    /// Enabling the destination.
+    Enable,
+}
+
+/// A progress callback, called at the start of each step and periodically during it.
+pub type Tell<'a> = dyn FnMut(Progress) + 'a;
+
+impl Step {
+    fn begins(self, all: u64) -> Progress {
+        Progress { step: self, done: 0, all }
+    }
+}
+
+impl fmt::Display for Progress {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { step, done, all } = self;
+        match step {
+            Step::Reach => write!(f, "connecting to etcd: {done} s of at most {all} s"),
+            Step::Wait => f.write_str("waiting for the coordinators to stop"),
+            Step::Read => f.write_str("reading the source"),
+            Step::Write => write!(f, "writing: {done} of {all} records"),
+            Step::Compare => write!(f, "verifying: {done} of {all} records"),
+            Step::Accept => write!(f, "restoring: {done} of {all} partitions"),
+            Step::GiveUp => f.write_str("retiring the source"),
+            Step::Enable => f.write_str("enabling the store"),
+        }
+    }
+}

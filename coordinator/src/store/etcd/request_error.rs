@@ -1,0 +1,134 @@
+//! Turns failed HTTP exchanges with etcd into errors that name the cause and the remedy.
+
+use ratified_cluster::Fault;
+use serde_json::Value;
+
+use crate::{
+    config::Endpoint,
+    tls::{TlsFailure, causes},
+};
+
+/// The most characters quoted from a response that is not etcd's JSON.
+const MAX_QUOTED_CHARS: usize = 200;
+const UNAUTHENTICATED: u32 = 16;
+
+/// A failed request to one member.
+#[derive(Debug, Clone)]
+pub(super) struct RequestError {
+    pub(super) fault: Fault,
+    pub(super) kind: Kind,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Kind {
+    /// It lasts until an operator changes the configuration, here or in etcd.
+    Setup,
+    Timeout,
+    Other,
+}
+
+impl From<RequestError> for Fault {
+    fn from(error: RequestError) -> Self {
+        error.fault
+    }
+}
+
+impl RequestError {
+    pub(super) fn unanswered(kind: Kind, problem: String) -> Self {
+        Self { fault: Fault::Unanswered(problem), kind }
+    }
+
+    /// Running coordinators retry this, because the password file may be in the middle of a rotation.
+    pub(super) fn credentials(message: String) -> Self {
+        Self { fault: Fault::Error { code: UNAUTHENTICATED, message }, kind: Kind::Setup }
+    }
+
+    pub(super) fn malformed(endpoint: &Endpoint, error: impl std::fmt::Display) -> Self {
+        let problem = format!("{endpoint}: invalid response ({error}); check that this is an etcd client URL");
+        Self::unanswered(Kind::Other, problem)
+    }
+
+    pub(super) fn transport(endpoint: &Endpoint, error: reqwest::Error) -> Self {
+        let is_timeout = error.is_timeout();
+        let cause = causes(&error.without_url());
+        let (kind, remedy) = match TlsFailure::of(&cause) {
+            Some(TlsFailure::Untrusted) => (
+                Kind::Setup,
+                "etcd's certificate must be current, name this host and be signed by a CA in etcd_ca_file",
+            ),
+            Some(TlsFailure::Rejected) => {
+                (Kind::Setup, "set etcd_cert_file and etcd_key_file to a current client certificate that etcd trusts")
+            }
+            Some(TlsFailure::WrongScheme) => (Kind::Setup, "check http:// or https:// in etcd_endpoints"),
+            None if is_timeout => (Kind::Timeout, "check the network and that etcd has a leader"),
+            None => {
+                (Kind::Other, "check that etcd is running, and the scheme (http or https) and port in etcd_endpoints")
+            }
+        };
+        Self::unanswered(kind, format!("{endpoint}: {cause}; {remedy}"))
+    }
+
+    /// An error response. Only etcd's own JSON says whether the request was applied.
+    pub(super) fn response(endpoint: &Endpoint, status: u16, body: &[u8]) -> Self {
+        if let Some((code, message)) = grpc_status(body) {
+            // The gateway is a gRPC client of its own member, and presents the server's certificate to it.
+            let remedy = if message.contains("tls: ") || message.contains("x509: ") {
+                "; etcd's JSON gateway needs a server certificate that also allows clientAuth"
+            } else {
+                ""
+            };
+            return Self { fault: Fault::Error { code, message: message + remedy }, kind: Kind::Other };
+        }
+        let text: String = String::from_utf8_lossy(body).trim().chars().take(MAX_QUOTED_CHARS).collect();
+        let (kind, remedy) = match status {
+            400 if text.contains("CommonName") => {
+                (Kind::Setup, "issue etcd_cert_file without a CommonName, and log in with etcd_user")
+            }
+            400 if text.contains("HTTPS") => (Kind::Setup, "use https:// in etcd_endpoints"),
+            404 => (
+                Kind::Setup,
+                "no JSON gateway here: use etcd's client URL and start etcd with --enable-grpc-gateway=true",
+            ),
+            _ => (Kind::Other, "check etcd and any proxy in front of it"),
+        };
+        Self::unanswered(kind, format!("{endpoint}: HTTP {status} {text:?}; {remedy}"))
+    }
+}
+
+/// Streaming calls such as `lease/keepalive` nest the status in `error`, and before etcd 3.6 call the code `grpc_code`.
+fn grpc_status(body: &[u8]) -> Option<(u32, String)> {
+    let body: Value = serde_json::from_slice(body).ok()?;
+    let status = body.get("error").filter(|error| error.is_object()).unwrap_or(&body);
+    let code = status.get("code").or_else(|| status.get("grpc_code"))?.as_u64()?.try_into().ok()?;
+    Some((code, status.get("message").and_then(Value::as_str).unwrap_or_default().to_owned()))
+}
+
+#[cfg(test)]
+mod tests {
+    use ratified_cluster::fault::Verdict;
+
+    use super::*;
+
+    fn response(status: u16, body: &str) -> RequestError {
+        RequestError::response(&"http://127.0.0.1:2379".parse().unwrap(), status, body.as_bytes())
+    }
+
+    #[test]
+    fn an_invalid_token_is_recognized_in_unary_and_streaming_responses() {
+        for body in [
+            r#"{"error":"etcdserver: invalid auth token","code":16}"#,
+            r#"{"error":{"grpc_code":16,"http_code":401,"message":"etcdserver: invalid auth token"}}"#,
+            r#"{"error":{"code":16,"message":"etcdserver: invalid auth token"}}"#,
+        ] {
+            assert_eq!(response(401, body).fault.verdict(), Verdict::Login, "{body}");
+        }
+    }
+
+    #[test]
+    fn a_proxy_error_is_retried_and_quoted_on_one_short_line() {
+        let error = response(502, &"bad\ngateway".repeat(1000));
+        let text = error.fault.to_string();
+        assert_eq!((error.kind, error.fault.verdict()), (Kind::Other, Verdict::Again));
+        assert!(text.contains(r#"HTTP 502 "bad\ngateway"#) && text.len() < 400, "{text}");
+    }
+}

@@ -1,0 +1,36 @@
+//! Recognizes TLS misconfigurations in the errors of outgoing requests.
+
+use std::error::Error;
+
+/// A TLS misconfiguration, as a client sees it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum TlsFailure {
+    /// The client does not accept the server's certificate.
+    Untrusted,
+    /// The server does not accept the client's certificate, or requires one.
+    Rejected,
+    /// Only one side uses TLS.
+    WrongScheme,
+}
+
+impl TlsFailure {
+    /// Classifies the text from [`causes`]. The HTTP client does not expose the underlying error types.
+    pub(crate) fn of(cause: &str) -> Option<Self> {
+        let alert = cause.split_once("received fatal alert").map_or("", |(_, alert)| alert);
+        if cause.contains("invalid peer certificate") {
+            Some(Self::Untrusted)
+        } else if ["Certificate", "UnknownCA", "DecryptError"].iter().any(|name| alert.contains(name)) {
+            Some(Self::Rejected)
+        } else if cause.contains("InvalidContentType") || cause.contains("invalid HTTP version") {
+            Some(Self::WrongScheme)
+        } else {
+            None
+        }
+    }
+}
+
+/// An error followed by its sources.
+pub(crate) fn causes(error: &dyn Error) -> String {
+    let causes = std::iter::successors(error.source(), |&error| error.source());
+    causes.fold(error.to_string(), |text, cause| format!("{text}: {cause}"))
+}
