@@ -7,20 +7,20 @@ use ratified_protocol::{Code, StoreId};
 use tokio::{net::TcpListener, sync::watch, task::JoinHandle};
 
 use crate::{
-    access::Access,
+    access::Authenticator,
     clock::{Clock, SystemClock},
-    cluster::{Node, Relay},
+    cluster::{Node, PeerClient},
     config::{Config, StoreKind},
     error::{ClusterError, Failure, StartError},
-    http::{Bounds, Forwarder, Frontend, follow_overview, route_labels, serve_connections},
-    partitions::{self, Doors, Tenancy},
-    reload::{Kept, Reloader},
+    http::{ConnectionLimits, Forwarder, Frontend, route_labels, sample_overview, serve_connections},
+    partitions::{self, PartitionTable, RouteRegistration},
+    reload::{Credentials, Reloader},
     store::{EmbeddedOptions, EmbeddedStore, Store},
     telemetry::{
-        metrics::{Metrics, follow_disk},
-        spans::Spans,
+        metrics::{Metrics, sample_disk_space},
+        spans::SpanExporter,
     },
-    tls::Tls,
+    tls::ServerTls,
 };
 
 /// A century.
@@ -119,8 +119,8 @@ impl Coordinator {
 
         let mut store = PostgresStore::new(PostgresOptions::new(&config)?)?;
         let (handle, parts) = Parts::start(&config, Partitions::ONE, None).await?;
-        tracing::info!("connecting to {}", store.place());
-        store.wait_out_outages(handle.stop.subscribe(), handle.shutdown_timeout);
+        tracing::info!("connecting to {}", store.location());
+        store.retry_until_stopped(handle.stop.subscribe(), handle.shutdown_timeout);
         // The store decides when to give up, so the writer must not.
         config.storage_timeout_ms = NO_STORAGE_TIMEOUT_MS;
         tokio::spawn(crate::http::ownership_check::run(parts.frontend.clone()));
@@ -143,9 +143,9 @@ impl Coordinator {
         };
         let Parts { doors, frontend, metrics, kept, phase } = parts;
         let refuse = |error: ClusterError| StartError::Failed(Arc::new(error.into()));
-        metrics.share();
-        let relay = Relay::new(config, frontend.tls(), url.starts_with("https:"));
-        frontend.share(relay.map_err(|e| refuse(e.into()))?, config.etcd.peers.clone());
+        metrics.enable_cluster_metrics();
+        let relay = PeerClient::new(config, frontend.tls(), url.starts_with("https:"));
+        frontend.enable_forwarding(relay.map_err(|e| refuse(e.into()))?, config.etcd.peers.clone());
         let node = Node::new(config, url, doors, metrics, handle.stop.subscribe()).map_err(refuse)?;
         kept.etcd.get_or_init(|| node.gateway());
         tokio::spawn(async move {
@@ -163,18 +163,18 @@ fn system(action: String) -> impl FnOnce(io::Error) -> StartError {
 
 /// What whoever serves keeps up, for those who ask and for the handle.
 struct Parts {
-    doors: Arc<Doors>,
+    doors: Arc<PartitionTable>,
     frontend: Frontend,
     metrics: Arc<Metrics>,
-    kept: Kept,
+    kept: Credentials,
     phase: watch::Sender<Phase>,
 }
 
 impl Parts {
     /// Loads and serves an unpartitioned store on a new thread.
     fn run(self, config: Config, store: Box<dyn Store>) -> Result<(), StartError> {
-        self.doors.follow_store(store.status());
-        let tenancy = self.doors.enter(Partition::FIRST);
+        self.doors.set_store_status(store.status());
+        let tenancy = self.doors.register(Partition::FIRST);
         let run = Run { config, store, tenancy, parts: self };
         let thread = thread::Builder::new().name("ratified-writer".to_owned());
         thread.spawn(move || run.run()).map(drop).map_err(system("cannot start the writer thread".to_owned()))
@@ -191,9 +191,9 @@ impl Parts {
         forwarder: Option<Forwarder>,
     ) -> Result<(Handle, Self), StartError> {
         config.check()?;
-        let kept = Kept {
-            access: Arc::new(Access::load(config)?),
-            tls: Tls::load(config)?.map(Arc::new),
+        let kept = Credentials {
+            authenticator: Arc::new(Authenticator::load(config)?),
+            tls: ServerTls::load(config)?.map(Arc::new),
             etcd: Arc::default(),
         };
         let (listener, local_addr) = bind(config.listen).await?;
@@ -202,31 +202,37 @@ impl Parts {
             None => None,
         };
         let operator_addr = for_operators.as_ref().map(|(_, address)| *address);
-        let (doors, metrics) = (Doors::new(partitions), Arc::new(Metrics::with_routes(route_labels())));
-        metrics.reloaded(true);
+        let (doors, metrics) = (PartitionTable::new(partitions), Arc::new(Metrics::with_routes(route_labels())));
+        metrics.record_reload(true);
         for warning in config.warnings() {
             tracing::warn!("{warning}");
         }
-        metrics.exposed(config.is_exposed());
+        metrics.set_insecure_listener(config.is_exposed());
         if config.is_exposed() {
             tracing::warn!(address = %local_addr, "listening on a non-loopback address with TLS or authentication disabled; set tls_certificate, \
                  tls_key and token_file");
         }
-        let frontend = Frontend::with_doors(config, doors.clone(), kept.clone(), metrics.clone());
+        let frontend = Frontend::with_partitions(config, doors.clone(), kept.clone(), metrics.clone());
         if let Some(url) = &config.otlp_endpoint {
-            frontend.record(Spans::new(url)?);
+            frontend.enable_spans(SpanExporter::new(url)?);
         }
         let (stop, stopped) = watch::channel(false);
         let reloader = Reloader::default();
-        tokio::spawn(reloader.clone().keep(kept.clone(), metrics.clone(), stopped.clone()));
+        tokio::spawn(reloader.clone().run(kept.clone(), metrics.clone(), stopped.clone()));
         if config.uses_data_dir() {
-            tokio::spawn(follow_disk(config.data_dir.clone(), metrics.clone(), stopped.clone()));
+            tokio::spawn(sample_disk_space(config.data_dir.clone(), metrics.clone(), stopped.clone()));
         }
         let for_operators = for_operators.map(|(listener, _)| listener);
-        let server =
-            tokio::spawn(serve(listener, for_operators, frontend.clone(), forwarder, Bounds::new(config), stopped));
+        let server = tokio::spawn(serve(
+            listener,
+            for_operators,
+            frontend.clone(),
+            forwarder,
+            ConnectionLimits::new(config),
+            stopped,
+        ));
         let clock = SystemClock::new();
-        tokio::spawn(follow_overview(frontend.clone(), move || clock.now().wall));
+        tokio::spawn(sample_overview(frontend.clone(), move || clock.now().wall));
         let shutdown_timeout = Duration::from_millis(config.shutdown_timeout_ms);
         let (sender, phase) = watch::channel(Phase::Loading);
         let server = Some(server);
@@ -243,7 +249,7 @@ async fn serve(
     for_operators: Option<TcpListener>,
     frontend: Frontend,
     forwarder: Option<Forwarder>,
-    bounds: Bounds,
+    bounds: ConnectionLimits,
     stopped: watch::Receiver<bool>,
 ) {
     let operators = async {
@@ -253,12 +259,12 @@ async fn serve(
     };
     let spans = async {
         if let Some(spans) = frontend.spans() {
-            spans.send_again_and_again(stopped.clone()).await;
+            spans.export_periodically(stopped.clone()).await;
         }
     };
     tokio::join!(serve_connections(listener, frontend.clone(), forwarder, bounds, stopped.clone()), operators, spans);
     if let Some(spans) = frontend.spans() {
-        spans.send_last().await;
+        spans.flush().await;
     }
 }
 
@@ -319,7 +325,7 @@ impl Handle {
 
     /// Whether every writer responds within `writer_timeout_ms`.
     pub async fn gets_on(&self) -> bool {
-        self.frontend.gets_on().await
+        self.frontend.is_responsive().await
     }
 
     /// Returns a trigger for reloading the token and certificate files.
@@ -360,7 +366,7 @@ fn ended_silently() -> Failure {
 struct Run {
     config: Config,
     store: Box<dyn Store>,
-    tenancy: Tenancy,
+    tenancy: RouteRegistration,
     parts: Parts,
 }
 
@@ -368,7 +374,7 @@ impl Run {
     fn run(self) {
         let Self { config, store, tenancy, parts: Parts { frontend, metrics, phase, .. } } = self;
         let loaded = || drop(phase.send_replace(Phase::Serving));
-        end(partitions::serve(&config, store, &tenancy, &metrics, loaded), &frontend, &phase);
+        end(partitions::run_partition(&config, store, &tenancy, &metrics, loaded), &frontend, &phase);
     }
 }
 

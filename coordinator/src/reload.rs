@@ -10,24 +10,26 @@ use std::{
 
 use tokio::sync::{Notify, watch};
 
-use crate::{access::Access, secure_file::Reloaded, store::etcd::Gateway, telemetry::metrics::Metrics, tls::Tls};
+use crate::{
+    access::Authenticator, secure_file::Reloaded, store::etcd::Gateway, telemetry::metrics::Metrics, tls::ServerTls,
+};
 
 /// How often the files are looked at.
 const EVERY: Duration = Duration::from_secs(5);
 /// What files say that may change.
 #[derive(Debug, Clone)]
-pub(crate) struct Kept {
-    pub(crate) access: Arc<Access>,
-    pub(crate) tls: Option<Arc<Tls>>,
+pub(crate) struct Credentials {
+    pub(crate) authenticator: Arc<Authenticator>,
+    pub(crate) tls: Option<Arc<ServerTls>>,
     /// Set once the etcd client exists.
     pub(crate) etcd: Arc<OnceLock<Arc<Gateway>>>,
 }
 
-impl Kept {
+impl Credentials {
     /// Takes over what is new, of each file that can be taken.
     fn reload(&self) -> Result<Reloaded, String> {
-        let tls = self.tls.as_ref().map_or(Ok(Reloaded::Same), |tls| tls.reload());
-        let access = self.access.reload();
+        let tls = self.tls.as_ref().map_or(Ok(Reloaded::Unchanged), |tls| tls.reload());
+        let access = self.authenticator.reload();
         let etcd = self.etcd.get().map_or(Ok(()), |gateway| gateway.reload_tls());
         tls.and(etcd).and(access)
     }
@@ -45,7 +47,7 @@ impl Reloader {
     }
 
     /// Looks at the files until told to stop. What cannot be taken is told once.
-    pub(crate) async fn keep(self, kept: Kept, metrics: Arc<Metrics>, mut stop: watch::Receiver<bool>) {
+    pub(crate) async fn run(self, kept: Credentials, metrics: Arc<Metrics>, mut stop: watch::Receiver<bool>) {
         let mut told = None;
         loop {
             tokio::select! {
@@ -56,7 +58,7 @@ impl Reloader {
             let kept = kept.clone();
             let looked = tokio::task::spawn_blocking(move || kept.reload()).await;
             let problem = looked.unwrap_or_else(|e| Err(e.to_string())).err();
-            metrics.reloaded(problem.is_none());
+            metrics.record_reload(problem.is_none());
             if let Some(problem) = problem.as_ref().filter(|_| problem != told) {
                 tracing::error!(problem, "reload failed; the previous version of the file stays in effect");
             }

@@ -10,7 +10,7 @@ use std::{
 use ratified_protocol::{CallerName, token_of};
 use ring::rand::{SecureRandom as _, SystemRandom};
 
-use super::token_file::written_hash;
+use super::token_file::token_hash_hex;
 
 /// Generates a token and writes it to a new file with mode 600. Returns its `token_file` entry, with the permissions
 /// that a job of this name needs.
@@ -26,7 +26,7 @@ pub fn issue_token(name: &CallerName, out: &Path) -> io::Result<String> {
     let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(out)?;
     writeln!(file, "{token}")?;
     file.sync_all()?;
-    let hash = written_hash(&token);
+    let hash = token_hash_hex(&token);
     Ok(format!(
         "[[token]]\nname = \"{name}\"\nsha256 = [\"{hash}\"]\n# Permissions for a job of this name. Optional: \
          read, enlist, apply and operate (name patterns),\n# metrics and admin (true or false), and expires = \

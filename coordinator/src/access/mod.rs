@@ -1,5 +1,11 @@
-//! Who calls, and what it may do: a table of rights, looked up for every request. What follows from the rights is judged
-//! by `ratified-protocol`.
+//! Authenticates callers, and looks up their permissions. `ratified-protocol` decides what those permissions allow.
+//!
+//! 1. `ratifyd token` creates a token and prints its hash (`issue_token.rs`).
+//! 2. An operator lists the hash, or a certificate's name, with its permissions in `token_file` (`token_file.rs`).
+//! 3. For each request, [`Authenticator`] maps the bearer token or the client certificate to a [`Caller`].
+//! 4. The request counts against that caller's rate limit (`rate_limit.rs`).
+//!
+//! Without `token_file`, every caller has all permissions.
 
 mod issue_token;
 mod rate_limit;
@@ -12,14 +18,14 @@ use std::{
 };
 
 pub use issue_token::issue_token;
-use rate_limit::Quota;
+use rate_limit::RateLimit;
 use ratified_protocol::{CallerName, Grants, Rights, WallTime, WhoAmIAnswer, check_token};
-use token_file::Table;
+use token_file::TokenFile;
 
 use crate::{
     config::{Config, ConfigError},
-    secure_file::{Reloaded, WRITTEN_IN},
-    tls::{Presented, Tls},
+    secure_file::{Reloaded, SETTLE_TIME},
+    tls::{CertificateNames, ServerTls},
 };
 
 /// Somebody who calls.
@@ -29,18 +35,18 @@ pub(crate) struct Caller {
     name: Option<CallerName>,
     /// From when on its credential counts no more.
     expires: Option<WallTime>,
-    rights: Rights,
-    quota: Option<Quota>,
+    permissions: Rights,
+    rate_limit: Option<RateLimit>,
 }
 
 impl Caller {
-    fn anybody() -> Self {
-        Self { name: None, expires: None, rights: Grants::all().into(), quota: None }
+    fn unrestricted() -> Self {
+        Self { name: None, expires: None, permissions: Grants::all().into(), rate_limit: None }
     }
 
     /// Whether it may send another request now.
-    pub(crate) fn is_within_quota(&self) -> bool {
-        self.quota.as_ref().is_none_or(|quota| quota.take(Instant::now()))
+    pub(crate) fn try_admit_request(&self) -> bool {
+        self.rate_limit.as_ref().is_none_or(|quota| quota.try_acquire(Instant::now()))
     }
 
     fn has_expired(&self, now: impl Fn() -> WallTime) -> bool {
@@ -53,23 +59,23 @@ impl Caller {
     }
 
     /// What it may do.
-    pub(crate) const fn rights(&self) -> &Rights {
-        &self.rights
+    pub(crate) const fn permissions(&self) -> &Rights {
+        &self.permissions
     }
 
     /// What it is told about itself.
-    pub(crate) fn describe(&self) -> WhoAmIAnswer {
-        WhoAmIAnswer::new(self.name.clone(), self.expires, self.rights.granted().clone())
+    pub(crate) fn who_am_i(&self) -> WhoAmIAnswer {
+        WhoAmIAnswer::new(self.name.clone(), self.expires, self.permissions.granted().clone())
     }
 }
 
 /// Why a caller is not known. What is said tells nobody more than it sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Stranger {
+pub(crate) enum AuthError {
     /// It did not say who it is.
-    Silent,
+    MissingCredential,
     /// What it said is no credential, or none that counts.
-    Unknown(&'static str),
+    InvalidCredential(&'static str),
 }
 
 /// Validates the token and server TLS files, for example before a restart.
@@ -77,41 +83,42 @@ pub(crate) enum Stranger {
 /// # Errors
 /// A file is unreadable or invalid.
 pub fn check_files(config: &Config) -> Result<(), ConfigError> {
-    Tls::load(config)?;
-    Access::load(config).map(drop)
+    ServerTls::load(config)?;
+    Authenticator::load(config).map(drop)
 }
 
 /// Who may do what, as far as that is kept: what the file says, and always what is in force.
 #[derive(Debug)]
-pub(crate) struct Access {
+pub(crate) struct Authenticator {
     kept: Option<Kept>,
-    anybody: Arc<Caller>,
+    unrestricted_caller: Arc<Caller>,
 }
 
 #[derive(Debug)]
 struct Kept {
     file: PathBuf,
-    table: RwLock<Arc<Table>>,
+    table: RwLock<Arc<TokenFile>>,
 }
 
 impl Kept {
-    fn table(&self) -> Arc<Table> {
+    fn table(&self) -> Arc<TokenFile> {
         self.table.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 }
 
-impl Access {
+impl Authenticator {
     /// What `token_file` says; without one everybody may do everything.
     ///
     /// # Errors
     /// What is wrong with the file, with the line and the field; the operator must mend it.
     pub(crate) fn load(config: &Config) -> Result<Self, ConfigError> {
         let kept = |file: &PathBuf| {
-            let table = Table::load(file, None).map_err(|problem| ConfigError::of_file("token_file", problem))?;
+            let table =
+                TokenFile::load(file, None).map_err(|problem| ConfigError::unusable_value("token_file", problem))?;
             Ok(table.map(|table| Kept { file: file.clone(), table: RwLock::new(Arc::new(table)) }))
         };
         let kept = config.token_file.as_ref().map(kept).transpose()?.flatten();
-        Ok(Self { kept, anybody: Arc::new(Caller::anybody()) })
+        Ok(Self { kept, unrestricted_caller: Arc::new(Caller::unrestricted()) })
     }
 
     /// Whether callers must authenticate.
@@ -120,8 +127,8 @@ impl Access {
     }
 
     /// The caller of a call that needs no credential.
-    pub(crate) fn anybody(&self) -> Arc<Caller> {
-        self.anybody.clone()
+    pub(crate) fn unrestricted_caller(&self) -> Arc<Caller> {
+        self.unrestricted_caller.clone()
     }
 
     /// Looks whether the file says something new, and puts that in force.
@@ -129,41 +136,43 @@ impl Access {
     /// # Errors
     /// What is wrong with the file; what was in force still is.
     pub(crate) fn reload(&self) -> Result<Reloaded, String> {
-        let Some(kept) = &self.kept else { return Ok(Reloaded::Same) };
-        let look = |known: &Table| Table::load(&kept.file, Some(known));
+        let Some(kept) = &self.kept else { return Ok(Reloaded::Unchanged) };
+        let look = |known: &TokenFile| TokenFile::load(&kept.file, Some(known));
         let in_force = kept.table();
         let first = look(&in_force);
         if matches!(first, Ok(None)) {
-            return Ok(Reloaded::Same);
+            return Ok(Reloaded::Unchanged);
         }
-        std::thread::sleep(WRITTEN_IN);
+        std::thread::sleep(SETTLE_TIME);
         let Some(table) = (match first {
             // Still as it was a moment ago: it is written. Else the next look takes it.
             Ok(Some(table)) => look(&table)?.is_none().then_some(table),
             _ => look(&in_force)?,
         }) else {
-            return Ok(Reloaded::Same);
+            return Ok(Reloaded::Unchanged);
         };
-        let callers = table.callers();
+        let callers = table.caller_count();
         *kept.table.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(table);
         tracing::info!(file = %kept.file.display(), callers, "reloaded token_file");
-        Ok(Reloaded::New)
+        Ok(Reloaded::Changed)
     }
 
     /// Who calls with this `Authorization`.
     ///
     /// # Errors
     /// It is not known, and must not be told anything.
-    pub(crate) fn identify(
+    pub(crate) fn authenticate_token(
         &self,
         authorization: Option<&[u8]>,
         now: impl Fn() -> WallTime,
-    ) -> Result<Arc<Caller>, Stranger> {
-        let Some(kept) = &self.kept else { return Ok(self.anybody.clone()) };
-        let token = bearer(authorization.ok_or(Stranger::Silent)?)?;
-        let Some(caller) = kept.table().of_token(token) else { return Err(Stranger::Unknown(unknown(token))) };
+    ) -> Result<Arc<Caller>, AuthError> {
+        let Some(kept) = &self.kept else { return Ok(self.unrestricted_caller.clone()) };
+        let token = bearer(authorization.ok_or(AuthError::MissingCredential)?)?;
+        let Some(caller) = kept.table().caller_by_token(token) else {
+            return Err(AuthError::InvalidCredential(unknown(token)));
+        };
         if caller.has_expired(now) {
-            Err(Stranger::Unknown("the token has expired; request a new one from the operator"))
+            Err(AuthError::InvalidCredential("the token has expired; request a new one from the operator"))
         } else {
             Ok(caller)
         }
@@ -173,27 +182,29 @@ impl Access {
     ///
     /// # Errors
     /// It is not known, and must not be told anything.
-    pub(crate) fn identify_certificate(
+    pub(crate) fn authenticate_certificate(
         &self,
-        presented: &Presented,
+        presented: &CertificateNames,
         now: impl Fn() -> WallTime,
-    ) -> Result<Arc<Caller>, Stranger> {
+    ) -> Result<Arc<Caller>, AuthError> {
         const UNKNOWN: &str =
             "no URI or DNS name of the client certificate is in token_file; add a [[certificate]] entry";
-        let Some(kept) = &self.kept else { return Ok(self.anybody.clone()) };
-        let caller = kept.table().of_certificate(presented).ok_or(Stranger::Unknown(UNKNOWN))?;
+        let Some(kept) = &self.kept else { return Ok(self.unrestricted_caller.clone()) };
+        let caller = kept.table().caller_by_certificate(presented).ok_or(AuthError::InvalidCredential(UNKNOWN))?;
         if caller.has_expired(now) {
-            Err(Stranger::Unknown("the certificate's entry in token_file has expired; update its expires field"))
+            Err(AuthError::InvalidCredential(
+                "the certificate's entry in token_file has expired; update its expires field",
+            ))
         } else {
             Ok(caller)
         }
     }
 }
 
-fn bearer(authorization: &[u8]) -> Result<&[u8], Stranger> {
+fn bearer(authorization: &[u8]) -> Result<&[u8], AuthError> {
     let scheme_and_token = authorization.split_at_checked("Bearer ".len());
     let token = scheme_and_token.filter(|(scheme, _)| scheme.eq_ignore_ascii_case(b"Bearer ")).map(|(_, token)| token);
-    token.ok_or(Stranger::Unknown("Authorization: must be `Bearer` and a token"))
+    token.ok_or(AuthError::InvalidCredential("Authorization: must be `Bearer` and a token"))
 }
 
 fn unknown(token: &[u8]) -> &'static str {

@@ -2,18 +2,18 @@ use std::fs;
 
 use ratified_protocol::{Act, token_of};
 
-use super::{token_file::written_hash, *};
+use super::{token_file::token_hash_hex, *};
 
 fn token(number: u8) -> String {
     token_of(&[number; 32])
 }
 
 fn hash(number: u8) -> String {
-    written_hash(&token(number))
+    token_hash_hex(&token(number))
 }
 
-fn parse(text: &str) -> Result<Table, String> {
-    Table::parse(text.as_bytes())
+fn parse(text: &str) -> Result<TokenFile, String> {
+    TokenFile::parse(text.as_bytes())
 }
 
 #[test]
@@ -23,12 +23,12 @@ fn a_token_is_known_by_its_hash() {
     let table = parse(&format!("[[token]]\nname = \"a\"\nsha256 = [\"{}\", \"{}\"]\nread = [\"x\"]", hash(1), hash(2)));
     let table = table.unwrap();
     for (number, is_known) in [(1, true), (2, true), (3, false)] {
-        assert_eq!(table.of_token(token(number).as_bytes()).is_some(), is_known, "{number}");
+        assert_eq!(table.caller_by_token(token(number).as_bytes()).is_some(), is_known, "{number}");
     }
-    assert!(table.of_token(b"").is_none() && table.of_token(&[0; 32]).is_none());
-    let caller = table.of_token(token(1).as_bytes()).unwrap();
-    assert!(caller.rights().check(Act::Read(&"x".parse().unwrap())).is_ok());
-    assert_eq!(caller.describe().name, Some("a".parse().unwrap()));
+    assert!(table.caller_by_token(b"").is_none() && table.caller_by_token(&[0; 32]).is_none());
+    let caller = table.caller_by_token(token(1).as_bytes()).unwrap();
+    assert!(caller.permissions().check(Act::Read(&"x".parse().unwrap())).is_ok());
+    assert_eq!(caller.who_am_i().name, Some("a".parse().unwrap()));
 }
 
 #[test]
@@ -107,11 +107,13 @@ fn a_file_that_cannot_be_taken_changes_nothing() {
     };
     write(1);
     let config = Config { token_file: Some(file.clone()), ..Config::default() };
-    let access = Access::load(&config).unwrap();
+    let access = Authenticator::load(&config).unwrap();
     let who = |number: u8| {
-        access.identify(Some(format!("Bearer {}", token(number)).as_bytes()), || WallTime::from_unix_millis(0)).is_ok()
+        access
+            .authenticate_token(Some(format!("Bearer {}", token(number)).as_bytes()), || WallTime::from_unix_millis(0))
+            .is_ok()
     };
-    assert_eq!(access.reload(), Ok(Reloaded::Same));
+    assert_eq!(access.reload(), Ok(Reloaded::Unchanged));
     for broken in ["", "[[token]]", "x"] {
         fs::write(&file, broken).unwrap();
         assert!(access.reload().unwrap_err().starts_with(&format!("{}: ", file.display())), "{broken}");
@@ -120,7 +122,7 @@ fn a_file_that_cannot_be_taken_changes_nothing() {
     fs::remove_file(&file).unwrap();
     assert!(access.reload().is_err() && who(1));
     write(2);
-    assert_eq!(access.reload(), Ok(Reloaded::New));
+    assert_eq!(access.reload(), Ok(Reloaded::Changed));
     assert!(who(2) && !who(1), "a token that was removed must not live on");
 }
 
@@ -130,28 +132,35 @@ fn a_caller_is_known_by_a_whole_token_that_has_not_expired() {
     let file = directory.path().join("tokens.toml");
     let text = format!("[[token]]\nname = \"a\"\nsha256 = [\"{}\"]\nexpires = 1970-01-01T00:00:01Z", hash(1));
     fs::write(&file, text).unwrap();
-    let access = Access::load(&Config { token_file: Some(file), ..Config::default() }).unwrap();
+    let access = Authenticator::load(&Config { token_file: Some(file), ..Config::default() }).unwrap();
     let at = |millis: u64, authorization: &str| {
-        access.identify(Some(authorization.as_bytes()), || WallTime::from_unix_millis(millis)).err()
+        access.authenticate_token(Some(authorization.as_bytes()), || WallTime::from_unix_millis(millis)).err()
     };
     let bearer = format!("bearer {}", token(1));
     assert_eq!(at(999, &bearer), None);
     assert_eq!(
         at(1000, &bearer),
-        Some(Stranger::Unknown("the token has expired; request a new one from the operator"))
+        Some(AuthError::InvalidCredential("the token has expired; request a new one from the operator"))
     );
     assert_eq!(
         at(0, &format!("Bearer {}", token(2))),
-        Some(Stranger::Unknown("unknown token; check that its hash is in this coordinator's token_file"))
+        Some(AuthError::InvalidCredential("unknown token; check that its hash is in this coordinator's token_file"))
     );
     for wrong in [bearer[..bearer.len() - 1].to_owned(), format!("{bearer} "), "Bearer ".to_owned()] {
-        let told = Stranger::Unknown("malformed token; check that it was copied completely");
+        let told = AuthError::InvalidCredential("malformed token; check that it was copied completely");
         assert_eq!(at(0, &wrong), Some(told), "{wrong}");
     }
     for wrong in [token(1), format!("Basic {}", token(1)), String::new()] {
-        assert_eq!(at(0, &wrong), Some(Stranger::Unknown("Authorization: must be `Bearer` and a token")), "{wrong}");
+        assert_eq!(
+            at(0, &wrong),
+            Some(AuthError::InvalidCredential("Authorization: must be `Bearer` and a token")),
+            "{wrong}"
+        );
     }
-    assert_eq!(access.identify(None, || WallTime::from_unix_millis(0)).err(), Some(Stranger::Silent));
+    assert_eq!(
+        access.authenticate_token(None, || WallTime::from_unix_millis(0)).err(),
+        Some(AuthError::MissingCredential)
+    );
 }
 
 #[test]
@@ -164,9 +173,9 @@ fn a_made_token_is_known_by_what_was_printed_and_its_file_is_the_owners() {
     let token = written.strip_suffix('\n').unwrap();
     assert_eq!(check_token(token), Ok(()));
     assert_eq!(fs::metadata(&out).unwrap().mode() & 0o777, 0o600);
-    let caller = parse(&entry).unwrap().of_token(token.as_bytes()).unwrap();
+    let caller = parse(&entry).unwrap().caller_by_token(token.as_bytes()).unwrap();
     for (client, may_write) in [("orders", true), ("orders.7", true), ("orders2", false)] {
-        assert_eq!(caller.rights().check(Act::Write(&client.parse().unwrap())).is_ok(), may_write, "{client}");
+        assert_eq!(caller.permissions().check(Act::Write(&client.parse().unwrap())).is_ok(), may_write, "{client}");
     }
     assert!(issue_token(&"orders".parse().unwrap(), &out).is_err(), "a token that is there is never overwritten");
     assert_eq!(fs::read_to_string(&out).unwrap(), written);

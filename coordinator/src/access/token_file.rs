@@ -11,8 +11,8 @@ use serde::{
 use subtle::{Choice, ConstantTimeEq as _};
 use toml::{Spanned, value::Datetime};
 
-use super::{Caller, rate_limit::Quota};
-use crate::{config::ServerName, secure_file, secure_file::Privacy, tls::Presented};
+use super::{Caller, rate_limit::RateLimit};
+use crate::{config::ServerName, secure_file, secure_file::Sensitivity, tls::CertificateNames};
 
 /// Most hashes of one caller: the old token, the new one, and some room.
 const MAX_HASHES: usize = 4;
@@ -138,32 +138,32 @@ impl Entry {
     }
 
     fn into_caller(self) -> Caller {
-        let quota = self.requests_per_second.map(|per_second| Quota::new(per_second.get()));
+        let quota = self.requests_per_second.map(|per_second| RateLimit::new(per_second.get()));
         let Self { name, expires, read, write, enlist, apply, operate, metrics, admin, .. } = self;
         let grants = Grants { read, write, enlist, apply, operate, metrics, admin };
-        Caller { name: Some(name), expires, rights: grants.into(), quota }
+        Caller { name: Some(name), expires, permissions: grants.into(), rate_limit: quota }
     }
 }
 
 /// Who may do what.
 #[derive(Debug)]
-pub(crate) struct Table {
+pub(crate) struct TokenFile {
     /// The hash of the text it was read from.
     text: Hash,
     tokens: HashMap<Hash, (Hash, Arc<Caller>)>,
     uris: HashMap<String, Arc<Caller>>,
     dns: HashMap<String, Arc<Caller>>,
-    callers: usize,
+    caller_count: usize,
 }
 
-impl Table {
+impl TokenFile {
     /// Reads a table; `None` if the file says what the one in force was read from.
     ///
     /// # Errors
     /// What is wrong, with the file, the line and the field. It shows no token, whatever was written where.
     pub(super) fn load(path: &Path, in_force: Option<&Self>) -> Result<Option<Self>, String> {
         let in_file = |problem: String| format!("{}: {problem}", path.display());
-        let bytes = secure_file::read(path, Privacy::Public).map_err(|e| in_file(e.to_string()))?;
+        let bytes = secure_file::read(path, Sensitivity::Public).map_err(|e| in_file(e.to_string()))?;
         if in_force.is_some_and(|table| table.text == Hash::of(&bytes)) {
             return Ok(None);
         }
@@ -192,7 +192,7 @@ impl Table {
         let certificates =
             certificates.map(|(index, entry)| (Shows::Certificate, format!("certificate[{index}]"), entry));
         let (tokens_of, uris, dns) = Default::default();
-        let mut table = Self { text: Hash::of(bytes), tokens: tokens_of, uris, dns, callers: 0 };
+        let mut table = Self { text: Hash::of(bytes), tokens: tokens_of, uris, dns, caller_count: 0 };
         let mut names = HashMap::new();
         for (shows, at, entry) in tokens.chain(certificates) {
             let (span, entry) = (entry.span(), entry.into_inner());
@@ -212,7 +212,7 @@ impl Table {
     fn add(&mut self, mut entry: Entry) -> Result<(), &'static str> {
         let (hashes, uri, dns) = (mem::take(&mut entry.sha256), entry.uri.take(), entry.dns.take());
         let caller = Arc::new(entry.into_caller());
-        self.callers += 1;
+        self.caller_count += 1;
         for hash in hashes {
             if self.tokens.insert(hash, (hash, caller.clone())).is_some() {
                 return Err("sha256");
@@ -228,13 +228,13 @@ impl Table {
     }
 
     /// Whose certificate this is: its first name that the table has, URIs before DNS names.
-    pub(super) fn of_certificate(&self, presented: &Presented) -> Option<Arc<Caller>> {
+    pub(super) fn caller_by_certificate(&self, presented: &CertificateNames) -> Option<Arc<Caller>> {
         let by_uri = presented.uris().iter().find_map(|uri| self.uris.get(uri));
         by_uri.or_else(|| presented.dns().iter().find_map(|name| self.dns.get(name))).cloned()
     }
 
     /// Whose token this is. How long that takes tells nothing about the hashes that are kept.
-    pub(super) fn of_token(&self, token: &[u8]) -> Option<Arc<Caller>> {
+    pub(super) fn caller_by_token(&self, token: &[u8]) -> Option<Arc<Caller>> {
         const NOBODY: Hash = Hash([0; 32]);
         let hash = Hash::of(token);
         let found = self.tokens.get(&hash);
@@ -244,12 +244,12 @@ impl Table {
     }
 
     /// How many callers are named.
-    pub(super) const fn callers(&self) -> usize {
-        self.callers
+    pub(super) const fn caller_count(&self) -> usize {
+        self.caller_count
     }
 }
 
 /// The hash of a token as the table has it.
-pub(super) fn written_hash(token: &str) -> String {
+pub(super) fn token_hash_hex(token: &str) -> String {
     Hash::of(token.as_bytes()).0.iter().map(|byte| format!("{byte:02x}")).collect()
 }

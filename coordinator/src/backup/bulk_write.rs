@@ -4,7 +4,7 @@ use ratified_protocol::LoadNonce;
 use uuid::Uuid;
 
 use crate::store::{
-    Batch, Change, Claim, Contents, EmbeddedStore, Store, StoreError,
+    Batch, Change, Claim, EmbeddedStore, Store, StoreContents, StoreError,
     codec::{self, Meta},
 };
 
@@ -12,22 +12,22 @@ use crate::store::{
 const BATCH_BYTES: usize = 4 << 20;
 
 /// Writes all of it to a store that was loaded and is empty; `wrote` is told how many records are durable by now.
-pub(crate) fn fill(
+pub(crate) fn write_contents(
     store: &mut EmbeddedStore,
-    contents: Contents,
+    contents: StoreContents,
     wrote: &mut dyn FnMut(u64),
 ) -> Result<(), StoreError> {
     // Nobody else can have the store.
     let claim = Claim { loads: 0, nonce: LoadNonce::new(Uuid::nil()) };
-    fill_after(store, claim, 0, contents, wrote)
+    write_contents_after(store, claim, 0, contents, wrote)
 }
 
-/// Like [`fill`], for a claimed store whose batch numbers continue after `last_batch`.
-pub(crate) fn fill_after(
+/// Like [`write_contents`], for a claimed store whose batch numbers continue after `last_batch`.
+pub(crate) fn write_contents_after(
     store: &mut dyn Store,
     claim: Claim,
     last_batch: u64,
-    contents: Contents,
+    contents: StoreContents,
     wrote: &mut dyn FnMut(u64),
 ) -> Result<(), StoreError> {
     let uptime = contents.part.uptime;

@@ -5,7 +5,7 @@ use std::path::Path;
 use ratified_core::{Limits, check_all};
 use ratified_protocol::StoreId;
 
-use super::read::{Map, read_records};
+use super::read::{RecordMap, read_records};
 use crate::{
     clock::SystemClock,
     store::{Batch, Claim, Store, StoreError, Visit, codec::Decoder},
@@ -45,7 +45,7 @@ pub struct Checked {
 /// The path cannot be read, is in use, needs migration, or is not a store.
 pub fn check(path: &Path) -> Result<Checked, StoreError> {
     match read_records(path) {
-        Ok(map) => Ok(check_map(map)),
+        Ok(map) => Ok(check_records(map)),
         Err(error @ (StoreError::Damaged { .. } | StoreError::Missing { .. })) => {
             let finding = Finding { problem: error.to_string(), remedy: RESTORE };
             Ok(Checked { store: None, records: 0, findings: vec![finding] })
@@ -55,7 +55,7 @@ pub fn check(path: &Path) -> Result<Checked, StoreError> {
 }
 
 /// Checks what a store holds.
-pub(crate) fn check_map(map: Map) -> Checked {
+pub(crate) fn check_records(map: RecordMap) -> Checked {
     let mut decoder = Decoder::default();
     let unreadable = map.iter().filter_map(|(key, value)| decoder.decode(key, value).err());
     let findings: Vec<_> =
@@ -71,7 +71,7 @@ pub(crate) fn check_map(map: Map) -> Checked {
 }
 
 /// Loads it as a coordinator would, but for what that writes.
-fn load(map: Map) -> Result<StoreId, Finding> {
+fn load(map: RecordMap) -> Result<StoreId, Finding> {
     let (clock, room) = (SystemClock::new(), Room { requests: 1, bytes: 1 });
     let loaded = writer::load(&mut Unwritten(map), Limits::default(), room, &clock, Drawn::at_random());
     let loaded = loaded.map_err(|error| match error {
@@ -85,7 +85,7 @@ fn load(map: Map) -> Result<StoreId, Finding> {
 }
 
 /// What was read, and nothing that is written.
-struct Unwritten(Map);
+struct Unwritten(RecordMap);
 
 impl Store for Unwritten {
     fn load(&mut self, visit: &mut Visit<'_>) -> Result<(), StoreError> {

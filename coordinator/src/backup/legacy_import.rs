@@ -6,12 +6,12 @@ use ratified_protocol::{LoadNonce, StoreId};
 use uuid::Uuid;
 
 use super::{
-    bulk_write::fill,
-    check::check_map,
-    read::{Map, read_records},
+    bulk_write::write_contents,
+    check::check_records,
+    read::{RecordMap, read_records},
 };
 use crate::store::{
-    Contents, EmbeddedOptions, EmbeddedStore, Store as _, StoreError,
+    EmbeddedOptions, EmbeddedStore, Store as _, StoreContents, StoreError,
     codec::{self, Meta},
 };
 
@@ -20,10 +20,10 @@ use crate::store::{
 ///
 /// # Errors
 /// The records are damaged or inconsistent, or the disk failed.
-pub fn import_legacy(mut records: Map, dir: &Path, wrote: &mut dyn FnMut(u64)) -> Result<StoreId, StoreError> {
+pub fn import_legacy(mut records: RecordMap, dir: &Path, wrote: &mut dyn FnMut(u64)) -> Result<StoreId, StoreError> {
     let history = codec::encode_meta(&Meta::History(Vec::new()))?;
     records.insert(history.key.clone(), history.value.unwrap_or_default());
-    let mut contents = Contents::read(&records)?;
+    let mut contents = StoreContents::decode(&records)?;
     let id = contents.store.clone();
     // The old release drew no nonces, so no client can hold one that contradicts this.
     contents.history = vec![(id.newest_loads(), LoadNonce::new(Uuid::new_v4()))];
@@ -31,7 +31,7 @@ pub fn import_legacy(mut records: Map, dir: &Path, wrote: &mut dyn FnMut(u64)) -
     let options = EmbeddedOptions { cluster_id: Some(id.cluster_id()), ..EmbeddedOptions::new(dir) };
     let mut store = EmbeddedStore::open(options)?;
     store.load(&mut |_, _| Ok(()))?;
-    fill(&mut store, contents, wrote)?;
+    write_contents(&mut store, contents, wrote)?;
     drop(store);
 
     let written = read_records(dir)?;
@@ -41,7 +41,7 @@ pub fn import_legacy(mut records: Map, dir: &Path, wrote: &mut dyn FnMut(u64)) -
         return Err(StoreError::damaged(codec::place(key), "the converted record differs from the original"));
     }
     drop(records);
-    match check_map(written).findings.into_iter().next() {
+    match check_records(written).findings.into_iter().next() {
         Some(finding) => Err(StoreError::damaged(format!("store {id}"), finding.problem)),
         None => Ok(id),
     }

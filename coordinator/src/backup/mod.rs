@@ -14,6 +14,10 @@
 //!
 //! `ratified_core::Restoration` makes these changes to the records.
 
+// Backup:  `stream.rs` sends a snapshot of the store at a limited rate.
+// Restore: `restore.rs` reads the backup (`read.rs`), writes a new store (`bulk_write.rs`) and checks it (`check.rs`).
+// Import:  `legacy_import.rs` writes the records that `ratifyd-migrate` has read from an old format.
+
 mod bulk_write;
 mod check;
 mod legacy_import;
@@ -21,13 +25,13 @@ mod read;
 mod restore;
 mod stream;
 
-pub(crate) use bulk_write::fill;
+pub(crate) use bulk_write::write_contents;
 #[cfg(feature = "postgres")]
-pub(crate) use bulk_write::fill_after;
-pub(crate) use check::check_map;
+pub(crate) use bulk_write::write_contents_after;
+pub(crate) use check::check_records;
 pub use check::{Checked, Finding, check};
 #[doc(hidden)]
 pub use legacy_import::import_legacy;
-pub(crate) use restore::restoration;
+pub(crate) use restore::new_restoration;
 pub use restore::{RestoreError, Restored, restore};
-pub(crate) use stream::{Progress, send};
+pub(crate) use stream::{StreamControl, stream_snapshot};

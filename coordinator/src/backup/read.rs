@@ -15,17 +15,17 @@ use crate::store::{EmbeddedStore, StoreError};
 const READ_BYTES: usize = 1 << 20;
 
 /// What a store held, by key.
-pub(crate) type Map = BTreeMap<Vec<u8>, Vec<u8>>;
+pub(crate) type RecordMap = BTreeMap<Vec<u8>, Vec<u8>>;
 
 /// Reads all of it: nothing is given out before it was found whole.
 ///
 /// # Errors
 /// It cannot be read, or is not what was written.
-pub(super) fn read_records(from: &Path) -> Result<Map, StoreError> {
+pub(super) fn read_records(from: &Path) -> Result<RecordMap, StoreError> {
     let file = |source| StoreError::File { action: "open", path: from.to_owned(), source };
     let found = std::fs::metadata(from).map_err(file)?;
     if found.is_dir() {
-        let mut map = Map::new();
+        let mut map = RecordMap::new();
         EmbeddedStore::read_copy(from, &mut |key, value| {
             map.insert(key.to_vec(), value.to_vec());
             Ok(())
@@ -38,10 +38,10 @@ pub(super) fn read_records(from: &Path) -> Result<Map, StoreError> {
     read_backup(from, File::open(from).map_err(file)?).map(|(map, _)| map)
 }
 
-fn read_backup(path: &Path, mut file: File) -> Result<(Map, BackupSummary), StoreError> {
+fn read_backup(path: &Path, mut file: File) -> Result<(RecordMap, BackupSummary), StoreError> {
     let damaged =
         |problem: &dyn std::fmt::Display| StoreError::damaged(path.display().to_string(), problem.to_string());
-    let (mut map, mut reader, mut buffer) = (Map::new(), BackupReader::new(), vec![0; READ_BYTES]);
+    let (mut map, mut reader, mut buffer) = (RecordMap::new(), BackupReader::new(), vec![0; READ_BYTES]);
     loop {
         let read = file.read(&mut buffer);
         let read = read.map_err(|source| StoreError::File { action: "read", path: path.to_owned(), source })?;

@@ -11,13 +11,13 @@ use thiserror::Error;
 use uuid::Uuid;
 
 use super::{
-    bulk_write::fill,
+    bulk_write::write_contents,
     check::{Finding, check},
     read::read_records,
 };
 use crate::{
     clock::{Clock as _, SystemClock},
-    store::{Contents, EmbeddedOptions, EmbeddedStore, Store as _, StoreError, log},
+    store::{EmbeddedOptions, EmbeddedStore, Store as _, StoreContents, StoreError, log},
 };
 
 /// Where the store is made; its name says to whoever finds it that it was not finished.
@@ -79,8 +79,8 @@ pub struct Restored {
 /// See [`RestoreError`].
 pub fn restore(from: &Path, data_dir: &Path) -> Result<Restored, RestoreError> {
     refuse_used(data_dir)?;
-    let read = Contents::read(read_records(from)?)?;
-    let restoration = restoration(&read)?;
+    let read = StoreContents::decode(read_records(from)?)?;
+    let restoration = new_restoration(&read)?;
     let unfinished = data_dir.join(UNFINISHED);
     let made = make(read, &restoration, &unfinished);
     if made.is_err() {
@@ -88,7 +88,7 @@ pub fn restore(from: &Path, data_dir: &Path) -> Result<Restored, RestoreError> {
         let _ = fs::remove_dir_all(&unfinished);
     }
     let restored = made?;
-    EmbeddedStore::move_up(&unfinished, data_dir)?;
+    EmbeddedStore::move_to_parent(&unfinished, data_dir)?;
     Ok(restored)
 }
 
@@ -96,22 +96,22 @@ pub fn restore(from: &Path, data_dir: &Path) -> Result<Restored, RestoreError> {
 ///
 /// # Errors
 /// See [`LineageFull`].
-pub(crate) fn restoration(of: &Contents) -> Result<Restoration, LineageFull> {
+pub(crate) fn new_restoration(of: &StoreContents) -> Result<Restoration, LineageFull> {
     let (now, incarnation) = (SystemClock::new().now().wall, Incarnation::new(Uuid::new_v4()));
     let owner = ShortText::try_from(OWNER.to_owned()).unwrap_or_default();
     Restoration::new(of.store.clone(), of.lineage.clone(), now, incarnation, owner)
 }
 
 /// Makes the store, and reads it back.
-fn make(read: Contents, restoration: &Restoration, dir: &Path) -> Result<Restored, RestoreError> {
+fn make(read: StoreContents, restoration: &Restoration, dir: &Path) -> Result<Restored, RestoreError> {
     let mut store = EmbeddedStore::open(EmbeddedOptions::new(dir))?;
     store.load(&mut |_, _| Ok(()))?;
     let cluster_id =
         store.cluster_id().ok_or_else(|| StoreError::refused("the restore", "the new store has no cluster id"))?;
     let from = read.store.clone();
     let made = StoreId::new(cluster_id, Restoration::loads(from.newest_loads()));
-    let (contents, held) = read.restored(restoration, made, LoadNonce::new(Uuid::new_v4()));
-    fill(&mut store, contents, &mut |_| {})?;
+    let (contents, held) = read.into_restored(restoration, made, LoadNonce::new(Uuid::new_v4()));
+    write_contents(&mut store, contents, &mut |_| {})?;
     drop(store);
     match check(dir)?.findings.into_iter().next() {
         Some(finding) => Err(RestoreError::Refused(finding)),
@@ -121,7 +121,7 @@ fn make(read: Contents, restoration: &Restoration, dir: &Path) -> Result<Restore
 
 fn refuse_used(dir: &Path) -> Result<(), RestoreError> {
     log::legacy::ensure_migrated(dir)?;
-    let entries = match log::entries(dir) {
+    let entries = match log::list_data_dir(dir) {
         Err(StoreError::File { source, .. }) if source.kind() == io::ErrorKind::NotFound => return Ok(()),
         entries => entries?,
     };

@@ -15,21 +15,21 @@ use crate::store::{Frozen, StoreError};
 const PIECE_BYTES: usize = 256 * 1024;
 
 /// How a backup gets on.
-pub(crate) struct Progress<'a> {
+pub(crate) struct StreamControl<'a> {
     /// At most so many bytes of the store are read in a second.
     pub(crate) bytes_per_second: u64,
     /// Whether there is a reason to end it.
-    pub(crate) is_over: &'a dyn Fn() -> bool,
+    pub(crate) is_cancelled: &'a dyn Fn() -> bool,
 }
 
 /// Sends a backup of what was frozen to whoever takes the pieces; gives the number of its bytes.
 ///
 /// # Errors
 /// It is not whole: nobody takes the pieces any more, the coordinator stops, or the store cannot be read.
-pub(crate) fn send(
+pub(crate) fn stream_snapshot(
     mut frozen: Box<dyn Frozen>,
     header: &BackupHeader,
-    progress: &Progress<'_>,
+    progress: &StreamControl<'_>,
     pieces: &mpsc::Sender<io::Result<Bytes>>,
 ) -> Result<u64, StoreError> {
     let mut writer = BackupWriter::new(header);
@@ -41,7 +41,7 @@ pub(crate) fn send(
     };
     let mut rate = Rate { bytes_per_second: progress.bytes_per_second.max(1), next: Instant::now() };
     let mut pace = |bytes| {
-        if (progress.is_over)() {
+        if (progress.is_cancelled)() {
             return Err(StoreError::refused("a backup", "the coordinator is shutting down"));
         }
         if pieces.is_closed() {
@@ -110,8 +110,8 @@ mod tests {
             if !is_over {
                 taken.close();
             }
-            let progress = Progress { bytes_per_second: u64::MAX, is_over: &|| is_over };
-            send(frozen(), &header(), &progress, &pieces).unwrap_err().to_string()
+            let progress = StreamControl { bytes_per_second: u64::MAX, is_cancelled: &|| is_over };
+            stream_snapshot(frozen(), &header(), &progress, &pieces).unwrap_err().to_string()
         };
         assert_eq!(run(true), "a backup was rejected: the coordinator is shutting down");
         assert_eq!(run(false), "a backup was rejected: the client disconnected");
@@ -120,8 +120,8 @@ mod tests {
     #[test]
     fn a_backup_is_sent_as_it_is_read_back() {
         let (pieces, mut taken) = mpsc::channel(64);
-        let progress = Progress { bytes_per_second: u64::MAX, is_over: &|| false };
-        let sent = send(frozen(), &header(), &progress, &pieces).unwrap();
+        let progress = StreamControl { bytes_per_second: u64::MAX, is_cancelled: &|| false };
+        let sent = stream_snapshot(frozen(), &header(), &progress, &pieces).unwrap();
         drop(pieces);
         let (mut reader, mut keys) = (BackupReader::new(), Vec::new());
         while let Some(piece) = taken.blocking_recv() {

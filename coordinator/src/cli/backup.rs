@@ -4,7 +4,7 @@ use std::{path::Path, process::ExitCode};
 
 use ratified_coordinator::backup;
 
-use super::{EXIT_START, EXIT_STORAGE, refuse};
+use super::{EXIT_START, EXIT_STORAGE, exit_with_error};
 
 /// `check-store`: something is not as a coordinator leaves it.
 const EXIT_FINDINGS: u8 = 1;
@@ -15,7 +15,7 @@ const EXIT_UNREADABLE: u8 = 3;
 pub(super) fn restore(from: &Path, data_dir: &Path) -> ExitCode {
     let restored = match backup::restore(from, data_dir) {
         Ok(restored) => restored,
-        Err(e) => return refuse(if e.is_of_the_disk() { EXIT_STORAGE } else { EXIT_START }, &e.to_string()),
+        Err(e) => return exit_with_error(if e.is_of_the_disk() { EXIT_STORAGE } else { EXIT_START }, &e.to_string()),
     };
     println!("restored {} as a new store, {}, in {}", restored.from, restored.store, data_dir.display());
     match restored.clients {
@@ -37,7 +37,7 @@ pub(super) fn restore(from: &Path, data_dir: &Path) -> ExitCode {
 pub(super) fn check(path: &Path) -> ExitCode {
     let checked = match backup::check(path) {
         Ok(checked) => checked,
-        Err(e) => return refuse(EXIT_UNREADABLE, &e.to_string()),
+        Err(e) => return exit_with_error(EXIT_UNREADABLE, &e.to_string()),
     };
     for finding in &checked.findings {
         println!("{}\n  {}", finding.problem, finding.remedy);

@@ -13,7 +13,7 @@ use ratified_coordinator::{
 };
 use tokio::runtime::Runtime;
 
-use super::{EXIT_START, EXIT_STORAGE, Settings, print_warnings, refuse, remote_store};
+use super::{EXIT_START, EXIT_STORAGE, Settings, exit_with_error, print_warnings, remote_store};
 
 /// How often it is told how far a step is.
 const TELL: Duration = Duration::from_secs(1);
@@ -43,7 +43,7 @@ pub(super) struct Direction {
 }
 
 /// Moves the state.
-pub(super) fn relocate(direction: &Direction, settings: &Settings) -> ExitCode {
+pub(super) fn migrate(direction: &Direction, settings: &Settings) -> ExitCode {
     carry_out(settings, |config, runtime, tell| {
         let (store_key, moved) = match direction {
             Direction { to_etcd: true, .. } => ("etcd", runtime.block_on(migration::to_etcd(config, tell))),
@@ -63,7 +63,7 @@ pub(super) fn relocate(direction: &Direction, settings: &Settings) -> ExitCode {
 /// Resumes a store that has lost writes.
 pub(super) fn accept_restore(is_sure: bool, settings: &Settings) -> ExitCode {
     if !is_sure {
-        return refuse(EXIT_START, MEANING);
+        return exit_with_error(EXIT_START, MEANING);
     }
     carry_out(settings, |config, runtime, tell| {
         let accepted = remote_store::accept_restore(config, runtime, tell)?;
@@ -88,11 +88,11 @@ fn carry_out(
             print_warnings(&sources, Vec::new());
             config
         }
-        Err(problem) => return refuse(EXIT_START, &problem),
+        Err(problem) => return exit_with_error(EXIT_START, &problem),
     };
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,
-        Err(e) => return refuse(EXIT_START, &format!("cannot start the async runtime: {e}")),
+        Err(e) => return exit_with_error(EXIT_START, &format!("cannot start the async runtime: {e}")),
     };
     let etcd = config.etcd.endpoints.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
     let mut told: Option<(Progress, Instant)> = None;
@@ -106,6 +106,6 @@ fn carry_out(
     };
     match what(&config, &runtime, &mut tell) {
         Ok(()) => ExitCode::SUCCESS,
-        Err(e) => refuse(if e.is_of_the_disk() { EXIT_STORAGE } else { EXIT_START }, &e.to_string()),
+        Err(e) => exit_with_error(if e.is_of_the_disk() { EXIT_STORAGE } else { EXIT_START }, &e.to_string()),
     }
 }

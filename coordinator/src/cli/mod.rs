@@ -128,25 +128,26 @@ pub(crate) fn run(cli: Cli) -> ExitCode {
                 }
                 print_warnings(&sources, warnings);
                 print!("{}", config.describe());
-                check_files(&config).map_or_else(|e| refuse(EXIT_START, &e.to_string()), |()| ExitCode::SUCCESS)
+                check_files(&config)
+                    .map_or_else(|e| exit_with_error(EXIT_START, &e.to_string()), |()| ExitCode::SUCCESS)
             }
-            Err(problem) => refuse(EXIT_START, &problem),
+            Err(problem) => exit_with_error(EXIT_START, &problem),
         },
         Command::Restore { from, data_dir } => backup::restore(&from, &data_dir),
         Command::CheckStore { path } => backup::check(&path),
-        Command::Move { direction, settings } => migration::relocate(&direction, &settings),
+        Command::Move { direction, settings } => migration::migrate(&direction, &settings),
         Command::AcceptRestore { yes, settings } => migration::accept_restore(yes, &settings),
         Command::Token { name, out } => match issue_token(&name, &out) {
             Ok(entry) => {
                 print!("{entry}");
                 ExitCode::SUCCESS
             }
-            Err(e) => refuse(EXIT_START, &format!("cannot write {}: {e}", out.display())),
+            Err(e) => exit_with_error(EXIT_START, &format!("cannot write {}: {e}", out.display())),
         },
         Command::Serve { settings, port_file, log_format } => match settings.resolve() {
             Ok((config, sources)) => {
                 if let Err(e) = log_to_stderr(log_format.into(), config.max_log_queue_bytes) {
-                    return refuse(EXIT_START, &format!("cannot start logging: {e}"));
+                    return exit_with_error(EXIT_START, &format!("cannot start logging: {e}"));
                 }
                 for warning in sources.warnings() {
                     tracing::warn!("{warning}");
@@ -158,7 +159,7 @@ pub(crate) fn run(cli: Cli) -> ExitCode {
                 flush_log();
                 code
             }
-            Err(problem) => refuse(EXIT_START, &problem),
+            Err(problem) => exit_with_error(EXIT_START, &problem),
         },
     }
 }
@@ -170,7 +171,7 @@ fn print_warnings(sources: &Sources, more: Vec<String>) {
     }
 }
 
-fn refuse(code: u8, problem: &str) -> ExitCode {
+fn exit_with_error(code: u8, problem: &str) -> ExitCode {
     say_last(&format!("ratifyd: {problem}"));
     ExitCode::from(code)
 }

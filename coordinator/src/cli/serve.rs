@@ -9,7 +9,7 @@ use std::{
 use ratified_coordinator::{Config, Coordinator, Handle, Reloader, StartError, Supervisor};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use super::{EXIT_START, EXIT_STORAGE, refuse};
+use super::{EXIT_START, EXIT_STORAGE, exit_with_error};
 
 /// All commands log under one target, by which operators can filter.
 const LOG_TARGET: &str = "ratifyd::cli";
@@ -17,7 +17,7 @@ const LOG_TARGET: &str = "ratifyd::cli";
 pub(super) fn serve(config: Config, port_file: Option<PathBuf>) -> ExitCode {
     let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
         Ok(runtime) => runtime,
-        Err(e) => return refuse(EXIT_START, &format!("cannot start the async runtime: {e}")),
+        Err(e) => return exit_with_error(EXIT_START, &format!("cannot start the async runtime: {e}")),
     };
     let code = runtime.block_on(serve_until_told(config, port_file.as_deref()));
     // The process ends with all its threads. A sync that never ends must not keep it, and who still asks etcd would panic in a runtime
@@ -29,11 +29,11 @@ pub(super) fn serve(config: Config, port_file: Option<PathBuf>) -> ExitCode {
 async fn serve_until_told(config: Config, port_file: Option<&Path>) -> ExitCode {
     let mut told = match Told::new() {
         Ok(told) => told,
-        Err(e) => return refuse(EXIT_START, &format!("cannot install signal handlers: {e}")),
+        Err(e) => return exit_with_error(EXIT_START, &format!("cannot install signal handlers: {e}")),
     };
     // A file that may grow no further (`ulimit -f`) is an error of the store, which says so, and no end without a word.
     if let Err(e) = signal(SignalKind::from_raw(rustix::process::Signal::XFSZ.as_raw())) {
-        return refuse(EXIT_START, &format!("cannot install signal handlers: {e}"));
+        return exit_with_error(EXIT_START, &format!("cannot install signal handlers: {e}"));
     }
     let mut handle = match Coordinator::listen(config).await {
         Ok(handle) => handle,
@@ -48,7 +48,7 @@ async fn serve_until_told(config: Config, port_file: Option<&Path>) -> ExitCode 
     if let Some(path) = port_file
         && let Err(e) = write_atomically(path, &addresses)
     {
-        return refuse(EXIT_STORAGE, &format!("cannot write {}: {e}", path.display()));
+        return exit_with_error(EXIT_STORAGE, &format!("cannot write {}: {e}", path.display()));
     }
     let reload = handle.reloader();
     tokio::select! {
@@ -98,7 +98,7 @@ impl Told {
 }
 
 fn refuse_start(error: &StartError) -> ExitCode {
-    refuse(if error.is_of_the_disk() { EXIT_STORAGE } else { EXIT_START }, &error.to_string())
+    exit_with_error(if error.is_of_the_disk() { EXIT_STORAGE } else { EXIT_START }, &error.to_string())
 }
 
 async fn stop(handle: Handle) -> ExitCode {
@@ -107,7 +107,7 @@ async fn stop(handle: Handle) -> ExitCode {
             tracing::info!(target: LOG_TARGET, "stopped");
             ExitCode::SUCCESS
         }
-        Err(failure) => refuse(EXIT_STORAGE, &failure.to_string()),
+        Err(failure) => exit_with_error(EXIT_STORAGE, &failure.to_string()),
     }
 }
 

@@ -6,34 +6,34 @@ use ratified_cluster::{FoldLimits, Keys, NodeId};
 
 use crate::{
     config::Config,
-    partitions::Doors,
-    store::etcd::{EtcdOptions, Gateway, Health},
+    partitions::PartitionTable,
+    store::etcd::{EtcdHealth, EtcdOptions, Gateway},
     telemetry::metrics::Metrics,
 };
 
 /// Who this node is, and what it works with.
 #[derive(Debug)]
-pub(super) struct Site {
+pub(super) struct NodeContext {
     /// As each partition is to keep to it.
     pub(super) config: Config,
     pub(super) gateway: Arc<Gateway>,
-    pub(super) health: Arc<Health>,
+    pub(super) health: Arc<EtcdHealth>,
     pub(super) keys: Keys,
     pub(super) node: NodeId,
     /// Where this node is reached.
     pub(super) url: String,
-    pub(super) doors: Arc<Doors>,
+    pub(super) partition_table: Arc<PartitionTable>,
     pub(super) metrics: Arc<Metrics>,
 }
 
-impl Site {
+impl NodeContext {
     pub(super) fn lease_ttl(&self) -> Duration {
         Duration::from_secs(self.config.etcd.lease_ttl_seconds)
     }
 
     /// How long a look at the cluster, or a word to it, is tried before something else is looked after: two members of etcd are
     /// asked.
-    pub(super) fn look_patience(&self) -> Duration {
+    pub(super) fn poll_timeout(&self) -> Duration {
         Duration::from_millis(self.config.etcd.request_timeout_ms) * 2
     }
 

@@ -5,10 +5,10 @@ use std::{sync::Arc, time::Duration};
 use ratified_cluster::{Fault, Partition, fault::Verdict};
 use tokio::time::sleep;
 
-use super::context::Site;
+use super::context::NodeContext;
 use crate::{
     config::Endpoint,
-    partitions::Door,
+    partitions::PartitionRoute,
     store::etcd::{Condition, DbSize, MemberStatus},
 };
 
@@ -16,7 +16,7 @@ use crate::{
 const MAX_STATUS_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Compacts periodically while this coordinator serves the first partition.
-pub(super) async fn compact(site: Arc<Site>) {
+pub(super) async fn compact_history(site: Arc<NodeContext>) {
     let interval = Duration::from_secs(site.config.etcd.compact_interval_seconds);
     if interval.is_zero() {
         return;
@@ -25,9 +25,9 @@ pub(super) async fn compact(site: Arc<Site>) {
         // One interval of history stays, for loads that read at a recent revision.
         let before = site.gateway.known();
         sleep(interval).await;
-        let is_responsible = matches!(site.doors.at(Partition::FIRST), Door::Open(_));
+        let is_responsible = matches!(site.partition_table.route(Partition::FIRST), PartitionRoute::Serving(_));
         let fault = if is_responsible { site.gateway.compact(before).await.err() } else { None };
-        site.health.set(Condition::Compaction, fault.as_ref().and_then(compaction_problem));
+        site.health.set_condition(Condition::Compaction, fault.as_ref().and_then(compaction_problem));
     }
 }
 
@@ -42,21 +42,21 @@ fn compaction_problem(fault: &Fault) -> Option<String> {
 }
 
 /// Checks every member's database size, alarms and identity periodically.
-pub(super) async fn monitor(site: Arc<Site>) {
+pub(super) async fn monitor_members(site: Arc<NodeContext>) {
     let (health, quota) = (&site.health, site.config.etcd.quota_bytes);
     loop {
-        let statuses = Statuses(site.gateway.statuses().await);
-        health.set(Condition::Endpoint, statuses.unusable());
+        let statuses = Statuses(site.gateway.member_statuses().await);
+        health.set_condition(Condition::Endpoint, statuses.unusable());
         // During an outage the last findings stand.
         if statuses.largest().is_some() || statuses.denied().is_some() {
-            health.set(Condition::SizeUnknown, statuses.denied());
-            health.set(Condition::Quota, statuses.nearly_full(quota));
-            health.set(Condition::Alarm, statuses.alarm());
+            health.set_condition(Condition::SizeUnknown, statuses.denied());
+            health.set_condition(Condition::Quota, statuses.nearly_full(quota));
+            health.set_condition(Condition::Alarm, statuses.alarm());
             let size = statuses.largest().map(|(_, size)| size).unwrap_or_default();
-            site.metrics.shared().iter().for_each(|metrics| metrics.measured(&size, quota));
+            site.metrics.cluster().iter().for_each(|metrics| metrics.set_etcd_size(&size, quota));
         }
         if let Ok(members) = site.gateway.member_count().await {
-            health.set(Condition::UnlistedMembers, statuses.unlisted(members));
+            health.set_condition(Condition::UnlistedMembers, statuses.unlisted(members));
         }
         sleep(MAX_STATUS_INTERVAL.min(site.lease_ttl() * 2)).await;
     }

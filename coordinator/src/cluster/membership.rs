@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use ratified_cluster::{Fault, Stop, announce::Announcing, kv::LeaseId, records::Member};
 
-use super::context::Site;
+use super::context::NodeContext;
 
 /// A failed step of the periodic exchange with etcd.
 #[derive(Debug, thiserror::Error)]
@@ -28,11 +28,11 @@ impl Membership {
     ///
     /// # Errors
     /// etcd did not answer, or refuses. The next call goes on.
-    pub(super) async fn keep(&mut self, site: &Site, member: Member) -> Result<(), PollError> {
+    pub(super) async fn renew(&mut self, site: &NodeContext, member: Member) -> Result<(), PollError> {
         // Where only the answers are lost, asking would keep the lease alive, and the others from taking over.
         if self.lease.is_some_and(|(_, renewed)| renewed.elapsed() >= site.lease_ttl()) {
             tracing::warn!("no lease renewal was confirmed within lease_ttl_seconds; abandoning the lease");
-            self.lose();
+            self.forget_lease();
         }
         if let Some((lease, renewed)) = self.lease
             && renewed.elapsed() >= site.lease_ttl() / 4
@@ -42,7 +42,7 @@ impl Membership {
                 self.lease = Some((lease, began));
             } else {
                 tracing::warn!("the etcd lease expired; rejoining the cluster");
-                self.lose();
+                self.forget_lease();
             }
         }
         let lease = match self.lease {
@@ -56,21 +56,21 @@ impl Membership {
         };
         if self.said.as_ref() != Some(&member) {
             let announcing = Announcing::new(&site.keys, site.node, &member, lease);
-            let announced = site.gateway.drive(announcing, site.look_patience()).await;
+            let announced = site.gateway.drive(announcing, site.poll_timeout()).await;
             // It is refused if the lease has run out meanwhile.
-            announced.inspect_err(|_| self.lose())?;
+            announced.inspect_err(|_| self.forget_lease())?;
             self.said = Some(member);
         }
         Ok(())
     }
 
     /// The lease is gone, as far as is known.
-    pub(super) fn lose(&mut self) {
+    pub(super) fn forget_lease(&mut self) {
         (self.lease, self.said) = (None, None);
     }
 
     /// This node lives no more.
-    pub(super) async fn leave(self, site: &Site) {
+    pub(super) async fn leave(self, site: &NodeContext) {
         if let Some((lease, _)) = self.lease
             && let Err(error) = site.gateway.revoke_lease(lease).await
         {

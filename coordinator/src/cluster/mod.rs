@@ -20,4 +20,4 @@ mod owned_partition;
 mod peer_client;
 
 pub(crate) use node::Node;
-pub(crate) use peer_client::{Brought, Errand, Relay};
+pub(crate) use peer_client::{ForwardedRequest, PeerClient, PeerResponse};

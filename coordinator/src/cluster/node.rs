@@ -22,16 +22,16 @@ use tokio::{
 use uuid::Uuid;
 
 use super::{
-    context::Site,
+    context::NodeContext,
     etcd_maintenance,
     membership::{Membership, PollError, poll_interval},
-    owned_partition::{Left, Tenant, dismiss},
+    owned_partition::{OwnedPartition, PartitionExit, stop_serving},
 };
 use crate::{
     config::Config,
-    error::{ClusterError, Failure, check_state},
-    partitions::Doors,
-    store::etcd::{Condition, Gateway, GatewayOptions, Health},
+    error::{ClusterError, Failure, check_cluster_state},
+    partitions::PartitionTable,
+    store::etcd::{Condition, EtcdHealth, Gateway, GatewayOptions},
     telemetry::metrics::{Metrics, PartitionFailure},
 };
 
@@ -44,18 +44,18 @@ const URL_PATIENCE: u32 = 3;
 /// See the module.
 #[derive(Debug)]
 pub(crate) struct Node {
-    site: Arc<Site>,
+    site: Arc<NodeContext>,
     stopped: watch::Receiver<bool>,
     is_leaving: bool,
     membership: Membership,
-    tenants: BTreeMap<Partition, Tenant>,
+    tenants: BTreeMap<Partition, OwnedPartition>,
     /// Until when this node does not take them.
     refused: BTreeMap<Partition, Instant>,
     /// Who was there, and since when.
     calm: (BTreeSet<NodeId>, Instant),
     /// The ID of the store that this node joined.
     store: Uuid,
-    left: (mpsc::UnboundedSender<Left>, mpsc::UnboundedReceiver<Left>),
+    left: (mpsc::UnboundedSender<PartitionExit>, mpsc::UnboundedReceiver<PartitionExit>),
 }
 
 impl Node {
@@ -66,26 +66,26 @@ impl Node {
     pub(crate) fn new(
         config: &Config,
         url: String,
-        doors: Arc<Doors>,
+        doors: Arc<PartitionTable>,
         metrics: Arc<Metrics>,
         stopped: watch::Receiver<bool>,
     ) -> Result<Self, ClusterError> {
-        if let Some(warning) = config.etcd.ignored_tls() {
+        if let Some(warning) = config.etcd.ignored_tls_warning() {
             tracing::warn!("{warning}");
         }
         let gateway = Arc::new(Gateway::new(GatewayOptions::from_config(&config.etcd))?);
         let lease_ttl = Duration::from_secs(config.etcd.lease_ttl_seconds);
-        let health = Arc::new(Health::new(gateway.clone(), url.clone(), lease_ttl));
-        doors.follow(health.clone());
-        metrics.shared().iter().for_each(|metrics| metrics.follow(health.clone()));
-        let site = Site {
-            config: config.of_partition(),
+        let health = Arc::new(EtcdHealth::new(gateway.clone(), url.clone(), lease_ttl));
+        doors.set_etcd_health(health.clone());
+        metrics.cluster().iter().for_each(|metrics| metrics.set_etcd_health(health.clone()));
+        let site = NodeContext {
+            config: config.for_partition(),
             gateway,
             health,
             keys: config.etcd.prefix.clone(),
             node: NodeId::new(Uuid::new_v4()),
             url,
-            doors,
+            partition_table: doors,
             metrics,
         };
         Ok(Self {
@@ -119,8 +119,8 @@ impl Node {
         };
         // Dropping the set ends the tasks.
         let mut maintenance = JoinSet::new();
-        maintenance.spawn(etcd_maintenance::compact(self.site.clone()));
-        maintenance.spawn(etcd_maintenance::monitor(self.site.clone()));
+        maintenance.spawn(etcd_maintenance::compact_history(self.site.clone()));
+        maintenance.spawn(etcd_maintenance::monitor_members(self.site.clone()));
         let poll = poll_interval(self.site.lease_ttl());
         let mut joined = Some(joined);
         loop {
@@ -144,9 +144,9 @@ impl Node {
 
     /// Finds the cluster, or makes it. An etcd that does not answer is waited for.
     async fn enter(&self) -> Result<Uuid, ClusterError> {
-        let Site { gateway, keys, config, .. } = self.site.as_ref();
+        let NodeContext { gateway, keys, config, .. } = self.site.as_ref();
         loop {
-            match gateway.discover(keys, self.site.look_patience()).await {
+            match gateway.discover(keys, self.site.poll_timeout()).await {
                 Err(ClusterError::Etcd(error)) => self.report_waiting(&error),
                 discovered => break discovered?,
             }
@@ -159,13 +159,13 @@ impl Node {
         if found != configured {
             return Err(ClusterError::Partitions { keys: keys.clone(), found, configured });
         }
-        check_state(state)?;
+        check_cluster_state(state)?;
         self.wait_for_url().await?;
         Ok(cluster_id)
     }
 
     fn report_waiting(&self, error: &Stop) {
-        self.site.health.failed(error);
+        self.site.health.record_failure(error);
         tracing::warn!(%error, "waiting for etcd");
     }
 
@@ -186,7 +186,7 @@ impl Node {
 
     async fn ask<M: Machine>(&self, machine: impl Fn() -> M) -> Result<M::Done, Stop> {
         loop {
-            match self.site.gateway.drive(machine(), self.site.look_patience()).await {
+            match self.site.gateway.drive(machine(), self.site.poll_timeout()).await {
                 Err(error @ Stop::TimedOut { .. }) => self.report_waiting(&error),
                 ended => return ended,
             }
@@ -200,22 +200,22 @@ impl Node {
             Ok(view) => Arc::new(view),
             Err(PollError::Txn(Stop::Restored(problem))) => return Err(self.halt(problem).await),
             Err(error) => {
-                if self.site.health.failed(&error) {
+                if self.site.health.record_failure(&error) {
                     tracing::warn!(%error, "etcd is unavailable; keeping the current partitions and retrying");
                 }
-                self.site.gateway.follow_successor();
+                self.site.gateway.follow_replacement_cluster();
                 return Ok(false);
             }
         };
         self.check_store(&view)?;
-        self.site.health.succeeded();
-        check_state(view.meta.record.state)?;
+        self.site.health.record_success();
+        check_cluster_state(view.meta.record.state)?;
         if !view.members.contains_key(&self.site.node) {
-            self.membership.lose();
+            self.membership.forget_lease();
         }
-        self.site.doors.see(self.site.node, view.clone(), self.site.lease_ttl());
+        self.site.partition_table.record_observation(self.site.node, view.clone(), self.site.lease_ttl());
         self.act(&view).await;
-        let is_short = self.site.health.has(Condition::Quota);
+        let is_short = self.site.health.has_condition(Condition::Quota);
         for tenant in self.tenants.values() {
             tenant.status.set_short(is_short);
         }
@@ -238,13 +238,13 @@ impl Node {
             is_leaving: self.is_leaving,
             refuses: self.refused.keys().copied().collect(),
         };
-        self.membership.keep(&self.site, member).await?;
-        Ok(self.site.gateway.drive(Looking::new(self.site.keys.clone()), self.site.look_patience()).await?)
+        self.membership.renew(&self.site, member).await?;
+        Ok(self.site.gateway.drive(Looking::new(self.site.keys.clone()), self.site.poll_timeout()).await?)
     }
 
     async fn act(&mut self, view: &Arc<View>) {
-        let lost = self.tenants.iter().filter(|(partition, tenant)| tenant.is_lost(**partition, view));
-        lost.for_each(|(partition, _)| dismiss(&self.site, *partition));
+        let lost = self.tenants.iter().filter(|(partition, tenant)| tenant.is_superseded(**partition, view));
+        lost.for_each(|(partition, _)| stop_serving(&self.site, *partition));
         let members: BTreeSet<_> = view.members.keys().copied().collect();
         if self.calm.0 != members {
             self.calm = (members, Instant::now());
@@ -258,14 +258,14 @@ impl Node {
         for act in assign(view, &own) {
             match act {
                 Act::Claim(partition) => self.take(partition, view),
-                Act::Release(partition) if self.tenants.contains_key(&partition) => dismiss(&self.site, partition),
+                Act::Release(partition) if self.tenants.contains_key(&partition) => stop_serving(&self.site, partition),
                 Act::Release(partition) => self.free(partition, view).await,
             }
         }
     }
 
     fn take(&mut self, partition: Partition, view: &Arc<View>) {
-        match Tenant::start(&self.site, partition, view, self.left.0.clone()) {
+        match OwnedPartition::start(&self.site, partition, view, self.left.0.clone()) {
             Ok(tenant) => drop(self.tenants.insert(partition, tenant)),
             Err(error) => {
                 tracing::error!(%partition, %error, "cannot start a thread for the partition");
@@ -280,23 +280,27 @@ impl Node {
         let nonce = LoadNonce::new(Uuid::new_v4());
         let releasing = Releasing::seen(self.site.keys.clone(), partition, claim, nonce);
         // The next look tells what came of it.
-        let _ = self.site.gateway.drive(releasing, self.site.look_patience()).await;
+        let _ = self.site.gateway.drive(releasing, self.site.poll_timeout()).await;
     }
 
-    async fn has_left(&mut self, left: Left) -> Result<(), ClusterError> {
-        let Left { partition, was_ours, result } = left;
+    async fn has_left(&mut self, left: PartitionExit) -> Result<(), ClusterError> {
+        let PartitionExit { partition, was_claimed: was_ours, result } = left;
         self.tenants.remove(&partition);
         if let Err(failure) = &result
             && was_ours
         {
-            self.site.metrics.shared().iter().for_each(|metrics| metrics.given_up(failure_kind(failure)));
+            self.site
+                .metrics
+                .cluster()
+                .iter()
+                .for_each(|metrics| metrics.record_partition_failure(failure_kind(failure)));
         }
         let refuses = match result {
             Ok(()) => {
                 tracing::info!(%partition, "released");
                 return Ok(());
             }
-            Err(failure) if failure.is_of_a_restored_store() => return Err(self.halt(&failure.to_string()).await),
+            Err(failure) if failure.is_lost_writes() => return Err(self.halt(&failure.to_string()).await),
             Err(failure) if !was_ours => {
                 tracing::debug!(%partition, %failure, "not claimed");
                 return Ok(());
@@ -318,7 +322,7 @@ impl Node {
     /// etcd has forgotten what it had acknowledged: nobody may serve that.
     async fn halt(&self, problem: &str) -> ClusterError {
         tracing::error!(problem, "etcd has lost acknowledged writes; halting the cluster");
-        let (gateway, keys, patience) = (self.site.gateway.quarantine(), &self.site.keys, self.site.look_patience());
+        let (gateway, keys, patience) = (self.site.gateway.quarantine(), &self.site.keys, self.site.poll_timeout());
         let halted = async {
             let view = gateway.drive(Looking::new(keys.clone()), patience).await?;
             // Another store has lost nothing and must keep running.

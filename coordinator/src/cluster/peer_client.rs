@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep};
 use crate::{
     config::Config,
     store::etcd::GatewayError,
-    tls::{Renewal, Tls, TlsFailure, TlsFiles, causes, client_config},
+    tls::{ReloadWatch, ServerTls, TlsFailure, TlsFiles, client_config, error_chain},
 };
 
 /// How long it may take to connect another coordinator: it is near, or gone.
@@ -29,10 +29,10 @@ const REMEMBERED: Duration = Duration::from_secs(60);
 
 /// A request as it is sent on.
 #[derive(Debug, Clone)]
-pub(crate) struct Errand {
+pub(crate) struct ForwardedRequest {
     pub(crate) method: Method,
     /// Path and query.
-    pub(crate) target: String,
+    pub(crate) path_and_query: String,
     /// What of the head concerns who carries it out.
     pub(crate) headers: HeaderMap,
     pub(crate) body: Bytes,
@@ -40,7 +40,7 @@ pub(crate) struct Errand {
 
 /// What came back.
 #[derive(Debug)]
-pub(crate) struct Brought {
+pub(crate) struct PeerResponse {
     pub(crate) status: u16,
     pub(crate) headers: HeaderMap,
     pub(crate) body: Bytes,
@@ -48,34 +48,34 @@ pub(crate) struct Brought {
 
 /// The way to other coordinators. Connections are kept.
 #[derive(Debug)]
-pub(crate) struct Relay {
+pub(crate) struct PeerClient {
     tls: TlsFiles,
     speaks_tls: bool,
     /// With what the files of TLS say, and by which it learns that they say something else.
-    client: Mutex<(reqwest::Client, Option<Renewal>)>,
+    client: Mutex<(reqwest::Client, Option<ReloadWatch>)>,
     /// Whether those that were doubted live, and when that was known, by their URLs.
     doubted: tokio::sync::Mutex<BTreeMap<String, (Instant, bool)>>,
     /// The last error of each peer that has not responded since, and its time, by URL.
     failures: Mutex<BTreeMap<String, (Instant, String)>>,
 }
 
-impl Relay {
+impl PeerClient {
     /// A way to all of them; whether any is reached by `https` has to be said. Where coordinators know each other by their
     /// certificates, ours is shown, and theirs must be signed by whom callers' are.
     ///
     /// # Errors
     /// Whom the system trusts, or a file of TLS, cannot be read.
-    pub(crate) fn new(config: &Config, tls: Option<&Tls>, speaks_tls: bool) -> Result<Self, GatewayError> {
+    pub(crate) fn new(config: &Config, tls: Option<&ServerTls>, speaks_tls: bool) -> Result<Self, GatewayError> {
         let identity = config.tls_certificate.clone().zip(config.tls_key.clone());
         let files = TlsFiles { ca: config.tls_client_ca.clone(), identity };
         let files = if config.etcd.peers.is_empty() { TlsFiles::default() } else { files };
         let client = connect(&files, speaks_tls)?;
-        let client = Mutex::new((client, tls.map(Tls::renewal)));
+        let client = Mutex::new((client, tls.map(ServerTls::watch_reloads)));
         Ok(Self { tls: files, speaks_tls, client, doubted: tokio::sync::Mutex::default(), failures: Mutex::default() })
     }
 
     /// The cause and remedy, if the last request to this peer failed.
-    pub(crate) fn failure(&self, url: &str) -> Option<String> {
+    pub(crate) fn last_failure(&self, url: &str) -> Option<String> {
         self.failures().get(url).map(|(_, failure)| failure.clone())
     }
 
@@ -85,8 +85,8 @@ impl Relay {
 
     /// Records the error, and logs it unless it repeats the last one.
     fn failed(&self, url: &str, error: reqwest::Error) {
-        let cause = causes(&error.without_url());
-        let remedy = match TlsFailure::of(&cause) {
+        let cause = error_chain(&error.without_url());
+        let remedy = match TlsFailure::classify(&cause) {
             Some(TlsFailure::Untrusted) if self.tls.ca.is_none() => {
                 "without peers, only the system's CAs are trusted; for a private CA set peers, tls_client_ca and tls_client_auth"
             }
@@ -109,7 +109,7 @@ impl Relay {
 
     fn client(&self) -> reqwest::Client {
         let mut made = self.client.lock().unwrap_or_else(PoisonError::into_inner);
-        if made.1.as_mut().is_some_and(Renewal::is_over) {
+        if made.1.as_mut().is_some_and(ReloadWatch::take_changed) {
             match connect(&self.tls, self.speaks_tls) {
                 Ok(client) => made.0 = client,
                 Err(error) => {
@@ -124,8 +124,13 @@ impl Relay {
     ///
     /// # Errors
     /// See [`Heard`].
-    pub(crate) async fn send(&self, errand: &Errand, owner: &Owner, named: &StoreId) -> Result<Brought, Heard> {
-        let url = format!("{}{}", owner.url.trim_end_matches('/'), errand.target);
+    pub(crate) async fn send(
+        &self,
+        errand: &ForwardedRequest,
+        owner: &Owner,
+        named: &StoreId,
+    ) -> Result<PeerResponse, Heard> {
+        let url = format!("{}{}", owner.url.trim_end_matches('/'), errand.path_and_query);
         let request = self.client().request(errand.method.clone(), url).headers(errand.headers.clone());
         let request = request.header(HOPS_HEADER, "1").header(PARTITION_HEADER, named.to_string());
         let response = request.body(errand.body.clone()).send().await.map_err(|error| {
@@ -139,12 +144,12 @@ impl Relay {
         }
         let (status, headers) = (response.status().as_u16(), response.headers().clone());
         let body = response.bytes().await.map_err(|_| Heard::Cut)?;
-        Ok(Brought { status, headers, body })
+        Ok(PeerResponse { status, headers, body })
     }
 
     /// Returns when the coordinator at this URL does not even say that it lives. An answer may take long, and whoever waits for it is
     /// not to ask again for that alone: where there is too much to do, it would be more.
-    pub(crate) async fn falls_silent(&self, url: &str) {
+    pub(crate) async fn wait_until_unresponsive(&self, url: &str) {
         loop {
             sleep(DOUBTS_AFTER).await;
             if !self.lives(url).await {

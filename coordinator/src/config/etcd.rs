@@ -79,7 +79,7 @@ impl Default for EtcdConfig {
 
 impl EtcdConfig {
     /// A warning if TLS files are configured but an endpoint does not use them.
-    pub(crate) fn ignored_tls(&self) -> Option<String> {
+    pub(crate) fn ignored_tls_warning(&self) -> Option<String> {
         let endpoint = self.endpoints.iter().find(|endpoint| !endpoint.is_secure())?;
         let files =
             [("etcd_ca_file", &self.ca_file), ("etcd_cert_file", &self.cert_file), ("etcd_key_file", &self.key_file)];
@@ -91,7 +91,7 @@ impl EtcdConfig {
 
     /// Checks what no single key can.
     pub(super) fn check(&self, listen: SocketAddr, limits: &Limits) -> Result<(), ConfigError> {
-        let refuse = |key: &str, problem: &str| Err(ConfigError::combination(key, problem.to_owned()));
+        let refuse = |key: &str, problem: &str| Err(ConfigError::invalid_combination(key, problem.to_owned()));
         let kept = [
             ("transaction_meta_persist_count", limits.persist_count),
             ("max_outcomes_per_client", limits.max_outcomes_per_client),
@@ -99,7 +99,7 @@ impl EtcdConfig {
         if let Some((key, _)) = kept.into_iter().find(|(_, outcomes)| *outcomes > MAX_OUTCOMES) {
             let problem =
                 format!("at most {MAX_OUTCOMES} with store = \"etcd\", which stores a client's outcomes in one value");
-            return Err(ConfigError::combination(key, problem));
+            return Err(ConfigError::invalid_combination(key, problem));
         }
         if self.endpoints.is_empty() {
             return refuse("etcd_endpoints", "store = \"etcd\" needs the client URLs of etcd's members");
@@ -127,7 +127,7 @@ impl Config {
     }
 
     /// The same for one of the partitions of a cluster.
-    pub(crate) fn of_partition(&self) -> Self {
+    pub(crate) fn for_partition(&self) -> Self {
         let mut config = self.clone();
         config.limits.max_clients = config.limits.max_clients.div_ceil(usize::from(self.etcd.partitions.count()));
         // A batch that fits one entry takes one write.

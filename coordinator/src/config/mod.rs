@@ -1,4 +1,11 @@
-//! What the coordinator is told: a TOML file, `RATIFIED_*` environment variables and flags, the later winning.
+//! The coordinator's configuration. Flags override `RATIFIED_*` environment variables, which override the TOML file.
+//!
+//! 1. [`Sources::resolve`] starts from the defaults and applies each source (`sources.rs`).
+//! 2. Each key parses its value and sets a field of [`Config`] (`keys/`, `values.rs`).
+//! 3. [`Config::check`] validates combinations of keys.
+//!
+//! `etcd.rs`, `postgres.rs` and `tls.rs` have the settings of those subjects. `endpoint.rs` and `server_name.rs` have
+//! values that are validated when parsed.
 
 mod endpoint;
 mod etcd;
@@ -133,7 +140,7 @@ impl StoreKind {
         }
     }
 
-    fn of(name: &str) -> Option<Self> {
+    fn from_name(name: &str) -> Option<Self> {
         [Self::Embedded, Self::Etcd].into_iter().find(|kind| kind.as_str() == name)
     }
 }
@@ -222,18 +229,18 @@ impl Config {
                  authentication (token_file); set them, listen on 127.0.0.1 or [::1], or pass \
                  --insecure-allow-remote on a trusted network"
             );
-            return Err(ConfigError::combination(key, problem));
+            return Err(ConfigError::invalid_combination(key, problem));
         }
         self.check_tls()?;
         if self.data_dir.to_string_lossy().contains("://") {
-            return Err(ConfigError::combination("data_dir", "it is a URL; set a local directory".to_owned()));
+            return Err(ConfigError::invalid_combination("data_dir", "it is a URL; set a local directory".to_owned()));
         }
         self.check_postgres()?;
         if self.store == StoreKind::Etcd {
             self.etcd.check(self.listen, &self.limits)?;
             if !self.etcd.peers.is_empty() && self.tls_client_auth == ClientAuth::Off {
                 let problem = "requires mutual TLS; set tls_client_auth and tls_client_ca";
-                return Err(ConfigError::combination("peers", problem.to_owned()));
+                return Err(ConfigError::invalid_combination("peers", problem.to_owned()));
             }
         }
         let whole = [
@@ -252,7 +259,7 @@ impl Config {
                 let problem = format!(
                     "{value} is less than {least_key}, {least}, so the largest request would never fit; raise it"
                 );
-                return Err(ConfigError::combination(key, problem));
+                return Err(ConfigError::invalid_combination(key, problem));
             }
         }
         Ok(())
@@ -268,7 +275,7 @@ impl Config {
                 "ignoring {ignored} because store is {store:?}{shares}; set store = {other:?} or remove these settings"
             )
         };
-        let changed = keys::changed_by_store(self).into_iter();
+        let changed = keys::changed_keys_by_store(self).into_iter();
         changed.filter(|(other, keys)| *other != store && !keys.is_empty()).map(warning).collect()
     }
 
@@ -288,7 +295,7 @@ impl Config {
     }
 
     fn check_tls(&self) -> Result<(), ConfigError> {
-        let needs = |key, needed| Err(ConfigError::combination(key, format!("requires {needed}")));
+        let needs = |key, needed| Err(ConfigError::invalid_combination(key, format!("requires {needed}")));
         match (&self.tls_certificate, &self.tls_key, &self.tls_client_ca, self.tls_client_auth) {
             (Some(_), None, ..) => needs("tls_certificate", "tls_key"),
             (None, Some(_), ..) => needs("tls_key", "tls_certificate"),
@@ -310,13 +317,13 @@ impl Config {
     }
 
     /// Every key with its value, as callers see it.
-    pub(crate) fn answer(&self) -> ConfigAnswer {
+    pub(crate) fn to_response(&self) -> ConfigAnswer {
         let defaults = Self::default();
-        ConfigAnswer::new(keys::all().map(|key| key.item(self, &defaults)).collect())
+        ConfigAnswer::new(keys::all().map(|key| key.to_item(self, &defaults)).collect())
     }
 
     /// Every key with its value, what it takes and what it is for, as a TOML file.
     pub fn describe(&self) -> String {
-        keys::all().map(|key| key.line(self)).collect()
+        keys::all().map(|key| key.to_toml(self)).collect()
     }
 }

@@ -42,7 +42,7 @@ impl fmt::Debug for PostgresConfig {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("PostgresConfig")
             .field("enabled", &self.enabled)
-            .field("url", &self.hidden_url())
+            .field("url", &self.redacted_url())
             .field("schema", &self.schema)
             .field("password_file", &self.password_file)
             .field("request_timeout_ms", &self.request_timeout_ms)
@@ -52,7 +52,7 @@ impl fmt::Debug for PostgresConfig {
 
 impl PostgresConfig {
     /// The URL can hold a password in several places, so no part of it is shown.
-    pub(super) fn hidden_url(&self) -> &'static str {
+    pub(super) fn redacted_url(&self) -> &'static str {
         if self.url.is_empty() { "" } else { "***" }
     }
 
@@ -61,7 +61,7 @@ impl PostgresConfig {
     /// # Errors
     /// A key is missing or invalid, or this build has no PostgreSQL store.
     pub fn check(&self) -> Result<(), ConfigError> {
-        let reject = |key, problem: &str| Err(ConfigError::combination(key, problem.to_owned()));
+        let reject = |key, problem: &str| Err(ConfigError::invalid_combination(key, problem.to_owned()));
         if !cfg!(feature = "postgres") {
             return reject(
                 "store",
@@ -81,7 +81,7 @@ impl PostgresConfig {
     /// Parses `postgres_url`, with defaults from libpq's environment variables.
     #[cfg(feature = "postgres")]
     pub(crate) fn parse_url(&self) -> Result<Parsed, ConfigError> {
-        parse(&self.url, variable).map_err(|error| ConfigError::of_file("postgres_url", with_causes(&*error)))
+        parse(&self.url, variable).map_err(|error| ConfigError::unusable_value("postgres_url", with_causes(&*error)))
     }
 }
 
@@ -98,7 +98,7 @@ impl Config {
 
     pub(super) fn set_store(&mut self, name: &str) -> Option<()> {
         let is_postgres = name == "postgres";
-        self.store = if is_postgres { StoreKind::default() } else { StoreKind::of(name)? };
+        self.store = if is_postgres { StoreKind::default() } else { StoreKind::from_name(name)? };
         self.postgres.enabled = is_postgres;
         Some(())
     }
@@ -108,7 +108,7 @@ impl Config {
             return Ok(());
         }
         if self.store == StoreKind::Etcd {
-            return Err(ConfigError::combination(
+            return Err(ConfigError::invalid_combination(
                 "store",
                 "both etcd and PostgreSQL are enabled; choose one".to_owned(),
             ));

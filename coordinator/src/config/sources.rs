@@ -50,12 +50,12 @@ impl ConfigError {
         Self { origin, key: key.into(), problem: problem.into() }
     }
 
-    pub(super) fn combination(key: &str, problem: String) -> Self {
+    pub(super) fn invalid_combination(key: &str, problem: String) -> Self {
         Self::new(Origin::Combination, key, problem)
     }
 
     /// What a key names cannot be taken.
-    pub(crate) fn of_file(key: &str, problem: String) -> Self {
+    pub(crate) fn unusable_value(key: &str, problem: String) -> Self {
         Self::new(Origin::Combination, key, problem)
     }
 
@@ -150,7 +150,7 @@ fn read_file(config: &mut Config, path: &std::path::Path, text: &str) -> Result<
 /// The parser quotes the offending line, which must not reveal a password.
 fn syntax_error(error: &toml::de::Error, text: &str) -> String {
     let quoted = error.to_string();
-    if !quoted.contains("postgres") && keys::without_password(&quoted) == quoted {
+    if !quoted.contains("postgres") && keys::redact_password(&quoted) == quoted {
         return quoted.trim_end().to_owned();
     }
     let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();

@@ -187,7 +187,7 @@ fn every_key_is_printed_once_with_what_it_takes() {
     let printed = Config::default().describe();
     for key in keys::all() {
         assert_eq!(printed.lines().filter(|l| l.starts_with(&format!("{} = ", key.name))).count(), 1, "{}", key.name);
-        assert!(printed.contains(&key.takes()), "{}", key.name);
+        assert!(printed.contains(&key.accepted_values()), "{}", key.name);
     }
 }
 

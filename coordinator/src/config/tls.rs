@@ -13,7 +13,7 @@ pub enum ClientAuth {
 }
 
 impl ClientAuth {
-    pub(super) const WORDS: [&str; 3] = ["off", "optional", "required"];
+    pub(super) const NAMES: [&str; 3] = ["off", "optional", "required"];
 
     /// As the configuration says it.
     pub(super) const fn as_str(self) -> &'static str {
@@ -25,7 +25,7 @@ impl ClientAuth {
     }
 
     /// What one of the words means.
-    pub(super) fn of(word: &str) -> Self {
+    pub(super) fn from_name(word: &str) -> Self {
         match word {
             "off" => Self::Off,
             "optional" => Self::Optional,
@@ -45,7 +45,7 @@ pub enum TlsVersion {
 }
 
 impl TlsVersion {
-    pub(super) const WORDS: [&str; 2] = ["1.2", "1.3"];
+    pub(super) const NAMES: [&str; 2] = ["1.2", "1.3"];
 
     /// As the configuration says it.
     pub(super) const fn as_str(self) -> &'static str {
@@ -56,7 +56,7 @@ impl TlsVersion {
     }
 
     /// What one of the words means.
-    pub(super) fn of(word: &str) -> Self {
+    pub(super) fn from_name(word: &str) -> Self {
         if word == "1.2" { Self::V1_2 } else { Self::V1_3 }
     }
 }

@@ -11,12 +11,12 @@ const HOUR_MS: f64 = 3_600_000.0;
 pub(super) const MAX_HOURS: f64 = 876_000.0;
 
 /// A path that need not be there; empty text says so.
-pub(super) fn file(text: &OsStr) -> Option<PathBuf> {
+pub(super) fn optional_path(text: &OsStr) -> Option<PathBuf> {
     (!text.is_empty()).then(|| PathBuf::from(text))
 }
 
 /// A list in a file, or text with commas from the environment or a flag.
-pub(super) fn names(value: &Value) -> Option<Vec<ServerName>> {
+pub(super) fn server_names(value: &Value) -> Option<Vec<ServerName>> {
     let texts: Vec<&str> = match value {
         Value::Array(items) => items.iter().map(Value::as_str).collect::<Option<_>>()?,
         Value::String(text) if text.is_empty() => Vec::new(),
@@ -39,13 +39,13 @@ pub(super) fn list_or_text(text: &str) -> Value {
 }
 
 /// The one of these words that is meant; a version may be written as a number.
-pub(super) fn word(value: &Value, words: &'static [&'static str]) -> Option<&'static str> {
+pub(super) fn match_choice(value: &Value, words: &'static [&'static str]) -> Option<&'static str> {
     let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
     words.iter().find(|word| **word == text).copied()
 }
 
 /// A value that text stands for, without quotes.
-pub(super) fn from_text(text: &str) -> Value {
+pub(super) fn parse_scalar(text: &str) -> Value {
     if let Ok(number) = text.parse::<i64>() {
         return Value::Integer(number);
     }

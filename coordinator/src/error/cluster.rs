@@ -58,7 +58,7 @@ pub enum ClusterError {
 ///
 /// # Errors
 /// [`ClusterError::Halted`], [`ClusterError::State`].
-pub(crate) fn check_state(state: ClusterState) -> Result<(), ClusterError> {
+pub(crate) fn check_cluster_state(state: ClusterState) -> Result<(), ClusterError> {
     match state {
         ClusterState::Ready => Ok(()),
         ClusterState::Halted => Err(ClusterError::Halted),

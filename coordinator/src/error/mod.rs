@@ -7,7 +7,7 @@ use std::sync::Arc;
 use thiserror::Error;
 
 pub use self::cluster::ClusterError;
-pub(crate) use self::cluster::check_state;
+pub(crate) use self::cluster::check_cluster_state;
 use crate::{config::ConfigError, store::StoreError, writer::LoadError};
 
 /// Why a coordinator failed to start. It served no request.
@@ -76,7 +76,7 @@ impl Failure {
     }
 
     /// Whether the store has forgotten what it had acknowledged.
-    pub(crate) fn is_of_a_restored_store(&self) -> bool {
+    pub(crate) fn is_lost_writes(&self) -> bool {
         matches!(
             self,
             Self::Load(LoadError::Store(StoreError::Restored { .. })) | Self::Storage(StoreError::Restored { .. })

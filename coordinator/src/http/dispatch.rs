@@ -16,47 +16,47 @@ use ratified_cluster::Partition;
 use ratified_protocol::{Code, EmptyRequest, Problem, TraceParent, decode_body};
 
 use super::{
-    connection::OtherEnd,
+    connection::ConnectionInfo,
     forwarding,
-    forwarding::{Call, Forwarder},
+    forwarding::{Forwarder, RoutedRequest},
     frontend::Frontend,
     handlers::{
         backup, server_info,
-        submit::{Ask, ask_at},
+        submit::{PartitionRequest, execute},
     },
     middleware::{
-        body::{Received, Upload},
+        body::{BufferedBody, IncomingBody},
         forwarded, known_store, origin, permissions,
-        permissions::Refusal,
+        permissions::Rejection,
         trace_context,
     },
-    request::{Target, UNCOUNTED},
-    response::{empty, refuse},
+    request::{RequestParams, UNCOUNTED_BODY_BYTES},
+    response::{empty_response, error_response},
     route_match,
-    route_match::Found,
-    routes::{Action, RESOURCES, Resource, Takes},
+    route_match::RouteMatch,
+    routes::{BodyKind, Handler, RESOURCES, Resource},
 };
 use crate::ui;
 
 /// Answers a request.
-pub(super) async fn answer(frontend: &Frontend, forwarder: Option<Forwarder>, request: Request) -> Response {
+pub(super) async fn handle_request(frontend: &Frontend, forwarder: Option<Forwarder>, request: Request) -> Response {
     let began = Instant::now();
     let (parts, body) = request.into_parts();
-    let mut upload = Upload::new(&parts.headers, body);
-    let (at, response) = match Found::at(parts.uri.path()) {
+    let mut upload = IncomingBody::new(&parts.headers, body);
+    let (at, response) = match RouteMatch::find(parts.uri.path()) {
         Some(found) => {
             let served = serve(frontend, forwarder, &found, &parts, &mut upload).await;
-            let response = served.unwrap_or_else(Refusal::respond);
+            let response = served.unwrap_or_else(Rejection::into_response);
             let (status, took) = (response.status().as_u16(), began.elapsed());
-            frontend.metrics().calls.took(found.at, status, took);
-            trace_context::record(frontend, &parts, found.resource.path, status, took);
-            (found.at, response)
+            frontend.metrics().http.record_latency(found.index, status, took);
+            trace_context::record_span(frontend, &parts, found.resource.path, status, took);
+            (found.index, response)
         }
         None => match ui::file(parts.uri.path()) {
             Some(file) => {
-                (RESOURCES.len(), dashboard(frontend, &parts, file).unwrap_or_else(|refused| refuse(&refused)))
+                (RESOURCES.len(), dashboard(frontend, &parts, file).unwrap_or_else(|refused| error_response(&refused)))
             }
-            None => (route_match::labels().count(), no_such_path(&parts)),
+            None => (route_match::route_labels().count(), no_such_path(&parts)),
         },
     };
     count(frontend, at, &parts.method, &response);
@@ -67,33 +67,33 @@ pub(super) async fn answer(frontend: &Frontend, forwarder: Option<Forwarder>, re
 fn dashboard(frontend: &Frontend, parts: &Parts, file: &ui::File) -> Result<Response, Problem> {
     if !matches!(parts.method, Method::GET | Method::HEAD) {
         let detail = format!("{} does not support {}", parts.uri.path(), parts.method);
-        let mut response = refuse(&Problem::new(Code::MethodNotAllowed, detail));
+        let mut response = error_response(&Problem::new(Code::MethodNotAllowed, detail));
         response.headers_mut().insert(header::ALLOW, HeaderValue::from_static("GET, HEAD"));
         return Ok(response);
     }
-    origin::check_visit(&parts.uri, &parts.headers, &|name| frontend.is_called(name))?;
-    Ok(file.answer(parts.uri.path(), &parts.headers))
+    origin::check_dashboard(&parts.uri, &parts.headers, &|name| frontend.has_server_name(name))?;
+    Ok(file.respond(parts.uri.path(), &parts.headers))
 }
 
 fn count(frontend: &Frontend, resource: usize, method: &Method, response: &Response) {
     let code = response.extensions().get::<Code>().copied();
-    frontend.metrics().calls.answered(resource, method.as_str(), response.status().as_u16(), code);
+    frontend.metrics().http.record_response(resource, method.as_str(), response.status().as_u16(), code);
 }
 
 fn no_such_path(parts: &Parts) -> Response {
-    refuse(&Problem::new(
+    error_response(&Problem::new(
         Code::RouteNotFound,
         format!("{}: unknown path; /openapi.json lists the routes", parts.uri.path()),
     ))
 }
 
 /// Signs an answer, and leaves the connection where the next request begins, or says that it ends.
-async fn finish(frontend: &Frontend, parts: &Parts, mut upload: Upload, response: Response) -> Response {
-    let mut response = frontend.sign(response);
-    if !upload.finish(frontend).await {
+async fn finish(frontend: &Frontend, parts: &Parts, mut upload: IncomingBody, response: Response) -> Response {
+    let mut response = frontend.add_store_headers(response);
+    if !upload.drain(frontend).await {
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
-        if let Some(end) = OtherEnd::of(parts) {
-            end.conversation.leaves_unread();
+        if let Some(end) = ConnectionInfo::of(parts) {
+            end.state.mark_unread_input();
         }
     }
     response
@@ -104,78 +104,85 @@ async fn finish(frontend: &Frontend, parts: &Parts, mut upload: Upload, response
 async fn serve(
     frontend: &Frontend,
     forwarder: Option<Forwarder>,
-    found: &Found<'_>,
+    found: &RouteMatch<'_>,
     parts: &Parts,
-    upload: &mut Upload,
-) -> Result<Response, Refusal> {
+    upload: &mut IncomingBody,
+) -> Result<Response, Rejection> {
     let resource = found.resource;
     let route = resource.route(parts.method.as_str());
     if route.is_none() && parts.method != Method::OPTIONS {
         let detail = format!("{} does not support {}", parts.uri.path(), parts.method);
-        return Ok(with_allow(refuse(&Problem::new(Code::MethodNotAllowed, detail)), resource));
+        return Ok(with_allow(error_response(&Problem::new(Code::MethodNotAllowed, detail)), resource));
     }
     let check_origin = if resource.is_probe() { origin::check_probe } else { origin::check };
-    check_origin(&parts.uri, &parts.headers, &|name| frontend.is_called(name))?;
+    check_origin(&parts.uri, &parts.headers, &|name| frontend.has_server_name(name))?;
     let Some(route) = route else {
-        return Ok(with_allow(empty(StatusCode::NO_CONTENT), resource));
+        return Ok(with_allow(empty_response(StatusCode::NO_CONTENT), resource));
     };
-    let caller = permissions::identify(frontend, route.needs, parts)?;
+    let caller = permissions::authenticate(frontend, route.permission, parts)?;
     // What another coordinator sends on was counted there: one call may be one to each partition.
-    if !forwarded::was_sent_on(frontend, parts) && !caller.is_within_quota() {
+    if !forwarded::is_forwarded(frontend, parts) && !caller.try_admit_request() {
         let detail = "the caller exceeded its requests_per_second in token_file; retry later or raise the limit";
         return Err(Problem::new(Code::Overloaded, detail).into());
     }
-    let mut target = Target::parse(&found.names()?, route.query, parts.uri.query())?;
-    target.peer = forwarded::address_of_caller(frontend, parts);
+    let mut target = RequestParams::parse(&found.path_params()?, route.query_params, parts.uri.query())?;
+    target.remote = forwarded::caller_address(frontend, parts);
     target.caller = caller.name().cloned();
     let trace = trace_context::parent(parts).map(TraceParent::trace_id);
     target.trace = trace;
-    let known = match route.action {
-        Action::Core(_) | Action::View(_) | Action::Backup => known_store::parse(&parts.headers)?,
-        Action::Operation(_) => None,
+    let known = match route.handler {
+        Handler::StateMachine(_) | Handler::Monitoring(_) | Handler::Backup => known_store::parse(&parts.headers)?,
+        Handler::ServerInfo(_) => None,
     };
-    permissions::check_target(route.needs, &caller, &mut target)?;
-    let received = receive(frontend, route.takes, parts, upload).await?;
-    let ask = match route.action {
-        Action::Operation(operation) => return Ok(Box::pin(server_info::answer(frontend, operation, &caller)).await?),
-        Action::Backup => {
+    permissions::check_params(route.permission, &caller, &mut target)?;
+    let received = receive(frontend, route.body, parts, upload).await?;
+    let ask = match route.handler {
+        Handler::ServerInfo(operation) => {
+            return Ok(Box::pin(server_info::respond(frontend, operation, &caller)).await?);
+        }
+        Handler::Backup => {
             decode_body::<EmptyRequest>(&received.bytes)?;
-            let sender = route.needs.sender(&caller, parts, trace);
+            let sender = route.permission.sender(&caller, parts, trace);
             return Ok(Box::pin(backup::start(frontend, known.as_ref(), parts, (sender, &target))).await?);
         }
-        Action::View(view) => Ask::view(view, target),
-        Action::Core(parse) => {
+        Handler::Monitoring(view) => PartitionRequest::for_view(view, target),
+        Handler::StateMachine(parse) => {
             let mut request = parse(target, &received.bytes)?;
             permissions::check_body(&caller, &mut request)?;
-            Ask::Step(request)
+            PartitionRequest::StateMachine(request)
         }
     };
-    let asked = (route.needs.sender(&caller, parts, trace), ask);
-    if let Some(Forwarder(forward)) = forwarder.filter(|_| frontend.relay().is_some()) {
-        return Ok(forward(frontend, Call::new(frontend, parts, received, known, asked)?).await?);
+    let asked = (route.permission.sender(&caller, parts, trace), ask);
+    if let Some(Forwarder(forward)) = forwarder.filter(|_| frontend.peer_client().is_some()) {
+        return Ok(forward(frontend, RoutedRequest::new(frontend, parts, received, known, asked)?).await?);
     }
-    if let Some(refused) = forwarding::refuse_if_sent_on(&parts.headers) {
+    if let Some(refused) = forwarding::reject_if_forwarded(&parts.headers) {
         return Ok(refused);
     }
-    let bytes = received.bytes.len().saturating_sub(UNCOUNTED);
+    let bytes = received.bytes.len().saturating_sub(UNCOUNTED_BODY_BYTES);
     // From here on the request counts as queued.
     drop(received);
-    let open = frontend.door(Partition::FIRST)?;
-    Ok(ask_at(frontend, &open, known, asked, bytes).await?)
+    let open = frontend.serving_partition(Partition::FIRST)?;
+    Ok(execute(frontend, &open, known, asked, bytes).await?)
 }
 
-async fn receive(frontend: &Frontend, takes: Takes, parts: &Parts, upload: &mut Upload) -> Result<Received, Problem> {
+async fn receive(
+    frontend: &Frontend,
+    takes: BodyKind,
+    parts: &Parts,
+    upload: &mut IncomingBody,
+) -> Result<BufferedBody, Problem> {
     let limits = frontend.limits();
     let max_bytes = match takes {
-        Takes::Nothing => return Ok(Received::default()),
-        Takes::Body => limits.max_body_bytes,
-        Takes::Batch => limits.max_batch_body_bytes,
+        BodyKind::Empty => return Ok(BufferedBody::default()),
+        BodyKind::Single => limits.max_body_bytes,
+        BodyKind::Batch => limits.max_batch_body_bytes,
     };
     upload.read(frontend, parts, max_bytes).await
 }
 
 fn with_allow(mut response: Response<Body>, resource: &Resource) -> Response {
-    if let Ok(allow) = HeaderValue::try_from(resource.allow()) {
+    if let Ok(allow) = HeaderValue::try_from(resource.allowed_methods()) {
         response.headers_mut().insert(header::ALLOW, allow);
     }
     response

@@ -5,9 +5,9 @@ use serde_json::{Value, json};
 
 use super::{
     OPENAPI,
-    middleware::permissions::Needs,
+    middleware::permissions::RequiredPermission,
     routes,
-    routes::{Action, RESOURCES, Resource, Takes},
+    routes::{BodyKind, Handler, RESOURCES, Resource},
 };
 
 fn document() -> Value {
@@ -75,13 +75,13 @@ fn the_document_and_the_router_take_the_same_parameters() {
             there.map(|p| p["name"].as_str().unwrap().to_owned()).collect()
         };
         let (_, route) = table().into_iter().find(|(call, _)| *call == name).unwrap();
-        let query: BTreeSet<String> = route.query.iter().map(|q| (*q).to_owned()).collect();
+        let query: BTreeSet<String> = route.query_params.iter().map(|q| (*q).to_owned()).collect();
         assert_eq!(named("query"), query, "{name}");
         let segments: BTreeSet<String> =
             path.split('/').filter_map(|s| Some(s.strip_prefix('{')?.strip_suffix('}')?.to_owned())).collect();
         assert_eq!(named("path"), segments, "{name}");
-        assert_eq!(call["requestBody"].is_object(), route.takes != Takes::Nothing, "{name}");
-        let is_about_the_store = !matches!(route.action, Action::Operation(_));
+        assert_eq!(call["requestBody"].is_object(), route.body != BodyKind::Empty, "{name}");
+        let is_about_the_store = !matches!(route.handler, Handler::ServerInfo(_));
         let header = BTreeSet::from_iter(is_about_the_store.then(|| "Ratified-Known".to_owned()));
         assert_eq!(named("header"), header, "{name}");
         let changed = call["responses"]["409"]["description"].as_str().is_some_and(|d| d.contains("STORE_CHANGED"));
@@ -95,20 +95,24 @@ fn the_document_and_the_router_ask_for_the_same_rights() {
     let mut free = Vec::new();
     for (name, _, call) in calls(&document) {
         let (_, route) = table().into_iter().find(|(call, _)| *call == name).unwrap();
-        let rights = match route.needs {
-            Needs::Nothing => None,
-            Needs::Credential => Some(json!([])),
-            Needs::Listing | Needs::Overseeing | Needs::Read => Some(json!(["read"])),
-            Needs::Write => Some(json!(["write"])),
-            Needs::Enlist => Some(json!(["write", "enlist"])),
-            Needs::Apply | Needs::ApplyNamed | Needs::Decisions => Some(json!(["apply"])),
-            Needs::OperateClient | Needs::OperateParticipant => Some(json!(["operate"])),
-            Needs::Metrics => Some(json!(["metrics"])),
-            Needs::Admin => Some(json!(["admin"])),
+        let rights = match route.permission {
+            RequiredPermission::Public => None,
+            RequiredPermission::Authenticated => Some(json!([])),
+            RequiredPermission::List | RequiredPermission::OperatorList | RequiredPermission::Read => {
+                Some(json!(["read"]))
+            }
+            RequiredPermission::Write => Some(json!(["write"])),
+            RequiredPermission::Enlist => Some(json!(["write", "enlist"])),
+            RequiredPermission::Apply | RequiredPermission::ApplyAsNamedInBody | RequiredPermission::Decisions => {
+                Some(json!(["apply"]))
+            }
+            RequiredPermission::OperateClient | RequiredPermission::OperateParticipant => Some(json!(["operate"])),
+            RequiredPermission::Metrics => Some(json!(["metrics"])),
+            RequiredPermission::Admin => Some(json!(["admin"])),
         };
         let expected = rights.map_or(json!([]), |rights| json!([{"token": rights}]));
         assert_eq!(call["security"], expected, "{name}");
-        if route.needs == Needs::Nothing {
+        if route.permission == RequiredPermission::Public {
             free.push(name);
         }
     }

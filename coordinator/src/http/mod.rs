@@ -1,6 +1,16 @@
-//! The protocol over HTTP. Imports point one way:
+//! The HTTP API.
 //!
-//! `connections -> dispatch -> forwarding, routes -> handlers, middleware -> shared`
+//! # The path of a request
+//!
+//! 1. `listener/` accepts the connection, completes the TLS handshake and reads the request's head.
+//! 2. `dispatch.rs` drives the remaining steps. It first finds the route (`route_match.rs`, `routes.rs`).
+//! 3. `middleware/` checks the origin, authenticates the caller, checks its permissions and reads the body.
+//! 4. `handlers/` parses the parameters and the body into a request for the state machine.
+//! 5. In a cluster, `forwarding/` sends the request to the owner of its partition, or to all owners.
+//! 6. `handlers/submit.rs` queues it for the partition's writer, and turns the result into a response.
+//!
+//! A module imports only from those after it: `listener`, `dispatch`, `forwarding`, `route_match`, `routes`,
+//! `handlers`, `middleware`, `frontend` (the state that handlers share), `response`, `request`, `connection`.
 //!
 //! # Validation order
 //!
@@ -37,16 +47,16 @@ use ratified_cluster::Partitions;
 pub(crate) use self::frontend::ownership_check;
 pub(crate) use self::{
     forwarding::Forwarder,
-    frontend::overview_sampler::follow as follow_overview,
-    listener::{Bounds, serve as serve_connections},
-    route_match::labels as route_labels,
+    frontend::overview_sampler::sample_overview,
+    listener::{ConnectionLimits, serve as serve_connections},
+    route_match::route_labels,
 };
 pub use self::{frontend::Frontend, handlers::server_info::OPENAPI};
 use crate::{
-    access::Access,
+    access::Authenticator,
     config::{Config, ConfigError},
-    partitions::Doors,
-    reload::Kept,
+    partitions::PartitionTable,
+    reload::Credentials,
     telemetry::metrics::Metrics,
 };
 
@@ -57,16 +67,17 @@ impl Frontend {
     /// # Errors
     /// `token_file` is unreadable or invalid.
     pub fn new(config: &Config) -> Result<Self, ConfigError> {
-        let kept = Kept { access: Arc::new(Access::load(config)?), tls: None, etcd: Arc::default() };
+        let kept =
+            Credentials { authenticator: Arc::new(Authenticator::load(config)?), tls: None, etcd: Arc::default() };
         let metrics = Arc::new(Metrics::with_routes(route_labels()));
-        Ok(Self::with_doors(config, Doors::new(Partitions::ONE), kept, metrics))
+        Ok(Self::with_partitions(config, PartitionTable::new(Partitions::ONE), kept, metrics))
     }
 
     /// A router that serves the API and the dashboard on any listener.
     #[inline] // Compiled only by the programs that call it.
     pub fn router(&self) -> Router {
         let frontend = self.clone();
-        Router::new().fallback(async move |request: Request| dispatch::answer(&frontend, None, request).await)
+        Router::new().fallback(async move |request: Request| dispatch::handle_request(&frontend, None, request).await)
     }
 }
 

@@ -18,19 +18,19 @@ const USUAL_BYTES: usize = 512;
 ///
 /// # Errors
 /// The answer cannot be written as JSON; a defect.
-pub(crate) fn json<T: Serialize>(status: StatusCode, body: &T) -> Result<Response, Problem> {
+pub(crate) fn json_response<T: Serialize>(status: StatusCode, body: &T) -> Result<Response, Problem> {
     let mut bytes = Vec::with_capacity(USUAL_BYTES);
     serde_json::to_writer(&mut bytes, body).map_err(|e| {
         tracing::error!(error = %e, "cannot serialize a response");
         Problem::new(Code::StorageUnavailable, "cannot serialize the response; see the coordinator's log")
     })?;
-    Ok(with_type(status, "application/json", bytes))
+    Ok(typed_response(status, "application/json", bytes))
 }
 
 /// A refusal.
-pub(crate) fn refuse(problem: &Problem) -> Response {
+pub(crate) fn error_response(problem: &Problem) -> Response {
     let status = StatusCode::from_u16(problem.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-    let mut response = with_type(status, PROBLEM_MEDIA_TYPE, serde_json::to_vec(problem).unwrap_or_default());
+    let mut response = typed_response(status, PROBLEM_MEDIA_TYPE, serde_json::to_vec(problem).unwrap_or_default());
     // For whoever counts refusals.
     if let Some(code) = problem.code.known() {
         response.extensions_mut().insert(code);
@@ -42,7 +42,7 @@ pub(crate) fn refuse(problem: &Problem) -> Response {
 }
 
 /// An answer without a body.
-pub(crate) fn empty(status: StatusCode) -> Response {
+pub(crate) fn empty_response(status: StatusCode) -> Response {
     let mut response = Response::new(Body::empty());
     *response.status_mut() = status;
     response.headers_mut().insert(header::CONTENT_LENGTH, HeaderValue::from_static("0"));
@@ -50,7 +50,7 @@ pub(crate) fn empty(status: StatusCode) -> Response {
 }
 
 /// An answer of this media type.
-pub(crate) fn with_type(status: StatusCode, media_type: &'static str, body: impl Into<Body>) -> Response {
+pub(crate) fn typed_response(status: StatusCode, media_type: &'static str, body: impl Into<Body>) -> Response {
     let mut response = Response::new(body.into());
     *response.status_mut() = status;
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(media_type));
@@ -58,7 +58,7 @@ pub(crate) fn with_type(status: StatusCode, media_type: &'static str, body: impl
 }
 
 /// Why nothing is carried out any more.
-pub(crate) fn closed(code: Code) -> Problem {
+pub(crate) fn closed_problem(code: Code) -> Problem {
     let detail = match code {
         Code::ShuttingDown => "the coordinator is shutting down; retry the same request",
         Code::TransactionPreserverClosed => {

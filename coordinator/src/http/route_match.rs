@@ -20,26 +20,26 @@ static PATHS: LazyLock<Router<usize>> = LazyLock::new(|| {
 });
 
 /// A path that there is.
-pub(super) struct Found<'a> {
+pub(super) struct RouteMatch<'a> {
     /// Its place in the table.
-    pub(super) at: usize,
+    pub(super) index: usize,
     pub(super) resource: &'static Resource,
-    names: Params<'static, 'a>,
+    path_params: Params<'static, 'a>,
 }
 
-impl<'a> Found<'a> {
+impl<'a> RouteMatch<'a> {
     /// Looks for a path.
-    pub(super) fn at(path: &'a str) -> Option<Self> {
+    pub(super) fn find(path: &'a str) -> Option<Self> {
         let found = PATHS.at(path).ok()?;
-        Some(Self { at: *found.value, resource: RESOURCES.get(*found.value)?, names: found.params })
+        Some(Self { index: *found.value, resource: RESOURCES.get(*found.value)?, path_params: found.params })
     }
 
     /// What stands in the places of the path that have a name.
     ///
     /// # Errors
     /// `INVALID_ARGUMENT`: it is no text.
-    pub(super) fn names(&self) -> Result<Vec<(&'static str, Cow<'_, str>)>, Problem> {
-        self.names.iter().map(|(name, value)| Ok((name, decode(name, value)?))).collect()
+    pub(super) fn path_params(&self) -> Result<Vec<(&'static str, Cow<'_, str>)>, Problem> {
+        self.path_params.iter().map(|(name, value)| Ok((name, decode(name, value)?))).collect()
     }
 }
 
@@ -53,7 +53,7 @@ fn decode<'a>(name: &str, value: &'a str) -> Result<Cow<'a, str>, Problem> {
 }
 
 /// The paths of the interface, as they are counted by; the files of the dashboard are one.
-pub(crate) fn labels() -> impl Iterator<Item = &'static str> {
+pub(crate) fn route_labels() -> impl Iterator<Item = &'static str> {
     RESOURCES.iter().map(|resource| resource.path).chain([ui::PATH])
 }
 
@@ -65,19 +65,19 @@ mod tests {
     fn every_path_of_the_table_is_found_and_nothing_else() {
         for (at, resource) in RESOURCES.iter().enumerate() {
             let path = resource.path.replace(['{', '}'], "");
-            assert_eq!(Found::at(&path).map(|found| found.at), Some(at), "{path}");
-            assert!(Found::at(&format!("{path}/")).is_none(), "{path}/");
+            assert_eq!(RouteMatch::find(&path).map(|found| found.index), Some(at), "{path}");
+            assert!(RouteMatch::find(&format!("{path}/")).is_none(), "{path}/");
         }
         for path in ["", "/", "/v2", "/v1/clients/a", "*"] {
-            assert!(Found::at(path).is_none(), "{path}");
+            assert!(RouteMatch::find(path).is_none(), "{path}");
         }
     }
 
     #[test]
     fn names_are_read_as_they_were_meant() {
         let names = |path| {
-            let found = Found::at(path).unwrap();
-            let named = found.names().map_err(|problem| problem.detail)?;
+            let found = RouteMatch::find(path).unwrap();
+            let named = found.path_params().map_err(|problem| problem.detail)?;
             Ok::<Vec<_>, String>(named.into_iter().map(|(name, value)| (name, value.into_owned())).collect())
         };
         let named = Ok(vec![("clientName", "job.0".to_owned()), ("txnId", "+".to_owned())]);

@@ -11,9 +11,9 @@ use uuid::Uuid;
 
 use super::{
     MoveError, Progress, Step, Tell,
-    etcd_session::{Records, Remote},
+    etcd_session::{EtcdSession, Records},
 };
-use crate::{backup::restoration, config::Config, error::check_state, store::Contents};
+use crate::{backup::new_restoration, config::Config, error::check_cluster_state, store::StoreContents};
 
 /// The result of [`accept_restore`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,16 +33,16 @@ pub struct Accepted {
 /// # Errors
 /// See [`MoveError`]. Once started, it must be repeated until it succeeds before the store can be served.
 pub async fn accept_restore(config: &Config, tell: &mut Tell<'_>) -> Result<Accepted, MoveError> {
-    let remote = Remote::reach(config, tell).await?;
-    let mut view = remote.look_alone(tell).await?;
+    let remote = EtcdSession::connect(config, tell).await?;
+    let mut view = remote.wait_until_no_members(tell).await?;
     if view.meta.record.state != ClusterState::Accepting {
         if view.meta.record.state != ClusterState::Halted {
-            check_state(view.meta.record.state)?;
+            check_cluster_state(view.meta.record.state)?;
         }
         let cluster_id = Uuid::new_v4();
         let accepting = Meta { cluster_id, state: ClusterState::Accepting, ..view.meta.record };
-        remote.settle(&view.meta, accepting, Vec::new()).await?;
-        view = remote.look().await?;
+        remote.set_meta(&view.meta, accepting, Vec::new()).await?;
+        view = remote.read_view().await?;
     }
     let meta = view.meta.record;
     let newest = view.claims.values().map(|claim| claim.record.loads).max().unwrap_or_default();
@@ -63,13 +63,13 @@ pub async fn accept_restore(config: &Config, tell: &mut Tell<'_>) -> Result<Acce
         accepting.begin(hold, loaded).await?;
     }
     let accepted = accepting.accepted;
-    tell(Step::Enable.begins(all));
-    remote.settle(&view.meta, Meta { state: ClusterState::Ready, ..meta }, holds).await?;
+    tell(Step::Enable.started(all));
+    remote.set_meta(&view.meta, Meta { state: ClusterState::Ready, ..meta }, holds).await?;
     Ok(accepted)
 }
 
 struct Accepting<'a> {
-    remote: &'a Remote,
+    remote: &'a EtcdSession,
     max_entry_bytes: usize,
     /// Of the partitions that were restored by now.
     lineage: Option<Lineage>,
@@ -79,14 +79,14 @@ struct Accepting<'a> {
 impl Accepting<'_> {
     /// Restores a partition, unless an earlier attempt did: by one batch, so that it is restored once.
     async fn restore(&mut self, hold: &Hold, loaded: Loaded) -> Result<(), MoveError> {
-        let found = Contents::read(&loaded.records)?;
+        let found = StoreContents::decode(&loaded.records)?;
         if found.store.cluster_id() == self.accepted.store {
-            self.accepted.clients += found.held_clients();
+            self.accepted.clients += found.blocked_clients();
             self.lineage = Some(found.lineage);
             return Ok(());
         }
-        let (by, store) = (restoration(&found)?, StoreId::new(self.accepted.store, hold.claim().loads));
-        let (mut restored, held) = found.restored(&by, store, self.remote.nonce);
+        let (by, store) = (new_restoration(&found)?, StoreId::new(self.accepted.store, hold.claim().loads));
+        let (mut restored, held) = found.into_restored(&by, store, self.remote.nonce);
         restored.batch += 1;
         self.accepted.clients += held.clients;
         self.accepted.dropped += held.dropped;
@@ -99,21 +99,21 @@ impl Accepting<'_> {
         let Some(lineage) = self.lineage.clone() else { return Ok(()) };
         let store = StoreId::new(self.accepted.store, hold.claim().loads);
         let history = vec![(store.newest_loads(), self.remote.nonce)];
-        self.write(hold, loaded, Contents { store, batch: 1, history, lineage, part: StorePart::default() }).await
+        self.write(hold, loaded, StoreContents { store, batch: 1, history, lineage, part: StorePart::default() }).await
     }
 
-    async fn write(&self, hold: &Hold, loaded: Loaded, wanted: Contents) -> Result<(), MoveError> {
+    async fn write(&self, hold: &Hold, loaded: Loaded, wanted: StoreContents) -> Result<(), MoveError> {
         let number = wanted.batch;
         let wanted = wanted.into_records()?;
-        MoveError::if_unsound(wanted.iter().map(|(key, value)| (key.to_vec(), value.to_vec())))?;
-        let batch = Batch { number, changes: difference(&loaded.records, wanted) };
+        MoveError::check_loadable(wanted.iter().map(|(key, value)| (key.to_vec(), value.to_vec())))?;
+        let batch = Batch { number, changes: diff_records(&loaded.records, wanted) };
         self.remote.drive(loaded.log.append(hold.clone(), batch, self.max_entry_bytes)?).await?;
         Ok(())
     }
 }
 
 /// What has to be changed so that the one becomes the other.
-pub(super) fn difference(before: &Records, after: Records) -> Vec<Change> {
+pub(super) fn diff_records(before: &Records, after: Records) -> Vec<Change> {
     let gone = before.keys().filter(|key| !after.contains_key(*key));
     let mut changes: Vec<_> = gone.map(|key| Change { key: key.clone(), value: None }).collect();
     let is_new = |(key, value): &(_, _)| before.get(key) != Some(value);
@@ -129,8 +129,10 @@ mod tests {
     fn only_what_differs_is_written() {
         let records =
             |of: &[(&'static str, &'static str)]| of.iter().map(|(k, v)| ((*k).into(), (*v).into())).collect();
-        let changes =
-            difference(&records(&[("a", "1"), ("b", "1"), ("c", "1")]), records(&[("b", "2"), ("c", "1"), ("d", "1")]));
+        let changes = diff_records(
+            &records(&[("a", "1"), ("b", "1"), ("c", "1")]),
+            records(&[("b", "2"), ("c", "1"), ("d", "1")]),
+        );
         let change =
             |key: &'static str, value: Option<&'static str>| Change { key: key.into(), value: value.map(Into::into) };
         assert_eq!(changes, [change("a", None), change("b", Some("2")), change("d", Some("1"))]);

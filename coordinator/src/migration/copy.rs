@@ -8,28 +8,28 @@ use uuid::Uuid;
 
 use super::{MoveError, Progress, Step, Tell};
 use crate::{
-    backup::fill,
+    backup::write_contents,
     config::Config,
-    store::{Contents, EmbeddedOptions, EmbeddedStore, Occupant, StoreError, codec},
+    store::{EmbeddedOptions, EmbeddedStore, StoreContents, StoreError, TargetState, codec},
 };
 
 /// What every batch has, beside what is asked for: its number, and the clock.
 const STAMPS: usize = 2;
 
 /// Locks the directory that the store moves to.
-pub(super) fn open_target(config: &Config, cluster_id: Uuid) -> Result<(EmbeddedStore, Occupant), StoreError> {
+pub(super) fn open_target(config: &Config, cluster_id: Uuid) -> Result<(EmbeddedStore, TargetState), StoreError> {
     let mut options = EmbeddedOptions::new(&config.data_dir);
     options.segment_bytes = config.log_segment_bytes;
     options.cluster_id = Some(cluster_id);
-    EmbeddedStore::open_to_fill(options)
+    EmbeddedStore::open_for_import(options)
 }
 
-pub(super) fn check_vacant(config: &Config, occupant: &Occupant, cluster_id: Uuid) -> Result<(), MoveError> {
+pub(super) fn check_vacant(config: &Config, occupant: &TargetState, cluster_id: Uuid) -> Result<(), MoveError> {
     match occupant {
-        Occupant::Nobody => Ok(()),
+        TargetState::Empty => Ok(()),
         // It may be all that there is of another store.
-        Occupant::Unfinished(_, of) if of.is_none_or(|of| of == cluster_id) => Ok(()),
-        Occupant::Unfinished(..) | Occupant::Store(_) => {
+        TargetState::UnfinishedImport(_, of) if of.is_none_or(|of| of == cluster_id) => Ok(()),
+        TargetState::UnfinishedImport(..) | TargetState::Store(_) => {
             let dir = config.data_dir.display();
             Err(MoveError::Refused(format!("data_dir: {dir} already contains a store; choose an empty directory")))
         }
@@ -37,25 +37,27 @@ pub(super) fn check_vacant(config: &Config, occupant: &Occupant, cluster_id: Uui
 }
 
 /// What the store will hold.
-pub(super) fn join(parts: Vec<Contents>, store: StoreId, nonce: LoadNonce) -> Contents {
+pub(super) fn merge_partitions(parts: Vec<StoreContents>, store: StoreId, nonce: LoadNonce) -> StoreContents {
     let histories: Vec<_> = parts.iter().map(|part| part.history.clone()).collect();
     let mut history = LoadHistory::join(&histories);
     history.push((store.newest_loads(), nonce));
     let lineage = parts.iter().map(|part| part.lineage.clone()).reduce(Lineage::join).unwrap_or_default();
     let part = StorePart::join(parts.into_iter().map(|part| part.part).collect());
-    Contents { store, batch: 0, history, lineage, part }
+    StoreContents { store, batch: 0, history, lineage, part }
 }
 
 /// Writes it, reads it back, and compares.
-pub(super) fn write(
+pub(super) fn write_and_verify(
     store: &mut EmbeddedStore,
-    contents: Contents,
+    contents: StoreContents,
     all: u64,
     tell: &mut Tell<'_>,
 ) -> Result<(), MoveError> {
-    tell(Step::Write.begins(all));
-    fill(store, contents.clone(), &mut |done| tell(Progress { step: Step::Write, done: done.min(all), all }))?;
-    tell(Step::Compare.begins(all));
+    tell(Step::Write.started(all));
+    write_contents(store, contents.clone(), &mut |done| {
+        tell(Progress { step: Step::Write, done: done.min(all), all })
+    })?;
+    tell(Step::Compare.started(all));
     let mut map = BTreeMap::new();
     store.read(&mut |key, value| {
         map.insert(key.to_vec(), value.to_vec());
@@ -65,7 +67,7 @@ pub(super) fn write(
 }
 
 /// Checks that a copy holds exactly these contents, and that a coordinator can load it.
-pub(super) fn verify(expected: Contents, map: BTreeMap<Vec<u8>, Vec<u8>>) -> Result<(), MoveError> {
+pub(super) fn verify(expected: StoreContents, map: BTreeMap<Vec<u8>, Vec<u8>>) -> Result<(), MoveError> {
     let differs =
         |key: &[u8]| StoreError::damaged(codec::place(key), "verification failed: the copy differs from the source");
     let mut count = 0;
@@ -79,5 +81,5 @@ pub(super) fn verify(expected: Contents, map: BTreeMap<Vec<u8>, Vec<u8>>) -> Res
     if map.len() != count + STAMPS {
         return Err(StoreError::damaged("the new store", "it has records that were never written").into());
     }
-    MoveError::if_unsound(map.into_iter())
+    MoveError::check_loadable(map.into_iter())
 }

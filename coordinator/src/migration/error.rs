@@ -9,13 +9,13 @@ use ratified_core::LineageFull;
 use thiserror::Error;
 
 use crate::{
-    backup::{Finding, check_map},
+    backup::{Finding, check_records},
     config::ConfigError,
     error::ClusterError,
     store::{StoreError, etcd::GatewayError},
 };
 
-/// A move or [`accept_restore`](super::accept_restore) failed. It is safe to repeat, and the source remains usable
+/// A move or [`accept_restore`](super::accept_restore()) failed. It is safe to repeat, and the source remains usable
 /// unless the message says otherwise.
 #[derive(Debug, Error)]
 #[non_exhaustive]
@@ -68,14 +68,14 @@ impl MoveError {
     }
 
     /// Refuses what no coordinator would start on.
-    pub(super) fn if_unsound(records: impl Iterator<Item = (Vec<u8>, Vec<u8>)>) -> Result<(), Self> {
-        match check_map(records.collect()).findings.into_iter().next() {
+    pub(super) fn check_loadable(records: impl Iterator<Item = (Vec<u8>, Vec<u8>)>) -> Result<(), Self> {
+        match check_records(records.collect()).findings.into_iter().next() {
             Some(finding) => Err(Self::Unsound(finding)),
             None => Ok(()),
         }
     }
 
-    pub(super) fn refused(problem: impl Into<String>) -> Self {
+    pub(super) fn rejected(problem: impl Into<String>) -> Self {
         Self::Refused(problem.into())
     }
 }

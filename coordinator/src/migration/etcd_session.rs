@@ -43,7 +43,7 @@ const NOT_ALONE: &str = "a coordinator or another move is using the store; the s
                          Stop the other process and repeat the command";
 
 /// See the module. Everything is claimed with what was drawn for it.
-pub(super) struct Remote {
+pub(super) struct EtcdSession {
     gateway: Gateway,
     pub(super) keys: Keys,
     pub(super) nonce: LoadNonce,
@@ -52,10 +52,10 @@ pub(super) struct Remote {
     lease_ttl: Duration,
 }
 
-impl Remote {
+impl EtcdSession {
     /// Finds an etcd that can be used. Until it has answered, how long it is still waited for is told at once and then now and
     /// then.
-    pub(super) async fn reach(config: &Config, tell: &mut Tell<'_>) -> Result<Self, MoveError> {
+    pub(super) async fn connect(config: &Config, tell: &mut Tell<'_>) -> Result<Self, MoveError> {
         config.check_etcd()?;
         let remote = Self {
             gateway: Gateway::new(GatewayOptions::from_config(&config.etcd))?,
@@ -84,9 +84,9 @@ impl Remote {
     ///
     /// # Errors
     /// There is none.
-    pub(super) async fn look(&self) -> Result<View, MoveError> {
+    pub(super) async fn read_view(&self) -> Result<View, MoveError> {
         let nothing = || {
-            MoveError::refused(format!(
+            MoveError::rejected(format!(
                 "etcd_prefix: no store exists under {}; check etcd_prefix and etcd_endpoints",
                 self.keys.prefix()
             ))
@@ -96,11 +96,11 @@ impl Remote {
     }
 
     /// The same, once no coordinator of it lives. One that was killed counts as alive as long as its lease does.
-    pub(super) async fn look_alone(&self, tell: &mut Tell<'_>) -> Result<View, MoveError> {
+    pub(super) async fn wait_until_no_members(&self, tell: &mut Tell<'_>) -> Result<View, MoveError> {
         let end = Instant::now() + self.lease_ttl * LEASES;
         let mut is_told = false;
         loop {
-            let view = self.look().await?;
+            let view = self.read_view().await?;
             let urls: Vec<_> = view.members.values().map(|member| member.url.as_str()).collect();
             if urls.is_empty() {
                 return Ok(view);
@@ -110,7 +110,7 @@ impl Remote {
                 return Err(MoveError::Refused(problem));
             }
             if !std::mem::replace(&mut is_told, true) {
-                tell(Step::Wait.begins(0));
+                tell(Step::Wait.started(0));
             }
             tokio::time::sleep(LOOK).await;
         }
@@ -124,7 +124,7 @@ impl Remote {
             let claim = Claim { loads, node, url, tenure: Tenure::Free, nonce };
             match self.drive(Claiming::by_stranger(self.keys.clone(), view, partition, claim)).await? {
                 Claimed::Ours(hold) => holds.push(*hold),
-                Claimed::Missed => return Err(MoveError::refused(NOT_ALONE)),
+                Claimed::Missed => return Err(MoveError::rejected(NOT_ALONE)),
             }
         }
         Ok(holds)
@@ -136,7 +136,7 @@ impl Remote {
     }
 
     /// Fills a partition that has nothing. `done` records, of all, were written before.
-    pub(super) async fn fill(
+    pub(super) async fn write_partition(
         &self,
         hold: &Hold,
         records: &Records,
@@ -157,10 +157,10 @@ impl Remote {
     }
 
     /// Makes something else of the cluster if all partitions are still ours.
-    pub(super) async fn settle(&self, seen: &Seen<Meta>, wanted: Meta, holds: Vec<Hold>) -> Result<(), MoveError> {
+    pub(super) async fn set_meta(&self, seen: &Seen<Meta>, wanted: Meta, holds: Vec<Hold>) -> Result<(), MoveError> {
         match self.drive(Settling::new(self.keys.clone(), seen.clone(), wanted, holds)).await? {
             true => Ok(()),
-            false => Err(MoveError::refused(NOT_ALONE)),
+            false => Err(MoveError::rejected(NOT_ALONE)),
         }
     }
 }
@@ -209,7 +209,7 @@ mod tests {
         let mut config = Config::local("unused");
         config.etcd.endpoints = vec![NOWHERE.parse().unwrap()];
         let mut told = Vec::new();
-        let reached = Remote::reach(&config, &mut |progress| told.push(progress.to_string())).await;
+        let reached = EtcdSession::connect(&config, &mut |progress| told.push(progress.to_string())).await;
         assert!(reached.is_err_and(|error| error.is_of_the_disk()), "it may be tried again");
         assert_eq!(told[0], "connecting to etcd: 0 s of at most 64 s");
         assert_eq!(told[1], "connecting to etcd: 5 s of at most 64 s");

@@ -13,6 +13,16 @@
 //! Accepting a restored etcd or PostgreSQL changes the records as [restoring a backup](crate::backup) does, in one batch per
 //! partition.
 
+// Each direction (`to_etcd.rs`, `to_dir.rs`, `postgres/`) takes the same steps, which `Step` reports:
+//
+// 1. Read. Lock or claim the source, and read all its records.
+// 2. Write. Mark the destination as importing, and write the records.
+// 3. Verify. Read the destination back and compare it.
+// 4. Retire. Mark the source as moved. From here on, it cannot be served.
+// 5. Enable. Mark the destination as ready.
+//
+// `etcd_session.rs` and `copy.rs` have what the directions share. `accept_restore.rs` resumes a restored etcd.
+
 mod accept_restore;
 mod copy;
 mod error;
@@ -80,7 +90,7 @@ pub enum Step {
 pub type Tell<'a> = dyn FnMut(Progress) + 'a;
 
 impl Step {
-    fn begins(self, all: u64) -> Progress {
+    fn started(self, all: u64) -> Progress {
         Progress { step: self, done: 0, all }
     }
 }

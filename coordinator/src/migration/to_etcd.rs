@@ -11,11 +11,11 @@ use ratified_protocol::{LoadNonce, StoreId};
 
 use super::{
     MoveError, Moved, Progress, Step, Tell,
-    etcd_session::{Records, Remote},
+    etcd_session::{EtcdSession, Records},
 };
 use crate::{
     config::Config,
-    store::{Contents, EmbeddedStore, Notice, Occupant, StoreError},
+    store::{EmbeddedStore, MigrationNotice, StoreContents, StoreError, TargetState},
 };
 
 /// Moves the store in `data_dir` to etcd, divided into `partitions`. Stop the coordinator first. Jobs need no changes.
@@ -23,18 +23,18 @@ use crate::{
 /// # Errors
 /// See [`MoveError`]. The directory stays authoritative until [`Step::GiveUp`].
 pub async fn to_etcd(config: &Config, tell: &mut Tell<'_>) -> Result<Moved, MoveError> {
-    let (store, notice) = EmbeddedStore::open_to_leave(&config.data_dir)?;
-    let remote = Remote::reach(config, tell).await?;
+    let (store, notice) = EmbeddedStore::open_for_export(&config.data_dir)?;
+    let remote = EtcdSession::connect(config, tell).await?;
     if let Some(notice) = notice {
         return go_on(&remote, &store, &notice, tell).await;
     }
-    tell(Step::Read.begins(0));
+    tell(Step::Read.started(0));
     let mut map = Records::new();
     store.read(&mut |key, value| {
         map.insert(key.to_vec().into(), value.to_vec().into());
         Ok(())
     })?;
-    let read = Contents::read(map)?;
+    let read = StoreContents::decode(map)?;
     let (from, partitions) = (read.store.clone(), config.etcd.partitions);
     let moved = StoreId::new(from.cluster_id(), from.newest_loads().saturating_add(1));
     let parts = cut(read, &moved, partitions, remote.nonce)?;
@@ -42,46 +42,46 @@ pub async fn to_etcd(config: &Config, tell: &mut Tell<'_>) -> Result<Moved, Move
 
     let importing = Meta { cluster_id: from.cluster_id(), partitions, state: ClusterState::Importing };
     remote.drive(Founding::new(remote.keys.clone(), importing)).await?;
-    let view = remote.look().await?;
+    let view = remote.read_view().await?;
     check_vacant(&view, from.cluster_id(), from.newest_loads())?;
     if !remote.drive(Emptying::new(remote.keys.clone(), &view, importing)).await? {
-        return Err(MoveError::refused("another move to this etcd_prefix is running; the source is unchanged"));
+        return Err(MoveError::rejected("another move to this etcd_prefix is running; the source is unchanged"));
     }
-    let view = remote.look().await?;
+    let view = remote.read_view().await?;
     let holds = remote.claim_all(&view, moved.newest_loads(), &config.data_dir.display().to_string()).await?;
     write(&remote, &holds, &parts, all, tell).await?;
     compare(&remote, &holds, &parts, &importing, all, tell).await?;
 
-    tell(Step::GiveUp.begins(all));
+    tell(Step::GiveUp.started(all));
     let endpoints: Vec<_> = config.etcd.endpoints.iter().map(ToString::to_string).collect();
     let text = format!(
         "its state was moved to the etcd at {}, etcd_prefix {}; serve it there, with store = \"etcd\"",
         endpoints.join(","),
         remote.keys.prefix()
     );
-    store.leave(&Notice { text, nonce: remote.nonce })?;
-    tell(Step::Enable.begins(all));
+    store.mark_moved(&MigrationNotice { text, nonce: remote.nonce })?;
+    tell(Step::Enable.started(all));
     let ready = Meta { state: ClusterState::Ready, ..importing };
-    remote.settle(&view.meta, ready, holds).await?;
+    remote.set_meta(&view.meta, ready, holds).await?;
     Ok(Moved { store: moved, records: Some(all) })
 }
 
 /// Ends a move whose store was given up: what took its place is whole.
 async fn go_on(
-    remote: &Remote,
+    remote: &EtcdSession,
     store: &EmbeddedStore,
-    notice: &Notice,
+    notice: &MigrationNotice,
     tell: &mut Tell<'_>,
 ) -> Result<Moved, MoveError> {
-    let elsewhere = || MoveError::refused(format!("the store was already moved: {}", notice.text));
-    let view = remote.look().await.map_err(|_| elsewhere())?;
+    let elsewhere = || MoveError::rejected(format!("the store was already moved: {}", notice.text));
+    let view = remote.read_view().await.map_err(|_| elsewhere())?;
     let Meta { cluster_id, state, .. } = view.meta.record;
     match (state, claims_of(&remote.keys, &view, notice.nonce)) {
         (ClusterState::Importing, Some(holds)) => {
-            tell(Step::Enable.begins(0));
-            remote.settle(&view.meta, Meta { state: ClusterState::Ready, ..view.meta.record }, holds).await?;
+            tell(Step::Enable.started(0));
+            remote.set_meta(&view.meta, Meta { state: ClusterState::Ready, ..view.meta.record }, holds).await?;
         }
-        (ClusterState::Ready, _) if store.occupant()? == Occupant::Store(cluster_id) => {}
+        (ClusterState::Ready, _) if store.target_state()? == TargetState::Store(cluster_id) => {}
         _ => return Err(elsewhere()),
     }
     let newest = view.claims.values().map(|claim| claim.record.loads).max().unwrap_or_default();
@@ -89,38 +89,43 @@ async fn go_on(
 }
 
 /// What each partition will hold. Each is what a coordinator would start on.
-fn cut(read: Contents, moved: &StoreId, partitions: Partitions, nonce: LoadNonce) -> Result<Vec<Records>, MoveError> {
-    let Contents { history, lineage, part, .. } = read;
+fn cut(
+    read: StoreContents,
+    moved: &StoreId,
+    partitions: Partitions,
+    nonce: LoadNonce,
+) -> Result<Vec<Records>, MoveError> {
+    let StoreContents { history, lineage, part, .. } = read;
     let mut history = LoadHistory::join(&[history]);
     history.push((moved.newest_loads(), nonce));
     let parts = part.split(partitions.count().into(), |client| partitions.of(client).number().into());
     let encode = |part| -> Result<Records, MoveError> {
         let (store, history, lineage) = (moved.clone(), history.clone(), lineage.clone());
-        let records = Contents { store, batch: 0, history, lineage, part }.into_records()?;
-        MoveError::if_unsound(records.iter().map(|(key, value)| (key.to_vec(), value.to_vec())))?;
+        let records = StoreContents { store, batch: 0, history, lineage, part }.into_records()?;
+        MoveError::check_loadable(records.iter().map(|(key, value)| (key.to_vec(), value.to_vec())))?;
         Ok(records)
     };
     parts.into_iter().map(encode).collect()
 }
 
 async fn write(
-    remote: &Remote,
+    remote: &EtcdSession,
     holds: &[Hold],
     parts: &[Records],
     all: u64,
     tell: &mut Tell<'_>,
 ) -> Result<(), MoveError> {
-    tell(Step::Write.begins(all));
+    tell(Step::Write.started(all));
     let mut done = 0;
     for (hold, part) in holds.iter().zip(parts) {
-        remote.fill(hold, part, (done, all), tell).await?;
+        remote.write_partition(hold, part, (done, all), tell).await?;
         done += part.len() as u64;
     }
     Ok(())
 }
 
 async fn compare(
-    remote: &Remote,
+    remote: &EtcdSession,
     holds: &[Hold],
     parts: &[Records],
     of: &Meta,

@@ -13,5 +13,5 @@ mod run;
 mod store_headers;
 mod table;
 
-pub(crate) use run::serve;
-pub(crate) use table::{Door, Doors, Open, Seen, Tenancy};
+pub(crate) use run::run_partition;
+pub(crate) use table::{ClusterObservation, PartitionRoute, PartitionTable, RouteRegistration, ServingPartition};

@@ -6,7 +6,7 @@ use std::{
     time::Instant,
 };
 
-use super::table::{Open, Tenancy};
+use super::table::{RouteRegistration, ServingPartition};
 use crate::{
     clock::{Clock, SystemClock},
     config::Config,
@@ -14,7 +14,7 @@ use crate::{
     store::{ErrorKind, Store},
     telemetry::metrics::Metrics,
     writer,
-    writer::{Drawn, Ended, Inbox, Pair, Room, Writer},
+    writer::{Drawn, Inbox, Room, Writer, WriterExit, WriterThreads},
 };
 
 /// Loads a partition from its store and serves it until it is told to stop; `loaded` is called when requests are carried
@@ -22,10 +22,10 @@ use crate::{
 ///
 /// # Errors
 /// The load was refused, or the partition had to be given up. Everybody who waited has been answered.
-pub(crate) fn serve(
+pub(crate) fn run_partition(
     config: &Config,
     store: Box<dyn Store>,
-    tenancy: &Tenancy,
+    tenancy: &RouteRegistration,
     metrics: &Arc<Metrics>,
     loaded: impl FnOnce(),
 ) -> Result<(), Failure> {
@@ -36,7 +36,7 @@ pub(crate) fn serve(
 fn load_and_serve(
     config: &Config,
     mut store: Box<dyn Store>,
-    tenancy: &Tenancy,
+    tenancy: &RouteRegistration,
     metrics: &Arc<Metrics>,
     serving: impl FnOnce(),
 ) -> Result<(), Failure> {
@@ -45,23 +45,23 @@ fn load_and_serve(
     let room = Room { requests: config.max_batch_requests, bytes: config.max_batch_bytes };
     let loaded = writer::load(store.as_mut(), config.limits, room, clock.as_ref(), Drawn::at_random());
     let loaded = loaded.map_err(Failure::Load)?;
-    metrics.loaded(began.elapsed());
-    metrics.follow(&store.status());
-    if let Some(shared) = metrics.shared() {
-        shared.loaded(tenancy.partition(), began.elapsed(), &store.status());
+    metrics.record_load(began.elapsed());
+    metrics.track_store(&store.status());
+    if let Some(shared) = metrics.cluster() {
+        shared.record_load(tenancy.partition(), began.elapsed(), &store.status());
     }
     let (history, records, is_shared) = (loaded.history.clone(), loaded.records, store.is_shared());
-    let inbox = Inbox::new(clock.clone(), config.max_queue, config.max_queue_bytes).among(tenancy.queued());
+    let inbox = Inbox::new(clock.clone(), config.max_queue, config.max_queue_bytes).among(tenancy.queue_usage());
     let inbox = Arc::new(inbox);
-    let writer = Pair::start(Writer::new(loaded, store, inbox.clone(), clock, metrics.clone(), config))
+    let writer = WriterThreads::start(Writer::new(loaded, store, inbox.clone(), clock, metrics.clone(), config))
         .map_err(|e| Failure::Defect(format!("cannot start the writer threads: {e}")))?;
     let took_ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
     tracing::info!(store = %history.store_id(), records, took_ms, "loaded");
-    tenancy.open(Open::new(inbox, history).shared(is_shared));
+    tenancy.start_serving(ServingPartition::new(inbox, history).with_shared_store(is_shared));
     serving();
     match writer.wait() {
-        Ended::Stopped => Ok(()),
-        Ended::Failed(error) if error.kind() == ErrorKind::LostOwnership => Err(Failure::LostOwnership(error)),
-        Ended::Failed(error) => Err(Failure::Storage(error)),
+        WriterExit::Stopped => Ok(()),
+        WriterExit::Failed(error) if error.kind() == ErrorKind::LostOwnership => Err(Failure::LostOwnership(error)),
+        WriterExit::Failed(error) => Err(Failure::Storage(error)),
     }
 }

@@ -10,18 +10,18 @@ static LOAD: HeaderName = HeaderName::from_static(LOAD_HEADER);
 
 /// What every answer of a loaded store says about it, as headers.
 #[derive(Debug)]
-pub(crate) struct Signature {
+pub(crate) struct StoreHeaders {
     store: HeaderValue,
     load: HeaderValue,
 }
 
-impl Signature {
-    pub(crate) fn of(history: &LoadHistory) -> Option<Self> {
+impl StoreHeaders {
+    pub(crate) fn new(history: &LoadHistory) -> Option<Self> {
         let value = |text: String| HeaderValue::try_from(text).ok();
         Some(Self { store: value(history.store_id().to_string())?, load: value(history.nonce().to_string())? })
     }
 
-    pub(crate) fn put(&self, headers: &mut HeaderMap) {
+    pub(crate) fn add_to(&self, headers: &mut HeaderMap) {
         headers.insert(&STORE, self.store.clone());
         headers.insert(&LOAD, self.load.clone());
     }

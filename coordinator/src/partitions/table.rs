@@ -17,9 +17,9 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 
-use super::store_headers::Signature;
+use super::store_headers::StoreHeaders;
 use crate::{
-    store::{StoreStatus, etcd::Health},
+    store::{StoreStatus, etcd::EtcdHealth},
     writer::{Inbox, Queued},
 };
 
@@ -28,62 +28,62 @@ const MOMENT: Duration = Duration::from_millis(250);
 
 /// A partition that is served by this process.
 #[derive(Debug)]
-pub(crate) struct Open {
+pub(crate) struct ServingPartition {
     /// Where its requests go.
     pub(crate) inbox: Arc<Inbox>,
     /// Which store it is, and which load of it.
     pub(crate) history: LoadHistory,
     /// The same, as answers say it.
-    pub(crate) signature: Option<Signature>,
+    pub(crate) store_headers: Option<StoreHeaders>,
     /// Whether another process can take the store unnoticed.
     pub(crate) is_shared: bool,
 }
 
 /// What becomes of a request for a partition.
 #[derive(Debug, Clone)]
-pub(crate) enum Door {
+pub(crate) enum PartitionRoute {
     /// Nobody serves it in this process.
-    Away,
+    NotLocal,
     /// What is stored is being read back.
     Loading,
     /// It is carried out.
-    Open(Arc<Open>),
+    Serving(Arc<ServingPartition>),
     /// It is refused with this code for as long as the process lives; who had served it, if anybody had.
-    Ended(Code, Option<Arc<Open>>),
+    Closed(Code, Option<Arc<ServingPartition>>),
 }
 
 #[derive(Debug)]
 struct Slot {
-    door: Door,
+    door: PartitionRoute,
     /// Who keeps the door.
     tenancy: u64,
 }
 
 /// The cluster as this node has seen it last: a hint where else a partition may be served, never a proof.
 #[derive(Debug, Clone)]
-pub(crate) struct Seen {
+pub(crate) struct ClusterObservation {
     /// This node.
     pub(crate) node: NodeId,
     /// What it has seen.
     pub(crate) view: Arc<View>,
     /// How often it has looked.
-    pub(crate) looks: u64,
+    pub(crate) poll_count: u64,
     /// Until when it keeps its lease if it hears nothing more.
     until: Instant,
 }
 
 /// The doors of all partitions.
 #[derive(Debug)]
-pub(crate) struct Doors {
+pub(crate) struct PartitionTable {
     partitions: Partitions,
     /// Changes with each look, and with each door.
-    seen: watch::Sender<Option<Seen>>,
+    observation: watch::Sender<Option<ClusterObservation>>,
     slots: Vec<watch::Sender<Slot>>,
     tenancies: AtomicU64,
     /// What waits for all partitions that are served here.
     queued: Arc<Queued>,
     /// Set if the store is in etcd.
-    health: OnceLock<Arc<Health>>,
+    health: OnceLock<Arc<EtcdHealth>>,
     /// Set if the store is not in etcd.
     status: OnceLock<Arc<StoreStatus>>,
 }
@@ -91,93 +91,101 @@ pub(crate) struct Doors {
 /// The right to say what becomes of the requests of a partition. It ends with the next one: what an earlier tenant of the
 /// same partition says late concerns nobody (KAFKA-18137).
 #[derive(Debug)]
-pub(crate) struct Tenancy {
-    doors: Arc<Doors>,
+pub(crate) struct RouteRegistration {
+    doors: Arc<PartitionTable>,
     partition: Partition,
     number: u64,
 }
 
-impl Open {
+impl ServingPartition {
     /// Requests go to this inbox.
     pub(crate) fn new(inbox: Arc<Inbox>, history: LoadHistory) -> Self {
-        Self { signature: Signature::of(&history), inbox, history, is_shared: false }
+        Self { store_headers: StoreHeaders::new(&history), inbox, history, is_shared: false }
     }
 
     /// Whether another process can take the store unnoticed.
-    pub(crate) fn shared(self, is_shared: bool) -> Self {
+    pub(crate) fn with_shared_store(self, is_shared: bool) -> Self {
         Self { is_shared, ..self }
     }
 }
 
-impl Door {
+impl PartitionRoute {
     /// Who serves the partition, or had served it to its end.
-    pub(crate) fn open(&self) -> Option<&Arc<Open>> {
+    pub(crate) fn partition(&self) -> Option<&Arc<ServingPartition>> {
         match self {
-            Self::Open(open) | Self::Ended(_, Some(open)) => Some(open),
-            Self::Away | Self::Loading | Self::Ended(_, None) => None,
+            Self::Serving(open) | Self::Closed(_, Some(open)) => Some(open),
+            Self::NotLocal | Self::Loading | Self::Closed(_, None) => None,
         }
     }
 }
 
-impl Doors {
+impl PartitionTable {
     /// So many, none of them served.
     pub(crate) fn new(partitions: Partitions) -> Arc<Self> {
-        let away = |_| watch::Sender::new(Slot { door: Door::Away, tenancy: 0 });
+        let away = |_| watch::Sender::new(Slot { door: PartitionRoute::NotLocal, tenancy: 0 });
         let (slots, tenancies) = (partitions.all().map(away).collect(), AtomicU64::new(1));
         let (seen, queued) = (watch::Sender::new(None), Arc::default());
-        Arc::new(Self { partitions, seen, slots, tenancies, queued, health: OnceLock::new(), status: OnceLock::new() })
+        Arc::new(Self {
+            partitions,
+            observation: seen,
+            slots,
+            tenancies,
+            queued,
+            health: OnceLock::new(),
+            status: OnceLock::new(),
+        })
     }
 
-    pub(crate) fn follow(&self, health: Arc<Health>) {
+    pub(crate) fn set_etcd_health(&self, health: Arc<EtcdHealth>) {
         self.health.get_or_init(|| health);
     }
 
-    pub(crate) fn follow_store(&self, status: Arc<StoreStatus>) {
+    pub(crate) fn set_store_status(&self, status: Arc<StoreStatus>) {
         self.status.get_or_init(|| status);
     }
 
     /// The reason the store keeps this coordinator from serving, if it does.
-    pub(crate) fn unavailable(&self) -> Option<String> {
-        self.health.get().map_or_else(|| self.status.get()?.outage(), |health| health.unavailable())
+    pub(crate) fn outage(&self) -> Option<String> {
+        self.health.get().map_or_else(|| self.status.get()?.outage(), |health| health.outage())
     }
 
     /// Current problems of the store, each with its remedy.
     pub(crate) fn warnings(&self) -> Vec<String> {
-        self.health.get().map_or_else(|| self.unavailable().into_iter().collect(), |health| health.warnings())
+        self.health.get().map_or_else(|| self.outage().into_iter().collect(), |health| health.warnings())
     }
 
-    /// The error detail for a request that [`lose_touch`](Self::lose_touch) has ended.
+    /// The error detail for a request that [`Self::wait_for_lost_contact`] has ended.
     pub(crate) fn outage_detail(&self) -> String {
-        let cause = self.unavailable().unwrap_or_else(|| "etcd is unavailable".to_owned());
+        let cause = self.outage().unwrap_or_else(|| "etcd is unavailable".to_owned());
         format!("{cause}. The request may have been applied; retry it, on another coordinator if possible")
     }
 
     /// Notes what this node has seen of its cluster, whose leases live for so long.
-    pub(crate) fn see(&self, node: NodeId, view: Arc<View>, lease_ttl: Duration) {
+    pub(crate) fn record_observation(&self, node: NodeId, view: Arc<View>, lease_ttl: Duration) {
         let until = Instant::now() + lease_ttl;
-        self.seen.send_modify(|seen| {
-            let looks = seen.as_ref().map_or(0, |seen| seen.looks) + 1;
-            *seen = Some(Seen { node, view, looks, until });
+        self.observation.send_modify(|seen| {
+            let looks = seen.as_ref().map_or(0, |seen| seen.poll_count) + 1;
+            *seen = Some(ClusterObservation { node, view, poll_count: looks, until });
         });
     }
 
     /// The cluster as this node has seen it last; nothing for a store that is no cluster's, or before the first look.
-    pub(crate) fn seen(&self) -> Option<Seen> {
-        self.seen.borrow().clone()
+    pub(crate) fn observation(&self) -> Option<ClusterObservation> {
+        self.observation.borrow().clone()
     }
 
-    /// What [`seen`](Self::seen) gives, for whoever waits until it, or a door, is another.
-    pub(crate) fn watch(&self) -> watch::Receiver<Option<Seen>> {
-        self.seen.subscribe()
+    /// What [`Self::observation`] gives, for whoever waits until it, or a door, is another.
+    pub(crate) fn subscribe(&self) -> watch::Receiver<Option<ClusterObservation>> {
+        self.observation.subscribe()
     }
 
     /// Returns when a call that begins now is not to be waited for any more, because this node has heard nothing of its cluster
     /// for as long as its lease lives: others may have what it serves. What needs no etcd is answered by then.
-    pub(crate) async fn lose_touch(&self) {
+    pub(crate) async fn wait_for_lost_contact(&self) {
         let mut until = Instant::now() + MOMENT;
         loop {
             sleep_until(until).await;
-            match self.seen() {
+            match self.observation() {
                 Some(seen) if seen.until <= Instant::now() => return,
                 Some(seen) => until = seen.until,
                 // There is no cluster.
@@ -188,7 +196,7 @@ impl Doors {
 
     /// Where another node is reached that has the partition, as far as this one has seen.
     pub(crate) fn owner_url(&self, partition: Partition) -> Option<String> {
-        let Seen { node, view, .. } = self.seen()?;
+        let ClusterObservation { node, view, .. } = self.observation()?;
         let owner = holder(&view, partition).filter(|holder| *holder != node)?;
         view.members.get(&owner).map(|member| member.url.clone())
     }
@@ -199,46 +207,46 @@ impl Doors {
     }
 
     /// What becomes of a request for this partition now.
-    pub(crate) fn at(&self, partition: Partition) -> Door {
-        self.slot(partition).map_or(Door::Away, |slot| slot.borrow().door.clone())
+    pub(crate) fn route(&self, partition: Partition) -> PartitionRoute {
+        self.slot(partition).map_or(PartitionRoute::NotLocal, |slot| slot.borrow().door.clone())
     }
 
     /// All of them, in order.
-    pub(crate) fn all(&self) -> impl Iterator<Item = (Partition, Door)> + '_ {
-        self.partitions.all().map(|partition| (partition, self.at(partition)))
+    pub(crate) fn routes(&self) -> impl Iterator<Item = (Partition, PartitionRoute)> + '_ {
+        self.partitions.all().map(|partition| (partition, self.route(partition)))
     }
 
     /// Takes a door for a tenant that begins to load; whoever had it has lost it.
-    pub(crate) fn enter(self: &Arc<Self>, partition: Partition) -> Tenancy {
+    pub(crate) fn register(self: &Arc<Self>, partition: Partition) -> RouteRegistration {
         let number = self.tenancies.fetch_add(1, Ordering::Relaxed);
         if let Some(slot) = self.slot(partition) {
             slot.send_modify(|slot| {
                 slot.tenancy = number;
-                if !matches!(slot.door, Door::Ended(..)) {
-                    slot.door = Door::Loading;
+                if !matches!(slot.door, PartitionRoute::Closed(..)) {
+                    slot.door = PartitionRoute::Loading;
                 }
             });
-            self.seen.send_modify(|_| {});
+            self.observation.send_modify(|_| {});
         }
-        Tenancy { doors: self.clone(), partition, number }
+        RouteRegistration { doors: self.clone(), partition, number }
     }
 
     /// Ends all of them, for as long as the process lives. Only the first call counts.
     pub(crate) fn close(&self, code: Code) {
         for slot in &self.slots {
             slot.send_if_modified(|slot| {
-                if matches!(slot.door, Door::Ended(..)) {
+                if matches!(slot.door, PartitionRoute::Closed(..)) {
                     return false;
                 }
-                let open = slot.door.open().cloned();
+                let open = slot.door.partition().cloned();
                 if let Some(open) = &open {
                     open.inbox.close(code);
                 }
-                slot.door = Door::Ended(code, open);
+                slot.door = PartitionRoute::Closed(code, open);
                 true
             });
         }
-        self.seen.send_modify(|_| {});
+        self.observation.send_modify(|_| {});
     }
 
     fn slot(&self, partition: Partition) -> Option<&watch::Sender<Slot>> {
@@ -246,9 +254,9 @@ impl Doors {
     }
 }
 
-impl Tenancy {
+impl RouteRegistration {
     /// What waits for all partitions of the process.
-    pub(crate) fn queued(&self) -> Arc<Queued> {
+    pub(crate) fn queue_usage(&self) -> Arc<Queued> {
         self.doors.queued.clone()
     }
 
@@ -258,18 +266,18 @@ impl Tenancy {
     }
 
     /// The load is done: requests go to this inbox from now on. It is closed at once if all doors are.
-    pub(crate) fn open(&self, open: Open) {
+    pub(crate) fn start_serving(&self, open: ServingPartition) {
         let open = Arc::new(open);
         self.change(|door| match door {
-            Door::Ended(code, was) => {
+            PartitionRoute::Closed(code, was) => {
                 open.inbox.close(*code);
                 was.get_or_insert_with(|| open.clone());
             }
-            door => *door = Door::Open(open.clone()),
+            door => *door = PartitionRoute::Serving(open.clone()),
         });
     }
 
-    fn change(&self, change: impl FnOnce(&mut Door)) {
+    fn change(&self, change: impl FnOnce(&mut PartitionRoute)) {
         let Some(slot) = self.doors.slot(self.partition) else { return };
         slot.send_if_modified(|slot| {
             let is_ours = slot.tenancy == self.number;
@@ -278,16 +286,16 @@ impl Tenancy {
             }
             is_ours
         });
-        self.doors.seen.send_modify(|_| {});
+        self.doors.observation.send_modify(|_| {});
     }
 }
 
 /// Nobody serves the partition here any more.
-impl Drop for Tenancy {
+impl Drop for RouteRegistration {
     fn drop(&mut self) {
         self.change(|door| {
-            if !matches!(door, Door::Ended(..)) {
-                *door = Door::Away;
+            if !matches!(door, PartitionRoute::Closed(..)) {
+                *door = PartitionRoute::NotLocal;
             }
         });
     }
@@ -302,19 +310,19 @@ mod tests {
     use super::*;
     use crate::{clock::SystemClock, writer::Refused};
 
-    fn open() -> Open {
+    fn open() -> ServingPartition {
         let inbox = Arc::new(Inbox::new(Arc::new(SystemClock::new()), 10, 1000));
-        Open::new(inbox, LoadHistory::new(Uuid::nil(), 1, LoadNonce::new(Uuid::nil())))
+        ServingPartition::new(inbox, LoadHistory::new(Uuid::nil(), 1, LoadNonce::new(Uuid::nil())))
     }
 
     /// What becomes of a request.
-    fn ask(doors: &Doors) -> &'static str {
-        match doors.at(Partition::FIRST) {
-            Door::Away => "away",
-            Door::Loading => "loading",
-            Door::Ended(Code::ShuttingDown, _) => "ended",
-            Door::Ended(..) => "ended otherwise",
-            Door::Open(open) => {
+    fn ask(doors: &PartitionTable) -> &'static str {
+        match doors.route(Partition::FIRST) {
+            PartitionRoute::NotLocal => "away",
+            PartitionRoute::Loading => "loading",
+            PartitionRoute::Closed(Code::ShuttingDown, _) => "ended",
+            PartitionRoute::Closed(..) => "ended otherwise",
+            PartitionRoute::Serving(open) => {
                 let request = Request::Txns {
                     filter: TxnFilter::default(),
                     visible: ratified_protocol::NameSet::all(),
@@ -331,18 +339,18 @@ mod tests {
 
     #[test]
     fn what_an_earlier_tenant_says_late_concerns_nobody() {
-        let doors = Doors::new(Partitions::ONE);
+        let doors = PartitionTable::new(Partitions::ONE);
         assert_eq!(ask(&doors), "away");
-        let first = doors.enter(Partition::FIRST);
+        let first = doors.register(Partition::FIRST);
         assert_eq!(ask(&doors), "loading");
-        first.open(open());
+        first.start_serving(open());
         assert_eq!(ask(&doors), "taken");
-        let second = doors.enter(Partition::FIRST);
+        let second = doors.register(Partition::FIRST);
         assert_eq!(ask(&doors), "loading");
-        first.open(open());
+        first.start_serving(open());
         drop(first);
         assert_eq!(ask(&doors), "loading");
-        second.open(open());
+        second.start_serving(open());
         assert_eq!(ask(&doors), "taken");
         drop(second);
         assert_eq!(ask(&doors), "away");
@@ -350,18 +358,18 @@ mod tests {
 
     #[test]
     fn doors_that_are_closed_stay_closed_and_so_does_what_opens_later() {
-        let doors = Doors::new(Partitions::ONE);
-        let tenancy = doors.enter(Partition::FIRST);
+        let doors = PartitionTable::new(Partitions::ONE);
+        let tenancy = doors.register(Partition::FIRST);
         doors.close(Code::ShuttingDown);
         doors.close(Code::StorageUnavailable);
         assert_eq!(ask(&doors), "ended");
         let late = open();
         let inbox = late.inbox.clone();
-        tenancy.open(late);
+        tenancy.start_serving(late);
         assert!(inbox.take(crate::writer::Room { requests: 1, bytes: 1 }).stop, "its writer ends");
         drop(tenancy);
         assert_eq!(ask(&doors), "ended");
-        let _next = doors.enter(Partition::FIRST);
+        let _next = doors.register(Partition::FIRST);
         assert_eq!(ask(&doors), "ended");
     }
 }

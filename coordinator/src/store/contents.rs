@@ -13,7 +13,7 @@ use super::{
 
 /// See the module.
 #[derive(Debug, Clone)]
-pub(crate) struct Contents {
+pub(crate) struct StoreContents {
     /// Which store it is, and its newest load.
     pub(crate) store: StoreId,
     /// The number of its last batch.
@@ -27,19 +27,19 @@ pub(crate) struct Contents {
 
 /// What a restore does to clients.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Held {
+pub(crate) struct RestoreCounts {
     /// Clients that wait for an operator to accept them.
     pub(crate) clients: u64,
     /// Transactions that were OPEN, and are no longer known.
     pub(crate) dropped: u64,
 }
 
-impl Contents {
+impl StoreContents {
     /// Takes what a load visits.
     ///
     /// # Errors
     /// [`StoreError::Damaged`]: it cannot be what a coordinator wrote.
-    pub(crate) fn read<K, V>(entries: impl IntoIterator<Item = (K, V)>) -> Result<Self, StoreError>
+    pub(crate) fn decode<K, V>(entries: impl IntoIterator<Item = (K, V)>) -> Result<Self, StoreError>
     where
         K: AsRef<[u8]>,
         V: AsRef<[u8]>,
@@ -75,13 +75,13 @@ impl Contents {
     }
 
     /// The same as another store, which is loaded with this nonce, after a restore, which is on record there.
-    pub(crate) fn restored(self, by: &Restoration, store: StoreId, nonce: LoadNonce) -> (Self, Held) {
+    pub(crate) fn into_restored(self, by: &Restoration, store: StoreId, nonce: LoadNonce) -> (Self, RestoreCounts) {
         let before = self.part.records.len();
         let records: Vec<_> = self.part.records.into_iter().filter_map(|record| by.restore(record)).collect();
         let dropped = (before - records.len()) as u64;
         let (part, history) = (StorePart { records, ..self.part }, vec![(store.newest_loads(), nonce)]);
         let mut restored = Self { store, history, lineage: by.lineage().clone(), part, ..self };
-        let held = Held { clients: restored.held_clients(), dropped };
+        let held = RestoreCounts { clients: restored.blocked_clients(), dropped };
         let act = by.act(restored.part.uptime, held.clients);
         restored.part.records.push(Record::Audit(restored.next_act(), act));
         (restored, held)
@@ -93,7 +93,7 @@ impl Contents {
     }
 
     /// How many clients wait for an operator to accept them.
-    pub(crate) fn held_clients(&self) -> u64 {
+    pub(crate) fn blocked_clients(&self) -> u64 {
         let is_held =
             |record: &&Record| matches!(record, Record::Client(_, client) if client.origin == Origin::Restored);
         self.part.records.iter().filter(is_held).count() as u64

@@ -6,6 +6,19 @@
 //! Errors distinguish lost ownership, a definite rejection and an unknown result. A request that exceeds the store's batch
 //! limits gets 413.
 
+// The writer uses a store in this order: `claim` fences earlier owners, `load` reads every record, and then `write`
+// and `sync` make one batch durable at a time. `confirm` checks ownership when there is nothing to write.
+//
+//   log/          The embedded store: a log in the data directory
+//   etcd/         One partition in etcd, and the etcd client
+//   postgres/     A log in a PostgreSQL table
+//   memory.rs     A store without durability
+//   contents.rs   All records of a store, decoded, for restores and migrations
+//   codec.rs      The encoding of keys and values
+//   snapshot.rs   A consistent view of a store, for backups
+//   status.rs     Size and health, readable from other threads
+//   error.rs      Storage errors
+
 pub mod codec;
 mod contents;
 mod error;
@@ -19,10 +32,10 @@ mod status;
 
 use std::sync::Arc;
 
-pub(crate) use contents::Contents;
+pub(crate) use contents::StoreContents;
 pub use error::{ErrorKind, StoreError};
 pub use log::{EmbeddedOptions, EmbeddedStore};
-pub(crate) use log::{Notice, Occupant};
+pub(crate) use log::{MigrationNotice, TargetState};
 pub use memory::MemoryStore;
 use ratified_protocol::LoadNonce;
 pub use snapshot::{Frozen, Pace};

@@ -10,13 +10,13 @@ use ratified_core::{Gauges, Stats};
 use ratified_protocol::{Oldest, Outcome, OverviewAnswer, Point, Totals, TxnState, WallTime};
 
 /// How long a point is.
-pub(crate) const POINT: Duration = Duration::from_secs(10);
+pub(crate) const SAMPLE_INTERVAL: Duration = Duration::from_secs(10);
 /// How many are kept: one hour.
 const MAX_POINTS: usize = 360;
 
 /// What the writer said of itself.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Numbers {
+pub(crate) struct WriterStats {
     pub(crate) stats: Stats,
     pub(crate) gauges: Gauges,
     pub(crate) queued: usize,
@@ -26,7 +26,7 @@ pub(crate) struct Numbers {
 #[derive(Debug, Default)]
 struct Seen {
     points: VecDeque<Point>,
-    last: Numbers,
+    last: WriterStats,
 }
 
 /// The last hour.
@@ -42,7 +42,7 @@ impl Overview {
     }
 
     /// Ends a point.
-    pub(crate) fn add(&self, time: WallTime, now: Numbers) {
+    pub(crate) fn add_sample(&self, time: WallTime, now: WriterStats) {
         let mut seen = self.lock();
         let before = std::mem::replace(&mut seen.last, now);
         seen.points.push_back(point(time, &before, &now));
@@ -51,10 +51,10 @@ impl Overview {
     }
 
     /// How it is by these numbers; without any, by the last ones, and not ready.
-    pub(crate) fn answer(&self, now: Option<Numbers>, is_short_of_room: bool) -> OverviewAnswer {
+    pub(crate) fn to_response(&self, now: Option<WriterStats>, is_short_of_room: bool) -> OverviewAnswer {
         let seen = self.lock();
         let numbers = now.unwrap_or(seen.last);
-        let mut answer = OverviewAnswer::new(env!("CARGO_PKG_VERSION").to_owned(), millis(POINT));
+        let mut answer = OverviewAnswer::new(env!("CARGO_PKG_VERSION").to_owned(), millis(SAMPLE_INTERVAL));
         answer.ready = now.is_some();
         if now.is_none() {
             answer
@@ -88,7 +88,7 @@ fn decided(stats: &Stats, outcome: Outcome) -> u64 {
     row.map_or(0, |reasons| reasons.iter().sum())
 }
 
-fn point(time: WallTime, before: &Numbers, now: &Numbers) -> Point {
+fn point(time: WallTime, before: &WriterStats, now: &WriterStats) -> Point {
     let since = |count: fn(&Stats) -> u64| count(&now.stats).saturating_sub(count(&before.stats));
     let [open, prepared, committing, aborting] = now.gauges.live;
     let mut point = Point::default();
@@ -103,7 +103,7 @@ fn point(time: WallTime, before: &Numbers, now: &Numbers) -> Point {
     point
 }
 
-fn totals(numbers: &Numbers) -> Totals {
+fn totals(numbers: &WriterStats) -> Totals {
     let gauges = &numbers.gauges;
     let live = [TxnState::Open, TxnState::Prepared, TxnState::Committing, TxnState::Aborting];
     let mut totals = Totals::default();
@@ -129,17 +129,17 @@ fn oldest(gauges: &Gauges) -> Oldest {
 mod tests {
     use super::*;
 
-    fn begun(begun: u64) -> Numbers {
-        Numbers { stats: Stats { begun, ..Stats::default() }, ..Numbers::default() }
+    fn begun(begun: u64) -> WriterStats {
+        WriterStats { stats: Stats { begun, ..Stats::default() }, ..WriterStats::default() }
     }
 
     #[test]
     fn a_point_counts_what_happened_in_it_and_an_hour_is_kept() {
         let overview = Overview::new();
         for n in 1..=400 {
-            overview.add(WallTime::from_unix_millis(n * 10_000), begun(n * n));
+            overview.add_sample(WallTime::from_unix_millis(n * 10_000), begun(n * n));
         }
-        let answer = overview.answer(Some(begun(160_000)), false);
+        let answer = overview.to_response(Some(begun(160_000)), false);
         assert_eq!((answer.points.len(), answer.point_ms, answer.ready), (360, 10_000, true));
         let last = answer.points.last().unwrap();
         assert_eq!((last.time.as_unix_millis(), last.begun), (4_000_000, 400 * 400 - 399 * 399));
@@ -148,8 +148,8 @@ mod tests {
     #[test]
     fn without_a_word_of_the_writer_the_last_numbers_are_told_and_what_is_amiss() {
         let overview = Overview::new();
-        overview.add(WallTime::default(), Numbers { queued: 7, ..Numbers::default() });
-        let answer = overview.answer(None, true);
+        overview.add_sample(WallTime::default(), WriterStats { queued: 7, ..WriterStats::default() });
+        let answer = overview.to_response(None, true);
         assert_eq!((answer.ready, answer.warnings.len(), answer.totals.queued), (false, 2, 7));
     }
 }

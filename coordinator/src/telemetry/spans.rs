@@ -34,7 +34,7 @@ const STATUS_ERROR: u8 = 2;
 
 /// A call that was answered.
 #[derive(Debug)]
-pub(crate) struct Answered<'a> {
+pub(crate) struct CompletedRequest<'a> {
     /// The span in which it was made.
     pub(crate) parent: TraceParent,
     pub(crate) method: &'a str,
@@ -42,7 +42,7 @@ pub(crate) struct Answered<'a> {
     pub(crate) route: &'static str,
     pub(crate) path: &'a str,
     pub(crate) status: u16,
-    pub(crate) took: Duration,
+    pub(crate) duration: Duration,
 }
 
 #[derive(Debug, Default)]
@@ -53,19 +53,19 @@ struct Waiting {
 
 /// The spans that wait for a collector.
 #[derive(Debug)]
-pub(crate) struct Spans {
+pub(crate) struct SpanExporter {
     url: String,
     http: reqwest::Client,
     waiting: Mutex<Waiting>,
 }
 
-impl Spans {
+impl SpanExporter {
     /// None yet, for the collector at this URL.
     ///
     /// # Errors
     /// Whom the system trusts cannot be read.
     pub(crate) fn new(endpoint: &str) -> Result<Self, ConfigError> {
-        let refuse = |problem: String| ConfigError::of_file("otlp_endpoint", problem);
+        let refuse = |problem: String| ConfigError::unusable_value("otlp_endpoint", problem);
         let tls = client_config(&TlsFiles::default(), endpoint.starts_with("https:"));
         let http = reqwest::Client::builder()
             .tls_backend_preconfigured(tls.map_err(|e| refuse(e.to_string()))?)
@@ -77,7 +77,7 @@ impl Spans {
     }
 
     /// Notes a call, if its caller records the trace.
-    pub(crate) fn record(&self, call: &Answered<'_>) {
+    pub(crate) fn record(&self, call: &CompletedRequest<'_>) {
         if !call.parent.is_sampled() {
             return;
         }
@@ -90,7 +90,7 @@ impl Spans {
     }
 
     /// Sends what there is now and then, until told to stop.
-    pub(crate) async fn send_again_and_again(&self, mut stop: watch::Receiver<bool>) {
+    pub(crate) async fn export_periodically(&self, mut stop: watch::Receiver<bool>) {
         let send = async {
             loop {
                 sleep(EVERY).await;
@@ -104,7 +104,7 @@ impl Spans {
     }
 
     /// Sends those of the calls that were answered last.
-    pub(crate) async fn send_last(&self) {
+    pub(crate) async fn flush(&self) {
         self.send(LAST_PATIENCE).await;
     }
 
@@ -130,7 +130,7 @@ impl Spans {
 }
 
 /// A span that ended just now.
-fn span(call: &Answered<'_>, id: u64, ended: SystemTime) -> Value {
+fn span(call: &CompletedRequest<'_>, id: u64, ended: SystemTime) -> Value {
     // A caller may think of any method; the names of spans are few.
     let method = match call.method {
         known @ ("GET" | "HEAD" | "PUT" | "POST" | "OPTIONS") => known,
@@ -145,7 +145,7 @@ fn span(call: &Answered<'_>, id: u64, ended: SystemTime) -> Value {
         "parentSpanId": format!("{:016x}", call.parent.span_id()),
         "name": format!("{method} {}", call.route),
         "kind": KIND_SERVER,
-        "startTimeUnixNano": nanos(ended.checked_sub(call.took).unwrap_or(ended)),
+        "startTimeUnixNano": nanos(ended.checked_sub(call.duration).unwrap_or(ended)),
         "endTimeUnixNano": nanos(ended),
         "attributes": [
             text("http.request.method", method),
@@ -175,10 +175,10 @@ fn export(spans: Vec<Value>) -> Value {
 mod tests {
     use super::*;
 
-    fn call(flags: &str, status: u16) -> Answered<'static> {
+    fn call(flags: &str, status: u16) -> CompletedRequest<'static> {
         let parent = format!("00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-{flags}").parse().unwrap();
         let took = Duration::from_millis(5);
-        Answered { parent, method: "GET", route: "/v1/clients", path: "/v1/clients", status, took }
+        CompletedRequest { parent, method: "GET", route: "/v1/clients", path: "/v1/clients", status, duration: took }
     }
 
     #[test]
@@ -202,13 +202,13 @@ mod tests {
             "status": {"code": 2},
         });
         assert_eq!(written, expected);
-        let other = span(&Answered { method: "BREW", ..call("01", 405) }, 7, ended);
+        let other = span(&CompletedRequest { method: "BREW", ..call("01", 405) }, 7, ended);
         assert_eq!((&other["name"], &other["status"]), (&json!("_OTHER /v1/clients"), &Value::Null));
     }
 
     #[test]
     fn what_nobody_takes_is_bounded_and_what_nobody_records_is_left_out() {
-        let spans = Spans::new("http://127.0.0.1:9").unwrap();
+        let spans = SpanExporter::new("http://127.0.0.1:9").unwrap();
         spans.record(&call("00", 200));
         assert_eq!(spans.waiting.lock().unwrap().spans.len(), 0);
         for _ in 0..MAX_WAITING + 3 {

@@ -5,14 +5,14 @@ use webpki::EndEntityCert;
 
 /// The names of a certificate.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Presented {
+pub(crate) struct CertificateNames {
     uris: Vec<String>,
     dns: Vec<String>,
 }
 
-impl Presented {
+impl CertificateNames {
     /// Those of this certificate, whose chain was checked.
-    pub(super) fn of(certificate: &CertificateDer<'_>) -> Self {
+    pub(super) fn from_certificate(certificate: &CertificateDer<'_>) -> Self {
         let Ok(parsed) = EndEntityCert::try_from(certificate) else { return Self::default() };
         Self {
             uris: parsed.valid_uri_names().map(str::to_owned).collect(),
@@ -26,13 +26,13 @@ impl Presented {
     }
 
     /// As a coordinator tells another one whose call it sends on.
-    pub(crate) fn told(&self) -> impl Iterator<Item = String> {
+    pub(crate) fn to_header_values(&self) -> impl Iterator<Item = String> {
         let uris = self.uris.iter().map(|uri| format!("uri:{uri}"));
         uris.chain(self.dns.iter().map(|name| format!("dns:{name}")))
     }
 
     /// The same, as it is heard. What is no name is left out.
-    pub(crate) fn heard<'a>(told: impl Iterator<Item = &'a str>) -> Self {
+    pub(crate) fn from_header_values<'a>(told: impl Iterator<Item = &'a str>) -> Self {
         let mut heard = Self::default();
         for name in told {
             match name.split_once(':') {
@@ -45,7 +45,7 @@ impl Presented {
     }
 
     /// Whether one of them is among these.
-    pub(crate) fn is_among(&self, names: &[String]) -> bool {
+    pub(crate) fn has_any_of(&self, names: &[String]) -> bool {
         self.uris.iter().chain(&self.dns).any(|own| names.contains(own))
     }
 
@@ -60,14 +60,14 @@ impl Presented {
     }
 
     /// Whether this DNS name is one of them, or covered by one with a star for its first label.
-    pub(super) fn has_dns(&self, name: &str) -> bool {
+    pub(super) fn matches_dns_name(&self, name: &str) -> bool {
         let below = name.split_once('.').map(|(_, rest)| rest);
         self.dns.iter().any(|own| own == name || own.strip_prefix("*.").is_some_and(|rest| below == Some(rest)))
     }
 }
 
 /// When a certificate ends, in seconds since the Unix epoch. `None` if it is not read: nothing but a number follows from it.
-pub(super) fn expires(certificate: &CertificateDer<'_>) -> Option<u64> {
+pub(super) fn expiry(certificate: &CertificateDer<'_>) -> Option<u64> {
     const SEQUENCE: u8 = 0x30;
     const VERSION: u8 = 0xa0;
     let (_, outer, _) = element(certificate)?;
@@ -129,17 +129,17 @@ mod tests {
 
     #[test]
     fn names_are_told_to_another_coordinator_as_they_are() {
-        let own = Presented { uris: vec!["spiffe://a/b,c".to_owned()], dns: vec!["a.example".to_owned()] };
-        let told: Vec<_> = own.told().collect();
+        let own = CertificateNames { uris: vec!["spiffe://a/b,c".to_owned()], dns: vec!["a.example".to_owned()] };
+        let told: Vec<_> = own.to_header_values().collect();
         assert_eq!(told, ["uri:spiffe://a/b,c", "dns:a.example"]);
-        assert_eq!(Presented::heard(told.iter().map(String::as_str)), own);
-        assert!(Presented::heard(["", "a.example", "cn:a"].into_iter()).is_empty());
-        assert!(own.is_among(&["a.example".to_owned()]) && !own.is_among(&["example".to_owned()]));
+        assert_eq!(CertificateNames::from_header_values(told.iter().map(String::as_str)), own);
+        assert!(CertificateNames::from_header_values(["", "a.example", "cn:a"].into_iter()).is_empty());
+        assert!(own.has_any_of(&["a.example".to_owned()]) && !own.has_any_of(&["example".to_owned()]));
     }
 
     #[test]
     fn a_star_stands_for_one_label() {
-        let own = Presented { uris: Vec::new(), dns: vec!["a.example".to_owned(), "*.b.example".to_owned()] };
+        let own = CertificateNames { uris: Vec::new(), dns: vec!["a.example".to_owned(), "*.b.example".to_owned()] };
         for (name, is_own) in [
             ("a.example", true),
             ("x.a.example", false),
@@ -147,7 +147,7 @@ mod tests {
             ("b.example", false),
             ("x.y.b.example", false),
         ] {
-            assert_eq!(own.has_dns(name), is_own, "{name}");
+            assert_eq!(own.matches_dns_name(name), is_own, "{name}");
         }
     }
 }

@@ -33,7 +33,7 @@ pub struct TlsError {
 /// See [`TlsError`].
 pub(crate) fn client_config(files: &TlsFiles, speaks_tls: bool) -> Result<ClientConfig, TlsError> {
     let refuse = |path: &Path, problem: String| TlsError { path: path.to_owned(), problem };
-    let provider = crate::tls::provider();
+    let provider = crate::tls::crypto_provider();
     let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
     let builder = builder.map_err(|e| refuse(Path::new("TLS"), e.to_string()))?;
     let builder = match &files.ca {

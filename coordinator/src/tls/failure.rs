@@ -14,8 +14,8 @@ pub(crate) enum TlsFailure {
 }
 
 impl TlsFailure {
-    /// Classifies the text from [`causes`]. The HTTP client does not expose the underlying error types.
-    pub(crate) fn of(cause: &str) -> Option<Self> {
+    /// Classifies the text from [`error_chain`]. The HTTP client does not expose the underlying error types.
+    pub(crate) fn classify(cause: &str) -> Option<Self> {
         let alert = cause.split_once("received fatal alert").map_or("", |(_, alert)| alert);
         if cause.contains("invalid peer certificate") {
             Some(Self::Untrusted)
@@ -30,7 +30,7 @@ impl TlsFailure {
 }
 
 /// An error followed by its sources.
-pub(crate) fn causes(error: &dyn Error) -> String {
+pub(crate) fn error_chain(error: &dyn Error) -> String {
     let causes = std::iter::successors(error.source(), |&error| error.source());
     causes.fold(error.to_string(), |text, cause| format!("{text}: {cause}"))
 }

@@ -1,5 +1,11 @@
-//! TLS as the coordinator speaks it: rustls over ring. Its files are read again while it serves; connections that were made
-//! with what they said before end once their request is answered.
+//! TLS, with rustls and ring. This file has the server side.
+//!
+//! Certificate files are reloaded while the coordinator runs. A connection that was made with the previous files closes
+//! once its current request has a response.
+//!
+//! - `certificate.rs`: the names and the expiry of a certificate.
+//! - `client.rs`: TLS for outgoing connections.
+//! - `failure.rs`: recognizing misconfigurations in the errors of those connections.
 
 mod certificate;
 mod client;
@@ -11,10 +17,10 @@ use std::{
     time::Duration,
 };
 
-pub(crate) use certificate::Presented;
+pub(crate) use certificate::CertificateNames;
 pub(crate) use client::client_config;
 pub use client::{TlsError, TlsFiles};
-pub(crate) use failure::{TlsFailure, causes};
+pub(crate) use failure::{TlsFailure, error_chain};
 use ring::digest::{Context, SHA256};
 use rustls::{
     RootCertStore, ServerConfig, SupportedProtocolVersion,
@@ -29,7 +35,7 @@ use tokio_rustls::{TlsAcceptor, server::TlsStream};
 use crate::{
     config::{ClientAuth, Config, ConfigError, TlsVersion},
     secure_file,
-    secure_file::{Privacy, Reloaded, WRITTEN_IN},
+    secure_file::{Reloaded, SETTLE_TIME, Sensitivity},
 };
 
 /// How long a caller may take to say hello.
@@ -38,7 +44,7 @@ const HANDSHAKE: Duration = Duration::from_secs(10);
 /// rustls 0.23.48 deprecates its ring provider. Enabling aws-lc-rs beside it would make `ClientConfig::builder()` panic in
 /// programs that embed the coordinator and rely on ring being the only provider.
 #[allow(deprecated, reason = "rustls offers no other constructor for ring")]
-pub(crate) fn provider() -> Arc<CryptoProvider> {
+pub(crate) fn crypto_provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
 
@@ -59,41 +65,41 @@ struct Loaded {
     text: Vec<u8>,
     config: Arc<ServerConfig>,
     /// The names of our certificate.
-    names: Presented,
+    names: CertificateNames,
     /// When it ends, in seconds since the Unix epoch.
     expires: Option<u64>,
 }
 
 /// How connections are secured. What is in force is always whole.
 #[derive(Debug)]
-pub(crate) struct Tls {
+pub(crate) struct ServerTls {
     files: Files,
     loaded: watch::Sender<Arc<Loaded>>,
 }
 
 /// A connection that is secured.
-pub(crate) struct Secured {
+pub(crate) struct TlsConnection {
     pub(crate) stream: TlsStream<TcpStream>,
     /// What its caller has shown.
-    pub(crate) presented: Presented,
+    pub(crate) certificate_names: CertificateNames,
     /// By which it learns that the files say something else now.
-    pub(crate) renewal: Renewal,
+    pub(crate) reload_watch: ReloadWatch,
 }
 
 /// Tells a connection when it should be made anew.
 #[derive(Debug)]
-pub(crate) struct Renewal(watch::Receiver<Arc<Loaded>>);
+pub(crate) struct ReloadWatch(watch::Receiver<Arc<Loaded>>);
 
-impl Renewal {
+impl ReloadWatch {
     /// Whether the files say something else than when this was last asked.
-    pub(crate) fn is_over(&mut self) -> bool {
+    pub(crate) fn take_changed(&mut self) -> bool {
         let has_changed = self.0.has_changed().unwrap_or_default();
         self.0.mark_unchanged();
         has_changed
     }
 
     /// Waits until the connection should end: the files say something else than when it was made.
-    pub(crate) async fn is_due(&mut self) {
+    pub(crate) async fn changed(&mut self) {
         if self.0.changed().await.is_err() {
             // Nothing will change any more.
             std::future::pending::<()>().await;
@@ -101,7 +107,7 @@ impl Renewal {
     }
 }
 
-impl Tls {
+impl ServerTls {
     /// What the configuration names; `None` if it names no certificate.
     ///
     /// # Errors
@@ -113,7 +119,7 @@ impl Tls {
         let (client_ca, client_auth, oldest) =
             (config.tls_client_ca.clone(), config.tls_client_auth, config.tls_min_version);
         let files = Files { certificate, key, client_ca, client_auth, oldest };
-        let loaded = files.load(None).map_err(|(key, problem)| ConfigError::of_file(key, problem))?;
+        let loaded = files.load(None).map_err(|(key, problem)| ConfigError::unusable_value(key, problem))?;
         Ok(loaded.map(|loaded| Self { files, loaded: watch::Sender::new(Arc::new(loaded)) }))
     }
 
@@ -126,40 +132,40 @@ impl Tls {
         let look = |known: &[u8]| self.files.load(Some(known)).map_err(|(key, problem)| format!("{key}: {problem}"));
         let in_force = self.loaded.borrow().clone();
         if matches!(look(&in_force.text), Ok(None)) {
-            return Ok(Reloaded::Same);
+            return Ok(Reloaded::Unchanged);
         }
-        std::thread::sleep(WRITTEN_IN);
-        let Some(loaded) = look(&in_force.text)? else { return Ok(Reloaded::Same) };
+        std::thread::sleep(SETTLE_TIME);
+        let Some(loaded) = look(&in_force.text)? else { return Ok(Reloaded::Unchanged) };
         self.loaded.send_replace(Arc::new(loaded));
         tracing::info!("reloaded TLS certificates");
-        Ok(Reloaded::New)
+        Ok(Reloaded::Changed)
     }
 
     /// Speaks TLS with a caller.
     ///
     /// # Errors
     /// It does not speak it, took too long, or showed no certificate that is trusted.
-    pub(crate) async fn secure(&self, tcp: TcpStream) -> std::io::Result<Secured> {
+    pub(crate) async fn accept(&self, tcp: TcpStream) -> std::io::Result<TlsConnection> {
         let mut renewal = self.loaded.subscribe();
         let config = renewal.borrow_and_update().config.clone();
         let stream = tokio::time::timeout(HANDSHAKE, TlsAcceptor::from(config).accept(tcp)).await??;
         let shown = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
-        let presented = shown.map(Presented::of).unwrap_or_default();
-        Ok(Secured { stream, presented, renewal: Renewal(renewal) })
+        let presented = shown.map(CertificateNames::from_certificate).unwrap_or_default();
+        Ok(TlsConnection { stream, certificate_names: presented, reload_watch: ReloadWatch(renewal) })
     }
 
     /// By which somebody learns that the files say something else.
-    pub(crate) fn renewal(&self) -> Renewal {
-        Renewal(self.loaded.subscribe())
+    pub(crate) fn watch_reloads(&self) -> ReloadWatch {
+        ReloadWatch(self.loaded.subscribe())
     }
 
     /// Whether our certificate has this DNS name.
     pub(crate) fn has_name(&self, name: &str) -> bool {
-        self.loaded.borrow().names.has_dns(name)
+        self.loaded.borrow().names.matches_dns_name(name)
     }
 
     /// When our certificate ends, in seconds since the Unix epoch.
-    pub(crate) fn expires(&self) -> Option<u64> {
+    pub(crate) fn certificate_expiry(&self) -> Option<u64> {
         self.loaded.borrow().expires
     }
 }
@@ -170,10 +176,10 @@ type Problem = (&'static str, String);
 impl Files {
     /// Reads the files; `None` if they say what is known.
     fn load(&self, known: Option<&[u8]>) -> Result<Option<Loaded>, Problem> {
-        let chain = read("tls_certificate", &self.certificate, Privacy::Public)?;
-        let key = read("tls_key", &self.key, Privacy::Secret)?;
+        let chain = read("tls_certificate", &self.certificate, Sensitivity::Public)?;
+        let key = read("tls_key", &self.key, Sensitivity::Secret)?;
         let client_ca = self.client_ca.as_ref();
-        let client_ca = client_ca.map(|path| read("tls_client_ca", path, Privacy::Public)).transpose()?;
+        let client_ca = client_ca.map(|path| read("tls_client_ca", path, Sensitivity::Public)).transpose()?;
         let mut text = Context::new(&SHA256);
         for file in [&chain, &key, client_ca.as_ref().unwrap_or(&Vec::new())] {
             text.update(&file.len().to_be_bytes());
@@ -184,8 +190,10 @@ impl Files {
             return Ok(None);
         }
         let chain = certificates("tls_certificate", &self.certificate, &chain)?;
-        let (names, expires) =
-            chain.first().map(|own| (Presented::of(own), certificate::expires(own))).unwrap_or_default();
+        let (names, expires) = chain
+            .first()
+            .map(|own| (CertificateNames::from_certificate(own), certificate::expiry(own)))
+            .unwrap_or_default();
         let key = PrivateKeyDer::from_pem_slice(&key).map_err(|e| in_file("tls_key", &self.key, &e))?;
         let roots = client_ca.zip(self.client_ca.as_ref()).map(|(ca, path)| roots(path, &ca)).transpose()?;
         let config = Arc::new(self.configure(chain, key, roots)?);
@@ -198,7 +206,7 @@ impl Files {
         key: PrivateKeyDer<'static>,
         roots: Option<RootCertStore>,
     ) -> Result<ServerConfig, Problem> {
-        let provider = provider();
+        let provider = crypto_provider();
         let versions: &[&SupportedProtocolVersion] = match self.oldest {
             TlsVersion::V1_2 => &[&TLS13, &TLS12],
             TlsVersion::V1_3 => &[&TLS13],
@@ -226,7 +234,7 @@ fn in_file(key: &'static str, path: &Path, problem: &dyn std::fmt::Display) -> P
     (key, format!("{}: {problem}", path.display()))
 }
 
-fn read(key: &'static str, path: &Path, privacy: Privacy) -> Result<Vec<u8>, Problem> {
+fn read(key: &'static str, path: &Path, privacy: Sensitivity) -> Result<Vec<u8>, Problem> {
     secure_file::read(path, privacy).map_err(|e| in_file(key, path, &e))
 }
 

@@ -99,7 +99,7 @@ pub(crate) fn file(path: &str) -> Option<&'static File> {
 
 impl File {
     /// The file, or that the caller's copy of it is still good.
-    pub(crate) fn answer(&self, path: &str, asked: &HeaderMap) -> Response {
+    pub(crate) fn respond(&self, path: &str, asked: &HeaderMap) -> Response {
         let tag = format!("\"{:x}-{:08x}\"", self.text.len(), crc32fast::hash(self.text.as_bytes()));
         let known = asked.get(header::IF_NONE_MATCH).and_then(|tags| tags.to_str().ok()).unwrap_or_default();
         let is_known = known.split(',').any(|known| known.trim().trim_start_matches("W/") == tag);

@@ -22,7 +22,7 @@ struct Round {
 
 /// The share of each batch.
 #[derive(Debug, Default)]
-pub(super) struct Rewriting {
+pub(super) struct Compaction {
     status: Arc<StoreStatus>,
     /// Bytes of keys and values that are there, as far as is known: at the load, or in the last round.
     live_bytes: u64,
@@ -31,19 +31,19 @@ pub(super) struct Rewriting {
     round: Option<Round>,
 }
 
-impl Rewriting {
+impl Compaction {
     /// For a store that tells this of itself and held so many bytes when it was loaded.
     pub(super) fn new(status: Arc<StoreStatus>, live_bytes: u64) -> Self {
         Self { status, live_bytes, ..Self::default() }
     }
 
     /// Whether the store has no room for anything new.
-    pub(super) fn is_short(&self) -> bool {
+    pub(super) fn is_low_on_space(&self) -> bool {
         self.status.is_short()
     }
 
     /// Remembers what was written and must be written again by somebody who knows it.
-    pub(super) fn remember(&mut self, meta: &[Meta]) {
+    pub(super) fn remember_meta(&mut self, meta: &[Meta]) {
         for meta in meta.iter().filter(|meta| !matches!(meta, Meta::Batch(_) | Meta::Uptime(_))) {
             self.lasting.retain(|known| std::mem::discriminant(known) != std::mem::discriminant(meta));
             self.lasting.push(meta.clone());
@@ -51,7 +51,7 @@ impl Rewriting {
     }
 
     /// How many bytes a batch of this length is to write again; `None`: nothing.
-    pub(super) fn share(&self, batch_bytes: u64) -> Option<u64> {
+    pub(super) fn bytes_to_copy(&self, batch_bytes: u64) -> Option<u64> {
         let (log, slack) = (self.status.log_bytes(), self.status.slack_bytes());
         let most = self.live_bytes.saturating_mul(4).saturating_add(slack);
         let Some(round) = self.round else {
@@ -65,7 +65,7 @@ impl Rewriting {
     }
 
     /// The records to be put when a round begins with this batch; nothing in the midst of one.
-    pub(super) fn begin(&mut self, batch: u64) -> &[Meta] {
+    pub(super) fn begin_round(&mut self, batch: u64) -> &[Meta] {
         if self.round.is_some() {
             return &[];
         }
@@ -74,14 +74,14 @@ impl Rewriting {
     }
 
     /// So much was put again.
-    pub(super) fn put(&mut self, bytes: u64) {
+    pub(super) fn record_copied(&mut self, bytes: u64) {
         if let Some(round) = &mut self.round {
             round.bytes = round.bytes.saturating_add(bytes);
         }
     }
 
     /// The round is done; gives the batch that it began with.
-    pub(super) fn end(&mut self) -> Option<u64> {
+    pub(super) fn end_round(&mut self) -> Option<u64> {
         let round = self.round.take()?;
         self.live_bytes = round.bytes;
         Some(round.began)
@@ -92,43 +92,43 @@ impl Rewriting {
 mod tests {
     use super::*;
 
-    fn rewriting(log_bytes: u64, live_bytes: u64) -> Rewriting {
+    fn rewriting(log_bytes: u64, live_bytes: u64) -> Compaction {
         let status = Arc::new(StoreStatus::default());
         status.set_log_bytes(log_bytes, log_bytes - 100);
         status.set_slack_bytes(1000);
-        Rewriting::new(status, live_bytes)
+        Compaction::new(status, live_bytes)
     }
 
     #[test]
     fn a_round_begins_when_the_log_is_long_and_each_batch_takes_its_share() {
-        assert_eq!(rewriting(3_500, 1000).share(10), None, "three times what is there, and half the slack");
+        assert_eq!(rewriting(3_500, 1000).bytes_to_copy(10), None, "three times what is there, and half the slack");
         let mut rewriting = rewriting(3_501, 1000);
-        assert_eq!(rewriting.share(10), Some(0));
-        rewriting.remember(&[Meta::Loads(1), Meta::Batch(3)]);
-        rewriting.remember(&[Meta::Loads(2)]);
-        assert_eq!(rewriting.begin(7), [Meta::Loads(2)]);
-        assert_eq!(rewriting.begin(8), []);
-        assert_eq!(rewriting.share(10), Some(20), "1000 are left and 499 may come");
-        rewriting.put(900);
-        assert_eq!(rewriting.share(10), Some(0));
+        assert_eq!(rewriting.bytes_to_copy(10), Some(0));
+        rewriting.remember_meta(&[Meta::Loads(1), Meta::Batch(3)]);
+        rewriting.remember_meta(&[Meta::Loads(2)]);
+        assert_eq!(rewriting.begin_round(7), [Meta::Loads(2)]);
+        assert_eq!(rewriting.begin_round(8), []);
+        assert_eq!(rewriting.bytes_to_copy(10), Some(20), "1000 are left and 499 may come");
+        rewriting.record_copied(900);
+        assert_eq!(rewriting.bytes_to_copy(10), Some(0));
         rewriting.status.set_log_bytes(4_899, 0);
-        assert_eq!(rewriting.share(10), Some(1000));
-        rewriting.put(300);
-        assert_eq!(rewriting.end(), Some(7));
+        assert_eq!(rewriting.bytes_to_copy(10), Some(1000));
+        rewriting.record_copied(300);
+        assert_eq!(rewriting.end_round(), Some(7));
         assert_eq!(rewriting.live_bytes, 1200, "as much as the round has put");
     }
 
     #[test]
     fn no_round_begins_that_would_free_less_than_it_writes() {
         let rewriting = rewriting(9_000, 1000);
-        assert_eq!(rewriting.share(10), Some(0));
+        assert_eq!(rewriting.bytes_to_copy(10), Some(0));
         rewriting.status.set_log_bytes(9_000, 1000);
-        assert_eq!(rewriting.share(10), None);
+        assert_eq!(rewriting.bytes_to_copy(10), None);
     }
 
     #[test]
     fn a_store_that_is_no_log_rewrites_nothing() {
-        let rewriting = Rewriting::new(Arc::default(), 0);
-        assert_eq!(rewriting.share(1 << 30), None);
+        let rewriting = Compaction::new(Arc::default(), 0);
+        assert_eq!(rewriting.bytes_to_copy(1 << 30), None);
     }
 }

@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 use super::{
     inbox::{Arrival, FreezeReply, Inbox},
     linger,
-    linger::Returning,
+    linger::Linger,
     load::Loaded,
     pipeline::{Pipeline, Release, Room},
     sweeps::Sweeps,
@@ -28,7 +28,7 @@ use crate::{
 
 /// How the writer ended.
 #[derive(Debug)]
-pub(crate) enum Ended {
+pub(crate) enum WriterExit {
     /// It was told to, and everything it had taken is durable.
     Stopped,
     /// The store failed.
@@ -36,26 +36,26 @@ pub(crate) enum Ended {
 }
 
 /// What the thread that had a turn does next.
-pub(super) enum Next {
+pub(super) enum NextAction {
     /// Sleep until something has come, with this room for requests, or this long.
     Sleep(Room, Duration),
     /// Write this and sync it, while the other thread has the turns.
-    Sync(Job),
+    Sync(StoreJob),
     /// The same, once the other thread was called to tell what is synced.
-    SyncFirst(Job),
+    WakeOtherAndSync(StoreJob),
     /// End; whoever is the first to be told so says how it went.
-    End(Option<Ended>),
+    Exit(Option<WriterExit>),
 }
 
 /// A batch on its way to the disk, or a question to the store. Whoever has it has the store.
-pub(super) struct Job {
+pub(super) struct StoreJob {
     store: Box<dyn Store>,
     claim: Claim,
     /// `None`: there is nothing to write, and it has to be proven that the store is ours.
     batch: Option<Batch>,
 }
 
-impl Job {
+impl StoreJob {
     /// Makes the batch durable, or finds the proof; gives the store back.
     pub(super) fn run(self) -> (Box<dyn Store>, Result<(), StoreError>) {
         let Self { mut store, claim, batch } = self;
@@ -99,7 +99,7 @@ pub(crate) struct Writer {
     /// Whether what is on its way is a question.
     is_proving: bool,
     /// Who is waited for before the next batch leaves, where a write costs several machines.
-    returning: Option<Returning>,
+    returning: Option<Linger>,
     storage_timeout: Duration,
     is_quiet: bool,
     phase: Phase,
@@ -125,7 +125,7 @@ impl Writer {
             unwritten: Vec::new(),
             next_ticket: 0,
             freezes: Vec::new(),
-            returning: store.is_shared().then(Returning::default),
+            returning: store.is_shared().then(Linger::default),
             store: Some(store),
             claim: loaded.claim,
             sync_began: None,
@@ -141,11 +141,11 @@ impl Writer {
     }
 
     /// Takes what has come, and steps it.
-    pub(super) fn turn(&mut self) -> Next {
+    pub(super) fn run_turn(&mut self) -> NextAction {
         let next = match self.phase {
             Phase::Serving => self.serve(),
             Phase::Finishing | Phase::Closing => self.finish(),
-            Phase::Ended => return Next::End(None),
+            Phase::Ended => return NextAction::Exit(None),
         };
         next.unwrap_or_else(|error| self.fail(error))
     }
@@ -153,9 +153,9 @@ impl Writer {
     /// The batch on its way has arrived, or not. Whoever waited for it is told; the disk works on the next batch while the lines
     /// about the last are written, if the other thread has made one meanwhile. Where more waits than it has stepped, it gets no
     /// processor, and is not waited for.
-    pub(super) fn synced(&mut self, (store, result): (Box<dyn Store>, Result<(), StoreError>)) -> Next {
+    pub(super) fn on_job_done(&mut self, (store, result): (Box<dyn Store>, Result<(), StoreError>)) -> NextAction {
         if self.phase == Phase::Ended {
-            return Next::End(None);
+            return NextAction::Exit(None);
         }
         self.store = Some(store);
         let took = self.sync_began.take().map(|began| began.elapsed()).unwrap_or_default();
@@ -170,19 +170,19 @@ impl Writer {
         };
         let next = result.and_then(|()| {
             if is_proof {
-                self.metrics.proven(took)
+                self.metrics.record_ownership_check(took)
             } else {
-                self.metrics.synced(took)
+                self.metrics.record_sync(took)
             }
             self.pipeline.synced();
             self.tell();
-            self.returning.iter_mut().for_each(|returning| returning.answered(took, Instant::now()));
+            self.returning.iter_mut().for_each(|returning| returning.on_batch_synced(took, Instant::now()));
             let is_serving = self.phase == Phase::Serving;
             if is_serving && (self.inbox.len() >= self.pipeline.staged_steps() || self.wait().is_some()) {
                 return self.serve();
             }
             match self.hand_over(&[])? {
-                Some(job) => Ok(Next::SyncFirst(job)),
+                Some(job) => Ok(NextAction::WakeOtherAndSync(job)),
                 None if is_serving => self.serve(),
                 None => self.finish(),
             }
@@ -190,7 +190,7 @@ impl Writer {
         next.unwrap_or_else(|error| self.fail(error))
     }
 
-    fn serve(&mut self) -> Result<Next, StoreError> {
+    fn serve(&mut self) -> Result<NextAction, StoreError> {
         self.refuse_late_sync()?;
         self.release();
         let room = self.pipeline.room_left();
@@ -216,49 +216,49 @@ impl Writer {
         self.inbox.put_back(arrivals);
         self.release();
         if let Some(wait) = self.wait() {
-            return Ok(Next::Sleep(self.pipeline.room_left(), wait));
+            return Ok(NextAction::Sleep(self.pipeline.room_left(), wait));
         }
         let job = self.hand_over(&[])?;
-        Ok(job.map_or_else(|| self.sleep(), Next::Sync))
+        Ok(job.map_or_else(|| self.sleep(), NextAction::Sync))
     }
 
     /// Makes everything that was stepped durable, and the uptime with it.
-    fn finish(&mut self) -> Result<Next, StoreError> {
+    fn finish(&mut self) -> Result<NextAction, StoreError> {
         self.refuse_late_sync()?;
         self.release();
         if self.store.is_none() {
             return Ok(self.sleep());
         }
         if let Some(job) = self.hand_over(&[])? {
-            return Ok(Next::Sync(job));
+            return Ok(NextAction::Sync(job));
         }
         if self.phase == Phase::Finishing {
             self.phase = Phase::Closing;
             if let Some(job) = self.hand_over(&[Meta::Uptime(self.clock.now().uptime)])? {
-                return Ok(Next::Sync(job));
+                return Ok(NextAction::Sync(job));
             }
         }
         for ticket in self.pipeline.take_waiting() {
             self.reply(ticket, Err(Code::ShuttingDown));
         }
-        Ok(self.end(Ended::Stopped))
+        Ok(self.end(WriterExit::Stopped))
     }
 
     /// Everybody is answered.
-    fn fail(&mut self, error: StoreError) -> Next {
+    fn fail(&mut self, error: StoreError) -> NextAction {
         self.inbox.close(Code::StorageUnavailable);
         for (ticket, code) in self.pipeline.fail() {
             self.reply(ticket, Err(code));
         }
-        self.end(Ended::Failed(error))
+        self.end(WriterExit::Failed(error))
     }
 
     /// The store, and with it the data directory, is free from here on, unless a sync did not end.
-    fn end(&mut self, ended: Ended) -> Next {
+    fn end(&mut self, ended: WriterExit) -> NextAction {
         self.phase = Phase::Ended;
-        self.metrics.end(self.pipeline.machine().stats());
+        self.metrics.add_final_stats(self.pipeline.machine().stats());
         self.store = None;
-        Next::End(Some(ended))
+        NextAction::Exit(Some(ended))
     }
 
     fn sweep(&mut self, at: Now) -> Result<(), StoreError> {
@@ -273,11 +273,11 @@ impl Writer {
         let ticket = Ticket(self.next_ticket);
         self.next_ticket = self.next_ticket.wrapping_add(1);
         self.replies.insert(ticket, arrival.reply);
-        let (callers, staged) = (linger::callers(&arrival.request), self.pipeline.staged_steps());
+        let (callers, staged) = (linger::caller_count(&arrival.request), self.pipeline.staged_steps());
         let input = Input::Request { ticket, request: arrival.request };
         self.pipeline.step_in(arrival.sender.trace, arrival.now, input, arrival.bytes)?;
         if self.pipeline.staged_steps() > staged {
-            self.returning.iter_mut().for_each(|returning| returning.joined(callers));
+            self.returning.iter_mut().for_each(|returning| returning.on_request_staged(callers));
         }
         Ok(())
     }
@@ -286,7 +286,7 @@ impl Writer {
     fn wait(&self) -> Option<Duration> {
         let may_leave = self.store.is_some() && self.pipeline.staged_steps() > 0;
         let has_room = self.pipeline.room_left().requests > 0;
-        self.returning.as_ref().filter(|_| may_leave && has_room)?.wait(Instant::now())
+        self.returning.as_ref().filter(|_| may_leave && has_room)?.remaining_delay(Instant::now())
     }
 
     fn refuse_late_sync(&self) -> Result<(), StoreError> {
@@ -307,25 +307,25 @@ impl Writer {
         }
     }
 
-    fn hand_over(&mut self, meta: &[Meta]) -> Result<Option<Job>, StoreError> {
+    fn hand_over(&mut self, meta: &[Meta]) -> Result<Option<StoreJob>, StoreError> {
         self.freeze();
         let steps = self.pipeline.staged_steps();
         let batch = self.pipeline.seal_with(meta)?;
         match &batch {
-            Some(batch) => self.metrics.batch(steps, batch.bytes()),
+            Some(batch) => self.metrics.record_batch(steps, batch.bytes()),
             None if self.pipeline.begin_proof() || self.begin_requested_proof() => self.is_proving = true,
             None => return Ok(None),
         }
-        self.returning.iter_mut().for_each(Returning::left);
+        self.returning.iter_mut().for_each(Linger::on_batch_sent);
         self.sync_began = Some(Instant::now());
         let store = self.store.take().ok_or_else(|| StoreError::refused("write", "another batch is being written"))?;
-        Ok(Some(Job { store, claim: self.claim, batch }))
+        Ok(Some(StoreJob { store, claim: self.claim, batch }))
     }
 
     fn begin_requested_proof(&mut self) -> bool {
         // `returning` is set for a shared store. No other needs the inbox's lock here.
         let may_begin = self.phase == Phase::Serving && self.returning.is_some() && self.store.is_some();
-        may_begin && self.inbox.take_proof_request() && self.pipeline.begin_idle_proof()
+        may_begin && self.inbox.take_ownership_check_request() && self.pipeline.begin_idle_ownership_check()
     }
 
     /// Answers whoever waits. What has changed is shown before that, and has its lines later: nobody waits for them.
@@ -356,11 +356,11 @@ impl Writer {
             match release {
                 Release::Reply(ticket, answer) => self.reply(ticket, Ok(answer)),
                 Release::Transition(transition, trace) => log::transition(&transition, trace, self.is_quiet),
-                Release::Checked(checked) => log::checked(&checked),
-                Release::Ownership(ownership) => log::ownership(&ownership, self.is_quiet),
+                Release::Checked(checked) => log::check_result(&checked),
+                Release::Ownership(ownership) => log::ownership_change(&ownership, self.is_quiet),
                 Release::Audit(number, act) => {
-                    self.metrics.acted(act.act);
-                    log::act(number, &act);
+                    self.metrics.record_operator_action(act.act);
+                    log::operator_action(number, &act);
                 }
             }
         }
@@ -378,7 +378,7 @@ impl Writer {
 
     /// There is nothing to do until the next sweep, unless there is no room for one. A sync that begins meanwhile is not
     /// told, and must be found to be late all the same.
-    fn sleep(&self) -> Next {
+    fn sleep(&self) -> NextAction {
         let room = self.pipeline.room_left();
         let sync =
             self.storage_timeout.saturating_sub(self.sync_began.map(|began| began.elapsed()).unwrap_or_default());
@@ -386,7 +386,7 @@ impl Writer {
             let wake_at = self.sweeps.wake_at(self.pipeline.machine().next_deadline());
             Duration::from_millis(wake_at.millis_since(self.clock.now().uptime))
         });
-        Next::Sleep(room, sweep.map_or(sync, |sweep| sweep.min(sync)))
+        NextAction::Sleep(room, sweep.map_or(sync, |sweep| sweep.min(sync)))
     }
 }
 

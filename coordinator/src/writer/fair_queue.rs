@@ -44,7 +44,7 @@ type Place = (u64, u64);
 /// Requests that wait. The next one is that of the client that has had least; one that comes anew is not given what it has
 /// not asked for before.
 #[derive(Debug, Default)]
-pub(super) struct Fair {
+pub(super) struct FairQueue {
     waiting: BTreeMap<Place, (Lane, Arrival)>,
     /// How many wait of each client, and what it will have had after them.
     lanes: HashMap<Lane, (usize, u64)>,
@@ -57,7 +57,7 @@ pub(super) struct Fair {
     arrived: u64,
 }
 
-impl Fair {
+impl FairQueue {
     pub(super) fn len(&self) -> usize {
         self.waiting.len() + self.returned.len()
     }
@@ -67,7 +67,7 @@ impl Fair {
     }
 
     /// When the oldest came.
-    pub(super) fn oldest(&self) -> Option<Now> {
+    pub(super) fn oldest_arrival(&self) -> Option<Now> {
         let waiting = self.ages.first_key_value().map(|(_, now)| *now);
         self.returned.iter().map(|arrival| arrival.now).chain(waiting).min_by_key(|now| now.uptime)
     }
@@ -102,7 +102,7 @@ impl Fair {
     }
 
     /// Gives back what was popped last: it is popped first again.
-    pub(super) fn put_back(&mut self, arrival: Arrival) {
+    pub(super) fn requeue(&mut self, arrival: Arrival) {
         self.returned.push_front(arrival);
     }
 

@@ -12,9 +12,9 @@ use tokio::sync::oneshot;
 
 use super::{
     events::Events,
-    fair_queue::Fair,
+    fair_queue::FairQueue,
     pipeline::Room,
-    queue_usage::{Part, Queued},
+    queue_usage::{InboxUsage, Queued},
 };
 use crate::{
     clock::Clock,
@@ -82,11 +82,11 @@ pub struct Turn {
 
 #[derive(Default)]
 struct State {
-    queue: Fair,
+    queue: FairQueue,
     /// How many wait of each named caller.
     of_callers: HashMap<CallerName, usize>,
     /// Of what waits in all queues of the process.
-    part: Part,
+    part: InboxUsage,
     probes: Vec<oneshot::Sender<(Stats, Gauges)>>,
     freezes: Vec<FreezeReply>,
     closed: Option<Code>,
@@ -117,7 +117,7 @@ impl State {
     /// Whether there is a place for a request of this sender.
     fn place_for(&self, sender: &Sender, bytes: usize, max_requests: usize, max_bytes: usize) -> Result<(), Refused> {
         let reserved = if sender.is_operator { OPERATORS_PLACES } else { 0 };
-        let all = &self.part.all;
+        let all = &self.part.total;
         let is_full = all.requests() >= max_requests.saturating_add(reserved);
         if is_full || (all.bytes().saturating_add(bytes) > max_bytes && !sender.is_operator) {
             return Err(Refused::Full);
@@ -133,7 +133,7 @@ impl State {
 
     fn put_back(&mut self, arrival: Arrival) {
         self.count(&arrival);
-        self.queue.put_back(arrival);
+        self.queue.requeue(arrival);
     }
 
     fn count(&mut self, arrival: &Arrival) {
@@ -186,7 +186,7 @@ impl Inbox {
     /// The same bounds for all queues that share this.
     #[must_use]
     pub fn among(self, all: Arc<Queued>) -> Self {
-        Self { state: Mutex::new(State { part: Part::of(all), ..State::default() }), ..self }
+        Self { state: Mutex::new(State { part: InboxUsage::within(all), ..State::default() }), ..self }
     }
 
     /// Queues a request whose body had this many bytes. What is queued is carried out, whether or not the caller still
@@ -241,7 +241,7 @@ impl Inbox {
     }
 
     /// Whether [`request_proof`](Self::request_proof) was called since the last call of this.
-    pub(super) fn take_proof_request(&self) -> bool {
+    pub(super) fn take_ownership_check_request(&self) -> bool {
         std::mem::take(&mut self.lock().wants_proof)
     }
 
@@ -345,7 +345,7 @@ impl Inbox {
     }
 
     fn turn(state: &mut State, room: Room, clock: &dyn Clock) -> Turn {
-        let sweep_at = state.queue.oldest().unwrap_or_else(|| clock.now());
+        let sweep_at = state.queue.oldest_arrival().unwrap_or_else(|| clock.now());
         let mut arrivals = Vec::new();
         let mut bytes = 0;
         while arrivals.len() < room.requests && bytes < room.bytes {

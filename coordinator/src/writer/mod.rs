@@ -17,6 +17,20 @@
 //! transactions resume without their client. Every timeout restarts with a full period. A damaged, contradictory or unknown
 //! record fails the load, and the error gives its location.
 
+// The path of one request:
+//
+// 1. Queue. `Inbox::submit` checks the limits and queues it (`inbox.rs`, `queue_usage.rs`). Each client has its own
+//    queue, so a busy client cannot delay the others (`fair_queue.rs`).
+// 2. Take. One of the two threads locks the writer and starts a turn (`threads.rs`, `driver.rs`). It first runs the
+//    sweeps that are due: the periodic scans for timeouts and expired outcomes (`sweeps.rs`).
+// 3. Apply. `Pipeline::step` applies the request to the state machine and holds back the response (`pipeline.rs`).
+// 4. Linger. On a replicated store, the batch may wait briefly for more requests (`linger.rs`).
+// 5. Seal. `Pipeline::seal` closes the batch, and adds some live records during a compaction (`compaction.rs`).
+// 6. Sync. The thread writes and syncs the batch, while the other thread applies new requests (`driver.rs`).
+// 7. Respond. `Pipeline::synced` releases the responses. State changes also go to the event feed (`events.rs`).
+//
+// `load.rs` rebuilds the state machine from the store before the first request.
+
 mod compaction;
 mod driver;
 mod events;
@@ -29,11 +43,11 @@ mod queue_usage;
 mod sweeps;
 mod threads;
 
-pub(crate) use driver::{Ended, Writer};
+pub(crate) use driver::{Writer, WriterExit};
 pub use events::{Events, MAX_EVENTS, Watched};
 pub use inbox::{Arrival, FreezeReply, Inbox, Refused, Sender, Turn};
 pub use load::{Drawn, LoadError, Loaded, load};
 pub use pipeline::{Pipeline, Release, Room};
 pub use queue_usage::Queued;
 pub use sweeps::Sweeps;
-pub(crate) use threads::Pair;
+pub(crate) use threads::WriterThreads;

@@ -11,7 +11,7 @@ use ratified_core::{
 };
 use ratified_protocol::{Code, Problem, TraceId};
 
-use super::compaction::Rewriting;
+use super::compaction::Compaction;
 use crate::store::{
     Batch, BatchLimits, Change, StoreError, StoreStatus,
     codec::{self, Meta},
@@ -89,7 +89,7 @@ pub struct Pipeline {
     scratch: Vec<Effect>,
     /// The trace of what is being stepped.
     trace: Option<TraceId>,
-    rewriting: Rewriting,
+    rewriting: Compaction,
     /// Whether the store can be taken by others at any time: see [`Store::is_shared`](crate::store::Store::is_shared).
     is_shared: bool,
 }
@@ -119,7 +119,7 @@ impl Pipeline {
             waiting: BTreeMap::new(),
             scratch: first,
             trace: None,
-            rewriting: Rewriting::default(),
+            rewriting: Compaction::default(),
             is_shared: false,
         };
         pipeline.take_effects()?;
@@ -129,7 +129,7 @@ impl Pipeline {
     /// The pipeline of a store that tells this of itself and held so many bytes of keys and values when it was loaded.
     #[must_use]
     pub fn following(self, status: Arc<StoreStatus>, live_bytes: u64) -> Self {
-        Self { rewriting: Rewriting::new(status, live_bytes), ..self }
+        Self { rewriting: Compaction::new(status, live_bytes), ..self }
     }
 
     /// The pipeline of a store that others can take at any time, if it is one: whatever does not stay true is told only after
@@ -180,7 +180,7 @@ impl Pipeline {
             Input::Sweep(_) => None,
         };
         let before = (self.machine.revision(), self.staged.held.len());
-        self.machine.set_short_of_room(self.rewriting.is_short());
+        self.machine.set_short_of_room(self.rewriting.is_low_on_space());
         self.machine.step(now, input, &mut self.scratch);
         if let Some((ticket, decides)) = asked {
             self.waiting.insert(ticket, Waiting { decides, stepped: self.machine.revision() });
@@ -218,7 +218,7 @@ impl Pipeline {
         if self.staged.batch.changes.is_empty() && meta.is_empty() && (self.is_shared || self.staged.held.is_empty()) {
             return Ok(None);
         }
-        self.rewriting.remember(meta);
+        self.rewriting.remember_meta(meta);
         self.rewrite()?;
         let mut stage = std::mem::take(&mut self.staged);
         // The next batch is often as large.
@@ -240,11 +240,11 @@ impl Pipeline {
     /// The caller must call [`Store::confirm`](crate::store::Store::confirm), then [`Pipeline::synced`],
     /// [`Pipeline::unproven`] or [`Pipeline::fail`].
     pub fn begin_proof(&mut self) -> bool {
-        !self.staged.held.is_empty() && self.begin_idle_proof()
+        !self.staged.held.is_empty() && self.begin_idle_ownership_check()
     }
 
     /// Like [`Pipeline::begin_proof`], even if nothing waits for it.
-    pub(super) fn begin_idle_proof(&mut self) -> bool {
+    pub(super) fn begin_idle_ownership_check(&mut self) -> bool {
         let begins = self.is_shared && self.in_flight.is_none() && self.staged.batch.changes.is_empty();
         if begins {
             self.in_flight = Some(Stage { revision: self.synced, ..std::mem::take(&mut self.staged) });
@@ -271,8 +271,8 @@ impl Pipeline {
 
     /// Puts what is there again, as much as the store's log needs of a batch of this length.
     fn rewrite(&mut self) -> Result<(), StoreError> {
-        let Some(share) = self.rewriting.share(self.staged.batch.bytes() as u64) else { return Ok(()) };
-        for meta in self.rewriting.begin(self.next_batch) {
+        let Some(share) = self.rewriting.bytes_to_copy(self.staged.batch.bytes() as u64) else { return Ok(()) };
+        for meta in self.rewriting.begin_round(self.next_batch) {
             self.staged.batch.changes.push(codec::encode_meta(meta)?);
         }
         let mut put = 0;
@@ -286,10 +286,10 @@ impl Pipeline {
             self.take_effects()?;
             let changes = self.staged.batch.changes.iter().skip(before);
             let bytes: usize = changes.map(Change::bytes).sum();
-            self.rewriting.put(bytes as u64);
+            self.rewriting.record_copied(bytes as u64);
             put += bytes as u64;
             if !goes_on {
-                self.staged.batch.rewritten_since = self.rewriting.end();
+                self.staged.batch.rewritten_since = self.rewriting.end_round();
                 return Ok(());
             }
             if put >= share {

@@ -26,39 +26,39 @@ impl Queued {
 
 /// What one queue has of it; given back when the queue is gone.
 #[derive(Debug, Default)]
-pub(super) struct Part {
-    pub(super) all: Arc<Queued>,
+pub(super) struct InboxUsage {
+    pub(super) total: Arc<Queued>,
     requests: usize,
     bytes: usize,
 }
 
-impl Part {
+impl InboxUsage {
     /// Nothing, beside what other queues have.
-    pub(super) fn of(all: Arc<Queued>) -> Self {
-        Self { all, requests: 0, bytes: 0 }
+    pub(super) fn within(all: Arc<Queued>) -> Self {
+        Self { total: all, requests: 0, bytes: 0 }
     }
 
     pub(super) fn add(&mut self, bytes: usize) {
         self.requests += 1;
         self.bytes += bytes;
-        self.all.requests.fetch_add(1, Ordering::Relaxed);
-        self.all.bytes.fetch_add(bytes, Ordering::Relaxed);
+        self.total.requests.fetch_add(1, Ordering::Relaxed);
+        self.total.bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
     pub(super) fn remove(&mut self, bytes: usize) {
         self.requests -= 1;
         self.bytes -= bytes;
-        self.all.requests.fetch_sub(1, Ordering::Relaxed);
-        self.all.bytes.fetch_sub(bytes, Ordering::Relaxed);
+        self.total.requests.fetch_sub(1, Ordering::Relaxed);
+        self.total.bytes.fetch_sub(bytes, Ordering::Relaxed);
     }
 
     pub(super) fn clear(&mut self) {
-        self.all.requests.fetch_sub(std::mem::take(&mut self.requests), Ordering::Relaxed);
-        self.all.bytes.fetch_sub(std::mem::take(&mut self.bytes), Ordering::Relaxed);
+        self.total.requests.fetch_sub(std::mem::take(&mut self.requests), Ordering::Relaxed);
+        self.total.bytes.fetch_sub(std::mem::take(&mut self.bytes), Ordering::Relaxed);
     }
 }
 
-impl Drop for Part {
+impl Drop for InboxUsage {
     fn drop(&mut self) {
         self.clear();
     }

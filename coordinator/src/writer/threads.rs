@@ -13,7 +13,7 @@ use std::{
 use ratified_protocol::Code;
 
 use super::{
-    driver::{Ended, Job, Next, Writer},
+    driver::{NextAction, StoreJob, Writer, WriterExit},
     inbox::Inbox,
 };
 use crate::store::StoreError;
@@ -21,7 +21,7 @@ use crate::store::StoreError;
 const THREADS: [&str; 2] = ["ratified-turn-0", "ratified-turn-1"];
 
 /// What a thread says when it ends as the first.
-type Said = Result<Ended, Box<dyn Any + Send>>;
+type Said = Result<WriterExit, Box<dyn Any + Send>>;
 
 struct Shared {
     writer: Mutex<Writer>,
@@ -29,9 +29,9 @@ struct Shared {
 }
 
 /// A writer that serves.
-pub(crate) struct Pair(mpsc::Receiver<Said>);
+pub(crate) struct WriterThreads(mpsc::Receiver<Said>);
 
-impl Pair {
+impl WriterThreads {
     /// Starts the threads.
     ///
     /// # Errors
@@ -50,11 +50,11 @@ impl Pair {
 
     /// Waits until it was told to stop or the store has failed. Everybody is answered by then, and the store is free, but
     /// for a sync that did not end: that is not waited for.
-    pub(crate) fn wait(self) -> Ended {
+    pub(crate) fn wait(self) -> WriterExit {
         match self.0.recv() {
             Ok(Ok(ended)) => ended,
             Ok(Err(panicked)) => resume_unwind(panicked),
-            Err(_) => Ended::Failed(StoreError::indeterminate("write", "the writer threads have exited")),
+            Err(_) => WriterExit::Failed(StoreError::indeterminate("write", "the writer threads have exited")),
         }
     }
 }
@@ -70,32 +70,32 @@ impl Shared {
         self.inbox.call();
     }
 
-    fn work(&self) -> Option<Ended> {
-        let mut next = self.with(Writer::turn)?;
+    fn work(&self) -> Option<WriterExit> {
+        let mut next = self.with(Writer::run_turn)?;
         loop {
             next = match next {
-                Next::Sleep(room, patience) => {
+                NextAction::Sleep(room, patience) => {
                     self.inbox.sleep(room, patience);
-                    self.with(Writer::turn)?
+                    self.with(Writer::run_turn)?
                 }
-                Next::Sync(job) => self.sync(job)?,
-                Next::SyncFirst(job) => {
+                NextAction::Sync(job) => self.sync(job)?,
+                NextAction::WakeOtherAndSync(job) => {
                     self.inbox.call();
                     self.sync(job)?
                 }
-                Next::End(ended) => return ended,
+                NextAction::Exit(ended) => return ended,
             };
         }
     }
 
-    fn sync(&self, job: Job) -> Option<Next> {
+    fn sync(&self, job: StoreJob) -> Option<NextAction> {
         self.inbox.leave();
         let synced = job.run();
-        self.with(|writer| writer.synced(synced))
+        self.with(|writer| writer.on_job_done(synced))
     }
 
     /// Nothing if the other thread panicked, which says so.
-    fn with(&self, act: impl FnOnce(&mut Writer) -> Next) -> Option<Next> {
+    fn with(&self, act: impl FnOnce(&mut Writer) -> NextAction) -> Option<NextAction> {
         self.writer.lock().ok().map(|mut writer| act(&mut writer))
     }
 }

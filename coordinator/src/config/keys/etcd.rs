@@ -10,7 +10,7 @@ macro_rules! optional_file {
     ($name:literal, $field:ident, $about:literal) => {
         Key {
             name: $name,
-            about: $about,
+            description: $about,
             kind: Kind::Text {
                 takes: "a path, or empty",
                 get: |c| c.etcd.$field.as_ref().map(|path| path.display().to_string()).unwrap_or_default(),
@@ -27,7 +27,7 @@ macro_rules! optional_file {
 pub(super) const ETCD_KEYS: &[Key] = &[
     Key {
         name: "store",
-        about: "where the state is stored: in data_dir or PostgreSQL for one coordinator, or in etcd for a cluster",
+        description: "where the state is stored: in data_dir or PostgreSQL for one coordinator, or in etcd for a cluster",
         kind: Kind::Text {
             takes: "\"embedded\", \"etcd\" or \"postgres\"",
             get: |c| c.store_name().to_owned(),
@@ -36,7 +36,7 @@ pub(super) const ETCD_KEYS: &[Key] = &[
     },
     Key {
         name: "etcd_endpoints",
-        about: "client URLs of all members of one etcd cluster",
+        description: "client URLs of all members of one etcd cluster",
         kind: Kind::List {
             takes: "URLs such as http://127.0.0.1:2379, as a list or separated by commas",
             get: |c| c.etcd.endpoints.iter().map(Endpoint::as_str).collect::<Vec<_>>().join(","),
@@ -45,7 +45,7 @@ pub(super) const ETCD_KEYS: &[Key] = &[
     },
     Key {
         name: "etcd_prefix",
-        about: "key prefix of this store in etcd",
+        description: "key prefix of this store in etcd",
         kind: Kind::Text {
             takes: "1..=200 characters of A-Z a-z 0-9 . _ - and single slashes between them",
             get: |c| c.etcd.prefix.prefix().to_owned(),
@@ -54,7 +54,7 @@ pub(super) const ETCD_KEYS: &[Key] = &[
     },
     Key {
         name: "partitions",
-        about: "number of partitions that clients are divided into; fixed when the store is created",
+        description: "number of partitions that clients are divided into; fixed when the store is created",
         kind: Kind::Integer {
             unit: "partitions",
             min: 1,
@@ -68,7 +68,7 @@ pub(super) const ETCD_KEYS: &[Key] = &[
     },
     Key {
         name: "advertise_url",
-        about: "URL at which peers and clients reach this coordinator; defaults to the listen address",
+        description: "URL at which peers and clients reach this coordinator; defaults to the listen address",
         kind: Kind::Text {
             takes: "a URL such as http://ratifyd-1.example:7117, or empty",
             get: |c| c.etcd.advertise_url.clone(),
@@ -77,7 +77,7 @@ pub(super) const ETCD_KEYS: &[Key] = &[
     },
     Key {
         name: "peers",
-        about: "names in the coordinators' certificates; only these may forward a request on behalf of a caller",
+        description: "names in the coordinators' certificates; only these may forward a request on behalf of a caller",
         kind: Kind::List {
             takes: "DNS names and URIs, as a list or separated by commas",
             get: |c| c.etcd.peers.join(","),
@@ -107,7 +107,7 @@ pub(super) const ETCD_KEYS: &[Key] = &[
     ),
     Key {
         name: "etcd_user",
-        about: "etcd user name, if etcd requires authentication",
+        description: "etcd user name, if etcd requires authentication",
         kind: Kind::Text {
             takes: "a name, or empty",
             get: |c| c.etcd.user.clone(),

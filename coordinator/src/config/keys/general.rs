@@ -9,12 +9,12 @@ const GIB: u64 = 1 << 30;
 pub(super) const KEYS: &[Key] = &[
     Key {
         name: "listen",
-        about: "listen address; port 0 picks a free port",
+        description: "listen address; port 0 picks a free port",
         kind: Kind::Address { get: |c| c.listen, set: |c, v| c.listen = v },
     },
     Key {
         name: "operator_listen",
-        about: "additional listen address for operators, with 64 reserved connections and reserved queue capacity",
+        description: "additional listen address for operators, with 64 reserved connections and reserved queue capacity",
         kind: Kind::Text {
             takes: "an address and port such as \"127.0.0.1:7118\", or an empty string",
             get: |c| c.operator_listen.map(|address| address.to_string()).unwrap_or_default(),
@@ -26,55 +26,55 @@ pub(super) const KEYS: &[Key] = &[
     },
     Key {
         name: "insecure_allow_remote",
-        about: "allow a non-loopback listen address without TLS or authentication",
+        description: "allow a non-loopback listen address without TLS or authentication",
         kind: Kind::Flag { get: |c| c.insecure_allow_remote, set: |c, v| c.insecure_allow_remote = v },
     },
     Key {
         name: "server_names",
-        about: "DNS names accepted in Host, besides IP addresses, localhost and the certificate's names",
+        description: "DNS names accepted in Host, besides IP addresses, localhost and the certificate's names",
         kind: Kind::Names { get: |c| &c.server_names, set: |c, v| c.server_names = v },
     },
     Key {
         name: "token_file",
-        about: "file of token hashes and permissions; authentication is disabled without it",
+        description: "file of token hashes and permissions; authentication is disabled without it",
         kind: Kind::File { get: |c| c.token_file.as_ref(), set: |c, v| c.token_file = v },
     },
     Key {
         name: "tls_certificate",
-        about: "server certificate chain (PEM); enables TLS and disables plain HTTP",
+        description: "server certificate chain (PEM); enables TLS and disables plain HTTP",
         kind: Kind::File { get: |c| c.tls_certificate.as_ref(), set: |c, v| c.tls_certificate = v },
     },
     Key {
         name: "tls_key",
-        about: "server private key (PEM); must be readable only by its owner",
+        description: "server private key (PEM); must be readable only by its owner",
         kind: Kind::File { get: |c| c.tls_key.as_ref(), set: |c, v| c.tls_key = v },
     },
     Key {
         name: "tls_client_ca",
-        about: "CA certificates (PEM) that verify client certificates",
+        description: "CA certificates (PEM) that verify client certificates",
         kind: Kind::File { get: |c| c.tls_client_ca.as_ref(), set: |c, v| c.tls_client_ca = v },
     },
     Key {
         name: "tls_client_auth",
-        about: "whether client certificates are requested or required",
+        description: "whether client certificates are requested or required",
         kind: Kind::Choice {
-            words: &ClientAuth::WORDS,
+            words: &ClientAuth::NAMES,
             get: |c| c.tls_client_auth.as_str(),
-            set: |c, v| c.tls_client_auth = ClientAuth::of(v),
+            set: |c, v| c.tls_client_auth = ClientAuth::from_name(v),
         },
     },
     Key {
         name: "tls_min_version",
-        about: "minimum TLS version",
+        description: "minimum TLS version",
         kind: Kind::Choice {
-            words: &TlsVersion::WORDS,
+            words: &TlsVersion::NAMES,
             get: |c| c.tls_min_version.as_str(),
-            set: |c, v| c.tls_min_version = TlsVersion::of(v),
+            set: |c, v| c.tls_min_version = TlsVersion::from_name(v),
         },
     },
     Key {
         name: "data_dir",
-        about: "data directory; used by one process at a time",
+        description: "data directory; used by one process at a time",
         kind: Kind::Path { get: |c| c.data_dir.clone(), set: |c, v| c.data_dir = v },
     },
     integer!(
@@ -86,7 +86,7 @@ pub(super) const KEYS: &[Key] = &[
     ),
     Key {
         name: "transaction_meta_persist_time_in_hour",
-        about: "age at which an outcome expires; a client's last commit never does",
+        description: "age at which an outcome expires; a client's last commit never does",
         kind: Kind::Hours {
             min_is_off: false,
             get_ms: |c| Some(c.limits.persist_time_ms),
@@ -137,7 +137,7 @@ pub(super) const KEYS: &[Key] = &[
     ),
     Key {
         name: "client_retention_hours",
-        about: "idle time after which a client without transactions or outcomes becomes a tombstone; 0 = never",
+        description: "idle time after which a client without transactions or outcomes becomes a tombstone; 0 = never",
         kind: Kind::Hours {
             min_is_off: true,
             get_ms: |c| c.limits.client_retention_ms,
@@ -182,7 +182,7 @@ pub(super) const KEYS: &[Key] = &[
     ),
     Key {
         name: "audit_retention_hours",
-        about: "age at which an audit record is dropped; at least one day applies",
+        description: "age at which an audit record is dropped; at least one day applies",
         kind: Kind::Hours {
             min_is_off: false,
             get_ms: |c| Some(c.limits.audit_retention_ms),
@@ -308,7 +308,7 @@ pub(super) const KEYS: &[Key] = &[
     ),
     Key {
         name: "otlp_endpoint",
-        about: "OpenTelemetry collector (OTLP over HTTP) for spans of requests with a sampled traceparent",
+        description: "OpenTelemetry collector (OTLP over HTTP) for spans of requests with a sampled traceparent",
         kind: Kind::Text {
             takes: "a URL such as http://127.0.0.1:4318 without credentials, or an empty string",
             get: |c| c.otlp_endpoint.clone().unwrap_or_default(),

@@ -1,4 +1,4 @@
-//! The table of keys: what each takes, and which member it sets.
+//! The table of configuration keys: the values that each accepts, and the field of [`Config`] that it sets.
 
 use std::{ffi::OsStr, net::SocketAddr, path::PathBuf};
 
@@ -7,13 +7,16 @@ use toml::Value;
 
 use super::{
     Config, ServerName,
-    values::{MAX_HOURS, comma_separated, file, from_text, hours_as_ms, list_or_text, ms_as_hours, names, word},
+    values::{
+        MAX_HOURS, comma_separated, hours_as_ms, list_or_text, match_choice, ms_as_hours, optional_path, parse_scalar,
+        server_names,
+    },
 };
 
 /// A configuration key.
 pub(super) struct Key {
     pub(super) name: &'static str,
-    about: &'static str,
+    description: &'static str,
     kind: Kind,
 }
 
@@ -74,7 +77,7 @@ macro_rules! integer {
     ($name:literal, $min:literal ..= $max:expr, $unit:literal, $($field:ident).+ $(* $scale:literal)?, $about:literal) => {
         Key {
             name: $name,
-            about: $about,
+            description: $about,
             kind: Kind::Integer {
                 unit: $unit,
                 min: $min,
@@ -101,7 +104,7 @@ pub(super) fn all() -> impl Iterator<Item = &'static Key> {
 }
 
 /// For each store with keys of its own, those that differ from their defaults.
-pub(super) fn changed_by_store(config: &Config) -> [(&'static str, Vec<&'static str>); 2] {
+pub(super) fn changed_keys_by_store(config: &Config) -> [(&'static str, Vec<&'static str>); 2] {
     let defaults = Config::default();
     let is_changed = |key: &&Key| key.name != "store" && key.value(config) != key.value(&defaults);
     let changed = |keys: &'static [Key]| keys.iter().filter(is_changed).map(|key| key.name).collect();
@@ -119,11 +122,11 @@ impl Key {
         let taken = match &self.kind {
             Kind::Address { set, .. } => value.as_str().and_then(|v| v.parse().ok()).map(|v| set(config, v)),
             Kind::Path { set, .. } => value.as_str().filter(|v| !v.is_empty()).map(|v| set(config, PathBuf::from(v))),
-            Kind::File { set, .. } => value.as_str().map(|v| set(config, file(v.as_ref()))),
-            Kind::Names { set, .. } => names(value).map(|v| set(config, v)),
+            Kind::File { set, .. } => value.as_str().map(|v| set(config, optional_path(v.as_ref()))),
+            Kind::Names { set, .. } => server_names(value).map(|v| set(config, v)),
             Kind::Text { set, .. } => value.as_str().and_then(|v| set(config, v)),
             Kind::List { set, .. } => comma_separated(value).and_then(|v| set(config, &v)),
-            Kind::Choice { words, set, .. } => word(value, words).map(|v| set(config, v)),
+            Kind::Choice { words, set, .. } => match_choice(value, words).map(|v| set(config, v)),
             Kind::Flag { set, .. } => value.as_bool().map(|v| set(config, v)),
             Kind::Integer { min, max, set, .. } => {
                 let number = value.as_integer().and_then(|v| u64::try_from(v).ok());
@@ -133,7 +136,7 @@ impl Key {
                 set_ms(config, if *min_is_off && ms == 0 { None } else { Some(ms) });
             }),
         };
-        taken.ok_or_else(|| format!("takes {}, not {}", self.takes(), without_password(&value.to_string())))
+        taken.ok_or_else(|| format!("takes {}, not {}", self.accepted_values(), redact_password(&value.to_string())))
     }
 
     /// Sets the key to what the environment or a flag says: written as in the file, but text needs no quotes, and a path
@@ -145,20 +148,20 @@ impl Key {
                 Ok(())
             }
             (Kind::File { set, .. }, _) => {
-                set(config, file(text));
+                set(config, optional_path(text));
                 Ok(())
             }
             (Kind::Path { .. } | Kind::Address { .. } | Kind::Text { .. } | Kind::Choice { .. }, Some(text)) => {
                 self.set(config, &Value::from(text))
             }
             (Kind::Names { .. } | Kind::List { .. }, Some(text)) => self.set(config, &list_or_text(text)),
-            (_, Some(text)) => self.set(config, &from_text(text)),
-            (_, None) => Err(format!("takes {}, not {text:?}, which is not UTF-8", self.takes())),
+            (_, Some(text)) => self.set(config, &parse_scalar(text)),
+            (_, None) => Err(format!("takes {}, not {text:?}, which is not UTF-8", self.accepted_values())),
         }
     }
 
     /// What the key takes, for people.
-    pub(super) fn takes(&self) -> String {
+    pub(super) fn accepted_values(&self) -> String {
         match &self.kind {
             Kind::Address { .. } => "an address and port such as \"127.0.0.1:7117\"".to_owned(),
             Kind::Path { .. } => "a path".to_owned(),
@@ -173,7 +176,7 @@ impl Key {
     }
 
     /// The key as a line of the configuration file, with a comment above.
-    pub(super) fn line(&self, config: &Config) -> String {
+    pub(super) fn to_toml(&self, config: &Config) -> String {
         let path = match &self.kind {
             Kind::Path { get, .. } => Some(get(config)),
             Kind::File { get, .. } => get(config).cloned(),
@@ -182,15 +185,15 @@ impl Key {
         if let Some(path) = path.filter(|path| path.to_str().is_none()) {
             return format!("# {}: {path:?} is not UTF-8 and cannot be in a file\n", self.name);
         }
-        format!("# {} ({})\n{} = {}\n", self.about, self.takes(), self.name, self.value(config))
+        format!("# {} ({})\n{} = {}\n", self.description, self.accepted_values(), self.name, self.value(config))
     }
 
     /// The key as callers see it.
-    pub(super) fn item(&self, config: &Config, defaults: &Config) -> ConfigItem {
+    pub(super) fn to_item(&self, config: &Config, defaults: &Config) -> ConfigItem {
         let value = self.value(config);
         let is_default = value == self.value(defaults);
         let value = serde_json::to_value(value).unwrap_or_default();
-        ConfigItem::new(self.name.to_owned(), value, is_default, self.about.to_owned())
+        ConfigItem::new(self.name.to_owned(), value, is_default, self.description.to_owned())
     }
 
     /// The value as the file has it.
@@ -215,7 +218,7 @@ impl Key {
 
 /// What stands before a host is left out of messages, which end in logs: a name and a password. Whoever forgets the scheme, or leaves a
 /// slash in a password as it is, has written no URL, and the password all the same.
-pub(super) fn without_password(text: &str) -> String {
+pub(super) fn redact_password(text: &str) -> String {
     let parameter = text
         .match_indices("password")
         .find(|(at, word)| text.get(at + word.len()..).is_some_and(|rest| rest.trim_start().starts_with('=')));

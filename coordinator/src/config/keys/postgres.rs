@@ -5,10 +5,10 @@ use super::{Key, Kind};
 pub(super) const POSTGRES_KEYS: &[Key] = &[
     Key {
         name: "postgres_url",
-        about: "the database; shown as *** because it may contain a password",
+        description: "the database; shown as *** because it may contain a password",
         kind: Kind::Text {
             takes: "a URL such as postgresql://ratifyd@db.example/shop, or key=value pairs",
-            get: |c| c.postgres.hidden_url().to_owned(),
+            get: |c| c.postgres.redacted_url().to_owned(),
             set: |c, v| {
                 v.clone_into(&mut c.postgres.url);
                 Some(())
@@ -17,7 +17,7 @@ pub(super) const POSTGRES_KEYS: &[Key] = &[
     },
     Key {
         name: "postgres_schema",
-        about: "schema of this store's tables; give each coordinator of a database its own",
+        description: "schema of this store's tables; give each coordinator of a database its own",
         kind: Kind::Text {
             takes: "a name of 1..=63 bytes",
             get: |c| c.postgres.schema.clone(),
@@ -29,7 +29,7 @@ pub(super) const POSTGRES_KEYS: &[Key] = &[
     },
     Key {
         name: "postgres_password_file",
-        about: "file with the database password; read for each new connection",
+        description: "file with the database password; read for each new connection",
         kind: Kind::File { get: |c| c.postgres.password_file.as_ref(), set: |c, v| c.postgres.password_file = v },
     },
     integer!(

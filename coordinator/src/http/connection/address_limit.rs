@@ -8,7 +8,7 @@ use std::{
 
 /// Who is at the other end.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Peer {
+pub(crate) struct RemoteAddress {
     address: IpAddr,
     counted: Counted,
 }
@@ -17,14 +17,14 @@ pub(crate) struct Peer {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 struct Counted(IpAddr);
 
-impl Peer {
+impl RemoteAddress {
     /// Its address, for people.
     pub(crate) const fn address(self) -> IpAddr {
         self.address
     }
 }
 
-impl From<IpAddr> for Peer {
+impl From<IpAddr> for RemoteAddress {
     fn from(address: IpAddr) -> Self {
         let address = address.to_canonical();
         let counted = match address {
@@ -37,20 +37,20 @@ impl From<IpAddr> for Peer {
 
 /// What is taken, by peer.
 #[derive(Debug)]
-pub(crate) struct Shares {
+pub(crate) struct AddressLimit {
     taken: Mutex<HashMap<Counted, usize>>,
     max_per_peer: usize,
 }
 
-impl Shares {
+impl AddressLimit {
     /// None is taken; a peer may have this much.
     pub(crate) fn new(max_per_peer: usize) -> Arc<Self> {
         Arc::new(Self { taken: Mutex::default(), max_per_peer })
     }
 
     /// Nothing yet, of this peer.
-    pub(crate) fn of(self: &Arc<Self>, peer: Peer) -> Share {
-        Share { shares: self.clone(), peer: peer.counted, amount: 0 }
+    pub(crate) fn permit_for(self: &Arc<Self>, peer: RemoteAddress) -> AddressPermit {
+        AddressPermit { shares: self.clone(), peer: peer.counted, amount: 0 }
     }
 
     // A panic elsewhere leaves whole numbers.
@@ -61,15 +61,15 @@ impl Shares {
 
 /// What one thing of a peer has; given back when dropped.
 #[derive(Debug)]
-pub(crate) struct Share {
-    shares: Arc<Shares>,
+pub(crate) struct AddressPermit {
+    shares: Arc<AddressLimit>,
     peer: Counted,
     amount: usize,
 }
 
-impl Share {
+impl AddressPermit {
     /// Takes this much more, or nothing if the peer would have too much.
-    pub(crate) fn grow(&mut self, more: usize) -> bool {
+    pub(crate) fn try_grow(&mut self, more: usize) -> bool {
         let mut taken = self.shares.lock();
         let now = taken.get(&self.peer).copied().unwrap_or_default().saturating_add(more);
         if now > self.shares.max_per_peer {
@@ -82,7 +82,7 @@ impl Share {
     }
 }
 
-impl Drop for Share {
+impl Drop for AddressPermit {
     fn drop(&mut self) {
         if self.amount == 0 {
             return;
@@ -101,8 +101,8 @@ impl Drop for Share {
 mod tests {
     use super::*;
 
-    fn peer(address: &str) -> Peer {
-        Peer::from(address.parse::<IpAddr>().unwrap())
+    fn peer(address: &str) -> RemoteAddress {
+        RemoteAddress::from(address.parse::<IpAddr>().unwrap())
     }
 
     #[test]
@@ -116,14 +116,14 @@ mod tests {
 
     #[test]
     fn a_peer_has_its_part_and_no_more_and_gives_it_back() {
-        let shares = Shares::new(3);
-        let mut one = shares.of(peer("10.0.0.1"));
-        let mut two = shares.of(peer("10.0.0.1"));
-        assert!(one.grow(2) && two.grow(1));
-        assert!(!one.grow(1));
-        assert!(shares.of(peer("10.0.0.2")).grow(3));
+        let shares = AddressLimit::new(3);
+        let mut one = shares.permit_for(peer("10.0.0.1"));
+        let mut two = shares.permit_for(peer("10.0.0.1"));
+        assert!(one.try_grow(2) && two.try_grow(1));
+        assert!(!one.try_grow(1));
+        assert!(shares.permit_for(peer("10.0.0.2")).try_grow(3));
         drop(one);
-        assert!(two.grow(2) && !two.grow(1));
+        assert!(two.try_grow(2) && !two.try_grow(1));
         drop(two);
         assert!(shares.lock().is_empty());
     }

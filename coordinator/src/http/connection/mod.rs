@@ -8,6 +8,6 @@ mod address_limit;
 mod info;
 mod state;
 
-pub(super) use address_limit::{Peer, Share, Shares};
-pub(super) use info::OtherEnd;
-pub(super) use state::{Conversation, Streamed};
+pub(super) use address_limit::{AddressLimit, AddressPermit, RemoteAddress};
+pub(super) use info::ConnectionInfo;
+pub(super) use state::{ConnectionState, StreamedBody};

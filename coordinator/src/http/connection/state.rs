@@ -13,24 +13,24 @@ const ENDING: u8 = 3;
 
 /// How far a connection is, for all that serve it.
 #[derive(Debug, Default)]
-pub(crate) struct Conversation {
+pub(crate) struct ConnectionState {
     phase: AtomicU8,
-    has_more_to_read: AtomicBool,
+    has_unread_input: AtomicBool,
 }
 
-impl Conversation {
-    pub(crate) fn begin(&self) {
+impl ConnectionState {
+    pub(crate) fn begin_request(&self) {
         self.phase.store(RUNNING, Ordering::Relaxed);
     }
 
-    pub(crate) fn answered(&self) {
+    pub(crate) fn mark_responded(&self) {
         self.phase.store(ANSWERED, Ordering::Relaxed);
     }
 
     /// The sender has not come to the end of what it sends: when its answer is sent, what follows has to be read, since a
     /// connection that is closed with something unread takes back what was said last.
-    pub(crate) fn leaves_unread(&self) {
-        self.has_more_to_read.store(true, Ordering::Relaxed);
+    pub(crate) fn mark_unread_input(&self) {
+        self.has_unread_input.store(true, Ordering::Relaxed);
     }
 
     /// Whether nobody loses an answer when the connection is cut.
@@ -38,23 +38,23 @@ impl Conversation {
         matches!(self.phase.load(Ordering::Relaxed), WAITING | ENDING)
     }
 
-    pub(crate) fn is_waiting(&self) -> bool {
+    pub(crate) fn is_awaiting_request(&self) -> bool {
         self.phase.load(Ordering::Relaxed) == WAITING
     }
 
-    pub(crate) fn has_more_to_read(&self) -> bool {
-        self.has_more_to_read.load(Ordering::Relaxed)
+    pub(crate) fn has_unread_input(&self) -> bool {
+        self.has_unread_input.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn end(&self) {
+    pub(crate) fn mark_closing(&self) {
         self.phase.store(ENDING, Ordering::Relaxed);
     }
 
-    pub(crate) fn left(&self) {
+    pub(crate) fn mark_flushed(&self) {
         let _ = self.phase.compare_exchange(ANSWERED, WAITING, Ordering::Relaxed, Ordering::Relaxed);
     }
 }
 
 /// Of an answer whose body is still being made when it begins to leave.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Streamed;
+pub(crate) struct StreamedBody;

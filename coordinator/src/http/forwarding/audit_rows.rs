@@ -31,7 +31,7 @@ pub(super) struct Page {
 }
 
 /// Builds a page of at most `size` rows from each partition's records, which are given oldest first.
-pub(super) fn page(mut records: BTreeMap<Partition, Vec<AuditItem>>, size: usize, direction: Direction) -> Page {
+pub(super) fn merge_page(mut records: BTreeMap<Partition, Vec<AuditItem>>, size: usize, direction: Direction) -> Page {
     let partitions = records.len();
     for (partition, records) in &mut records {
         records.iter_mut().for_each(|record| record.partition = Some(partition.number()));

@@ -25,7 +25,7 @@ fn log(partitions: &[&[(u64, &str)]]) -> Log {
 fn read(mut log: Log, size: usize, direction: Direction) -> Vec<u64> {
     let mut rows = Vec::new();
     loop {
-        let page = page(log.clone(), size, direction);
+        let page = merge_page(log.clone(), size, direction);
         assert!((1..=size).contains(&page.rows.len()), "{page:?}");
         rows.extend(page.rows.iter().map(|row| row.affected));
         if page.unread.is_empty() {
@@ -80,7 +80,7 @@ fn records_of_another_operator_reason_or_time_are_not_merged() {
 #[test]
 fn an_action_that_reached_only_some_partitions_is_listed_after_a_moment() {
     let log = log(&[&[], &[(0, "p")]]);
-    let early = page(log.clone(), 9, forward(SETTLE_MS - 1));
+    let early = merge_page(log.clone(), 9, forward(SETTLE_MS - 1));
     assert_eq!((early.rows, early.unread), (vec![], [(1, 1)].into()));
     assert_eq!(read(log, 9, forward(SETTLE_MS)), [1]);
 }

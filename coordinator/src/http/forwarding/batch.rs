@@ -13,10 +13,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use super::{
-    fan_out::{Told, all, stores, together},
-    routed_request::Call,
+    fan_out::{PartitionResponse, merged_response, merged_store_id, request_all},
+    routed_request::RoutedRequest,
 };
-use crate::http::{frontend::Frontend, handlers::submit::Ask};
+use crate::http::{frontend::Frontend, handlers::submit::PartitionRequest};
 
 /// The operations as they came.
 #[derive(Deserialize, Serialize)]
@@ -26,12 +26,12 @@ struct Operations<'a> {
 }
 
 /// Gives each owner what is for its partitions. An item that no partition was asked for is answered here.
-pub(super) async fn many(
+pub(super) async fn split_by_partition(
     frontend: &Frontend,
-    call: &Call,
+    call: &RoutedRequest,
     items: &[Result<ManyItem, Problem>],
 ) -> Result<Response, Problem> {
-    let partitions = frontend.doors().partitions();
+    let partitions = frontend.partition_table().partitions();
     let of = |item: &Result<ManyItem, Problem>| item.as_ref().ok().map(|item| partitions.of(&item.client_name));
     let parts = Parts::new(items.iter().map(of));
     let refused = |(place, item): (usize, &Result<ManyItem, Problem>)| {
@@ -45,14 +45,17 @@ pub(super) async fn many(
         let operations = places.iter().filter_map(|place| whole.operations.get(*place).copied()).collect();
         let body = serde_json::to_vec(&Operations { operations }).unwrap_or_default();
         let its = Request::Many { items: places.iter().filter_map(|place| items.get(*place).cloned()).collect() };
-        calls.push((partition, call.asking(Ask::Step(its), call.target().to_owned(), body.into())));
+        calls.push((
+            partition,
+            call.with_request(PartitionRequest::StateMachine(its), call.path_and_query().to_owned(), body.into()),
+        ));
     }
-    let answers = all(frontend, calls).await;
-    let store = stores(&answers);
-    let said = |(partition, told): (Partition, Told)| {
+    let answers = request_all(frontend, calls).await;
+    let store = merged_store_id(&answers);
+    let said = |(partition, told): (Partition, PartitionResponse)| {
         let problem = || serde_json::from_slice(&told.body).unwrap_or_else(|_| Refusal::Unknown.problem());
         (partition, told.parse::<ManyAnswer>().ok_or_else(problem))
     };
     let said: BTreeMap<_, _> = answers.into_iter().map(said).collect();
-    together(&parts.join(known, said), store)
+    merged_response(&parts.join(known, said), store)
 }

@@ -22,30 +22,30 @@ use tokio::{
 };
 
 use super::{
-    routed_request::Call,
-    to_owner::{at_owner, refused},
+    routed_request::RoutedRequest,
+    to_owner::{routing_error, send_to_owner},
 };
 use crate::http::{
     frontend::Frontend,
-    response::{json, refuse},
+    response::{error_response, json_response},
 };
 
 /// How long a partition may be late when the others are not to wait for it.
-pub(super) const LATE: Duration = Duration::from_secs(1);
+pub(super) const STRAGGLER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What a partition has answered.
-pub(super) struct Told {
+pub(super) struct PartitionResponse {
     status: StatusCode,
     headers: HeaderMap,
     pub(super) body: Bytes,
 }
 
-pub(super) type Answers = BTreeMap<Partition, Told>;
+pub(super) type Responses = BTreeMap<Partition, PartitionResponse>;
 
 /// What each partition says, and which loads of them.
-pub(super) type Said<T> = (BTreeMap<Partition, T>, Option<StoreId>);
+pub(super) type ParsedResponses<T> = (BTreeMap<Partition, T>, Option<StoreId>);
 
-impl Told {
+impl PartitionResponse {
     fn nothing() -> Self {
         let body = serde_json::to_vec(&Refusal::Unknown.problem()).unwrap_or_default().into();
         Self { status: StatusCode::SERVICE_UNAVAILABLE, headers: HeaderMap::new(), body }
@@ -71,27 +71,31 @@ impl Told {
 }
 
 /// Asks each partition its own, at once.
-pub(super) fn ask(
+pub(super) fn spawn_requests(
     frontend: &Frontend,
-    calls: impl IntoIterator<Item = (Partition, Call)>,
-) -> JoinSet<(Partition, Told)> {
+    calls: impl IntoIterator<Item = (Partition, RoutedRequest)>,
+) -> JoinSet<(Partition, PartitionResponse)> {
     let mut asked = JoinSet::new();
     for (partition, call) in calls {
         let frontend = frontend.clone();
         asked.spawn(async move {
-            let answer = at_owner(&frontend, partition, call).await;
-            (partition, Told::of(answer.unwrap_or_else(|problem| refuse(&problem))).await)
+            let answer = send_to_owner(&frontend, partition, call).await;
+            (partition, PartitionResponse::of(answer.unwrap_or_else(|problem| error_response(&problem))).await)
         });
     }
     asked
 }
 
 /// Asks each partition its own, and waits for every answer.
-pub(super) async fn all(frontend: &Frontend, calls: impl IntoIterator<Item = (Partition, Call)>) -> Answers {
+pub(super) async fn request_all(
+    frontend: &Frontend,
+    calls: impl IntoIterator<Item = (Partition, RoutedRequest)>,
+) -> Responses {
     let calls: Vec<_> = calls.into_iter().collect();
     // One that does not come back is none that has nothing to say.
-    let mut answers: Answers = calls.iter().map(|(partition, _)| (*partition, Told::nothing())).collect();
-    let mut asked = ask(frontend, calls);
+    let mut answers: Responses =
+        calls.iter().map(|(partition, _)| (*partition, PartitionResponse::nothing())).collect();
+    let mut asked = spawn_requests(frontend, calls);
     while let Some(answer) = asked.join_next().await {
         answers.extend(answer.ok());
     }
@@ -99,12 +103,12 @@ pub(super) async fn all(frontend: &Frontend, calls: impl IntoIterator<Item = (Pa
 }
 
 /// The answers that have come by a moment, which each of them may bring closer.
-pub(super) async fn until(
-    mut asked: JoinSet<(Partition, Told)>,
+pub(super) async fn collect_until(
+    mut asked: JoinSet<(Partition, PartitionResponse)>,
     mut end: Instant,
-    sooner: impl Fn(&Told) -> Option<Instant>,
-) -> Answers {
-    let mut answers = Answers::new();
+    sooner: impl Fn(&PartitionResponse) -> Option<Instant>,
+) -> Responses {
+    let mut answers = Responses::new();
     while let Ok(Some(answer)) = timeout_at(end, asked.join_next()).await {
         let Ok((partition, told)) = answer else { continue };
         end = sooner(&told).map_or(end, |sooner| sooner.min(end));
@@ -117,38 +121,38 @@ pub(super) async fn until(
 ///
 /// # Errors
 /// The answer of one that says nothing of use: there is none of all then.
-pub(super) fn whole<T: DeserializeOwned>(mut answers: Answers) -> Result<BTreeMap<Partition, T>, Response> {
+pub(super) fn parse_all<T: DeserializeOwned>(mut answers: Responses) -> Result<BTreeMap<Partition, T>, Response> {
     let silent = answers.iter().find(|(_, told)| !told.status.is_success()).map(|(partition, _)| *partition);
     if let Some(told) = silent.and_then(|partition| answers.remove(&partition)) {
         return Err(told.again());
     }
     let parsed = answers.iter().map(|(partition, told)| Some((*partition, told.parse()?))).collect::<Option<_>>();
     let unread = "cannot parse another coordinator's response; check that their versions are compatible";
-    parsed.ok_or_else(|| refuse(&Problem::new(Code::StorageUnavailable, unread)))
+    parsed.ok_or_else(|| error_response(&Problem::new(Code::StorageUnavailable, unread)))
 }
 
 /// What those say that say anything.
 ///
 /// # Errors
 /// The answer of one of them, if none does.
-pub(super) fn some<T: DeserializeOwned>(mut answers: Answers) -> Result<BTreeMap<Partition, T>, Response> {
+pub(super) fn parse_available<T: DeserializeOwned>(mut answers: Responses) -> Result<BTreeMap<Partition, T>, Response> {
     let said: BTreeMap<_, _> =
         answers.iter().filter_map(|(partition, told)| Some((*partition, told.parse()?))).collect();
     if said.is_empty() {
-        return Err(answers.pop_first().map_or_else(|| refused(Refusal::Loading), |(_, told)| told.again()));
+        return Err(answers.pop_first().map_or_else(|| routing_error(Refusal::Loading), |(_, told)| told.again()));
     }
     Ok(said)
 }
 
 /// Which loads of which partitions have answered.
-pub(super) fn stores(answers: &Answers) -> Option<StoreId> {
-    let of = |told: &Told| told.headers.get(STORE_HEADER)?.to_str().ok()?.parse().ok();
+pub(super) fn merged_store_id(answers: &Responses) -> Option<StoreId> {
+    let of = |told: &PartitionResponse| told.headers.get(STORE_HEADER)?.to_str().ok()?.parse().ok();
     StoreId::merged(answers.values().filter_map(of))
 }
 
 /// An answer of several partitions.
-pub(super) fn together<T: Serialize>(answer: &T, store: Option<StoreId>) -> Result<Response, Problem> {
-    let mut response = json(StatusCode::OK, answer)?;
+pub(super) fn merged_response<T: Serialize>(answer: &T, store: Option<StoreId>) -> Result<Response, Problem> {
+    let mut response = json_response(StatusCode::OK, answer)?;
     if let Some(value) = store.and_then(|store| HeaderValue::try_from(store.to_string()).ok()) {
         response.headers_mut().insert(HeaderName::from_static(STORE_HEADER), value);
     }
@@ -157,20 +161,20 @@ pub(super) fn together<T: Serialize>(answer: &T, store: Option<StoreId>) -> Resu
 
 /// The first so many items of all pages; `part` asks a partition once more, for as many as have room. One that is left out stays
 /// where it was.
-pub(super) async fn fitted<T: Paged + DeserializeOwned>(
+pub(super) async fn fit_to_page_size<T: Paged + DeserializeOwned>(
     frontend: &Frontend,
     pages: BTreeMap<Partition, T>,
     size: usize,
-    part: impl Fn(Partition, usize) -> Call,
+    part: impl Fn(Partition, usize) -> RoutedRequest,
 ) -> Result<BTreeMap<Partition, T>, Response> {
     let Fitted { whole: mut pages, again } = fit(pages, size);
     let again: Vec<_> = again.into_iter().map(|(partition, size)| (partition, part(partition, size))).collect();
-    pages.extend(whole::<T>(all(frontend, again).await)?);
+    pages.extend(parse_all::<T>(request_all(frontend, again).await)?);
     Ok(pages)
 }
 
 /// A target with other parameters; one without a value is left out.
-pub(super) fn with(target: &str, parameters: &[(&str, Option<String>)]) -> String {
+pub(super) fn with_query(target: &str, parameters: &[(&str, Option<String>)]) -> String {
     // Only path and query are of interest.
     let Ok(mut url) = reqwest::Url::parse(&format!("http://localhost{target}")) else { return target.to_owned() };
     let is_kept = |name: &str| parameters.iter().all(|(other, _)| *other != name);
@@ -187,9 +191,9 @@ mod tests {
     #[test]
     fn a_target_is_asked_with_other_parameters() {
         let target = "/v1/participants/a:b~c/decisions?after=0%3A1.2&waitMs=30000";
-        let changed = with(target, &[("after", None), ("waitMs", Some("1000".to_owned()))]);
+        let changed = with_query(target, &[("after", None), ("waitMs", Some("1000".to_owned()))]);
         assert_eq!(changed, "/v1/participants/a:b~c/decisions?waitMs=1000");
-        let changed = with("/v1/stuck?clientPrefix=a%26b", &[("pageToken", Some("17,a.0;x".to_owned()))]);
+        let changed = with_query("/v1/stuck?clientPrefix=a%26b", &[("pageToken", Some("17,a.0;x".to_owned()))]);
         assert_eq!(changed, "/v1/stuck?clientPrefix=a%26b&pageToken=17%2Ca.0%3Bx");
     }
 }

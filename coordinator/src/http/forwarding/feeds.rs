@@ -15,12 +15,15 @@ use serde::{Serialize, de::DeserializeOwned};
 use tokio::time::Instant;
 
 use super::{
-    fan_out::{LATE, Said, Told, ask, fitted, some, stores, together, until, with},
-    routed_request::Call,
+    fan_out::{
+        ParsedResponses, PartitionResponse, STRAGGLER_TIMEOUT, collect_until, fit_to_page_size, merged_response,
+        merged_store_id, parse_available, spawn_requests, with_query,
+    },
+    routed_request::RoutedRequest,
 };
 use crate::http::{
     frontend::Frontend,
-    handlers::{monitoring::Watch, submit::Ask},
+    handlers::{monitoring::EventsQuery, submit::PartitionRequest},
 };
 
 /// Longest wait for what is new in one partition: others may have some meanwhile.
@@ -32,8 +35,9 @@ const GRACE: Duration = Duration::from_millis(20);
 /// What the caller may be shown, if that is not all it asked for.
 type Visible = Option<Vec<String>>;
 
-pub(super) fn cursors(frontend: &Frontend, after: Option<&str>) -> Result<Cursors, Problem> {
-    let parsed = after.map_or(Ok(Cursors::default()), |after| Cursors::parse(after, frontend.doors().partitions()));
+pub(super) fn parse_cursors(frontend: &Frontend, after: Option<&str>) -> Result<Cursors, Problem> {
+    let parsed =
+        after.map_or(Ok(Cursors::default()), |after| Cursors::parse(after, frontend.partition_table().partitions()));
     parsed.map_err(|error: CursorsError| Problem::new(Code::InvalidArgument, error.to_string()))
 }
 
@@ -41,21 +45,21 @@ pub(super) fn cursors(frontend: &Frontend, after: Option<&str>) -> Result<Cursor
 async fn poll<T: DeserializeOwned>(
     frontend: &Frontend,
     wait: Duration,
-    part: impl Fn(Partition, Duration) -> Call,
+    part: impl Fn(Partition, Duration) -> RoutedRequest,
     has_some: impl Fn(&T) -> bool,
-) -> Result<Said<T>, Response> {
-    let (end, partitions) = (Instant::now() + wait, frontend.doors().partitions());
+) -> Result<ParsedResponses<T>, Response> {
+    let (end, partitions) = (Instant::now() + wait, frontend.partition_table().partitions());
     let mut round = Duration::ZERO;
     loop {
-        let asked = ask(frontend, partitions.all().map(|partition| (partition, part(partition, round))));
+        let asked = spawn_requests(frontend, partitions.all().map(|partition| (partition, part(partition, round))));
         let is_first = round.is_zero();
-        let sooner = |told: &Told| {
+        let sooner = |told: &PartitionResponse| {
             let ends = !is_first && told.parse::<T>().is_some_and(|said| has_some(&said));
             ends.then(|| Instant::now() + GRACE)
         };
-        let answers = until(asked, Instant::now() + round + LATE, sooner).await;
-        let store = stores(&answers);
-        let said = some::<T>(answers)?;
+        let answers = collect_until(asked, Instant::now() + round + STRAGGLER_TIMEOUT, sooner).await;
+        let store = merged_store_id(&answers);
+        let said = parse_available::<T>(answers)?;
         let left = end.saturating_duration_since(Instant::now());
         if left.is_zero() || said.values().any(&has_some) {
             return Ok((said, store));
@@ -67,21 +71,22 @@ async fn poll<T: DeserializeOwned>(
 /// What a participant still has to apply; in order for each client.
 pub(super) async fn decisions(
     frontend: &Frontend,
-    call: &Call,
+    call: &RoutedRequest,
     participant: &ParticipantName,
     after: Option<&str>,
     wait: Duration,
 ) -> Result<Response, Problem> {
-    let cursors = cursors(frontend, after)?;
+    let cursors = parse_cursors(frontend, after)?;
     let part = |partition: Partition, wait: Duration| {
         let (after, wait_ms) = (cursors.of(partition).map(str::to_owned), millis(wait));
-        let target = with(call.target(), &[("after", after.clone()), ("waitMs", Some(wait_ms.to_string()))]);
+        let target =
+            with_query(call.path_and_query(), &[("after", after.clone()), ("waitMs", Some(wait_ms.to_string()))]);
         let asked = Request::Decisions { participant: participant.clone(), after, wait_ms };
-        call.asking(Ask::Step(asked), target, Bytes::new())
+        call.with_request(PartitionRequest::StateMachine(asked), target, Bytes::new())
     };
     let has_some = |answer: &DecisionsAnswer| !answer.decisions.is_empty();
     match poll(frontend, wait, part, has_some).await {
-        Ok((said, store)) => together(&cursors.clone().gather(said, frontend.turn()), store),
+        Ok((said, store)) => merged_response(&cursors.clone().gather(said, frontend.next_rotation()), store),
         Err(refused) => Ok(refused),
     }
 }
@@ -89,33 +94,41 @@ pub(super) async fn decisions(
 /// The transactions whose outcome a group is asked for. What has no room, or comes too late, is told again.
 pub(super) async fn checks(
     frontend: &Frontend,
-    call: &Call,
+    call: &RoutedRequest,
     group: &ParticipantName,
     most: Option<u64>,
     wait: Duration,
 ) -> Result<Response, Problem> {
     let most = most.unwrap_or(100).clamp(1, 1000);
     // So that few are told and left out.
-    let share = (most / (frontend.doors().partitions().all().count() as u64).max(1)).max(1);
+    let share = (most / (frontend.partition_table().partitions().all().count() as u64).max(1)).max(1);
     let part = |_: Partition, wait: Duration| {
         let wait_ms = millis(wait);
         let changed = [("max", Some(share.to_string())), ("waitMs", Some(wait_ms.to_string()))];
         let asked = Request::Checks { group: group.clone(), most: Some(share), wait_ms };
-        call.asking(Ask::Step(asked), with(call.target(), &changed), Bytes::new())
+        call.with_request(
+            PartitionRequest::StateMachine(asked),
+            with_query(call.path_and_query(), &changed),
+            Bytes::new(),
+        )
     };
     let has_some = |answer: &ChecksAnswer| !answer.checks.is_empty();
     match poll(frontend, wait, part, has_some).await {
         Ok((said, store)) => {
             let checks = said.into_values().flat_map(|answer| answer.checks);
-            together(&ChecksAnswer::new(checks.take(usize::try_from(most).unwrap_or(1)).collect()), store)
+            merged_response(&ChecksAnswer::new(checks.take(usize::try_from(most).unwrap_or(1)).collect()), store)
         }
         Err(refused) => Ok(refused),
     }
 }
 
 /// Changes of transactions.
-pub(super) async fn events(frontend: &Frontend, call: &Call, watch: &Watch) -> Result<Response, Problem> {
-    let cursors = cursors(frontend, watch.after.as_deref())?;
+pub(super) async fn events(
+    frontend: &Frontend,
+    call: &RoutedRequest,
+    watch: &EventsQuery,
+) -> Result<Response, Problem> {
+    let cursors = parse_cursors(frontend, watch.after.as_deref())?;
     let part = |partition: Partition, size: usize, wait: Duration| {
         let after = cursors.of(partition).map(str::to_owned);
         let changed = [
@@ -123,8 +136,8 @@ pub(super) async fn events(frontend: &Frontend, call: &Call, watch: &Watch) -> R
             ("waitMs", Some(millis(wait).to_string())),
             ("pageSize", Some(size.to_string())),
         ];
-        let watch = Watch { after, size, wait, ..watch.clone() };
-        call.asking(Ask::Events(watch), with(call.target(), &changed), Bytes::new())
+        let watch = EventsQuery { after, size, wait, ..watch.clone() };
+        call.with_request(PartitionRequest::Events(watch), with_query(call.path_and_query(), &changed), Bytes::new())
     };
     let has_some = |feed: &Feed<EventItem>| feed.gap || !feed.items.is_empty();
     // Without a cursor, how things stand is told at once.
@@ -138,7 +151,7 @@ pub(super) async fn events(frontend: &Frontend, call: &Call, watch: &Watch) -> R
     if watch.after.is_none() {
         return newest(cursors, said, watch.size, (visible, store));
     }
-    match fitted(frontend, said, watch.size, |partition, size| part(partition, size, Duration::ZERO)).await {
+    match fit_to_page_size(frontend, said, watch.size, |partition, size| part(partition, size, Duration::ZERO)).await {
         Ok(said) => joined(cursors, said, (visible, store)),
         Err(refused) => Ok(refused),
     }
@@ -158,7 +171,7 @@ fn joined<T: Ranked + Serialize>(
     }
     let mut feed = Feed::new(ranked(items), cursors.to_string(), gap);
     feed.visible = visible;
-    together(&feed, store)
+    merged_response(&feed, store)
 }
 
 /// The newest of all: what is older is not asked for.
@@ -177,7 +190,7 @@ fn newest<T: Ranked + Serialize>(
     items.drain(..items.len().saturating_sub(size));
     let mut feed = Feed::new(items, cursors.to_string(), false);
     feed.visible = visible;
-    together(&feed, store)
+    merged_response(&feed, store)
 }
 
 fn millis(wait: Duration) -> u64 {

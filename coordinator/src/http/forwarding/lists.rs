@@ -14,59 +14,63 @@ use serde::{Serialize, de::DeserializeOwned};
 use tokio::time::Instant;
 
 use super::{
-    fan_out::{LATE, Told, all, ask, fitted, stores, together, until, whole, with},
-    routed_request::Call,
+    fan_out::{
+        PartitionResponse, STRAGGLER_TIMEOUT, collect_until, fit_to_page_size, merged_response, merged_store_id,
+        parse_all, request_all, spawn_requests, with_query,
+    },
+    routed_request::RoutedRequest,
 };
 use crate::{
     http::{
         frontend::Frontend,
-        handlers::{monitoring, submit::Ask},
+        handlers::{monitoring, submit::PartitionRequest},
     },
-    partitions::Door,
+    partitions::PartitionRoute,
 };
 
 /// One page of what is listed by names.
-pub(super) async fn by_name<T: Listed + Serialize + DeserializeOwned>(
+pub(super) async fn list_by_name<T: Listed + Serialize + DeserializeOwned>(
     frontend: &Frontend,
-    call: &Call,
+    call: &RoutedRequest,
     size: usize,
 ) -> Result<Response, Problem> {
-    let partitions = frontend.doors().partitions();
-    let answers = all(frontend, partitions.all().map(|partition| (partition, call.clone()))).await;
-    let store = stores(&answers);
-    let pages: BTreeMap<Partition, List<T>> = match whole(answers) {
+    let partitions = frontend.partition_table().partitions();
+    let answers = request_all(frontend, partitions.all().map(|partition| (partition, call.clone()))).await;
+    let store = merged_store_id(&answers);
+    let pages: BTreeMap<Partition, List<T>> = match parse_all(answers) {
         Ok(pages) => pages,
         Err(refused) => return Ok(refused),
     };
     let page = merge(pages.into_values().collect(), size);
-    together(&page.map_err(|error| Problem::new(Code::StorageUnavailable, error.to_string()))?, store)
+    merged_response(&page.map_err(|error| Problem::new(Code::StorageUnavailable, error.to_string()))?, store)
 }
 
 /// One page of what is unfinished, the longest in its state first.
 pub(super) async fn stuck(
     frontend: &Frontend,
-    call: &Call,
+    call: &RoutedRequest,
     (filter, visible): (&StuckFilter, &NameSet),
     page: &Page,
 ) -> Result<Response, Problem> {
     let invalid = |error: MarkError| Problem::new(Code::InvalidArgument, error.to_string());
-    let mut places = Places::parse(page.token.as_deref(), frontend.doors().partitions()).map_err(invalid)?;
+    let mut places = Places::parse(page.token.as_deref(), frontend.partition_table().partitions()).map_err(invalid)?;
     let size = page_size(page.size);
     let from: BTreeMap<_, _> = places.iter().map(|(partition, place)| (partition, place.map(str::to_owned))).collect();
     let part = |partition: Partition, size: usize| {
         let token = from.get(&partition).cloned().flatten();
-        let target = with(call.target(), &[("pageSize", Some(size.to_string())), ("pageToken", token.clone())]);
+        let target =
+            with_query(call.path_and_query(), &[("pageSize", Some(size.to_string())), ("pageToken", token.clone())]);
         let page = Page { size: Some(size as u64), token };
-        call.asking(
-            Ask::Step(Request::Stuck { filter: filter.clone(), visible: visible.clone(), page }),
+        call.with_request(
+            PartitionRequest::StateMachine(Request::Stuck { filter: filter.clone(), visible: visible.clone(), page }),
             target,
             Bytes::new(),
         )
     };
-    let answers = all(frontend, from.keys().map(|partition| (*partition, part(*partition, size)))).await;
-    let store = stores(&answers);
-    let pages = match whole::<List<StuckItem>>(answers) {
-        Ok(pages) => fitted(frontend, pages, size, part).await,
+    let answers = request_all(frontend, from.keys().map(|partition| (*partition, part(*partition, size)))).await;
+    let store = merged_store_id(&answers);
+    let pages = match parse_all::<List<StuckItem>>(answers) {
+        Ok(pages) => fit_to_page_size(frontend, pages, size, part).await,
         Err(refused) => Err(refused),
     };
     let pages = match pages {
@@ -80,16 +84,16 @@ pub(super) async fn stuck(
     }
     let mut list = List::new(ranked(items), places.token());
     list.visible = visible.cut(&filter.client_prefix);
-    together(&list, store)
+    merged_response(&list, store)
 }
 
 /// Retires a participant everywhere, or takes it back. What a partition has recorded is recorded again by a repeat: until all
 /// have answered, it is not done.
-pub(super) async fn act(frontend: &Frontend, call: &Call) -> Result<Response, Problem> {
-    let partitions = frontend.doors().partitions();
-    let answers = all(frontend, partitions.all().map(|partition| (partition, call.clone()))).await;
-    let store = stores(&answers);
-    let answers: BTreeMap<Partition, ParticipantAnswer> = match whole(answers) {
+pub(super) async fn participant_action(frontend: &Frontend, call: &RoutedRequest) -> Result<Response, Problem> {
+    let partitions = frontend.partition_table().partitions();
+    let answers = request_all(frontend, partitions.all().map(|partition| (partition, call.clone()))).await;
+    let store = merged_store_id(&answers);
+    let answers: BTreeMap<Partition, ParticipantAnswer> = match parse_all(answers) {
         Ok(answers) => answers,
         Err(refused) => return Ok(refused),
     };
@@ -101,27 +105,27 @@ pub(super) async fn act(frontend: &Frontend, call: &Call) -> Result<Response, Pr
     {
         preview.means = means_of_retiring(&answer.name, preview.affected);
     }
-    together(&answer, store)
+    merged_response(&answer, store)
 }
 
 /// How all coordinators are together. It is for people whom something worries: what is missing is said, and the rest is shown.
-pub(super) async fn overview(frontend: &Frontend, call: &Call) -> Result<Response, Problem> {
-    let (doors, seen) = (frontend.doors(), frontend.doors().seen());
+pub(super) async fn overview(frontend: &Frontend, call: &RoutedRequest) -> Result<Response, Problem> {
+    let (doors, seen) = (frontend.partition_table(), frontend.partition_table().observation());
     // One partition of each other coordinator that has any.
     let (mut others, mut unserved) = (BTreeMap::new(), Vec::new());
-    for (partition, door) in doors.all() {
+    for (partition, door) in doors.routes() {
         let place = seen.as_ref().map_or(Place::Nowhere, |seen| seen.view.place(partition, seen.node));
         match (door, place) {
-            (Door::Open(_), _) => {}
-            (Door::Away, Place::There(owner)) => {
+            (PartitionRoute::Serving(_), _) => {}
+            (PartitionRoute::NotLocal, Place::There(owner)) => {
                 others.entry(owner.url).or_insert(partition);
             }
             _ => unserved.push(partition.to_string()),
         }
     }
-    let asked = ask(frontend, others.values().map(|partition| (*partition, call.clone())));
+    let asked = spawn_requests(frontend, others.values().map(|partition| (*partition, call.clone())));
     let own = monitoring::overview(frontend).await;
-    let answers = until(asked, Instant::now() + LATE, |_| None).await;
+    let answers = collect_until(asked, Instant::now() + STRAGGLER_TIMEOUT, |_| None).await;
     let mut all = vec![own];
     let mut warnings = Vec::new();
     for (url, partition) in others {
@@ -139,11 +143,11 @@ pub(super) async fn overview(frontend: &Frontend, call: &Call) -> Result<Respons
     // Every coordinator reports the problems of the etcd that they share.
     let mut reported = BTreeSet::new();
     answer.warnings.retain(|warning| reported.insert(warning.clone()));
-    together(&answer, stores(&answers).or_else(|| call.local_store(frontend)))
+    merged_response(&answer, merged_store_id(&answers).or_else(|| call.local_store_id(frontend)))
 }
 
-fn missing_peer(frontend: &Frontend, url: &str, response: Option<&Told>) -> String {
+fn missing_peer(frontend: &Frontend, url: &str, response: Option<&PartitionResponse>) -> String {
     let returned = || serde_json::from_slice::<Problem>(&response?.body).ok().map(|problem| problem.detail);
-    let cause = frontend.relay().and_then(|relay| relay.failure(url)).or_else(returned);
+    let cause = frontend.peer_client().and_then(|relay| relay.last_failure(url)).or_else(returned);
     format!("the totals exclude the coordinator at {url}: {}", cause.as_deref().unwrap_or("it is not responding"))
 }

@@ -9,16 +9,16 @@ use ratified_protocol::{
 };
 
 use crate::{
-    cluster::Errand,
+    cluster::ForwardedRequest,
     http::{
-        connection::OtherEnd,
+        connection::ConnectionInfo,
         frontend::Frontend,
-        handlers::submit::Ask,
+        handlers::submit::PartitionRequest,
         middleware::{
-            body::Received,
-            forwarded::{ADDRESS, was_sent_on},
+            body::BufferedBody,
+            forwarded::{ADDRESS_PREFIX, is_forwarded},
         },
-        request::UNCOUNTED,
+        request::UNCOUNTED_BODY_BYTES,
     },
     writer::Sender,
 };
@@ -33,18 +33,18 @@ const SENT_ON: [HeaderName; 4] = [
 
 /// A call that was read and understood.
 #[derive(Clone)]
-pub(crate) struct Call {
-    pub(super) ask: Ask,
+pub(crate) struct RoutedRequest {
+    pub(super) request: PartitionRequest,
     pub(super) sender: Sender,
-    pub(super) known: Option<KnownStore>,
-    pub(super) errand: Errand,
+    pub(super) known_store: Option<KnownStore>,
+    pub(super) forwarded: ForwardedRequest,
     /// The store and partition that whoever has sent it on takes this coordinator for the owner of.
-    pub(super) sent_for: Option<StoreId>,
+    pub(super) forwarded_for: Option<StoreId>,
     /// What its body has of the budget.
-    pub(super) received: Arc<Received>,
+    pub(super) buffered_body: Arc<BufferedBody>,
 }
 
-impl Call {
+impl RoutedRequest {
     /// Notes how the call is sent on.
     ///
     /// # Errors
@@ -52,9 +52,9 @@ impl Call {
     pub(crate) fn new(
         frontend: &Frontend,
         parts: &Parts,
-        received: Received,
+        received: BufferedBody,
         known: Option<KnownStore>,
-        (sender, ask): (Sender, Ask),
+        (sender, ask): (Sender, PartitionRequest),
     ) -> Result<Self, Problem> {
         let mut headers = HeaderMap::new();
         for name in SENT_ON {
@@ -62,48 +62,61 @@ impl Call {
                 headers.insert(name, value.clone());
             }
         }
-        if frontend.peers().is_some() {
-            let end = OtherEnd::of(parts);
-            let address = end.map(|end| format!("{ADDRESS}{}", end.peer.address()));
+        if frontend.peer_names().is_some() {
+            let end = ConnectionInfo::of(parts);
+            let address = end.map(|end| format!("{ADDRESS_PREFIX}{}", end.remote.address()));
             // Who shows a token is known by that alone.
             let is_shown = !headers.contains_key(header::AUTHORIZATION);
-            let shown = end.and_then(|end| end.shown.as_ref()).filter(|_| is_shown);
-            let known = address.into_iter().chain(shown.iter().flat_map(|shown| shown.told()));
+            let shown = end.and_then(|end| end.certificate_names.as_ref()).filter(|_| is_shown);
+            let known = address.into_iter().chain(shown.iter().flat_map(|shown| shown.to_header_values()));
             for known in known.filter_map(|known| HeaderValue::try_from(known).ok()) {
                 headers.append(CALLER_HEADER, known);
             }
         }
-        let sent_for = if was_sent_on(frontend, parts) { Some(sent_for(&parts.headers)?) } else { None };
+        let sent_for = if is_forwarded(frontend, parts) { Some(sent_for(&parts.headers)?) } else { None };
         let target = parts.uri.path_and_query().map_or_else(|| parts.uri.path().to_owned(), ToString::to_string);
-        let errand = Errand { method: parts.method.clone(), target, headers, body: received.bytes.clone() };
+        let errand = ForwardedRequest {
+            method: parts.method.clone(),
+            path_and_query: target,
+            headers,
+            body: received.bytes.clone(),
+        };
         let received = Arc::new(received);
-        Ok(Self { ask, sender, known, errand, sent_for, received })
+        Ok(Self {
+            request: ask,
+            sender,
+            known_store: known,
+            forwarded: errand,
+            forwarded_for: sent_for,
+            buffered_body: received,
+        })
     }
 
     /// The store id for a response that this coordinator builds alone, which older SDKs require. Ownership is not confirmed
     /// here and a stale load would look like a rollback, so it is withheld in an outage and from callers that know a load.
-    pub(super) fn local_store(&self, frontend: &Frontend) -> Option<StoreId> {
-        frontend.store_id().filter(|_| self.known.is_none() && frontend.doors().unavailable().is_none())
+    pub(super) fn local_store_id(&self, frontend: &Frontend) -> Option<StoreId> {
+        frontend.store_id().filter(|_| self.known_store.is_none() && frontend.partition_table().outage().is_none())
     }
 
     /// Path and query.
-    pub(super) fn target(&self) -> &str {
-        &self.errand.target
+    pub(super) fn path_and_query(&self) -> &str {
+        &self.forwarded.path_and_query
     }
 
     pub(super) fn body(&self) -> &Bytes {
-        &self.errand.body
+        &self.forwarded.body
     }
 
     /// The same caller asks this: here as it is given, elsewhere by this target and body.
-    pub(super) fn asking(&self, ask: Ask, target: String, body: Bytes) -> Self {
-        let errand = Errand { target, body, ..self.errand.clone() };
-        Self { ask, errand, ..self.clone() }
+    pub(super) fn with_request(&self, ask: PartitionRequest, target: String, body: Bytes) -> Self {
+        let errand = ForwardedRequest { path_and_query: target, body, ..self.forwarded.clone() };
+        Self { request: ask, forwarded: errand, ..self.clone() }
     }
 
     /// The same call once more, if that takes no memory that is not counted.
-    pub(super) fn spare(&self) -> Option<Self> {
-        (self.errand.body.len() <= UNCOUNTED).then(|| Self { received: Arc::default(), ..self.clone() })
+    pub(super) fn clone_for_retry(&self) -> Option<Self> {
+        (self.forwarded.body.len() <= UNCOUNTED_BODY_BYTES)
+            .then(|| Self { buffered_body: Arc::default(), ..self.clone() })
     }
 }
 

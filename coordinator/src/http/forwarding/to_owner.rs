@@ -17,17 +17,17 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 
-use super::routed_request::Call;
+use super::routed_request::RoutedRequest;
 use crate::{
-    cluster::{Brought, Errand},
+    cluster::{ForwardedRequest, PeerResponse},
     http::{
         frontend::Frontend,
-        handlers::submit::ask_at,
+        handlers::submit::execute,
         middleware::forwarded::HOPS,
-        request::UNCOUNTED,
-        response::{closed, refuse},
+        request::UNCOUNTED_BODY_BYTES,
+        response::{closed_problem, error_response},
     },
-    partitions::{Door, Open, Seen},
+    partitions::{ClusterObservation, PartitionRoute, ServingPartition},
 };
 
 /// How long a call waits for an owner. The SDK waits ten seconds for an answer.
@@ -42,44 +42,50 @@ const SENT_BACK: [HeaderName; 5] = [
 ];
 
 /// What a coordinator with a store of its own says to a call that was sent on to it.
-pub(crate) fn refuse_if_sent_on(headers: &HeaderMap) -> Option<Response> {
-    headers.contains_key(&HOPS).then(|| refused(Refusal::NotOwner))
+pub(crate) fn reject_if_forwarded(headers: &HeaderMap) -> Option<Response> {
+    headers.contains_key(&HOPS).then(|| routing_error(Refusal::NotOwner))
 }
 
 /// Has the owner of this partition carry a call out.
 ///
 /// # Errors
 /// This coordinator is stopping.
-pub(super) async fn at_owner(frontend: &Frontend, partition: Partition, mut call: Call) -> Result<Response, Problem> {
+pub(super) async fn send_to_owner(
+    frontend: &Frontend,
+    partition: Partition,
+    mut call: RoutedRequest,
+) -> Result<Response, Problem> {
     let end = Instant::now() + HOLD;
-    let mut way = Way::new(call.sent_for.is_some());
-    let mut changes = frontend.doors().watch();
-    let (metrics, mut is_held) = (frontend.metrics().shared(), false);
+    let mut way = Way::new(call.forwarded_for.is_some());
+    let mut changes = frontend.partition_table().subscribe();
+    let (metrics, mut is_held) = (frontend.metrics().cluster(), false);
     loop {
         let seen = changes.borrow_and_update().clone();
-        let door = frontend.doors().at(partition);
+        let door = frontend.partition_table().route(partition);
         let place = match &door {
-            Door::Open(_) => Place::Here,
-            Door::Loading => Place::Loading,
-            Door::Away => seen.as_ref().map_or(Place::Nowhere, |seen| seen.view.place(partition, seen.node)),
-            Door::Ended(code, _) => return Err(closed(*code)),
+            PartitionRoute::Serving(_) => Place::Here,
+            PartitionRoute::Loading => Place::Loading,
+            PartitionRoute::NotLocal => {
+                seen.as_ref().map_or(Place::Nowhere, |seen| seen.view.place(partition, seen.node))
+            }
+            PartitionRoute::Closed(code, _) => return Err(closed_problem(*code)),
         };
-        let looks = seen.as_ref().map_or(0, |seen| seen.looks);
+        let looks = seen.as_ref().map_or(0, |seen| seen.poll_count);
         let refusal = match (way.next(&place, looks, Instant::now() >= end), door, seen) {
-            (Step::Serve, Door::Open(open), _) => {
-                let spare = call.spare();
+            (Step::Serve, PartitionRoute::Serving(open), _) => {
+                let spare = call.clone_for_retry();
                 if let Some(response) = here(frontend, &open, call).await {
                     return Ok(response);
                 }
                 // It was given up before the call was carried out: whoever has it next may.
                 match spare.filter(|_| Instant::now() < end) {
                     Some(spare) => call = spare,
-                    None => return Ok(refused(Refusal::Loading)),
+                    None => return Ok(routing_error(Refusal::Loading)),
                 }
                 hold(frontend, end, &mut changes).await
             }
             (Step::Forward(owner), _, Some(seen)) => {
-                match send(frontend, &call.errand, partition, &owner, &seen, changes.clone()).await {
+                match send(frontend, &call.forwarded, partition, &owner, &seen, changes.clone()).await {
                     Ok(response) => return Ok(response),
                     Err(heard) => way.heard(heard).map(|refusal| explained(frontend, refusal, &place)),
                 }
@@ -87,7 +93,7 @@ pub(super) async fn at_owner(frontend: &Frontend, partition: Partition, mut call
             (Step::Refuse(refusal), ..) => Some(explained(frontend, refusal, &place)),
             _ => {
                 if !std::mem::replace(&mut is_held, true) {
-                    metrics.iter().for_each(|metrics| metrics.held());
+                    metrics.iter().for_each(|metrics| metrics.record_wait_for_owner());
                 }
                 hold(frontend, end, &mut changes).await
             }
@@ -100,32 +106,37 @@ pub(super) async fn at_owner(frontend: &Frontend, partition: Partition, mut call
 
 /// Waits until this node has seen something new, or it is time. Where it hears nothing of its cluster any more the caller is told so:
 /// others may know who has the partition.
-async fn hold(frontend: &Frontend, end: Instant, changes: &mut watch::Receiver<Option<Seen>>) -> Option<Response> {
+async fn hold(
+    frontend: &Frontend,
+    end: Instant,
+    changes: &mut watch::Receiver<Option<ClusterObservation>>,
+) -> Option<Response> {
     tokio::select! {
         biased;
         _ = timeout_at(end, changes.changed()) => None,
-        () = frontend.doors().lose_touch() => Some(refuse(&Problem::new(Code::StorageUnavailable, frontend.doors().outage_detail()))),
+        () = frontend.partition_table().wait_for_lost_contact() => Some(error_response(&Problem::new(Code::StorageUnavailable, frontend.partition_table().outage_detail()))),
     }
 }
 
 /// Carries a call out; nothing if the partition is given up, and it was not.
-async fn here(frontend: &Frontend, open: &Open, call: Call) -> Option<Response> {
-    let Call { ask, sender, known, received, errand, .. } = call;
-    let bytes = errand.body.len().saturating_sub(UNCOUNTED);
+async fn here(frontend: &Frontend, open: &ServingPartition, call: RoutedRequest) -> Option<Response> {
+    let RoutedRequest { request: ask, sender, known_store: known, buffered_body: received, forwarded: errand, .. } =
+        call;
+    let bytes = errand.body.len().saturating_sub(UNCOUNTED_BODY_BYTES);
     // From here on the request counts as queued.
     drop((received, errand));
     let answer = tokio::select! {
         biased;
-        answer = ask_at(frontend, open, known, (sender, ask), bytes) => answer,
-        () = frontend.doors().lose_touch() => Err(Problem::new(Code::StorageUnavailable, frontend.doors().outage_detail())),
+        answer = execute(frontend, open, known, (sender, ask), bytes) => answer,
+        () = frontend.partition_table().wait_for_lost_contact() => Err(Problem::new(Code::StorageUnavailable, frontend.partition_table().outage_detail())),
     };
     let is_released = |problem: &Problem| problem.code.known() == Some(Code::ShuttingDown) && !frontend.is_closed();
     if answer.as_ref().is_err_and(is_released) {
         return None;
     }
-    let mut response = answer.unwrap_or_else(|problem| refuse(&problem));
-    if let Some(signature) = &open.signature {
-        signature.put(response.headers_mut());
+    let mut response = answer.unwrap_or_else(|problem| error_response(&problem));
+    if let Some(signature) = &open.store_headers {
+        signature.add_to(response.headers_mut());
     }
     Some(response)
 }
@@ -133,15 +144,15 @@ async fn here(frontend: &Frontend, open: &Open, call: Call) -> Option<Response> 
 /// Sends a call on, as long as the partition has this owner.
 async fn send(
     frontend: &Frontend,
-    errand: &Errand,
+    errand: &ForwardedRequest,
     partition: Partition,
     owner: &Owner,
-    seen: &Seen,
-    mut changes: watch::Receiver<Option<Seen>>,
+    seen: &ClusterObservation,
+    mut changes: watch::Receiver<Option<ClusterObservation>>,
 ) -> Result<Response, Heard> {
     let named = named(seen.view.meta.record.cluster_id, partition, owner);
-    let Some((relay, named)) = frontend.relay().zip(named) else { return Err(Heard::Unreached) };
-    let is_overtaken = |seen: &Option<Seen>| {
+    let Some((relay, named)) = frontend.peer_client().zip(named) else { return Err(Heard::Unreached) };
+    let is_overtaken = |seen: &Option<ClusterObservation>| {
         seen.as_ref().is_none_or(|seen| seen.view.place(partition, seen.node) != Place::There(owner.clone()))
     };
     let heard = tokio::select! {
@@ -149,14 +160,14 @@ async fn send(
         // Who holds it does not answer any more, or only what is of no use.
         Ok(_) = changes.wait_for(is_overtaken) => Err(Heard::Cut),
         // It may have its lease all the same, and answer those who reach it.
-        () = relay.falls_silent(&owner.url) => Err(Heard::Cut),
+        () = relay.wait_until_unresponsive(&owner.url) => Err(Heard::Cut),
     };
-    frontend.metrics().shared().iter().for_each(|metrics| metrics.forwarded(heard.as_ref().err().copied()));
+    frontend.metrics().cluster().iter().for_each(|metrics| metrics.record_forward(heard.as_ref().err().copied()));
     heard.map(|brought| passed_on(brought, owner))
 }
 
 /// The answer of another coordinator, with its name: the caller may go there at once the next time.
-fn passed_on(brought: Brought, owner: &Owner) -> Response {
+fn passed_on(brought: PeerResponse, owner: &Owner) -> Response {
     let mut response = Response::new(Body::from(brought.body));
     *response.status_mut() = StatusCode::from_u16(brought.status).unwrap_or(StatusCode::BAD_GATEWAY);
     for name in SENT_BACK {
@@ -170,22 +181,22 @@ fn passed_on(brought: Brought, owner: &Owner) -> Response {
     response
 }
 
-/// Like [`refused`], with the reason why etcd or the owner is unreachable, if one is known.
+/// Like [`routing_error`], with the reason why etcd or the owner is unreachable, if one is known.
 fn explained(frontend: &Frontend, refusal: Refusal, place: &Place) -> Response {
     let of_owner = match place {
-        Place::There(owner) => frontend.relay().and_then(|relay| relay.failure(&owner.url)),
+        Place::There(owner) => frontend.peer_client().and_then(|relay| relay.last_failure(&owner.url)),
         _ => None,
     };
-    let cause = frontend.doors().unavailable().or(of_owner).filter(|_| refusal != Refusal::NotOwner);
-    let Some(cause) = cause else { return refused(refusal) };
+    let cause = frontend.partition_table().outage().or(of_owner).filter(|_| refusal != Refusal::NotOwner);
+    let Some(cause) = cause else { return routing_error(refusal) };
     let mut problem = refusal.problem();
     problem.detail = format!("{}. Cause: {cause}", problem.detail);
-    refuse(&problem)
+    error_response(&problem)
 }
 
 /// A call that found no owner.
-pub(super) fn refused(refusal: Refusal) -> Response {
-    let mut response = refuse(&refusal.problem());
+pub(super) fn routing_error(refusal: Refusal) -> Response {
+    let mut response = error_response(&refusal.problem());
     if refusal == Refusal::NotOwner {
         response.headers_mut().insert(NOT_OWNER_HEADER, HeaderValue::from_static("true"));
     }

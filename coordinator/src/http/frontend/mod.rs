@@ -26,15 +26,15 @@ use ratified_core::LoadHistory;
 use ratified_protocol::{Code, ConfigAnswer, Problem, StoreId};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
-use super::{request::Budget, response};
+use super::{request::BodyBudget, response};
 use crate::{
-    access::Access,
-    cluster::Relay,
+    access::Authenticator,
+    cluster::PeerClient,
     config::{Config, ServerName},
-    partitions::{Door, Doors, Open, Tenancy},
-    reload::Kept,
-    telemetry::{metrics::Metrics, overview::Overview, spans::Spans},
-    tls::Tls,
+    partitions::{PartitionRoute, PartitionTable, RouteRegistration, ServingPartition},
+    reload::Credentials,
+    telemetry::{metrics::Metrics, overview::Overview, spans::SpanExporter},
+    tls::ServerTls,
     writer::Inbox,
 };
 
@@ -67,25 +67,25 @@ impl RequestLimits {
 
 #[derive(Debug)]
 struct Shared {
-    doors: Arc<Doors>,
-    relay: OnceLock<Relay>,
-    spans: OnceLock<Spans>,
+    partition_table: Arc<PartitionTable>,
+    peer_client: OnceLock<PeerClient>,
+    spans: OnceLock<SpanExporter>,
     /// Names of the certificates of the coordinators that the store is shared with, where these show them.
-    peers: OnceLock<Vec<String>>,
+    peer_names: OnceLock<Vec<String>>,
     /// Of whoever serves the one partition by itself, as a simulation does.
-    tenancy: OnceLock<Tenancy>,
+    registration: OnceLock<RouteRegistration>,
     closed: watch::Sender<Option<Code>>,
     server_names: Vec<ServerName>,
     limits: RequestLimits,
-    budget: Budget,
+    body_budget: BodyBudget,
     /// One permit: of the backup that is being made.
     backups: Arc<Semaphore>,
-    kept: Kept,
+    credentials: Credentials,
     metrics: Arc<Metrics>,
     config: ConfigAnswer,
     overview: Overview,
     /// How often partitions were asked for what is new.
-    turns: AtomicUsize,
+    rotation: AtomicUsize,
 }
 
 /// The HTTP side of a coordinator: answers `COORDINATOR_LOADING` until it is given an inbox. Cheap to clone.
@@ -93,7 +93,12 @@ struct Shared {
 pub struct Frontend(Arc<Shared>);
 
 impl Frontend {
-    pub(crate) fn with_doors(config: &Config, doors: Arc<Doors>, kept: Kept, metrics: Arc<Metrics>) -> Self {
+    pub(crate) fn with_partitions(
+        config: &Config,
+        doors: Arc<PartitionTable>,
+        kept: Credentials,
+        metrics: Arc<Metrics>,
+    ) -> Self {
         let limits = RequestLimits {
             max_body_bytes: config.max_body_bytes,
             max_batch_body_bytes: config.max_batch_body_bytes,
@@ -104,30 +109,30 @@ impl Frontend {
             write_timeout_ms: config.write_timeout_ms,
             writer_timeout_ms: config.writer_timeout_ms,
         };
-        let budget = Budget::new(config.max_reading_bytes, config.reading_bytes_per_address());
+        let budget = BodyBudget::new(config.max_reading_bytes, config.reading_bytes_per_address());
         Self(Arc::new(Shared {
-            doors,
-            relay: OnceLock::new(),
+            partition_table: doors,
+            peer_client: OnceLock::new(),
             spans: OnceLock::new(),
-            peers: OnceLock::new(),
-            tenancy: OnceLock::new(),
+            peer_names: OnceLock::new(),
+            registration: OnceLock::new(),
             closed: watch::Sender::new(None),
             server_names: config.server_names.clone(),
             limits,
-            budget,
+            body_budget: budget,
             backups: Arc::new(Semaphore::new(1)),
-            kept,
+            credentials: kept,
             metrics,
-            config: config.answer(),
+            config: config.to_response(),
             overview: Overview::new(),
-            turns: AtomicUsize::new(0),
+            rotation: AtomicUsize::new(0),
         }))
     }
 
     /// The load of the one partition is done: requests go to this inbox from now on. Only the first call counts.
     pub fn open(&self, inbox: Arc<Inbox>, history: LoadHistory) {
-        let tenancy = self.0.tenancy.get_or_init(|| self.0.doors.enter(Partition::FIRST));
-        tenancy.open(Open::new(inbox, history));
+        let tenancy = self.0.registration.get_or_init(|| self.0.partition_table.register(Partition::FIRST));
+        tenancy.start_serving(ServingPartition::new(inbox, history));
     }
 
     /// Nothing more is served; this code says why. Only the first call counts.
@@ -137,25 +142,25 @@ impl Frontend {
             closed.get_or_insert(code);
             is_first
         });
-        self.0.doors.close(code);
+        self.0.partition_table.close(code);
     }
 
     /// Which store answers, as far as it is loaded here.
     pub fn store_id(&self) -> Option<StoreId> {
-        let open: Vec<_> = self.0.doors.all().filter_map(|(_, door)| door.open().cloned()).collect();
+        let open: Vec<_> = self.0.partition_table.routes().filter_map(|(_, door)| door.partition().cloned()).collect();
         StoreId::merged(open.iter().map(|open| open.history.store_id()))
     }
 
     /// Puts what names the store on an answer, once that is known, unless it depends on who answers.
     /// Also disables caching unless the response sets its own policy: a missing resource may exist later.
-    pub(crate) fn sign(&self, mut response: Response) -> Response {
+    pub(crate) fn add_store_headers(&self, mut response: Response) -> Response {
         let headers = response.headers_mut();
         headers.entry(header::CACHE_CONTROL).or_insert(HeaderValue::from_static("no-store"));
-        if self.relay().is_none()
-            && let Some(open) = self.0.doors.at(Partition::FIRST).open()
-            && let Some(signature) = &open.signature
+        if self.peer_client().is_none()
+            && let Some(open) = self.0.partition_table.route(Partition::FIRST).partition()
+            && let Some(signature) = &open.store_headers
         {
-            signature.put(headers);
+            signature.add_to(headers);
         }
         response
     }
@@ -166,25 +171,25 @@ impl Frontend {
     }
 
     /// Waits until nothing more is served: what requests are answered with then.
-    pub(crate) async fn closed(&self) -> Problem {
+    pub(crate) async fn wait_closed(&self) -> Problem {
         let mut closed = self.0.closed.subscribe();
         let code = closed.wait_for(Option::is_some).await.ok().and_then(|code| *code);
-        response::closed(code.unwrap_or(Code::ShuttingDown))
+        response::closed_problem(code.unwrap_or(Code::ShuttingDown))
     }
 
     /// Whether callers may know the coordinator by this name.
-    pub(crate) fn is_called(&self, name: &ServerName) -> bool {
+    pub(crate) fn has_server_name(&self, name: &ServerName) -> bool {
         self.0.server_names.contains(name) || self.tls().is_some_and(|tls| tls.has_name(name.as_str()))
     }
 
     /// How connections are secured.
-    pub(crate) fn tls(&self) -> Option<&Tls> {
-        self.0.kept.tls.as_deref()
+    pub(crate) fn tls(&self) -> Option<&ServerTls> {
+        self.0.credentials.tls.as_deref()
     }
 
     /// Who may do what.
-    pub(crate) fn access(&self) -> &Access {
-        &self.0.kept.access
+    pub(crate) fn authenticator(&self) -> &Authenticator {
+        &self.0.credentials.authenticator
     }
 
     pub(crate) fn metrics(&self) -> &Metrics {
@@ -204,12 +209,12 @@ impl Frontend {
         &self.0.limits
     }
 
-    pub(crate) fn budget(&self) -> &Budget {
-        &self.0.budget
+    pub(crate) fn body_budget(&self) -> &BodyBudget {
+        &self.0.body_budget
     }
 
     /// The right to make a backup, unless one is being made.
-    pub(crate) fn take_backup(&self) -> Option<OwnedSemaphorePermit> {
+    pub(crate) fn try_acquire_backup_permit(&self) -> Option<OwnedSemaphorePermit> {
         self.0.backups.clone().try_acquire_owned().ok()
     }
 
@@ -217,55 +222,55 @@ impl Frontend {
     ///
     /// # Errors
     /// What they are answered with: nobody serves it here, or not yet, or not any more.
-    pub(crate) fn door(&self, partition: Partition) -> Result<Arc<Open>, Problem> {
-        match self.0.doors.at(partition) {
-            Door::Open(open) => Ok(open),
-            Door::Ended(code, _) => Err(response::closed(code)),
-            Door::Away => Err(self.away(partition)),
-            Door::Loading => Err(loading()),
+    pub(crate) fn serving_partition(&self, partition: Partition) -> Result<Arc<ServingPartition>, Problem> {
+        match self.0.partition_table.route(partition) {
+            PartitionRoute::Serving(open) => Ok(open),
+            PartitionRoute::Closed(code, _) => Err(response::closed_problem(code)),
+            PartitionRoute::NotLocal => Err(self.not_local_problem(partition)),
+            PartitionRoute::Loading => Err(loading_problem()),
         }
     }
 
     /// The doors of all partitions.
-    pub(crate) fn doors(&self) -> &Doors {
-        &self.0.doors
+    pub(crate) fn partition_table(&self) -> &PartitionTable {
+        &self.0.partition_table
     }
 
     /// The way to the other coordinators of a store that several share.
-    pub(crate) fn relay(&self) -> Option<&Relay> {
-        self.0.relay.get()
+    pub(crate) fn peer_client(&self) -> Option<&PeerClient> {
+        self.0.peer_client.get()
     }
 
     /// The store is shared with others, which are reached so, and show certificates of these names if there are any. Only the
     /// first call counts.
-    pub(crate) fn share(&self, relay: Relay, peers: Vec<String>) {
-        let _ = self.0.peers.set(peers);
-        let _ = self.0.relay.set(relay);
+    pub(crate) fn enable_forwarding(&self, relay: PeerClient, peers: Vec<String>) {
+        let _ = self.0.peer_names.set(peers);
+        let _ = self.0.peer_client.set(relay);
     }
 
     /// The names of the others' certificates; nothing where they show none.
-    pub(crate) fn peers(&self) -> Option<&[String]> {
-        self.0.peers.get().map(Vec::as_slice).filter(|peers| !peers.is_empty())
+    pub(crate) fn peer_names(&self) -> Option<&[String]> {
+        self.0.peer_names.get().map(Vec::as_slice).filter(|peers| !peers.is_empty())
     }
 
     /// The spans that wait for a collector, if there is one.
-    pub(crate) fn spans(&self) -> Option<&Spans> {
+    pub(crate) fn spans(&self) -> Option<&SpanExporter> {
         self.0.spans.get()
     }
 
     /// Calls are told to a collector from now on. Only the first call counts.
-    pub(crate) fn record(&self, spans: Spans) {
+    pub(crate) fn enable_spans(&self, spans: SpanExporter) {
         let _ = self.0.spans.set(spans);
     }
 
     /// A number that grows with each call: no partition is to be always the last one.
-    pub(crate) fn turn(&self) -> usize {
-        self.0.turns.fetch_add(1, Ordering::Relaxed)
+    pub(crate) fn next_rotation(&self) -> usize {
+        self.0.rotation.fetch_add(1, Ordering::Relaxed)
     }
 
     /// Nobody serves the partition here; somebody else may.
-    fn away(&self, partition: Partition) -> Problem {
-        let detail = match self.0.doors.owner_url(partition) {
+    fn not_local_problem(&self, partition: Partition) -> Problem {
+        let detail = match self.0.partition_table.owner_url(partition) {
             Some(url) => format!("this partition is served by {url}; send the request there"),
             None => "no coordinator serves this partition yet; retry shortly".to_owned(),
         };
@@ -273,6 +278,6 @@ impl Frontend {
     }
 }
 
-fn loading() -> Problem {
+fn loading_problem() -> Problem {
     Problem::new(Code::CoordinatorLoading, "the store is still loading; retry shortly")
 }

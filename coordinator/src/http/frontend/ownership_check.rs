@@ -13,13 +13,13 @@ pub(crate) async fn run(frontend: Frontend) {
     let beat = async {
         loop {
             tokio::time::sleep(INTERVAL).await;
-            if let Ok(open) = frontend.door(Partition::FIRST) {
+            if let Ok(open) = frontend.serving_partition(Partition::FIRST) {
                 open.inbox.request_proof();
             }
         }
     };
     tokio::select! {
         () = beat => {}
-        _ = frontend.closed() => {}
+        _ = frontend.wait_closed() => {}
     }
 }

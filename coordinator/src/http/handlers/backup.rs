@@ -23,13 +23,13 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use super::{operators, submit::submit};
 use crate::{
     backup,
-    backup::Progress,
+    backup::StreamControl,
     clock::{Clock as _, SystemClock},
     http::{
-        connection::{Conversation, OtherEnd, Streamed},
+        connection::{ConnectionInfo, ConnectionState, StreamedBody},
         frontend::Frontend,
-        request::Target,
-        response::{closed, with_type},
+        request::RequestParams,
+        response::{closed_problem, typed_response},
     },
     store::Frozen,
     writer::Sender,
@@ -43,19 +43,19 @@ pub(crate) async fn start(
     frontend: &Frontend,
     known: Option<&KnownStore>,
     parts: &Parts,
-    (sender, target): (Sender, &Target),
+    (sender, target): (Sender, &RequestParams),
 ) -> Result<Response, Problem> {
-    if frontend.relay().is_some() {
+    if frontend.peer_client().is_some() {
         let detail = "backup is not supported with store = \"etcd\"; run `etcdctl snapshot save FILE` instead, and \
                       `ratifyd accept-restore` after restoring such a snapshot";
         return Err(Problem::new(Code::InvalidArgument, detail));
     }
-    let open = frontend.door(Partition::FIRST)?;
+    let open = frontend.serving_partition(Partition::FIRST)?;
     known.map_or(Ok(()), |known| open.history.check(known))?;
     let permit = frontend
-        .take_backup()
+        .try_acquire_backup_permit()
         .ok_or_else(|| Problem::new(Code::Overloaded, "another backup is in progress; retry when it has finished"))?;
-    let frozen = open.inbox.freeze().await.map_err(|_| closed(Code::StorageUnavailable))?;
+    let frozen = open.inbox.freeze().await.map_err(|_| closed_problem(Code::StorageUnavailable))?;
     let frozen = frozen.map_err(|e| Problem::new(Code::StorageUnavailable, e.to_string()))?;
     // Nothing of it leaves before it is on record who takes it.
     let act = operators::backup(target, open.history.store_id());
@@ -67,9 +67,9 @@ pub(crate) async fn start(
     let (sender, pieces) = mpsc::channel(PIECES_AHEAD);
     let of_backup = frontend.clone();
     tokio::task::spawn_blocking(move || send(&of_backup, frozen, &header, &sender, permit));
-    let conversation = OtherEnd::of(parts).map(|end| end.conversation.clone());
-    let mut response = with_type(StatusCode::OK, BACKUP_MEDIA_TYPE, Body::new(Pieces { pieces, conversation }));
-    response.extensions_mut().insert(Streamed);
+    let conversation = ConnectionInfo::of(parts).map(|end| end.state.clone());
+    let mut response = typed_response(StatusCode::OK, BACKUP_MEDIA_TYPE, Body::new(Pieces { pieces, conversation }));
+    response.extensions_mut().insert(StreamedBody);
     Ok(response)
 }
 
@@ -83,11 +83,13 @@ fn send(
 ) {
     let (began, batch) = (Instant::now(), header.batch);
     tracing::info!(batch, "backup started");
-    let progress =
-        Progress { bytes_per_second: frontend.limits().backup_bytes_per_second, is_over: &|| frontend.is_closed() };
-    let sent = backup::send(frozen, header, &progress, pieces);
+    let progress = StreamControl {
+        bytes_per_second: frontend.limits().backup_bytes_per_second,
+        is_cancelled: &|| frontend.is_closed(),
+    };
+    let sent = backup::stream_snapshot(frozen, header, &progress, pieces);
     let took_ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
-    frontend.metrics().backed_up(sent.is_ok().then_some(header.time));
+    frontend.metrics().record_backup(sent.is_ok().then_some(header.time));
     // Whoever sees the end of this one may begin the next.
     drop(permit);
     match sent {
@@ -103,7 +105,7 @@ fn send(
 /// The body.
 struct Pieces {
     pieces: mpsc::Receiver<io::Result<Bytes>>,
-    conversation: Option<Arc<Conversation>>,
+    conversation: Option<Arc<ConnectionState>>,
 }
 
 impl hyper::body::Body for Pieces {
@@ -115,7 +117,7 @@ impl hyper::body::Body for Pieces {
         if !matches!(piece, Some(Ok(_)))
             && let Some(conversation) = &self.conversation
         {
-            conversation.answered();
+            conversation.mark_responded();
         }
         Poll::Ready(piece.map(|piece| piece.map(Frame::data)))
     }

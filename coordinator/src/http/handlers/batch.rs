@@ -3,17 +3,17 @@
 use ratified_core::Request;
 use ratified_protocol::{BatchItem, BatchRequest, ManyItem, Problem, decode_body};
 
-use crate::http::request::Target;
+use crate::http::request::RequestParams;
 
 /// `POST /v1/clients/{clientName}/batch`
-pub(crate) fn batch(mut target: Target, body: &[u8]) -> Result<Request, Problem> {
+pub(crate) fn single_client(mut target: RequestParams, body: &[u8]) -> Result<Request, Problem> {
     let request = decode_body::<BatchRequest>(body)?;
     let ordered = request.is_ordered();
     let items = request.operations.into_iter().map(BatchItem::parse).collect();
-    Ok(Request::Batch { client: target.client()?, items, ordered })
+    Ok(Request::Batch { client: target.take_client()?, items, ordered })
 }
 
 /// `POST /v1/batch`
-pub(crate) fn many(_: Target, body: &[u8]) -> Result<Request, Problem> {
+pub(crate) fn multi_client(_: RequestParams, body: &[u8]) -> Result<Request, Problem> {
     Ok(Request::Many { items: ManyItem::parse_all(body)? })
 }

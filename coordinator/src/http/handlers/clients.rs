@@ -3,23 +3,23 @@
 use ratified_core::{ClientNames, Request};
 use ratified_protocol::{Code, OpenRequest, Problem, decode_body};
 
-use crate::http::request::Target;
+use crate::http::request::RequestParams;
 
 /// `POST /v1/clients/{clientName}/open`
-pub(crate) fn open(mut target: Target, body: &[u8]) -> Result<Request, Problem> {
+pub(crate) fn open(mut target: RequestParams, body: &[u8]) -> Result<Request, Problem> {
     let mut body = decode_body::<OpenRequest>(body)?;
     body.incarnation = body.incarnation.if_epoch(target.if_epoch);
-    let address = target.peer.map(|peer| peer.address().to_string());
+    let address = target.remote.map(|peer| peer.address().to_string());
     let by = match (&target.caller, address) {
         (Some(name), Some(address)) => Some(format!("{name} at {address}")),
         (name, address) => name.as_ref().map(ToString::to_string).or(address),
     };
     let by = by.and_then(|by| by.try_into().ok());
-    Ok(Request::Open { client: target.client()?, body, by })
+    Ok(Request::Open { client: target.take_client()?, body, by })
 }
 
 /// `GET /v1/clients`
-pub(crate) fn list(target: Target, _body: &[u8]) -> Result<Request, Problem> {
+pub(crate) fn list(target: RequestParams, _body: &[u8]) -> Result<Request, Problem> {
     let names = match (target.prefix, target.sink) {
         (None, None) => ClientNames::All,
         (Some(prefix), None) => ClientNames::From(prefix),

@@ -1,4 +1,8 @@
-//! Turns validated requests into state machine requests, and their results into responses.
+//! Turns validated requests into requests for the state machine, and their results into responses.
+//!
+//! Most files parse the requests of one subject. `submit.rs` queues a parsed request for the writer and builds the
+//! response. `server_info.rs`, `monitoring.rs` and `backup.rs` serve the endpoints that are more than a state machine
+//! request, or need none.
 
 pub(super) mod backup;
 pub(super) mod batch;

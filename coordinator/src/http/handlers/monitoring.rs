@@ -6,8 +6,8 @@ use axum::{http::StatusCode, response::Response};
 use ratified_protocol::{Code, NameSet, OverviewAnswer, Problem};
 
 use crate::{
-    http::{frontend::Frontend, request::Target, response::json},
-    partitions::Open,
+    http::{frontend::Frontend, request::RequestParams, response::json_response},
+    partitions::ServingPartition,
     writer::Watched,
 };
 
@@ -17,7 +17,7 @@ const DEFAULT_PAGE_SIZE: u64 = 50;
 
 /// What there is to see.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum View {
+pub(crate) enum MonitoringView {
     Config,
     Events,
     Overview,
@@ -25,7 +25,7 @@ pub(crate) enum View {
 
 /// Which changes of transactions somebody wants to see.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Watch {
+pub(crate) struct EventsQuery {
     /// The cursor of an earlier answer.
     pub(crate) after: Option<String>,
     pub(crate) client_prefix: String,
@@ -36,8 +36,8 @@ pub(crate) struct Watch {
     pub(crate) wait: Duration,
 }
 
-impl From<Target> for Watch {
-    fn from(target: Target) -> Self {
+impl From<RequestParams> for EventsQuery {
+    fn from(target: RequestParams) -> Self {
         let size = target.page.size.unwrap_or(DEFAULT_PAGE_SIZE).clamp(1, MAX_PAGE_SIZE);
         Self {
             after: target.after,
@@ -51,23 +51,27 @@ impl From<Target> for Watch {
 
 /// How this process is.
 pub(crate) async fn overview(frontend: &Frontend) -> OverviewAnswer {
-    let is_available = frontend.doors().unavailable().is_none();
-    let numbers = frontend.numbers().await;
-    let mut answer = frontend.overview().answer(numbers, frontend.metrics().is_short_of_room());
+    let is_available = frontend.partition_table().outage().is_none();
+    let numbers = frontend.writer_stats().await;
+    let mut answer = frontend.overview().to_response(numbers, frontend.metrics().is_low_on_space());
     answer.ready &= is_available;
     // The store comes first, because its problems cause the others.
-    answer.warnings.splice(..0, frontend.doors().warnings());
+    answer.warnings.splice(..0, frontend.partition_table().warnings());
     answer
 }
 
 /// What has happened in a partition.
-pub(crate) async fn events(frontend: &Frontend, open: &Open, watch: Watch) -> Result<Response, Problem> {
+pub(crate) async fn events(
+    frontend: &Frontend,
+    open: &ServingPartition,
+    watch: EventsQuery,
+) -> Result<Response, Problem> {
     let loads = open.history.store_id().newest_loads();
-    let Watch { after, client_prefix, visible, size, wait } = watch;
+    let EventsQuery { after, client_prefix, visible, size, wait } = watch;
     let watched = Watched { after: after.as_deref().map(cursor).transpose()?, client_prefix, visible, size };
     tokio::select! {
-        feed = open.inbox.events().watch(loads, &watched, wait) => json(StatusCode::OK, &feed),
-        closed = frontend.closed() => Err(closed),
+        feed = open.inbox.events().watch(loads, &watched, wait) => json_response(StatusCode::OK, &feed),
+        closed = frontend.wait_closed() => Err(closed),
     }
 }
 

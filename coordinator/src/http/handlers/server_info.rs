@@ -9,9 +9,9 @@ use crate::{
     access::Caller,
     http::{
         frontend::Frontend,
-        response::{json, with_type},
+        response::{json_response, typed_response},
     },
-    partitions::{Door, Seen},
+    partitions::{ClusterObservation, PartitionRoute},
 };
 
 /// The OpenAPI document of the protocol.
@@ -19,7 +19,7 @@ pub const OPENAPI: &str = include_str!("../../../openapi.json");
 
 /// A call that needs no state machine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Operation {
+pub(crate) enum InfoEndpoint {
     Version,
     Cluster,
     WhoAmI,
@@ -30,34 +30,38 @@ pub(crate) enum Operation {
 }
 
 /// Answers it.
-pub(crate) async fn answer(frontend: &Frontend, operation: Operation, caller: &Caller) -> Result<Response, Problem> {
+pub(crate) async fn respond(
+    frontend: &Frontend,
+    operation: InfoEndpoint,
+    caller: &Caller,
+) -> Result<Response, Problem> {
     match operation {
-        Operation::Version => json(StatusCode::OK, &version()),
-        Operation::Cluster => json(StatusCode::OK, &cluster(frontend)),
-        Operation::WhoAmI => json(StatusCode::OK, &caller.describe()),
-        Operation::Health => json(StatusCode::OK, &serde_json::json!({"status": "alive"})),
-        Operation::Ready => {
-            frontend.ready().await?;
-            json(StatusCode::OK, &serde_json::json!({"status": "ready"}))
+        InfoEndpoint::Version => json_response(StatusCode::OK, &version()),
+        InfoEndpoint::Cluster => json_response(StatusCode::OK, &cluster(frontend)),
+        InfoEndpoint::WhoAmI => json_response(StatusCode::OK, &caller.who_am_i()),
+        InfoEndpoint::Health => json_response(StatusCode::OK, &serde_json::json!({"status": "alive"})),
+        InfoEndpoint::Ready => {
+            frontend.check_ready().await?;
+            json_response(StatusCode::OK, &serde_json::json!({"status": "ready"}))
         }
-        Operation::Metrics => {
+        InfoEndpoint::Metrics => {
             let text = frontend.render_metrics(&states(frontend)).await;
-            Ok(with_type(StatusCode::OK, "text/plain; version=0.0.4; charset=utf-8", text))
+            Ok(typed_response(StatusCode::OK, "text/plain; version=0.0.4; charset=utf-8", text))
         }
-        Operation::OpenApi => Ok(with_type(StatusCode::OK, "application/json", OPENAPI)),
+        InfoEndpoint::OpenApi => Ok(typed_response(StatusCode::OK, "application/json", OPENAPI)),
     }
 }
 
 /// A store that this coordinator has alone is one partition.
 fn cluster(frontend: &Frontend) -> ClusterAnswer {
-    if let Some(seen) = frontend.doors().seen() {
+    if let Some(seen) = frontend.partition_table().observation() {
         return shared(frontend, &seen);
     }
     let store = frontend.store_id();
     let state = if store.is_some() { PartitionState::Serving } else { PartitionState::Loading };
     let loads = store.as_ref().map_or(0, StoreId::newest_loads);
     let cluster_id = store.map(|store| store.cluster_id());
-    let partitions = frontend.doors().partitions();
+    let partitions = frontend.partition_table().partitions();
     let owners = partitions.all().map(|partition| PartitionOwner::new(partition.number(), state, loads));
     ClusterAnswer::new(cluster_id, partitions.count(), Vec::new(), owners.collect())
 }
@@ -68,21 +72,21 @@ fn states(frontend: &Frontend) -> Vec<PartitionState> {
 }
 
 /// A store that several coordinators share, as this one has seen it last.
-fn shared(frontend: &Frontend, seen: &Seen) -> ClusterAnswer {
+fn shared(frontend: &Frontend, seen: &ClusterObservation) -> ClusterAnswer {
     let members = seen.view.members.iter().map(|(node, member)| {
         let node = Uuid::from_bytes(*node.as_bytes());
         let mut told = Member::new(node, member.url.clone(), member.version.clone());
         told.leaving = member.is_leaving;
         told
     });
-    let owners = frontend.doors().all().map(|(partition, door)| {
+    let owners = frontend.partition_table().routes().map(|(partition, door)| {
         let claim = seen.view.claims.get(&partition).map(|claim| &claim.record);
         let is_held = holder(&seen.view, partition).is_some();
         let state = match door {
-            Door::Open(_) => PartitionState::Serving,
-            Door::Loading => PartitionState::Loading,
-            Door::Away | Door::Ended(..) if is_held => PartitionState::Held,
-            Door::Away | Door::Ended(..) => PartitionState::Free,
+            PartitionRoute::Serving(_) => PartitionState::Serving,
+            PartitionRoute::Loading => PartitionState::Loading,
+            PartitionRoute::NotLocal | PartitionRoute::Closed(..) if is_held => PartitionState::Held,
+            PartitionRoute::NotLocal | PartitionRoute::Closed(..) => PartitionState::Free,
         };
         let mut owner = PartitionOwner::new(partition.number(), state, claim.map_or(0, |claim| claim.loads));
         owner.url = claim.filter(|_| is_held).map(|claim| claim.url.clone());

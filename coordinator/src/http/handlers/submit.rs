@@ -7,43 +7,43 @@ use ratified_protocol::{Code, KnownStore, ManyItem, NameSet, Problem};
 
 use super::{
     monitoring,
-    monitoring::{View, Watch},
+    monitoring::{EventsQuery, MonitoringView},
 };
 use crate::{
     http::{
         frontend::Frontend,
-        request::Target,
-        response::{closed, json},
+        request::RequestParams,
+        response::{closed_problem, json_response},
     },
-    partitions::Open,
+    partitions::ServingPartition,
     writer::{Refused, Sender},
 };
 
 /// See the module.
 #[derive(Debug, Clone)]
-pub(crate) enum Ask {
+pub(crate) enum PartitionRequest {
     /// A step of its state machine.
-    Step(Request),
+    StateMachine(Request),
     /// What has happened in it.
-    Events(Watch),
+    Events(EventsQuery),
     /// How whoever serves it is.
     Overview,
     /// What whoever serves it was told.
     Config,
 }
 
-impl Ask {
-    pub(crate) fn view(view: View, target: Target) -> Self {
+impl PartitionRequest {
+    pub(crate) fn for_view(view: MonitoringView, target: RequestParams) -> Self {
         match view {
-            View::Config => Self::Config,
-            View::Overview => Self::Overview,
-            View::Events => Self::Events(target.into()),
+            MonitoringView::Config => Self::Config,
+            MonitoringView::Overview => Self::Overview,
+            MonitoringView::Events => Self::Events(target.into()),
         }
     }
 
     /// The one partition that it is about; `None`: it is about several, or all.
-    pub(crate) fn only(&self, partitions: Partitions) -> Option<Partition> {
-        let Self::Step(request) = self else { return None };
+    pub(crate) fn single_partition(&self, partitions: Partitions) -> Option<Partition> {
+        let Self::StateMachine(request) = self else { return None };
         match request {
             // The slots of a sink lie together.
             Request::Clients { names: ClientNames::Of(sink), .. } => Some(partitions.of_sink(sink)),
@@ -57,39 +57,41 @@ impl Ask {
     }
 
     /// Whether a partition may be asked this.
-    pub(crate) fn is_for(&self, partition: Partition, partitions: Partitions) -> bool {
+    pub(crate) fn belongs_to(&self, partition: Partition, partitions: Partitions) -> bool {
         let is_its = |item: &ManyItem| partitions.of(&item.client_name) == partition;
         match self {
-            Self::Step(Request::Many { items }) => items.iter().flatten().all(is_its),
-            ask => ask.only(partitions).is_none_or(|only| only == partition),
+            Self::StateMachine(Request::Many { items }) => items.iter().flatten().all(is_its),
+            ask => ask.single_partition(partitions).is_none_or(|only| only == partition),
         }
     }
 }
 
 /// Asks, and waits. The step is done even if nobody waits for it any more.
-pub(crate) async fn ask_at(
+pub(crate) async fn execute(
     frontend: &Frontend,
-    open: &Open,
+    open: &ServingPartition,
     known: Option<KnownStore>,
-    (sender, ask): (Sender, Ask),
+    (sender, ask): (Sender, PartitionRequest),
     bytes: usize,
 ) -> Result<Response, Problem> {
     let ask = match (ask, known) {
         (ask, None) => ask,
-        (Ask::Step(request), Some(known)) => Ask::Step(admitted(open, open.history.admit(&known, request)).await?),
+        (PartitionRequest::StateMachine(request), Some(known)) => {
+            PartitionRequest::StateMachine(admitted(open, open.history.admit(&known, request)).await?)
+        }
         (view, Some(known)) => admitted(open, open.history.check(&known).map(|()| view)).await?,
     };
     match ask {
-        Ask::Step(request) => respond(submit(open, sender, request, bytes).await?),
-        Ask::Events(watch) => Box::pin(monitoring::events(frontend, open, watch)).await,
-        Ask::Overview => json(StatusCode::OK, &Box::pin(monitoring::overview(frontend)).await),
-        Ask::Config => json(StatusCode::OK, frontend.config()),
+        PartitionRequest::StateMachine(request) => respond(submit(open, sender, request, bytes).await?),
+        PartitionRequest::Events(watch) => Box::pin(monitoring::events(frontend, open, watch)).await,
+        PartitionRequest::Overview => json_response(StatusCode::OK, &Box::pin(monitoring::overview(frontend)).await),
+        PartitionRequest::Config => json_response(StatusCode::OK, frontend.config()),
     }
 }
 
 /// What is said of the store that a caller knows. The load of whoever has taken the store since is as unknown here as that of
 /// another store: only the owner may tell them apart.
-async fn admitted<T>(open: &Open, said: Result<T, Problem>) -> Result<T, Problem> {
+async fn admitted<T>(open: &ServingPartition, said: Result<T, Problem>) -> Result<T, Problem> {
     if said.is_err() && open.is_shared {
         Box::pin(prove(open)).await?;
     }
@@ -97,14 +99,19 @@ async fn admitted<T>(open: &Open, said: Result<T, Problem>) -> Result<T, Problem
 }
 
 /// Returns when the store was still ours after the call began: what no terminal outcome is in is told after a proof only.
-async fn prove(open: &Open) -> Result<(), Problem> {
+async fn prove(open: &ServingPartition) -> Result<(), Problem> {
     let (filter, visible) = (TxnFilter::default(), NameSet::all());
     let page = Page { size: Some(1), ..Page::default() };
     submit(open, Sender::default(), Request::Txns { filter, visible, page }, 0).await.map(drop)
 }
 
 /// Hands a request over to its writer, and waits.
-pub(crate) async fn submit(open: &Open, sender: Sender, request: Request, bytes: usize) -> Result<Answer, Problem> {
+pub(crate) async fn submit(
+    open: &ServingPartition,
+    sender: Sender,
+    request: Request,
+    bytes: usize,
+) -> Result<Answer, Problem> {
     let answer = open.inbox.submit_of(sender, request, bytes).map_err(|refused| match refused {
         Refused::Full => {
             Problem::new(Code::Overloaded, "the request queue is full (max_queue, max_queue_bytes); retry later")
@@ -112,31 +119,31 @@ pub(crate) async fn submit(open: &Open, sender: Sender, request: Request, bytes:
         Refused::TooMany => {
             Problem::new(Code::Overloaded, "this caller has too many queued requests; reduce its concurrency")
         }
-        Refused::Closed(code) => closed(code),
+        Refused::Closed(code) => closed_problem(code),
     })?;
     // A writer that ends without an answer has lost the store.
-    answer.await.unwrap_or(Err(Code::StorageUnavailable)).map_err(closed)
+    answer.await.unwrap_or(Err(Code::StorageUnavailable)).map_err(closed_problem)
 }
 
 fn respond(answer: Answer) -> Result<Response, Problem> {
     match answer {
         Answer::Txn(success, txn) => {
-            json(StatusCode::from_u16(success.status()).unwrap_or(StatusCode::OK), txn.as_ref())
+            json_response(StatusCode::from_u16(success.status()).unwrap_or(StatusCode::OK), txn.as_ref())
         }
-        Answer::Open(open) => json(StatusCode::OK, open.as_ref()),
-        Answer::Batch(batch) => json(StatusCode::OK, &batch),
-        Answer::Many(batch) => json(StatusCode::OK, &batch),
-        Answer::Decisions(decisions) => json(StatusCode::OK, &decisions),
-        Answer::Checks(checks) => json(StatusCode::OK, &checks),
-        Answer::Participant(participant) => json(StatusCode::OK, &participant),
-        Answer::Preserver(preserver) => json(StatusCode::OK, preserver.as_ref()),
-        Answer::Preserved(outcome) => json(StatusCode::OK, &outcome),
-        Answer::Clients(clients) => json(StatusCode::OK, &clients),
-        Answer::Txns(txns) => json(StatusCode::OK, &txns),
-        Answer::Client(client) => json(StatusCode::OK, client.as_ref()),
-        Answer::Audit(feed) => json(StatusCode::OK, &feed),
-        Answer::Stuck(list) => json(StatusCode::OK, &list),
-        Answer::Participants(list) => json(StatusCode::OK, &list),
+        Answer::Open(open) => json_response(StatusCode::OK, open.as_ref()),
+        Answer::Batch(batch) => json_response(StatusCode::OK, &batch),
+        Answer::Many(batch) => json_response(StatusCode::OK, &batch),
+        Answer::Decisions(decisions) => json_response(StatusCode::OK, &decisions),
+        Answer::Checks(checks) => json_response(StatusCode::OK, &checks),
+        Answer::Participant(participant) => json_response(StatusCode::OK, &participant),
+        Answer::Preserver(preserver) => json_response(StatusCode::OK, preserver.as_ref()),
+        Answer::Preserved(outcome) => json_response(StatusCode::OK, &outcome),
+        Answer::Clients(clients) => json_response(StatusCode::OK, &clients),
+        Answer::Txns(txns) => json_response(StatusCode::OK, &txns),
+        Answer::Client(client) => json_response(StatusCode::OK, client.as_ref()),
+        Answer::Audit(feed) => json_response(StatusCode::OK, &feed),
+        Answer::Stuck(list) => json_response(StatusCode::OK, &list),
+        Answer::Participants(list) => json_response(StatusCode::OK, &list),
         Answer::Problem(problem) => Err(*problem),
     }
 }
@@ -145,24 +152,24 @@ fn respond(answer: Answer) -> Result<Response, Problem> {
 mod tests {
     use super::*;
 
-    fn list(names: ClientNames) -> Ask {
-        Ask::Step(Request::Clients { names, visible: NameSet::all(), page: Page::default() })
+    fn list(names: ClientNames) -> PartitionRequest {
+        PartitionRequest::StateMachine(Request::Clients { names, visible: NameSet::all(), page: Page::default() })
     }
 
-    fn batch(clients: &[&str]) -> Ask {
+    fn batch(clients: &[&str]) -> PartitionRequest {
         let item = |client: &&str| {
             let text =
                 format!(r#"{{"clientName":"{client}","op":"get","txnId":"0190f2c4-7a61-7c3e-9d0a-0d0f6b1c2e3f"}}"#);
             ManyItem::parse(serde_json::from_str(&text).unwrap())
         };
-        Ask::Step(Request::Many { items: clients.iter().map(item).collect() })
+        PartitionRequest::StateMachine(Request::Many { items: clients.iter().map(item).collect() })
     }
 
     #[test]
     fn a_call_is_about_one_partition_or_several() {
         // `a` and `e` are in 0, `b` in 1, the slots of `orders.7` elsewhere than its own client.
         let four = Partitions::new(4).unwrap();
-        let only = |ask: Ask| ask.only(four).map(Partition::number);
+        let only = |ask: PartitionRequest| ask.single_partition(four).map(Partition::number);
         assert_eq!(
             [batch(&["a", "e"]), batch(&["b"]), batch(&["a", "b"]), batch(&[])].map(only),
             [Some(0), Some(1), None, Some(0)]
@@ -171,7 +178,7 @@ mod tests {
         assert_eq!(only(list(ClientNames::Of(sink.clone()))), Some(four.of(&"orders.7.3".parse().unwrap()).number()));
         assert_eq!(only(list(ClientNames::From("a".to_owned()))), None);
         let (zero, one) = (Partition::FIRST, four.get(1).unwrap());
-        let is_for = |ask: Ask| [zero, one].map(|partition| ask.is_for(partition, four));
+        let is_for = |ask: PartitionRequest| [zero, one].map(|partition| ask.belongs_to(partition, four));
         assert_eq!(is_for(batch(&["b"])), [false, true]);
         assert_eq!(is_for(batch(&["a", "b"])), [false, false], "it has to be cut first");
         assert_eq!(is_for(list(ClientNames::All)), [true, true]);

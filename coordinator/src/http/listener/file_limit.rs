@@ -6,7 +6,7 @@ use rustix::process::{Resource, getrlimit};
 const RESERVED: u64 = 256;
 
 /// How many connections there is room for when this many were configured; a lower number is told in the log.
-pub(super) fn connections(configured: usize) -> usize {
+pub(super) fn max_connections(configured: usize) -> usize {
     let limit = getrlimit(Resource::Nofile).current;
     let room = room(limit, configured);
     if room < configured {

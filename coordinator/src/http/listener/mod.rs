@@ -1,4 +1,8 @@
-//! Accepting connections within their bounds.
+//! Accepts connections within the configured limits, and serves HTTP/1.1 on each.
+//!
+//! - `file_limit.rs`: how many connections the limit on open files allows.
+//! - `stream.rs`: the socket below HTTP, with write timeouts and a lingering close.
+//! - `raw_response.rs`: error responses for connections that have no parsed request.
 
 mod file_limit;
 mod raw_response;
@@ -17,9 +21,9 @@ use tokio::{
     time::Instant,
 };
 
-use self::stream::{Stream, Wire};
+use self::stream::{ConnectionStream, Socket};
 use super::{
-    connection::{Conversation, OtherEnd, Peer, Share, Shares, Streamed},
+    connection::{AddressLimit, AddressPermit, ConnectionInfo, ConnectionState, RemoteAddress, StreamedBody},
     dispatch,
     forwarding::Forwarder,
     frontend::Frontend,
@@ -27,7 +31,7 @@ use super::{
 use crate::{
     config::Config,
     telemetry::metrics::OpenConnection,
-    tls::{Presented, Renewal, Secured},
+    tls::{CertificateNames, ReloadWatch, TlsConnection},
 };
 
 /// How long to wait before accepting again when the process has no file descriptors left.
@@ -37,7 +41,7 @@ const TOLD_AGAIN: Duration = Duration::from_secs(10);
 
 /// The bounds of connections.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Bounds {
+pub(crate) struct ConnectionLimits {
     max_connections: usize,
     max_connections_per_address: usize,
     max_head_bytes: usize,
@@ -48,10 +52,10 @@ pub(crate) struct Bounds {
 /// Connections to `operator_listen`. They are among the descriptors that are kept for the store and the rest of the process.
 const OPERATORS_CONNECTIONS: usize = 64;
 
-impl Bounds {
+impl ConnectionLimits {
     /// As configured, and as many connections as the limit of open files has room for.
     pub(crate) fn new(config: &Config) -> Self {
-        let max_connections = file_limit::connections(config.max_connections);
+        let max_connections = file_limit::max_connections(config.max_connections);
         let per_address = match config.max_connections_per_address {
             0 => max_connections.div_ceil(2),
             configured => configured,
@@ -79,10 +83,10 @@ impl Bounds {
 /// A connection that was accepted, and what it holds.
 struct Accepted {
     tcp: TcpStream,
-    peer: Peer,
+    peer: RemoteAddress,
     is_for_operators: bool,
     /// Given back in this order, so that whoever is accepted next finds the share free.
-    held: (Share, OwnedSemaphorePermit, OpenConnection),
+    held: (AddressPermit, OwnedSemaphorePermit, OpenConnection),
 }
 
 /// Serves until told to stop, then until every running request is answered.
@@ -90,12 +94,12 @@ pub(crate) async fn serve(
     listener: TcpListener,
     frontend: Frontend,
     forwarder: Option<Forwarder>,
-    bounds: Bounds,
+    bounds: ConnectionLimits,
     stop: watch::Receiver<bool>,
 ) {
     let permits = Arc::new(Semaphore::new(bounds.max_connections));
-    let shares = Shares::new(bounds.max_connections_per_address);
-    let calls = &frontend.metrics().calls;
+    let shares = AddressLimit::new(bounds.max_connections_per_address);
+    let calls = &frontend.metrics().http;
     let mut connections = JoinSet::new();
     let mut builder = http1::Builder::new();
     builder.timer(TokioTimer::new()).header_read_timeout(bounds.idle_timeout).max_buf_size(bounds.max_head_bytes);
@@ -108,14 +112,14 @@ pub(crate) async fn serve(
         };
         match accepted {
             Ok((tcp, address, permit)) => {
-                let peer = Peer::from(address);
-                let mut share = shares.of(peer);
-                if share.grow(1) {
-                    let held = (share, permit, calls.connected());
+                let peer = RemoteAddress::from(address);
+                let mut share = shares.permit_for(peer);
+                if share.try_grow(1) {
+                    let held = (share, permit, calls.record_connection());
                     let accepted = Accepted { tcp, peer, is_for_operators: bounds.is_for_operators, held };
                     connections.spawn(converse(accepted, frontend.clone(), forwarder, builder.clone(), stop.clone()));
                 } else {
-                    calls.not_connected();
+                    calls.record_rejected_connection();
                     let max = bounds.max_connections_per_address;
                     told_full
                         .tell(|| tracing::warn!(%address, max, "rejecting connections from an address that reached max_connections_per_address"));
@@ -124,7 +128,7 @@ pub(crate) async fn serve(
             }
             Err(e) if is_of_the_peer(&e) => {}
             Err(e) => {
-                calls.cannot_accept();
+                calls.record_accept_error();
                 told_failing.tell(|| tracing::warn!(error = %e, "cannot accept connections"));
                 tokio::time::sleep(ACCEPT_AGAIN).await;
             }
@@ -166,9 +170,14 @@ async fn converse(
         () = told_to(&mut stop) => return,
     };
     let Some((wire, shown, mut renewal)) = secured else { return };
-    let conversation = Arc::new(Conversation::default());
-    let end = Arc::new(OtherEnd { peer, shown, is_for_operators, conversation: conversation.clone() });
-    let stream = Stream::new(wire, conversation.clone(), frontend.clone());
+    let conversation = Arc::new(ConnectionState::default());
+    let end = Arc::new(ConnectionInfo {
+        remote: peer,
+        certificate_names: shown,
+        is_operator_listener: is_for_operators,
+        state: conversation.clone(),
+    });
+    let stream = ConnectionStream::new(wire, conversation.clone(), frontend.clone());
     let service = service_fn(move |request| answer(frontend.clone(), forwarder, end.clone(), request));
     let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), service));
     let mut is_renewed = false;
@@ -195,15 +204,18 @@ async fn converse(
 }
 
 /// Speaks TLS with a caller, if that is configured.
-async fn secure(tcp: TcpStream, frontend: &Frontend) -> Option<(Wire, Option<Arc<Presented>>, Option<Renewal>)> {
-    let Some(tls) = frontend.tls() else { return Some((Wire::Left(tcp), None, None)) };
-    match tls.secure(tcp).await {
-        Ok(Secured { stream, presented, renewal }) => {
+async fn secure(
+    tcp: TcpStream,
+    frontend: &Frontend,
+) -> Option<(Socket, Option<Arc<CertificateNames>>, Option<ReloadWatch>)> {
+    let Some(tls) = frontend.tls() else { return Some((Socket::Left(tcp), None, None)) };
+    match tls.accept(tcp).await {
+        Ok(TlsConnection { stream, certificate_names: presented, reload_watch: renewal }) => {
             let shown = Some(presented).filter(|shown| !shown.is_empty()).map(Arc::new);
-            Some((Wire::Right(stream), shown, Some(renewal)))
+            Some((Socket::Right(stream), shown, Some(renewal)))
         }
         Err(e) => {
-            frontend.metrics().calls.not_secured();
+            frontend.metrics().http.record_tls_failure();
             tracing::debug!(error = %e, "TLS handshake failed");
             None
         }
@@ -211,9 +223,9 @@ async fn secure(tcp: TcpStream, frontend: &Frontend) -> Option<(Wire, Option<Arc
 }
 
 /// Waits until the certificates are others than when the connection was made.
-async fn renewed(renewal: &mut Option<Renewal>) {
+async fn renewed(renewal: &mut Option<ReloadWatch>) {
     match renewal {
-        Some(renewal) => renewal.is_due().await,
+        Some(renewal) => renewal.changed().await,
         None => std::future::pending().await,
     }
 }
@@ -221,17 +233,17 @@ async fn renewed(renewal: &mut Option<Renewal>) {
 fn answer(
     frontend: Frontend,
     forwarder: Option<Forwarder>,
-    end: Arc<OtherEnd>,
+    end: Arc<ConnectionInfo>,
     request: Request<Incoming>,
 ) -> impl Future<Output = Result<Response, Infallible>> {
-    end.conversation.begin();
+    end.state.begin_request();
     let mut request = request.map(Body::new);
     request.extensions_mut().insert(end.clone());
     async move {
-        let response = dispatch::answer(&frontend, forwarder, request).await;
+        let response = dispatch::handle_request(&frontend, forwarder, request).await;
         // What is sent piece by piece says itself when it has come to its end.
-        if response.extensions().get::<Streamed>().is_none() {
-            end.conversation.answered();
+        if response.extensions().get::<StreamedBody>().is_none() {
+            end.state.mark_responded();
         }
         Ok(response)
     }
@@ -243,7 +255,7 @@ fn refuse(tcp: TcpStream, frontend: &Frontend) {
         return;
     }
     let detail = "too many connections from one address (max_connections_per_address); close some and retry";
-    let said = raw_response::as_bytes(frontend, &Problem::new(Code::Overloaded, detail));
+    let said = raw_response::encode(frontend, &Problem::new(Code::Overloaded, detail));
     if let Ok(mut tcp) = tcp.into_std() {
         let _ = tcp.write_all(&said);
     }

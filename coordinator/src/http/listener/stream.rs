@@ -19,22 +19,22 @@ use tokio_rustls::server::TlsStream;
 use tokio_util::either::Either;
 
 use super::raw_response;
-use crate::http::{connection::Conversation, frontend::Frontend};
+use crate::http::{connection::ConnectionState, frontend::Frontend};
 
 /// Head and body of an answer of no more bytes are sent as one piece: to copy them costs less than what the system does to gather
 /// them.
 const SMALL_BYTES: usize = 1024;
 
 /// What a connection goes over: as it is, or through TLS.
-pub(super) type Wire = Either<TcpStream, TlsStream<TcpStream>>;
+pub(super) type Socket = Either<TcpStream, TlsStream<TcpStream>>;
 
 /// The stream of a connection.
 ///
 /// What is written while no request runs is a refusal by the HTTP layer itself, of a head it cannot read, and has no
 /// body: a problem goes out in its place.
-pub(super) struct Stream {
-    tcp: Wire,
-    conversation: Arc<Conversation>,
+pub(super) struct ConnectionStream {
+    tcp: Socket,
+    conversation: Arc<ConnectionState>,
     frontend: Frontend,
     refusal: Bytes,
     lingering: Option<Lingering>,
@@ -53,20 +53,20 @@ struct Lingering {
     end: Pin<Box<Sleep>>,
 }
 
-impl Stream {
-    pub(super) fn new(tcp: Wire, conversation: Arc<Conversation>, frontend: Frontend) -> Self {
+impl ConnectionStream {
+    pub(super) fn new(tcp: Socket, conversation: Arc<ConnectionState>, frontend: Frontend) -> Self {
         Self { tcp, conversation, frontend, refusal: Bytes::new(), lingering: None, stalled: None }
     }
 
     /// Takes over what the HTTP layer says by itself. Whether it did.
     fn replace(&mut self, head: &[u8]) -> bool {
-        if !self.conversation.is_waiting() {
+        if !self.conversation.is_awaiting_request() {
             return false;
         }
         let status = head.get(9..12).and_then(|digits| std::str::from_utf8(digits).ok()?.parse().ok());
-        self.refusal = raw_response::of_http(&self.frontend, status.unwrap_or(400));
-        self.conversation.leaves_unread();
-        self.conversation.answered();
+        self.refusal = raw_response::for_malformed_request(&self.frontend, status.unwrap_or(400));
+        self.conversation.mark_unread_input();
+        self.conversation.mark_responded();
         true
     }
 
@@ -121,13 +121,13 @@ impl Stream {
     }
 }
 
-impl AsyncRead for Stream {
+impl AsyncRead for ConnectionStream {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.tcp).poll_read(cx, buf)
     }
 }
 
-impl AsyncWrite for Stream {
+impl AsyncWrite for ConnectionStream {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         if self.replace(buf) {
             return Poll::Ready(Ok(buf.len()));
@@ -167,7 +167,7 @@ impl AsyncWrite for Stream {
         // Through TLS, what was written may not have left yet.
         let flushed = Pin::new(&mut self.tcp).poll_flush(cx);
         ready!(self.bounded(cx, flushed))?;
-        self.conversation.left();
+        self.conversation.mark_flushed();
         Poll::Ready(Ok(()))
     }
 
@@ -176,9 +176,9 @@ impl AsyncWrite for Stream {
             ready!(self.poll_refusal(cx))?;
             let ended = Pin::new(&mut self.tcp).poll_shutdown(cx);
             ready!(self.bounded(cx, ended))?;
-            self.conversation.end();
+            self.conversation.mark_closing();
         }
-        let is_cut = self.frontend.is_closed() || !self.conversation.has_more_to_read();
+        let is_cut = self.frontend.is_closed() || !self.conversation.has_unread_input();
         if is_cut { Poll::Ready(Ok(())) } else { self.poll_linger(cx).map(Ok) }
     }
 }

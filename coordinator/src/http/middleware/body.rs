@@ -14,21 +14,21 @@ use bytes::{Bytes, BytesMut};
 use ratified_protocol::{Code, Problem};
 
 use crate::http::{
-    connection::OtherEnd,
+    connection::ConnectionInfo,
     frontend::Frontend,
     request::{Reservation, overloaded},
 };
 
 /// A body in memory; it counts against its budget until this is dropped.
 #[derive(Debug, Default)]
-pub(crate) struct Received {
+pub(crate) struct BufferedBody {
     pub(crate) bytes: Bytes,
     _reservation: Option<Reservation>,
 }
 
 /// The body of a request as it arrives.
 #[derive(Debug)]
-pub(crate) struct Upload {
+pub(crate) struct IncomingBody {
     body: Body,
     has_ended: bool,
     /// Whether the sender waits for leave to send it, and has none yet.
@@ -36,7 +36,7 @@ pub(crate) struct Upload {
     is_given_up: bool,
 }
 
-impl Upload {
+impl IncomingBody {
     pub(crate) fn new(headers: &HeaderMap, body: Body) -> Self {
         let has_ended = body.is_end_stream();
         Self { body, has_ended, is_held_back: headers.contains_key(header::EXPECT), is_given_up: false }
@@ -73,11 +73,11 @@ impl Upload {
         frontend: &Frontend,
         parts: &Parts,
         max_bytes: usize,
-    ) -> Result<Received, Problem> {
+    ) -> Result<BufferedBody, Problem> {
         if self.announced() > max_bytes as u64 {
             return Err(too_large(max_bytes));
         }
-        let mut reservation = frontend.budget().reserve(OtherEnd::of(parts).map(|end| end.peer));
+        let mut reservation = frontend.body_budget().reserve(ConnectionInfo::of(parts).map(|end| end.remote));
         let bytes = {
             let mut collected = pin!(self.collect(max_bytes, &mut reservation));
             // Most bodies came with their head: nothing has to be ready for the case that they do not.
@@ -88,7 +88,7 @@ impl Upload {
                     read = tokio::time::timeout(frontend.limits().read_timeout(), collected) => {
                         read.map_err(|_| overloaded("timed out reading the request body (read_timeout_ms)"))
                     }
-                    closed = frontend.closed() => Err(closed),
+                    closed = frontend.wait_closed() => Err(closed),
                 },
             }
         };
@@ -96,7 +96,7 @@ impl Upload {
         self.is_given_up |= bytes.is_err();
         let bytes = bytes??;
         check_media_type(&parts.headers)?;
-        Ok(Received { bytes, _reservation: Some(reservation) })
+        Ok(BufferedBody { bytes, _reservation: Some(reservation) })
     }
 
     async fn collect(&mut self, max_bytes: usize, reservation: &mut Reservation) -> Result<Bytes, Problem> {
@@ -120,7 +120,7 @@ impl Upload {
     /// Reads on what nobody needs, so that the next request of the connection finds its beginning.
     ///
     /// Whether it came to the end; if not, the connection has to be closed.
-    pub(crate) async fn finish(&mut self, frontend: &Frontend) -> bool {
+    pub(crate) async fn drain(&mut self, frontend: &Frontend) -> bool {
         if self.has_ended {
             return true;
         }
@@ -138,7 +138,7 @@ impl Upload {
         tokio::select! {
             biased;
             discarded = tokio::time::timeout(limits.discard_timeout(), discard) => drop(discarded),
-            _ = frontend.closed() => {}
+            _ = frontend.wait_closed() => {}
         }
         self.has_ended
     }

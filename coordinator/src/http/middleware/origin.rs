@@ -79,7 +79,7 @@ fn check_site(headers: &HeaderMap) -> Result<(), Problem> {
 ///
 /// # Errors
 /// See [`check`].
-pub(crate) fn check_visit(
+pub(crate) fn check_dashboard(
     uri: &Uri,
     headers: &HeaderMap,
     is_called: &dyn Fn(&ServerName) -> bool,

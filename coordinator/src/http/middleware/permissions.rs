@@ -11,22 +11,22 @@ use ratified_protocol::{Act, Code, Missing, Problem, Right, TraceId, WallTime};
 
 use super::forwarded;
 use crate::{
-    access::{Caller, Stranger},
-    http::{connection::OtherEnd, frontend::Frontend, request::Target, response::refuse},
+    access::{AuthError, Caller},
+    http::{connection::ConnectionInfo, frontend::Frontend, request::RequestParams, response::error_response},
     writer::Sender,
 };
 
 /// The right that a call needs. Each route names its own.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Needs {
+pub(crate) enum RequiredPermission {
     /// None, and no credential either.
-    Nothing,
+    Public,
     /// A credential; the items of the body are judged one by one, or nothing is told that is not the caller's.
-    Credential,
+    Authenticated,
     /// To read anything at all: what is listed is cut to what the caller may be shown.
-    Listing,
+    List,
     /// The same, of what operators look at: they find out what is amiss also when the queue is full.
-    Overseeing,
+    OperatorList,
     /// To read the client.
     Read,
     /// To do what a job does with its client.
@@ -36,7 +36,7 @@ pub(crate) enum Needs {
     /// To apply as the participant.
     Apply,
     /// To apply as whom the body names: judged with the body.
-    ApplyNamed,
+    ApplyAsNamedInBody,
     /// To be told what the participant has to apply.
     Decisions,
     /// To do what an operator does with the client.
@@ -49,64 +49,64 @@ pub(crate) enum Needs {
     Admin,
 }
 
-impl Needs {
+impl RequiredPermission {
     /// Who sends such a call, as far as its place in the queue goes. What comes to `operator_listen` is an operator's.
     pub(crate) fn sender(self, caller: &Caller, parts: &Parts, trace: Option<TraceId>) -> Sender {
         let acts = matches!(self, Self::OperateClient | Self::OperateParticipant);
-        let oversees = self == Self::Overseeing && !caller.rights().granted().operate.is_empty();
-        let is_operator = acts || oversees || OtherEnd::of(parts).is_some_and(|end| end.is_for_operators);
+        let oversees = self == Self::OperatorList && !caller.permissions().granted().operate.is_empty();
+        let is_operator = acts || oversees || ConnectionInfo::of(parts).is_some_and(|end| end.is_operator_listener);
         Sender { name: caller.name().cloned(), is_operator, trace }
     }
 }
 
 /// Why a call is not carried out.
 #[derive(Debug)]
-pub(crate) enum Refusal {
+pub(crate) enum Rejection {
     /// For whatever else.
     Problem(Problem),
     /// Nobody knows who calls.
-    Stranger(Stranger),
+    Unauthenticated(AuthError),
     /// The caller lacks a right.
-    Missing(Missing),
+    Forbidden(Missing),
 }
 
-impl From<Problem> for Refusal {
+impl From<Problem> for Rejection {
     fn from(problem: Problem) -> Self {
         Self::Problem(problem)
     }
 }
 
-impl From<Stranger> for Refusal {
-    fn from(stranger: Stranger) -> Self {
-        Self::Stranger(stranger)
+impl From<AuthError> for Rejection {
+    fn from(stranger: AuthError) -> Self {
+        Self::Unauthenticated(stranger)
     }
 }
 
-impl From<Missing> for Refusal {
+impl From<Missing> for Rejection {
     fn from(missing: Missing) -> Self {
-        Self::Missing(missing)
+        Self::Forbidden(missing)
     }
 }
 
-impl Refusal {
+impl Rejection {
     /// As it is answered: with what the caller could do about it (RFC 6750).
-    pub(crate) fn respond(self) -> Response {
+    pub(crate) fn into_response(self) -> Response {
         const CHALLENGE: &str = "Bearer realm=\"ratifyd\"";
         let (problem, challenge) = match self {
-            Self::Problem(problem) => return refuse(&problem),
-            Self::Stranger(Stranger::Silent) => {
+            Self::Problem(problem) => return error_response(&problem),
+            Self::Unauthenticated(AuthError::MissingCredential) => {
                 let detail = "Authorization: missing; send `Bearer` and a token created with `ratifyd token`";
                 (Problem::new(Code::Unauthenticated, detail), CHALLENGE.to_owned())
             }
-            Self::Stranger(Stranger::Unknown(why)) => {
+            Self::Unauthenticated(AuthError::InvalidCredential(why)) => {
                 (Problem::new(Code::Unauthenticated, why), format!("{CHALLENGE}, error=\"invalid_token\""))
             }
-            Self::Missing(missing) => {
+            Self::Forbidden(missing) => {
                 let challenge = format!("{CHALLENGE}, error=\"insufficient_scope\", scope=\"{missing}\"");
                 (missing.into(), challenge)
             }
         };
-        let mut response = refuse(&problem);
+        let mut response = error_response(&problem);
         // Names have no character that a header could not hold.
         if let Ok(challenge) = HeaderValue::try_from(challenge) {
             response.headers_mut().insert(header::WWW_AUTHENTICATE, challenge);
@@ -119,19 +119,23 @@ impl Refusal {
 ///
 /// # Errors
 /// It needs a credential, and has none that counts.
-pub(crate) fn identify(frontend: &Frontend, needs: Needs, parts: &Parts) -> Result<Arc<Caller>, Stranger> {
-    let access = frontend.access();
-    if needs == Needs::Nothing {
-        return Ok(access.anybody());
+pub(crate) fn authenticate(
+    frontend: &Frontend,
+    needs: RequiredPermission,
+    parts: &Parts,
+) -> Result<Arc<Caller>, AuthError> {
+    let access = frontend.authenticator();
+    if needs == RequiredPermission::Public {
+        return Ok(access.unrestricted_caller());
     }
     let authorization = parts.headers.get(header::AUTHORIZATION).map(HeaderValue::as_bytes);
-    let caller = match (authorization, forwarded::shown_by_caller(frontend, parts)) {
+    let caller = match (authorization, forwarded::caller_certificate_names(frontend, parts)) {
         // Whoever sends a token is judged by it alone: a certificate may be that of something in between.
-        (None, Some(shown)) => access.identify_certificate(&shown, now),
-        (authorization, _) => access.identify(authorization, now),
+        (None, Some(shown)) => access.authenticate_certificate(&shown, now),
+        (authorization, _) => access.authenticate_token(authorization, now),
     };
     if caller.is_err() && authorization.is_none() && forwarded::is_from_unlisted_peer(frontend, parts) {
-        return Err(Stranger::Unknown(
+        return Err(AuthError::InvalidCredential(
             "the request was forwarded by a coordinator whose certificate has no name listed in peers, so the caller's \
              certificate is unknown here; list every coordinator in peers, or use a token",
         ));
@@ -148,36 +152,45 @@ fn now() -> WallTime {
 ///
 /// # Errors
 /// The right that is missing. It follows from the caller and the names, never from what exists.
-pub(crate) fn check_target(needs: Needs, caller: &Caller, target: &mut Target) -> Result<(), Missing> {
-    let rights = caller.rights();
-    let (client, participant) = target.names();
+pub(crate) fn check_params(
+    needs: RequiredPermission,
+    caller: &Caller,
+    target: &mut RequestParams,
+) -> Result<(), Missing> {
+    let rights = caller.permissions();
+    let (client, participant) = target.path_names();
     let act = match (needs, client, participant) {
-        (Needs::Nothing | Needs::Credential | Needs::ApplyNamed, ..) => return Ok(()),
-        (Needs::Listing | Needs::Overseeing, ..) => {
+        (
+            RequiredPermission::Public | RequiredPermission::Authenticated | RequiredPermission::ApplyAsNamedInBody,
+            ..,
+        ) => return Ok(()),
+        (RequiredPermission::List | RequiredPermission::OperatorList, ..) => {
             if let Some(client) = &target.filter.client {
                 rights.check(Act::Read(client))?;
             }
             target.visible = rights.readable().clone();
             return if target.visible.is_empty() { Err(Missing::any(Right::Read)) } else { Ok(()) };
         }
-        (Needs::Metrics, ..) => Act::Metrics,
-        (Needs::Admin, ..) => Act::Admin,
-        (Needs::Read, Some(client), _) => Act::Read(client),
-        (Needs::Write, Some(client), _) => Act::Write(client),
-        (Needs::Enlist, Some(client), Some(participant)) => {
+        (RequiredPermission::Metrics, ..) => Act::Metrics,
+        (RequiredPermission::Admin, ..) => Act::Admin,
+        (RequiredPermission::Read, Some(client), _) => Act::Read(client),
+        (RequiredPermission::Write, Some(client), _) => Act::Write(client),
+        (RequiredPermission::Enlist, Some(client), Some(participant)) => {
             rights.check(Act::Write(client))?;
             Act::Enlist(client, participant)
         }
-        (Needs::Apply, _, Some(participant)) => Act::Apply(participant),
-        (Needs::Decisions, _, Some(participant)) => Act::Decisions(participant),
-        (Needs::OperateClient, Some(client), _) => Act::OperateClient(client),
-        (Needs::OperateParticipant, _, Some(participant)) => Act::OperateParticipant(participant),
+        (RequiredPermission::Apply, _, Some(participant)) => Act::Apply(participant),
+        (RequiredPermission::Decisions, _, Some(participant)) => Act::Decisions(participant),
+        (RequiredPermission::OperateClient, Some(client), _) => Act::OperateClient(client),
+        (RequiredPermission::OperateParticipant, _, Some(participant)) => Act::OperateParticipant(participant),
         // A route that needs a right over a name has the name in its path; whoever forgets that allows nothing.
-        (Needs::Read, ..) => return Err(Missing::any(Right::Read)),
-        (Needs::Write, ..) => return Err(Missing::any(Right::Write)),
-        (Needs::Enlist, ..) => return Err(Missing::any(Right::Enlist)),
-        (Needs::Apply | Needs::Decisions, ..) => return Err(Missing::any(Right::Apply)),
-        (Needs::OperateClient | Needs::OperateParticipant, ..) => return Err(Missing::any(Right::Operate)),
+        (RequiredPermission::Read, ..) => return Err(Missing::any(Right::Read)),
+        (RequiredPermission::Write, ..) => return Err(Missing::any(Right::Write)),
+        (RequiredPermission::Enlist, ..) => return Err(Missing::any(Right::Enlist)),
+        (RequiredPermission::Apply | RequiredPermission::Decisions, ..) => return Err(Missing::any(Right::Apply)),
+        (RequiredPermission::OperateClient | RequiredPermission::OperateParticipant, ..) => {
+            return Err(Missing::any(Right::Operate));
+        }
     };
     rights.check(act)
 }
@@ -187,7 +200,7 @@ pub(crate) fn check_target(needs: Needs, caller: &Caller, target: &mut Target) -
 /// # Errors
 /// The right that is missing.
 pub(crate) fn check_body(caller: &Caller, request: &mut Request) -> Result<(), Missing> {
-    let rights = caller.rights();
+    let rights = caller.permissions();
     match request {
         Request::Txn { client, call, .. } => match call {
             TxnCall::Begin(begin) => rights.check_begin(client, begin),

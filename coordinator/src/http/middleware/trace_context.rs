@@ -5,7 +5,7 @@ use std::time::Duration;
 use axum::http::{HeaderName, request::Parts};
 use ratified_protocol::{TRACE_HEADER, TraceParent};
 
-use crate::{http::frontend::Frontend, telemetry::spans::Answered};
+use crate::{http::frontend::Frontend, telemetry::spans::CompletedRequest};
 
 static TRACE: HeaderName = HeaderName::from_static(TRACE_HEADER);
 
@@ -17,11 +17,11 @@ pub(crate) fn parent(parts: &Parts) -> Option<TraceParent> {
 }
 
 /// Notes a call that was answered, where spans are sent to a collector.
-pub(crate) fn record(frontend: &Frontend, parts: &Parts, route: &'static str, status: u16, took: Duration) {
+pub(crate) fn record_span(frontend: &Frontend, parts: &Parts, route: &'static str, status: u16, took: Duration) {
     if let Some(spans) = frontend.spans()
         && let Some(parent) = parent(parts)
     {
         let (method, path) = (parts.method.as_str(), parts.uri.path());
-        spans.record(&Answered { parent, method, route, path, status, took });
+        spans.record(&CompletedRequest { parent, method, route, path, status, duration: took });
     }
 }

@@ -6,5 +6,5 @@
 mod body_budget;
 mod params;
 
-pub(super) use body_budget::{Budget, Reservation, UNCOUNTED, overloaded};
-pub(super) use params::Target;
+pub(super) use body_budget::{BodyBudget, Reservation, UNCOUNTED_BODY_BYTES, overloaded};
+pub(super) use params::RequestParams;

@@ -8,11 +8,11 @@ use ratified_protocol::{
     CallerName, ClientName, Code, Epoch, MAX_WAIT_MS, NameSet, ParticipantName, Problem, TraceId, TxnId, TxnState,
 };
 
-use crate::http::connection::Peer;
+use crate::http::connection::RemoteAddress;
 
 /// The parts of a path and a query, each of its own type. A route's path says which are there.
 #[derive(Debug, Default)]
-pub(crate) struct Target {
+pub(crate) struct RequestParams {
     client: Option<ClientName>,
     txn_id: Option<TxnId>,
     participant: Option<ParticipantName>,
@@ -28,7 +28,7 @@ pub(crate) struct Target {
     /// With the newest, for lists that grow at their end.
     pub(crate) is_newest: bool,
     /// Where the call comes from.
-    pub(crate) peer: Option<Peer>,
+    pub(crate) remote: Option<RemoteAddress>,
     /// Who calls, as the table of rights names it.
     pub(crate) caller: Option<CallerName>,
     /// The trace that the call belongs to.
@@ -37,7 +37,7 @@ pub(crate) struct Target {
     pub(crate) visible: NameSet,
 }
 
-impl Target {
+impl RequestParams {
     /// Reads path and query; a parameter that the route does not know, or that comes twice, is refused.
     pub(crate) fn parse(path: &[(&str, Cow<'_, str>)], allowed: &[&str], query: Option<&str>) -> Result<Self, Problem> {
         let mut target = Self::default();
@@ -89,12 +89,12 @@ impl Target {
     }
 
     /// Whom the path names: a client, a participant.
-    pub(crate) const fn names(&self) -> (Option<&ClientName>, Option<&ParticipantName>) {
+    pub(crate) const fn path_names(&self) -> (Option<&ClientName>, Option<&ParticipantName>) {
         (self.client.as_ref(), self.participant.as_ref())
     }
 
     /// Whose call it is.
-    pub(crate) fn client(&mut self) -> Result<ClientName, Problem> {
+    pub(crate) fn take_client(&mut self) -> Result<ClientName, Problem> {
         self.client.take().ok_or_else(|| invalid("clientName", "missing"))
     }
 
@@ -104,7 +104,7 @@ impl Target {
     }
 
     /// Which participant it is about.
-    pub(crate) fn participant(&mut self) -> Result<ParticipantName, Problem> {
+    pub(crate) fn take_participant(&mut self) -> Result<ParticipantName, Problem> {
         self.participant.take().ok_or_else(|| invalid("participant", "missing"))
     }
 }

@@ -7,12 +7,12 @@ use ratified_protocol::StoreId;
 
 use super::{new_nonce, open};
 use crate::{
-    backup::fill_after,
+    backup::write_contents_after,
     config::Config,
     migration::{MoveError, Moved, Progress, Step, Tell, copy::verify},
     store::{
-        Contents, EmbeddedStore, Notice, Occupant,
-        postgres::{Owner, PostgresStore, State},
+        EmbeddedStore, MigrationNotice, StoreContents, TargetState,
+        postgres::{Owner, PostgresStore, StoreState},
     },
 };
 
@@ -22,21 +22,21 @@ use crate::{
 /// See [`MoveError`]. The directory stays authoritative until [`Step::GiveUp`].
 pub fn from_dir(config: &Config, tell: &mut Tell<'_>) -> Result<Moved, MoveError> {
     let mut target = open(config)?;
-    let (source, notice) = EmbeddedStore::open_to_leave(&config.data_dir)?;
+    let (source, notice) = EmbeddedStore::open_for_export(&config.data_dir)?;
     if let Some(notice) = notice {
         return resume(&mut target, &source, &notice, tell);
     }
-    tell(Step::Read.begins(0));
+    tell(Step::Read.started(0));
     let mut contents = read(&source)?;
     let from = contents.store.clone();
-    let place = target.place();
+    let place = target.location();
     let nonce = new_nonce();
-    let owner = target.take(|previous| {
+    let owner = target.take_ownership(|previous| {
         if previous.is_some_and(|previous| !is_replaceable(&previous, &from)) {
             return Err(MoveError::Refused(format!("{place} already contains a store; set another postgres_schema")));
         }
         let loads = from.newest_loads().max(previous.map_or(0, |previous| previous.loads)).saturating_add(1);
-        Ok(Owner { store_id: from.cluster_id(), state: State::Importing, loads, nonce })
+        Ok(Owner { store_id: from.cluster_id(), state: StoreState::Importing, loads, nonce })
     })?;
     let moved = StoreId::new(owner.store_id, owner.loads);
     contents.store = moved.clone();
@@ -44,36 +44,36 @@ pub fn from_dir(config: &Config, tell: &mut Tell<'_>) -> Result<Moved, MoveError
     contents.history.push((owner.loads, nonce));
 
     let all = contents.part.records.len() as u64;
-    tell(Step::Write.begins(all));
-    let last_batch = target.start_over()?;
+    tell(Step::Write.started(all));
+    let last_batch = target.discard_log()?;
     let wrote = &mut |done: u64| tell(Progress { step: Step::Write, done: done.min(all), all });
-    fill_after(&mut target, owner.claim(), last_batch, contents.clone(), wrote)?;
-    tell(Step::Compare.begins(all));
-    verify(contents, target.read()?)?;
+    write_contents_after(&mut target, owner.claim(), last_batch, contents.clone(), wrote)?;
+    tell(Step::Compare.started(all));
+    verify(contents, target.read_records()?)?;
 
-    tell(Step::GiveUp.begins(all));
+    tell(Step::GiveUp.started(all));
     let text = format!("its state was moved to {place}; serve it there, with store = \"postgres\"");
-    source.leave(&Notice { text, nonce })?;
-    tell(Step::Enable.begins(all));
-    target.set_state(State::Ready)?;
+    source.mark_moved(&MigrationNotice { text, nonce })?;
+    tell(Step::Enable.started(all));
+    target.set_state(StoreState::Ready)?;
     Ok(Moved { store: moved, records: Some(all) })
 }
 
-fn read(source: &EmbeddedStore) -> Result<Contents, MoveError> {
+fn read(source: &EmbeddedStore) -> Result<StoreContents, MoveError> {
     let mut records = BTreeMap::new();
     source.read(&mut |key, value| {
         records.insert(key.to_vec(), value.to_vec());
         Ok(())
     })?;
-    Ok(Contents::read(records)?)
+    Ok(StoreContents::decode(records)?)
 }
 
 /// Only an unfinished move of this store, or what it left here before its current load, may be overwritten.
 fn is_replaceable(previous: &Owner, from: &StoreId) -> bool {
     let is_obsolete = match previous.state {
-        State::Importing => true,
-        State::Moved => previous.loads <= from.newest_loads(),
-        State::Ready | State::Halted | State::Accepting => false,
+        StoreState::Importing => true,
+        StoreState::Moved => previous.loads <= from.newest_loads(),
+        StoreState::Ready | StoreState::Halted | StoreState::Accepting => false,
     };
     is_obsolete && previous.store_id == from.cluster_id()
 }
@@ -82,18 +82,18 @@ fn is_replaceable(previous: &Owner, from: &StoreId) -> bool {
 fn resume(
     target: &mut PostgresStore,
     source: &EmbeddedStore,
-    notice: &Notice,
+    notice: &MigrationNotice,
     tell: &mut Tell<'_>,
 ) -> Result<Moved, MoveError> {
     let elsewhere = || MoveError::Refused(format!("the store was already moved: {}", notice.text));
-    let owner = target.owner()?.ok_or_else(elsewhere)?;
+    let owner = target.read_owner()?.ok_or_else(elsewhere)?;
     match owner.state {
-        State::Importing if owner.nonce == notice.nonce => {
-            tell(Step::Enable.begins(0));
-            let ready = Owner { state: State::Ready, ..owner };
-            target.take(|previous| if previous == Some(owner) { Ok(ready) } else { Err(elsewhere()) })?;
+        StoreState::Importing if owner.nonce == notice.nonce => {
+            tell(Step::Enable.started(0));
+            let ready = Owner { state: StoreState::Ready, ..owner };
+            target.take_ownership(|previous| if previous == Some(owner) { Ok(ready) } else { Err(elsewhere()) })?;
         }
-        State::Ready if source.occupant()? == Occupant::Store(owner.store_id) => {}
+        StoreState::Ready if source.target_state()? == TargetState::Store(owner.store_id) => {}
         _ => return Err(elsewhere()),
     }
     Ok(Moved { store: StoreId::new(owner.store_id, owner.loads), records: None })

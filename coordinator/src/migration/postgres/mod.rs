@@ -25,7 +25,7 @@ fn new_nonce() -> LoadNonce {
 }
 
 /// The owner of a store that must exist.
-fn existing(owner: Option<Owner>, place: &str) -> Result<Owner, MoveError> {
+fn require_owner(owner: Option<Owner>, place: &str) -> Result<Owner, MoveError> {
     owner.ok_or_else(|| {
         MoveError::Refused(format!("no store exists in {place}; check postgres_url and postgres_schema"))
     })

@@ -37,7 +37,7 @@ impl Condition {
 }
 
 #[derive(Debug)]
-pub(crate) struct Health {
+pub(crate) struct EtcdHealth {
     pub(crate) gateway: Arc<Gateway>,
     /// This coordinator's URL: warnings of all coordinators are shown together.
     url: String,
@@ -53,13 +53,13 @@ struct State {
     conditions: BTreeMap<Condition, String>,
 }
 
-impl Health {
+impl EtcdHealth {
     pub(crate) fn new(gateway: Arc<Gateway>, url: String, lease_ttl: Duration) -> Self {
         Self { gateway, url, lease_ttl, state: Mutex::default() }
     }
 
     /// Records a successful poll of the cluster.
-    pub(crate) fn succeeded(&self) {
+    pub(crate) fn record_success(&self) {
         let mut state = self.lock();
         state.last_contact = Some(Instant::now());
         if state.error.take().is_some() {
@@ -68,12 +68,12 @@ impl Health {
     }
 
     /// Records a failed poll. Returns whether it is the first since the last success.
-    pub(crate) fn failed(&self, error: &impl ToString) -> bool {
+    pub(crate) fn record_failure(&self, error: &impl ToString) -> bool {
         self.lock().error.replace(error.to_string()).is_none()
     }
 
     /// Raises or clears a condition, and logs the change.
-    pub(crate) fn set(&self, condition: Condition, problem: Option<String>) {
+    pub(crate) fn set_condition(&self, condition: Condition, problem: Option<String>) {
         let (kind, conditions) = (condition.label(), &mut self.lock().conditions);
         match problem {
             Some(problem) if conditions.get(&condition) == Some(&problem) => {}
@@ -86,17 +86,17 @@ impl Health {
         }
     }
 
-    pub(crate) fn has(&self, condition: Condition) -> bool {
+    pub(crate) fn has_condition(&self, condition: Condition) -> bool {
         self.lock().conditions.contains_key(&condition)
     }
 
     pub(crate) fn is_up(&self) -> bool {
         let has_connected = self.lock().last_contact.is_some();
-        has_connected && self.unavailable().is_none()
+        has_connected && self.outage().is_none()
     }
 
     /// The reason this coordinator cannot serve. Errors shorter than a lease, such as a leader election, do not count.
-    pub(crate) fn unavailable(&self) -> Option<String> {
+    pub(crate) fn outage(&self) -> Option<String> {
         let state = self.lock();
         let outage = match state.last_contact {
             Some(contact) if contact.elapsed() < self.lease_ttl => None,
@@ -104,12 +104,12 @@ impl Health {
             None => state.error.clone(),
         };
         drop(state);
-        let cause = outage.or_else(|| self.gateway.obstacle())?;
+        let cause = outage.or_else(|| self.gateway.blocked_reason())?;
         Some(format!("etcd is unavailable to the coordinator at {}: {cause}", self.url))
     }
 
     pub(crate) fn warnings(&self) -> Vec<String> {
-        let unavailable = self.unavailable();
+        let unavailable = self.outage();
         unavailable.into_iter().chain(self.lock().conditions.values().cloned()).collect()
     }
 

@@ -20,7 +20,7 @@ use tokio::{sync::Mutex, time::Instant};
 
 use super::{
     EtcdVersion, Login,
-    request_error::{Kind, RequestError},
+    request_error::{RequestError, RequestErrorKind},
     transport::Transport,
     wire::Envelope,
 };
@@ -35,9 +35,9 @@ pub(super) struct Member {
     transport: Arc<Transport>,
     /// Locked during a login, so that concurrent requests share its result.
     login: Mutex<LoginState>,
-    logins: AtomicU64,
+    login_count: AtomicU64,
     /// The cluster ID in the last response; 0 if the last request got none.
-    cluster: AtomicU64,
+    cluster_id: AtomicU64,
 }
 
 #[derive(Debug)]
@@ -60,22 +60,22 @@ struct Session {
 
 /// A successful response.
 pub(super) struct Reply {
-    pub(super) cluster: Option<u64>,
+    pub(super) cluster_id: Option<u64>,
     pub(super) body: Bytes,
 }
 
 impl Member {
     pub(super) fn new(endpoint: Endpoint, transport: Arc<Transport>) -> Self {
         let login = Mutex::new(LoginState::Never);
-        Self { endpoint, transport, login, logins: AtomicU64::new(0), cluster: AtomicU64::new(0) }
+        Self { endpoint, transport, login, login_count: AtomicU64::new(0), cluster_id: AtomicU64::new(0) }
     }
 
-    pub(super) fn cluster(&self) -> Option<u64> {
-        Some(self.cluster.load(Ordering::Relaxed)).filter(|id| *id != 0)
+    pub(super) fn cluster_id(&self) -> Option<u64> {
+        Some(self.cluster_id.load(Ordering::Relaxed)).filter(|id| *id != 0)
     }
 
-    pub(super) fn logins(&self) -> u64 {
-        self.logins.load(Ordering::Relaxed)
+    pub(super) fn login_count(&self) -> u64 {
+        self.login_count.load(Ordering::Relaxed)
     }
 
     /// `None` if the member does not report it.
@@ -110,7 +110,7 @@ impl Member {
             let is_rejected =
                 error.fault.verdict() == Verdict::Login || (session.token.is_none() && error.fault.is_denied());
             // A simple token names a Raft index, and etcd waits until it has reached it. After a restore the request hangs.
-            if is_rejected || (error.kind == Kind::Timeout && session.token.is_some()) {
+            if is_rejected || (error.kind == RequestErrorKind::Timeout && session.token.is_some()) {
                 session.is_expired.store(true, Ordering::Relaxed);
             }
             if !(is_rejected && std::mem::take(&mut may_repeat)) {
@@ -135,7 +135,7 @@ impl Member {
         *state = match &session {
             Ok(session) => LoginState::Succeeded(session.clone()),
             Err(error) => {
-                let backoff = if error.kind == Kind::Setup { LOGIN_BACKOFF } else { Duration::ZERO };
+                let backoff = if error.kind == RequestErrorKind::Setup { LOGIN_BACKOFF } else { Duration::ZERO };
                 LoginState::Failed { error: error.clone(), until: Instant::now() + backoff }
             }
         };
@@ -167,7 +167,7 @@ impl Member {
         let Authenticated { token } = self.parse(&reply.body)?;
         let mut token = HeaderValue::try_from(token).map_err(|error| RequestError::malformed(endpoint, error))?;
         token.set_sensitive(true);
-        self.logins.fetch_add(1, Ordering::Relaxed);
+        self.login_count.fetch_add(1, Ordering::Relaxed);
         Ok(Some(token))
     }
 
@@ -179,7 +179,7 @@ impl Member {
         }
         let failed = |error| {
             // A different etcd may come up at this address.
-            self.cluster.store(0, Ordering::Relaxed);
+            self.cluster_id.store(0, Ordering::Relaxed);
             RequestError::transport(endpoint, error)
         };
         let response = request.header(CONTENT_TYPE, "application/json").body(body).send().await.map_err(failed)?;
@@ -189,10 +189,10 @@ impl Member {
         let Some(envelope) = envelope.filter(|envelope| !envelope.is_error()) else {
             return Err(RequestError::response(endpoint, status.as_u16(), &body));
         };
-        let cluster = envelope.cluster();
+        let cluster = envelope.cluster_id();
         if let Some(cluster) = cluster {
-            self.cluster.store(cluster, Ordering::Relaxed);
+            self.cluster_id.store(cluster, Ordering::Relaxed);
         }
-        Ok(Reply { cluster, body })
+        Ok(Reply { cluster_id: cluster, body })
     }
 }

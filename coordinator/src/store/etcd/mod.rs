@@ -17,7 +17,7 @@ mod wire;
 
 pub(crate) use gateway::MemberStatus;
 pub use gateway::{DbSize, Gateway, GatewayError, GatewayOptions, Login};
-pub(crate) use health::{Condition, Health};
+pub(crate) use health::{Condition, EtcdHealth};
 pub use store::{EtcdOptions, EtcdStore, Seat};
 pub use version::EtcdVersion;
 

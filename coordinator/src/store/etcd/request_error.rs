@@ -5,7 +5,7 @@ use serde_json::Value;
 
 use crate::{
     config::Endpoint,
-    tls::{TlsFailure, causes},
+    tls::{TlsFailure, error_chain},
 };
 
 /// The most characters quoted from a response that is not etcd's JSON.
@@ -16,11 +16,11 @@ const UNAUTHENTICATED: u32 = 16;
 #[derive(Debug, Clone)]
 pub(super) struct RequestError {
     pub(super) fault: Fault,
-    pub(super) kind: Kind,
+    pub(super) kind: RequestErrorKind,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum RequestErrorKind {
     /// It lasts until an operator changes the configuration, here or in etcd.
     Setup,
     Timeout,
@@ -34,38 +34,40 @@ impl From<RequestError> for Fault {
 }
 
 impl RequestError {
-    pub(super) fn unanswered(kind: Kind, problem: String) -> Self {
+    pub(super) fn no_response(kind: RequestErrorKind, problem: String) -> Self {
         Self { fault: Fault::Unanswered(problem), kind }
     }
 
     /// Running coordinators retry this, because the password file may be in the middle of a rotation.
     pub(super) fn credentials(message: String) -> Self {
-        Self { fault: Fault::Error { code: UNAUTHENTICATED, message }, kind: Kind::Setup }
+        Self { fault: Fault::Error { code: UNAUTHENTICATED, message }, kind: RequestErrorKind::Setup }
     }
 
     pub(super) fn malformed(endpoint: &Endpoint, error: impl std::fmt::Display) -> Self {
         let problem = format!("{endpoint}: invalid response ({error}); check that this is an etcd client URL");
-        Self::unanswered(Kind::Other, problem)
+        Self::no_response(RequestErrorKind::Other, problem)
     }
 
     pub(super) fn transport(endpoint: &Endpoint, error: reqwest::Error) -> Self {
         let is_timeout = error.is_timeout();
-        let cause = causes(&error.without_url());
-        let (kind, remedy) = match TlsFailure::of(&cause) {
+        let cause = error_chain(&error.without_url());
+        let (kind, remedy) = match TlsFailure::classify(&cause) {
             Some(TlsFailure::Untrusted) => (
-                Kind::Setup,
+                RequestErrorKind::Setup,
                 "etcd's certificate must be current, name this host and be signed by a CA in etcd_ca_file",
             ),
-            Some(TlsFailure::Rejected) => {
-                (Kind::Setup, "set etcd_cert_file and etcd_key_file to a current client certificate that etcd trusts")
-            }
-            Some(TlsFailure::WrongScheme) => (Kind::Setup, "check http:// or https:// in etcd_endpoints"),
-            None if is_timeout => (Kind::Timeout, "check the network and that etcd has a leader"),
-            None => {
-                (Kind::Other, "check that etcd is running, and the scheme (http or https) and port in etcd_endpoints")
-            }
+            Some(TlsFailure::Rejected) => (
+                RequestErrorKind::Setup,
+                "set etcd_cert_file and etcd_key_file to a current client certificate that etcd trusts",
+            ),
+            Some(TlsFailure::WrongScheme) => (RequestErrorKind::Setup, "check http:// or https:// in etcd_endpoints"),
+            None if is_timeout => (RequestErrorKind::Timeout, "check the network and that etcd has a leader"),
+            None => (
+                RequestErrorKind::Other,
+                "check that etcd is running, and the scheme (http or https) and port in etcd_endpoints",
+            ),
         };
-        Self::unanswered(kind, format!("{endpoint}: {cause}; {remedy}"))
+        Self::no_response(kind, format!("{endpoint}: {cause}; {remedy}"))
     }
 
     /// An error response. Only etcd's own JSON says whether the request was applied.
@@ -77,21 +79,21 @@ impl RequestError {
             } else {
                 ""
             };
-            return Self { fault: Fault::Error { code, message: message + remedy }, kind: Kind::Other };
+            return Self { fault: Fault::Error { code, message: message + remedy }, kind: RequestErrorKind::Other };
         }
         let text: String = String::from_utf8_lossy(body).trim().chars().take(MAX_QUOTED_CHARS).collect();
         let (kind, remedy) = match status {
             400 if text.contains("CommonName") => {
-                (Kind::Setup, "issue etcd_cert_file without a CommonName, and log in with etcd_user")
+                (RequestErrorKind::Setup, "issue etcd_cert_file without a CommonName, and log in with etcd_user")
             }
-            400 if text.contains("HTTPS") => (Kind::Setup, "use https:// in etcd_endpoints"),
+            400 if text.contains("HTTPS") => (RequestErrorKind::Setup, "use https:// in etcd_endpoints"),
             404 => (
-                Kind::Setup,
+                RequestErrorKind::Setup,
                 "no JSON gateway here: use etcd's client URL and start etcd with --enable-grpc-gateway=true",
             ),
-            _ => (Kind::Other, "check etcd and any proxy in front of it"),
+            _ => (RequestErrorKind::Other, "check etcd and any proxy in front of it"),
         };
-        Self::unanswered(kind, format!("{endpoint}: HTTP {status} {text:?}; {remedy}"))
+        Self::no_response(kind, format!("{endpoint}: HTTP {status} {text:?}; {remedy}"))
     }
 }
 
@@ -128,7 +130,7 @@ mod tests {
     fn a_proxy_error_is_retried_and_quoted_on_one_short_line() {
         let error = response(502, &"bad\ngateway".repeat(1000));
         let text = error.fault.to_string();
-        assert_eq!((error.kind, error.fault.verdict()), (Kind::Other, Verdict::Again));
+        assert_eq!((error.kind, error.fault.verdict()), (RequestErrorKind::Other, Verdict::Again));
         assert!(text.contains(r#"HTTP 502 "bad\ngateway"#) && text.len() < 400, "{text}");
     }
 }

@@ -7,7 +7,7 @@ use ring::digest::{Context, SHA256};
 use super::{GatewayError, GatewayOptions};
 use crate::{
     config::Endpoint,
-    secure_file::WRITTEN_IN,
+    secure_file::SETTLE_TIME,
     tls::{TlsFiles, client_config},
 };
 
@@ -31,7 +31,7 @@ impl Transport {
     pub(super) fn reload(&self) -> Result<(), GatewayError> {
         let on_disk = fingerprint(&self.options.tls);
         if on_disk != self.lock().1 {
-            std::thread::sleep(WRITTEN_IN);
+            std::thread::sleep(SETTLE_TIME);
             let rebuilt = build(&self.options)?;
             *self.lock() = rebuilt;
             tracing::info!("reloaded the TLS files for etcd");

@@ -163,7 +163,7 @@ pub(super) struct Envelope {
 }
 
 impl Envelope {
-    pub(super) fn cluster(&self) -> Option<u64> {
+    pub(super) fn cluster_id(&self) -> Option<u64> {
         self.result.as_deref().unwrap_or(self).header.cluster_id.parse().ok()
     }
 

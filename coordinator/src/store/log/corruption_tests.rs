@@ -95,7 +95,7 @@ fn contents(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let mut found = BTreeMap::new();
     for name in ["STORE", "MARK", "log"].map(|name| dir.join(name)) {
         match name.is_dir() {
-            true => found.extend(files::names(&name).unwrap().into_iter().map(|file| {
+            true => found.extend(files::list_names(&name).unwrap().into_iter().map(|file| {
                 let path = name.join(file);
                 (path.clone(), fs::read(&path).unwrap_or_default())
             })),

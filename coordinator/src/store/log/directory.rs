@@ -33,16 +33,16 @@ const FILES: [&str; 6] = [STORE, MARK, LOCK, STORE_UNFINISHED, MOVED, IMPORTING]
 
 /// What is in a data directory.
 #[derive(Debug)]
-pub(super) enum Found {
+pub(super) enum DirContents {
     /// Nothing, or what a start left that ended before anything could be acknowledged.
-    Nothing,
+    Empty,
     /// A store, with the first batch and the path of each segment, in order.
     Store(Identity, Vec<(u64, PathBuf)>),
 }
 
 /// Lists a data directory without `lost+found`, which the root of an empty ext4 volume contains.
-pub(crate) fn entries(dir: &Path) -> Result<Vec<PathBuf>, StoreError> {
-    let mut names = files::names(dir)?;
+pub(crate) fn list_data_dir(dir: &Path) -> Result<Vec<PathBuf>, StoreError> {
+    let mut names = files::list_names(dir)?;
     names.retain(|name| name != Path::new("lost+found") || !dir.join(name).is_dir());
     Ok(names)
 }
@@ -52,8 +52,8 @@ pub(crate) fn entries(dir: &Path) -> Result<Vec<PathBuf>, StoreError> {
 ///
 /// # Errors
 /// [`StoreError::Foreign`], what is no file is named, or the directory cannot be listed.
-pub(super) fn refuse_foreign(dir: &Path) -> Result<(), StoreError> {
-    let names = match entries(dir) {
+pub(super) fn reject_foreign_files(dir: &Path) -> Result<(), StoreError> {
+    let names = match list_data_dir(dir) {
         Err(StoreError::File { source, .. }) if source.kind() == io::ErrorKind::NotFound => return Ok(()),
         // What is not a directory is told by who makes it.
         Err(StoreError::File { source, .. }) if source.kind() == io::ErrorKind::NotADirectory => return Ok(()),
@@ -77,10 +77,10 @@ pub(super) fn refuse_foreign(dir: &Path) -> Result<(), StoreError> {
 ///
 /// # Errors
 /// Something is there that no coordinator has left, or something is not there that must be: it is named.
-pub(super) fn look(dir: &Path) -> Result<Found, StoreError> {
+pub(super) fn inspect(dir: &Path) -> Result<DirContents, StoreError> {
     let store = dir.join(STORE);
     let bytes = match files::read_small(&store) {
-        Err(e) if e.kind() == io::ErrorKind::NotFound => return no_identity(dir).map(|()| Found::Nothing),
+        Err(e) if e.kind() == io::ErrorKind::NotFound => return no_identity(dir).map(|()| DirContents::Empty),
         bytes => bytes.map_err(file_error("read", &store))?,
     };
     let identity = Identity::decode(&bytes).map_err(|problem| damaged(&store, problem))?;
@@ -92,7 +92,7 @@ pub(super) fn look(dir: &Path) -> Result<Found, StoreError> {
         ));
     }
     let mut segments = Vec::new();
-    for name in files::names(&log)? {
+    for name in files::list_names(&log)? {
         let path = log.join(&name);
         match segment::parse_name(&name) {
             Some(first) if path.is_file() => segments.push((first, path)),
@@ -103,7 +103,7 @@ pub(super) fn look(dir: &Path) -> Result<Found, StoreError> {
     if segments.is_empty() {
         return Err(damaged(&log, "no segments found; restore a backup"));
     }
-    Ok(Found::Store(identity, segments))
+    Ok(DirContents::Store(identity, segments))
 }
 
 /// Without an identity there may be nothing but what an interrupted first start leaves.
@@ -113,12 +113,12 @@ fn no_identity(dir: &Path) -> Result<(), StoreError> {
             "the file is missing although a log exists; copy it from an intact copy of this store, or restore a backup";
         damaged(&dir.join(STORE), problem)
     };
-    for name in entries(dir)? {
+    for name in list_data_dir(dir)? {
         match name.to_str() {
             Some(LOCK | STORE_UNFINISHED | IMPORTING | IMPORTING_UNFINISHED) => {}
             Some(LOG) if dir.join(LOG).is_dir() => {
                 let log = dir.join(LOG);
-                for name in files::names(&log)? {
+                for name in files::list_names(&log)? {
                     let is_first = name == Path::new(&segment::file_name(FIRST_BATCH)) && is_unused(&log.join(&name))?;
                     if !is_first && !is_unfinished(&name) {
                         return Err(missing());
@@ -152,7 +152,7 @@ fn damaged(path: &Path, problem: impl Into<String>) -> StoreError {
 mod tests {
     use std::fs;
 
-    use crate::store::{EmbeddedOptions, EmbeddedStore, Occupant, Store as _, StoreError};
+    use crate::store::{EmbeddedOptions, EmbeddedStore, Store as _, StoreError, TargetState};
 
     #[test]
     fn a_volume_with_only_lost_and_found_counts_as_empty() {
@@ -161,7 +161,7 @@ mod tests {
         fs::write(&lost, "a file of that name is foreign").unwrap();
         assert!(matches!(EmbeddedStore::open(options.clone()), Err(StoreError::Foreign { .. })));
         fs::remove_file(&lost).and_then(|()| fs::create_dir(&lost)).unwrap();
-        assert_eq!(EmbeddedStore::open_to_fill(options.clone()).unwrap().1, Occupant::Nobody);
+        assert_eq!(EmbeddedStore::open_for_import(options.clone()).unwrap().1, TargetState::Empty);
         EmbeddedStore::open(options).unwrap().load(&mut |_, _| Ok(())).unwrap();
         assert!(lost.is_dir() && dir.path().join("STORE").is_file());
     }

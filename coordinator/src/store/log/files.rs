@@ -18,7 +18,7 @@ const MAX_SMALL_BYTES: u64 = 64 << 10;
 ///
 /// # Errors
 /// What is in the way, a file or a link that leads nowhere, is "File exists" to the system, which helps nobody.
-pub(super) fn make_dir(dir: &Path) -> io::Result<()> {
+pub(super) fn create_dir(dir: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(DIRECTORY_MODE).create(dir).map_err(|error| match error.kind() {
         io::ErrorKind::AlreadyExists => {
             io::Error::new(error.kind(), "the path exists and is not a directory; move it or change data_dir")
@@ -28,7 +28,7 @@ pub(super) fn make_dir(dir: &Path) -> io::Result<()> {
 }
 
 /// Opens a file to be read and written; made when it is missing, emptied otherwise.
-pub(super) fn make(path: &Path) -> io::Result<File> {
+pub(super) fn create(path: &Path) -> io::Result<File> {
     OpenOptions::new().read(true).write(true).create(true).truncate(true).mode(FILE_MODE).open(path)
 }
 
@@ -48,9 +48,9 @@ pub(super) fn read_small(path: &Path) -> io::Result<Vec<u8>> {
 }
 
 /// Writes a file that is there as a whole or not at all.
-pub(super) fn write_whole(path: &Path, content: &[u8]) -> Result<(), StoreError> {
+pub(super) fn write_atomically(path: &Path, content: &[u8]) -> Result<(), StoreError> {
     let unfinished = path.with_extension("unfinished");
-    let mut file = make(&unfinished).map_err(file_error("create", &unfinished))?;
+    let mut file = create(&unfinished).map_err(file_error("create", &unfinished))?;
     file.write_all(content).and_then(|()| file.sync_all()).map_err(file_error("write", &unfinished))?;
     fs::rename(&unfinished, path).map_err(file_error("rename to", path))?;
     path.parent().map_or(Ok(()), sync_dir)
@@ -68,7 +68,7 @@ pub(super) fn file_error(action: &'static str, path: &Path) -> impl FnOnce(io::E
 }
 
 /// The names in a directory, in order.
-pub(super) fn names(dir: &Path) -> Result<Vec<PathBuf>, StoreError> {
+pub(super) fn list_names(dir: &Path) -> Result<Vec<PathBuf>, StoreError> {
     let entries = fs::read_dir(dir).map_err(file_error("list", dir))?;
     let mut found = Vec::new();
     for entry in entries {

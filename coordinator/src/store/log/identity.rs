@@ -23,7 +23,7 @@ pub(super) struct Identity {
 
 impl Identity {
     /// Draws the identity of a new store.
-    pub(super) fn at_random() -> Self {
+    pub(super) fn random() -> Self {
         Self { cluster_id: Uuid::new_v4(), key: Key::at_random() }
     }
 
@@ -82,7 +82,7 @@ mod tests {
 
     #[test]
     fn a_newer_format_is_named() {
-        let mut bytes = Identity::at_random().encode();
+        let mut bytes = Identity::random().encode();
         bytes[4] = 2;
         let text = "format 2 is not supported (this build reads 1); upgrade ratifyd";
         assert_eq!(Identity::decode(&bytes), Err(text.to_owned()));

@@ -79,8 +79,8 @@ mod tests {
         for name in ["store/keyspaces", WORK] {
             let dir = tempfile::tempdir().unwrap();
             std::fs::create_dir_all(dir.path().join(name)).unwrap();
-            let to_etcd = EmbeddedStore::open_to_leave(dir.path()).unwrap_err();
-            let to_dir = EmbeddedStore::open_to_fill(EmbeddedOptions::new(dir.path())).unwrap_err();
+            let to_etcd = EmbeddedStore::open_for_export(dir.path()).unwrap_err();
+            let to_dir = EmbeddedStore::open_for_import(EmbeddedOptions::new(dir.path())).unwrap_err();
             for error in [to_etcd, to_dir] {
                 assert!(error.to_string().contains(&command(dir.path())), "{error}");
             }

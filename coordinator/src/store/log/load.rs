@@ -17,22 +17,22 @@ use std::{
 };
 
 use super::{
-    Ahead, Closed, Dir, EmbeddedOptions, FIRST_SEGMENT_BYTES, Held, LOG, Log, MARK, Segment,
+    ClosedSegment, Dir, EmbeddedOptions, FIRST_SEGMENT_BYTES, LOG, LockedDir, Log, MARK, Preallocator, Segment,
     chain::Chain,
     directory,
-    directory::{COPY, Found, STORE},
+    directory::{COPY, DirContents, STORE},
     files,
     files::file_error,
     format,
     format::{HEADER_BLOCK, SegmentHeader},
     identity::{FIRST_BATCH, Identity},
     mark,
-    mark::Marker,
-    next_bytes,
+    mark::MarkWriter,
+    next_segment_bytes,
     preallocator::NEXT,
     replay,
-    replay::{End, Position, Problem},
-    replay_map::Map,
+    replay::{Corruption, Position, SegmentEnd},
+    replay_map::ReplayMap,
     segment,
 };
 use crate::store::{StoreError, StoreStatus, Visit};
@@ -40,16 +40,16 @@ use crate::store::{StoreError, StoreStatus, Visit};
 /// Reads a store back, or makes one in an empty directory.
 pub(super) fn load(
     options: &EmbeddedOptions,
-    held: &Held,
+    held: &LockedDir,
     status: Arc<StoreStatus>,
     visit: &mut Visit<'_>,
 ) -> Result<Log, StoreError> {
     let dir = &options.data_dir;
-    let (identity, segments) = match directory::look(dir)? {
-        Found::Store(identity, segments) => (identity, segments),
-        Found::Nothing => make(options)?,
+    let (identity, segments) = match directory::inspect(dir)? {
+        DirContents::Store(identity, segments) => (identity, segments),
+        DirContents::Empty => make(options)?,
     };
-    let log = held.root().dir(LOG).map_err(file_error("open", &dir.join(LOG)))?;
+    let log = held.root().open_dir(LOG).map_err(file_error("open", &dir.join(LOG)))?;
     let (mut read, last) = Read::of(dir, identity, &segments)?;
     let (visited, copied) = thread::scope(|scope| {
         // Taking the records takes as long as copying the segment.
@@ -58,25 +58,25 @@ pub(super) fn load(
         let copied = copying.map(|thread| thread.join().unwrap_or_else(|panicked| resume_unwind(panicked)));
         (visited, copied)
     });
-    if let Err(refused) = visited.and_then(|()| held.check_name()) {
+    if let Err(refused) = visited.and_then(|()| held.check_not_replaced()) {
         let _ = log.remove(COPY);
         return Err(refused);
     }
     if last.end.is_torn {
-        let (segment, at) = (last.path.display(), last.end.at);
+        let (segment, at) = (last.path.display(), last.end.offset);
         tracing::warn!(%segment, at, "discarding a torn tail that was never acknowledged");
     }
     let current = last.settle(&log, copied)?;
     let data_dir = dir.canonicalize().map_err(file_error("resolve", dir))?;
     data_dir.parent().map_or(Ok(()), files::sync_dir)?;
     files::sync_dir(dir)?;
-    let mark = held.root().open_or_make(MARK).map_err(file_error("open", &held.root().path_of(MARK)))?;
-    read.into_log(options, log, current, Marker::new(mark, options.mark_interval), status)
+    let mark = held.root().open_or_create(MARK).map_err(file_error("open", &held.root().path_of(MARK)))?;
+    read.into_log(options, log, current, MarkWriter::new(mark, options.mark_interval), status)
 }
 
 /// Reads a store that nobody serves, and changes nothing.
-pub(super) fn read_copy(dir: &Path, visit: &mut Visit<'_>) -> Result<(), StoreError> {
-    let Found::Store(identity, segments) = directory::look(dir)? else {
+pub(super) fn read_only(dir: &Path, visit: &mut Visit<'_>) -> Result<(), StoreError> {
+    let DirContents::Store(identity, segments) = directory::inspect(dir)? else {
         return Err(StoreError::damaged(dir.display().to_string(), "no store found; check the path"));
     };
     Read::of(dir, identity, &segments)?.0.visit(visit)
@@ -110,32 +110,32 @@ impl Room {
 
 /// Makes a store. `STORE` comes last: what an interrupted start leaves is none yet.
 fn make(options: &EmbeddedOptions) -> Result<(Identity, Vec<(u64, PathBuf)>), StoreError> {
-    let (drawn, log) = (Identity::at_random(), options.data_dir.join(LOG));
+    let (drawn, log) = (Identity::random(), options.data_dir.join(LOG));
     let identity = Identity { cluster_id: options.cluster_id.unwrap_or(drawn.cluster_id), ..drawn };
-    files::make_dir(&log).map_err(file_error("create", &log))?;
+    files::create_dir(&log).map_err(file_error("create", &log))?;
     let (next, first) = (log.join(NEXT), log.join(segment::file_name(FIRST_BATCH)));
     let bytes = FIRST_SEGMENT_BYTES.min(options.segment_bytes);
-    let made = files::make(&next).and_then(|file| segment::allocate(file, bytes, || false));
+    let made = files::create(&next).and_then(|file| segment::allocate(file, bytes, || false));
     let file = made.map_err(file_error("allocate", &next))?;
     let header = SegmentHeader { cluster_id: identity.cluster_id, first: FIRST_BATCH, bytes, chain: Chain::default() };
     let block = format::encode_header(&identity.key, &header);
     file.write_all_at(&block, 0).and_then(|()| file.sync_data()).map_err(file_error("write", &next))?;
     fs::rename(&next, &first).map_err(file_error("rename to", &first))?;
     files::sync_dir(&log)?;
-    files::write_whole(&options.data_dir.join(STORE), &identity.encode())?;
+    files::write_atomically(&options.data_dir.join(STORE), &identity.encode())?;
     let data_dir = options.data_dir.display();
     tracing::info!(%data_dir, store = %identity.cluster_id, "created a new, empty store");
     Ok((identity, vec![(FIRST_BATCH, first)]))
 }
 
-fn check_mark(marked: mark::Found, stored: u64) -> Result<(), StoreError> {
+fn check_mark(marked: mark::Mark, stored: u64) -> Result<(), StoreError> {
     match marked {
-        mark::Found::Batch(marked) if stored < marked => Err(StoreError::Missing { stored, marked }),
-        mark::Found::Unreadable => {
+        mark::Mark::Batch(marked) if stored < marked => Err(StoreError::Missing { stored, marked }),
+        mark::Mark::Unreadable => {
             tracing::warn!("cannot read the MARK file; skipping the check for a truncated log");
             Ok(())
         }
-        mark::Found::Nothing | mark::Found::Batch(_) => Ok(()),
+        mark::Mark::Absent | mark::Mark::Batch(_) => Ok(()),
     }
 }
 
@@ -143,8 +143,8 @@ fn check_mark(marked: mark::Found, stored: u64) -> Result<(), StoreError> {
 struct Read {
     identity: Identity,
     position: Position,
-    closed: Vec<Closed>,
-    map: Map,
+    closed: Vec<ClosedSegment>,
+    map: ReplayMap,
 }
 
 /// The last segment, which is written on.
@@ -152,15 +152,15 @@ struct Last {
     path: PathBuf,
     header: SegmentHeader,
     bytes: Vec<u8>,
-    end: End,
+    end: SegmentEnd,
 }
 
 impl Read {
     /// Replays the segments of a store, and changes nothing.
     fn of(dir: &Path, identity: Identity, segments: &[(u64, PathBuf)]) -> Result<(Self, Last), StoreError> {
-        let mut read = Self { identity, position: Position::default(), closed: Vec::new(), map: Map::default() };
+        let mut read = Self { identity, position: Position::default(), closed: Vec::new(), map: ReplayMap::default() };
         let last = read.segments(segments)?;
-        check_mark(mark::read(&dir.join(MARK)), read.position.number)?;
+        check_mark(mark::read(&dir.join(MARK)), read.position.last_batch)?;
         Ok((read, last))
     }
 
@@ -199,16 +199,16 @@ impl Read {
         let header = self.header(path, first, &bytes)?;
         if let Some(before) = before {
             self.follows(&before, path, &header)?;
-            self.closed.push(Closed { first: before.header.first, used: before.end.at as u64 });
+            self.closed.push(ClosedSegment { first_batch: before.header.first, used_bytes: before.end.offset as u64 });
         } else {
-            self.position.number = first.saturating_sub(1);
+            self.position.last_batch = first.saturating_sub(1);
             self.position.chain = header.chain;
         }
-        let end = self.replay(&bytes).map_err(|problem| damaged(path, problem.at, problem.text))?;
+        let end = self.replay(&bytes).map_err(|problem| damaged(path, problem.offset, problem.description))?;
         Ok(Last { path: path.to_owned(), header, bytes, end })
     }
 
-    fn replay(&mut self, bytes: &[u8]) -> Result<End, Problem> {
+    fn replay(&mut self, bytes: &[u8]) -> Result<SegmentEnd, Corruption> {
         let Self { identity, position, map, .. } = self;
         map.apply(|apply| replay::replay(&identity.key, bytes, position, apply))
     }
@@ -229,11 +229,11 @@ impl Read {
 
     /// Whether a segment continues the one before it. That one has no end if a start or a crash came between.
     fn follows(&self, before: &Last, path: &Path, header: &SegmentHeader) -> Result<(), StoreError> {
-        let expected = self.position.number.saturating_add(1);
+        let expected = self.position.last_batch.saturating_add(1);
         if header.first == expected && header.chain == self.position.chain {
             return Ok(());
         }
-        let at = before.end.at;
+        let at = before.end.offset;
         if !before.end.is_closed {
             let problem = format!("batch {expected} cannot be read, but {} follows", path.display());
             return Err(damaged(&before.path, at, problem));
@@ -246,9 +246,9 @@ impl Read {
 
     fn is_complete(&self, segments: &[(u64, PathBuf)], last: Last) -> Result<Last, StoreError> {
         if last.end.is_closed {
-            return Err(missing(&last.path, self.position.number.saturating_add(1)));
+            return Err(missing(&last.path, self.position.last_batch.saturating_add(1)));
         }
-        let oldest = self.position.oldest.max(FIRST_BATCH);
+        let oldest = self.position.oldest_needed_batch.max(FIRST_BATCH);
         match segments.first() {
             Some((first, path)) if *first > oldest => Err(missing(path, oldest)),
             _ => Ok(last),
@@ -260,11 +260,11 @@ impl Read {
         options: &EmbeddedOptions,
         dir: Dir,
         current: Segment,
-        marker: Marker,
+        marker: MarkWriter,
         status: Arc<StoreStatus>,
     ) -> Result<Log, StoreError> {
         let (dir, max_segment_bytes) = (Arc::new(dir), options.segment_bytes);
-        let ahead = Ahead::start(dir.clone(), status, next_bytes(current.bytes, max_segment_bytes));
+        let ahead = Preallocator::start(dir.clone(), status, next_segment_bytes(current.bytes, max_segment_bytes));
         let ahead = ahead.map_err(file_error("start the thread that allocates segments in", &options.data_dir))?;
         Ok(Log {
             dir,
@@ -272,11 +272,11 @@ impl Read {
             max_segment_bytes,
             current,
             closed: self.closed,
-            ahead,
-            marker,
-            last: self.position.number,
+            preallocator: ahead,
+            mark_writer: marker,
+            last_batch: self.position.last_batch,
             chain: self.position.chain,
-            oldest: self.position.oldest.max(FIRST_BATCH),
+            oldest_needed_batch: self.position.oldest_needed_batch.max(FIRST_BATCH),
             last_synced: None,
             is_synced: true,
             buffer: Vec::new(),
@@ -292,8 +292,8 @@ impl Last {
 
     /// Makes a synced copy of what is valid.
     fn copy(&self, log: &Dir) -> io::Result<File> {
-        let valid = self.bytes.get(..self.end.at).unwrap_or_default();
-        segment::copy(log.make(COPY)?, valid, self.header.bytes)
+        let valid = self.bytes.get(..self.end.offset).unwrap_or_default();
+        segment::copy(log.create(COPY)?, valid, self.header.bytes)
     }
 
     /// Puts the copy in the place of the segment; it is made now if it is not there.
@@ -304,7 +304,12 @@ impl Last {
         let file = copied.unwrap_or_else(|| self.copy(log)).map_err(file_error("write", &log.path_of(COPY)))?;
         log.rename(COPY, &name).map_err(file_error("rename to", &log.path_of(&name)))?;
         log.sync().map_err(file_error("sync", &log.path_of("")))?;
-        Ok(Segment { first: self.header.first, bytes: self.header.bytes, at: self.end.at as u64, file })
+        Ok(Segment {
+            first_batch: self.header.first,
+            bytes: self.header.bytes,
+            write_offset: self.end.offset as u64,
+            file,
+        })
     }
 }
 

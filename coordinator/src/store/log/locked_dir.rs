@@ -30,7 +30,7 @@ impl Dir {
     }
 
     /// A directory in this one.
-    pub(super) fn dir(&self, name: &str) -> io::Result<Self> {
+    pub(super) fn open_dir(&self, name: &str) -> io::Result<Self> {
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
         let file = openat(&self.file, name, flags, Mode::empty())?.into();
         Ok(Self { file, path: self.path.join(name) })
@@ -42,7 +42,7 @@ impl Dir {
     }
 
     /// Opens a file to be read and written; made when it is missing.
-    pub(super) fn open_or_make(&self, name: &str) -> io::Result<File> {
+    pub(super) fn open_or_create(&self, name: &str) -> io::Result<File> {
         self.open_file(name, OFlags::empty())
     }
 
@@ -52,7 +52,7 @@ impl Dir {
     }
 
     /// The same, emptied.
-    pub(super) fn make(&self, name: &str) -> io::Result<File> {
+    pub(super) fn create(&self, name: &str) -> io::Result<File> {
         self.open_file(name, OFlags::TRUNC)
     }
 
@@ -87,12 +87,12 @@ impl Dir {
 }
 
 /// A data directory that this process has taken, for as long as this lives.
-pub(super) struct Held {
+pub(super) struct LockedDir {
     root: Dir,
     lock: File,
 }
 
-impl Drop for Held {
+impl Drop for LockedDir {
     // Closing is not enough: a child that was forked meanwhile, or got the descriptor, holds the same lock.
     fn drop(&mut self) {
         if let Err(e) = self.lock.unlock() {
@@ -101,15 +101,15 @@ impl Drop for Held {
     }
 }
 
-impl Held {
+impl LockedDir {
     /// Takes a directory for this process.
     ///
     /// # Errors
     /// Another process has it, or its lock cannot be made.
-    pub(super) fn take(dir: &Path) -> Result<Self, StoreError> {
+    pub(super) fn acquire(dir: &Path) -> Result<Self, StoreError> {
         let root = Dir::open(dir).map_err(file_error("open", dir))?;
         let path = root.path_of(LOCK);
-        let lock = root.open_or_make(LOCK).map_err(file_error("open", &path))?;
+        let lock = root.open_or_create(LOCK).map_err(file_error("open", &path))?;
         match lock.try_lock() {
             Ok(()) => Ok(Self { root, lock }),
             Err(TryLockError::WouldBlock) => Err(StoreError::Locked { path: dir.to_owned() }),
@@ -126,7 +126,7 @@ impl Held {
     ///
     /// # Errors
     /// [`StoreError::Refused`] if another one has.
-    pub(super) fn check_name(&self) -> Result<(), StoreError> {
+    pub(super) fn check_not_replaced(&self) -> Result<(), StoreError> {
         let path = &self.root.path;
         let named = std::fs::metadata(path).map_err(file_error("inspect", path))?;
         let held = self.root.file.metadata().map_err(file_error("inspect", path))?;
@@ -151,12 +151,12 @@ mod tests {
     #[test]
     fn a_lock_ends_with_its_store_whoever_else_has_the_file_open() {
         let dir = tempfile::tempdir().unwrap();
-        let held = Held::take(dir.path()).unwrap();
+        let held = LockedDir::acquire(dir.path()).unwrap();
         let copy = held.lock.try_clone().unwrap();
         let mut child = Command::new("cat").stdin(Stdio::piped()).stdout(copy.try_clone().unwrap()).spawn().unwrap();
-        assert!(matches!(Held::take(dir.path()), Err(StoreError::Locked { .. })));
+        assert!(matches!(LockedDir::acquire(dir.path()), Err(StoreError::Locked { .. })));
         drop(held);
-        drop(Held::take(dir.path()).unwrap());
+        drop(LockedDir::acquire(dir.path()).unwrap());
         assert!(child.try_wait().unwrap().is_none(), "the child lives, with the descriptor");
         drop(child.stdin.take());
         assert!(child.wait().unwrap().success());
@@ -168,15 +168,15 @@ mod tests {
         let place = tempfile::tempdir().unwrap();
         let (name, moved) = (place.path().join("data"), place.path().join("moved"));
         fs::create_dir(&name).unwrap();
-        let held = Held::take(&name).unwrap();
-        assert!(held.check_name().is_ok());
+        let held = LockedDir::acquire(&name).unwrap();
+        assert!(held.check_not_replaced().is_ok());
         fs::rename(&name, &moved).unwrap();
         fs::create_dir(&name).unwrap();
-        let refused = held.check_name().unwrap_err().to_string();
+        let refused = held.check_not_replaced().unwrap_err().to_string();
         let problem =
             format!("{} was replaced by another directory while loading; restart the coordinator", name.display());
         assert_eq!(refused, format!("the load was rejected: {problem}"));
-        held.root().make("a").unwrap();
+        held.root().create("a").unwrap();
         held.root().rename("a", "b").unwrap();
         assert!(moved.join("b").exists() && fs::read_dir(&name).unwrap().next().is_none());
     }

@@ -15,9 +15,9 @@ const LENGTH: usize = 16;
 
 /// What was found in the mark file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Found {
+pub(super) enum Mark {
     /// There is no file, or nothing was ever written to it.
-    Nothing,
+    Absent,
     /// The file is not what was written; worth a warning.
     Unreadable,
     /// The batch.
@@ -25,13 +25,13 @@ pub(super) enum Found {
 }
 
 /// Reads the mark.
-pub(super) fn read(path: &Path) -> Found {
+pub(super) fn read(path: &Path) -> Mark {
     let mut bytes = Vec::new();
     match File::open(path).and_then(|f| f.take(LENGTH as u64 + 1).read_to_end(&mut bytes)) {
-        Err(e) if e.kind() == io::ErrorKind::NotFound => Found::Nothing,
-        Err(_) => Found::Unreadable,
-        Ok(0) => Found::Nothing,
-        Ok(_) => decode(&bytes).map_or(Found::Unreadable, Found::Batch),
+        Err(e) if e.kind() == io::ErrorKind::NotFound => Mark::Absent,
+        Err(_) => Mark::Unreadable,
+        Ok(0) => Mark::Absent,
+        Ok(_) => decode(&bytes).map_or(Mark::Unreadable, Mark::Batch),
     }
 }
 
@@ -54,31 +54,31 @@ fn decode(bytes: &[u8]) -> Option<u64> {
 
 /// Writes the mark, not more often than once an interval.
 #[derive(Debug)]
-pub(super) struct Marker {
+pub(super) struct MarkWriter {
     file: File,
     interval: Duration,
     last: Option<Instant>,
 }
 
-impl Marker {
+impl MarkWriter {
     /// Of a file that is open.
     pub(super) const fn new(file: File, interval: Duration) -> Self {
         Self { file, interval, last: None }
     }
 
     /// Notes that this batch has been synced, unless something was noted a moment ago.
-    pub(super) fn note(&mut self, batch: u64) -> io::Result<()> {
+    pub(super) fn write_if_due(&mut self, batch: u64) -> io::Result<()> {
         let now = Instant::now();
         if self.last.is_some_and(|last| now.duration_since(last) < self.interval) {
             return Ok(());
         }
-        self.note_now(batch)?;
+        self.write_now(batch)?;
         self.last = Some(now);
         Ok(())
     }
 
     /// Notes that this batch has been synced.
-    pub(super) fn note_now(&mut self, batch: u64) -> io::Result<()> {
+    pub(super) fn write_now(&mut self, batch: u64) -> io::Result<()> {
         self.file.seek(SeekFrom::Start(0))?;
         self.file.write_all(&encode(batch))
     }
@@ -105,14 +105,14 @@ mod tests {
     fn a_mark_is_written_in_place_and_not_more_often_than_allowed() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("MARK");
-        assert_eq!(read(&path), Found::Nothing);
-        let mut marker = Marker::new(files::make(&path).unwrap(), Duration::from_secs(3600));
-        marker.note(7).unwrap();
-        marker.note(8).unwrap();
-        assert_eq!(read(&path), Found::Batch(7));
-        marker.note_now(9).unwrap();
-        assert_eq!(read(&path), Found::Batch(9));
+        assert_eq!(read(&path), Mark::Absent);
+        let mut marker = MarkWriter::new(files::create(&path).unwrap(), Duration::from_secs(3600));
+        marker.write_if_due(7).unwrap();
+        marker.write_if_due(8).unwrap();
+        assert_eq!(read(&path), Mark::Batch(7));
+        marker.write_now(9).unwrap();
+        assert_eq!(read(&path), Mark::Batch(9));
         std::fs::write(&path, b"RMK1").unwrap();
-        assert_eq!(read(&path), Found::Unreadable);
+        assert_eq!(read(&path), Mark::Unreadable);
     }
 }

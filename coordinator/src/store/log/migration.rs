@@ -9,7 +9,7 @@ use uuid::Uuid;
 
 use super::{
     EmbeddedOptions, EmbeddedStore,
-    directory::{self, Found, LOG, MARK, STORE},
+    directory::{self, DirContents, LOG, MARK, STORE},
     files::{self, file_error},
     identity::Identity,
     legacy, load,
@@ -28,7 +28,7 @@ const UNFINISHED: &str =
 
 /// What keeps coordinators out.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Notice {
+pub(crate) struct MigrationNotice {
     /// Why, and what to do.
     pub(crate) text: String,
     /// What the move has drawn.
@@ -37,16 +37,16 @@ pub(crate) struct Notice {
 
 /// What is in a data directory that a store would be moved to.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Occupant {
+pub(crate) enum TargetState {
     /// Nothing.
-    Nobody,
+    Empty,
     /// What a move that has not ended has left: what that one has drawn, and of which store it is, if it came so far.
-    Unfinished(LoadNonce, Option<Uuid>),
+    UnfinishedImport(LoadNonce, Option<Uuid>),
     /// A store.
     Store(Uuid),
 }
 
-impl Notice {
+impl MigrationNotice {
     fn read(path: &Path) -> Result<Option<Self>, StoreError> {
         let content = match files::read_small(path) {
             Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -68,21 +68,21 @@ impl Notice {
     }
 
     fn write(&self, path: &Path) -> Result<(), StoreError> {
-        files::write_whole(path, format!("{}\n{}\n", self.text, self.nonce).as_bytes())
+        files::write_atomically(path, format!("{}\n{}\n", self.text, self.nonce).as_bytes())
     }
 }
 
 /// Refuses a store that must not be served.
-pub(super) fn refuse(dir: &Path) -> Result<(), StoreError> {
-    refuse_unfinished(dir)?;
-    match Notice::read(&dir.join(MOVED))? {
-        Some(Notice { text: notice, .. }) => Err(StoreError::Moved { path: dir.to_owned(), notice }),
+pub(super) fn reject_moved_or_importing(dir: &Path) -> Result<(), StoreError> {
+    reject_unfinished_import(dir)?;
+    match MigrationNotice::read(&dir.join(MOVED))? {
+        Some(MigrationNotice { text: notice, .. }) => Err(StoreError::Moved { path: dir.to_owned(), notice }),
         None => Ok(()),
     }
 }
 
 /// Refuses a store that may not be whole.
-pub(super) fn refuse_unfinished(dir: &Path) -> Result<(), StoreError> {
+pub(super) fn reject_unfinished_import(dir: &Path) -> Result<(), StoreError> {
     let path = dir.join(IMPORTING);
     match path.try_exists().map_err(file_error("inspect", &path))? {
         true => Err(StoreError::Moved { path: dir.to_owned(), notice: UNFINISHED.to_owned() }),
@@ -96,7 +96,7 @@ impl EmbeddedStore {
     ///
     /// # Errors
     /// There is none, a coordinator serves it, or it is half moved there itself.
-    pub(crate) fn open_to_leave(dir: &Path) -> Result<(Self, Option<Notice>), StoreError> {
+    pub(crate) fn open_for_export(dir: &Path) -> Result<(Self, Option<MigrationNotice>), StoreError> {
         legacy::ensure_migrated(dir)?;
         let path = dir.join(STORE);
         if !path.try_exists().map_err(file_error("inspect", &path))? {
@@ -105,9 +105,9 @@ impl EmbeddedStore {
                 "no store found; set data_dir to the store's directory",
             ));
         }
-        let store = Self::take(EmbeddedOptions::new(dir))?;
-        refuse_unfinished(dir)?;
-        let notice = Notice::read(&dir.join(MOVED))?;
+        let store = Self::lock(EmbeddedOptions::new(dir))?;
+        reject_unfinished_import(dir)?;
+        let notice = MigrationNotice::read(&dir.join(MOVED))?;
         Ok((store, notice))
     }
 
@@ -116,15 +116,15 @@ impl EmbeddedStore {
     /// # Errors
     /// What would keep a coordinator from starting there.
     pub(crate) fn read(&self, visit: &mut Visit<'_>) -> Result<(), StoreError> {
-        load::read_copy(&self.options.data_dir, visit)
+        load::read_only(&self.options.data_dir, visit)
     }
 
     /// Says for ever that the store lives elsewhere.
     ///
     /// # Errors
     /// Whether it is said is unknown.
-    pub(crate) fn leave(&self, notice: &Notice) -> Result<(), StoreError> {
-        self.held.check_name()?;
+    pub(crate) fn mark_moved(&self, notice: &MigrationNotice) -> Result<(), StoreError> {
+        self.locked_dir.check_not_replaced()?;
         notice.write(&self.options.data_dir.join(MOVED))
     }
 
@@ -132,9 +132,9 @@ impl EmbeddedStore {
     ///
     /// # Errors
     /// It is somebody else's, or a coordinator serves it.
-    pub(crate) fn open_to_fill(options: EmbeddedOptions) -> Result<(Self, Occupant), StoreError> {
-        let store = Self::take(options)?;
-        let occupant = store.occupant()?;
+    pub(crate) fn open_for_import(options: EmbeddedOptions) -> Result<(Self, TargetState), StoreError> {
+        let store = Self::lock(options)?;
+        let occupant = store.target_state()?;
         Ok((store, occupant))
     }
 
@@ -142,15 +142,15 @@ impl EmbeddedStore {
     ///
     /// # Errors
     /// Something is there that no coordinator has left, or something is not there that must be.
-    pub(crate) fn occupant(&self) -> Result<Occupant, StoreError> {
+    pub(crate) fn target_state(&self) -> Result<TargetState, StoreError> {
         let dir = &self.options.data_dir;
-        if let Some(notice) = Notice::read(&dir.join(IMPORTING))? {
+        if let Some(notice) = MigrationNotice::read(&dir.join(IMPORTING))? {
             let identity = files::read_small(&dir.join(STORE)).ok().and_then(|bytes| Identity::decode(&bytes).ok());
-            return Ok(Occupant::Unfinished(notice.nonce, identity.map(|identity| identity.cluster_id)));
+            return Ok(TargetState::UnfinishedImport(notice.nonce, identity.map(|identity| identity.cluster_id)));
         }
-        Ok(match directory::look(dir)? {
-            Found::Nothing => Occupant::Nobody,
-            Found::Store(identity, _) => Occupant::Store(identity.cluster_id),
+        Ok(match directory::inspect(dir)? {
+            DirContents::Empty => TargetState::Empty,
+            DirContents::Store(identity, _) => TargetState::Store(identity.cluster_id),
         })
     }
 
@@ -159,10 +159,11 @@ impl EmbeddedStore {
     ///
     /// # Errors
     /// The disk refuses.
-    pub(crate) fn begin_to_fill(&self, nonce: LoadNonce) -> Result<(), StoreError> {
+    pub(crate) fn begin_import(&self, nonce: LoadNonce) -> Result<(), StoreError> {
         let dir = &self.options.data_dir;
-        Notice { text: UNFINISHED.to_owned(), nonce }.write(&dir.join(IMPORTING))?;
-        for name in files::names(dir)?.into_iter().filter(|name| [STORE, MARK].map(Path::new).contains(&name.as_path()))
+        MigrationNotice { text: UNFINISHED.to_owned(), nonce }.write(&dir.join(IMPORTING))?;
+        for name in
+            files::list_names(dir)?.into_iter().filter(|name| [STORE, MARK].map(Path::new).contains(&name.as_path()))
         {
             let path = dir.join(name);
             fs::remove_file(&path).map_err(file_error("remove", &path))?;
@@ -178,8 +179,8 @@ impl EmbeddedStore {
     ///
     /// # Errors
     /// Whether they may is unknown.
-    pub(crate) fn end_to_fill(&self) -> Result<(), StoreError> {
-        let root = self.held.root();
+    pub(crate) fn finish_import(&self) -> Result<(), StoreError> {
+        let root = self.locked_dir.root();
         let ended = root.remove(IMPORTING).and_then(|()| root.sync());
         ended.map_err(file_error("remove", &root.path_of(IMPORTING)))
     }
@@ -224,10 +225,10 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         let read = |added: &str| {
             fs::write(&file, format!("moved\n{added}{}\n", nonce(5))).unwrap();
-            Notice::read(file.path())
+            MigrationNotice::read(file.path())
         };
         for added in ["", "reason=maintenance\n", "version=1\n"] {
-            assert_eq!(read(added).unwrap(), Some(Notice { text: "moved".to_owned(), nonce: nonce(5) }));
+            assert_eq!(read(added).unwrap(), Some(MigrationNotice { text: "moved".to_owned(), nonce: nonce(5) }));
         }
         assert!(read("version=2\n").unwrap_err().to_string().contains("version \"2\" is not supported"));
     }
@@ -236,16 +237,16 @@ mod tests {
     fn what_was_moved_away_is_read_and_never_served_again() {
         let dir = tempfile::tempdir().unwrap();
         let data = dir.path().join("data");
-        assert!(EmbeddedStore::open_to_leave(&data).unwrap_err().to_string().contains("no store found"));
+        assert!(EmbeddedStore::open_for_export(&data).unwrap_err().to_string().contains("no store found"));
         assert!(!data.exists());
         filled(&mut EmbeddedStore::open(EmbeddedOptions::new(&data)).unwrap(), 7);
-        let (store, notice) = EmbeddedStore::open_to_leave(&data).unwrap();
+        let (store, notice) = EmbeddedStore::open_for_export(&data).unwrap();
         assert_eq!((notice, content(&store)), (None, BTreeMap::from([(vec![1], vec![7])])));
-        let notice = Notice { text: "It is in etcd.".to_owned(), nonce: nonce(5) };
-        store.leave(&notice).unwrap();
+        let notice = MigrationNotice { text: "It is in etcd.".to_owned(), nonce: nonce(5) };
+        store.mark_moved(&notice).unwrap();
         drop(store);
         assert_eq!(refusal(&data), format!("{} must not be served: It is in etcd.", data.display()));
-        assert_eq!(EmbeddedStore::open_to_leave(&data).unwrap().1, Some(notice));
+        assert_eq!(EmbeddedStore::open_for_export(&data).unwrap().1, Some(notice));
     }
 
     #[test]
@@ -254,21 +255,21 @@ mod tests {
         let data = dir.path().join("data");
         let mut options = EmbeddedOptions::new(&data);
         options.cluster_id = Some(Uuid::from_u128(9));
-        let (mut store, occupant) = EmbeddedStore::open_to_fill(options.clone()).unwrap();
-        assert_eq!(occupant, Occupant::Nobody);
-        store.begin_to_fill(nonce(1)).unwrap();
+        let (mut store, occupant) = EmbeddedStore::open_for_import(options.clone()).unwrap();
+        assert_eq!(occupant, TargetState::Empty);
+        store.begin_import(nonce(1)).unwrap();
         filled(&mut store, 1);
         drop(store);
         assert_eq!(refusal(&data), format!("{} must not be served: {UNFINISHED}", data.display()));
         assert!(EmbeddedStore::read_copy(&data, &mut |_, _| Ok(())).is_err(), "nor is it a copy");
 
-        let (mut store, occupant) = EmbeddedStore::open_to_fill(options.clone()).unwrap();
-        assert_eq!(occupant, Occupant::Unfinished(nonce(1), Some(Uuid::from_u128(9))));
-        store.begin_to_fill(nonce(2)).unwrap();
+        let (mut store, occupant) = EmbeddedStore::open_for_import(options.clone()).unwrap();
+        assert_eq!(occupant, TargetState::UnfinishedImport(nonce(1), Some(Uuid::from_u128(9))));
+        store.begin_import(nonce(2)).unwrap();
         filled(&mut store, 2);
-        store.end_to_fill().unwrap();
+        store.finish_import().unwrap();
         drop(store);
-        assert_eq!(EmbeddedStore::open_to_fill(options).unwrap().1, Occupant::Store(Uuid::from_u128(9)));
+        assert_eq!(EmbeddedStore::open_for_import(options).unwrap().1, TargetState::Store(Uuid::from_u128(9)));
         assert_eq!(
             content(&EmbeddedStore::open(EmbeddedOptions::new(&data)).unwrap()),
             BTreeMap::from([(vec![1], vec![2])])

@@ -68,14 +68,14 @@ use self::{
     files::file_error,
     format::{HEADER_BLOCK, Place, SECTOR, SegmentHeader},
     identity::Identity,
-    locked_dir::{Dir, Held},
-    mark::Marker,
-    preallocator::Ahead,
+    locked_dir::{Dir, LockedDir},
+    mark::MarkWriter,
+    preallocator::Preallocator,
     segment::Segment,
 };
 pub(crate) use self::{
-    directory::entries,
-    migration::{Notice, Occupant},
+    directory::list_data_dir,
+    migration::{MigrationNotice, TargetState},
 };
 use super::{Batch, BatchLimits, Claim, Frozen, Store, StoreError, StoreStatus, Visit};
 
@@ -122,7 +122,7 @@ pub struct EmbeddedStore {
     status: Arc<StoreStatus>,
     log: Option<Log>,
     // Declared last: the directory is free only when everything else is closed.
-    held: Held,
+    locked_dir: LockedDir,
 }
 
 /// A log that was loaded.
@@ -133,13 +133,13 @@ struct Log {
     max_segment_bytes: u64,
     current: Segment,
     /// The segments before the current one, oldest first.
-    closed: Vec<Closed>,
-    ahead: Ahead,
-    marker: Marker,
+    closed: Vec<ClosedSegment>,
+    preallocator: Preallocator,
+    mark_writer: MarkWriter,
     /// The last batch that was written, and the chain behind it.
-    last: u64,
+    last_batch: u64,
     chain: Chain,
-    oldest: u64,
+    oldest_needed_batch: u64,
     last_synced: Option<u64>,
     /// Whether what was written last was synced.
     is_synced: bool,
@@ -149,10 +149,10 @@ struct Log {
 
 /// A segment that is not written to any more.
 #[derive(Debug, Clone)]
-struct Closed {
-    first: u64,
+struct ClosedSegment {
+    first_batch: u64,
     /// How many of its bytes are in use.
-    used: u64,
+    used_bytes: u64,
 }
 
 impl std::fmt::Debug for EmbeddedStore {
@@ -168,19 +168,19 @@ impl EmbeddedStore {
     /// [`StoreError::Locked`] if it is in use, [`StoreError::Foreign`] if it holds unrelated files,
     /// [`StoreError::Moved`] if its store was moved, is being moved or needs migration, or an I/O error.
     pub fn open(options: EmbeddedOptions) -> Result<Self, StoreError> {
-        let store = Self::take(options)?;
-        migration::refuse(&store.options.data_dir)?;
+        let store = Self::lock(options)?;
+        migration::reject_moved_or_importing(&store.options.data_dir)?;
         Ok(store)
     }
 
     /// The same, whatever notice is there.
-    fn take(options: EmbeddedOptions) -> Result<Self, StoreError> {
+    fn lock(options: EmbeddedOptions) -> Result<Self, StoreError> {
         let dir = &options.data_dir;
         legacy::ensure_migrated(dir)?;
-        directory::refuse_foreign(dir)?;
-        files::make_dir(dir).map_err(file_error("create the data directory", dir))?;
-        let held = Held::take(dir)?;
-        Ok(Self { options, status: Arc::default(), log: None, held })
+        directory::reject_foreign_files(dir)?;
+        files::create_dir(dir).map_err(file_error("create the data directory", dir))?;
+        let held = LockedDir::acquire(dir)?;
+        Ok(Self { options, status: Arc::default(), log: None, locked_dir: held })
     }
 
     fn loaded(&mut self, action: &'static str) -> Result<&mut Log, StoreError> {
@@ -195,36 +195,41 @@ impl Log {
 
     /// The first batch of the segment that holds this one.
     fn segment_of(&self, batch: u64) -> u64 {
-        let closed = self.closed.iter().map(|segment| segment.first);
-        closed.chain([self.current.first]).take_while(|first| *first <= batch).last().unwrap_or(self.oldest)
+        let closed = self.closed.iter().map(|segment| segment.first_batch);
+        closed
+            .chain([self.current.first_batch])
+            .take_while(|first| *first <= batch)
+            .last()
+            .unwrap_or(self.oldest_needed_batch)
     }
 
     fn append(&mut self, batch: &Batch) -> Result<(), StoreError> {
-        if self.last.checked_add(1) != Some(batch.number) {
-            let problem = format!("batch {} does not follow batch {}", batch.number, self.last);
+        if self.last_batch.checked_add(1) != Some(batch.number) {
+            let problem = format!("batch {} does not follow batch {}", batch.number, self.last_batch);
             return Err(StoreError::refused("write", problem));
         }
         let bytes = format::encoded_bytes(batch);
-        if self.current.room() < (bytes + SECTOR) as u64 {
+        if self.current.free_bytes() < (bytes + SECTOR) as u64 {
             self.begin_segment(batch.number, bytes)?;
         }
-        self.oldest = batch.rewritten_since.map_or(self.oldest, |since| self.segment_of(since));
-        let place = Place { number: batch.number, oldest: self.oldest, before: self.chain };
+        self.oldest_needed_batch =
+            batch.rewritten_since.map_or(self.oldest_needed_batch, |since| self.segment_of(since));
+        let place = Place { number: batch.number, oldest: self.oldest_needed_batch, before: self.chain };
         let mut buffer = std::mem::take(&mut self.buffer);
         self.chain = format::encode_batch(self.key(), &place, &batch.changes, &mut buffer);
         self.current.append(&buffer).map_err(|e| StoreError::indeterminate("write", e))?;
         self.buffer = buffer;
-        (self.last, self.is_synced) = (batch.number, false);
+        (self.last_batch, self.is_synced) = (batch.number, false);
         Ok(())
     }
 
     /// Ends the current segment and takes the one that was made ahead, or makes one that this batch fits into.
     fn begin_segment(&mut self, first: u64, batch_bytes: usize) -> Result<(), StoreError> {
-        let least = segment::least_bytes(batch_bytes);
+        let least = segment::min_bytes_for(batch_bytes);
         let next = self.dir.path_of(preallocator::NEXT);
-        let mut ready = self.ahead.take().map_err(file_error("allocate", &next))?;
+        let mut ready = self.preallocator.take().map_err(file_error("allocate", &next))?;
         if ready.bytes < least {
-            let made = self.dir.make(preallocator::NEXT).and_then(|file| segment::allocate(file, least, || false));
+            let made = self.dir.create(preallocator::NEXT).and_then(|file| segment::allocate(file, least, || false));
             ready.file = made.map_err(file_error("allocate", &next))?;
             ready.bytes = least;
         }
@@ -232,27 +237,27 @@ impl Log {
         let header =
             SegmentHeader { cluster_id: self.identity.cluster_id, first, bytes: ready.bytes, chain: self.chain };
         let block = format::encode_header(self.key(), &header);
-        let mut begun = Segment { first, bytes: ready.bytes, at: 0, file: ready.file };
+        let mut begun = Segment { first_batch: first, bytes: ready.bytes, write_offset: 0, file: ready.file };
         let failed = |e: io::Error| StoreError::indeterminate("beginning a segment", e);
         begun.append(&block).and_then(|()| begun.file.sync_data()).map_err(failed)?;
         self.dir.rename(preallocator::NEXT, &name).map_err(failed)?;
         self.dir.sync().map_err(failed)?;
         // Only now: an end without a successor means that one is missing.
-        let place = Place { number: first, oldest: self.oldest, before: self.chain };
+        let place = Place { number: first, oldest: self.oldest_needed_batch, before: self.chain };
         let mut end = Vec::new();
         format::encode_end(self.key(), &place, &mut end);
         self.current.append(&end).and_then(|()| self.current.file.sync_data()).map_err(failed)?;
         let ended = std::mem::replace(&mut self.current, begun);
-        self.closed.push(Closed { first: ended.first, used: ended.at });
-        self.ahead.want(next_bytes(self.current.bytes, self.max_segment_bytes));
+        self.closed.push(ClosedSegment { first_batch: ended.first_batch, used_bytes: ended.write_offset });
+        self.preallocator.request(next_segment_bytes(self.current.bytes, self.max_segment_bytes));
         Ok(())
     }
 
     fn sync(&mut self) -> Result<(), StoreError> {
         self.current.sync().map_err(|e| StoreError::indeterminate("sync", e))?;
-        (self.last_synced, self.is_synced) = (Some(self.last), true);
+        (self.last_synced, self.is_synced) = (Some(self.last_batch), true);
         // The mark only ever lags, so that failing to write it loses nothing.
-        if let Err(e) = self.marker.note(self.last) {
+        if let Err(e) = self.mark_writer.write_if_due(self.last_batch) {
             tracing::warn!(error = %e, "cannot write the MARK file; check the disk");
         }
         self.remove_old();
@@ -261,28 +266,30 @@ impl Log {
 
     /// Gives up what the last synced batch says is not needed.
     fn remove_old(&mut self) {
-        let count = self.closed.iter().take_while(|segment| segment.first < self.oldest).count();
+        let count = self.closed.iter().take_while(|segment| segment.first_batch < self.oldest_needed_batch).count();
         if count > 0 {
-            self.ahead.remove(self.closed.drain(..count).map(|segment| segment::file_name(segment.first)).collect());
+            self.preallocator.remove_segments(
+                self.closed.drain(..count).map(|segment| segment::file_name(segment.first_batch)).collect(),
+            );
         }
     }
 
     /// Tells how long the log is; what is closed goes with the next round.
-    fn report(&self, status: &StoreStatus) {
-        let closed = self.closed.iter().map(|segment| segment.used).sum::<u64>();
-        status.set_log_bytes(closed.saturating_add(self.current.at), closed);
+    fn report_size(&self, status: &StoreStatus) {
+        let closed = self.closed.iter().map(|segment| segment.used_bytes).sum::<u64>();
+        status.set_log_bytes(closed.saturating_add(self.current.write_offset), closed);
     }
 }
 
 /// How long the segment behind one of this length is.
-fn next_bytes(bytes: u64, max_bytes: u64) -> u64 {
+fn next_segment_bytes(bytes: u64, max_bytes: u64) -> u64 {
     bytes.saturating_mul(2).clamp(FIRST_SEGMENT_BYTES.min(max_bytes), max_bytes.max(HEADER_BLOCK as u64))
 }
 
 impl Drop for Log {
     fn drop(&mut self) {
         if let Some(batch) = self.last_synced
-            && let Err(e) = self.marker.note_now(batch)
+            && let Err(e) = self.mark_writer.write_now(batch)
         {
             tracing::warn!(error = %e, "cannot write the MARK file; check the disk");
         }
@@ -303,8 +310,8 @@ impl Store for EmbeddedStore {
     }
 
     fn load(&mut self, visit: &mut Visit<'_>) -> Result<(), StoreError> {
-        let log = load::load(&self.options, &self.held, self.status.clone(), visit)?;
-        log.report(&self.status);
+        let log = load::load(&self.options, &self.locked_dir, self.status.clone(), visit)?;
+        log.report_size(&self.status);
         self.status.set_slack_bytes(self.options.segment_bytes);
         self.log = Some(log);
         Ok(())
@@ -316,14 +323,14 @@ impl Store for EmbeddedStore {
     }
 
     fn freeze(&mut self) -> Result<Box<dyn Frozen>, StoreError> {
-        Ok(Box::new(self.loaded("a backup")?.freeze()?))
+        Ok(Box::new(self.loaded("a backup")?.snapshot()?))
     }
 
     fn sync(&mut self) -> Result<(), StoreError> {
         let status = self.status.clone();
         let log = self.loaded("sync")?;
         log.sync()?;
-        log.report(&status);
+        log.report_size(&status);
         Ok(())
     }
 }

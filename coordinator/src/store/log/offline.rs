@@ -23,8 +23,8 @@ impl EmbeddedStore {
     pub fn read_copy(dir: &Path, visit: &mut Visit<'_>) -> Result<(), StoreError> {
         legacy::ensure_migrated(dir)?;
         let _locked = lock_shared(dir)?;
-        migration::refuse_unfinished(dir)?;
-        load::read_copy(dir, visit)
+        migration::reject_unfinished_import(dir)?;
+        load::read_only(dir, visit)
     }
 
     /// Puts the store of a directory that nobody serves in the one above it, which has none. A crash leaves either no store
@@ -32,7 +32,7 @@ impl EmbeddedStore {
     ///
     /// # Errors
     /// The disk failed: what is there is no store, and has to be removed.
-    pub(crate) fn move_up(dir: &Path, above: &Path) -> Result<(), StoreError> {
+    pub(crate) fn move_to_parent(dir: &Path, above: &Path) -> Result<(), StoreError> {
         let move_up = |name: &str| {
             let (from, to) = (dir.join(name), above.join(name));
             fs::rename(&from, &to).map_err(file_error("rename to", &to))

@@ -18,7 +18,7 @@ const RETRY: Duration = Duration::from_secs(1);
 
 /// A segment made ahead, and how long it is.
 #[derive(Debug)]
-pub(super) struct Ready {
+pub(super) struct PreallocatedSegment {
     pub(super) file: File,
     pub(super) bytes: u64,
 }
@@ -26,7 +26,7 @@ pub(super) struct Ready {
 #[derive(Default)]
 struct State {
     wanted: Option<u64>,
-    ready: Option<Ready>,
+    ready: Option<PreallocatedSegment>,
     failed: Option<io::Error>,
     old: Vec<String>,
     stop: bool,
@@ -40,12 +40,12 @@ struct Shared {
 }
 
 /// The thread. It ends with this.
-pub(super) struct Ahead {
+pub(super) struct Preallocator {
     shared: Arc<Shared>,
     thread: Option<thread::JoinHandle<()>>,
 }
 
-impl Ahead {
+impl Preallocator {
     /// Starts the thread for this directory of segments, with a first one to be made.
     pub(super) fn start(dir: Arc<Dir>, status: Arc<StoreStatus>, bytes: u64) -> io::Result<Self> {
         let state = Mutex::new(State { wanted: Some(bytes), ..State::default() });
@@ -56,7 +56,7 @@ impl Ahead {
     }
 
     /// Asks for another segment; the caller has taken the one before.
-    pub(super) fn want(&self, bytes: u64) {
+    pub(super) fn request(&self, bytes: u64) {
         self.shared.lock().wanted = Some(bytes);
         self.shared.changed.notify_all();
     }
@@ -65,7 +65,7 @@ impl Ahead {
     ///
     /// # Errors
     /// It could not be made; what was held in reserve is used up.
-    pub(super) fn take(&self) -> io::Result<Ready> {
+    pub(super) fn take(&self) -> io::Result<PreallocatedSegment> {
         let waits = |state: &mut State| state.ready.is_none() && state.failed.is_none();
         let guard = self.shared.changed.wait_while(self.shared.lock(), waits);
         let mut state = guard.unwrap_or_else(PoisonError::into_inner);
@@ -77,13 +77,13 @@ impl Ahead {
     }
 
     /// Removes segments that nothing needs any more, in this order.
-    pub(super) fn remove(&self, old: Vec<String>) {
+    pub(super) fn remove_segments(&self, old: Vec<String>) {
         self.shared.lock().old.extend(old);
         self.shared.changed.notify_all();
     }
 }
 
-impl Drop for Ahead {
+impl Drop for Preallocator {
     fn drop(&mut self) {
         self.shared.lock().stop = true;
         self.shared.changed.notify_all();
@@ -114,14 +114,14 @@ impl Shared {
 
     fn make(&self, bytes: u64) {
         let path = self.dir.path_of(NEXT);
-        let made = self.dir.make(NEXT).and_then(|file| segment::allocate(file, bytes, || self.lock().stop));
+        let made = self.dir.create(NEXT).and_then(|file| segment::allocate(file, bytes, || self.lock().stop));
         let mut state = self.lock();
         match made {
             Ok(file) => {
                 if self.status.set_short(false) {
                     tracing::info!(path = %path.display(), bytes, "disk space is available again; allocated the next segment");
                 }
-                (state.ready, state.failed, state.wanted) = (Some(Ready { file, bytes }), None, None);
+                (state.ready, state.failed, state.wanted) = (Some(PreallocatedSegment { file, bytes }), None, None);
                 self.changed.notify_all();
             }
             Err(_) if state.stop => {}

@@ -13,18 +13,18 @@ use super::{
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Position {
     /// The last batch.
-    pub(super) number: u64,
+    pub(super) last_batch: u64,
     /// The chain behind it.
     pub(super) chain: Chain,
     /// The first batch of the oldest segment that it needs.
-    pub(super) oldest: u64,
+    pub(super) oldest_needed_batch: u64,
 }
 
 /// Where the batches of a segment end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct End {
+pub(super) struct SegmentEnd {
     /// Behind the last one, in bytes.
-    pub(super) at: usize,
+    pub(super) offset: usize,
     /// Whether the segment was ended, so that there must be another one.
     pub(super) is_closed: bool,
     /// Whether something that is no batch follows.
@@ -33,11 +33,11 @@ pub(super) struct End {
 
 /// What is wrong at a place of a segment.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Problem {
+pub(super) struct Corruption {
     /// In bytes from the beginning of the segment.
-    pub(super) at: usize,
+    pub(super) offset: usize,
     /// For people.
-    pub(super) text: String,
+    pub(super) description: String,
 }
 
 /// Reads the batches of a segment and gives out what they change, in order.
@@ -49,31 +49,34 @@ pub(super) fn replay<'a>(
     bytes: &'a [u8],
     position: &mut Position,
     mut apply: impl FnMut(&'a [u8], Option<&'a [u8]>),
-) -> Result<End, Problem> {
+) -> Result<SegmentEnd, Corruption> {
     let mut at = HEADER_BLOCK;
     while let Some(batch) = format::read_batch(key, bytes.get(at..).unwrap_or_default()) {
-        let expected = position.number.saturating_add(1);
+        let expected = position.last_batch.saturating_add(1);
         if batch.number != expected || key.chain(position.chain, batch.check) != batch.chain {
             let found = describe(&batch);
-            return Err(Problem { at, text: format!("{found} lies where batch {expected} is expected") });
+            return Err(Corruption {
+                offset: at,
+                description: format!("{found} lies where batch {expected} is expected"),
+            });
         }
         if batch.kind == Kind::EndOfSegment {
-            return Ok(End { at, is_closed: true, is_torn: false });
+            return Ok(SegmentEnd { offset: at, is_closed: true, is_torn: false });
         }
         batch.changes().for_each(|(key, value)| apply(key, value));
-        *position = Position { number: batch.number, chain: batch.chain, oldest: batch.oldest };
+        *position = Position { last_batch: batch.number, chain: batch.chain, oldest_needed_batch: batch.oldest };
         at = at.saturating_add(batch.bytes);
     }
     // By sectors: most of a segment may be zeros, and as one number after the other they take long.
     let mut sectors = bytes.get(at..).unwrap_or_default().chunks(SECTOR);
     let is_torn = sectors.any(|sector| sector.iter().fold(0, |all, byte| all | byte) != 0);
-    match later_batch(key, bytes, at, position.number) {
+    match later_batch(key, bytes, at, position.last_batch) {
         Some((later, batch)) => {
-            let lost = position.number.saturating_add(1);
+            let lost = position.last_batch.saturating_add(1);
             let text = format!("batch {lost} cannot be read, but {} follows at byte {later}", describe(&batch));
-            Err(Problem { at, text })
+            Err(Corruption { offset: at, description: text })
         }
-        None => Ok(End { at, is_closed: false, is_torn }),
+        None => Ok(SegmentEnd { offset: at, is_closed: false, is_torn }),
     }
 }
 

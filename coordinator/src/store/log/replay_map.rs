@@ -15,12 +15,12 @@ type Change<'a> = (&'a [u8], Option<&'a [u8]>);
 
 /// A key and its value, in one piece of memory.
 #[derive(Debug)]
-pub(super) struct Held {
+pub(super) struct MapEntry {
     bytes: Box<[u8]>,
     key_bytes: usize,
 }
 
-impl Held {
+impl MapEntry {
     fn new(key: &[u8], value: &[u8]) -> Self {
         Self { bytes: [key, value].concat().into(), key_bytes: key.len() }
     }
@@ -39,37 +39,37 @@ impl Held {
 }
 
 // By the key alone: a new value takes the place of the old one.
-impl Ord for Held {
+impl Ord for MapEntry {
     fn cmp(&self, other: &Self) -> Ordering {
         self.key().cmp(other.key())
     }
 }
 
-impl PartialOrd for Held {
+impl PartialOrd for MapEntry {
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))
     }
 }
 
-impl PartialEq for Held {
+impl PartialEq for MapEntry {
     fn eq(&self, other: &Self) -> bool {
         self.key() == other.key()
     }
 }
 
-impl Eq for Held {}
+impl Eq for MapEntry {}
 
-impl Borrow<[u8]> for Held {
+impl Borrow<[u8]> for MapEntry {
     fn borrow(&self) -> &[u8] {
         self.key()
     }
 }
 
-type Half = BTreeSet<Held>;
+type Half = BTreeSet<MapEntry>;
 
 /// An ordered map from keys to values.
 #[derive(Debug, Default)]
-pub(super) struct Map {
+pub(super) struct ReplayMap {
     even: Half,
     odd: Half,
 }
@@ -95,7 +95,7 @@ impl<'a> Queue<'a> {
     }
 }
 
-impl Map {
+impl ReplayMap {
     /// Applies all changes that `read` gives out, in their order, while it goes on reading.
     pub(super) fn apply<'a, T>(&mut self, read: impl FnOnce(&mut dyn FnMut(&'a [u8], Option<&'a [u8]>)) -> T) -> T {
         let Self { even, odd } = self;
@@ -116,7 +116,7 @@ impl Map {
     }
 
     /// Everything, in the order of keys.
-    pub(super) fn into_entries(self) -> impl Iterator<Item = Held> {
+    pub(super) fn into_entries(self) -> impl Iterator<Item = MapEntry> {
         let (mut even, mut odd) = (self.even.into_iter().peekable(), self.odd.into_iter().peekable());
         iter::from_fn(move || match (even.peek(), odd.peek()) {
             (Some(one), Some(other)) if one < other => even.next(),
@@ -133,7 +133,7 @@ fn is_even(key: &[u8]) -> bool {
 
 fn change_half(half: &mut Half, (key, value): Change<'_>) {
     match value {
-        Some(value) => drop(half.replace(Held::new(key, value))),
+        Some(value) => drop(half.replace(MapEntry::new(key, value))),
         None => drop(half.take(key)),
     }
 }
@@ -142,7 +142,7 @@ fn change_half(half: &mut Half, (key, value): Change<'_>) {
 mod tests {
     use super::*;
 
-    fn entries(map: Map) -> Vec<(Vec<u8>, Vec<u8>)> {
+    fn entries(map: ReplayMap) -> Vec<(Vec<u8>, Vec<u8>)> {
         map.into_entries().map(|held| (held.key().to_vec(), held.value().to_vec())).collect()
     }
 
@@ -160,7 +160,7 @@ mod tests {
             (b"aa", Some(b"6")),
         ];
         assert!(is_even(b"b") && !is_even(b"c"), "there are two halves");
-        let mut map = Map::default();
+        let mut map = ReplayMap::default();
         let (first, rest) = changes.split_at(4);
         for part in [first, rest] {
             map.apply(|apply| part.iter().for_each(|(key, value)| apply(key, *value)));
@@ -173,7 +173,7 @@ mod tests {
     fn more_changes_than_wait_at_once_are_applied_in_their_order() {
         let values: Vec<_> =
             (0..u32::try_from(PAGE_CHANGES * (PAGES_AHEAD + 3)).unwrap()).map(u32::to_be_bytes).collect();
-        let mut map = Map::default();
+        let mut map = ReplayMap::default();
         map.apply(|apply| values.iter().for_each(|value| apply(&value[3..], Some(value))));
         let last = &values[values.len() - 256..];
         assert_eq!(entries(map), last.iter().map(|value| (value[3..].to_vec(), value.to_vec())).collect::<Vec<_>>());

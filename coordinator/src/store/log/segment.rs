@@ -29,25 +29,25 @@ pub(super) fn parse_name(name: &Path) -> Option<u64> {
 #[derive(Debug)]
 pub(super) struct Segment {
     /// Its first batch.
-    pub(super) first: u64,
+    pub(super) first_batch: u64,
     /// How long it is.
     pub(super) bytes: u64,
     /// Where the next batch goes.
-    pub(super) at: u64,
+    pub(super) write_offset: u64,
     /// The file.
     pub(super) file: File,
 }
 
 impl Segment {
     /// How much it still takes.
-    pub(super) fn room(&self) -> u64 {
-        self.bytes.saturating_sub(self.at)
+    pub(super) fn free_bytes(&self) -> u64 {
+        self.bytes.saturating_sub(self.write_offset)
     }
 
     /// Writes at the end, by one call; durable only after a sync.
     pub(super) fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
-        self.file.write_all_at(bytes, self.at)?;
-        self.at = self.at.saturating_add(bytes.len() as u64);
+        self.file.write_all_at(bytes, self.write_offset)?;
+        self.write_offset = self.write_offset.saturating_add(bytes.len() as u64);
         Ok(())
     }
 
@@ -117,7 +117,7 @@ fn write_zeros(file: &File, zeros: &[u8], at: u64, end: u64) -> io::Result<u64> 
 }
 
 /// The least length of a segment that has room for a batch of this length, and for its own end.
-pub(super) fn least_bytes(batch_bytes: usize) -> u64 {
+pub(super) fn min_bytes_for(batch_bytes: usize) -> u64 {
     (HEADER_BLOCK as u64).saturating_add(batch_bytes as u64).saturating_add(super::format::SECTOR as u64)
 }
 
@@ -141,9 +141,9 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("next");
         std::fs::write(&path, vec![1; 10_000]).unwrap();
-        allocate(files::make(&path).unwrap(), 9_000, || false).unwrap();
+        allocate(files::create(&path).unwrap(), 9_000, || false).unwrap();
         assert_eq!(std::fs::read(&path).unwrap(), vec![0; 9_000]);
-        assert!(allocate(files::make(&path).unwrap(), 9_000, || true).is_err());
+        assert!(allocate(files::create(&path).unwrap(), 9_000, || true).is_err());
     }
 
     #[test]
@@ -151,7 +151,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("copy");
         for valid in [0, 4_096, 9_000] {
-            copy(files::make(&path).unwrap(), &vec![7; valid], 9_000).unwrap();
+            copy(files::create(&path).unwrap(), &vec![7; valid], 9_000).unwrap();
             assert_eq!(std::fs::read(&path).unwrap(), [vec![7; valid], vec![0; 9_000 - valid]].concat());
         }
     }
@@ -160,7 +160,7 @@ mod tests {
     fn what_the_disk_does_not_confirm_is_not_durable() {
         // It takes everything that is written to it, and cannot be synced.
         let file = File::options().write(true).open("/dev/null").unwrap();
-        let mut segment = Segment { first: 1, bytes: 512, at: 0, file };
+        let mut segment = Segment { first_batch: 1, bytes: 512, write_offset: 0, file };
         segment.append(&[7; 512]).unwrap();
         assert_eq!(segment.sync().unwrap_err().kind(), io::ErrorKind::InvalidInput);
     }
@@ -169,7 +169,7 @@ mod tests {
     fn what_is_written_to_a_file_without_a_name_is_not_durable() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("segment");
-        let mut segment = Segment { first: 1, bytes: 512, at: 0, file: files::make(&path).unwrap() };
+        let mut segment = Segment { first_batch: 1, bytes: 512, write_offset: 0, file: files::create(&path).unwrap() };
         segment.append(&[7; 512]).unwrap();
         segment.sync().unwrap();
         std::fs::remove_file(&path).unwrap();

@@ -6,7 +6,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use super::{mark::Found, tests::*, *};
+use super::{mark::Mark, tests::*, *};
 
 #[test]
 fn segments_follow_each_other_and_each_is_twice_as_long_up_to_the_bound() {
@@ -36,7 +36,7 @@ fn a_batch_is_written_where_the_disk_has_given_all_the_room_before() {
         store.load(&mut |_, _| Ok(())).unwrap();
         let log = store.log.as_ref().unwrap();
         assert_eq!((log.current.file.metadata().unwrap().len(), holes(&log.current.file)), (1 << 20, 0), "{start}");
-        assert_eq!(holes(&log.ahead.take().unwrap().file), 0, "{start}, the next one");
+        assert_eq!(holes(&log.preallocator.take().unwrap().file), 0, "{start}, the next one");
     }
 }
 
@@ -94,7 +94,7 @@ fn segments_of_another_place_or_store_are_refused() {
     swap();
     let other = rolled();
     fs::copy(path_of(other.path(), 4), &four).unwrap();
-    let Found::Batch(_) = mark::read(&other.path().join("MARK")) else { panic!("no mark") };
+    let Mark::Batch(_) = mark::read(&other.path().join("MARK")) else { panic!("no mark") };
     assert!(refusal(dir.path()).contains("at byte 0: the segment belongs to store "));
     fs::copy(other.path().join("STORE"), dir.path().join("STORE")).unwrap();
     assert!(refusal(dir.path()).contains("00000000000000000001.seg at byte 0: the segment belongs to store "));

@@ -24,7 +24,7 @@ type Take<'t> = dyn FnMut(&[u8], Option<&[u8]>) -> Result<(), StoreError> + 't;
 
 /// A log that does not go on.
 #[derive(Debug)]
-pub(super) struct FrozenLog {
+pub(super) struct LogSnapshot {
     identity: Identity,
     /// The last batch.
     last: u64,
@@ -42,7 +42,7 @@ struct FrozenSegment {
 
 impl Log {
     /// What is synced now.
-    pub(super) fn freeze(&self) -> Result<FrozenLog, StoreError> {
+    pub(super) fn snapshot(&self) -> Result<LogSnapshot, StoreError> {
         if !self.is_synced {
             return Err(StoreError::refused("a backup", "the last batch is not synced yet"));
         }
@@ -53,10 +53,12 @@ impl Log {
             Ok(FrozenSegment { name, first, used, file })
         };
         // What the last batch does not need may be half removed.
-        let needed = self.closed.iter().filter(|closed| closed.first >= self.oldest);
-        let all = needed.map(|closed| (closed.first, closed.used)).chain([(self.current.first, self.current.at)]);
+        let needed = self.closed.iter().filter(|closed| closed.first_batch >= self.oldest_needed_batch);
+        let all = needed
+            .map(|closed| (closed.first_batch, closed.used_bytes))
+            .chain([(self.current.first_batch, self.current.write_offset)]);
         let segments = all.map(|(first, used)| open(first, used)).collect::<Result<_, StoreError>>()?;
-        Ok(FrozenLog { identity: self.identity, last: self.last, segments })
+        Ok(LogSnapshot { identity: self.identity, last: self.last_batch, segments })
     }
 }
 
@@ -75,7 +77,7 @@ impl FrozenSegment {
     }
 }
 
-impl FrozenLog {
+impl LogSnapshot {
     /// Goes through all changes, in order. They were checked when they were written, and are checked again.
     fn replay(&self, pace: &mut Pace<'_>, change: &mut Take<'_>) -> Result<(), StoreError> {
         let Identity { key, cluster_id } = &self.identity;
@@ -85,7 +87,11 @@ impl FrozenLog {
             let bytes = segment.read(pace)?;
             if position == Position::default() {
                 let header = format::decode_header(key, *cluster_id, &bytes).map_err(|e| damaged(0, e.to_string()))?;
-                position = Position { number: segment.first.saturating_sub(1), chain: header.chain, oldest: 0 };
+                position = Position {
+                    last_batch: segment.first.saturating_sub(1),
+                    chain: header.chain,
+                    oldest_needed_batch: 0,
+                };
             }
             let mut ended = Ok(());
             let replayed = replay::replay(key, &bytes, &mut position, |key, value| {
@@ -93,18 +99,18 @@ impl FrozenLog {
                     ended = change(key, value);
                 }
             });
-            replayed.map_err(|problem| damaged(problem.at, problem.text))?;
+            replayed.map_err(|problem| damaged(problem.offset, problem.description))?;
             ended?;
         }
-        if position.number == self.last {
+        if position.last_batch == self.last {
             return Ok(());
         }
-        let problem = format!("batch {} is the last that can be read, not {}", position.number, self.last);
+        let problem = format!("batch {} is the last that can be read, not {}", position.last_batch, self.last);
         Err(StoreError::damaged("the log", problem))
     }
 }
 
-impl Frozen for FrozenLog {
+impl Frozen for LogSnapshot {
     fn batch(&self) -> u64 {
         self.last
     }

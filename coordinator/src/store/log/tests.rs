@@ -8,7 +8,7 @@ use ratified_protocol::LoadNonce;
 use tempfile::TempDir;
 use uuid::Uuid;
 
-use super::{mark::Found, *};
+use super::{mark::Mark, *};
 use crate::store::Change;
 
 pub(super) const WEEK: Duration = Duration::from_secs(604_800);
@@ -82,7 +82,7 @@ pub(super) fn path_of(dir: &Path, first: u64) -> PathBuf {
 }
 
 pub(super) fn segments(dir: &Path) -> Vec<u64> {
-    let names = files::names(&dir.join(LOG)).unwrap();
+    let names = files::list_names(&dir.join(LOG)).unwrap();
     names.iter().filter_map(|name| segment::parse_name(name)).collect()
 }
 
@@ -96,7 +96,7 @@ pub(super) fn refusal(dir: &Path) -> String {
 }
 
 pub(super) fn mark(dir: &Path, batch: u64) {
-    Marker::new(files::make(&dir.join("MARK")).unwrap(), WEEK).note_now(batch).unwrap();
+    MarkWriter::new(files::create(&dir.join("MARK")).unwrap(), WEEK).write_now(batch).unwrap();
 }
 
 pub(super) fn change_bytes(path: &Path, change: impl FnOnce(&mut Vec<u8>)) {
@@ -128,9 +128,9 @@ fn what_was_synced_is_read_back_from_files_that_are_the_owners_only() {
     drop(store);
     let (store, entries) = load(&dir).unwrap();
     assert_eq!(batches(&entries), [1, 2, 3, 4, 5, 6]);
-    let _ = store.log.as_ref().unwrap().ahead.take().unwrap();
+    let _ = store.log.as_ref().unwrap().preallocator.take().unwrap();
     let mode = |path: &Path| fs::metadata(path).unwrap().permissions().mode() & 0o777;
-    let names = |dir: &Path| files::names(dir).unwrap();
+    let names = |dir: &Path| files::list_names(dir).unwrap();
     assert_eq!(names(&dir), ["LOCK", "MARK", "STORE", "log"].map(PathBuf::from));
     assert_eq!(names(&dir.join("log")), ["00000000000000000001.seg", "next"].map(PathBuf::from));
     for name in ["LOCK", "MARK", "STORE", "log/00000000000000000001.seg", "log/next"] {
@@ -144,12 +144,12 @@ fn what_was_synced_is_read_back_from_files_that_are_the_owners_only() {
 fn a_load_that_is_refused_by_who_takes_the_records_changes_nothing() {
     let dir = filled();
     let (log, path) = (dir.path().join("log"), path_of(dir.path(), 1));
-    let before = (files::names(&log).unwrap(), fs::read(&path).unwrap(), fs::metadata(&path).unwrap().ino());
+    let before = (files::list_names(&log).unwrap(), fs::read(&path).unwrap(), fs::metadata(&path).unwrap().ino());
     let mut store = open(dir.path()).unwrap();
     let refused = store.load(&mut |_, _| Err(StoreError::damaged("a record", "it contradicts another"))).unwrap_err();
     assert_eq!(refused.to_string(), "damaged or unknown data at a record: it contradicts another");
     drop(store);
-    let after = (files::names(&log).unwrap(), fs::read(&path).unwrap(), fs::metadata(&path).unwrap().ino());
+    let after = (files::list_names(&log).unwrap(), fs::read(&path).unwrap(), fs::metadata(&path).unwrap().ino());
     assert!(after == before, "{:?}", after.0);
     assert_eq!(batches(&load(dir.path()).unwrap().1), [1, 2, 3, 4, 5, 6]);
 }
@@ -264,7 +264,7 @@ fn damage_in_the_middle_is_refused_with_its_place_and_nothing_is_changed() {
 #[test]
 fn the_mark_is_exact_after_a_clean_end_and_one_that_cannot_be_read_is_no_reason_to_refuse() {
     let dir = filled();
-    assert_eq!(mark::read(&dir.path().join("MARK")), Found::Batch(6));
+    assert_eq!(mark::read(&dir.path().join("MARK")), Mark::Batch(6));
     mark(dir.path(), 9);
     assert!(refusal(dir.path()).contains("ends at batch 6, but batch 9"));
     fs::write(dir.path().join("MARK"), b"nonsense").unwrap();
@@ -356,14 +356,14 @@ fn a_foreign_directory_is_refused_and_left_as_it_is() {
             dir.path().display()
         );
         assert_eq!(open(dir.path()).unwrap_err().to_string(), expected);
-        assert_eq!(files::names(dir.path()).unwrap(), [PathBuf::from(found)], "not even a lock");
+        assert_eq!(files::list_names(dir.path()).unwrap(), [PathBuf::from(found)], "not even a lock");
     }
     // Where a lock came into being first, nothing else does.
     let dir = tempfile::tempdir().unwrap();
     fs::write(dir.path().join("LOCK"), "").unwrap();
     fs::write(dir.path().join("photo"), "mine").unwrap();
     assert!(refusal(dir.path()).contains("it contains photo"));
-    assert_eq!(files::names(dir.path()).unwrap(), ["LOCK", "photo"].map(PathBuf::from));
+    assert_eq!(files::list_names(dir.path()).unwrap(), ["LOCK", "photo"].map(PathBuf::from));
 }
 
 #[test]

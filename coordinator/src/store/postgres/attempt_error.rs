@@ -10,7 +10,7 @@ const GRANT: &str =
     "the role needs USAGE on the schema, and SELECT, INSERT, UPDATE and DELETE on ratifyd_owner and ratifyd_log";
 
 #[derive(Debug)]
-pub(super) enum Fault {
+pub(super) enum AttemptError {
     /// A retry may succeed. The statement may have been committed.
     Temporary(String),
     /// A retry fails until the settings, the role or the server are changed.
@@ -21,13 +21,13 @@ pub(super) enum Fault {
     Final(StoreError),
 }
 
-impl Fault {
+impl AttemptError {
     pub(super) fn standby() -> Self {
         Self::Temporary(format!("the server is a read-only standby; {USE_PRIMARY}"))
     }
 
     /// A failed connection attempt. `missing` says why a password file supplied no password.
-    pub(super) fn of_connect(error: &Error, missing: Option<&str>) -> Self {
+    pub(super) fn from_connect_error(error: &Error, missing: Option<&str>) -> Self {
         let text = describe(error);
         match SetupError::find(&text) {
             Some(setup) => {
@@ -41,7 +41,7 @@ impl Fault {
     }
 }
 
-impl From<Error> for Fault {
+impl From<Error> for AttemptError {
     fn from(error: Error) -> Self {
         let text = describe(&error);
         match error.code() {
@@ -54,7 +54,7 @@ impl From<Error> for Fault {
     }
 }
 
-impl From<StoreError> for Fault {
+impl From<StoreError> for AttemptError {
     fn from(error: StoreError) -> Self {
         Self::Final(error)
     }

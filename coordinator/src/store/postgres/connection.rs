@@ -13,7 +13,7 @@ use tokio_postgres::{
     types::{ToSql, Type},
 };
 
-use super::{attempt_error::Fault, options::PostgresOptions};
+use super::{attempt_error::AttemptError, options::PostgresOptions};
 use crate::store::StoreError;
 
 const CANCEL_TIMEOUT: Duration = Duration::from_secs(1);
@@ -50,12 +50,12 @@ impl Connection {
     }
 
     /// Runs one unnamed statement as a transaction, in one round trip.
-    pub(super) fn query(&mut self, sql: &str, parameters: Parameters<'_>) -> Result<Vec<Row>, Fault> {
+    pub(super) fn query(&mut self, sql: &str, parameters: Parameters<'_>) -> Result<Vec<Row>, AttemptError> {
         self.call(async |client| client.query_typed(sql, parameters).await)
     }
 
     /// Runs statements without parameters as one transaction.
-    pub(super) fn run(&mut self, sql: &str) -> Result<(), Fault> {
+    pub(super) fn run(&mut self, sql: &str) -> Result<(), AttemptError> {
         self.call(async |client| client.batch_execute(sql).await)
     }
 
@@ -66,8 +66,8 @@ impl Connection {
         self.runtime.iter().for_each(|runtime| runtime.block_on(tokio::task::yield_now()));
     }
 
-    fn call<T>(&mut self, call: impl AsyncFnOnce(&Client) -> Result<T, Error>) -> Result<T, Fault> {
-        let runtime = self.runtime.as_ref().ok_or_else(|| Fault::Setup("the store is closed".to_owned()))?;
+    fn call<T>(&mut self, call: impl AsyncFnOnce(&Client) -> Result<T, Error>) -> Result<T, AttemptError> {
+        let runtime = self.runtime.as_ref().ok_or_else(|| AttemptError::Setup("the store is closed".to_owned()))?;
         let limit = self.options.request_timeout;
         runtime.block_on(async {
             let session = match &mut self.session {
@@ -92,17 +92,19 @@ impl Drop for Connection {
     }
 }
 
-async fn open(options: &PostgresOptions) -> Result<Session, Fault> {
-    let (driver, missing) = options.login().map_err(Fault::Setup)?;
-    let tls = options.tls().map_err(Fault::Setup)?;
+async fn open(options: &PostgresOptions) -> Result<Session, AttemptError> {
+    let (driver, missing) = options.login().map_err(AttemptError::Setup)?;
+    let tls = options.tls().map_err(AttemptError::Setup)?;
     let connected = connect(&driver, tls).await;
-    let (client, task) = connected.map_err(|error| Fault::of_connect(&error, missing.as_deref()))?;
+    let (client, task) = connected.map_err(|error| AttemptError::from_connect_error(&error, missing.as_deref()))?;
     Ok(Session { client, task })
 }
 
-async fn within<T>(limit: Duration, future: impl Future<Output = T>) -> Result<T, Fault> {
+async fn within<T>(limit: Duration, future: impl Future<Output = T>) -> Result<T, AttemptError> {
     timeout(limit, future).await.map_err(|_| {
         let ms = limit.as_millis();
-        Fault::Temporary(format!("no response within {ms} ms; check the server, or raise postgres_request_timeout_ms"))
+        AttemptError::Temporary(format!(
+            "no response within {ms} ms; check the server, or raise postgres_request_timeout_ms"
+        ))
     })
 }

@@ -8,7 +8,7 @@ const ROW_BYTES: u64 = 100;
 const SPAN_BYTES: u64 = 16 << 10;
 
 #[derive(Debug, Default)]
-pub(super) struct Extent {
+pub(super) struct LogSize {
     spans: VecDeque<Span>,
     bytes: u64,
 }
@@ -20,7 +20,7 @@ struct Span {
     bytes: u64,
 }
 
-impl Extent {
+impl LogSize {
     pub(super) fn bytes(&self) -> u64 {
         self.bytes
     }
@@ -47,7 +47,7 @@ mod tests {
 
     #[test]
     fn the_estimate_is_at_most_one_span_too_high() {
-        let mut extent = Extent::default();
+        let mut extent = LogSize::default();
         (1..=1000).for_each(|batch| extent.add(batch, 900));
         assert_eq!(extent.bytes(), 1_000_000);
         extent.forget_before(901);

@@ -44,5 +44,5 @@ mod store;
 mod tables;
 
 pub use options::PostgresOptions;
-pub(crate) use owner::{Owner, State};
+pub(crate) use owner::{Owner, StoreState};
 pub use store::PostgresStore;

@@ -12,7 +12,7 @@ const LOST_STORE: &str = "the PostgreSQL schema no longer holds this store. Swit
 
 /// Whether a store may be served.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum State {
+pub(crate) enum StoreState {
     Ready,
     /// A move into this schema is unfinished.
     Importing,
@@ -24,7 +24,7 @@ pub(crate) enum State {
     Accepting,
 }
 
-impl State {
+impl StoreState {
     pub(super) const fn as_str(self) -> &'static str {
         match self {
             Self::Ready => "ready",
@@ -41,7 +41,7 @@ impl State {
     }
 
     /// Rejects a store that must not be served.
-    pub(crate) fn check(self) -> Result<(), StoreError> {
+    pub(crate) fn check_servable(self) -> Result<(), StoreError> {
         let problem = match self {
             Self::Ready => return Ok(()),
             Self::Halted => return Err(StoreError::Restored { problem: LOST_WRITES }),
@@ -57,7 +57,7 @@ impl State {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Owner {
     pub(crate) store_id: Uuid,
-    pub(crate) state: State,
+    pub(crate) state: StoreState,
     pub(crate) loads: u64,
     pub(crate) nonce: LoadNonce,
 }
@@ -68,10 +68,10 @@ impl Owner {
     }
 
     /// The claim of the load that follows `previous`, or of a new store.
-    pub(crate) fn after(previous: Option<Self>, nonce: LoadNonce) -> Self {
+    pub(crate) fn successor_of(previous: Option<Self>, nonce: LoadNonce) -> Self {
         match previous {
             Some(previous) => Self { loads: previous.loads.saturating_add(1), nonce, ..previous },
-            None => Self { store_id: Uuid::new_v4(), state: State::Ready, loads: 1, nonce },
+            None => Self { store_id: Uuid::new_v4(), state: StoreState::Ready, loads: 1, nonce },
         }
     }
 }
@@ -97,12 +97,12 @@ pub(super) struct Observation {
 
 /// What this process knows to be committed.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Hold {
+pub(super) struct Ownership {
     pub(super) owner: Owner,
     pub(super) end: Option<LogEnd>,
 }
 
-impl Hold {
+impl Ownership {
     pub(super) fn last_batch(&self) -> u64 {
         self.end.map_or(0, |end| end.batch)
     }
@@ -116,7 +116,7 @@ impl Hold {
         if theirs.store_id != ours.store_id {
             return Err(if has_lost_claim { StoreError::Restored { problem: LOST_STORE } } else { superseded });
         }
-        if has_lost_claim || self.has_lost_batch(found) || theirs.state == State::Halted {
+        if has_lost_claim || self.has_lost_batch(found) || theirs.state == StoreState::Halted {
             return Err(StoreError::Restored { problem: LOST_WRITES });
         }
         if theirs == ours { Ok(()) } else { Err(superseded) }
@@ -140,13 +140,13 @@ mod tests {
     }
 
     fn owner(store: u128, loads: u64, by: u128) -> Owner {
-        Owner { store_id: Uuid::from_u128(store), state: State::Ready, loads, nonce: nonce(by) }
+        Owner { store_id: Uuid::from_u128(store), state: StoreState::Ready, loads, nonce: nonce(by) }
     }
 
     #[test]
     fn a_takeover_is_told_from_lost_writes() {
         let ours = owner(1, 5, 50);
-        let hold = Hold { owner: ours, end: Some(LogEnd { batch: 10, needs_from: 1, nonce: ours.nonce }) };
+        let hold = Ownership { owner: ours, end: Some(LogEnd { batch: 10, needs_from: 1, nonce: ours.nonce }) };
         for (case, owner, batch, needs_from, tenth_by, expected) in [
             ("unchanged", Some(ours), 10, 1, Some(50), "ours"),
             ("a write in doubt has landed", Some(ours), 11, 1, Some(50), "ours"),
@@ -157,7 +157,7 @@ mod tests {
             ("a successor has compacted", Some(owner(1, 6, 60)), 20, 11, None, "superseded"),
             ("a successor on a shorter log", Some(owner(1, 6, 60)), 9, 1, None, "restored"),
             ("a successor on a diverged log", Some(owner(1, 6, 60)), 12, 1, Some(60), "restored"),
-            ("halted by a predecessor", Some(Owner { state: State::Halted, ..ours }), 10, 1, Some(50), "restored"),
+            ("halted by a predecessor", Some(Owner { state: StoreState::Halted, ..ours }), 10, 1, Some(50), "restored"),
             ("the loss was accepted", Some(owner(2, 99, 70)), 10, 1, Some(70), "superseded"),
             ("a new store", Some(owner(2, 1, 70)), 1, 1, None, "restored"),
             ("no store", None, 10, 1, Some(50), "restored"),

@@ -3,29 +3,29 @@
 use std::{collections::HashSet, sync::Arc};
 
 use super::{
-    owner::Hold,
+    owner::Ownership,
     tables::{Order, Tables},
 };
 use crate::store::{Frozen, Pace, StoreError, Visit};
 
 #[derive(Debug)]
-pub(super) struct FrozenLog {
+pub(super) struct LogSnapshot {
     /// With a connection of its own.
     pub(super) tables: Tables,
-    pub(super) hold: Hold,
+    pub(super) ownership: Ownership,
     /// The store deletes no batches while this exists.
     pub(super) _pin: Arc<()>,
 }
 
-impl Frozen for FrozenLog {
+impl Frozen for LogSnapshot {
     fn batch(&self) -> u64 {
-        self.hold.last_batch()
+        self.ownership.last_batch()
     }
 
     /// Reads the newest batch first, so that only keys stay in memory.
     fn visit(&mut self, pace: &mut Pace<'_>, visit: &mut Visit<'_>) -> Result<(), StoreError> {
         let mut seen: HashSet<Box<[u8]>> = HashSet::new();
-        self.tables.read_log("a backup", &self.hold, Order::NewestFirst, &mut |_, bytes, changes| {
+        self.tables.read_log("a backup", &self.ownership, Order::NewestFirst, &mut |_, bytes, changes| {
             pace(bytes)?;
             let mut newest = changes.into_iter().filter(|(key, _)| seen.insert((*key).into()));
             newest.try_for_each(|(key, value)| value.map_or(Ok(()), |value| visit(key, value)))

@@ -7,13 +7,13 @@ use tokio::sync::watch;
 use uuid::Uuid;
 
 use super::{
-    attempt_error::Fault,
+    attempt_error::AttemptError,
     encoding::encode,
-    log_size::Extent,
+    log_size::LogSize,
     options::PostgresOptions,
-    owner::{Hold, LogEnd, Owner, State},
-    retry::Retry,
-    snapshot::FrozenLog,
+    owner::{LogEnd, Owner, Ownership, StoreState},
+    retry::RetryPolicy,
+    snapshot::LogSnapshot,
     tables::{Order, Tables},
 };
 use crate::store::{Batch, Claim, Frozen, Store, StoreError, StoreStatus, Visit};
@@ -22,12 +22,12 @@ use crate::store::{Batch, Claim, Frozen, Store, StoreError, StoreStatus, Visit};
 #[derive(Debug)]
 pub struct PostgresStore {
     tables: Tables,
-    retry: Retry,
+    retry: RetryPolicy,
     /// Replaces `retry` after the first write.
-    serving_retry: Option<Retry>,
-    hold: Option<Hold>,
+    serving_retry: Option<RetryPolicy>,
+    hold: Option<Ownership>,
     /// `None` before the load and after a failed write.
-    extent: Option<Extent>,
+    extent: Option<LogSize>,
     /// Earlier batches are deleted.
     trimmed_to: u64,
     /// Shared with each running backup.
@@ -40,38 +40,38 @@ impl PostgresStore {
     /// # Errors
     /// The operating system has no resources for the client.
     pub fn new(options: PostgresOptions) -> Result<Self, StoreError> {
-        let retry = Retry::For(options.retry_timeout);
+        let retry = RetryPolicy::For(options.retry_timeout);
         let tables = Tables::new(Arc::new(options))?;
         Ok(Self { tables, retry, serving_retry: None, hold: None, extent: None, trimmed_to: 0, pin: Arc::default() })
     }
 
     /// Once loaded, retries writes until `grace` after `stop`. Only this process knows which writes it acknowledged, so
     /// exiting during an outage could hide their loss.
-    pub(crate) fn wait_out_outages(&mut self, stop: watch::Receiver<bool>, grace: Duration) {
-        self.serving_retry = Some(Retry::UntilStopped(stop, grace));
+    pub(crate) fn retry_until_stopped(&mut self, stop: watch::Receiver<bool>, grace: Duration) {
+        self.serving_retry = Some(RetryPolicy::UntilStopped(stop, grace));
     }
 
     /// The store's location, without credentials.
-    pub(crate) fn place(&self) -> String {
+    pub(crate) fn location(&self) -> String {
         self.tables.options.to_string()
     }
 
     /// Reads the owner row. Changes nothing.
-    pub(crate) fn owner(&mut self) -> Result<Option<Owner>, StoreError> {
-        let found = self.tables.retrying("reading the owner", &self.retry, |tables| tables.observe(0))?;
+    pub(crate) fn read_owner(&mut self) -> Result<Option<Owner>, StoreError> {
+        let found = self.tables.with_retries("reading the owner", &self.retry, |tables| tables.observe(0))?;
         Ok(found.and_then(|found| found.owner))
     }
 
     /// Replaces the owner row with what `decide` makes of it, and starts over if another process changes it first.
-    pub(crate) fn take<E: From<StoreError>>(
+    pub(crate) fn take_ownership<E: From<StoreError>>(
         &mut self,
         decide: impl Fn(Option<Owner>) -> Result<Owner, E>,
     ) -> Result<Owner, E> {
         loop {
             let previous = self.prepare_claim()?;
             let owner = decide(previous)?;
-            if self.tables.retrying("claim", &self.retry, |tables| tables.swap_owner(previous.as_ref(), &owner))? {
-                self.hold = Some(Hold { owner, end: None });
+            if self.tables.with_retries("claim", &self.retry, |tables| tables.swap_owner(previous.as_ref(), &owner))? {
+                self.hold = Some(Ownership { owner, end: None });
                 self.extent = None;
                 return Ok(owner);
             }
@@ -80,27 +80,27 @@ impl PostgresStore {
 
     /// Creates missing tables, and reads the owner row.
     fn prepare_claim(&mut self) -> Result<Option<Owner>, StoreError> {
-        let found = self.tables.retrying("claim", &self.retry, |tables| match tables.observe(0)? {
+        let found = self.tables.with_retries("claim", &self.retry, |tables| match tables.observe(0)? {
             Some(found) => Ok(found),
-            None => tables.create().and_then(|()| tables.observe(0)?.ok_or(Fault::NoTables)),
+            None => tables.create().and_then(|()| tables.observe(0)?.ok_or(AttemptError::NoTables)),
         })?;
         if found.owner.is_none() && found.end.is_some() {
-            return Err(StoreError::damaged(self.place(), "the row of ratifyd_owner is missing; restore a backup"));
+            return Err(StoreError::damaged(self.location(), "the row of ratifyd_owner is missing; restore a backup"));
         }
         Ok(found.owner)
     }
 
     /// Changes the state of the held store, if it has lost nothing.
-    pub(crate) fn set_state(&mut self, state: State) -> Result<(), StoreError> {
+    pub(crate) fn set_state(&mut self, state: StoreState) -> Result<(), StoreError> {
         let hold = self.held()?;
-        let changed = Hold { owner: Owner { state, ..hold.owner }, ..hold };
-        self.tables.retrying("changing the state", &self.retry, |tables| {
+        let changed = Ownership { owner: Owner { state, ..hold.owner }, ..hold };
+        self.tables.with_retries("changing the state", &self.retry, |tables| {
             let found = tables.observe(hold.last_batch())?.unwrap_or_default();
             // An attempt whose response was lost may have changed it.
             changed.check(&found).or_else(|_| hold.check(&found))?;
             match tables.swap_owner(Some(&hold.owner), &changed.owner)? {
                 true => Ok(()),
-                false => Err(Fault::Temporary("the owner changed concurrently".to_owned())),
+                false => Err(AttemptError::Temporary("the owner changed concurrently".to_owned())),
             }
         })?;
         self.hold = Some(changed);
@@ -108,19 +108,19 @@ impl PostgresStore {
     }
 
     /// Instead of a load: the next batches replace the whole log. Returns the number of the last batch.
-    pub(crate) fn start_over(&mut self) -> Result<u64, StoreError> {
+    pub(crate) fn discard_log(&mut self) -> Result<u64, StoreError> {
         let mut hold = self.find_end()?;
         hold.end = hold.end.map(|end| LogEnd { needs_from: end.batch + 1, ..end });
         self.hold = Some(hold);
-        self.extent = Some(Extent::default());
+        self.extent = Some(LogSize::default());
         Ok(hold.last_batch())
     }
 
     /// Loads all records.
-    pub(crate) fn read(&mut self) -> Result<BTreeMap<Vec<u8>, Vec<u8>>, StoreError> {
+    pub(crate) fn read_records(&mut self) -> Result<BTreeMap<Vec<u8>, Vec<u8>>, StoreError> {
         let hold = self.find_end()?;
         let mut records = BTreeMap::new();
-        let mut extent = Extent::default();
+        let mut extent = LogSize::default();
         let read = self.tables.read_log("load", &hold, Order::OldestFirst, &mut |batch, bytes, changes| {
             extent.add(batch, bytes);
             for (key, value) in changes {
@@ -137,23 +137,23 @@ impl PostgresStore {
         Ok(records)
     }
 
-    fn find_end(&mut self) -> Result<Hold, StoreError> {
+    fn find_end(&mut self) -> Result<Ownership, StoreError> {
         let hold = self.held()?;
-        let end = self.tables.retrying("load", &self.retry, |tables| tables.check(&hold));
-        Ok(Hold { end: self.halt_if_restored(end)?, ..hold })
+        let end = self.tables.with_retries("load", &self.retry, |tables| tables.check_ownership(&hold));
+        Ok(Ownership { end: self.halt_if_restored(end)?, ..hold })
     }
 
-    fn advance(&mut self, hold: Hold, extent: Extent) {
+    fn advance(&mut self, hold: Ownership, extent: LogSize) {
         self.tables.status.set_log_bytes(extent.bytes(), extent.bytes());
         self.hold = Some(hold);
         self.extent = Some(extent);
     }
 
-    fn held(&self) -> Result<Hold, StoreError> {
+    fn held(&self) -> Result<Ownership, StoreError> {
         self.hold.ok_or_else(|| StoreError::refused("use of the PostgreSQL store", "the store is not claimed"))
     }
 
-    fn held_by(&self, claim: Claim) -> Result<Hold, StoreError> {
+    fn held_by(&self, claim: Claim) -> Result<Ownership, StoreError> {
         let hold = self.held()?;
         let is_same = hold.owner.claim() == claim;
         is_same.then_some(hold).ok_or(StoreError::LostOwnership { ours: claim.loads, found: hold.owner.loads })
@@ -162,7 +162,7 @@ impl PostgresStore {
     /// Records lost writes in the database, because the next start could not detect them.
     fn halt_if_restored<T>(&mut self, result: Result<T, StoreError>) -> Result<T, StoreError> {
         if let (Err(StoreError::Restored { .. }), Some(hold)) = (&result, self.hold)
-            && let Err(error) = self.tables.retrying("halt", &self.retry, |tables| tables.halt(hold.owner.store_id))
+            && let Err(error) = self.tables.with_retries("halt", &self.retry, |tables| tables.halt(hold.owner.store_id))
         {
             tracing::error!(%error, "cannot record the lost writes; run `ratifyd accept-restore` before the next start");
         }
@@ -176,7 +176,7 @@ impl PostgresStore {
         }
         match self.tables.trim(&(self.trimmed_to..=needs_from - 1)) {
             Ok(last) => self.trimmed_to = last.map_or(needs_from, |last| last + 1),
-            Err(fault) => tracing::warn!(?fault, "cannot delete obsolete batches from {}", self.place()),
+            Err(fault) => tracing::warn!(?fault, "cannot delete obsolete batches from {}", self.location()),
         }
     }
 }
@@ -195,14 +195,16 @@ impl Store for PostgresStore {
     }
 
     fn claim(&mut self, nonce: LoadNonce) -> Result<Option<u64>, StoreError> {
-        let owner = self.take(|previous| {
-            previous.map_or(Ok(()), |previous| previous.state.check()).map(|()| Owner::after(previous, nonce))
+        let owner = self.take_ownership(|previous| {
+            previous
+                .map_or(Ok(()), |previous| previous.state.check_servable())
+                .map(|()| Owner::successor_of(previous, nonce))
         })?;
         Ok(Some(owner.loads))
     }
 
     fn load(&mut self, visit: &mut Visit<'_>) -> Result<(), StoreError> {
-        self.read()?.into_iter().try_for_each(|(key, value)| visit(&key, &value))
+        self.read_records()?.into_iter().try_for_each(|(key, value)| visit(&key, &value))
     }
 
     fn write(&mut self, claim: Claim, batch: Batch) -> Result<(), StoreError> {
@@ -216,11 +218,11 @@ impl Store for PostgresStore {
         let end = LogEnd { batch: batch.number, needs_from, nonce: claim.nonce };
         let changes = encode(&batch.changes)?;
         drop(batch);
-        let appended = self.tables.retrying("write", &self.retry, |tables| tables.append(&hold, &end, &changes));
+        let appended = self.tables.with_retries("write", &self.retry, |tables| tables.append(&hold, &end, &changes));
         self.halt_if_restored(appended)?;
         extent.add(end.batch, changes.len());
         extent.forget_before(needs_from);
-        self.advance(Hold { end: Some(end), ..hold }, extent);
+        self.advance(Ownership { end: Some(end), ..hold }, extent);
         self.trim(needs_from);
         if let Some(retry) = self.serving_retry.take() {
             self.retry = retry;
@@ -235,12 +237,13 @@ impl Store for PostgresStore {
 
     fn freeze(&mut self) -> Result<Box<dyn Frozen>, StoreError> {
         let tables = Tables::new(self.tables.options.clone())?;
-        Ok(Box::new(FrozenLog { tables, hold: self.held()?, _pin: self.pin.clone() }))
+        Ok(Box::new(LogSnapshot { tables, ownership: self.held()?, _pin: self.pin.clone() }))
     }
 
     fn confirm(&mut self, claim: Claim) -> Result<(), StoreError> {
         let hold = self.held_by(claim)?;
-        let checked = self.tables.retrying("proof of ownership", &Retry::Once, |tables| tables.check(&hold));
+        let checked =
+            self.tables.with_retries("proof of ownership", &RetryPolicy::Once, |tables| tables.check_ownership(&hold));
         self.halt_if_restored(checked).map(drop)
     }
 }

@@ -1,4 +1,4 @@
-//! The operations on the two tables. Each makes one attempt, and [`Tables::retrying`] repeats it.
+//! The operations on the two tables. Each makes one attempt, and [`Tables::with_retries`] repeats it.
 
 use std::{ops::RangeInclusive, sync::Arc, thread, time::Instant};
 
@@ -8,12 +8,12 @@ use tokio_postgres::{Row, types::Type};
 use uuid::Uuid;
 
 use super::{
-    attempt_error::Fault,
+    attempt_error::AttemptError,
     connection::Connection,
     encoding::{ChangeRef, decode},
     options::PostgresOptions,
-    owner::{Hold, LogEnd, Observation, Owner, State},
-    retry::Retry,
+    owner::{LogEnd, Observation, Owner, Ownership, StoreState},
+    retry::RetryPolicy,
     statements::{FORMAT, HAS_SCHEMA, IS_STANDBY, Statements},
 };
 use crate::store::{StoreError, StoreStatus};
@@ -44,11 +44,11 @@ impl Tables {
     }
 
     /// Repeats an operation, each time on a new connection, and reports outages in the status and the log.
-    pub(super) fn retrying<T>(
+    pub(super) fn with_retries<T>(
         &mut self,
         action: &'static str,
-        retry: &Retry,
-        mut operation: impl FnMut(&mut Self) -> Result<T, Fault>,
+        retry: &RetryPolicy,
+        mut operation: impl FnMut(&mut Self) -> Result<T, AttemptError>,
     ) -> Result<T, StoreError> {
         let mut attempts = retry.begin(Instant::now());
         loop {
@@ -57,16 +57,18 @@ impl Tables {
                     self.end_outage();
                     return Ok(value);
                 }
-                Err(Fault::Final(error)) => return Err(error),
-                Err(Fault::Setup(problem)) if !retry.waits_for_setup() => {
+                Err(AttemptError::Final(error)) => return Err(error),
+                Err(AttemptError::Setup(problem)) if !retry.retries_setup_errors() => {
                     return Err(StoreError::refused(action, format!("{}: {problem}", self.options)));
                 }
-                Err(Fault::Setup(problem) | Fault::Temporary(problem)) => problem,
-                Err(Fault::NoTables) => "the tables do not exist; check postgres_url and postgres_schema".to_owned(),
+                Err(AttemptError::Setup(problem) | AttemptError::Temporary(problem)) => problem,
+                Err(AttemptError::NoTables) => {
+                    "the tables do not exist; check postgres_url and postgres_schema".to_owned()
+                }
             };
             self.connection.disconnect();
             let problem = format!("{} is unavailable: {problem}", self.options);
-            let pause = attempts.failed(Instant::now());
+            let pause = attempts.record_failure(Instant::now());
             if !attempts.is_first_failure() && self.status.set_outage(Some(problem.clone())).as_ref() != Some(&problem)
             {
                 tracing::warn!(action, "{problem}");
@@ -82,19 +84,19 @@ impl Tables {
     }
 
     /// Reads the owner row, the end of the log and the nonce of one batch. `None` if the tables do not exist.
-    pub(super) fn observe(&mut self, batch: u64) -> Result<Option<Observation>, Fault> {
+    pub(super) fn observe(&mut self, batch: u64) -> Result<Option<Observation>, AttemptError> {
         let rows = match self.connection.query(&self.sql.observe, &[(&batch.cast_signed(), Type::INT8)]) {
-            Err(Fault::NoTables) if self.connection.query(IS_STANDBY, &[])?.is_empty() => return Ok(None),
-            Err(Fault::NoTables) => return Err(Fault::standby()),
+            Err(AttemptError::NoTables) if self.connection.query(IS_STANDBY, &[])?.is_empty() => return Ok(None),
+            Err(AttemptError::NoTables) => return Err(AttemptError::standby()),
             rows => rows?,
         };
         rows.first().map(|row| self.observation(row)).transpose()
     }
 
-    fn observation(&self, row: &Row) -> Result<Observation, Fault> {
+    fn observation(&self, row: &Row) -> Result<Observation, AttemptError> {
         // A pooler can move a connection to a standby, whose stale rows prove nothing.
         if row.try_get(0)? {
-            return Err(Fault::standby());
+            return Err(AttemptError::standby());
         }
         let number = |column| row.try_get::<_, Option<i64>>(column).map(|n| n.unwrap_or_default().cast_unsigned());
         let nonce = |column| row.try_get::<_, Option<Uuid>>(column).map(|nonce| nonce.map(LoadNonce::new));
@@ -102,7 +104,7 @@ impl Tables {
         if let Some(nonce) = nonce(5)? {
             let format: i32 = row.try_get(1)?;
             let state: &str = row.try_get(3)?;
-            let Some(state) = State::parse(state).filter(|_| format == FORMAT) else {
+            let Some(state) = StoreState::parse(state).filter(|_| format == FORMAT) else {
                 let problem = format!("format {format} in state {state:?} is not supported; upgrade ratifyd");
                 return Err(StoreError::damaged(self.options.to_string(), problem).into());
             };
@@ -115,14 +117,14 @@ impl Tables {
     }
 
     /// Proves that the store is still ours and has lost nothing, and returns the end of its log.
-    pub(super) fn check(&mut self, hold: &Hold) -> Result<Option<LogEnd>, Fault> {
+    pub(super) fn check_ownership(&mut self, hold: &Ownership) -> Result<Option<LogEnd>, AttemptError> {
         let found = self.observe(hold.last_batch())?.unwrap_or_default();
         hold.check(&found)?;
         Ok(found.end)
     }
 
     /// Creates the tables, and the schema if necessary.
-    pub(super) fn create(&mut self) -> Result<(), Fault> {
+    pub(super) fn create(&mut self) -> Result<(), AttemptError> {
         // `CREATE SCHEMA IF NOT EXISTS` needs the privilege even if the schema exists.
         let has_schema = !self.connection.query(HAS_SCHEMA, &[(&self.options.schema, Type::TEXT)])?.is_empty();
         let schema = identifier(&self.options.schema);
@@ -133,16 +135,16 @@ impl Tables {
             false => (format!("{create_schema}; {create_tables}"), format!("{create_schema} AUTHORIZATION {role}")),
         };
         self.connection.run(&script).map_err(|fault| match fault {
-            Fault::Setup(problem) => {
+            AttemptError::Setup(problem) => {
                 let cause = problem.split(';').next().unwrap_or_default();
-                Fault::Setup(format!("cannot create the tables: {cause}; have an administrator run: {remedy}"))
+                AttemptError::Setup(format!("cannot create the tables: {cause}; have an administrator run: {remedy}"))
             }
             fault => fault,
         })
     }
 
     /// Writes the owner row if it still is `expected`, or already is `new`. Returns whether it did.
-    pub(super) fn swap_owner(&mut self, expected: Option<&Owner>, new: &Owner) -> Result<bool, Fault> {
+    pub(super) fn swap_owner(&mut self, expected: Option<&Owner>, new: &Owner) -> Result<bool, AttemptError> {
         let new = Columns::of(new);
         let rows = match expected.map(Columns::of) {
             Some(expected) => {
@@ -154,15 +156,15 @@ impl Tables {
     }
 
     /// Keeps every coordinator from serving this store.
-    pub(super) fn halt(&mut self, store_id: Uuid) -> Result<(), Fault> {
+    pub(super) fn halt(&mut self, store_id: Uuid) -> Result<(), AttemptError> {
         match self.connection.query(&self.sql.halt, &[(&store_id, Type::UUID)]) {
-            Ok(_) | Err(Fault::NoTables) => Ok(()),
+            Ok(_) | Err(AttemptError::NoTables) => Ok(()),
             Err(fault) => Err(fault),
         }
     }
 
     /// Durably appends the batch after the held one, unless an earlier attempt has.
-    pub(super) fn append(&mut self, hold: &Hold, end: &LogEnd, changes: &[u8]) -> Result<(), Fault> {
+    pub(super) fn append(&mut self, hold: &Ownership, end: &LogEnd, changes: &[u8]) -> Result<(), AttemptError> {
         let owner = Columns::of(&hold.owner);
         let batch = end.batch.cast_signed();
         let needs_from = end.needs_from.cast_signed();
@@ -172,17 +174,17 @@ impl Tables {
         parameters.push((&changes, Type::BYTEA));
         match self.connection.query(&self.sql.append, &parameters) {
             Ok(rows) if !rows.is_empty() => return Ok(()),
-            Ok(_) | Err(Fault::NoTables) => {}
+            Ok(_) | Err(AttemptError::NoTables) => {}
             Err(fault) => return Err(fault),
         }
-        match self.check(hold)? {
+        match self.check_ownership(hold)? {
             Some(found) if found.batch > end.batch => Err(self.damaged(found.batch, "ratifyd did not write it").into()),
-            _ => Err(Fault::Temporary("two statements reached servers with different data".to_owned())),
+            _ => Err(AttemptError::Temporary("two statements reached servers with different data".to_owned())),
         }
     }
 
     /// Deletes the oldest few batches of a range, and returns the last one that it deleted.
-    pub(super) fn trim(&mut self, range: &RangeInclusive<u64>) -> Result<Option<u64>, Fault> {
+    pub(super) fn trim(&mut self, range: &RangeInclusive<u64>) -> Result<Option<u64>, AttemptError> {
         let rows = query_range(&mut self.connection, &self.sql.trim, range);
         let rows = rows.inspect_err(|_| self.connection.disconnect())?;
         let deleted: Result<Vec<i64>, _> = rows.iter().map(|row| row.try_get(0)).collect();
@@ -193,15 +195,15 @@ impl Tables {
     pub(super) fn read_log(
         &mut self,
         action: &'static str,
-        hold: &Hold,
+        hold: &Ownership,
         order: Order,
         visit: &mut VisitBatch<'_>,
     ) -> Result<(), StoreError> {
-        let retry = Retry::For(self.options.retry_timeout);
+        let retry = RetryPolicy::For(self.options.retry_timeout);
         let mut unread = hold.end.map_or(1, |end| end.needs_from)..=hold.last_batch();
         let mut missing = None;
         while !unread.is_empty() && missing.is_none() {
-            let page = self.retrying(action, &retry, |tables| tables.page(order, &unread))?;
+            let page = self.with_retries(action, &retry, |tables| tables.page(order, &unread))?;
             let mut page = page.iter().peekable();
             while let Some(expected) = order.next(&mut unread) {
                 let Some((batch, encoded)) = page.next_if(|(batch, _)| *batch == expected) else {
@@ -216,11 +218,11 @@ impl Tables {
             }
         }
         // A successor's compaction or a failover explains a missing batch.
-        self.retrying(action, &retry, |tables| tables.check(hold))?;
+        self.with_retries(action, &retry, |tables| tables.check_ownership(hold))?;
         missing.map_or(Ok(()), |batch| Err(self.damaged(batch, "the row is missing")))
     }
 
-    fn page(&mut self, order: Order, range: &RangeInclusive<u64>) -> Result<Vec<(u64, Vec<u8>)>, Fault> {
+    fn page(&mut self, order: Order, range: &RangeInclusive<u64>) -> Result<Vec<(u64, Vec<u8>)>, AttemptError> {
         let sql = match order {
             Order::OldestFirst => &self.sql.oldest_page,
             Order::NewestFirst => &self.sql.newest_page,
@@ -243,7 +245,7 @@ impl Order {
     }
 }
 
-fn query_range(connection: &mut Connection, sql: &str, range: &RangeInclusive<u64>) -> Result<Vec<Row>, Fault> {
+fn query_range(connection: &mut Connection, sql: &str, range: &RangeInclusive<u64>) -> Result<Vec<Row>, AttemptError> {
     connection.query(sql, &[(&range.start().cast_signed(), Type::INT8), (&range.end().cast_signed(), Type::INT8)])
 }
 

@@ -15,7 +15,7 @@ pub enum LogFormat {
 }
 
 /// The line with its controls, bidirectional ones included, written out; the newline at its end stays.
-pub(super) fn line(text: &str, format: LogFormat) -> Cow<'_, str> {
+pub(super) fn escape_line(text: &str, format: LogFormat) -> Cow<'_, str> {
     let body = text.strip_suffix('\n').unwrap_or(text);
     if is_printable(body) || !body.chars().any(is_steering) {
         return Cow::Borrowed(text);
@@ -50,7 +50,7 @@ pub(super) fn quote(line: &mut String, text: &str) {
 }
 
 /// Puts the value that a line ends with in quotes, unless it is one word or a quoted text already, however it was recorded.
-pub(super) fn quote_from(line: &mut String, at: usize) {
+pub(super) fn quote_value_at(line: &mut String, at: usize) {
     let value = line.get(at..).unwrap_or_default();
     if !is_word(value) && !is_quoted(value) {
         let value = value.to_owned();
@@ -100,8 +100,8 @@ mod tests {
             ("\u{e0041}\n", "\\u{e0041}\n", "\\udb40\\udc41\n"),
             ("no end\u{85}", "no end\\u{85}", "no end\\u0085"),
         ] {
-            assert_eq!(line(given, LogFormat::Text), text);
-            assert_eq!(line(given, LogFormat::Json), json);
+            assert_eq!(escape_line(given, LogFormat::Text), text);
+            assert_eq!(escape_line(given, LogFormat::Json), json);
         }
     }
 
@@ -120,7 +120,7 @@ mod tests {
             ("a\nb", "\"a\\nb\""),
         ] {
             let mut line = format!("reason={recorded}");
-            quote_from(&mut line, "reason=".len());
+            quote_value_at(&mut line, "reason=".len());
             assert_eq!(line, format!("reason={written}"));
         }
     }

@@ -44,9 +44,9 @@ struct Shared {
 
 /// The lines that wait to be written. Cheap to clone.
 #[derive(Debug, Clone)]
-pub(super) struct Lines(Arc<Shared>);
+pub(super) struct LineQueue(Arc<Shared>);
 
-impl Lines {
+impl LineQueue {
     /// A queue of at most this many bytes, and a thread that writes what is in it.
     ///
     /// # Errors
@@ -65,7 +65,7 @@ impl Lines {
 
     /// Queues a line; counts it instead if there is no room.
     pub(super) fn push(&self, line: &str) {
-        let line = escape::line(line, self.0.format);
+        let line = escape::escape_line(line, self.0.format);
         let mut state = self.lock();
         if state.waiting.len().saturating_add(line.len()) > self.0.max_bytes {
             state.dropped += 1;
@@ -84,7 +84,7 @@ impl Lines {
     }
 
     /// Queues the last words of the process as they are; there is always room for them.
-    pub(super) fn push_last(&self, line: &str) {
+    pub(super) fn push_exit_message(&self, line: &str) {
         self.lock().waiting.extend_from_slice(line.as_bytes());
         self.0.changed.notify_all();
     }
@@ -171,7 +171,7 @@ mod tests {
         let (began, has_begun) = mpsc::channel();
         let out = Arc::new(Mutex::new(Vec::new()));
         let held = Held { go: held, is_going: false, began, out: out.clone() };
-        let lines = Lines::start(held, 10, LogFormat::Text).unwrap();
+        let lines = LineQueue::start(held, 10, LogFormat::Text).unwrap();
         lines.push("one\n");
         has_begun.recv().unwrap();
         // The thread holds the first line and takes no more: ten bytes are room for two of five.
@@ -181,7 +181,7 @@ mod tests {
         }
         assert_eq!(dropped_lines() - before, 1);
         lines.flush(Duration::ZERO);
-        lines.push_last("last\n");
+        lines.push_exit_message("last\n");
         go.send(()).unwrap();
         lines.flush(Duration::from_secs(60));
         assert_eq!(String::from_utf8(out.lock().unwrap().clone()).unwrap(), "one\n2222\n3333\nlast\n");
@@ -198,7 +198,7 @@ mod tests {
                 Ok(())
             }
         }
-        let lines = Lines::start(Gone, 1024, LogFormat::Text).unwrap();
+        let lines = LineQueue::start(Gone, 1024, LogFormat::Text).unwrap();
         let before = dropped_lines();
         lines.push("one\n");
         lines.flush(Duration::from_secs(60));

@@ -36,14 +36,14 @@ pub(crate) fn transition(transition: &Transition, trace: Option<TraceId>, is_qui
 }
 
 /// A check was answered. Which instance did is text of callers: shown escaped.
-pub(crate) fn checked(checked: &Checked) {
+pub(crate) fn check_result(checked: &Checked) {
     let Checked { client, txn_id: txn, group, answer, number, by } = checked;
     let (answer, by) = (answer.as_str(), shown(by.as_ref()));
     tracing::info!(target: TARGET, %client, %txn, %group, answer, number, by, "check result received");
 }
 
 /// A client has a new owner, or an old one was refused. Owners are text of callers: shown escaped.
-pub(crate) fn ownership(ownership: &Ownership, is_quiet: bool) {
+pub(crate) fn ownership_change(ownership: &Ownership, is_quiet: bool) {
     let Ownership { client, epoch, owner, previous_owner, event } = ownership;
     let (owner, previous_owner) = (shown(owner.as_ref()), shown(previous_owner.as_ref()));
     match event {
@@ -69,7 +69,7 @@ fn shown(owner: Option<&ShortText>) -> String {
 }
 
 /// An operator's call took effect.
-pub(crate) fn act(number: u64, record: &AuditRecord) {
+pub(crate) fn operator_action(number: u64, record: &AuditRecord) {
     let (client, txn, participant, store) = match &record.subject {
         SubjectRecord::Transaction(client, id) => (Some(client), Some(id), None, None),
         SubjectRecord::Client(client) => (Some(client), None, None, None),

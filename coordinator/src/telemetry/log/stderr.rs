@@ -14,7 +14,7 @@ use tracing_subscriber::{
     prelude::*,
 };
 
-use super::{escape, escape::LogFormat, queue::Lines, subscriber::Logger};
+use super::{escape, escape::LogFormat, queue::LineQueue, subscriber::Logger};
 
 /// What is logged unless [`FILTER`] says otherwise.
 const DEFAULT_LEVEL: LevelFilter = LevelFilter::INFO;
@@ -23,7 +23,7 @@ const FILTER: &str = "RUST_LOG";
 /// How long the last lines may take to be written when the process ends.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
-static STDERR: OnceLock<Lines> = OnceLock::new();
+static STDERR: OnceLock<LineQueue> = OnceLock::new();
 
 /// Sends all that this process logs to stderr, by a thread of its own, and panics with it; `RUST_LOG` filters (`warn`,
 /// `info,ratified_coordinator=debug`). At most
@@ -32,7 +32,7 @@ static STDERR: OnceLock<Lines> = OnceLock::new();
 /// # Errors
 /// The thread cannot be started, or the process has another log already.
 pub fn log_to_stderr(format: LogFormat, max_queued_bytes: usize) -> io::Result<()> {
-    let lines = Lines::start(io::stderr(), max_queued_bytes, format)?;
+    let lines = LineQueue::start(io::stderr(), max_queued_bytes, format)?;
     if STDERR.set(lines.clone()).is_err() {
         return Ok(());
     }
@@ -57,7 +57,7 @@ fn filter(asked: &str) -> Result<Targets, ParseError> {
 pub fn say_last(words: &str) {
     let words = last_words(words);
     match STDERR.get() {
-        Some(lines) => lines.push_last(&words),
+        Some(lines) => lines.push_exit_message(&words),
         // A full disk may take no line either; that must not change how the process ends.
         None => drop(io::stderr().write_all(words.as_bytes())),
     }
@@ -65,7 +65,7 @@ pub fn say_last(words: &str) {
 
 /// A file may have a name of several lines: those that go on are indented, so that none looks like a line of its own.
 fn last_words(words: &str) -> String {
-    let lines: Vec<_> = words.lines().map(|line| escape::line(line, LogFormat::Text)).collect();
+    let lines: Vec<_> = words.lines().map(|line| escape::escape_line(line, LogFormat::Text)).collect();
     format!("{}\n", lines.join("\n  "))
 }
 

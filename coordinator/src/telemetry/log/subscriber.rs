@@ -16,14 +16,14 @@ use tracing::{
     span::{Attributes, Id, Record},
 };
 
-use super::{escape, escape::LogFormat, queue::Lines};
+use super::{escape, escape::LogFormat, queue::LineQueue};
 
 /// What is said, as `tracing` calls it among the fields.
 const MESSAGE: &str = "message";
 
 /// Writes every event that it is given as a line. What is to be written, a filter before it says.
 #[derive(Debug)]
-pub(super) struct Logger(pub(super) Lines);
+pub(super) struct Logger(pub(super) LineQueue);
 
 /// What a thread writes with; used again for the next line.
 #[derive(Debug)]
@@ -153,7 +153,7 @@ impl Visit for Text<'_> {
         let at = self.0.len();
         let _ = write!(self.0, "{value:?}");
         if field.name() != MESSAGE {
-            escape::quote_from(self.0, at);
+            escape::quote_value_at(self.0, at);
         }
     }
 }
@@ -245,7 +245,7 @@ mod tests {
     /// The lines without their time, which stands behind so many bytes.
     fn logged(format: LogFormat, before: usize) -> Vec<String> {
         let taken = Taken::default();
-        let lines = Lines::start(taken.clone(), 4096, format).unwrap();
+        let lines = LineQueue::start(taken.clone(), 4096, format).unwrap();
         tracing::subscriber::with_default(Logger(lines.clone()), || {
             let (name, absent, trace) = ("two \"words\"", None::<u64>, Some(tracing::field::display("7f")));
             tracing::info!(target: "t", client = %"orders.0", name, count = 7, is_ok = true, absent, trace, "{}", "begun");

@@ -14,11 +14,11 @@ use ratified_protocol::PartitionState;
 use super::{counter, gauge};
 use crate::store::{
     StoreStatus,
-    etcd::{Condition, DbSize, Health},
+    etcd::{Condition, DbSize, EtcdHealth},
 };
 
 /// See the module.
-pub(crate) struct Shared {
+pub(crate) struct ClusterMetrics {
     recorder: Arc<PrometheusRecorder>,
     partitions: Vec<(PartitionState, Gauge)>,
     /// Each partition that was served here, with its unfolded bytes.
@@ -27,14 +27,14 @@ pub(crate) struct Shared {
     not_owner: Counter,
     unreached: Counter,
     cut: Counter,
-    held: Counter,
+    record_wait_for_owner: Counter,
     lost: Counter,
     failed: Counter,
     refused: Counter,
     db_total: Gauge,
     db_in_use: Gauge,
     db_quota: Gauge,
-    etcd: EtcdHealth,
+    etcd: HealthMetrics,
 }
 
 /// Why a coordinator had to give up a partition.
@@ -48,16 +48,16 @@ pub(crate) enum PartitionFailure {
     Other,
 }
 
-/// Metrics that are read from [`Health`] at each scrape.
-struct EtcdHealth {
-    source: OnceLock<Arc<Health>>,
+/// Metrics that are read from [`EtcdHealth`] at each scrape.
+struct HealthMetrics {
+    source: OnceLock<Arc<EtcdHealth>>,
     up: Gauge,
     problems: Vec<(Condition, Gauge)>,
     logins: Counter,
     stale_reads: Counter,
 }
 
-impl EtcdHealth {
+impl HealthMetrics {
     fn register() -> Self {
         let problem = "ratified_etcd_problem";
         metrics::describe_gauge!(problem, "1 while etcd has this kind of problem; `ratify status` gives the remedy.");
@@ -76,13 +76,13 @@ impl EtcdHealth {
     fn observe(&self) {
         let Some(health) = self.source.get() else { return };
         self.up.set(u8::from(health.is_up()));
-        self.problems.iter().for_each(|(kind, gauge)| gauge.set(u8::from(health.has(*kind))));
-        self.logins.absolute(health.gateway.logins());
-        self.stale_reads.absolute(health.gateway.stale_reads());
+        self.problems.iter().for_each(|(kind, gauge)| gauge.set(u8::from(health.has_condition(*kind))));
+        self.logins.absolute(health.gateway.login_count());
+        self.stale_reads.absolute(health.gateway.stale_read_count());
     }
 }
 
-impl Shared {
+impl ClusterMetrics {
     /// Every number at zero.
     pub(super) fn new(recorder: &Arc<PrometheusRecorder>) -> Self {
         metrics::with_local_recorder(&**recorder, || Self::register(recorder))
@@ -112,7 +112,10 @@ impl Shared {
             not_owner: forwarded("not_owner"),
             unreached: forwarded("unreached"),
             cut: forwarded("cut"),
-            held: counter("ratified_held_calls_total", "Requests that waited for their partition to get an owner."),
+            record_wait_for_owner: counter(
+                "ratified_held_calls_total",
+                "Requests that waited for their partition to get an owner.",
+            ),
             lost: reason("lost"),
             failed: reason("failed"),
             refused: reason("refused"),
@@ -122,17 +125,17 @@ impl Shared {
                 "ratified_etcd_quota_bytes",
                 "The configured etcd_quota_bytes. New transactions are rejected at 90%.",
             ),
-            etcd: EtcdHealth::register(),
+            etcd: HealthMetrics::register(),
         }
     }
 
     /// Reports this health from now on.
-    pub(crate) fn follow(&self, health: Arc<Health>) {
+    pub(crate) fn set_etcd_health(&self, health: Arc<EtcdHealth>) {
         self.etcd.source.get_or_init(|| health);
     }
 
     /// A call was sent on; what came back, if it was no answer.
-    pub(crate) fn forwarded(&self, heard: Option<Heard>) {
+    pub(crate) fn record_forward(&self, heard: Option<Heard>) {
         let counter = match heard {
             None => &self.answered,
             Some(Heard::NotOwner) => &self.not_owner,
@@ -143,12 +146,12 @@ impl Shared {
     }
 
     /// A call finds nobody who serves its partition.
-    pub(crate) fn held(&self) {
-        self.held.increment(1);
+    pub(crate) fn record_wait_for_owner(&self) {
+        self.record_wait_for_owner.increment(1);
     }
 
     /// A partition had to be given up.
-    pub(crate) fn given_up(&self, failure: PartitionFailure) {
+    pub(crate) fn record_partition_failure(&self, failure: PartitionFailure) {
         let counter = match failure {
             PartitionFailure::LostOwnership => &self.lost,
             PartitionFailure::Load => &self.refused,
@@ -158,7 +161,7 @@ impl Shared {
     }
 
     /// A partition is loaded.
-    pub(crate) fn loaded(&self, partition: Partition, took: Duration, store: &Arc<StoreStatus>) {
+    pub(crate) fn record_load(&self, partition: Partition, took: Duration, store: &Arc<StoreStatus>) {
         let label = partition.to_string();
         let (load, unfolded) = metrics::with_local_recorder(&*self.recorder, || {
             let (load, unfolded) = ("ratified_partition_load_seconds", "ratified_partition_unfolded_bytes");
@@ -176,7 +179,7 @@ impl Shared {
 
     /// What etcd says of its size.
     #[expect(clippy::cast_precision_loss, reason = "shown, not counted with")]
-    pub(crate) fn measured(&self, size: &DbSize, quota: u64) {
+    pub(crate) fn set_etcd_size(&self, size: &DbSize, quota: u64) {
         self.db_total.set(size.total as f64);
         self.db_in_use.set(size.in_use as f64);
         self.db_quota.set(quota as f64);

@@ -11,7 +11,7 @@ use super::Metrics;
 const EVERY: Duration = Duration::from_secs(10);
 
 /// Looks at the disk of this directory until told to stop. A disk that does not answer holds up nobody who asks for numbers.
-pub(crate) async fn follow_disk(directory: PathBuf, metrics: Arc<Metrics>, mut stop: watch::Receiver<bool>) {
+pub(crate) async fn sample_disk_space(directory: PathBuf, metrics: Arc<Metrics>, mut stop: watch::Receiver<bool>) {
     let look = async {
         loop {
             let looked = directory.clone();
@@ -33,7 +33,11 @@ impl Metrics {
         let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize) as f64;
         // Without the blocks that only root may have.
         let free = "Available bytes on the file system of data_dir.";
-        self.tell("ratified_disk_free_bytes", free, bytes(disk.f_bavail));
-        self.tell("ratified_disk_size_bytes", "Total bytes of the file system of data_dir.", bytes(disk.f_blocks));
+        self.set_optional_gauge("ratified_disk_free_bytes", free, bytes(disk.f_bavail));
+        self.set_optional_gauge(
+            "ratified_disk_size_bytes",
+            "Total bytes of the file system of data_dir.",
+            bytes(disk.f_blocks),
+        );
     }
 }

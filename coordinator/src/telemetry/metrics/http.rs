@@ -11,7 +11,7 @@ use std::{
 use metrics::{Counter, Gauge};
 use ratified_protocol::Code;
 
-use super::{counter, gauge, latency, latency::Durations};
+use super::{counter, gauge, latency, latency::LatencyHistogram};
 
 const METHODS: [&str; 6] = ["GET", "HEAD", "PUT", "POST", "OPTIONS", OTHER];
 const STATUSES: [(u16, &str); 21] = [
@@ -47,11 +47,11 @@ type ByStatus = [AtomicU64; STATUSES.len()];
 struct Route {
     path: &'static str,
     by_method: [ByStatus; METHODS.len()],
-    durations: Durations,
+    durations: LatencyHistogram,
 }
 
 /// Counts of what came in. A call costs one addition; the rows of the text are made when it is read.
-pub(crate) struct Calls {
+pub(crate) struct HttpMetrics {
     routes: Vec<Route>,
     refusals: Vec<(Code, Counter)>,
     connections: Arc<Connections>,
@@ -74,7 +74,7 @@ impl Drop for OpenConnection {
     }
 }
 
-impl Calls {
+impl HttpMetrics {
     /// Nothing has come in yet. `paths` are those of the interface, in the order by which calls are counted.
     pub(super) fn new(paths: impl IntoIterator<Item = &'static str>) -> Self {
         metrics::describe_counter!(
@@ -84,7 +84,7 @@ impl Calls {
         let refusals = "ratified_refusals_total";
         metrics::describe_counter!(refusals, "Rejected requests by error code, excluding operations inside batches.");
         let by_code = |code: &Code| (*code, metrics::counter!(refusals, "code" => code.as_str()));
-        let route = |path| Route { path, by_method: Default::default(), durations: Durations::default() };
+        let route = |path| Route { path, by_method: Default::default(), durations: LatencyHistogram::default() };
         Self {
             routes: paths.into_iter().map(route).chain([route("none")]).collect(),
             refusals: Code::ALL.iter().map(by_code).collect(),
@@ -105,7 +105,7 @@ impl Calls {
     }
 
     /// A call to this path was answered; a path that there is not is the one behind the last.
-    pub(crate) fn answered(&self, route: usize, method: &str, status: u16, code: Option<Code>) {
+    pub(crate) fn record_response(&self, route: usize, method: &str, status: u16, code: Option<Code>) {
         let method = METHODS.iter().position(|known| *known == method).unwrap_or(METHODS.len() - 1);
         let status = STATUSES.iter().position(|(known, _)| *known == status).unwrap_or(STATUSES.len() - 1);
         let cell = self.routes.get(route).and_then(|r| r.by_method.get(method)).and_then(|m| m.get(status));
@@ -118,36 +118,36 @@ impl Calls {
     }
 
     /// A connection was accepted.
-    pub(crate) fn connected(&self) -> OpenConnection {
+    pub(crate) fn record_connection(&self) -> OpenConnection {
         self.connections.accepted.increment(1);
         self.connections.open.increment(1.0);
         OpenConnection(self.connections.clone())
     }
 
     /// A connection was closed at once: there were too many.
-    pub(crate) fn not_connected(&self) {
+    pub(crate) fn record_rejected_connection(&self) {
         self.connections.refused.increment(1);
     }
 
     /// Connections could not be accepted.
-    pub(crate) fn cannot_accept(&self) {
+    pub(crate) fn record_accept_error(&self) {
         self.connections.failed.increment(1);
     }
 
     /// A connection spoke no TLS as it must.
-    pub(crate) fn not_secured(&self) {
+    pub(crate) fn record_tls_failure(&self) {
         self.connections.not_secured.increment(1);
     }
 
     /// A call to this path took so long.
-    pub(crate) fn took(&self, route: usize, status: u16, time: Duration) {
+    pub(crate) fn record_latency(&self, route: usize, status: u16, time: Duration) {
         if let Some(route) = self.routes.get(route) {
             route.durations.record(status, time);
         }
     }
 
     /// Appends how long calls took.
-    pub(super) fn render_durations(&self, text: &mut String) {
+    pub(super) fn render_latencies(&self, text: &mut String) {
         // Writing to a string cannot fail.
         let _ = latency::render(self.routes.iter().map(|route| (route.path, &route.durations)), text);
     }

@@ -36,9 +36,9 @@ struct Cell {
 
 /// The durations of the calls to one path.
 #[derive(Default)]
-pub(super) struct Durations([Cell; CLASSES.len()]);
+pub(super) struct LatencyHistogram([Cell; CLASSES.len()]);
 
-impl Durations {
+impl LatencyHistogram {
     pub(super) fn record(&self, status: u16, took: Duration) {
         let class = match status {
             ..400 => 0,
@@ -78,7 +78,7 @@ impl Durations {
 
 /// Appends all of it as Prometheus text.
 pub(super) fn render<'a>(
-    routes: impl Iterator<Item = (&'a str, &'a Durations)>,
+    routes: impl Iterator<Item = (&'a str, &'a LatencyHistogram)>,
     text: &mut String,
 ) -> std::fmt::Result {
     let mut rows = String::new();

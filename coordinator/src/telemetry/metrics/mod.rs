@@ -69,8 +69,8 @@ use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle, 
 use ratified_core::{Gauges, Stats};
 use ratified_protocol::{ActKind, EndReason, Outcome, TxnState, WallTime};
 
-pub(crate) use self::{cluster::PartitionFailure, disk::follow_disk, http::OpenConnection};
-use self::{cluster::Shared, http::Calls, process::Process};
+use self::{cluster::ClusterMetrics, http::HttpMetrics, process::ProcessMetrics};
+pub(crate) use self::{cluster::PartitionFailure, disk::sample_disk_space, http::OpenConnection};
 use super::log;
 use crate::store::StoreStatus;
 
@@ -91,11 +91,11 @@ type GaugeRow = (Gauge, fn(&Stats, &Gauges) -> f64);
 pub(crate) struct Metrics {
     handle: PrometheusHandle,
     recorder: Arc<PrometheusRecorder>,
-    process: Process,
+    process: ProcessMetrics,
     /// What came in over HTTP.
-    pub(crate) calls: Calls,
+    pub(crate) http: HttpMetrics,
     /// Of a store that several coordinators share.
-    shared: OnceLock<Shared>,
+    cluster: OnceLock<ClusterMetrics>,
     counters: Vec<CounterRow>,
     decided: Vec<(Counter, usize, usize)>,
     acts: Vec<(Counter, ActKind)>,
@@ -107,7 +107,7 @@ pub(crate) struct Metrics {
     /// The stores of the partitions that are served.
     stores: Mutex<Vec<Weak<StoreStatus>>>,
     /// What the state machines have counted whose partitions are served no more.
-    ended: Mutex<Stats>,
+    final_stats: Mutex<Stats>,
     store_up: Gauge,
     store_log_bytes: Gauge,
     store_short_of_room: Gauge,
@@ -160,9 +160,9 @@ impl Metrics {
         Self {
             handle: recorder.handle(),
             recorder: recorder.clone(),
-            process: Process::new(),
-            calls: Calls::new(routes),
-            shared: OnceLock::new(),
+            process: ProcessMetrics::new(),
+            http: HttpMetrics::new(routes),
+            cluster: OnceLock::new(),
             counters: counters(),
             decided: decided(),
             acts: acts(),
@@ -179,7 +179,7 @@ impl Metrics {
                 "Log lines dropped because stderr was blocked.",
             ),
             stores: Mutex::default(),
-            ended: Mutex::default(),
+            final_stats: Mutex::default(),
             store_up: gauge("ratified_store_up", "1 if this coordinator can reach its store; 0 during an outage."),
             store_log_bytes: gauge("ratified_store_log_bytes", "Size of the store's log in bytes."),
             store_short_of_room: gauge(
@@ -214,36 +214,36 @@ impl Metrics {
     }
 
     /// The store is one that several coordinators share.
-    pub(crate) fn share(&self) {
-        self.shared.get_or_init(|| Shared::new(&self.recorder));
+    pub(crate) fn enable_cluster_metrics(&self) {
+        self.cluster.get_or_init(|| ClusterMetrics::new(&self.recorder));
     }
 
     /// The numbers of a store that several share.
-    pub(crate) fn shared(&self) -> Option<&Shared> {
-        self.shared.get()
+    pub(crate) fn cluster(&self) -> Option<&ClusterMetrics> {
+        self.cluster.get()
     }
 
     /// Whether the store has no room for anything new.
-    pub(crate) fn is_short_of_room(&self) -> bool {
+    pub(crate) fn is_low_on_space(&self) -> bool {
         let stores = self.stores.lock().unwrap_or_else(PoisonError::into_inner);
         stores.iter().filter_map(Weak::upgrade).any(|store| store.is_short())
     }
 
     /// A batch was handed over to be synced.
     #[expect(clippy::cast_precision_loss, reason = "shown, not counted with")]
-    pub(crate) fn batch(&self, steps: usize, bytes: usize) {
+    pub(crate) fn record_batch(&self, steps: usize, bytes: usize) {
         self.batch_requests.record(steps as f64);
         self.batch_bytes.record(bytes as f64);
     }
 
     /// A batch is durable.
-    pub(crate) fn synced(&self, took: Duration) {
+    pub(crate) fn record_sync(&self, took: Duration) {
         self.sync_seconds.record(took.as_secs_f64());
         self.keep_up();
     }
 
     /// The store was found to be ours, or it is unknown.
-    pub(crate) fn proven(&self, took: Duration) {
+    pub(crate) fn record_ownership_check(&self, took: Duration) {
         self.proof_seconds.record(took.as_secs_f64());
         self.keep_up();
     }
@@ -256,31 +256,31 @@ impl Metrics {
     }
 
     /// The store of a partition that is served now, which tells of itself.
-    pub(crate) fn follow(&self, store: &Arc<StoreStatus>) {
+    pub(crate) fn track_store(&self, store: &Arc<StoreStatus>) {
         let mut stores = self.stores.lock().unwrap_or_else(PoisonError::into_inner);
         stores.retain(|store| store.strong_count() > 0);
         stores.push(Arc::downgrade(store));
     }
 
     /// A partition is served no more; its state machine has counted this.
-    pub(crate) fn end(&self, stats: &Stats) {
-        let mut ended = self.ended.lock().unwrap_or_else(PoisonError::into_inner);
+    pub(crate) fn add_final_stats(&self, stats: &Stats) {
+        let mut ended = self.final_stats.lock().unwrap_or_else(PoisonError::into_inner);
         *ended = ended.plus(stats);
     }
 
     /// What was counted for partitions that are served no more.
-    pub(crate) fn ended(&self) -> Stats {
-        *self.ended.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(crate) fn final_stats(&self) -> Stats {
+        *self.final_stats.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The load is done.
-    pub(crate) fn loaded(&self, took: Duration) {
+    pub(crate) fn record_load(&self, took: Duration) {
         self.load_seconds.set(took.as_secs_f64());
     }
 
     /// A backup has ended; when it was begun, if it was sent whole.
     #[expect(clippy::cast_precision_loss, reason = "shown, not counted with")]
-    pub(crate) fn backed_up(&self, began: Option<WallTime>) {
+    pub(crate) fn record_backup(&self, began: Option<WallTime>) {
         match began {
             Some(began) => {
                 self.backups_sent.increment(1);
@@ -291,7 +291,7 @@ impl Metrics {
     }
 
     /// The files that may change while it serves were looked at.
-    pub(crate) fn reloaded(&self, is_success: bool) {
+    pub(crate) fn record_reload(&self, is_success: bool) {
         self.reload_success.set(f64::from(is_success));
     }
 
@@ -301,24 +301,24 @@ impl Metrics {
     }
 
     /// Whether strangers can reach it.
-    pub(crate) fn exposed(&self, is_exposed: bool) {
+    pub(crate) fn set_insecure_listener(&self, is_exposed: bool) {
         self.exposed.set(f64::from(is_exposed));
     }
 
     /// When the certificate that callers are shown ends, in seconds since the Unix epoch.
     #[expect(clippy::cast_precision_loss, reason = "shown, not counted with")]
-    pub(crate) fn certificate_expires(&self, at: u64) {
+    pub(crate) fn set_certificate_expiry(&self, at: u64) {
         let about = "Expiry of the server certificate, in Unix time.";
-        self.tell("ratified_certificate_expires_timestamp_seconds", about, at as f64);
+        self.set_optional_gauge("ratified_certificate_expires_timestamp_seconds", about, at as f64);
     }
 
     /// Tells a number that not every coordinator has.
-    fn tell(&self, name: &'static str, about: &'static str, value: f64) {
+    fn set_optional_gauge(&self, name: &'static str, about: &'static str, value: f64) {
         metrics::with_local_recorder(&*self.recorder, || gauge(name, about)).set(value);
     }
 
     /// An operator's act is durable.
-    pub(crate) fn acted(&self, act: ActKind) {
+    pub(crate) fn record_operator_action(&self, act: ActKind) {
         if let Some((counter, _)) = self.acts.iter().find(|(_, known)| *known == act) {
             counter.increment(1);
         }
@@ -354,11 +354,11 @@ impl Metrics {
             self.store_log_bytes.set(stores.iter().map(|store| store.log_bytes()).sum::<u64>() as f64);
             self.store_short_of_room.set(f64::from(stores.iter().any(|store| store.is_short())));
         }
-        metrics::with_local_recorder(&*self.recorder, || self.calls.publish());
+        metrics::with_local_recorder(&*self.recorder, || self.http.publish());
         self.process.observe();
         self.log_lines_dropped.absolute(log::dropped_lines());
         let mut text = self.handle.render();
-        self.calls.render_durations(&mut text);
+        self.http.render_latencies(&mut text);
         text
     }
 }

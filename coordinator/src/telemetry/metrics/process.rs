@@ -12,7 +12,7 @@ static STARTED: LazyLock<SystemTime> = LazyLock::new(SystemTime::now);
 
 /// What the operating system says about the process.
 #[cfg_attr(not(target_os = "linux"), allow(dead_code, reason = "only Linux reports these values"))]
-pub(super) struct Process {
+pub(super) struct ProcessMetrics {
     cpu_seconds: Counter,
     open_fds: Gauge,
     max_fds: Gauge,
@@ -20,7 +20,7 @@ pub(super) struct Process {
     threads: Gauge,
 }
 
-impl Process {
+impl ProcessMetrics {
     pub(super) fn new() -> Self {
         let build = "ratified_build_info";
         metrics::describe_gauge!(build, "Always 1; the label is the running version.");

@@ -90,9 +90,9 @@ impl Gateway {
     /// # Errors
     /// It was already compacted, the user lacks the permission, or the request failed.
     pub async fn compact(&self, before: Revision) -> Result<(), Fault> {
-        let turn = self.current();
+        let turn = self.current_cursor();
         // No compare guards a compaction, so it must not reach another cluster.
-        self.pin.verify(self.member(turn)?).await.inspect_err(|_| self.turn_from(turn))?;
+        self.pin.verify(self.member(turn)?).await.inspect_err(|_| self.fail_over_from(turn))?;
         self.call_at::<IgnoredAny>(turn, "kv/compaction", json!({"revision": Int64::from(before.0)})).await.map(drop)
     }
 
@@ -105,8 +105,8 @@ impl Gateway {
     }
 
     /// The status of every endpoint. This also readmits an endpoint that has rejoined the cluster.
-    pub(crate) async fn statuses(&self) -> Vec<(Endpoint, Result<MemberStatus, Fault>)> {
-        self.on_each(|member| {
+    pub(crate) async fn member_statuses(&self) -> Vec<(Endpoint, Result<MemberStatus, Fault>)> {
+        self.call_all_members(|member| {
             let pin = self.pin.clone();
             async move { Ok(member.parse(&pin.request(&member, "maintenance/status", "{}".into()).await?)?) }
         })
@@ -123,7 +123,7 @@ impl Gateway {
     }
 
     async fn call<T: DeserializeOwned>(&self, path: &str, request: Value) -> Result<T, Fault> {
-        self.call_at(self.current(), path, request).await
+        self.call_at(self.current_cursor(), path, request).await
     }
 
     /// One attempt. After an error, the next request goes to the next member.
@@ -132,7 +132,7 @@ impl Gateway {
         let body = self.pin.request(member, path, request.to_string().into()).await;
         body.and_then(|body| Ok(member.parse(&body)?)).inspect_err(|fault| {
             if !fault.is_denied() {
-                self.turn_from(turn);
+                self.fail_over_from(turn);
             }
         })
     }

@@ -5,18 +5,18 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 #[derive(Debug, Default)]
-pub(super) struct Obstacles(watch::Sender<Vec<String>>);
+pub(super) struct Blockers(watch::Sender<Vec<String>>);
 
 /// Removes its cause from the list when dropped.
-pub(super) struct Obstacle<'a> {
-    list: &'a Obstacles,
+pub(super) struct BlockerGuard<'a> {
+    list: &'a Blockers,
     cause: String,
 }
 
-impl Obstacles {
-    pub(super) fn add(&self, cause: String) -> Obstacle<'_> {
+impl Blockers {
+    pub(super) fn add(&self, cause: String) -> BlockerGuard<'_> {
         self.0.send_modify(|causes| causes.push(cause.clone()));
-        Obstacle { list: self, cause }
+        BlockerGuard { list: self, cause }
     }
 
     pub(super) fn first(&self) -> Option<String> {
@@ -24,12 +24,12 @@ impl Obstacles {
     }
 
     /// Waits until the list is empty. Returns `false` on timeout.
-    pub(super) async fn clear_within(&self, timeout: Duration) -> bool {
+    pub(super) async fn wait_until_clear(&self, timeout: Duration) -> bool {
         tokio::time::timeout(timeout, self.0.subscribe().wait_for(Vec::is_empty)).await.is_ok()
     }
 }
 
-impl Drop for Obstacle<'_> {
+impl Drop for BlockerGuard<'_> {
     fn drop(&mut self) {
         self.list.0.send_modify(|causes| {
             if let Some(index) = causes.iter().position(|cause| *cause == self.cause) {

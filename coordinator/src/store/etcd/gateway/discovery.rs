@@ -22,7 +22,7 @@ use crate::{
     config::Endpoint,
     store::etcd::{
         member::Member,
-        request_error::{Kind, RequestError},
+        request_error::{RequestError, RequestErrorKind},
         wire,
     },
 };
@@ -39,16 +39,16 @@ impl ClusterPin {
     }
 
     pub(super) fn is_foreign(&self, member: &Member) -> bool {
-        member.cluster().is_some_and(|cluster| cluster != self.get())
+        member.cluster_id().is_some_and(|cluster| cluster != self.get())
     }
 
     /// Sends a request to a member of the pinned cluster. A response from another cluster counts as no response.
     pub(super) async fn request(&self, member: &Member, path: &str, body: Bytes) -> Result<Bytes, Fault> {
-        if member.cluster() != Some(self.get()) {
+        if member.cluster_id() != Some(self.get()) {
             self.verify(member).await?;
         }
         match member.request(path, body).await {
-            Ok(reply) => self.check(member, reply.cluster).map(|()| reply.body),
+            Ok(reply) => self.check(member, reply.cluster_id).map(|()| reply.body),
             Err(RequestError { fault, .. }) => {
                 // Errors carry no cluster ID, and callers act on the final ones.
                 if !matches!(fault.verdict(), Verdict::Again | Verdict::Login) {
@@ -61,7 +61,7 @@ impl ClusterPin {
 
     /// Checks the member's cluster ID with an empty transaction, which needs neither a permission nor a quorum.
     pub(super) async fn verify(&self, member: &Member) -> Result<(), Fault> {
-        self.check(member, member.request("kv/txn", "{}".into()).await?.cluster)
+        self.check(member, member.request("kv/txn", "{}".into()).await?.cluster_id)
     }
 
     fn check(&self, member: &Member, found: Option<u64>) -> Result<(), Fault> {
@@ -83,7 +83,7 @@ impl Gateway {
     /// # Errors
     /// [`GatewayError::Version`].
     pub async fn check_versions(&self) -> Result<(), GatewayError> {
-        for (endpoint, version) in self.on_each(|member| async move { member.version().await }).await {
+        for (endpoint, version) in self.call_all_members(|member| async move { member.version().await }).await {
             if let Some(version) = version.filter(|version| !version.is_sound()) {
                 return Err(GatewayError::Version { endpoint, version });
             }
@@ -102,15 +102,15 @@ impl Gateway {
         let began = Instant::now();
         loop {
             let (versions, results) =
-                tokio::join!(self.check_versions(), self.on_each(|member| sight(member, keys.clone())));
+                tokio::join!(self.check_versions(), self.call_all_members(|member| sight(member, keys.clone())));
             versions?;
             let sightings: Vec<_> = results.iter().filter_map(|(_, result)| result.as_ref().ok().copied()).collect();
             let mut found = results.iter().map(describe).collect::<Vec<_>>().join(" | ");
             match choose(&sightings, self.members.len()) {
                 Choice::Cluster(cluster) => {
                     self.pin.0.store(cluster, Ordering::SeqCst);
-                    let first = self.members.iter().position(|member| member.cluster() == Some(cluster));
-                    self.turn.store(first.unwrap_or_default(), Ordering::Relaxed);
+                    let first = self.members.iter().position(|member| member.cluster_id() == Some(cluster));
+                    self.member_cursor.store(first.unwrap_or_default(), Ordering::Relaxed);
                     return Ok(());
                 }
                 Choice::Conflict => {
@@ -120,7 +120,11 @@ impl Gateway {
                 }
                 Choice::Undecided => {}
             }
-            if results.iter().filter_map(|(_, result)| result.as_ref().err()).all(|error| error.kind == Kind::Setup) {
+            if results
+                .iter()
+                .filter_map(|(_, result)| result.as_ref().err())
+                .all(|error| error.kind == RequestErrorKind::Setup)
+            {
                 return Err(GatewayError::Setup(found).into());
             }
             if began.elapsed() >= patience {
@@ -136,8 +140,8 @@ impl Gateway {
 
     /// Switches to a cluster that has replaced the pinned one, so that a restore under a new ID is detected and halted
     /// like any other. The caller must check that it holds the same store.
-    pub(crate) fn follow_successor(&self) {
-        let seen: Vec<_> = self.members.iter().map(|member| member.cluster()).collect();
+    pub(crate) fn follow_replacement_cluster(&self) {
+        let seen: Vec<_> = self.members.iter().map(|member| member.cluster_id()).collect();
         if let Some(cluster) = successor(self.pin.get(), &seen) {
             tracing::warn!(cluster_id = format!("{cluster:x}"), "etcd has a new cluster ID; checking for data loss");
             self.pin.0.store(cluster, Ordering::SeqCst);
@@ -145,7 +149,7 @@ impl Gateway {
     }
 
     /// Runs a call on all members concurrently. The results are in the configured order.
-    pub(super) async fn on_each<T, F>(&self, call: impl Fn(Arc<Member>) -> F) -> Vec<(Endpoint, T)>
+    pub(super) async fn call_all_members<T, F>(&self, call: impl Fn(Arc<Member>) -> F) -> Vec<(Endpoint, T)>
     where
         T: Send + 'static,
         F: Future<Output = T> + Send + 'static,
@@ -166,16 +170,17 @@ impl Gateway {
 async fn sight(member: Arc<Member>, keys: Keys) -> Result<Sighting, RequestError> {
     let endpoint = &member.endpoint;
     let read = Txn { then: vec![Op::get(keys.meta())], ..Txn::default() };
-    let body = wire::encode(&read).map_err(|error| RequestError::unanswered(Kind::Other, error.to_string()))?;
+    let body =
+        wire::encode(&read).map_err(|error| RequestError::no_response(RequestErrorKind::Other, error.to_string()))?;
     let reply = member.request("kv/txn", body.into()).await.map_err(|error| {
         if !error.fault.is_denied() {
             return error;
         }
         let remedy = format!("grant etcd_user readwrite permission on the prefix {}/", keys.prefix());
-        RequestError::unanswered(Kind::Setup, format!("{endpoint}: {}; {remedy}", error.fault))
+        RequestError::no_response(RequestErrorKind::Setup, format!("{endpoint}: {}; {remedy}", error.fault))
     })?;
     let answer = wire::decode(&read, &reply.body).map_err(|error| RequestError::malformed(endpoint, error))?;
-    Ok(Sighting { cluster: reply.cluster.unwrap_or_default(), has_store: answer.value(0).is_some() })
+    Ok(Sighting { cluster: reply.cluster_id.unwrap_or_default(), has_store: answer.value(0).is_some() })
 }
 
 fn describe((endpoint, result): &(Endpoint, Result<Sighting, RequestError>)) -> String {

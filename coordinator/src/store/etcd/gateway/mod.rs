@@ -22,7 +22,7 @@ use tokio::time::Instant;
 
 pub use self::admin::DbSize;
 pub(crate) use self::admin::MemberStatus;
-use self::{blockers::Obstacles, discovery::ClusterPin};
+use self::{blockers::Blockers, discovery::ClusterPin};
 use super::{member::Member, request_error::RequestError, transport::Transport, wire};
 use crate::{
     config::{Endpoint, EtcdConfig},
@@ -103,13 +103,13 @@ pub struct Gateway {
     members: Vec<Arc<Member>>,
     pin: Arc<ClusterPin>,
     /// Counts the changes of member; modulo their number, it is the one to try first.
-    turn: AtomicUsize,
-    known: AtomicU64,
+    member_cursor: AtomicUsize,
+    highest_revision: AtomicU64,
     /// Set once a rollback is confirmed, so that later writes cannot hide it.
     is_rolled_back: AtomicBool,
-    confirmations: Obstacles,
-    stalls: Obstacles,
-    stale_reads: AtomicU64,
+    confirmations: Blockers,
+    stalls: Blockers,
+    stale_read_count: AtomicU64,
 }
 
 impl Gateway {
@@ -129,12 +129,12 @@ impl Gateway {
             transport,
             members,
             pin,
-            turn: AtomicUsize::new(turn),
-            known: AtomicU64::new(0),
+            member_cursor: AtomicUsize::new(turn),
+            highest_revision: AtomicU64::new(0),
             is_rolled_back: AtomicBool::new(false),
-            confirmations: Obstacles::default(),
-            stalls: Obstacles::default(),
-            stale_reads: AtomicU64::new(0),
+            confirmations: Blockers::default(),
+            stalls: Blockers::default(),
+            stale_read_count: AtomicU64::new(0),
         }
     }
 
@@ -147,13 +147,13 @@ impl Gateway {
         let mut exchange = Exchange::new(machine, patience);
         let (mut confirmation, mut stall, mut progressed) = (None, None, began);
         loop {
-            let may_send =
-                confirmation.is_some() || self.confirmations.clear_within(self.transport.options.request_timeout).await;
+            let may_send = confirmation.is_some()
+                || self.confirmations.wait_until_clear(self.transport.options.request_timeout).await;
             if self.is_rolled_back.load(Ordering::SeqCst) {
                 return Err(Stop::REVISION_DECREASED);
             }
             let txn = exchange.command(began.elapsed(), self.known());
-            let turn = self.current();
+            let turn = self.current_cursor();
             let heard =
                 if may_send { self.txn_at(turn, &txn).await } else { Err(Fault::Unanswered(CONFIRMING.to_owned())) };
             match &heard {
@@ -168,7 +168,7 @@ impl Gateway {
             if exchange.is_confirming() {
                 confirmation.get_or_insert_with(|| self.confirmations.add(CONFIRMING.to_owned()));
             } else if confirmation.take().is_some() {
-                self.stale_reads.fetch_add(1, Ordering::Relaxed);
+                self.stale_read_count.fetch_add(1, Ordering::Relaxed);
                 tracing::warn!("discarded a stale read from etcd; no data was lost");
             }
             match next {
@@ -176,7 +176,7 @@ impl Gateway {
                 Next::Ask => {}
                 // The member has already tried to log in again.
                 Next::AskAnother(pause) | Next::Login(pause) => {
-                    self.turn_from(turn);
+                    self.fail_over_from(turn);
                     tokio::time::sleep(pause).await;
                 }
             }
@@ -187,7 +187,7 @@ impl Gateway {
         if *stop == Stop::REVISION_DECREASED {
             self.is_rolled_back.store(true, Ordering::SeqCst);
         } else if matches!(stop, Stop::TimedOut { .. }) {
-            self.turn_from(turn);
+            self.fail_over_from(turn);
         }
     }
 
@@ -196,7 +196,7 @@ impl Gateway {
     /// # Errors
     /// [`Fault::verdict`] says whether it may have been applied.
     pub async fn txn(&self, txn: &Txn) -> Result<Answer, Fault> {
-        self.txn_at(self.current(), txn).await
+        self.txn_at(self.current_cursor(), txn).await
     }
 
     async fn txn_at(&self, turn: usize, txn: &Txn) -> Result<Answer, Fault> {
@@ -204,25 +204,25 @@ impl Gateway {
         let body = wire::encode(txn).map_err(|e| Fault::Unanswered(e.to_string()))?;
         let body = self.pin.request(member, "kv/txn", body.into()).await?;
         let answer = wire::decode(txn, &body).map_err(|error| RequestError::malformed(&member.endpoint, error))?;
-        self.known.fetch_max(answer.revision.0, Ordering::SeqCst);
+        self.highest_revision.fetch_max(answer.revision.0, Ordering::SeqCst);
         Ok(answer)
     }
 
     /// The highest revision in any response so far.
     pub fn known(&self) -> Revision {
-        Revision(self.known.load(Ordering::SeqCst))
+        Revision(self.highest_revision.load(Ordering::SeqCst))
     }
 
     /// Accepts an etcd that the caller knows to have been restored.
     pub fn forget_known(&self) {
-        self.known.store(0, Ordering::SeqCst);
+        self.highest_revision.store(0, Ordering::SeqCst);
         self.is_rolled_back.store(false, Ordering::SeqCst);
     }
 
     /// Blocks this client after a rollback, and returns one that can still write the halt to the same etcd.
     pub(crate) fn quarantine(&self) -> Self {
         self.is_rolled_back.store(true, Ordering::SeqCst);
-        Self::with(self.transport.clone(), self.members.clone(), self.pin.clone(), self.current())
+        Self::with(self.transport.clone(), self.members.clone(), self.pin.clone(), self.current_cursor())
     }
 
     /// Reloads the CA, certificate and key files if they have changed. Blocks while it reads them.
@@ -234,21 +234,21 @@ impl Gateway {
     }
 
     /// The reason requests are currently held up, if they are.
-    pub(crate) fn obstacle(&self) -> Option<String> {
+    pub(crate) fn blocked_reason(&self) -> Option<String> {
         self.confirmations.first().or_else(|| self.stalls.first())
     }
 
-    pub(crate) fn logins(&self) -> u64 {
-        self.members.iter().map(|member| member.logins()).sum()
+    pub(crate) fn login_count(&self) -> u64 {
+        self.members.iter().map(|member| member.login_count()).sum()
     }
 
-    pub(crate) fn stale_reads(&self) -> u64 {
-        self.stale_reads.load(Ordering::Relaxed)
+    pub(crate) fn stale_read_count(&self) -> u64 {
+        self.stale_read_count.load(Ordering::Relaxed)
     }
 
     /// The turn of the member to use now, skipping members of other clusters.
-    fn current(&self) -> usize {
-        let turn = self.turn.load(Ordering::Relaxed);
+    fn current_cursor(&self) -> usize {
+        let turn = self.member_cursor.load(Ordering::Relaxed);
         let is_usable = |turn: &usize| self.member(*turn).is_ok_and(|member| !self.pin.is_foreign(member));
         (turn..turn + self.members.len()).find(is_usable).unwrap_or(turn)
     }
@@ -259,7 +259,7 @@ impl Gateway {
     }
 
     /// Moves on to the next member, unless another request has already done so.
-    fn turn_from(&self, turn: usize) {
-        self.turn.fetch_max(turn + 1, Ordering::Relaxed);
+    fn fail_over_from(&self, turn: usize) {
+        self.member_cursor.fetch_max(turn + 1, Ordering::Relaxed);
     }
 }
