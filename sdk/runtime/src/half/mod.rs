@@ -54,54 +54,48 @@
 //!   and the rest follow in the order in which they were sent.
 //! * A message that a check decides is ordered by the time of that check, so it may follow later messages.
 
-mod answer;
 mod apply;
 mod builder;
-mod crew;
+mod check_back;
+mod decide;
 mod error;
 mod id;
-mod queue;
-mod takeover;
-mod writers;
+mod prepare;
+mod recovery;
+mod worker_pool;
+mod writer_pool;
 
 use std::{
     fmt,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
+    sync::{Arc, Mutex},
 };
 
-use ratified_protocol::{
-    BeginRequest, CheckBack, ClientName, CommitRequest, EndReason, Epoch, EpochRequest, Labels, Outcome,
-    ParticipantName, Payload, PrepareRequest, Told, TxnId,
-};
-use tokio::{runtime::Handle, sync::watch, time::Instant};
+use ratified_protocol::{ClientName, EndReason, Epoch, Outcome, ParticipantName, Told};
+use tokio::sync::watch;
 
 use self::{
-    apply::Decided,
+    apply::{Decided, Queue},
     builder::Settings,
-    crew::Crew,
     error::about,
-    queue::{Queue, Sequence},
-    writers::Writers,
+    worker_pool::Crew,
+    writer_pool::Writers,
 };
+
 pub use self::{
     builder::{HalfMessagesBuilder, HalfReport},
+    decide::Half,
     error::HalfError,
     id::HalfId,
 };
 use crate::{
     api::CoordinatorApi,
-    commit::{Envelope, Observer, OwnedTask, Point, encode_handle, metrics},
-    connector::{Slot, TwoPhaseSink, TxnContext},
-    error::{ApiError, Cause},
+    commit::{Observer, OwnedTask, metrics},
+    connector::TwoPhaseSink,
     ids::IdSource,
-    warnings::reported,
 };
 
 /// How many decisions, takeovers or checks are worked on at a time.
 const AT_ONCE: usize = 16;
-/// How long staging waits for a sink that fails for now, and how long a message that is given up is taken back for.
-const PATIENCE: Duration = Duration::from_secs(10);
 
 /// The state of a message (PIP-31).
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -168,30 +162,6 @@ impl<S: TwoPhaseSink> HalfMessages<S> {
         self.report
     }
 
-    /// Stages a message durably without publishing it. Begin the local transaction after this returns.
-    ///
-    /// # Errors
-    /// See [`HalfError`]. The message is aborted; do not begin the local transaction.
-    pub async fn send(&self, records: Vec<S::Record>) -> Result<Half<S>, HalfError> {
-        self.send_labelled(Labels::default(), records).await
-    }
-
-    /// Like [`Self::send`], with labels for the check callback, such as an order's key.
-    ///
-    /// # Errors
-    /// As [`Self::send`].
-    pub async fn send_labelled(&self, labels: Labels, records: Vec<S::Record>) -> Result<Half<S>, HalfError> {
-        let shared = &self.shared;
-        shared.check()?;
-        let id = HalfId::new(shared.client.clone(), shared.draw()?);
-        let unsent = Unsent(Some(Half { shared: shared.clone(), id: id.clone(), payload: Payload::default() }));
-        reported(shared.begin(&id, labels)).await?;
-        let payload = reported(shared.stage(&id, records)).await?;
-        reported(shared.prepare(&id, &payload)).await?;
-        unsent.sent();
-        Ok(Half { shared: shared.clone(), id, payload })
-    }
-
     /// Returns the state of a message of any instance (PIP-31 `getStateOfMessage`).
     ///
     /// # Errors
@@ -231,92 +201,6 @@ impl<S: TwoPhaseSink> HalfMessages<S> {
     }
 }
 
-/// A staged, undecided message. If it is dropped, a check decides it.
-#[must_use = "commit or roll it back after the local transaction; otherwise a check decides it"]
-pub struct Half<S: TwoPhaseSink> {
-    shared: Arc<Shared<S>>,
-    id: HalfId,
-    payload: Payload,
-}
-
-impl<S: TwoPhaseSink> fmt::Debug for Half<S> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Half").field("id", &self.id).finish_non_exhaustive()
-    }
-}
-
-impl<S: TwoPhaseSink> Half<S> {
-    /// Returns the message's unique id.
-    pub const fn id(&self) -> &HalfId {
-        &self.id
-    }
-
-    /// Returns the transaction id. Store it in the local transaction so that a check can find it.
-    pub const fn txn_id(&self) -> TxnId {
-        self.id.txn_id
-    }
-
-    /// Commits the message; call it after the local transaction has committed. It returns once the decision is durable,
-    /// and the message is published in the background. The request is retried until the coordinator responds. If you
-    /// drop the future, a check decides the message.
-    ///
-    /// # Errors
-    /// [`HalfError::Discarded`] if the message was already discarded. Send it again or compensate.
-    pub async fn commit(&self) -> Result<(), HalfError> {
-        self.shared.observer.pass(Point::LocallyCommitted);
-        let (client, txn_id) = (&self.id.client, self.id.txn_id);
-        let called_at = self.shared.queue.borrow().end();
-        let decided = reported(self.shared.coordinator.commit(client, txn_id, &CommitRequest::default(), None)).await;
-        decided.map_err(|error| about(&self.id, error))?;
-        self.decided(Outcome::Committed, Some(called_at));
-        Ok(())
-    }
-
-    /// Discards the message. Call it only if the local transaction can never commit.
-    ///
-    /// # Errors
-    /// [`HalfError::Committed`] if the message was already committed.
-    pub async fn rollback(&self) -> Result<(), HalfError> {
-        reported(self.abort(&self.shared.coordinator)).await?;
-        self.decided(Outcome::Aborted, None);
-        Ok(())
-    }
-
-    async fn abort(&self, coordinator: &CoordinatorApi) -> Result<(), HalfError> {
-        let request = EpochRequest { epoch: Some(self.shared.epoch) };
-        let decided = coordinator.abort(&self.id.client, self.id.txn_id, &request, None).await;
-        decided.map(drop).map_err(|error| about(&self.id, error))
-    }
-
-    fn decided(&self, outcome: Outcome, called_at: Option<Sequence>) {
-        self.shared.observer.pass(Point::Decided);
-        let (id, payload) = (self.id.clone(), Some(self.payload.clone()));
-        self.shared.apply_soon(Decided { id, outcome, epoch: self.shared.epoch, payload }, called_at);
-    }
-}
-
-/// A message on its way. Whatever ends that, an error or a caller that has gone, takes it back.
-struct Unsent<S: TwoPhaseSink>(Option<Half<S>>);
-
-impl<S: TwoPhaseSink> Unsent<S> {
-    fn sent(mut self) {
-        self.0 = None;
-    }
-}
-
-impl<S: TwoPhaseSink> Drop for Unsent<S> {
-    fn drop(&mut self) {
-        let (Some(half), Ok(runtime)) = (self.0.take(), Handle::try_current()) else { return };
-        runtime.spawn(async move {
-            // If it does not come through, the transaction runs into its timeout, or the group is asked.
-            let coordinator = half.shared.coordinator.until(Instant::now() + PATIENCE);
-            if let Err(error) = half.abort(&coordinator).await {
-                tracing::debug!(id = %half.id, %error, "cannot abort a message whose send failed");
-            }
-        });
-    }
-}
-
 impl<S: TwoPhaseSink> Shared<S> {
     fn check(&self) -> Result<(), HalfError> {
         self.failed.borrow().clone().map_or(Ok(()), Err)
@@ -331,59 +215,5 @@ impl<S: TwoPhaseSink> Shared<S> {
                 *failed = Some(error);
             }
         });
-    }
-
-    fn draw(&self) -> Result<TxnId, HalfError> {
-        let drawn = self.ids.lock().unwrap_or_else(PoisonError::into_inner).draw();
-        Ok(drawn.map_err(|error| ApiError::Setup(Cause::new(error)))?)
-    }
-
-    async fn begin(&self, id: &HalfId, labels: Labels) -> Result<(), HalfError> {
-        let request = BeginRequest {
-            epoch: Some(self.epoch),
-            require_prepare: true,
-            participants: self.group.clone().into(),
-            labels,
-            ..BeginRequest::default()
-        };
-        let begun = self.coordinator.begin(&id.client, id.txn_id, &request).await;
-        begun.map_err(|error| self.refused(id, error))?;
-        self.observer.pass(Point::Begun);
-        Ok(())
-    }
-
-    async fn stage(&self, id: &HalfId, records: Vec<S::Record>) -> Result<Payload, HalfError> {
-        let txn = TxnContext::new(id.client.clone(), id.txn_id, self.epoch);
-        let until = (self.coordinator.delays(), Instant::now() + PATIENCE);
-        let handle = self.writers.stage(&self.sink, &txn, records, until).await?;
-        self.observer.pass(Point::PreCommitted);
-        let payload =
-            encode_handle(&handle).and_then(|handle| Envelope::new(Slot::new(0), Some(handle), None).to_payload());
-        payload.map_err(|error| HalfError::Handle { why: error.to_string() })
-    }
-
-    async fn prepare(&self, id: &HalfId, payload: &Payload) -> Result<(), HalfError> {
-        let mut asked = CheckBack::new(self.group.clone());
-        (asked.after_ms, asked.every_ms) = (self.settings.first_check, self.settings.next_check);
-        let request = PrepareRequest {
-            epoch: Some(self.epoch),
-            checkpoint_id: None,
-            payload: Some(payload.clone()),
-            prepared_timeout_ms: Some(self.settings.max_unknown),
-            check_back: Some(asked),
-        };
-        let prepared = self.coordinator.prepare(&id.client, id.txn_id, &request).await;
-        prepared.map_err(|error| self.refused(id, error))?;
-        self.observer.pass(Point::Prepared);
-        Ok(())
-    }
-
-    /// An instance that was overtaken sends nothing more.
-    fn refused(&self, id: &HalfId, error: ApiError) -> HalfError {
-        let error = about(id, error);
-        if matches!(error, HalfError::Fenced { .. }) {
-            self.fail(error.clone());
-        }
-        error
     }
 }

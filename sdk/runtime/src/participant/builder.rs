@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use ratified_protocol::{ClientName, ParticipantName, TxnId};
 use tokio::sync::watch;
 
-use super::{Observer, OwnedTask, Participant, ParticipantError, Progress, Shared, pull};
+use super::{Observer, OwnedTask, Participant, ParticipantError, Progress, Shared, apply};
 use crate::{
     api::CoordinatorApi,
     commit::LostPolicy,
@@ -148,7 +148,7 @@ impl<S: TwoPhaseSink> ParticipantBuilder<S> {
             progress: watch::Sender::new(Progress::default()),
         });
         let report = shared.restore(self.open_patience).await?;
-        let task = OwnedTask::spawn(pull::run(shared.clone(), self.poll_wait));
+        let task = OwnedTask::spawn(apply::run(shared.clone(), self.poll_wait));
         Ok(Participant { shared, report, _task: task })
     }
 }

@@ -8,8 +8,8 @@ use tokio::time::Instant;
 
 use super::{
     ParticipantError, ParticipantReport, Shared,
-    branch::{Live, Stage},
-    entry::Entry,
+    joined_txn::{Live, Stage},
+    pending_entry::Entry,
 };
 use crate::{
     backoff::Limit,

@@ -43,21 +43,14 @@
 //!   permission.
 //! - A custom log has none, unless it implements `Log::claims`.
 
-mod actor;
-mod anchor;
-mod claims;
-mod lag;
-mod letter;
-#[cfg(unix)]
-mod local;
+mod committed_reader;
 pub mod log;
 #[cfg(feature = "nats")]
 pub mod nats;
-mod relocate;
 mod sink;
-mod source;
 #[cfg(test)]
 mod tests;
+mod transaction_buffer;
 mod trim;
 
 use std::{
@@ -68,16 +61,15 @@ use std::{
 
 use ratified_protocol::ClientName;
 use ratified_topic::{Batch, Intent, LaneName, Limits};
-
 pub use ratified_topic::{Delivered, Message, Order, Position};
 
-use self::actor::Lane;
 #[cfg(unix)]
-pub use self::local::LocalLog;
+pub use self::log::local::LocalLog;
+use self::transaction_buffer::Lane;
 pub use self::{
+    committed_reader::{TopicPosition, TopicReader},
     log::Log,
     sink::{TopicCommitter, TopicHandle, TopicSink, TopicWriter},
-    source::{TopicPosition, TopicReader},
 };
 use crate::error::SinkError;
 

@@ -1,6 +1,6 @@
 //! A topic in a directory, by several instances that share nothing in memory, as processes do.
 
-mod continuity;
+mod claims_and_commands;
 #[cfg(feature = "testkit")]
 mod contract;
 #[cfg(feature = "nats")]

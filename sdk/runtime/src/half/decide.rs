@@ -1,0 +1,76 @@
+//! A prepared message, and the two calls with which its sender decides it: `commit` and `rollback`.
+
+use std::{fmt, sync::Arc};
+
+use ratified_protocol::{CommitRequest, EpochRequest, Outcome, Payload, TxnId};
+
+use super::{
+    HalfError, HalfId, Shared,
+    apply::{Decided, Sequence},
+    error::about,
+};
+use crate::{api::CoordinatorApi, commit::Point, connector::TwoPhaseSink, warnings::reported};
+
+/// A staged, undecided message. If it is dropped, a check decides it.
+#[must_use = "commit or roll it back after the local transaction; otherwise a check decides it"]
+pub struct Half<S: TwoPhaseSink> {
+    pub(super) shared: Arc<Shared<S>>,
+    pub(super) id: HalfId,
+    pub(super) payload: Payload,
+}
+
+impl<S: TwoPhaseSink> fmt::Debug for Half<S> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Half").field("id", &self.id).finish_non_exhaustive()
+    }
+}
+
+impl<S: TwoPhaseSink> Half<S> {
+    /// Returns the message's unique id.
+    pub const fn id(&self) -> &HalfId {
+        &self.id
+    }
+
+    /// Returns the transaction id. Store it in the local transaction so that a check can find it.
+    pub const fn txn_id(&self) -> TxnId {
+        self.id.txn_id
+    }
+
+    /// Commits the message; call it after the local transaction has committed. It returns once the decision is durable,
+    /// and the message is published in the background. The request is retried until the coordinator responds. If you
+    /// drop the future, a check decides the message.
+    ///
+    /// # Errors
+    /// [`HalfError::Discarded`] if the message was already discarded. Send it again or compensate.
+    pub async fn commit(&self) -> Result<(), HalfError> {
+        self.shared.observer.pass(Point::LocallyCommitted);
+        let (client, txn_id) = (&self.id.client, self.id.txn_id);
+        let called_at = self.shared.queue.borrow().end();
+        let decided = reported(self.shared.coordinator.commit(client, txn_id, &CommitRequest::default(), None)).await;
+        decided.map_err(|error| about(&self.id, error))?;
+        self.decided(Outcome::Committed, Some(called_at));
+        Ok(())
+    }
+
+    /// Discards the message. Call it only if the local transaction can never commit.
+    ///
+    /// # Errors
+    /// [`HalfError::Committed`] if the message was already committed.
+    pub async fn rollback(&self) -> Result<(), HalfError> {
+        reported(self.abort(&self.shared.coordinator)).await?;
+        self.decided(Outcome::Aborted, None);
+        Ok(())
+    }
+
+    pub(super) async fn abort(&self, coordinator: &CoordinatorApi) -> Result<(), HalfError> {
+        let request = EpochRequest { epoch: Some(self.shared.epoch) };
+        let decided = coordinator.abort(&self.id.client, self.id.txn_id, &request, None).await;
+        decided.map(drop).map_err(|error| about(&self.id, error))
+    }
+
+    fn decided(&self, outcome: Outcome, called_at: Option<Sequence>) {
+        self.shared.observer.pass(Point::Decided);
+        let (id, payload) = (self.id.clone(), Some(self.payload.clone()));
+        self.shared.apply_soon(Decided { id, outcome, epoch: self.shared.epoch, payload }, called_at);
+    }
+}

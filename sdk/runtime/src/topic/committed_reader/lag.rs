@@ -1,0 +1,56 @@
+//! The lag of a topic reader, measured from its job's last commit.
+
+use std::time::Duration;
+
+use async_trait::async_trait;
+use ratified_topic::{Backlog, Cursor, Frame, Order, Position};
+
+use super::{READ_BYTES, TopicPosition, cause, read_past_gaps};
+use crate::{
+    error::{Cause, SinkError},
+    job::{LagProbe, SourceProgress},
+    topic::Topic,
+};
+
+/// A longer backlog is estimated from this much, so that the probe does not read the topic a second time.
+const SAMPLE_BYTES: usize = 4 * READ_BYTES;
+
+pub(super) struct TopicLag {
+    pub(super) topic: Topic,
+    pub(super) order: Order,
+}
+
+impl TopicLag {
+    async fn count(&self, committed: Option<&TopicPosition>) -> Result<u64, SinkError> {
+        let log = self.topic.log().as_ref();
+        let (bounds, gaps) = (log.bounds().await?, committed.map(|position| position.gaps.clone()).unwrap_or_default());
+        let cursor = committed.map(TopicPosition::cursor).unwrap_or(Cursor::before(bounds.first));
+        let decode = |at: Position, bytes: &[u8]| Frame::decode(bytes).map_err(|damaged| damaged.at(at));
+        let (mut backlog, mut sampled) = (Backlog::new(self.order, cursor), 0);
+        while backlog.next() < bounds.next && sampled < SAMPLE_BYTES {
+            let frames = read_past_gaps(log, &gaps, backlog.next(), Duration::ZERO).await?;
+            if frames.is_empty() {
+                break;
+            }
+            for (at, _, bytes) in frames {
+                sampled += bytes.len();
+                for (txn_id, list) in backlog.take(at, &decode(at, &bytes)?) {
+                    if gaps.end_of(list.at).is_none()
+                        && let Some(bytes) = log.get(list.at).await?
+                    {
+                        sampled += bytes.len();
+                        backlog.list(txn_id, list, &decode(list.at, &bytes)?)?;
+                    }
+                }
+            }
+        }
+        Ok(backlog.messages_before(bounds.next))
+    }
+}
+
+#[async_trait]
+impl LagProbe<TopicPosition> for TopicLag {
+    async fn lag(&self, committed: Option<&TopicPosition>) -> Result<SourceProgress, Cause> {
+        Ok(SourceProgress::default().lag_records(self.count(committed).await.map_err(cause)?))
+    }
+}

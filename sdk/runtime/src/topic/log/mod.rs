@@ -1,0 +1,172 @@
+//! The storage interface of a topic.
+
+#[cfg(unix)]
+pub(super) mod local;
+#[cfg(feature = "nats")]
+pub(super) mod nats;
+
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use ratified_protocol::ClientName;
+pub use ratified_topic::{Consumed, LaneName};
+use ratified_topic::{
+    Frame, Position,
+    frame::{FrameId, Item},
+};
+use thiserror::Error;
+use uuid::Uuid;
+
+use crate::{connector::Claims, error::SinkError};
+
+/// A frame's position, lane and bytes.
+pub type ReadFrame = (Position, LaneName, Bytes);
+
+/// A frame without messages, which moves readers past a position.
+pub(super) fn placeholder(at: Position) -> Result<ReadFrame, SinkError> {
+    let lane = LaneName::Client("foreign".parse::<ClientName>().map_err(SinkError::rejected)?);
+    let id = FrameId { writer: Uuid::nil(), counter: at.as_u64() };
+    Ok((at, lane, Frame { id, after: None, checkpoint: None, items: vec![Item::Plain(Vec::new())] }.encode()))
+}
+
+/// Frames that are missing inside a log.
+#[derive(Debug, Error)]
+#[error(
+    "sequences {first} to {last} are missing from {place}. If a trim was interrupted, run it again. Otherwise they were \
+     purged or lost; a reader outside a job can skip them with accept_gap({first}..={last})"
+)]
+#[cfg_attr(not(feature = "nats"), allow(dead_code, reason = "only NATS can purge inside a log"))]
+pub(super) struct Purged {
+    pub(super) place: String,
+    pub(super) first: Position,
+    pub(super) last: Position,
+}
+
+/// Why an append was not confirmed.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub enum AppendError {
+    /// The lane's last frame is not the expected one. Nothing was appended.
+    Conflict,
+    /// No response: the frame may have been appended, or may be later.
+    Unknown(SinkError),
+    /// Nothing was appended. After [`SinkError::Rejected`] the log must be reopened.
+    Failed(SinkError),
+}
+
+/// The range of positions in a log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Bounds {
+    /// The position after the last trimmed frame.
+    pub first: Position,
+    /// The position after the last frame.
+    pub next: Position,
+}
+
+/// A log with conditional appends. Each call must have its own timeout.
+///
+/// Positions ascend across all lanes, are never reused, and may skip numbers. `last`, `get` and `read` may return stale results;
+/// `lanes` and `bounds` must not.
+#[async_trait]
+pub trait Log: Send + Sync + 'static {
+    /// A unique id that is stable for the life of the log.
+    fn id(&self) -> &str;
+
+    /// Where the log is, as operators name it. Another id at the same location is a recreated log, and another
+    /// location is a move. With the default, `None`, every change of the id stops a job.
+    fn location(&self) -> Option<String> {
+        None
+    }
+
+    /// The directory that holds the log, if it is local.
+    fn local_directory(&self) -> Option<&std::path::Path> {
+        None
+    }
+
+    /// Storage for a client's [claims](crate::SinkCommitter::claims). The default is none.
+    fn claims(&self, client: &ClientName) -> Option<Claims> {
+        let _ = client;
+        None
+    }
+
+    /// The size of the largest frame that the log accepts.
+    fn max_frame_bytes(&self) -> usize;
+
+    /// Appends atomically and durably if the lane's last frame is at `after`, or if the lane is empty and `after` is `None`.
+    ///
+    /// # Errors
+    /// See [`AppendError`].
+    async fn append(&self, lane: &LaneName, after: Option<Position>, frame: Bytes) -> Result<Position, AppendError>;
+
+    /// The last frame of a lane.
+    ///
+    /// # Errors
+    /// [`SinkError::Retry`] is retried.
+    async fn last(&self, lane: &LaneName) -> Result<Option<(Position, Bytes)>, SinkError>;
+
+    /// The frame at this position, if it is readable.
+    ///
+    /// # Errors
+    /// As `last`.
+    async fn get(&self, at: Position) -> Result<Option<Bytes>, SinkError>;
+
+    /// Consecutive frames of one lane or of all, starting at `from`. Returns about `max_bytes`, but at least one frame if any is
+    /// readable within `wait`.
+    ///
+    /// # Errors
+    /// As `last`.
+    async fn read(
+        &self,
+        from: Position,
+        lane: Option<&LaneName>,
+        max_bytes: usize,
+        wait: Duration,
+    ) -> Result<Vec<ReadFrame>, SinkError>;
+
+    /// The lanes that have frames.
+    ///
+    /// # Errors
+    /// As `last`.
+    async fn lanes(&self) -> Result<Vec<LaneName>, SinkError>;
+
+    /// Where the log begins and ends.
+    ///
+    /// # Errors
+    /// As `last`.
+    async fn bounds(&self) -> Result<Bounds, SinkError>;
+
+    /// Frames before this position may be removed; the log may keep some.
+    ///
+    /// # Errors
+    /// As `last`.
+    async fn trim(&self, below: Position) -> Result<(), SinkError>;
+
+    /// Stores a consumer's progress outside the log, after an append failed for lack of space. Returns whether it did; the
+    /// default does not.
+    ///
+    /// # Errors
+    /// As `last`.
+    async fn defer_progress(&self, consumer: &ClientName, consumed: Consumed) -> Result<bool, SinkError> {
+        let _ = (consumer, consumed);
+        Ok(false)
+    }
+
+    /// Appends [deferred](Self::defer_progress) progress to the consumers' lanes. Each trim calls this first.
+    ///
+    /// # Errors
+    /// A determinate [`SinkError::Retry`] if the log is still full.
+    async fn flush_progress(&self) -> Result<(), SinkError> {
+        Ok(())
+    }
+
+    /// Frees space when a trim cannot append its checkpoints. It must keep everything that
+    /// [`Topic::trim`](super::Topic::trim) keeps. The default does nothing.
+    ///
+    /// # Errors
+    /// As `last`.
+    async fn reclaim(&self, keep_from: Option<Position>) -> Result<(), SinkError> {
+        let _ = keep_from;
+        Ok(())
+    }
+}

@@ -1,0 +1,85 @@
+//! A topic as a two-phase sink.
+
+mod claims;
+mod committer;
+mod writer;
+
+use async_trait::async_trait;
+use ratified_topic::{Message, Position, Settled, StagedAt};
+use serde::{Deserialize, Serialize};
+
+pub use self::{committer::TopicCommitter, writer::TopicWriter};
+use super::Topic;
+use crate::{
+    connector::{Capabilities, Place, TwoPhaseSink, author::Version},
+    error::SinkError,
+};
+
+/// Writes [`Message`]s to a topic. Readers see a transaction only after its commit, complete and in order.
+#[derive(Debug, Clone)]
+pub struct TopicSink {
+    topic: Topic,
+}
+
+/// The location of a transaction's messages.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TopicHandle {
+    version: Version<1>,
+    log: String,
+    /// Distinguishes a recreated log from another one. Earlier releases did not store it.
+    #[serde(default)]
+    location: Option<String>,
+    /// `None`: it has no messages, or is not prepared.
+    staged: Option<Staged>,
+    messages: u64,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+struct Staged {
+    first: Position,
+    prepared: Position,
+    item: u32,
+}
+
+impl TopicSink {
+    pub(super) const fn new(topic: Topic) -> Self {
+        Self { topic }
+    }
+}
+
+#[async_trait]
+impl TwoPhaseSink for TopicSink {
+    type Record = Message;
+    type Handle = TopicHandle;
+    type Writer = TopicWriter;
+    type Committer = TopicCommitter;
+
+    fn capabilities(&self) -> Capabilities {
+        let log = self.topic.log();
+        let name = format!("topic {}", log.id());
+        let destination = log.location().map_or_else(|| name.clone(), |location| format!("topic in {location}"));
+        let capabilities = Capabilities::default().place(Place::named(name)).destination(destination);
+        let capabilities = capabilities.record_content(|message: &Message| Some(message.payload.to_vec()));
+        log.local_directory().into_iter().fold(capabilities, Capabilities::local_dir)
+    }
+
+    crate::deprecated_flags!(sink);
+
+    async fn writer(&self) -> Result<TopicWriter, SinkError> {
+        Ok(TopicWriter::new(self.topic.clone()))
+    }
+
+    async fn committer(&self) -> Result<TopicCommitter, SinkError> {
+        Ok(TopicCommitter { topic: self.topic.clone() })
+    }
+}
+
+impl From<StagedAt> for Staged {
+    fn from(staged: StagedAt) -> Self {
+        Self { first: staged.first, prepared: staged.prepared.at, item: staged.prepared.item }
+    }
+}
+
+fn unexpected(settled: &Settled) -> SinkError {
+    SinkError::indeterminate(format!("unexpected response from the topic: {settled:?}"))
+}
