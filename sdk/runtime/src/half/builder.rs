@@ -11,11 +11,11 @@ use tokio::sync::watch;
 use uuid::Uuid;
 
 use super::{
-    AT_ONCE, HalfError, HalfMessages, Shared,
-    apply::Queue,
-    check_back::{Witness, witness},
-    worker_pool::Crew,
-    writer_pool::Writers,
+    HalfError, HalfMessages, Instance, MAX_CONCURRENT_TASKS,
+    apply::ApplyQueue,
+    check_back::{CheckCallback, box_check_callback},
+    worker_pool::WorkerPool,
+    writer_pool::WriterPool,
 };
 use crate::{
     api::CoordinatorApi,
@@ -28,11 +28,11 @@ use crate::{
 /// What half messages keep to.
 #[derive(Debug, Clone)]
 pub(super) struct Settings {
-    pub(super) max_unknown: TimeoutMs,
-    pub(super) first_check: TimeoutMs,
-    pub(super) next_check: TimeoutMs,
+    pub(super) prepared_timeout: TimeoutMs,
+    pub(super) first_check_delay: TimeoutMs,
+    pub(super) check_interval: TimeoutMs,
     pub(super) check_timeout: Duration,
-    pub(super) takeover: Duration,
+    pub(super) takeover_timeout: Duration,
 }
 
 /// Unfinished messages of this instance's previous process. They are resumed in the background.
@@ -57,7 +57,7 @@ pub struct HalfMessagesBuilder<S> {
     check_timeout: Duration,
     takeover: Duration,
     writers: usize,
-    witness: Option<Witness>,
+    check_callback: Option<CheckCallback>,
     observer: Observer,
 }
 
@@ -74,7 +74,7 @@ impl<S: TwoPhaseSink> HalfMessagesBuilder<S> {
             check_timeout: Duration::from_secs(10),
             takeover: Duration::from_secs(5),
             writers: 8,
-            witness: None,
+            check_callback: None,
             observer: Observer::default(),
         }
     }
@@ -131,7 +131,7 @@ impl<S: TwoPhaseSink> HalfMessagesBuilder<S> {
         Fut: Future<Output = Result<Verdict, E>> + Send + 'static,
         E: Into<Box<dyn std::error::Error + Send + Sync>>,
     {
-        self.witness = Some(witness(ask));
+        self.check_callback = Some(box_check_callback(ask));
         self
     }
 
@@ -152,11 +152,11 @@ impl<S: TwoPhaseSink> HalfMessagesBuilder<S> {
             return Err(HalfError::OutOfBounds { key: "writers", bounds: "at least 1" });
         }
         Ok(Settings {
-            max_unknown: week("max_unknown", self.max_unknown)?,
-            first_check: week("first check", self.first_check)?,
-            next_check: week("next check", self.next_check)?,
+            prepared_timeout: week("max_unknown", self.max_unknown)?,
+            first_check_delay: week("first check", self.first_check)?,
+            check_interval: week("next check", self.next_check)?,
             check_timeout: week("check_timeout", self.check_timeout)?.as_duration(),
-            takeover: week("takeover", self.takeover)?.as_duration(),
+            takeover_timeout: week("takeover", self.takeover)?.as_duration(),
         })
     }
 
@@ -184,30 +184,30 @@ impl<S: TwoPhaseSink> HalfMessagesBuilder<S> {
         let failed = |call| move |error| HalfError::Sink { call, error };
         let committer = self.sink.committer().await.map_err(failed("sink.committer"))?;
         committer.fence(&client, opened.epoch).await.map_err(failed("sink.fence"))?;
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(Instance {
             group: self.group,
             client,
             epoch: opened.epoch,
-            writers: Writers::new(self.writers),
+            writers: WriterPool::new(self.writers),
             sink: self.sink,
             committer,
             coordinator,
             settings,
             ids: Mutex::new(IdSource::above(opened.newest_txn_id.into_iter().chain(opened.evicted_through))),
-            queue: watch::Sender::new(Queue::new()),
-            taking_over: Crew::new(AT_ONCE),
-            answering: Crew::new(AT_ONCE),
+            apply_queue: watch::Sender::new(ApplyQueue::new()),
+            takeover_pool: WorkerPool::new(MAX_CONCURRENT_TASKS),
+            check_pool: WorkerPool::new(MAX_CONCURRENT_TASKS),
             observer: self.observer,
-            failed: watch::Sender::new(None),
+            failure: watch::Sender::new(None),
         });
-        let unfinished = shared.in_decision_order(opened.unfinished).await?;
-        let report = shared.resume(unfinished, self.witness.as_ref());
+        let unfinished = shared.sort_by_decision_order(opened.unfinished).await?;
+        let report = shared.resume_unfinished(unfinished, self.check_callback.as_ref());
         let mut tasks = vec![
-            OwnedTask::spawn(shared.clone().follow()),
-            OwnedTask::spawn(shared.clone().apply_queued()),
-            OwnedTask::spawn(shared.clone().watch_others()),
+            OwnedTask::spawn(shared.clone().poll_decisions()),
+            OwnedTask::spawn(shared.clone().run_apply_queue()),
+            OwnedTask::spawn(shared.clone().watch_for_stalled_instances()),
         ];
-        tasks.extend(self.witness.map(|witness| OwnedTask::spawn(shared.clone().serve(witness))));
-        Ok(HalfMessages { shared, report, _tasks: tasks })
+        tasks.extend(self.check_callback.map(|witness| OwnedTask::spawn(shared.clone().poll_checks(witness))));
+        Ok(HalfMessages { instance: shared, report, _tasks: tasks })
     }
 }

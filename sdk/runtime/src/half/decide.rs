@@ -5,16 +5,16 @@ use std::{fmt, sync::Arc};
 use ratified_protocol::{CommitRequest, EpochRequest, Outcome, Payload, TxnId};
 
 use super::{
-    HalfError, HalfId, Shared,
-    apply::{Decided, Sequence},
-    error::about,
+    HalfError, HalfId, Instance,
+    apply::{DecidedMessage, QueuePosition},
+    error::to_half_error,
 };
 use crate::{api::CoordinatorApi, commit::Point, connector::TwoPhaseSink, warnings::reported};
 
 /// A staged, undecided message. If it is dropped, a check decides it.
 #[must_use = "commit or roll it back after the local transaction; otherwise a check decides it"]
 pub struct Half<S: TwoPhaseSink> {
-    pub(super) shared: Arc<Shared<S>>,
+    pub(super) instance: Arc<Instance<S>>,
     pub(super) id: HalfId,
     pub(super) payload: Payload,
 }
@@ -43,11 +43,11 @@ impl<S: TwoPhaseSink> Half<S> {
     /// # Errors
     /// [`HalfError::Discarded`] if the message was already discarded. Send it again or compensate.
     pub async fn commit(&self) -> Result<(), HalfError> {
-        self.shared.observer.pass(Point::LocallyCommitted);
+        self.instance.observer.pass(Point::LocallyCommitted);
         let (client, txn_id) = (&self.id.client, self.id.txn_id);
-        let called_at = self.shared.queue.borrow().end();
-        let decided = reported(self.shared.coordinator.commit(client, txn_id, &CommitRequest::default(), None)).await;
-        decided.map_err(|error| about(&self.id, error))?;
+        let called_at = self.instance.apply_queue.borrow().end();
+        let decided = reported(self.instance.coordinator.commit(client, txn_id, &CommitRequest::default(), None)).await;
+        decided.map_err(|error| to_half_error(&self.id, error))?;
         self.decided(Outcome::Committed, Some(called_at));
         Ok(())
     }
@@ -57,20 +57,20 @@ impl<S: TwoPhaseSink> Half<S> {
     /// # Errors
     /// [`HalfError::Committed`] if the message was already committed.
     pub async fn rollback(&self) -> Result<(), HalfError> {
-        reported(self.abort(&self.shared.coordinator)).await?;
+        reported(self.abort(&self.instance.coordinator)).await?;
         self.decided(Outcome::Aborted, None);
         Ok(())
     }
 
     pub(super) async fn abort(&self, coordinator: &CoordinatorApi) -> Result<(), HalfError> {
-        let request = EpochRequest { epoch: Some(self.shared.epoch) };
+        let request = EpochRequest { epoch: Some(self.instance.epoch) };
         let decided = coordinator.abort(&self.id.client, self.id.txn_id, &request, None).await;
-        decided.map(drop).map_err(|error| about(&self.id, error))
+        decided.map(drop).map_err(|error| to_half_error(&self.id, error))
     }
 
-    fn decided(&self, outcome: Outcome, called_at: Option<Sequence>) {
-        self.shared.observer.pass(Point::Decided);
+    fn decided(&self, outcome: Outcome, called_at: Option<QueuePosition>) {
+        self.instance.observer.pass(Point::Decided);
         let (id, payload) = (self.id.clone(), Some(self.payload.clone()));
-        self.shared.apply_soon(Decided { id, outcome, epoch: self.shared.epoch, payload }, called_at);
+        self.instance.enqueue_decision(DecidedMessage { id, outcome, epoch: self.instance.epoch, payload }, called_at);
     }
 }

@@ -85,7 +85,7 @@ fn because(reason: Option<&Told<EndReason>>) -> impl fmt::Display {
 }
 
 /// What a refusal by the coordinator means for a message.
-pub(super) fn about(id: &HalfId, error: ApiError) -> HalfError {
+pub(super) fn to_half_error(id: &HalfId, error: ApiError) -> HalfError {
     let ApiError::Refused(problem) = error else { return error.into() };
     match problem.code.known() {
         Some(Code::Fenced | Code::EpochUnknown) => HalfError::Fenced { client: id.client.clone(), problem },

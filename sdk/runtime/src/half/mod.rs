@@ -54,6 +54,19 @@
 //!   and the rest follow in the order in which they were sent.
 //! * A message that a check decides is ordered by the time of that check, so it may follow later messages.
 
+// The path of one message:
+//
+// 1. Prepare. `send` begins a transaction, stages the records in the sink, and prepares the transaction at the
+//    coordinator together with the sink's handle (`prepare.rs`, `writer_pool.rs`).
+// 2. Decide. The application runs its local transaction, and then commits or rolls back the message (`decide.rs`).
+// 3. Check back. If no decision arrives, the coordinator sends a check to the group. An instance runs the check
+//    callback and reports its result, which decides the message (`check_back.rs`).
+// 4. Apply. The sender commits or aborts the staged records in the sink, and acknowledges the decision (`apply/`).
+// 5. Take over. If the sender makes no progress, another instance applies its decisions (`apply/takeover.rs`).
+//
+// `builder.rs` opens an instance and starts its background tasks. `recovery.rs` resumes the messages of its previous
+// process. Checks and takeovers each run in a pool of `worker_pool.rs`.
+
 mod apply;
 mod builder;
 mod check_back;
@@ -74,11 +87,11 @@ use ratified_protocol::{ClientName, EndReason, Epoch, Outcome, ParticipantName, 
 use tokio::sync::watch;
 
 use self::{
-    apply::{Decided, Queue},
+    apply::{ApplyQueue, DecidedMessage},
     builder::Settings,
-    error::about,
-    worker_pool::Crew,
-    writer_pool::Writers,
+    error::to_half_error,
+    worker_pool::WorkerPool,
+    writer_pool::WriterPool,
 };
 
 pub use self::{
@@ -95,7 +108,7 @@ use crate::{
 };
 
 /// How many decisions, takeovers or checks are worked on at a time.
-const AT_ONCE: usize = 16;
+const MAX_CONCURRENT_TASKS: usize = 16;
 
 /// The state of a message (PIP-31).
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -110,26 +123,26 @@ pub enum HalfState {
 
 /// One instance of a service that sends half messages. If it is dropped, the group finishes its messages.
 pub struct HalfMessages<S: TwoPhaseSink> {
-    shared: Arc<Shared<S>>,
+    instance: Arc<Instance<S>>,
     report: HalfReport,
     _tasks: Vec<OwnedTask>,
 }
 
 impl<S: TwoPhaseSink> fmt::Debug for HalfMessages<S> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("HalfMessages").field("client", &self.shared.client).finish_non_exhaustive()
+        f.debug_struct("HalfMessages").field("client", &self.instance.client).finish_non_exhaustive()
     }
 }
 
 impl<S: TwoPhaseSink> Drop for HalfMessages<S> {
     fn drop(&mut self) {
-        self.shared.taking_over.stop();
-        self.shared.answering.stop();
+        self.instance.takeover_pool.stop();
+        self.instance.check_pool.stop();
     }
 }
 
 /// What senders, their messages and the background share.
-struct Shared<S: TwoPhaseSink> {
+struct Instance<S: TwoPhaseSink> {
     group: ParticipantName,
     client: ClientName,
     epoch: Epoch,
@@ -137,13 +150,13 @@ struct Shared<S: TwoPhaseSink> {
     committer: S::Committer,
     coordinator: CoordinatorApi,
     settings: Settings,
-    writers: Writers<S>,
+    writers: WriterPool<S>,
     ids: Mutex<IdSource>,
-    queue: watch::Sender<Queue<Decided>>,
-    taking_over: Crew<ClientName>,
-    answering: Crew<HalfId>,
+    apply_queue: watch::Sender<ApplyQueue<DecidedMessage>>,
+    takeover_pool: WorkerPool<ClientName>,
+    check_pool: WorkerPool<HalfId>,
     observer: Observer,
-    failed: watch::Sender<Option<HalfError>>,
+    failure: watch::Sender<Option<HalfError>>,
 }
 
 impl<S: TwoPhaseSink> HalfMessages<S> {
@@ -167,7 +180,12 @@ impl<S: TwoPhaseSink> HalfMessages<S> {
     /// # Errors
     /// [`HalfError::NotKnown`]: it was never sent, or its outcome is no longer kept.
     pub async fn state_of(&self, id: &HalfId) -> Result<HalfState, HalfError> {
-        let told = self.shared.coordinator.get(&id.client, id.txn_id, None).await.map_err(|error| about(id, error))?;
+        let told = self
+            .instance
+            .coordinator
+            .get(&id.client, id.txn_id, None)
+            .await
+            .map_err(|error| to_half_error(id, error))?;
         Ok(match told.state.outcome() {
             None => HalfState::Unknown,
             Some(Outcome::Committed) => HalfState::Committed,
@@ -181,15 +199,15 @@ impl<S: TwoPhaseSink> HalfMessages<S> {
     /// The error that stopped this instance.
     pub async fn until_idle(&self) -> Result<(), HalfError> {
         // The sender lives as long as `self`.
-        let _ = self.shared.queue.subscribe().wait_for(Queue::is_idle).await;
-        self.shared.taking_over.until_idle().await;
-        self.shared.answering.until_idle().await;
-        self.shared.check()
+        let _ = self.instance.apply_queue.subscribe().wait_for(ApplyQueue::is_idle).await;
+        self.instance.takeover_pool.until_idle().await;
+        self.instance.check_pool.until_idle().await;
+        self.instance.ensure_running()
     }
 
     /// Waits until this instance fails and returns the error. Fix the cause, then open the instance again.
     pub async fn failed(&self) -> HalfError {
-        let mut failed = self.shared.failed.subscribe();
+        let mut failed = self.instance.failure.subscribe();
         loop {
             let error = failed.borrow_and_update().clone();
             if let Some(error) = error {
@@ -201,14 +219,14 @@ impl<S: TwoPhaseSink> HalfMessages<S> {
     }
 }
 
-impl<S: TwoPhaseSink> Shared<S> {
-    fn check(&self) -> Result<(), HalfError> {
-        self.failed.borrow().clone().map_or(Ok(()), Err)
+impl<S: TwoPhaseSink> Instance<S> {
+    fn ensure_running(&self) -> Result<(), HalfError> {
+        self.failure.borrow().clone().map_or(Ok(()), Err)
     }
 
     /// Stops sending; the first error stays.
     fn fail(&self, error: HalfError) {
-        self.failed.send_modify(|failed| {
+        self.failure.send_modify(|failed| {
             if failed.is_none() {
                 metrics::failed();
                 tracing::error!(client = %self.client, %error, "this half-message instance has stopped; fix the cause and reopen it");

@@ -8,7 +8,7 @@ use std::{sync::PoisonError, time::Duration};
 use ratified_protocol::{BeginRequest, CheckBack, Labels, Payload, PrepareRequest, TxnId};
 use tokio::{runtime::Handle, time::Instant};
 
-use super::{Half, HalfError, HalfId, HalfMessages, Shared, error::about};
+use super::{Half, HalfError, HalfId, HalfMessages, Instance, error::to_half_error};
 use crate::{
     commit::{Envelope, Point, encode_handle},
     connector::{Slot, TwoPhaseSink, TxnContext},
@@ -33,19 +33,19 @@ impl<S: TwoPhaseSink> HalfMessages<S> {
     /// # Errors
     /// As [`Self::send`].
     pub async fn send_labelled(&self, labels: Labels, records: Vec<S::Record>) -> Result<Half<S>, HalfError> {
-        let shared = &self.shared;
-        shared.check()?;
+        let shared = &self.instance;
+        shared.ensure_running()?;
         let id = HalfId::new(shared.client.clone(), shared.draw()?);
-        let unsent = Unsent(Some(Half { shared: shared.clone(), id: id.clone(), payload: Payload::default() }));
+        let unsent = Unsent(Some(Half { instance: shared.clone(), id: id.clone(), payload: Payload::default() }));
         reported(shared.begin(&id, labels)).await?;
         let payload = reported(shared.stage(&id, records)).await?;
         reported(shared.prepare(&id, &payload)).await?;
         unsent.sent();
-        Ok(Half { shared: shared.clone(), id, payload })
+        Ok(Half { instance: shared.clone(), id, payload })
     }
 }
 
-impl<S: TwoPhaseSink> Shared<S> {
+impl<S: TwoPhaseSink> Instance<S> {
     fn draw(&self) -> Result<TxnId, HalfError> {
         let drawn = self.ids.lock().unwrap_or_else(PoisonError::into_inner).draw();
         Ok(drawn.map_err(|error| ApiError::Setup(Cause::new(error)))?)
@@ -77,12 +77,12 @@ impl<S: TwoPhaseSink> Shared<S> {
 
     async fn prepare(&self, id: &HalfId, payload: &Payload) -> Result<(), HalfError> {
         let mut asked = CheckBack::new(self.group.clone());
-        (asked.after_ms, asked.every_ms) = (self.settings.first_check, self.settings.next_check);
+        (asked.after_ms, asked.every_ms) = (self.settings.first_check_delay, self.settings.check_interval);
         let request = PrepareRequest {
             epoch: Some(self.epoch),
             checkpoint_id: None,
             payload: Some(payload.clone()),
-            prepared_timeout_ms: Some(self.settings.max_unknown),
+            prepared_timeout_ms: Some(self.settings.prepared_timeout),
             check_back: Some(asked),
         };
         let prepared = self.coordinator.prepare(&id.client, id.txn_id, &request).await;
@@ -93,7 +93,7 @@ impl<S: TwoPhaseSink> Shared<S> {
 
     /// An instance that was overtaken sends nothing more.
     fn refused(&self, id: &HalfId, error: ApiError) -> HalfError {
-        let error = about(id, error);
+        let error = to_half_error(id, error);
         if matches!(error, HalfError::Fenced { .. }) {
             self.fail(error.clone());
         }
@@ -115,7 +115,7 @@ impl<S: TwoPhaseSink> Drop for Unsent<S> {
         let (Some(half), Ok(runtime)) = (self.0.take(), Handle::try_current()) else { return };
         runtime.spawn(async move {
             // If it does not come through, the transaction runs into its timeout, or the group is asked.
-            let coordinator = half.shared.coordinator.until(Instant::now() + PATIENCE);
+            let coordinator = half.instance.coordinator.until(Instant::now() + PATIENCE);
             if let Err(error) = half.abort(&coordinator).await {
                 tracing::debug!(id = %half.id, %error, "cannot abort a message whose send failed");
             }

@@ -4,12 +4,12 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use ratified_protocol::{Check, Txn, TxnState};
 
-use super::{HalfError, HalfId, HalfReport, Shared, apply::Decided, check_back::Witness};
+use super::{HalfError, HalfId, HalfReport, Instance, apply::DecidedMessage, check_back::CheckCallback};
 use crate::connector::TwoPhaseSink;
 
-impl<S: TwoPhaseSink> Shared<S> {
+impl<S: TwoPhaseSink> Instance<S> {
     /// Sorts by the first page of the group's decisions. The rest follows in the order in which it was sent.
-    pub(super) async fn in_decision_order(&self, mut unfinished: Vec<Txn>) -> Result<Vec<Txn>, HalfError> {
+    pub(super) async fn sort_by_decision_order(&self, mut unfinished: Vec<Txn>) -> Result<Vec<Txn>, HalfError> {
         if unfinished.len() > 1 {
             let page = self.coordinator.decisions(&self.group, None, None).await?;
             let own = page.decisions.iter().filter(|decision| decision.client_name == self.client);
@@ -20,17 +20,21 @@ impl<S: TwoPhaseSink> Shared<S> {
     }
 
     /// Resumes the messages of an earlier process.
-    pub(super) fn resume(self: &Arc<Self>, unfinished: Vec<Txn>, witness: Option<&Witness>) -> HalfReport {
+    pub(super) fn resume_unfinished(
+        self: &Arc<Self>,
+        unfinished: Vec<Txn>,
+        witness: Option<&CheckCallback>,
+    ) -> HalfReport {
         let mut report = HalfReport::default();
         for txn in unfinished {
             let id = HalfId::new(txn.client_name.clone(), txn.txn_id);
             if let Some(outcome) = txn.state.outcome() {
                 report.decided += 1;
-                self.apply_soon(Decided { id, outcome, epoch: self.epoch, payload: txn.payload }, None);
+                self.enqueue_decision(DecidedMessage { id, outcome, epoch: self.epoch, payload: txn.payload }, None);
             } else if txn.state == TxnState::Prepared {
                 report.unknown += 1;
                 if let Some(witness) = witness {
-                    self.answer_soon(check_of(txn), witness);
+                    self.spawn_check(check_of(txn), witness);
                 }
             }
         }

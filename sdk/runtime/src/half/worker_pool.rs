@@ -14,10 +14,10 @@ use tokio::{
 use crate::warnings::reported;
 
 /// Most messages that are worked on or wait for that; more are asked for again.
-pub(super) const MAX_UNDER_WAY: usize = 1000;
+pub(super) const MAX_TASKS: usize = 1000;
 
 /// See the module.
-pub(super) struct Crew<K> {
+pub(super) struct WorkerPool<K> {
     /// `None` once nothing more is to be begun.
     tasks: Mutex<Option<JoinSet<()>>>,
     shared: Arc<Shared<K>>,
@@ -55,7 +55,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-impl<K: Ord + Clone + Send + Sync + 'static> Crew<K> {
+impl<K: Ord + Clone + Send + Sync + 'static> WorkerPool<K> {
     /// Works on so many messages at a time.
     pub(super) fn new(places: usize) -> Self {
         let shared =
@@ -64,14 +64,14 @@ impl<K: Ord + Clone + Send + Sync + 'static> Crew<K> {
     }
 
     /// Begins the work on a message, unless it is under way. False: there is no room, or it has stopped.
-    pub(super) fn begin(&self, id: &K, work: impl Future<Output = ()> + Send + 'static) -> bool {
+    pub(super) fn try_spawn(&self, id: &K, work: impl Future<Output = ()> + Send + 'static) -> bool {
         let mut tasks = lock(&self.tasks);
         let Some(tasks) = tasks.as_mut() else { return false };
         while tasks.try_join_next().is_some() {}
         let (mut is_known, mut is_full) = (false, false);
         self.shared.change(|under_way| {
             is_known = under_way.contains(id);
-            is_full = under_way.len() >= MAX_UNDER_WAY;
+            is_full = under_way.len() >= MAX_TASKS;
             !is_known && !is_full && under_way.insert(id.clone())
         });
         if is_known || is_full {
@@ -113,7 +113,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_message_is_worked_on_once_and_a_thousand_at_most_are_under_way() {
-        let crew = Crew::new(2);
+        let crew = WorkerPool::new(2);
         let (gate, runs) = (watch::Sender::new(false), Arc::new(AtomicUsize::new(0)));
         let work = || {
             let (mut gate, runs) = (gate.subscribe(), runs.clone());
@@ -122,19 +122,19 @@ mod tests {
                 let _ = gate.wait_for(|is_open| *is_open).await;
             }
         };
-        for number in 0..MAX_UNDER_WAY {
-            assert!(crew.begin(&id(number), work()));
+        for number in 0..MAX_TASKS {
+            assert!(crew.try_spawn(&id(number), work()));
         }
-        assert!(crew.begin(&id(0), work()), "it is under way");
-        assert!(!crew.begin(&id(MAX_UNDER_WAY), work()), "there is no room");
+        assert!(crew.try_spawn(&id(0), work()), "it is under way");
+        assert!(!crew.try_spawn(&id(MAX_TASKS), work()), "there is no room");
         tokio::task::yield_now().await;
         assert_eq!(runs.load(Ordering::SeqCst), 2, "so many at a time");
         gate.send_replace(true);
         crew.until_idle().await;
-        assert_eq!(runs.load(Ordering::SeqCst), MAX_UNDER_WAY);
-        assert!(crew.begin(&id(0), work()), "and again");
+        assert_eq!(runs.load(Ordering::SeqCst), MAX_TASKS);
+        assert!(crew.try_spawn(&id(0), work()), "and again");
         crew.stop();
         crew.until_idle().await;
-        assert!(!crew.begin(&id(1), work()));
+        assert!(!crew.try_spawn(&id(1), work()));
     }
 }

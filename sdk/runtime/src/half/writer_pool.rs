@@ -13,12 +13,12 @@ use crate::{
 };
 
 /// Writers that are not in use, and how many may be.
-pub(super) struct Writers<S: TwoPhaseSink> {
+pub(super) struct WriterPool<S: TwoPhaseSink> {
     idle: Mutex<Vec<S::Writer>>,
     places: Semaphore,
 }
 
-impl<S: TwoPhaseSink> Writers<S> {
+impl<S: TwoPhaseSink> WriterPool<S> {
     pub(super) fn new(places: usize) -> Self {
         Self { idle: Mutex::default(), places: Semaphore::new(places) }
     }

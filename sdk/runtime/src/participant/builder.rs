@@ -46,7 +46,7 @@ pub struct ParticipantReport {
 }
 
 impl ParticipantReport {
-    pub(super) fn add(&mut self, other: Self) {
+    pub(super) fn merge(&mut self, other: Self) {
         self.applied += other.applied;
         self.pending.extend(other.pending);
         self.never_joined.extend(other.never_joined);
@@ -61,7 +61,7 @@ pub struct ParticipantBuilder<S> {
     coordinator: CoordinatorApi,
     pending: Arc<dyn PendingStore>,
     poll_wait: Duration,
-    open_patience: Duration,
+    open_timeout: Duration,
     on_forgotten: LostPolicy,
     observer: Observer,
 }
@@ -74,7 +74,7 @@ impl<S: TwoPhaseSink> ParticipantBuilder<S> {
             coordinator,
             pending: Arc::new(MemoryStore::new()),
             poll_wait: Duration::from_secs(30),
-            open_patience: Duration::from_secs(10),
+            open_timeout: Duration::from_secs(10),
             on_forgotten: LostPolicy::default(),
             observer: Arc::new(|_| {}),
         }
@@ -99,7 +99,7 @@ impl<S: TwoPhaseSink> ParticipantBuilder<S> {
     /// as pending and applied in the background, independently for each client.
     #[must_use]
     pub fn open_patience(mut self, patience: Duration) -> Self {
-        self.open_patience = patience;
+        self.open_timeout = patience;
         self
     }
 
@@ -140,15 +140,15 @@ impl<S: TwoPhaseSink> ParticipantBuilder<S> {
             sink: self.sink,
             committer,
             coordinator,
-            log,
+            pending_log: log,
             on_forgotten: self.on_forgotten,
             observer: self.observer,
-            epochs: tokio::sync::Mutex::new(BTreeMap::new()),
-            live: std::sync::Mutex::default(),
+            fenced_epochs: tokio::sync::Mutex::new(BTreeMap::new()),
+            joined: std::sync::Mutex::default(),
             progress: watch::Sender::new(Progress::default()),
         });
-        let report = shared.restore(self.open_patience).await?;
-        let task = OwnedTask::spawn(apply::run(shared.clone(), self.poll_wait));
+        let report = shared.recover(self.open_timeout).await?;
+        let task = OwnedTask::spawn(apply::poll_decisions(shared.clone(), self.poll_wait));
         Ok(Participant { shared, report, _task: task })
     }
 }

@@ -119,7 +119,11 @@ pub enum ParticipantError {
 }
 
 /// What a refusal by the coordinator means for a transaction.
-pub(super) fn about(participant: &ParticipantName, txn: &TxnContext, error: ApiError) -> ParticipantError {
+pub(super) fn to_participant_error(
+    participant: &ParticipantName,
+    txn: &TxnContext,
+    error: ApiError,
+) -> ParticipantError {
     let (client, txn_id) = (txn.client.clone(), txn.txn_id);
     match error {
         ApiError::Refused(problem) => match problem.code.known() {

@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use ratified_protocol::{ClientName, Epoch, TxnId};
 
-use super::{Branch, Participant, ParticipantError, ParticipantPoint, Shared, error::about, joined_txn::Live};
+use super::{
+    Branch, Participant, ParticipantError, ParticipantPoint, Shared, error::to_participant_error, joined_txn::JoinedTxn,
+};
 use crate::{
     connector::{SinkCommitter, TwoPhaseSink, TxnContext},
     warnings::reported,
@@ -23,16 +25,16 @@ impl<S: TwoPhaseSink> Participant<S> {
     /// See [`ParticipantError`]. Notify the owner so that it aborts. A rejected join does not stop the participant.
     pub async fn join(&self, client: &ClientName, txn_id: TxnId, epoch: Epoch) -> Result<Branch<S>, ParticipantError> {
         let shared = &self.shared;
-        shared.check()?;
+        shared.ensure_running()?;
         let txn = TxnContext::new(client.clone(), txn_id, epoch);
-        let live = Arc::new(Live::joining(txn));
-        shared.admit(&live)?;
+        let live = Arc::new(JoinedTxn::joining(txn));
+        shared.insert_joined(&live)?;
         let mut unfinished = Unfinished(Some(live.clone()));
         match reported(shared.join(&live)).await {
             Ok(()) => unfinished.0 = None,
             Err(NotJoined::Surely(error)) => {
                 unfinished.0 = None;
-                shared.drop_live(txn_id);
+                shared.remove_joined(txn_id);
                 return Err(error);
             }
             Err(NotJoined::Perhaps(error)) => return Err(error),
@@ -43,7 +45,7 @@ impl<S: TwoPhaseSink> Participant<S> {
 }
 
 /// A call that joins, and may be dropped before it is done.
-struct Unfinished<S: TwoPhaseSink>(Option<Arc<Live<S>>>);
+struct Unfinished<S: TwoPhaseSink>(Option<Arc<JoinedTxn<S>>>);
 
 impl<S: TwoPhaseSink> Drop for Unfinished<S> {
     fn drop(&mut self) {
@@ -63,33 +65,33 @@ enum NotJoined {
 
 impl<S: TwoPhaseSink> Shared<S> {
     /// Own disk first, then the coordinator, then the resource.
-    async fn join(&self, live: &Live<S>) -> Result<(), NotJoined> {
+    async fn join(&self, live: &JoinedTxn<S>) -> Result<(), NotJoined> {
         self.note(live).await.map_err(NotJoined::Surely)?;
         (self.observer)(ParticipantPoint::Noted);
         let txn = &live.txn;
         if let Err(error) = self.coordinator.register(&txn.client, txn.txn_id, &self.name, txn.epoch).await {
             let is_definite = error.code().is_some();
-            let error = about(&self.name, txn, error);
+            let error = to_participant_error(&self.name, txn, error);
             if !is_definite {
                 return Err(NotJoined::Perhaps(error));
             }
-            let removed = self.log.remove(txn.txn_id).await;
+            let removed = self.pending_log.remove(txn.txn_id).await;
             return Err(NotJoined::Surely(removed.map_or_else(Into::into, |()| error)));
         }
         self.fence(txn).await.map_err(NotJoined::Perhaps)?;
-        live.begin(&self.sink).await.map_err(NotJoined::Perhaps)
+        live.begin_in_sink(&self.sink).await.map_err(NotJoined::Perhaps)
     }
 
     /// On its own disk it is known before anybody else hears of it.
-    async fn note(&self, live: &Live<S>) -> Result<(), ParticipantError> {
-        self.note_store().await?;
-        self.log.begin(live.txn.txn_id).await?;
-        Ok(self.log.attach(live.txn.txn_id, live.entry(None)?).await?)
+    async fn note(&self, live: &JoinedTxn<S>) -> Result<(), ParticipantError> {
+        self.record_store_identity().await?;
+        self.pending_log.begin(live.txn.txn_id).await?;
+        Ok(self.pending_log.attach(live.txn.txn_id, live.encode_entry(None)?).await?)
     }
 
     /// Ends what older owners of the client still hold open in the resource.
     async fn fence(&self, txn: &TxnContext) -> Result<(), ParticipantError> {
-        let mut epochs = self.epochs.lock().await;
+        let mut epochs = self.fenced_epochs.lock().await;
         if epochs.get(&txn.client).is_some_and(|known| *known >= txn.epoch) {
             return Ok(());
         }

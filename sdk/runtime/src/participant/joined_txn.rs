@@ -5,26 +5,26 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use ratified_protocol::TxnId;
 use tokio::sync::Mutex;
 
-use super::{ParticipantError, pending_entry::Entry};
+use super::{ParticipantError, pending_entry::PendingEntry};
 use crate::connector::{SinkWriter, TwoPhaseSink, TxnContext};
 
 /// A transaction between joining and acknowledging.
-pub(super) struct Live<S: TwoPhaseSink> {
+pub(super) struct JoinedTxn<S: TwoPhaseSink> {
     pub(super) txn: TxnContext,
     /// Held while something is staged or applied: an abort must not meet a write.
-    pub(super) state: Mutex<State<S>>,
+    pub(super) state: Mutex<StagingState<S>>,
     /// Whether the call that joins was given up half-way: nobody has the branch, and it ends as the coordinator says.
     is_abandoned: AtomicBool,
 }
 
-pub(super) struct State<S: TwoPhaseSink> {
+pub(super) struct StagingState<S: TwoPhaseSink> {
     pub(super) writer: Option<S::Writer>,
     pub(super) handle: Option<S::Handle>,
-    pub(super) stage: Stage,
+    pub(super) phase: Phase,
 }
 
 #[derive(Debug, Clone)]
-pub(super) enum Stage {
+pub(super) enum Phase {
     /// The coordinator may not have heard yet.
     Joining,
     /// Data is being staged.
@@ -32,17 +32,17 @@ pub(super) enum Stage {
     /// What is staged survives a crash.
     Flushed,
     /// The outcome is known.
-    Ended,
+    Decided,
     /// Staging failed, and can never be completed.
     Failed(ParticipantError),
 }
 
-impl<S: TwoPhaseSink> Live<S> {
+impl<S: TwoPhaseSink> JoinedTxn<S> {
     pub(super) fn joining(txn: TxnContext) -> Self {
-        Self::new(txn, State { writer: None, handle: None, stage: Stage::Joining })
+        Self::new(txn, StagingState { writer: None, handle: None, phase: Phase::Joining })
     }
 
-    fn new(txn: TxnContext, state: State<S>) -> Self {
+    fn new(txn: TxnContext, state: StagingState<S>) -> Self {
         Self { txn, state: Mutex::new(state), is_abandoned: AtomicBool::new(false) }
     }
 
@@ -55,24 +55,24 @@ impl<S: TwoPhaseSink> Live<S> {
     }
 
     /// What an earlier process left behind.
-    pub(super) fn restored(txn_id: TxnId, entry: Entry<S::Handle>) -> Self {
-        let stage = if entry.handle.is_some() { Stage::Flushed } else { Stage::Open };
+    pub(super) fn from_entry(txn_id: TxnId, entry: PendingEntry<S::Handle>) -> Self {
+        let stage = if entry.handle.is_some() { Phase::Flushed } else { Phase::Open };
         let txn = TxnContext::new(entry.client, txn_id, entry.epoch);
-        Self::new(txn, State { writer: None, handle: entry.handle, stage })
+        Self::new(txn, StagingState { writer: None, handle: entry.handle, phase: stage })
     }
 
     /// The entry for the pending store.
-    pub(super) fn entry(&self, handle: Option<S::Handle>) -> Result<Vec<u8>, ParticipantError> {
-        Entry { client: self.txn.client.clone(), epoch: self.txn.epoch, handle }.encode()
+    pub(super) fn encode_entry(&self, handle: Option<S::Handle>) -> Result<Vec<u8>, ParticipantError> {
+        PendingEntry { client: self.txn.client.clone(), epoch: self.txn.epoch, handle }.encode()
     }
 
-    pub(super) async fn begin(&self, sink: &S) -> Result<(), ParticipantError> {
+    pub(super) async fn begin_in_sink(&self, sink: &S) -> Result<(), ParticipantError> {
         let failed = |error| ParticipantError::Sink { call: "sink.begin", error };
         let mut state = self.state.lock().await;
         let mut writer = sink.writer().await.map_err(failed)?;
         state.handle = Some(writer.begin(&self.txn).await.map_err(failed)?);
         state.writer = Some(writer);
-        state.stage = Stage::Open;
+        state.phase = Phase::Open;
         Ok(())
     }
 }

@@ -40,6 +40,19 @@
 //! # Ok(()) }
 //! ```
 
+// The path of one transaction:
+//
+// 1. Join. The participant records the transaction in its pending store, registers at the coordinator, and begins in
+//    the sink (`join.rs`).
+// 2. Prepare. `Branch::write` stages records. `Branch::flush` makes them durable and stores the sink's handle
+//    (`prepare.rs`).
+// 3. Poll. A background task long-polls the coordinator for decisions (`apply/poll.rs`).
+// 4. Apply. It commits or aborts in the sink, acknowledges, and removes the pending entry (`apply/mod.rs`).
+// 5. Reconcile. At open, and when a poll returns no decision, it looks up each joined transaction at the coordinator
+//    (`reconcile.rs`). A participant never decides, so it receives no check-backs as the senders in `half/` do.
+//
+// `joined_txn.rs` has a transaction's state in memory, and `pending_entry.rs` its entry on disk.
+
 mod apply;
 mod builder;
 mod error;
@@ -58,7 +71,7 @@ use std::{
 use ratified_protocol::{ClientName, Epoch, ParticipantName, TxnId};
 use tokio::sync::watch;
 
-use self::joined_txn::Live;
+use self::joined_txn::JoinedTxn;
 pub use self::{
     builder::{ParticipantBuilder, ParticipantPoint, ParticipantReport},
     error::ParticipantError,
@@ -92,12 +105,12 @@ struct Shared<S: TwoPhaseSink> {
     sink: S,
     committer: S::Committer,
     coordinator: CoordinatorApi,
-    log: Arc<dyn PendingLog>,
+    pending_log: Arc<dyn PendingLog>,
     on_forgotten: LostPolicy,
     observer: Observer,
     /// The greatest epoch of each client for which the resource was fenced.
-    epochs: tokio::sync::Mutex<BTreeMap<ClientName, Epoch>>,
-    live: Mutex<BTreeMap<TxnId, Arc<Live<S>>>>,
+    fenced_epochs: tokio::sync::Mutex<BTreeMap<ClientName, Epoch>>,
+    joined: Mutex<BTreeMap<TxnId, Arc<JoinedTxn<S>>>>,
     progress: watch::Sender<Progress>,
 }
 
@@ -126,7 +139,7 @@ impl<S: TwoPhaseSink> Participant<S> {
         let mut progress = self.shared.progress.subscribe();
         // The sender lives as long as `self`: waiting cannot end otherwise.
         let _ = progress.wait_for(|p| p.pending == 0 || p.error.is_some()).await;
-        self.shared.check()
+        self.shared.ensure_running()
     }
 
     /// Waits until the participant stops and returns the cause.
@@ -144,7 +157,7 @@ impl<S: TwoPhaseSink> Participant<S> {
 }
 
 impl<S: TwoPhaseSink> Shared<S> {
-    fn check(&self) -> Result<(), ParticipantError> {
+    fn ensure_running(&self) -> Result<(), ParticipantError> {
         self.progress.borrow().error.clone().map_or(Ok(()), Err)
     }
 
@@ -158,54 +171,56 @@ impl<S: TwoPhaseSink> Shared<S> {
         });
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<TxnId, Arc<Live<S>>>> {
-        self.live.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock_joined(&self) -> MutexGuard<'_, BTreeMap<TxnId, Arc<JoinedTxn<S>>>> {
+        self.joined.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn find(&self, txn_id: TxnId) -> Option<Arc<Live<S>>> {
-        self.lock().get(&txn_id).cloned()
+    fn find_joined(&self, txn_id: TxnId) -> Option<Arc<JoinedTxn<S>>> {
+        self.lock_joined().get(&txn_id).cloned()
     }
 
-    fn all_live(&self) -> Vec<Arc<Live<S>>> {
-        self.lock().values().cloned().collect()
+    fn all_joined(&self) -> Vec<Arc<JoinedTxn<S>>> {
+        self.lock_joined().values().cloned().collect()
     }
 
     /// Oldest first per client.
-    fn live_by_client(&self) -> BTreeMap<ClientName, Vec<Arc<Live<S>>>> {
+    fn joined_by_client(&self) -> BTreeMap<ClientName, Vec<Arc<JoinedTxn<S>>>> {
         let mut by_client = BTreeMap::<_, Vec<_>>::new();
-        for live in self.all_live() {
+        for live in self.all_joined() {
             by_client.entry(live.txn.client.clone()).or_default().push(live);
         }
         by_client
     }
 
-    fn admit(&self, live: &Arc<Live<S>>) -> Result<(), ParticipantError> {
-        let mut all = self.lock();
+    fn insert_joined(&self, live: &Arc<JoinedTxn<S>>) -> Result<(), ParticipantError> {
+        let mut all = self.lock_joined();
         if all.contains_key(&live.txn.txn_id) {
             let (client, txn_id) = (live.txn.client.clone(), live.txn.txn_id);
             return Err(ParticipantError::Twice { client, txn_id });
         }
         all.insert(live.txn.txn_id, live.clone());
-        self.note_pending(all);
+        self.publish_pending_count(all);
         Ok(())
     }
 
-    fn drop_live(&self, txn_id: TxnId) {
-        let mut all = self.lock();
+    fn remove_joined(&self, txn_id: TxnId) {
+        let mut all = self.lock_joined();
         all.remove(&txn_id);
-        self.note_pending(all);
+        self.publish_pending_count(all);
     }
 
-    fn note_pending(&self, all: MutexGuard<'_, BTreeMap<TxnId, Arc<Live<S>>>>) {
+    fn publish_pending_count(&self, all: MutexGuard<'_, BTreeMap<TxnId, Arc<JoinedTxn<S>>>>) {
         let pending = all.len();
         drop(all);
         self.progress.send_modify(|progress| progress.pending = pending);
     }
 
     /// Remembers the store that has answered, so that the next process of this name knows it again.
-    async fn note_store(&self) -> Result<(), ParticipantError> {
+    async fn record_store_identity(&self) -> Result<(), ParticipantError> {
         match self.coordinator.known_store() {
-            Some(met) if self.log.contents().store.as_ref() != Some(&met) => Ok(self.log.note_store(met).await?),
+            Some(met) if self.pending_log.contents().store.as_ref() != Some(&met) => {
+                Ok(self.pending_log.note_store(met).await?)
+            }
             _ => Ok(()),
         }
     }

@@ -14,7 +14,7 @@ const VERSION: u8 = 1;
 
 /// An entry of the pending store. With a handle, the transaction is flushed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Entry<H> {
+pub(super) struct PendingEntry<H> {
     pub(super) client: ClientName,
     pub(super) epoch: Epoch,
     pub(super) handle: Option<H>,
@@ -28,7 +28,7 @@ struct Wire<'a> {
     handle: Option<Cow<'a, RawValue>>,
 }
 
-impl<H: AnyHandle + DeserializeOwned> Entry<H> {
+impl<H: AnyHandle + DeserializeOwned> PendingEntry<H> {
     pub(super) fn encode(&self) -> Result<Vec<u8>, ParticipantError> {
         let handle =
             self.handle.as_ref().map(|handle| handle::encode(handle)).transpose().map_err(undecodable)?.map(Cow::Owned);
@@ -61,15 +61,15 @@ mod tests {
             (None, r#"{"version":1,"client":"c","epoch":7,"handle":null}"#),
             (Some((1, "x".to_owned())), r#"{"version":1,"client":"c","epoch":7,"handle":[1,"x"]}"#),
         ] {
-            let entry = Entry::<(u8, String)> { client: "c".parse().unwrap(), epoch: Epoch::new(7), handle };
+            let entry = PendingEntry::<(u8, String)> { client: "c".parse().unwrap(), epoch: Epoch::new(7), handle };
             assert_eq!(String::from_utf8(entry.encode().unwrap()).unwrap(), text);
-            assert_eq!(Entry::decode(text.as_bytes()).unwrap(), entry);
+            assert_eq!(PendingEntry::decode(text.as_bytes()).unwrap(), entry);
         }
     }
 
     #[test]
     fn a_handle_that_would_come_back_as_another_is_refused_before_it_is_kept() {
-        let entry = |handle| Entry { client: "c".parse().unwrap(), epoch: Epoch::new(7), handle: Some(handle) };
+        let entry = |handle| PendingEntry { client: "c".parse().unwrap(), epoch: Epoch::new(7), handle: Some(handle) };
         assert!(entry(Some(Some(1.0))).encode().is_ok());
         let refused = entry(Some(Some(f64::NAN))).encode().unwrap_err().to_string();
         assert!(refused.contains("deserializes to a different value"), "{refused}");
@@ -82,7 +82,7 @@ mod tests {
             (r#"{"version":1,"client":"c","epoch":7,"handle":"x"}"#, "invalid type"),
             ("", "EOF"),
         ] {
-            let error = Entry::<u64>::decode(text.as_bytes()).unwrap_err();
+            let error = PendingEntry::<u64>::decode(text.as_bytes()).unwrap_err();
             assert!(error.to_string().contains(why), "{error}");
         }
     }

@@ -8,8 +8,8 @@ use tokio::time::Instant;
 
 use super::{
     ParticipantError, ParticipantReport, Shared,
-    joined_txn::{Live, Stage},
-    pending_entry::Entry,
+    joined_txn::{JoinedTxn, Phase},
+    pending_entry::PendingEntry,
 };
 use crate::{
     backoff::Limit,
@@ -21,30 +21,30 @@ use crate::{
 impl<S: TwoPhaseSink> Shared<S> {
     /// Takes over what an earlier process of this name remembered, and ends what was decided meanwhile, client by client.
     /// What the resource does not do for now is left to the background once `patience` is over.
-    pub(super) async fn restore(&self, patience: Duration) -> Result<ParticipantReport, ParticipantError> {
+    pub(super) async fn recover(&self, patience: Duration) -> Result<ParticipantReport, ParticipantError> {
         let mut report = ParticipantReport::default();
-        for (txn_id, entry) in self.log.contents().entries {
+        for (txn_id, entry) in self.pending_log.contents().entries {
             // Noted, and nothing else: nobody was told of it, and nothing was staged.
             let Some(entry) = entry else {
-                self.log.remove(txn_id).await?;
+                self.pending_log.remove(txn_id).await?;
                 continue;
             };
-            self.admit(&Arc::new(Live::restored(txn_id, Entry::decode(&entry)?)))?;
+            self.insert_joined(&Arc::new(JoinedTxn::from_entry(txn_id, PendingEntry::decode(&entry)?)))?;
         }
         let limit = Limit::Until(Instant::now() + patience);
-        let by_client = self.live_by_client().into_values();
+        let by_client = self.joined_by_client().into_values();
         let reconciled = join_all(by_client.map(|live| self.reconcile_all(live, limit))).await;
         for one in reconciled {
-            report.add(one?);
+            report.merge(one?);
         }
-        report.pending = self.all_live().iter().map(|live| (live.txn.client.clone(), live.txn.txn_id)).collect();
+        report.pending = self.all_joined().iter().map(|live| (live.txn.client.clone(), live.txn.txn_id)).collect();
         Ok(report)
     }
 
     /// Looks at transactions that are waited for. What is wrong with one does not keep the others from their end.
     pub(super) async fn reconcile_all(
         &self,
-        all: Vec<Arc<Live<S>>>,
+        all: Vec<Arc<JoinedTxn<S>>>,
         limit: Limit,
     ) -> Result<ParticipantReport, ParticipantError> {
         let (mut report, mut first_error) = (ParticipantReport::default(), None);
@@ -67,18 +67,18 @@ impl<S: TwoPhaseSink> Shared<S> {
 
     async fn reconcile(
         &self,
-        live: &Live<S>,
+        live: &JoinedTxn<S>,
         report: &mut ParticipantReport,
         limit: Limit,
     ) -> Result<(), ParticipantError> {
         let (stage, is_restored) = {
             let state = live.state.lock().await;
-            (state.stage.clone(), state.writer.is_none())
+            (state.phase.clone(), state.writer.is_none())
         };
         let stage = match stage {
             // Nobody writes there any longer: it is as if an earlier process had joined.
-            Stage::Joining if live.is_abandoned() => Stage::Open,
-            Stage::Joining => return Ok(()),
+            Phase::Joining if live.is_abandoned() => Phase::Open,
+            Phase::Joining => return Ok(()),
             stage => stage,
         };
         let txn = &live.txn;
@@ -95,8 +95,8 @@ impl<S: TwoPhaseSink> Shared<S> {
 
     async fn follow(
         &self,
-        live: &Live<S>,
-        (stage, is_restored): (&Stage, bool),
+        live: &JoinedTxn<S>,
+        (stage, is_restored): (&Phase, bool),
         told: &Txn,
         report: &mut ParticipantReport,
         limit: Limit,
@@ -105,29 +105,29 @@ impl<S: TwoPhaseSink> Shared<S> {
         let is_listed = told.participants.iter().flatten().any(|p| p.name == self.name);
         if told.state.outcome().is_some() {
             // Record the source of the decision before acting on it, so that a restart detects a rolled-back store.
-            self.note_store().await?;
+            self.record_store_identity().await?;
         }
         match told.state.outcome() {
             Some(outcome) if is_listed => {
-                self.apply(client, txn_id, outcome, limit).await?;
+                self.apply_and_acknowledge(client, txn_id, outcome, limit).await?;
                 report.applied += 1;
                 return Ok(());
             }
             // Retired before the decision: nobody waits for an acknowledgement, but the outcome holds here as well.
             Some(outcome) => {
                 tracing::warn!(participant = %self.name, %client, %txn_id, "decided without this participant");
-                self.carry_out(client, txn_id, outcome, limit).await?;
+                self.apply(client, txn_id, outcome, limit).await?;
                 report.applied += 1;
-                return self.give_up(txn_id).await;
+                return self.forget_finished(txn_id).await;
             }
             None => {}
         }
         match stage {
             _ if is_listed => Ok(()),
             // It died before the coordinator had heard of it: nothing is staged, and nothing waits for it.
-            Stage::Open if is_restored => {
+            Phase::Open if is_restored => {
                 report.never_joined.push((client.clone(), txn_id));
-                self.give_up(txn_id).await
+                self.forget_finished(txn_id).await
             }
             _ => Err(ParticipantError::Retired { participant: self.name.clone() }),
         }
@@ -136,27 +136,27 @@ impl<S: TwoPhaseSink> Shared<S> {
     /// The coordinator cannot tell the outcome. If nothing is staged any more it was applied before.
     async fn forgotten(
         &self,
-        live: &Live<S>,
-        stage: &Stage,
+        live: &JoinedTxn<S>,
+        stage: &Phase,
         code: Code,
         report: &mut ParticipantReport,
     ) -> Result<(), ParticipantError> {
         let (client, txn_id) = (live.txn.client.clone(), live.txn.txn_id);
         let staged = self.committer.list_staged(&client).await;
         let staged = staged.map_err(|error| ParticipantError::Sink { call: "sink.list_staged", error })?;
-        let is_staged = staged.contains(&txn_id) && matches!(stage, Stage::Flushed);
+        let is_staged = staged.contains(&txn_id) && matches!(stage, Phase::Flushed);
         if is_staged && self.on_forgotten == LostPolicy::Fail {
             return Err(ParticipantError::Forgotten { client, txn_id, code });
         }
         tracing::warn!(participant = %self.name, %client, %txn_id, ?code, is_staged, "unknown outcome; skipping");
         report.forgotten.push((client, txn_id));
-        self.give_up(txn_id).await
+        self.forget_finished(txn_id).await
     }
 
     /// Forgets a transaction that is finished here.
-    pub(super) async fn give_up(&self, txn_id: TxnId) -> Result<(), ParticipantError> {
-        self.log.remove(txn_id).await?;
-        self.drop_live(txn_id);
+    pub(super) async fn forget_finished(&self, txn_id: TxnId) -> Result<(), ParticipantError> {
+        self.pending_log.remove(txn_id).await?;
+        self.remove_joined(txn_id);
         Ok(())
     }
 }

@@ -43,6 +43,27 @@
 //!   permission.
 //! - A custom log has none, unless it implements `Log::claims`.
 
+// The rules are the state machines of the crate `ratified-topic`, and this module does their I/O. The log holds frames
+// (batches that are appended atomically), each in the lane of one client or named consumer.
+//
+// The path of one transaction:
+//
+// 1. Write. `TopicWriter` cuts its messages into chunks (`sink/writer.rs`). The lane's transaction buffer batches them
+//    into frames and appends those (`transaction_buffer.rs`).
+// 2. Prepare. The writer appends a prepare record that lists the frames, and stores its position in the handle.
+// 3. End. After the coordinator's decision, any process appends a commit or abort marker (`sink/committer.rs`).
+// 4. Read. `TopicReader` delivers the messages of committed transactions (`committed_reader/`).
+// 5. Trim. `Topic::trim` removes the frames that no ongoing transaction or named consumer needs (`trim.rs`).
+//
+// The files, from the callers down:
+//
+//   sink/                   A topic as a two-phase sink
+//   committed_reader/       A topic as a job's source
+//   trim.rs                 Trimming, and the consumers' progress that limits it
+//   transaction_buffer.rs   One task for each lane that this process writes
+//   log/                    The `Log` trait and the two logs: `local/` and `nats/`
+//   nats.rs                 The public path of the NATS log
+
 mod committed_reader;
 pub mod log;
 #[cfg(feature = "nats")]
@@ -65,7 +86,7 @@ pub use ratified_topic::{Delivered, Message, Order, Position};
 
 #[cfg(unix)]
 pub use self::log::local::LocalLog;
-use self::transaction_buffer::Lane;
+use self::transaction_buffer::BufferHandle;
 pub use self::{
     committed_reader::{TopicPosition, TopicReader},
     log::Log,
@@ -79,7 +100,7 @@ pub struct Topic(Arc<Shared>);
 
 struct Shared {
     log: Arc<dyn Log>,
-    lanes: Mutex<BTreeMap<LaneName, Lane>>,
+    buffers: Mutex<BTreeMap<LaneName, BufferHandle>>,
 }
 
 impl fmt::Debug for Topic {
@@ -100,7 +121,7 @@ impl Topic {
                 "the log accepts frames of {takes} bytes; raise its limit (NATS: max_payload) to at least {least}"
             )));
         }
-        Ok(Self(Arc::new(Shared { log: Arc::new(log), lanes: Mutex::default() })))
+        Ok(Self(Arc::new(Shared { log: Arc::new(log), buffers: Mutex::default() })))
     }
 
     /// The topic as a sink: a transaction's messages are read once it is committed.
@@ -123,9 +144,9 @@ impl Topic {
         messages: impl IntoIterator<Item = Message>,
     ) -> Result<(), SinkError> {
         let batches = Batch::cut(messages, &self.limits()).map_err(SinkError::rejected)?;
-        let lane = self.lane(LaneName::Client(client.clone()));
+        let lane = self.buffer(LaneName::Client(client.clone()));
         for batch in batches {
-            lane.settle(Intent::Plain(batch)).await?;
+            lane.request(Intent::Plain(batch)).await?;
         }
         Ok(())
     }
@@ -139,12 +160,12 @@ impl Topic {
     }
 
     /// Must be called in a runtime.
-    fn lane(&self, name: LaneName) -> Lane {
-        let mut lanes = self.0.lanes.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(lane) = lanes.get(&name).filter(|lane| !lane.is_over()) {
+    fn buffer(&self, name: LaneName) -> BufferHandle {
+        let mut lanes = self.0.buffers.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(lane) = lanes.get(&name).filter(|lane| !lane.is_closed()) {
             return lane.clone();
         }
-        let lane = Lane::start(self.0.log.clone(), name.clone());
+        let lane = BufferHandle::spawn(self.0.log.clone(), name.clone());
         lanes.insert(name, lane.clone());
         lane
     }

@@ -1,4 +1,6 @@
-//! One task for each lane that this process writes: it carries out what the lane's [`Buffer`] says, one command after the other.
+//! Runs the transaction [`Buffer`] of each lane that this process writes, in a task that executes its log commands.
+//!
+//! A lane is the frames of one client or named consumer.
 
 use std::{
     collections::BTreeMap,
@@ -38,21 +40,21 @@ type Trouble = Arc<Mutex<Option<String>>>;
 
 /// Whoever has one may ask the lane; its task ends with the last one.
 #[derive(Debug, Clone)]
-pub(super) struct Lane {
+pub(super) struct BufferHandle {
     asked: mpsc::Sender<Asked>,
     trouble: Trouble,
 }
 
 /// Something that was asked and is not settled yet. Asked also if nobody waits for it.
 #[derive(Debug)]
-pub(super) struct Pending {
+pub(super) struct PendingResponse {
     answer: oneshot::Receiver<Result<Settled, SinkError>>,
     trouble: Trouble,
 }
 
-impl Lane {
+impl BufferHandle {
     /// Starts the lane's task in the runtime that calls.
-    pub(super) fn start(log: Arc<dyn Log>, name: LaneName) -> Self {
+    pub(super) fn spawn(log: Arc<dyn Log>, name: LaneName) -> Self {
         let (asked, waiting) = mpsc::channel(MAX_WAITING);
         let trouble = Trouble::default();
         let limits = Limits::of_log(log.max_frame_bytes());
@@ -63,38 +65,38 @@ impl Lane {
     }
 
     /// Whether its task has ended: with the runtime that it was started in.
-    pub(super) fn is_over(&self) -> bool {
+    pub(super) fn is_closed(&self) -> bool {
         self.asked.is_closed()
     }
 
     /// Asks; in the order of the calls.
-    pub(super) async fn ask(&self, intent: Intent) -> Pending {
+    pub(super) async fn submit(&self, intent: Intent) -> PendingResponse {
         let (answer, pending) = oneshot::channel();
         // If the task is gone the answer will say so.
         let _ = self.asked.send(Asked { intent, answer }).await;
-        Pending { answer: pending, trouble: self.trouble.clone() }
+        PendingResponse { answer: pending, trouble: self.trouble.clone() }
     }
 
-    pub(super) async fn settle(&self, intent: Intent) -> Result<Settled, SinkError> {
-        let asked = timeout(SETTLED_WITHIN, self.ask(intent)).await;
+    pub(super) async fn request(&self, intent: Intent) -> Result<Settled, SinkError> {
+        let asked = timeout(SETTLED_WITHIN, self.submit(intent)).await;
         match asked {
-            Ok(pending) => pending.settled().await,
+            Ok(pending) => pending.wait().await,
             Err(_) => Err(unsettled(&self.trouble)),
         }
     }
 }
 
-impl Pending {
+impl PendingResponse {
     /// What has become of it. Refusals are errors.
-    pub(super) async fn settled(self) -> Result<Settled, SinkError> {
-        match self.answer().await? {
+    pub(super) async fn wait(self) -> Result<Settled, SinkError> {
+        match self.wait_allowing_rejection().await? {
             Settled::Refused(refusal) => Err(refused(refusal)),
             settled => Ok(settled),
         }
     }
 
     /// What has become of it.
-    pub(super) async fn answer(self) -> Result<Settled, SinkError> {
+    pub(super) async fn wait_allowing_rejection(self) -> Result<Settled, SinkError> {
         match timeout(SETTLED_WITHIN, self.answer).await {
             Ok(Ok(answer)) => answer,
             Ok(Err(_)) => Err(SinkError::indeterminate("the topic's Tokio runtime has shut down")),

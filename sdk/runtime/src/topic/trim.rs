@@ -13,7 +13,7 @@ const READ_BYTES: usize = 1024 * 1024;
 const FULL_ATTEMPTS: usize = 5;
 const READ_WAIT: Duration = Duration::from_secs(1);
 
-pub(super) fn unbounded() -> SinkError {
+pub(super) fn no_retention_limit_error() -> SinkError {
     SinkError::rejected("cannot trim a topic without named consumers; pass keep_from, the first position to keep")
 }
 
@@ -47,7 +47,7 @@ impl Topic {
     /// Records a consumer's progress, even in a full log: only that progress lets a trim free space.
     pub(super) async fn record_progress(&self, consumer: &ClientName, consumed: Consumed) -> Result<(), SinkError> {
         let intent = if let Consumed::UpTo(position) = consumed { Intent::Seen(position) } else { Intent::Gone };
-        match self.lane(LaneName::Consumer(consumer.clone())).settle(intent).await {
+        match self.buffer(LaneName::Consumer(consumer.clone())).request(intent).await {
             Err(full @ SinkError::Retry { certainty: Certainty::Determinate, .. }) => {
                 match self.log().defer_progress(consumer, consumed).await {
                     Ok(true) => Ok(()),
@@ -66,13 +66,13 @@ impl Topic {
         let bounds = self.log().bounds().await?;
         let lanes = self.log().lanes().await?;
         if keep_from.is_none() && !self.is_consumed(&lanes).await? {
-            return Err(unbounded());
+            return Err(no_retention_limit_error());
         }
         let mut trim = Trim::new(lanes, keep_from.unwrap_or(bounds.next).min(bounds.next));
         loop {
             match trim.step() {
                 TrimStep::Ask(lane, intent) => {
-                    let settled = self.lane(lane).ask(intent).await.answer().await?;
+                    let settled = self.buffer(lane).submit(intent).await.wait_allowing_rejection().await?;
                     match settled {
                         Settled::Trimmable(_) | Settled::Refused(Refusal::NeededFrom(_)) => trim.settled(&settled),
                         other => {
@@ -120,6 +120,6 @@ impl Topic {
     /// # Errors
     /// [`SinkError::Retry`] is safe to retry.
     pub async fn end_hanging(&self, client: &ClientName, txn_id: TxnId) -> Result<(), SinkError> {
-        self.lane(LaneName::Client(client.clone())).settle(Intent::Abort(txn_id)).await.map(drop)
+        self.buffer(LaneName::Client(client.clone())).request(Intent::Abort(txn_id)).await.map(drop)
     }
 }

@@ -1,4 +1,11 @@
 //! Applies decisions to the sink and acknowledges them.
+//!
+//! 1. A decision about one of this instance's messages enters the queue (`queue.rs`). It comes from `commit` or
+//!    `rollback`, from recovery, or from polling the coordinator.
+//! 2. When the queue's order allows it, a task commits or aborts the message in the sink, and retries temporary errors.
+//! 3. The task acknowledges the decision, so that the coordinator can finish the transaction.
+//!
+//! `takeover.rs` runs steps 2 and 3 for the messages of a stalled instance.
 
 mod queue;
 mod takeover;
@@ -8,8 +15,8 @@ use std::{future::Future, sync::Arc, time::Duration};
 use ratified_protocol::{Code, Decision, Epoch, Outcome, Payload};
 use tokio::task::JoinSet;
 
-pub(super) use self::queue::{Queue, Sequence};
-use super::{AT_ONCE, HalfError, HalfId, Shared};
+pub(super) use self::queue::{ApplyQueue, QueuePosition};
+use super::{HalfError, HalfId, Instance, MAX_CONCURRENT_TASKS};
 use crate::{
     backoff::Limit,
     commit::{Envelope, Point, decode_handle, metrics, until_sink_settles},
@@ -22,7 +29,7 @@ use crate::{
 const POLL_WAIT: Duration = Duration::from_secs(5);
 
 /// A decision that is to be applied.
-pub(super) struct Decided {
+pub(super) struct DecidedMessage {
     pub(super) id: HalfId,
     pub(super) outcome: Outcome,
     pub(super) epoch: Epoch,
@@ -30,18 +37,18 @@ pub(super) struct Decided {
     pub(super) payload: Option<Payload>,
 }
 
-impl<S: TwoPhaseSink> Shared<S> {
+impl<S: TwoPhaseSink> Instance<S> {
     /// Queues a decision of this instance.
-    pub(super) fn apply_soon(&self, decided: Decided, called_at: Option<Sequence>) {
-        self.queue.send_modify(|queue| queue.push(decided.id.txn_id, decided.outcome, called_at, decided));
+    pub(super) fn enqueue_decision(&self, decided: DecidedMessage, called_at: Option<QueuePosition>) {
+        self.apply_queue.send_modify(|queue| queue.push(decided.id.txn_id, decided.outcome, called_at, decided));
     }
 
     /// Works through the queue. Stops at the first failure, so that no later message overtakes the failed one.
-    pub(super) async fn apply_queued(self: Arc<Self>) {
-        let (mut changes, mut running) = (self.queue.subscribe(), JoinSet::new());
+    pub(super) async fn run_apply_queue(self: Arc<Self>) {
+        let (mut changes, mut running) = (self.apply_queue.subscribe(), JoinSet::new());
         let error = loop {
-            self.queue.send_if_modified(|queue| {
-                while running.len() < AT_ONCE
+            self.apply_queue.send_if_modified(|queue| {
+                while running.len() < MAX_CONCURRENT_TASKS
                     && let Some(decided) = queue.start_next()
                 {
                     running.spawn(reported(self.clone().finish(decided)));
@@ -60,24 +67,24 @@ impl<S: TwoPhaseSink> Shared<S> {
             }
         };
         self.fail(error);
-        self.queue.send_modify(Queue::halt);
+        self.apply_queue.send_modify(ApplyQueue::halt);
     }
 
-    async fn finish(self: Arc<Self>, decided: Decided) -> Result<(), HalfError> {
+    async fn finish(self: Arc<Self>, decided: DecidedMessage) -> Result<(), HalfError> {
         let txn_id = decided.id.txn_id;
         let lacks_handle = decided.outcome == Outcome::Committed && decided.payload.is_none();
-        let decided = if lacks_handle { self.look_up(&decided.id).await? } else { Some(decided) };
+        let decided = if lacks_handle { self.fetch_unapplied_decision(&decided.id).await? } else { Some(decided) };
         if let Some(decided) = decided {
             self.apply(&decided).await?;
-            self.queue.send_modify(|queue| queue.published(txn_id));
+            self.apply_queue.send_modify(|queue| queue.mark_published(txn_id));
             self.acknowledge(&decided).await?;
         }
-        self.queue.send_modify(|queue| queue.acknowledged(txn_id));
+        self.apply_queue.send_modify(|queue| queue.mark_acknowledged(txn_id));
         Ok(())
     }
 
     /// A decision as it is now; nothing if the group has applied it.
-    async fn look_up(&self, id: &HalfId) -> Result<Option<Decided>, HalfError> {
+    async fn fetch_unapplied_decision(&self, id: &HalfId) -> Result<Option<DecidedMessage>, HalfError> {
         let told = match self.until_answered(|| self.coordinator.get(&id.client, id.txn_id, None)).await {
             Ok(told) => told,
             Err(error)
@@ -90,14 +97,14 @@ impl<S: TwoPhaseSink> Shared<S> {
         let is_awaited = told.participants.iter().flatten().any(|one| one.name == self.group && !one.acked);
         let outcome = told.state.outcome().filter(|_| is_awaited);
         let epoch = told.epoch.unwrap_or(Epoch::FIRST);
-        Ok(outcome.map(|outcome| Decided { id: id.clone(), outcome, epoch, payload: told.payload }))
+        Ok(outcome.map(|outcome| DecidedMessage { id: id.clone(), outcome, epoch, payload: told.payload }))
     }
 
     /// Applies a decision, retrying until the sink succeeds or rejects it. Returns what a commit found.
-    async fn apply(&self, decided: &Decided) -> Result<Option<Committed>, HalfError> {
-        let found = match self.call_sink(decided).await {
+    async fn apply(&self, decided: &DecidedMessage) -> Result<Option<Committed>, HalfError> {
+        let found = match self.apply_to_sink(decided).await {
             Ok(found) => found,
-            Err(error) => match self.look_up(&decided.id).await? {
+            Err(error) => match self.fetch_unapplied_decision(&decided.id).await? {
                 Some(_) => return Err(error),
                 // Another instance has applied and acknowledged it, so the sink no longer needs to have the proof.
                 None => Some(Committed::Already),
@@ -107,8 +114,8 @@ impl<S: TwoPhaseSink> Shared<S> {
         Ok(found)
     }
 
-    async fn call_sink(&self, decided: &Decided) -> Result<Option<Committed>, HalfError> {
-        let Decided { id, outcome, epoch, payload } = decided;
+    async fn apply_to_sink(&self, decided: &DecidedMessage) -> Result<Option<Committed>, HalfError> {
+        let DecidedMessage { id, outcome, epoch, payload } = decided;
         let txn = TxnContext::new(id.client.clone(), id.txn_id, *epoch).with_commit_order(CommitOrder::Concurrent);
         let handle = payload.as_ref().map(handle_of::<S>).transpose()?.flatten();
         let (delays, committer) = (self.coordinator.delays(), &self.committer);
@@ -133,7 +140,7 @@ impl<S: TwoPhaseSink> Shared<S> {
         }
     }
 
-    async fn acknowledge(&self, Decided { id, outcome, .. }: &Decided) -> Result<(), HalfError> {
+    async fn acknowledge(&self, DecidedMessage { id, outcome, .. }: &DecidedMessage) -> Result<(), HalfError> {
         match self.until_answered(|| self.coordinator.ack(&id.client, id.txn_id, &self.group, *outcome)).await {
             // Another instance was faster, and nothing is kept of it any more.
             Err(error) if error.code() != Some(Code::OutcomeExpired) => return Err(error.into()),
@@ -144,12 +151,12 @@ impl<S: TwoPhaseSink> Shared<S> {
     }
 
     /// Queues this instance's messages that were decided elsewhere: by a check, a timeout or an operator.
-    pub(super) async fn follow(self: Arc<Self>) {
+    pub(super) async fn poll_decisions(self: Arc<Self>) {
         let mut cursor = None::<String>;
         loop {
             let poll = || self.coordinator.decisions(&self.group, Some(POLL_WAIT), cursor.as_deref());
             let page = match self.until_answered(poll).await {
-                Ok(_) if self.check().is_err() => return,
+                Ok(_) if self.ensure_running().is_err() => return,
                 Ok(page) => page,
                 Err(error) => return self.fail(error.into()),
             };
@@ -163,7 +170,10 @@ impl<S: TwoPhaseSink> Shared<S> {
         match decision.outcome.known() {
             None => tracing::error!(%id, outcome = %decision.outcome, "unknown outcome; upgrade this instance"),
             Some(outcome) if id.client == self.client => {
-                self.apply_soon(Decided { id, outcome, epoch: self.epoch, payload: decision.payload }, None);
+                self.enqueue_decision(
+                    DecidedMessage { id, outcome, epoch: self.epoch, payload: decision.payload },
+                    None,
+                );
             }
             Some(_) => {}
         }
@@ -175,13 +185,13 @@ impl<S: TwoPhaseSink> Shared<S> {
     {
         loop {
             match request().await {
-                Err(error @ ApiError::Unanswered { .. }) => self.warn_unanswered(&error),
+                Err(error @ ApiError::Unanswered { .. }) => self.warn_no_response(&error),
                 response => return response,
             }
         }
     }
 
-    pub(super) fn warn_unanswered(&self, error: &ApiError) {
+    pub(super) fn warn_no_response(&self, error: &ApiError) {
         tracing::warn!(group = %self.group, %error, "no response from the coordinator; retrying");
     }
 }

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use crate::{
     connector::{Committed, TwoPhaseSink},
     error::ApiError,
-    half::{HalfError, HalfId, Shared},
+    half::{HalfError, HalfId, Instance},
     ids::random_u32,
 };
 
@@ -34,23 +34,23 @@ impl Heads {
     }
 }
 
-impl<S: TwoPhaseSink> Shared<S> {
+impl<S: TwoPhaseSink> Instance<S> {
     /// Watches the other instances until this one fails.
-    pub(in crate::half) async fn watch_others(self: Arc<Self>) {
-        let (mut heads, timeout) = (Heads::default(), self.settings.takeover);
-        while self.check().is_ok() {
+    pub(in crate::half) async fn watch_for_stalled_instances(self: Arc<Self>) {
+        let (mut heads, timeout) = (Heads::default(), self.settings.takeover_timeout);
+        while self.ensure_running().is_ok() {
             match self.backlogs().await {
                 Ok(backlogs) => {
                     for (client, ids) in heads.stalled(backlogs, Instant::now(), timeout) {
                         let shared = self.clone();
-                        self.taking_over.begin(&client.clone(), async move {
+                        self.takeover_pool.try_spawn(&client.clone(), async move {
                             if let Err(error) = shared.take_over(&client, ids).await {
                                 shared.fail(error);
                             }
                         });
                     }
                 }
-                Err(error @ ApiError::Unanswered { .. }) => self.warn_unanswered(&error),
+                Err(error @ ApiError::Unanswered { .. }) => self.warn_no_response(&error),
                 Err(error) => return self.fail(error.into()),
             }
             tokio::time::sleep(jittered(MIN_POLL_INTERVAL.max(timeout / 4))).await;
@@ -72,7 +72,9 @@ impl<S: TwoPhaseSink> Shared<S> {
         tracing::info!(%client, decisions = ids.len(), "taking over the decided messages of a stalled instance");
         let mut has_published = false;
         for txn_id in ids {
-            let Some(decided) = self.look_up(&HalfId::new(client.clone(), txn_id)).await? else { break };
+            let Some(decided) = self.fetch_unapplied_decision(&HalfId::new(client.clone(), txn_id)).await? else {
+                break;
+            };
             let found = self.apply(&decided).await?;
             self.acknowledge(&decided).await?;
             // Until the first publication, these are commits that the sender applied and did not acknowledge.

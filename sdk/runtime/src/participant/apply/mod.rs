@@ -1,11 +1,13 @@
-//! Applies a decision to the resource until that works, and acknowledges.
+//! Applies a decision to the sink, retrying temporary errors, and acknowledges it to the coordinator.
+//!
+//! `poll.rs` fetches the decisions. Those of one client are applied in order, and clients do not wait for each other.
 
 mod poll;
 
 use ratified_protocol::{ClientName, Code, Decision, Outcome, TxnId};
 
-pub(super) use self::poll::run;
-use super::{ParticipantError, ParticipantPoint, Shared, error::about, joined_txn::Stage};
+pub(super) use self::poll::poll_decisions;
+use super::{ParticipantError, ParticipantPoint, Shared, error::to_participant_error, joined_txn::Phase};
 use crate::{
     backoff::Limit,
     commit::{metrics, until_sink_settles},
@@ -17,7 +19,7 @@ impl<S: TwoPhaseSink> Shared<S> {
     async fn apply_all(&self, decisions: Vec<Decision>) -> Result<(), ParticipantError> {
         for Decision { client_name, txn_id, outcome, .. } in decisions {
             let applied = match outcome.known() {
-                Some(outcome) => self.apply(&client_name, txn_id, outcome, Limit::Never).await,
+                Some(outcome) => self.apply_and_acknowledge(&client_name, txn_id, outcome, Limit::Never).await,
                 None => Err(ParticipantError::OutcomeUnknown { client: client_name.clone(), txn_id, outcome }),
             };
             if let Err(error) = applied {
@@ -30,28 +32,28 @@ impl<S: TwoPhaseSink> Shared<S> {
 
     /// Applies a decision to the end, or until the limit. Any number of times: the resource says whether it was applied
     /// before.
-    pub(super) async fn apply(
+    pub(super) async fn apply_and_acknowledge(
         &self,
         client: &ClientName,
         txn_id: TxnId,
         outcome: Outcome,
         limit: Limit,
     ) -> Result<(), ParticipantError> {
-        let Some(txn) = self.carry_out(client, txn_id, outcome, limit).await? else { return Ok(()) };
+        let Some(txn) = self.apply(client, txn_id, outcome, limit).await? else { return Ok(()) };
         self.acknowledge(&txn, outcome).await?;
         (self.observer)(ParticipantPoint::Acknowledged);
-        self.give_up(txn_id).await
+        self.forget_finished(txn_id).await
     }
 
     /// Makes the resource follow a decision; `None`: that was done and acknowledged before.
-    pub(super) async fn carry_out(
+    pub(super) async fn apply(
         &self,
         client: &ClientName,
         txn_id: TxnId,
         outcome: Outcome,
         limit: Limit,
     ) -> Result<Option<TxnContext>, ParticipantError> {
-        let Some(live) = self.find(txn_id).filter(|live| live.txn.client == *client) else {
+        let Some(live) = self.find_joined(txn_id).filter(|live| live.txn.client == *client) else {
             let Some(txn) = self.unknown(client, txn_id).await? else { return Ok(None) };
             (self.observer)(ParticipantPoint::Decided);
             self.apply_to_sink(&txn, outcome, None, limit).await?;
@@ -59,10 +61,10 @@ impl<S: TwoPhaseSink> Shared<S> {
         };
         (self.observer)(ParticipantPoint::Decided);
         let mut state = live.state.lock().await;
-        if outcome == Outcome::Committed && !matches!(state.stage, Stage::Flushed | Stage::Ended) {
+        if outcome == Outcome::Committed && !matches!(state.phase, Phase::Flushed | Phase::Decided) {
             return Err(self.not_flushed(&live.txn));
         }
-        state.stage = Stage::Ended;
+        state.phase = Phase::Decided;
         // Whatever the writer holds open must not be in the way.
         state.writer = None;
         let handle = state.handle.clone();
@@ -102,7 +104,7 @@ impl<S: TwoPhaseSink> Shared<S> {
             Ok(_) => Ok(()),
             // Evicted: it had been acknowledged before, or the participant was retired. Nothing waits any longer.
             Err(error) if error.code() == Some(Code::OutcomeExpired) => Ok(()),
-            Err(error) => Err(about(&self.name, txn, error)),
+            Err(error) => Err(to_participant_error(&self.name, txn, error)),
         }
     }
 

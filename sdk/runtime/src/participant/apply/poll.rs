@@ -92,7 +92,7 @@ impl<S: TwoPhaseSink> Shared<S> {
             }
         };
         *cursor = Some(answer.cursor);
-        self.note_store().await?;
+        self.record_store_identity().await?;
         if answer.decisions.is_empty() {
             // Nothing is decided; what waits must still be waited for.
             self.reconcile_idle(runs);
@@ -118,7 +118,7 @@ impl<S: TwoPhaseSink> Shared<S> {
     }
 
     fn reconcile_idle<'a>(&'a self, runs: &mut Runs<'a>) {
-        for (client, live) in self.live_by_client() {
+        for (client, live) in self.joined_by_client() {
             if !runs.busy.contains(&client) {
                 runs.start(client, async { self.reconcile_all(live, Limit::Never).await.map(drop) });
             }
@@ -127,7 +127,7 @@ impl<S: TwoPhaseSink> Shared<S> {
 }
 
 /// The background half.
-pub(crate) async fn run<S: TwoPhaseSink>(shared: Arc<Shared<S>>, wait: Duration) {
+pub(crate) async fn poll_decisions<S: TwoPhaseSink>(shared: Arc<Shared<S>>, wait: Duration) {
     let pulled = std::panic::AssertUnwindSafe(shared.pull(wait)).catch_unwind().await;
     shared.fail(pulled.unwrap_or(ParticipantError::Panicked));
 }

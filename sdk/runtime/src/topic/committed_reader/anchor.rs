@@ -26,27 +26,27 @@ fn checksum(frame: &[u8]) -> u32 {
 }
 
 impl Anchor {
-    pub(super) async fn check_end(self, log: &dyn Log, bounds: Bounds) -> Result<(), SinkError> {
+    pub(super) async fn check_within_bounds(self, log: &dyn Log, bounds: Bounds) -> Result<(), SinkError> {
         if self.at < bounds.next {
             return Ok(());
         }
         tokio::time::sleep(RECHECK_AFTER).await;
-        if self.at < log.bounds().await?.next { Ok(()) } else { Err(SinkError::lost(rolled_back(self.at))) }
+        if self.at < log.bounds().await?.next { Ok(()) } else { Err(SinkError::lost(rollback_message(self.at))) }
     }
 
-    pub(super) async fn check_frame(self, log: &dyn Log, bounds: Bounds) -> Result<(), SinkError> {
+    pub(super) async fn check_checksum(self, log: &dyn Log, bounds: Bounds) -> Result<(), SinkError> {
         if self.at < bounds.first {
             return Ok(());
         }
         match log.get(self.at).await? {
             Some(frame) if checksum(&frame) == self.checksum => Ok(()),
-            Some(_) => Err(SinkError::lost(rolled_back(self.at))),
+            Some(_) => Err(SinkError::lost(rollback_message(self.at))),
             None => Err(SinkError::determinate(format!("the frame at {} is not readable yet", self.at))),
         }
     }
 }
 
-pub(super) fn rolled_back(at: Position) -> String {
+pub(super) fn rollback_message(at: Position) -> String {
     format!("the topic no longer contains the data read at position {at}: it was restored or recreated")
 }
 
@@ -60,7 +60,7 @@ impl Anchors {
     }
 
     pub(super) fn add(&mut self, cursor: Position, frames: &[ReadFrame]) {
-        if let Some(oldest) = self.until(cursor) {
+        if let Some(oldest) = self.newest_at_or_before(cursor) {
             self.0 = self.0.split_off(&oldest.at);
         }
         for (at, _, frame) in frames {
@@ -71,11 +71,11 @@ impl Anchors {
         }
     }
 
-    pub(super) fn until(&self, last: Position) -> Option<Anchor> {
+    pub(super) fn newest_at_or_before(&self, last: Position) -> Option<Anchor> {
         self.0.range(..=last).next_back().map(|(at, checksum)| Anchor { at: *at, checksum: *checksum })
     }
 
     pub(super) fn newest(&self) -> Option<Anchor> {
-        self.until(Position::new(u64::MAX))
+        self.newest_at_or_before(Position::new(u64::MAX))
     }
 }

@@ -25,7 +25,7 @@ struct Envelope {
     headers: Vec<(String, String)>,
 }
 
-pub(super) fn letter_of(record: &Delivered, reason: &str) -> DeadLetter {
+pub(super) fn to_dead_letter(record: &Delivered, reason: &str) -> DeadLetter {
     let Delivered { message: Message { key, headers, payload }, client, txn_id } = record;
     let text = |bytes: &Bytes| DeadLetter::new("", bytes, "").content;
     let headers = headers.iter().map(|(name, value)| (name.clone(), text(value))).collect();
@@ -33,7 +33,7 @@ pub(super) fn letter_of(record: &Delivered, reason: &str) -> DeadLetter {
     DeadLetter::new("", payload, format!("{reason}{LABEL}{}", serde_json::to_string(&envelope).unwrap_or_default()))
 }
 
-pub(super) fn record_of(letter: &DeadLetter) -> Result<Delivered, Cause> {
+pub(super) fn from_dead_letter(letter: &DeadLetter) -> Result<Delivered, Cause> {
     let cause = letter.cause();
     let text = cause.rfind(MARKER).and_then(|at| cause.get(at + LABEL.len()..));
     let Some(Envelope { client, txn_id, key, headers }) = text.and_then(|text| serde_json::from_str(text).ok()) else {

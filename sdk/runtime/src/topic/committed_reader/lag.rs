@@ -5,7 +5,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use ratified_topic::{Backlog, Cursor, Frame, Order, Position};
 
-use super::{READ_BYTES, TopicPosition, cause, read_past_gaps};
+use super::{READ_BYTES, TopicPosition, into_source_cause, read_past_gaps};
 use crate::{
     error::{Cause, SinkError},
     job::{LagProbe, SourceProgress},
@@ -51,6 +51,6 @@ impl TopicLag {
 #[async_trait]
 impl LagProbe<TopicPosition> for TopicLag {
     async fn lag(&self, committed: Option<&TopicPosition>) -> Result<SourceProgress, Cause> {
-        Ok(SourceProgress::default().lag_records(self.count(committed).await.map_err(cause)?))
+        Ok(SourceProgress::default().lag_records(self.count(committed).await.map_err(into_source_cause)?))
     }
 }

@@ -1,4 +1,10 @@
-//! A topic as the source of a job.
+//! A topic as the source of a job: it fetches the frames that a [`Reader`] needs, and delivers committed messages.
+//!
+//! - `position.rs`: the position that a job stores with each commit.
+//! - `anchor.rs`: detects a log that was restored or recreated.
+//! - `relocate.rs`: the positions for the commands `seek` and `accept`.
+//! - `lag.rs`: counts the unread messages.
+//! - `dead_letter.rs`: converts a message to a dead letter and back.
 
 mod anchor;
 mod dead_letter;
@@ -17,14 +23,14 @@ use ratified_topic::{Consumed, Cursor, Delivered, Gaps, LaneName, Next, Order, P
 
 pub use self::position::TopicPosition;
 use self::{
-    anchor::{Anchors, rolled_back},
-    dead_letter::{letter_of, record_of},
+    anchor::{Anchors, rollback_message},
+    dead_letter::{from_dead_letter, to_dead_letter},
     lag::TopicLag,
     relocate::relocate,
 };
 use super::{
     Topic,
-    log::{Log, ReadFrame, placeholder},
+    log::{Log, ReadFrame, placeholder_frame},
 };
 use crate::{
     connector::author::Version,
@@ -175,7 +181,7 @@ impl TopicReader {
                 self.progress.recorded = recorded.map(|(at, _)| (at, Instant::now()));
                 Ok(())
             }
-            recorded => recorded.map_err(cause),
+            recorded => recorded.map_err(into_source_cause),
         }
     }
 
@@ -185,9 +191,9 @@ impl TopicReader {
         // After the read, so that a trim or a replacement during it is noticed.
         let (bounds, frames) = (log.bounds().await?, frames?);
         if let Some(anchor) = self.anchors.newest() {
-            anchor.check_end(log, bounds).await?;
+            anchor.check_within_bounds(log, bounds).await?;
             if !frames.is_empty() && self.last_large_read.is_none_or(|at| at.elapsed() >= BACKLOG_PAUSE) {
-                anchor.check_frame(log, bounds).await?;
+                anchor.check_checksum(log, bounds).await?;
             }
         }
         let bytes: usize = frames.iter().map(|(_, _, frame)| frame.len()).sum();
@@ -255,7 +261,7 @@ async fn read_past_gaps(
     wait: Duration,
 ) -> Result<Vec<ReadFrame>, SinkError> {
     match gaps.end_of(from) {
-        Some(next) => Ok(vec![placeholder(Position::new(next.as_u64() - 1))?]),
+        Some(next) => Ok(vec![placeholder_frame(Position::new(next.as_u64() - 1))?]),
         None => log.read(from, None, READ_BYTES, wait).await,
     }
 }
@@ -265,7 +271,7 @@ fn unreadable(error: ReaderError) -> SinkError {
 }
 
 /// Drops the error's mention of a sink.
-fn cause(error: SinkError) -> Cause {
+fn into_source_cause(error: SinkError) -> Cause {
     match error {
         SinkError::Retry { cause, .. } => Cause::temporary(cause),
         SinkError::Rejected(cause) => cause,
@@ -278,7 +284,7 @@ impl Source for TopicReader {
     type Position = TopicPosition;
 
     async fn seek(&mut self, position: Option<&TopicPosition>) -> Result<(), Cause> {
-        let bounds = self.topic.log().bounds().await.map_err(cause)?;
+        let bounds = self.topic.log().bounds().await.map_err(into_source_cause)?;
         let id = self.topic.log().id();
         let cursor = match position {
             None => Cursor::before(bounds.first),
@@ -291,7 +297,7 @@ impl Source for TopicReader {
                 return Err(Cause::new(told));
             }
             Some(position) if position.at > bounds.next => {
-                return Err(Cause::lost(rolled_back(position.at)));
+                return Err(Cause::lost(rollback_message(position.at)));
             }
             Some(position) => position.cursor(),
         };
@@ -299,7 +305,7 @@ impl Source for TopicReader {
         self.last_large_read = None;
         // The first read repeats a check that fails temporarily.
         if let Some(anchor) = self.anchors.newest()
-            && let Err(SinkError::Rejected(cause)) = anchor.check_frame(self.topic.log().as_ref(), bounds).await
+            && let Err(SinkError::Rejected(cause)) = anchor.check_checksum(self.topic.log().as_ref(), bounds).await
         {
             return Err(cause);
         }
@@ -312,9 +318,9 @@ impl Source for TopicReader {
         self.reader = Reader::new(self.order, cursor).skipping(gaps);
         self.chose_start = position.is_none();
         // Says at once if something was trimmed that it needs.
-        self.reader.read(bounds.first, Vec::new()).map_err(unreadable).map_err(cause)?;
+        self.reader.read(bounds.first, Vec::new()).map_err(unreadable).map_err(into_source_cause)?;
         self.end = self.is_bounded.then_some(bounds.next);
-        if is_resuming { self.tell(cursor.at).await.map_err(cause) } else { Ok(()) }
+        if is_resuming { self.tell(cursor.at).await.map_err(into_source_cause) } else { Ok(()) }
     }
 
     async fn read(&mut self, max_records: usize) -> Result<Read<Delivered>, Cause> {
@@ -351,7 +357,7 @@ impl Source for TopicReader {
 
     fn position(&self) -> TopicPosition {
         let Cursor { at, item, skip } = self.reader.cursor();
-        let (log_id, anchor) = (self.topic.log().id().to_owned(), self.anchors.until(at));
+        let (log_id, anchor) = (self.topic.log().id().to_owned(), self.anchors.newest_at_or_before(at));
         TopicPosition {
             version: Version,
             log_id,
@@ -382,22 +388,22 @@ impl Source for TopicReader {
         request: &Relocate,
         committed: Option<&TopicPosition>,
     ) -> Result<Option<Relocation<TopicPosition>>, Cause> {
-        relocate(self.topic.log().as_ref(), self.order, request, committed).await.map_err(cause)
+        relocate(self.topic.log().as_ref(), self.order, request, committed).await.map_err(into_source_cause)
     }
 
     async fn can_replay(&mut self, from: Option<&TopicPosition>, to: &TopicPosition) -> Result<Replay, Cause> {
-        relocate::can_replay(self.topic.log().as_ref(), from, to).await.map_err(cause)
+        relocate::can_replay(self.topic.log().as_ref(), from, to).await.map_err(into_source_cause)
     }
 
     async fn parse_letter(&mut self, letter: &DeadLetter) -> Result<Delivered, Cause> {
-        record_of(letter)
+        from_dead_letter(letter)
     }
 
     async fn release(&mut self, _: Option<&Self::Position>) -> Result<(), Cause> {
         let Some(consumer) = &self.consumer else { return Ok(()) };
-        let lanes = self.topic.log().lanes().await.map_err(cause)?;
+        let lanes = self.topic.log().lanes().await.map_err(into_source_cause)?;
         if lanes.contains(&LaneName::Consumer(consumer.clone())) {
-            self.topic.forget(consumer).await.map_err(cause)?;
+            self.topic.forget(consumer).await.map_err(into_source_cause)?;
         }
         Ok(())
     }
@@ -417,7 +423,7 @@ impl JobSource for TopicReader {
     }
 
     fn dead_letter(record: &Delivered, reason: String) -> DeadLetter {
-        letter_of(record, &reason)
+        to_dead_letter(record, &reason)
     }
 
     async fn run(self, job: Runner<Self>) -> Result<(), JobError> {

@@ -41,7 +41,7 @@ impl TopicPosition {
     }
 
     /// The start of a log that begins at `first`.
-    pub(super) fn start(log_id: &str, order: Order, first: Position) -> Self {
+    pub(super) fn at_log_start(log_id: &str, order: Order, first: Position) -> Self {
         let (log_id, gaps) = (log_id.to_owned(), Gaps::below(first));
         Self { version: Version, log_id, order, at: first, item: 0, skip: 0, anchor: None, gaps }
     }

@@ -9,7 +9,7 @@ use super::{TopicPosition, read_past_gaps};
 use crate::{
     error::SinkError,
     job::{Relocate, Relocation, Replay},
-    topic::log::{Bounds, Log, Purged},
+    topic::log::{Bounds, Log, PurgedRange},
 };
 
 /// Every commit stores the accepted gaps, at up to 25 bytes each.
@@ -38,7 +38,7 @@ pub(super) async fn relocate(
             return Err(SinkError::rejected("topic messages have no timestamp; seek to start, end or a frame number"));
         }
     };
-    let mut position = TopicPosition::start(log.id(), order, bounds.first).moved_to(at);
+    let mut position = TopicPosition::at_log_start(log.id(), order, bounds.first).moved_to(at);
     let from = match committed.filter(|committed| committed.log_id == log.id()) {
         Some(committed) => {
             committed.gaps.ranges().iter().for_each(|(from, next)| position.gaps.add(*from, *next));
@@ -85,7 +85,7 @@ fn parse(text: &str, Bounds { first, next }: Bounds) -> Result<Position, SinkErr
 }
 
 async fn past_loss(log: &dyn Log, bounds: Bounds, committed: &TopicPosition) -> Moved {
-    let start = TopicPosition::start(log.id(), committed.order, bounds.first);
+    let start = TopicPosition::at_log_start(log.id(), committed.order, bounds.first);
     if committed.log_id != log.id() {
         let (was, is) = (&committed.log_id, log.id());
         let effect = format!("skips the unread messages of topic {was}, and reads topic {is} from its start");
@@ -94,8 +94,8 @@ async fn past_loss(log: &dyn Log, bounds: Bounds, committed: &TopicPosition) -> 
     let mut position = committed.clone();
     let mut is_restored = committed.at() > bounds.next;
     if let Some(anchor) = committed.anchor {
-        let checked = match anchor.check_end(log, bounds).await {
-            Ok(()) => anchor.check_frame(log, bounds).await,
+        let checked = match anchor.check_within_bounds(log, bounds).await {
+            Ok(()) => anchor.check_checksum(log, bounds).await,
             failed => failed,
         };
         match checked {
@@ -173,7 +173,7 @@ async fn find_gaps(log: &dyn Log, bounds: Bounds, position: &mut TopicPosition) 
 /// Returns whether the error reports a gap.
 fn add_gap(gaps: &mut Gaps, error: &SinkError) -> bool {
     let SinkError::Rejected(cause) = error else { return false };
-    let Some(Purged { first, last, .. }) = cause.as_error().downcast_ref::<Purged>() else { return false };
+    let Some(PurgedRange { first, last, .. }) = cause.as_error().downcast_ref::<PurgedRange>() else { return false };
     gaps.add(*first, (*last).max(*first).next());
     true
 }

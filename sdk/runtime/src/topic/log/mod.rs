@@ -1,5 +1,7 @@
 //! The storage interface of a topic.
 
+// The two logs are `local/`, in a directory, and `nats/`, in a JetStream stream.
+
 #[cfg(unix)]
 pub(super) mod local;
 #[cfg(feature = "nats")]
@@ -24,7 +26,7 @@ use crate::{connector::Claims, error::SinkError};
 pub type ReadFrame = (Position, LaneName, Bytes);
 
 /// A frame without messages, which moves readers past a position.
-pub(super) fn placeholder(at: Position) -> Result<ReadFrame, SinkError> {
+pub(super) fn placeholder_frame(at: Position) -> Result<ReadFrame, SinkError> {
     let lane = LaneName::Client("foreign".parse::<ClientName>().map_err(SinkError::rejected)?);
     let id = FrameId { writer: Uuid::nil(), counter: at.as_u64() };
     Ok((at, lane, Frame { id, after: None, checkpoint: None, items: vec![Item::Plain(Vec::new())] }.encode()))
@@ -37,7 +39,7 @@ pub(super) fn placeholder(at: Position) -> Result<ReadFrame, SinkError> {
      purged or lost; a reader outside a job can skip them with accept_gap({first}..={last})"
 )]
 #[cfg_attr(not(feature = "nats"), allow(dead_code, reason = "only NATS can purge inside a log"))]
-pub(super) struct Purged {
+pub(super) struct PurgedRange {
     pub(super) place: String,
     pub(super) first: Position,
     pub(super) last: Position,

@@ -42,6 +42,6 @@ impl ClaimStore for TopicClaims {
     }
 
     async fn forget_epoch(&self) -> Result<(), SinkError> {
-        self.topic.lane(self.lane.clone()).settle(Intent::ResetFence).await.map(drop)
+        self.topic.buffer(self.lane.clone()).request(Intent::ResetFence).await.map(drop)
     }
 }

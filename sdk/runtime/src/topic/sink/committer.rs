@@ -4,7 +4,7 @@ use async_trait::async_trait;
 use ratified_protocol::{ClientName, Epoch, TxnId};
 use ratified_topic::{Frame, Intent, LaneName, Place, Settled, StagedAt, frame::Item};
 
-use super::{Staged, TopicHandle, claims::with_fence, unexpected};
+use super::{Staged, TopicHandle, claims::with_fence, unexpected_response};
 use crate::{
     connector::{Claims, Committed, SinkCommitter, TxnContext},
     error::SinkError,
@@ -19,7 +19,7 @@ pub struct TopicCommitter {
 
 impl TopicCommitter {
     async fn settle(&self, client: &ClientName, intent: Intent) -> Result<Settled, SinkError> {
-        self.topic.lane(LaneName::Client(client.clone())).settle(intent).await
+        self.topic.buffer(LaneName::Client(client.clone())).request(intent).await
     }
 
     fn is_of_this_log(&self, handle: &TopicHandle) -> bool {
@@ -47,7 +47,7 @@ impl SinkCommitter for TopicCommitter {
         match self.settle(&txn.client, Intent::Commit(txn.txn_id, staged)).await? {
             Settled::CommittedNow => Ok(Committed::Now),
             Settled::CommittedBefore => Ok(Committed::Already),
-            other => Err(unexpected(&other)),
+            other => Err(unexpected_response(&other)),
         }
     }
 
@@ -91,7 +91,7 @@ impl SinkCommitter for TopicCommitter {
     async fn list_staged(&self, client: &ClientName) -> Result<Vec<TxnId>, SinkError> {
         match self.settle(client, Intent::List).await? {
             Settled::Staged(staged) => Ok(staged),
-            other => Err(unexpected(&other)),
+            other => Err(unexpected_response(&other)),
         }
     }
 

@@ -1,4 +1,8 @@
 //! A topic as a two-phase sink.
+//!
+//! `writer.rs` stages and prepares a transaction, and `committer.rs` appends its commit or abort marker. The handle
+//! carries the position of the prepare record from one to the other, also across processes. `claims.rs` adds the
+//! client's fence to the claims that the log stores.
 
 mod claims;
 mod committer;
@@ -80,6 +84,6 @@ impl From<StagedAt> for Staged {
     }
 }
 
-fn unexpected(settled: &Settled) -> SinkError {
+fn unexpected_response(settled: &Settled) -> SinkError {
     SinkError::indeterminate(format!("unexpected response from the topic: {settled:?}"))
 }

@@ -5,14 +5,14 @@ use std::collections::VecDeque;
 use async_trait::async_trait;
 use ratified_topic::{Chunk, Chunks, Intent, LaneName, Message, Settled};
 
-use super::{Staged, TopicHandle, unexpected};
+use super::{Staged, TopicHandle, unexpected_response};
 use crate::{
     connector::{
         SinkWriter, TxnContext,
         author::{Current, Stage, Version},
     },
     error::{Certainty, ErrorScope, SinkError},
-    topic::{Topic, transaction_buffer::Pending},
+    topic::{Topic, transaction_buffer::PendingResponse},
 };
 
 /// How many parts of a transaction may be on their way to the log.
@@ -29,7 +29,7 @@ pub struct TopicWriter {
 #[derive(Debug)]
 struct Writing {
     chunks: Chunks,
-    underway: VecDeque<Pending>,
+    underway: VecDeque<PendingResponse>,
 }
 
 #[async_trait]
@@ -39,8 +39,8 @@ impl SinkWriter for TopicWriter {
 
     async fn begin(&mut self, txn: &TxnContext) -> Result<TopicHandle, SinkError> {
         self.current.clear();
-        let lane = self.topic.lane(LaneName::Client(txn.client.clone()));
-        lane.settle(Intent::Begin(txn.txn_id, txn.epoch)).await?;
+        let lane = self.topic.buffer(LaneName::Client(txn.client.clone()));
+        lane.request(Intent::Begin(txn.txn_id, txn.epoch)).await?;
         let chunks = Chunks::new(txn.txn_id, txn.epoch, self.topic.limits());
         self.current.begin(txn, Writing { chunks, underway: VecDeque::new() });
         let log = self.topic.log();
@@ -121,16 +121,16 @@ impl TopicWriter {
     async fn send(
         &mut self,
         txn: &TxnContext,
-        underway: &mut VecDeque<Pending>,
+        underway: &mut VecDeque<PendingResponse>,
         chunk: Chunk,
     ) -> Result<(), SinkError> {
         self.staged_bytes = self.staged_bytes.saturating_add(chunk.bytes() as u64);
-        let lane = self.topic.lane(LaneName::Client(txn.client.clone()));
-        underway.push_back(lane.ask(Intent::Data(chunk)).await);
+        let lane = self.topic.buffer(LaneName::Client(txn.client.clone()));
+        underway.push_back(lane.submit(Intent::Data(chunk)).await);
         if underway.len() > MAX_UNDERWAY
             && let Some(oldest) = underway.pop_front()
         {
-            oldest.settled().await?;
+            oldest.wait().await?;
         }
         Ok(())
     }
@@ -142,14 +142,14 @@ impl TopicWriter {
             self.send(txn, &mut underway, chunk).await?;
         }
         let (txn_id, epoch, messages) = (txn.txn_id, txn.epoch, chunks.messages());
-        let lane = self.topic.lane(LaneName::Client(txn.client.clone()));
-        let prepared = lane.ask(Intent::Prepare { txn_id, epoch, chunks: chunks.chunks(), messages }).await;
+        let lane = self.topic.buffer(LaneName::Client(txn.client.clone()));
+        let prepared = lane.submit(Intent::Prepare { txn_id, epoch, chunks: chunks.chunks(), messages }).await;
         for part in underway {
-            part.settled().await?;
+            part.wait().await?;
         }
-        match prepared.settled().await? {
+        match prepared.wait().await? {
             Settled::Prepared(staged) => Ok((staged.map(Staged::from), messages)),
-            other => Err(unexpected(&other)),
+            other => Err(unexpected_response(&other)),
         }
     }
 }

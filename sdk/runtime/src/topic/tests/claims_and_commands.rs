@@ -12,17 +12,17 @@ pub(super) async fn claims(topic: &Topic) -> Claims {
     topic.sink().committer().await.unwrap().claims(&client()).pop().unwrap()
 }
 
-pub(super) async fn end(topic: &Topic) -> Position {
+pub(super) async fn log_end(topic: &Topic) -> Position {
     topic.log().bounds().await.unwrap().next
 }
 
 /// Two processes share the records, readers never see them, and a trim keeps them.
-pub(super) async fn keeps_claims(topic: &Topic, other: &Topic) {
+pub(super) async fn assert_keeps_claims(topic: &Topic, other: &Topic) {
     let (ours, theirs, large) = (claims(topic).await, claims(other).await, vec![7; 100 << 10]);
     let (ours, theirs) = (ours.store(), theirs.store());
     ours.delete("a").await.unwrap();
     assert_eq!((ours.list().await.unwrap(), ours.get("a").await.unwrap()), (vec![], None));
-    assert_eq!(end(topic).await, Position::new(1), "only a put writes");
+    assert_eq!(log_end(topic).await, Position::new(1), "only a put writes");
     let puts = tokio::join!(ours.put("a", b"old"), theirs.put("b", b""), ours.put("c", b"gone"));
     assert!(matches!(puts, (Ok(()), Ok(()), Ok(()))), "{puts:?}");
     publish(topic, "x", 1).await;
@@ -39,7 +39,7 @@ pub(super) async fn keeps_claims(topic: &Topic, other: &Topic) {
         assert_eq!(keys, ["a", "b"]);
         assert!(ours.get("a").await.unwrap().as_ref() == Some(&large));
         assert_eq!(ours.get("b").await.unwrap(), Some(vec![]));
-        other.trim(Some(end(other).await)).await.unwrap();
+        other.trim(Some(log_end(other).await)).await.unwrap();
     }
 }
 
@@ -60,7 +60,7 @@ pub(super) async fn accept_and_read(topic: &Topic, order: Order, committed: &Top
 #[tokio::test]
 async fn a_local_log_keeps_claims() {
     let dir = TempDir::new().unwrap();
-    keeps_claims(&open(&dir).await, &open(&dir).await).await;
+    assert_keeps_claims(&open(&dir).await, &open(&dir).await).await;
 }
 
 #[tokio::test]
@@ -74,7 +74,7 @@ async fn the_epoch_of_another_coordinator_fences_until_it_is_forgotten() {
     fence(1).await.unwrap();
     stage(&topic, &txn(1), &["x"]).await;
     fence(2).await.unwrap();
-    topic.trim(Some(end(&topic).await)).await.unwrap();
+    topic.trim(Some(log_end(&topic).await)).await.unwrap();
     assert!(fence(1).await.unwrap_err().to_string().contains("epoch 2"));
 }
 
@@ -174,9 +174,9 @@ async fn a_released_reader_no_longer_holds_back_trims() {
     let topic = open(&dir).await;
     let mut reader = topic.reader().named("billing".parse().unwrap());
     reader.release(None).await.unwrap();
-    assert_eq!(end(&topic).await, Position::new(1));
+    assert_eq!(log_end(&topic).await, Position::new(1));
     reader.seek(None).await.unwrap();
-    let end = end(&topic).await;
+    let end = log_end(&topic).await;
     assert_eq!(topic.trim(Some(end)).await.unwrap(), Position::new(1));
     reader.release(None).await.unwrap();
     assert_eq!(topic.trim(Some(end)).await.unwrap(), end);

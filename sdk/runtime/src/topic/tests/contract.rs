@@ -7,7 +7,7 @@ use crate::testkit::{HarnessError, SinkHarness, run_all};
 
 /// A kind of log.
 #[async_trait]
-pub(super) trait Logs: Send + Sync {
+pub(super) trait LogFactory: Send + Sync {
     type Place: Send + Sync;
 
     /// A place for one.
@@ -20,7 +20,7 @@ pub(super) trait Logs: Send + Sync {
 struct Harness<L>(L);
 
 #[async_trait]
-impl<L: Logs> SinkHarness for Harness<L> {
+impl<L: LogFactory> SinkHarness for Harness<L> {
     type Sink = TopicSink;
     type Location = L::Place;
 
@@ -44,7 +44,7 @@ impl<L: Logs> SinkHarness for Harness<L> {
 }
 
 /// Runs all checks but two: a topic does not tell what is visible, and its logs cannot be broken for staging alone.
-pub(super) async fn keeps_the_contract(logs: impl Logs) {
+pub(super) async fn assert_sink_contract(logs: impl LogFactory) {
     let report = run_all(&Harness(logs)).await;
     report.assert();
     assert_eq!(report.skipped, ["list_visible_names_what_was_committed", "write_error_surfaces_at_pre_commit"]);
@@ -53,7 +53,7 @@ pub(super) async fn keeps_the_contract(logs: impl Logs) {
 struct Directories;
 
 #[async_trait]
-impl Logs for Directories {
+impl LogFactory for Directories {
     type Place = TempDir;
 
     async fn place(&self) -> Result<TempDir, HarnessError> {
@@ -67,5 +67,5 @@ impl Logs for Directories {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_topic_in_a_directory_passes_the_testkit() {
-    keeps_the_contract(Directories).await;
+    assert_sink_contract(Directories).await;
 }

@@ -9,9 +9,9 @@ use std::{
 use uuid::Uuid;
 
 use super::{
-    end_file::End,
-    segment::{bases, path},
-    store::open,
+    end_file::LogOffsets,
+    segment::{list_base_offsets, segment_path},
+    store::open_or_create,
 };
 use crate::{
     connector::author::{at, sync_dir},
@@ -36,15 +36,15 @@ pub(super) fn check_format(dir: &Path) -> Result<(), SinkError> {
 }
 
 /// Makes an empty log. Its id comes last: without one nothing was ever appended.
-pub(super) fn create(dir: &Path, id_path: &Path) -> Result<String, SinkError> {
-    let first = path(dir, 0);
-    if fs::metadata(&first).is_ok_and(|first| first.len() > 0) || bases(dir)?.iter().any(|base| *base > 0) {
-        return Err(damaged(id_path, "it is missing, and the topic is not empty"));
+pub(super) fn create_empty_log(dir: &Path, id_path: &Path) -> Result<String, SinkError> {
+    let first = segment_path(dir, 0);
+    if fs::metadata(&first).is_ok_and(|first| first.len() > 0) || list_base_offsets(dir)?.iter().any(|base| *base > 0) {
+        return Err(damaged_error(id_path, "it is missing, and the topic is not empty"));
     }
     let end_path = dir.join("END");
-    let end = open(&end_path)?;
-    open(&first)?;
-    End::default().write(&end).map_err(at("write", &end_path))?;
+    let end = open_or_create(&end_path)?;
+    open_or_create(&first)?;
+    LogOffsets::default().write(&end).map_err(at("write", &end_path))?;
     end.sync_all().map_err(at("sync", &end_path))?;
     let id = Uuid::new_v4().to_string();
     let other = dir.join("ID.new");
@@ -55,6 +55,6 @@ pub(super) fn create(dir: &Path, id_path: &Path) -> Result<String, SinkError> {
     Ok(id)
 }
 
-pub(super) fn damaged(path: &Path, why: &str) -> SinkError {
+pub(super) fn damaged_error(path: &Path, why: &str) -> SinkError {
     SinkError::rejected(format!("{} is damaged: {why}; restore the topic from a backup", path.display()))
 }

@@ -13,19 +13,19 @@ const MAX_READS: usize = 100;
 
 /// Offsets in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(super) struct End {
+pub(super) struct LogOffsets {
     /// Where the first file begins.
-    pub(super) first: u64,
+    pub(super) first_base: u64,
     /// Where the file begins that is appended to.
-    pub(super) active: u64,
+    pub(super) active_base: u64,
     /// Everything before was synced; nobody reads beyond.
-    pub(super) end: u64,
+    pub(super) synced_end: u64,
 }
 
-impl End {
+impl LogOffsets {
     pub(super) fn write(self, file: &File) -> io::Result<()> {
         let mut bytes = [0; BYTES];
-        let numbers = [self.first, self.active, self.end].into_iter().flat_map(u64::to_be_bytes);
+        let numbers = [self.first_base, self.active_base, self.synced_end].into_iter().flat_map(u64::to_be_bytes);
         bytes.iter_mut().zip(numbers).for_each(|(place, byte)| *place = byte);
         if let Some((checked, checksum)) = bytes.split_last_chunk_mut::<4>() {
             *checksum = crc32fast::hash(checked).to_be_bytes();
@@ -52,8 +52,8 @@ impl End {
     fn decode(bytes: &[u8; BYTES]) -> Option<Self> {
         let (numbers, checksum) = bytes.split_at_checked(CHECKED_BYTES)?;
         let mut eights = numbers.as_chunks::<8>().0.iter().map(|eight| u64::from_be_bytes(*eight));
-        let end = Self { first: eights.next()?, active: eights.next()?, end: eights.next()? };
+        let end = Self { first_base: eights.next()?, active_base: eights.next()?, synced_end: eights.next()? };
         let is_whole = crc32fast::hash(numbers).to_be_bytes() == checksum;
-        (is_whole && end.first <= end.active && end.active <= end.end).then_some(end)
+        (is_whole && end.first_base <= end.active_base && end.active_base <= end.synced_end).then_some(end)
     }
 }

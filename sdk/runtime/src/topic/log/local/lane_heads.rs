@@ -10,10 +10,10 @@ use std::{
 
 use ratified_topic::{LaneName, Position};
 
-pub(super) type Heads = BTreeMap<LaneName, Position>;
+pub(super) type LaneHeads = BTreeMap<LaneName, Position>;
 
 /// Writes them whole. They can be found out again: nothing is synced.
-pub(super) fn write(path: &Path, heads: &Heads) -> io::Result<()> {
+pub(super) fn write(path: &Path, heads: &LaneHeads) -> io::Result<()> {
     let mut text = String::new();
     for (lane, at) in heads {
         let _ = writeln!(text, "{at} {lane}");
@@ -25,7 +25,7 @@ pub(super) fn write(path: &Path, heads: &Heads) -> io::Result<()> {
 }
 
 /// `None`: there are none, or not whole.
-pub(super) fn read(path: &Path) -> Option<Heads> {
+pub(super) fn read(path: &Path) -> Option<LaneHeads> {
     let text = fs::read_to_string(path).ok()?;
     let (checksum, lines) = text.split_once('\n')?;
     if u32::from_str_radix(checksum, 16).ok()? != crc32fast::hash(lines.as_bytes()) {

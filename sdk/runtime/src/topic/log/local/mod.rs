@@ -1,4 +1,13 @@
 //! A log in a directory, for the processes of one machine.
+//!
+//! An append (`store.rs`) has these steps:
+//!
+//! 1. Take the directory's file lock, and read the records that other processes have appended.
+//! 2. Check that the last frame of the lane, that is of this client or consumer, is the expected one (`lane_heads.rs`).
+//! 3. Write the frame as a record (`record.rs`) to the active segment file (`segment.rs`), and sync it.
+//! 4. Publish the new end in the file `END` (`end_file.rs`). Readers take no file lock, and never read beyond that end.
+//!
+//! `directory.rs` creates the log, and `reserve.rs` keeps disk space for trimming a full disk.
 
 mod directory;
 mod end_file;

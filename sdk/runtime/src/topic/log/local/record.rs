@@ -26,7 +26,7 @@ pub(super) struct Record {
     pub(super) lane: LaneName,
     pub(super) frame: Bytes,
     /// How long the record is.
-    pub(super) bytes: usize,
+    pub(super) encoded_len: usize,
 }
 
 pub(super) fn encode(lane: &LaneName, frame: &[u8], after: Option<Position>) -> Vec<u8> {
@@ -45,23 +45,23 @@ pub(super) fn encode(lane: &LaneName, frame: &[u8], after: Option<Position>) -> 
 }
 
 /// How long the record is that begins or ends with these bytes; `None` if none does.
-pub(super) fn length(bytes: &[u8]) -> Option<usize> {
+pub(super) fn decode_length(bytes: &[u8]) -> Option<usize> {
     let (length, _) = bytes.split_first_chunk::<LENGTH_BYTES>()?;
     let length = usize::try_from(u32::from_be_bytes(*length)).ok()?;
     (LEAST_BYTES..=MAX_RECORD_BYTES).contains(&length).then_some(length)
 }
 
 /// What stands at the end of a record: how long it is, and the lane's position before it.
-pub(super) fn trailer(bytes: &[u8; TRAILER_BYTES]) -> Option<(usize, Option<Position>)> {
+pub(super) fn decode_trailer(bytes: &[u8; TRAILER_BYTES]) -> Option<(usize, Option<Position>)> {
     let (after, rest) = bytes.split_first_chunk::<8>()?;
-    let length = length(rest.get(LENGTH_BYTES..)?)?;
+    let length = decode_length(rest.get(LENGTH_BYTES..)?)?;
     let after = Position::new(u64::from_be_bytes(*after));
     Some((length, Some(after).filter(|after| after.as_u64() > 0)))
 }
 
 /// The whole record at the beginning of these bytes, if one is.
 pub(super) fn decode(bytes: &Bytes) -> Option<Record> {
-    let length = length(bytes)?;
+    let length = decode_length(bytes)?;
     let record = bytes.get(..length)?;
     let (body, end) = record.split_last_chunk::<LENGTH_BYTES>()?;
     let (body, checksum) = body.split_last_chunk::<4>()?;
@@ -72,7 +72,7 @@ pub(super) fn decode(bytes: &Bytes) -> Option<Record> {
     let frame_at = LANE_AT + lane_bytes;
     let lane = std::str::from_utf8(body.get(LANE_AT..frame_at)?).ok()?.parse().ok()?;
     let frame_end = length - TRAILER_BYTES;
-    (frame_at <= frame_end).then(|| Record { lane, frame: bytes.slice(frame_at..frame_end), bytes: length })
+    (frame_at <= frame_end).then(|| Record { lane, frame: bytes.slice(frame_at..frame_end), encoded_len: length })
 }
 
 #[cfg(test)]
@@ -85,8 +85,8 @@ mod tests {
         let bytes = Bytes::from(encode(&lane, b"frame", Some(Position::new(258))));
         let golden = b"\0\0\0\x1e\0\x03l.aframe\0\0\0\0\0\0\x01\x02";
         assert_eq!((&bytes[..golden.len()], &bytes[26..]), (&golden[..], &b"\0\0\0\x1e"[..]));
-        assert_eq!(decode(&bytes), Some(Record { lane, frame: Bytes::from_static(b"frame"), bytes: 30 }));
-        assert_eq!(trailer(bytes[14..].try_into().unwrap()), Some((30, Some(Position::new(258)))));
+        assert_eq!(decode(&bytes), Some(Record { lane, frame: Bytes::from_static(b"frame"), encoded_len: 30 }));
+        assert_eq!(decode_trailer(bytes[14..].try_into().unwrap()), Some((30, Some(Position::new(258)))));
     }
 
     #[test]

@@ -11,19 +11,19 @@ use bytes::Bytes;
 use ratified_topic::Position;
 
 use super::{
-    end_file::End,
+    end_file::LogOffsets,
     record::{self, Record, TRAILER_BYTES},
 };
 use crate::connector::author::{FileError, at};
 
 const EXTENSION: &str = "log";
 
-pub(super) fn path(dir: &Path, base: u64) -> PathBuf {
+pub(super) fn segment_path(dir: &Path, base: u64) -> PathBuf {
     dir.join(format!("{base:020}.{EXTENSION}"))
 }
 
 /// Where each file begins, ascending.
-pub(super) fn bases(dir: &Path) -> Result<Vec<u64>, FileError> {
+pub(super) fn list_base_offsets(dir: &Path) -> Result<Vec<u64>, FileError> {
     let mut bases = Vec::new();
     for entry in fs::read_dir(dir).map_err(at("list", dir))? {
         let path = entry.map_err(at("list", dir))?.path();
@@ -47,17 +47,17 @@ pub(super) struct Segment {
 
 impl Segment {
     /// The file with this offset in it. `None`: it was trimmed.
-    pub(super) fn with(dir: &Path, offset: u64, log: End) -> Result<Option<Self>, FileError> {
-        let mut bases = bases(dir)?;
+    pub(super) fn open_containing(dir: &Path, offset: u64, log: LogOffsets) -> Result<Option<Self>, FileError> {
+        let mut bases = list_base_offsets(dir)?;
         // One behind that was begun by a process that died then.
-        bases.retain(|base| *base <= log.active);
+        bases.retain(|base| *base <= log.active_base);
         let next = bases.partition_point(|base| *base <= offset);
         let Some(base) = next.checked_sub(1).and_then(|place| bases.get(place)).copied() else { return Ok(None) };
-        let path = path(dir, base);
+        let path = segment_path(dir, base);
         match File::open(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             file => {
-                let end = bases.get(next).copied().unwrap_or(log.end);
+                let end = bases.get(next).copied().unwrap_or(log.synced_end);
                 Ok(Some(Self { base, end, file: file.map_err(at("open", &path))?, path }))
             }
         }
@@ -72,31 +72,31 @@ impl Segment {
     }
 
     /// The record that begins there, if one does.
-    pub(super) fn record(&self, offset: u64) -> Result<Option<Record>, FileError> {
-        let Some(length) = record::length(&self.bytes(offset, 4)?) else { return Ok(None) };
+    pub(super) fn read_record(&self, offset: u64) -> Result<Option<Record>, FileError> {
+        let Some(length) = record::decode_length(&self.bytes(offset, 4)?) else { return Ok(None) };
         Ok(record::decode(&self.bytes(offset, length)?))
     }
 
     /// The length of the record that ends there, and the lane's position before it.
-    pub(super) fn trailer(&self, end: u64) -> Result<Option<(usize, Option<Position>)>, FileError> {
+    pub(super) fn read_trailer(&self, end: u64) -> Result<Option<(usize, Option<Position>)>, FileError> {
         let Some(start) = end.checked_sub(TRAILER_BYTES as u64).filter(|start| *start >= self.base) else {
             return Ok(None);
         };
         let bytes = self.bytes(start, TRAILER_BYTES)?;
-        Ok(bytes.first_chunk().and_then(record::trailer))
+        Ok(bytes.first_chunk().and_then(record::decode_trailer))
     }
 
     /// Whole records from there on, each with the offset of its end: about so many bytes, at least one record if there is one.
-    pub(super) fn records(&self, mut offset: u64, most: usize) -> Result<Vec<(u64, Record)>, FileError> {
+    pub(super) fn read_records(&self, mut offset: u64, most: usize) -> Result<Vec<(u64, Record)>, FileError> {
         let mut bytes = self.bytes(offset, most.max(record::MAX_RECORD_BYTES))?;
         let (mut records, mut taken) = (Vec::new(), 0);
         while let Some(record) = record::decode(&bytes) {
-            taken += record.bytes;
+            taken += record.encoded_len;
             if taken > most && !records.is_empty() {
                 break;
             }
-            offset += record.bytes as u64;
-            bytes = bytes.slice(record.bytes..);
+            offset += record.encoded_len as u64;
+            bytes = bytes.slice(record.encoded_len..);
             records.push((offset, record));
         }
         Ok(records)

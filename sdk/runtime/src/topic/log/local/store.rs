@@ -15,11 +15,11 @@ use ratified_topic::{LaneName, Position};
 use uuid::Uuid;
 
 use super::{
-    directory::{check_format, create, damaged},
-    end_file::End,
-    lane_heads::{self, Heads},
+    directory::{check_format, create_empty_log, damaged_error},
+    end_file::LogOffsets,
+    lane_heads::{self, LaneHeads},
     record, reserve,
-    segment::{Segment, bases, path},
+    segment::{Segment, list_base_offsets, segment_path},
 };
 use crate::{
     connector::author::{FailedSync, FileError, at, check_local, sync_dir},
@@ -46,8 +46,8 @@ pub(super) struct Store {
 /// What this process has read of the log.
 #[derive(Default)]
 struct Known {
-    end: End,
-    heads: Heads,
+    end: LogOffsets,
+    heads: LaneHeads,
 }
 
 /// Ends with whoever holds it, and with its process.
@@ -77,7 +77,7 @@ impl Drop for Locked<'_> {
     }
 }
 
-pub(super) fn open(path: &Path) -> Result<File, FileError> {
+pub(super) fn open_or_create(path: &Path) -> Result<File, FileError> {
     OpenOptions::new().read(true).write(true).create(true).truncate(false).open(path).map_err(at("open", path))
 }
 
@@ -95,19 +95,19 @@ impl Store {
         if is_new(&lock_path) && fs::read_dir(dir).map_err(at("list", dir))?.any(is_foreign) && is_new(&lock_path) {
             return Err(SinkError::rejected(format!("{} is not a topic; use an empty directory", dir.display())));
         }
-        let lock = open(&lock_path)?;
+        let lock = open_or_create(&lock_path)?;
         let locked = Locked::take(&lock, &lock_path)?;
         let id_path = dir.join("ID");
         let id = match fs::read_to_string(&id_path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => create(dir, &id_path)?,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => create_empty_log(dir, &id_path)?,
             id => id.map_err(at("read", &id_path))?.trim_end().to_owned(),
         };
         if Uuid::try_parse(&id).is_err() {
-            return Err(damaged(&id_path, "it holds no id"));
+            return Err(damaged_error(&id_path, "it holds no id"));
         }
         let end_path = dir.join("END");
         let end = OpenOptions::new().read(true).write(true).open(&end_path).map_err(at("open", &end_path))?;
-        if bases(dir)?.len() > 1 {
+        if list_base_offsets(dir)?.len() > 1 {
             reserve::fill(dir, segment_bytes);
         }
         drop(locked);
@@ -130,7 +130,7 @@ impl Store {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn read_end(&self) -> Result<End, SinkError> {
+    fn read_end(&self) -> Result<LogOffsets, SinkError> {
         let path = self.dir.join("END");
         let opened = self.end.metadata().map_err(at("stat", &path))?.ino();
         let current = match fs::metadata(&path) {
@@ -140,23 +140,25 @@ impl Store {
         if current != Some(opened) {
             return Err(SinkError::lost(format!("topic {} was deleted or recreated while open", self.dir.display())));
         }
-        End::read(&self.end).map_err(at("read", &path))?.ok_or_else(|| damaged(&path, "its checksum is wrong"))
+        LogOffsets::read(&self.end)
+            .map_err(at("read", &path))?
+            .ok_or_else(|| damaged_error(&path, "its checksum is wrong"))
     }
 
     /// The segment with this offset. `None` if it was trimmed; an error if it was removed or truncated otherwise.
-    fn segment(&self, offset: u64, end: End) -> Result<Option<Segment>, SinkError> {
-        let Some(segment) = Segment::with(&self.dir, offset, end)? else {
-            let is_trimmed = offset < self.read_end()?.first;
+    fn segment(&self, offset: u64, end: LogOffsets) -> Result<Option<Segment>, SinkError> {
+        let Some(segment) = Segment::open_containing(&self.dir, offset, end)? else {
+            let is_trimmed = offset < self.read_end()?.first_base;
             return if is_trimmed {
                 Ok(None)
             } else {
-                Err(damaged(&self.dir, &format!("offset {offset} is in no file")))
+                Err(damaged_error(&self.dir, &format!("offset {offset} is in no file")))
             };
         };
         let (length, expected) =
             (segment.file.metadata().map_err(at("stat", &segment.path))?.len(), segment.end - segment.base);
         if length < expected {
-            return Err(damaged(
+            return Err(damaged_error(
                 &segment.path,
                 &format!("it has {length} bytes, not {expected}, or the next file is missing"),
             ));
@@ -167,30 +169,30 @@ impl Store {
     /// Reads what others have appended.
     fn refresh(&self, known: &mut Known) -> Result<(), SinkError> {
         let end = self.read_end()?;
-        if end.end < known.end.end {
-            let (dir, was, is) = (self.dir.display(), known.end.end, end.end);
+        if end.synced_end < known.end.synced_end {
+            let (dir, was, is) = (self.dir.display(), known.end.synced_end, end.synced_end);
             return Err(SinkError::lost(format!("topic {dir} was restored: its end moved back from {was} to {is}")));
         }
-        let mut from = known.end.end;
-        if known.end == End::default() {
+        let mut from = known.end.synced_end;
+        if known.end == LogOffsets::default() {
             // What was before the last file stands beside it; if not, all of it is read.
-            let kept = lane_heads::read(&path(&self.dir, end.active).with_extension("heads"));
-            from = if kept.is_some() { end.active } else { end.first };
+            let kept = lane_heads::read(&segment_path(&self.dir, end.active_base).with_extension("heads"));
+            from = if kept.is_some() { end.active_base } else { end.first_base };
             known.heads = kept.unwrap_or_default();
         }
-        while from < end.end {
+        while from < end.synced_end {
             // Another process has trimmed what was not read here.
-            from = from.max(end.first);
+            from = from.max(end.first_base);
             let segment = self.segment(from, end)?;
-            let segment = segment.ok_or_else(|| damaged(&path(&self.dir, from), "it is missing"))?;
-            let records = segment.records(from, READ_BYTES)?;
+            let segment = segment.ok_or_else(|| damaged_error(&segment_path(&self.dir, from), "it is missing"))?;
+            let records = segment.read_records(from, READ_BYTES)?;
             let Some((last, _)) = records.last() else {
-                return Err(damaged(&segment.path, &format!("no record begins at {}", from - segment.base)));
+                return Err(damaged_error(&segment.path, &format!("no record begins at {}", from - segment.base)));
             };
             from = *last;
             known.heads.extend(records.into_iter().map(|(end, record)| (record.lane, Position::new(end))));
         }
-        known.heads.retain(|_, at| at.as_u64() > end.first);
+        known.heads.retain(|_, at| at.as_u64() > end.first_base);
         known.end = end;
         Ok(())
     }
@@ -226,17 +228,17 @@ impl Store {
         if known.heads.get(lane).copied() != after {
             return Err(AppendError::Conflict);
         }
-        if known.end.end - known.end.active >= self.segment_bytes {
+        if known.end.synced_end - known.end.active_base >= self.segment_bytes {
             (file, file_path) = self.roll(&mut known).map_err(failed)?;
         }
         let record = record::encode(lane, frame, after);
-        let written = file.write_all_at(&record, known.end.end - known.end.active);
+        let written = file.write_all_at(&record, known.end.synced_end - known.end.active_base);
         // What was written in part is no record, and the next one stands in its place.
         written.map_err(|error| failed(SinkError::determinate(at("write to", &file_path)(error))))?;
         self.sync(&file, &file_path).map_err(AppendError::Unknown)?;
-        let end = End { end: known.end.end + record.len() as u64, ..known.end };
+        let end = LogOffsets { synced_end: known.end.synced_end + record.len() as u64, ..known.end };
         self.tell_end(end).map_err(AppendError::Unknown)?;
-        let at = Position::new(end.end);
+        let at = Position::new(end.synced_end);
         known.end = end;
         known.heads.insert(lane.clone(), at);
         Ok(at)
@@ -245,30 +247,30 @@ impl Store {
     /// The file that is appended to. A process that died, or whose sync failed, may have left something behind the end: what is whole
     /// is written again, since nobody knows whether it was synced, and then counts.
     fn active(&self, known: &mut Known) -> Result<(File, PathBuf), SinkError> {
-        let End { active, end, .. } = known.end;
-        let path = path(&self.dir, active);
+        let LogOffsets { active_base: active, synced_end: end, .. } = known.end;
+        let path = segment_path(&self.dir, active);
         let file = OpenOptions::new().read(true).write(true).open(&path).map_err(at("open", &path))?;
         let length = file.metadata().map_err(at("stat", &path))?.len();
         if length < end - active {
-            return Err(damaged(&path, &format!("it has {length} bytes, not {}", end - active)));
+            return Err(damaged_error(&path, &format!("it has {length} bytes, not {}", end - active)));
         }
         if length > end - active {
             let segment = Segment { base: active, end: active + length, file, path };
             let mut whole = end;
             loop {
-                let records = segment.records(whole, READ_BYTES)?;
+                let records = segment.read_records(whole, READ_BYTES)?;
                 let Some((last, _)) = records.last() else { break };
                 for (record_end, record) in &records {
                     let after = known.heads.insert(record.lane.clone(), Position::new(*record_end));
                     let bytes = record::encode(&record.lane, &record.frame, after);
-                    let offset = record_end - active - record.bytes as u64;
+                    let offset = record_end - active - record.encoded_len as u64;
                     segment.file.write_all_at(&bytes, offset).map_err(at("write to", &segment.path))?;
                 }
                 whole = *last;
             }
             segment.file.set_len(whole - active).map_err(at("truncate", &segment.path))?;
             self.sync(&segment.file, &segment.path)?;
-            known.end.end = whole;
+            known.end.synced_end = whole;
             self.tell_end(known.end)?;
             return Ok((segment.file, segment.path));
         }
@@ -277,11 +279,11 @@ impl Store {
 
     /// Begins a new file.
     fn roll(&self, known: &mut Known) -> Result<(File, PathBuf), SinkError> {
-        let end = End { active: known.end.end, ..known.end };
-        let path = path(&self.dir, end.active);
+        let end = LogOffsets { active_base: known.end.synced_end, ..known.end };
+        let path = segment_path(&self.dir, end.active_base);
         let heads = path.with_extension("heads");
         lane_heads::write(&heads, &known.heads).map_err(at("write", &heads))?;
-        let file = open(&path)?;
+        let file = open_or_create(&path)?;
         sync_dir(&self.dir)?;
         self.tell_end(end)?;
         // It is never older than the file that is appended to.
@@ -291,7 +293,7 @@ impl Store {
         Ok((file, path))
     }
 
-    fn tell_end(&self, end: End) -> Result<(), SinkError> {
+    fn tell_end(&self, end: LogOffsets) -> Result<(), SinkError> {
         end.write(&self.end).map_err(at("write", &self.dir.join("END")))?;
         Ok(())
     }
@@ -312,57 +314,59 @@ impl Store {
 
     pub(super) fn get(&self, position: Position) -> Result<Option<Bytes>, SinkError> {
         let end = self.read_end()?;
-        if position.as_u64() <= end.first || position.as_u64() > end.end {
+        if position.as_u64() <= end.first_base || position.as_u64() > end.synced_end {
             return Ok(None);
         }
         let Some(segment) = self.segment(position.as_u64() - 1, end)? else { return Ok(None) };
-        let length = segment.trailer(position.as_u64())?.map(|(length, _)| length as u64);
+        let length = segment.read_trailer(position.as_u64())?.map(|(length, _)| length as u64);
         let start =
             length.and_then(|length| position.as_u64().checked_sub(length)).filter(|start| *start >= segment.base);
         let record = match start {
-            Some(start) => segment.record(start)?,
+            Some(start) => segment.read_record(start)?,
             None => None,
         };
         match record {
             Some(record) => Ok(Some(record.frame)),
-            None => Err(damaged(&segment.path, &format!("no record ends at {}", position.as_u64() - segment.base))),
+            None => {
+                Err(damaged_error(&segment.path, &format!("no record ends at {}", position.as_u64() - segment.base)))
+            }
         }
     }
 
     pub(super) fn read(&self, from: Position, max_bytes: usize) -> Result<Vec<ReadFrame>, SinkError> {
         let end = self.read_end()?;
-        let mut offset = from.as_u64().saturating_sub(1).max(end.first);
-        if offset >= end.end {
+        let mut offset = from.as_u64().saturating_sub(1).max(end.first_base);
+        if offset >= end.synced_end {
             return Ok(Vec::new());
         }
         let Some(segment) = self.segment(offset, end)? else { return Ok(Vec::new()) };
         // A position is followed by the next record; what is neither a position nor follows one is looked for.
-        if segment.record(offset)?.is_none() {
+        if segment.read_record(offset)?.is_none() {
             offset = self.boundary(&segment, from.as_u64())?;
         }
-        let records = segment.records(offset, max_bytes)?;
+        let records = segment.read_records(offset, max_bytes)?;
         Ok(records.into_iter().map(|(end, record)| (Position::new(end), record.lane, record.frame)).collect())
     }
 
     /// Where the first record begins that ends at `from` or behind it.
     fn boundary(&self, segment: &Segment, from: u64) -> Result<u64, SinkError> {
-        let length = if from <= segment.end { segment.trailer(from)? } else { None };
+        let length = if from <= segment.end { segment.read_trailer(from)? } else { None };
         let start =
             length.and_then(|(length, _)| from.checked_sub(length as u64)).filter(|start| *start >= segment.base);
         if let Some(start) = start
-            && segment.record(start)?.is_some()
+            && segment.read_record(start)?.is_some()
         {
             return Ok(start);
         }
         let mut offset = segment.base;
         loop {
-            let records = segment.records(offset, READ_BYTES)?;
+            let records = segment.read_records(offset, READ_BYTES)?;
             let Some((last, _)) = records.last() else {
-                return Err(damaged(&segment.path, &format!("no record begins at {}", offset - segment.base)));
+                return Err(damaged_error(&segment.path, &format!("no record begins at {}", offset - segment.base)));
             };
             let found = records.iter().find(|(end, _)| *end >= from);
             if let Some((end, record)) = found {
-                return Ok(end - record.bytes as u64);
+                return Ok(end - record.encoded_len as u64);
             }
             offset = *last;
         }
@@ -382,15 +386,15 @@ impl Store {
         };
         let mut positions = Vec::new();
         let mut segment: Option<Segment> = None;
-        while let Some(at) = next.filter(|at| *at >= from && at.as_u64() > end.first) {
+        while let Some(at) = next.filter(|at| *at >= from && at.as_u64() > end.first_base) {
             positions.push(at);
             let offset = at.as_u64() - 1;
             if segment.as_ref().is_none_or(|segment| offset < segment.base) {
                 segment = self.segment(offset, end)?;
             }
             let Some(segment) = &segment else { break };
-            let trailer = segment.trailer(at.as_u64())?;
-            next = trailer.ok_or_else(|| damaged(&segment.path, &format!("no record ends at {offset}")))?.1;
+            let trailer = segment.read_trailer(at.as_u64())?;
+            next = trailer.ok_or_else(|| damaged_error(&segment.path, &format!("no record ends at {offset}")))?.1;
         }
         let (mut frames, mut bytes) = (Vec::new(), 0);
         for at in positions.into_iter().rev() {
@@ -413,7 +417,7 @@ impl Store {
 
     pub(super) fn bounds(&self) -> Result<Bounds, SinkError> {
         let end = self.read_end()?;
-        Ok(Bounds { first: Position::new(end.first + 1), next: Position::new(end.end + 1) })
+        Ok(Bounds { first: Position::new(end.first_base + 1), next: Position::new(end.synced_end + 1) })
     }
 
     /// Removes files of which nothing is needed; never the one that is appended to.
@@ -421,18 +425,18 @@ impl Store {
         let mut known = self.known();
         let _locked = Locked::take(&self.lock, &self.dir.join("LOCK"))?;
         self.refresh(&mut known)?;
-        let bases = bases(&self.dir)?;
-        let is_needed = |next: u64| next >= below.as_u64() || next > known.end.active;
+        let bases = list_base_offsets(&self.dir)?;
+        let is_needed = |next: u64| next >= below.as_u64() || next > known.end.active_base;
         let first = bases.iter().zip(bases.iter().skip(1)).find(|(_, next)| is_needed(**next)).map(|(base, _)| *base);
-        let first = first.unwrap_or(known.end.active).max(known.end.first);
-        if first > known.end.first {
-            known.end.first = first;
+        let first = first.unwrap_or(known.end.active_base).max(known.end.first_base);
+        if first > known.end.first_base {
+            known.end.first_base = first;
             self.tell_end(known.end)?;
             self.sync(&self.end, &self.dir.join("END"))?;
             known.heads.retain(|_, at| at.as_u64() > first);
         }
         for base in bases.into_iter().filter(|base| *base < first) {
-            let path = path(&self.dir, base);
+            let path = segment_path(&self.dir, base);
             let _ = fs::remove_file(path.with_extension("heads"));
             fs::remove_file(&path).map_err(at("remove", &path))?;
             reserve::fill(&self.dir, self.segment_bytes);

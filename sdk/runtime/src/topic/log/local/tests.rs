@@ -4,7 +4,7 @@ use std::{fs, os::unix::fs::FileExt as _};
 
 use tempfile::TempDir;
 
-use super::{end_file::End, segment::path, *};
+use super::{end_file::LogOffsets, segment::segment_path, *};
 
 const SMALL: u64 = 200;
 
@@ -110,7 +110,7 @@ async fn a_whole_record_behind_the_end_counts_and_a_torn_one_is_cut() {
     let dir = TempDir::new().unwrap();
     let log = open(&dir).await;
     let first = append(&log, &lane("a"), "a1").await;
-    let file = fs::OpenOptions::new().write(true).open(path(&dir.path().join("log"), 0)).unwrap();
+    let file = fs::OpenOptions::new().write(true).open(segment_path(&dir.path().join("log"), 0)).unwrap();
     let whole = record::encode(&lane("a"), b"a2", Some(first));
     file.write_all_at(&whole, first.as_u64()).unwrap();
     file.write_all_at(&whole[..10], first.as_u64() + whole.len() as u64).unwrap();
@@ -128,7 +128,7 @@ async fn damage_is_refused_with_its_place() {
     let first = append(&log, &lane("a"), "a1").await;
     append(&log, &lane("a"), "a2").await;
     let place = dir.path().join("log");
-    let file = fs::OpenOptions::new().write(true).open(path(&place, 0)).unwrap();
+    let file = fs::OpenOptions::new().write(true).open(segment_path(&place, 0)).unwrap();
     let told = |result: Result<LocalLog, SinkError>| match result {
         Err(SinkError::Rejected(cause)) => {
             cause.to_string().replace(&place.display().to_string(), "").replace("; restore the topic from a backup", "")
@@ -162,7 +162,7 @@ async fn a_log_that_was_put_back_is_refused_by_whoever_knew_more() {
     let log = open(&dir).await;
     append(&log, &lane("a"), "a1").await;
     let end = fs::OpenOptions::new().write(true).open(dir.path().join("log/END")).unwrap();
-    End::default().write(&end).unwrap();
+    LogOffsets::default().write(&end).unwrap();
     let refused = log.last(&lane("a")).await.unwrap_err();
     assert!(refused.to_string().contains("its end moved back from 27 to 0"), "{refused}");
     assert_eq!(texts(&open(&dir).await, START, None).await, ["a1"], "opening recovers synced records");
@@ -190,8 +190,8 @@ async fn a_deleted_segment_is_a_permanent_error() {
         for _ in 0..3 {
             append(&log, &lane("a"), &"x".repeat(200)).await;
         }
-        let base = segment::bases(&place).unwrap()[deleted];
-        fs::remove_file(path(&place, base)).unwrap();
+        let base = segment::list_base_offsets(&place).unwrap()[deleted];
+        fs::remove_file(segment_path(&place, base)).unwrap();
         let read = log.read(Position::new(base + 1), None, 1, Duration::ZERO).await;
         assert!(matches!(read, Err(SinkError::Rejected(_))), "{read:?}");
     }

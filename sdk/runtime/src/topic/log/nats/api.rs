@@ -17,7 +17,7 @@ use tokio::{sync::watch, time::timeout};
 use crate::error::SinkError;
 
 /// Longest time that an answer takes.
-pub(super) const ANSWERED_WITHIN: Duration = Duration::from_secs(5);
+pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// Most messages of one read.
 const MAX_MESSAGES: usize = 1000;
 const EXPECTED_SEQUENCE: &str = "Nats-Expected-Last-Subject-Sequence";
@@ -28,51 +28,53 @@ const END_OF_BATCH: u16 = 204;
 
 /// A definite answer of the server that is no success.
 #[derive(Debug, Clone, Deserialize)]
-pub(super) struct Refused {
+// `expecting` keeps the text of a decoding error independent of the name of this type.
+#[serde(expecting = "struct Refused")]
+pub(super) struct ErrorResponse {
     #[serde(default, rename = "err_code")]
     pub(super) code: u64,
     #[serde(default)]
     description: String,
 }
 
-impl fmt::Display for Refused {
+impl fmt::Display for ErrorResponse {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} ({})", self.description, self.code)
     }
 }
 
 #[derive(Debug)]
-pub(super) enum Failure {
-    Refused(Refused),
+pub(super) enum RequestFailure {
+    Rejected(ErrorResponse),
     /// Nobody knows whether it was done.
-    Unanswered(String),
+    NoResponse(String),
     /// The server's report of a missing permission.
     Denied(String),
 }
 
-impl Failure {
-    pub(super) fn is(&self, code: u64) -> bool {
-        matches!(self, Self::Refused(refused) if refused.code == code)
+impl RequestFailure {
+    pub(super) fn has_code(&self, code: u64) -> bool {
+        matches!(self, Self::Rejected(refused) if refused.code == code)
     }
 }
 
-impl From<Failure> for SinkError {
-    fn from(failure: Failure) -> Self {
+impl From<RequestFailure> for SinkError {
+    fn from(failure: RequestFailure) -> Self {
         match failure {
-            Failure::Refused(refused) if PERMANENT.contains(&refused.code) => {
+            RequestFailure::Rejected(refused) if PERMANENT.contains(&refused.code) => {
                 Self::rejected(format!("NATS rejected the request: {refused}; check the stream and account settings"))
             }
-            Failure::Refused(refused) => Self::indeterminate(format!("NATS request failed: {refused}")),
-            Failure::Denied(why) => {
+            RequestFailure::Rejected(refused) => Self::indeterminate(format!("NATS request failed: {refused}")),
+            RequestFailure::Denied(why) => {
                 Self::rejected(format!("NATS denied access: {why}; grant the user this permission"))
             }
-            Failure::Unanswered(why) => Self::indeterminate(why),
+            RequestFailure::NoResponse(why) => Self::indeterminate(why),
         }
     }
 }
 
 /// A message of the stream.
-pub(super) struct Stored {
+pub(super) struct StoredMessage {
     pub(super) at: Position,
     pub(super) subject: String,
     pub(super) payload: Bytes,
@@ -81,23 +83,23 @@ pub(super) struct Stored {
 }
 
 #[derive(Clone)]
-pub(super) struct Api {
+pub(super) struct JetStreamApi {
     pub(super) client: Client,
     pub(super) stream: String,
     /// Changes whenever the connection is lost: what was asked before will not be answered.
-    pub(super) lost: watch::Receiver<()>,
+    pub(super) disconnects: watch::Receiver<()>,
     /// The last error that the server sent outside a response.
     pub(super) server_error: watch::Receiver<String>,
 }
 
-impl Api {
+impl JetStreamApi {
     /// Waits for a response, unless the connection is lost or the server denies the subject.
     async fn answer<T>(
         &self,
         subject: &str,
         response: impl Future<Output = Result<T, RequestError>>,
-    ) -> Result<T, Failure> {
-        let (mut lost, mut server_error) = (self.lost.clone(), self.server_error.clone());
+    ) -> Result<T, RequestFailure> {
+        let (mut lost, mut server_error) = (self.disconnects.clone(), self.server_error.clone());
         lost.mark_unchanged();
         server_error.mark_unchanged();
         let denied = async {
@@ -110,40 +112,46 @@ impl Api {
             }
         };
         tokio::select! {
-            response = response => response.map_err(|error| Failure::Unanswered(unanswered(&error))),
-            Ok(()) = lost.changed() => Err(Failure::Unanswered("the connection to NATS was lost".to_owned())),
-            Some(text) = denied => Err(Failure::Denied(text)),
+            response = response => response.map_err(|error| RequestFailure::NoResponse(unanswered(&error))),
+            Ok(()) = lost.changed() => Err(RequestFailure::NoResponse("the connection to NATS was lost".to_owned())),
+            Some(text) = denied => Err(RequestFailure::Denied(text)),
         }
     }
 
-    async fn request(&self, call: &str, body: &Value) -> Result<Message, Failure> {
+    async fn request(&self, call: &str, body: &Value) -> Result<Message, RequestFailure> {
         let subject = format!("$JS.API.{call}");
         let body = if body.is_null() { Bytes::new() } else { body.to_string().into() };
         self.answer(&subject, self.client.request(subject.clone(), body)).await
     }
 
-    pub(super) async fn call(&self, call: &str, body: &Value) -> Result<Value, Failure> {
+    pub(super) async fn call(&self, call: &str, body: &Value) -> Result<Value, RequestFailure> {
         read(self.request(call, body).await?)
     }
 
     /// Asks for something about the stream.
-    pub(super) async fn ask(&self, call: &str, body: &Value) -> Result<Value, Failure> {
+    pub(super) async fn call_stream(&self, call: &str, body: &Value) -> Result<Value, RequestFailure> {
         self.call(&format!("STREAM.{call}.{}", self.stream), body).await
     }
 
     /// Appends, if the last message of the subject is at `after`.
-    pub(super) async fn publish(&self, subject: String, after: u64, payload: Bytes) -> Result<Position, Failure> {
+    pub(super) async fn publish(
+        &self,
+        subject: String,
+        after: u64,
+        payload: Bytes,
+    ) -> Result<Position, RequestFailure> {
         let mut headers = HeaderMap::new();
         headers.insert(EXPECTED_SEQUENCE, after.to_string().as_str());
         headers.insert("Nats-Expected-Stream", self.stream.as_str());
         let answer =
             read(self.answer(&subject, self.client.request_with_headers(subject.clone(), headers, payload)).await?)?;
         let at = answer.get("seq").and_then(Value::as_u64).filter(|at| *at > 0);
-        at.map(Position::new).ok_or_else(|| Failure::Unanswered(format!("the NATS response has no sequence: {answer}")))
+        at.map(Position::new)
+            .ok_or_else(|| RequestFailure::NoResponse(format!("the NATS response has no sequence: {answer}")))
     }
 
     /// One message, by any replica.
-    pub(super) async fn get(&self, what: &Value) -> Result<Option<Stored>, SinkError> {
+    pub(super) async fn get(&self, what: &Value) -> Result<Option<StoredMessage>, SinkError> {
         match stored(self.request(&format!("DIRECT.GET.{}", self.stream), what).await?)? {
             Got::Message(message) => Ok(Some(message)),
             Got::End => Ok(None),
@@ -151,23 +159,28 @@ impl Api {
     }
 
     /// One message, from the leader. Unlike a replica's response, this is never stale.
-    pub(super) async fn get_from_leader(&self, what: &Value) -> Result<Stored, Failure> {
-        let response = self.ask("MSG.GET", what).await?;
+    pub(super) async fn get_from_leader(&self, what: &Value) -> Result<StoredMessage, RequestFailure> {
+        let response = self.call_stream("MSG.GET", what).await?;
         let field = |name: &str| response.get("message")?.get(name);
         let decoded = |name| STANDARD.decode(field(name).and_then(Value::as_str).unwrap_or_default()).ok();
         let stored = || {
-            Some(Stored {
+            Some(StoredMessage {
                 at: Position::new(field("seq")?.as_u64()?),
                 subject: field("subject")?.as_str()?.to_owned(),
                 payload: decoded("data")?.into(),
                 was_conditional: String::from_utf8_lossy(&decoded("hdrs")?).contains(EXPECTED_SEQUENCE),
             })
         };
-        stored().ok_or_else(|| Failure::Unanswered("the NATS response has no valid message".to_owned()))
+        stored().ok_or_else(|| RequestFailure::NoResponse("the NATS response has no valid message".to_owned()))
     }
 
     /// Messages from a position on, by any replica: as far as it has them, and without leaving one out.
-    pub(super) async fn read(&self, from: Position, subject: &str, max_bytes: usize) -> Result<Vec<Stored>, SinkError> {
+    pub(super) async fn read(
+        &self,
+        from: Position,
+        subject: &str,
+        max_bytes: usize,
+    ) -> Result<Vec<StoredMessage>, SinkError> {
         let inbox = self.client.new_inbox();
         let mut answers = self.client.subscribe(inbox.clone()).await.map_err(SinkError::indeterminate)?;
         let (call, seq) = (format!("$JS.API.DIRECT.GET.{}", self.stream), from.as_u64().max(1));
@@ -177,7 +190,7 @@ impl Api {
             sent.map_err(SinkError::indeterminate)?;
             let mut messages = Vec::new();
             loop {
-                let Ok(Some(answer)) = timeout(ANSWERED_WITHIN, answers.next()).await else {
+                let Ok(Some(answer)) = timeout(REQUEST_TIMEOUT, answers.next()).await else {
                     return Err(SinkError::indeterminate("the NATS read timed out"));
                 };
                 match stored(answer)? {
@@ -206,7 +219,7 @@ fn unanswered(error: &RequestError) -> String {
 }
 
 enum Got {
-    Message(Stored),
+    Message(StoredMessage),
     End,
 }
 
@@ -224,20 +237,20 @@ fn stored(message: Message) -> Result<Got, SinkError> {
     let was_conditional = header(EXPECTED_SEQUENCE).is_some();
     match (at, header("Nats-Subject")) {
         (Some(at), Some(subject)) => {
-            Ok(Got::Message(Stored { at, subject, payload: message.payload, was_conditional }))
+            Ok(Got::Message(StoredMessage { at, subject, payload: message.payload, was_conditional }))
         }
         _ => Err(SinkError::indeterminate("NATS sent a message without its position")),
     }
 }
 
-fn read(message: Message) -> Result<Value, Failure> {
+fn read(message: Message) -> Result<Value, RequestFailure> {
     let mut answer: Value = serde_json::from_slice(&message.payload)
-        .map_err(|error| Failure::Unanswered(format!("the NATS response is not JSON: {error}")))?;
+        .map_err(|error| RequestFailure::NoResponse(format!("the NATS response is not JSON: {error}")))?;
     match answer.get_mut("error").map(Value::take) {
         None | Some(Value::Null) => Ok(answer),
         Some(error) => Err(match serde_json::from_value(error) {
-            Ok(refused) => Failure::Refused(refused),
-            Err(error) => Failure::Unanswered(error.to_string()),
+            Ok(refused) => RequestFailure::Rejected(refused),
+            Err(error) => RequestFailure::NoResponse(error.to_string()),
         }),
     }
 }

@@ -16,7 +16,7 @@ use ratified_topic::{
 use serde_json::{Value, json};
 use uuid::{Builder, Uuid, Version};
 
-use super::{NatsLog, api::Stored, read::MESSAGE_NOT_FOUND, stream_config::STREAM_NOT_FOUND};
+use super::{NatsLog, api::StoredMessage, read::MESSAGE_NOT_FOUND, stream_config::STREAM_NOT_FOUND};
 use crate::{
     connector::ClaimStore,
     error::SinkError,
@@ -40,19 +40,19 @@ struct Index {
 }
 
 impl ClaimLane {
-    pub(super) fn of(log: &NatsLog, client: &ClientName) -> Option<Self> {
+    pub(super) fn for_client(log: &NatsLog, client: &ClientName) -> Option<Self> {
         // The checksum keeps apart names that are too long to take the suffix.
         let (name, checksum) = (client.as_str(), crc32fast::hash(client.as_str().as_bytes()));
         let name = format!("{name:.180}~{checksum:08x}{SUFFIX}").parse().ok()?;
         Some(Self { log: log.clone(), lane: LaneName::Client(name) })
     }
 
-    pub(super) fn is_one(lane: &LaneName) -> bool {
+    pub(super) fn is_claim_lane(lane: &LaneName) -> bool {
         matches!(lane, LaneName::Client(name) if name.as_str().ends_with(SUFFIX))
     }
 
-    pub(super) async fn all(log: &NatsLog) -> Result<Vec<Self>, SinkError> {
-        let lanes = log.all_lanes().await?.into_iter().filter(Self::is_one);
+    pub(super) async fn list_all(log: &NatsLog) -> Result<Vec<Self>, SinkError> {
+        let lanes = log.all_lanes().await?.into_iter().filter(Self::is_claim_lane);
         Ok(lanes.map(|lane| Self { log: log.clone(), lane }).collect())
     }
 
@@ -76,18 +76,18 @@ impl ClaimLane {
         let Some(last) = self.log.last_frame(&self.lane, Some(cut)).await? else { return Ok(()) };
         let keep = index.values.into_values().fold(last.at, Position::min);
         if keep.as_u64() > 1 {
-            self.log.api.ask("PURGE", &json!({"filter": last.subject, "seq": keep})).await?;
+            self.log.api.call_stream("PURGE", &json!({"filter": last.subject, "seq": keep})).await?;
         }
         Ok(())
     }
 
-    async fn fetch(&self, what: &Value) -> Result<Option<Stored>, SinkError> {
+    async fn fetch(&self, what: &Value) -> Result<Option<StoredMessage>, SinkError> {
         match self.log.api.get_from_leader(what).await {
             Ok(message) => Ok(Some(message)),
-            Err(failure) if failure.is(MESSAGE_NOT_FOUND) => Ok(None),
+            Err(failure) if failure.has_code(MESSAGE_NOT_FOUND) => Ok(None),
             Err(failure) => {
-                if failure.is(STREAM_NOT_FOUND) {
-                    self.log.info(&Value::Null).await?;
+                if failure.has_code(STREAM_NOT_FOUND) {
+                    self.log.stream_info(&Value::Null).await?;
                 }
                 Err(failure.into())
             }
@@ -100,7 +100,7 @@ impl ClaimLane {
             found = self.log.last_frame(&self.lane, Some(stray.at)).await?;
         }
         let head = found.as_ref().map(|message| message.at);
-        while let Some(Stored { at, payload, .. }) = found {
+        while let Some(StoredMessage { at, payload, .. }) = found {
             let frame = Frame::decode(&payload).map_err(|damaged| damaged.at(at))?;
             let previous = frame.after;
             if let Some(message) = message_in(frame) {

@@ -8,7 +8,7 @@ use tokio::sync::watch;
 
 use super::{
     Durability, NatsLog, NatsTopic,
-    api::{ANSWERED_WITHIN, Api},
+    api::{JetStreamApi, REQUEST_TIMEOUT},
     stream_config,
 };
 use crate::error::SinkError;
@@ -134,14 +134,15 @@ impl NatsLogBuilder {
             let version = client.server_info().version;
             return Err(SinkError::rejected(format!("NATS {version} is too old for topics; upgrade to 2.11 or newer")));
         }
-        let api = Api { client, stream: self.topic.stream(), lost, server_error };
-        let (id, max_frame_bytes) = stream_config::open(&api, &self.topic, self.durability, self.max_bytes).await?;
+        let api = JetStreamApi { client, stream: self.topic.stream_name(), disconnects: lost, server_error };
+        let (id, max_frame_bytes) =
+            stream_config::open_or_create(&api, &self.topic, self.durability, self.max_bytes).await?;
         let Self { topic, accepted_gaps, .. } = self;
-        Ok(NatsLog { api, topic, id, max_frame_bytes, accepted_gaps, identified: Arc::default() })
+        Ok(NatsLog { api, topic, id, max_frame_bytes, accepted_gaps, id_checked_at: Arc::default() })
     }
 
     async fn options(&self, servers: &[ServerAddr]) -> Result<ConnectOptions, SinkError> {
-        let mut options = ConnectOptions::new().name("ratified").request_timeout(Some(ANSWERED_WITHIN));
+        let mut options = ConnectOptions::new().name("ratified").request_timeout(Some(REQUEST_TIMEOUT));
         let decode = |text| percent_decode_str(text).decode_utf8_lossy().into_owned();
         if self.token.is_none() && self.user.is_none() && self.credentials.is_none() {
             options = match servers.iter().find_map(|server| Some((server.username()?, server.password()))) {

@@ -1,6 +1,12 @@
-//! A log in NATS JetStream: a stream for each topic, a subject for each lane.
+//! A log in NATS JetStream: a stream for each topic, and a subject for each lane (one client's or consumer's frames).
 //!
-//! A client's lane is the subject `ratified.<topic>.l.<client>`, and a named consumer's is `ratified.<topic>.c.<consumer>`.
+//! 1. Connect (`connect.rs`), then create the stream or validate its settings (`stream_config.rs`).
+//! 2. Append a frame by publishing it to its lane's subject (`subjects.rs`), on condition that the subject's last
+//!    sequence is the expected one (`api.rs`).
+//! 3. Read from any replica. Skip the messages of other publishers, and report purged ranges (`read.rs`).
+//! 4. Trim by purging the stream. A full stream first needs space for the trim's own frames (`reclaim.rs`, `notes.rs`).
+//!
+//! `claims.rs` stores each client's claims in a lane of their own.
 
 mod api;
 mod claims;
@@ -27,7 +33,7 @@ use serde_json::{Value, json};
 use thiserror::Error;
 
 use self::{
-    api::{Api, Failure},
+    api::{JetStreamApi, RequestFailure},
     claims::ClaimLane,
     notes::Note,
 };
@@ -83,13 +89,13 @@ impl FromStr for Durability {
 /// subscribers see binary frames, including uncommitted data.
 #[derive(Clone)]
 pub struct NatsLog {
-    api: Api,
+    api: JetStreamApi,
     topic: NatsTopic,
     id: String,
     max_frame_bytes: usize,
     accepted_gaps: Vec<RangeInclusive<u64>>,
     /// When the stream last had this id.
-    identified: Arc<Mutex<Option<Instant>>>,
+    id_checked_at: Arc<Mutex<Option<Instant>>>,
 }
 
 impl fmt::Debug for NatsLog {
@@ -107,9 +113,10 @@ impl NatsLog {
     async fn all_lanes(&self) -> Result<Vec<LaneName>, SinkError> {
         let (mut lanes, mut offset) = (Vec::new(), 0);
         loop {
-            let info = self.info(&json!({"subjects_filter": self.topic.all(), "offset": offset})).await?;
+            let info =
+                self.stream_info(&json!({"subjects_filter": self.topic.wildcard_subject(), "offset": offset})).await?;
             let page = info.pointer("/state/subjects").and_then(Value::as_object);
-            lanes.extend(page.into_iter().flatten().filter_map(|(subject, _)| self.topic.lane(subject)));
+            lanes.extend(page.into_iter().flatten().filter_map(|(subject, _)| self.topic.parse_lane(subject)));
             let count = page.map_or(0, |page| page.len() as u64);
             offset += count;
             if count == 0 || offset >= info.get("total").and_then(Value::as_u64).unwrap_or(0) {
@@ -138,7 +145,7 @@ impl Log for NatsLog {
     }
 
     fn claims(&self, client: &ClientName) -> Option<Claims> {
-        Some(Claims::new(self.place(), ClaimLane::of(self, client)?))
+        Some(Claims::new(self.place(), ClaimLane::for_client(self, client)?))
     }
 
     fn max_frame_bytes(&self) -> usize {
@@ -150,20 +157,20 @@ impl Log for NatsLog {
             SinkError::Rejected(_) => AppendError::Failed(error),
             SinkError::Retry { .. } => AppendError::Unknown(error),
         };
-        let identified = *self.identified.lock().unwrap_or_else(PoisonError::into_inner);
+        let identified = *self.id_checked_at.lock().unwrap_or_else(PoisonError::into_inner);
         // A recreated stream would accept a lane's first frame.
         if after.is_none() || identified.is_none_or(|at| at.elapsed() >= IDENTIFY_EVERY) {
-            self.info(&Value::Null).await.map_err(failed)?;
+            self.stream_info(&Value::Null).await.map_err(failed)?;
         }
         let (subject, mut after) = (self.topic.subject(lane), after.map_or(0, Position::as_u64));
         loop {
             match self.api.publish(subject.clone(), after, frame.clone()).await {
                 Ok(at) => return Ok(at),
-                Err(Failure::Refused(refused)) if WRONG_LAST_SEQUENCE.contains(&refused.code) => {
+                Err(RequestFailure::Rejected(refused)) if WRONG_LAST_SEQUENCE.contains(&refused.code) => {
                     after =
                         self.stray_after(&subject, after).await.map_err(failed)?.ok_or(AppendError::Conflict)?.as_u64();
                 }
-                Err(Failure::Refused(refused)) if NO_ROOM.contains(&refused.code) => {
+                Err(RequestFailure::Rejected(refused)) if NO_ROOM.contains(&refused.code) => {
                     let stream = &self.api.stream;
                     let why = format!("NATS stream {stream} is full: {refused}; trim the topic or raise the limit");
                     return Err(AppendError::Failed(SinkError::determinate(why)));
@@ -180,7 +187,7 @@ impl Log for NatsLog {
 
     async fn get(&self, at: Position) -> Result<Option<Bytes>, SinkError> {
         let frame = match self.api.get(&json!({"seq": at})).await?.filter(|message| message.at == at) {
-            Some(message) => Some(self.frame(message)?),
+            Some(message) => Some(self.to_frame(message)?),
             None => self.check_gap(at).await?,
         };
         Ok(frame.map(|(_, _, bytes)| bytes))
@@ -196,8 +203,8 @@ impl Log for NatsLog {
         let since = Instant::now();
         loop {
             let mut frames = match lane {
-                Some(lane) => self.lane_frames(lane, from, max_bytes).await?,
-                None => self.frames(from, max_bytes).await?,
+                Some(lane) => self.read_lane_frames(lane, from, max_bytes).await?,
+                None => self.read_frames(from, max_bytes).await?,
             };
             let is_accepted = self.accepted_gaps.iter().any(|gap| gap.contains(&from.as_u64()));
             if !frames.is_empty() || since.elapsed() >= wait || is_accepted {
@@ -211,11 +218,11 @@ impl Log for NatsLog {
     }
 
     async fn lanes(&self) -> Result<Vec<LaneName>, SinkError> {
-        Ok(self.all_lanes().await?.into_iter().filter(|lane| !ClaimLane::is_one(lane)).collect())
+        Ok(self.all_lanes().await?.into_iter().filter(|lane| !ClaimLane::is_claim_lane(lane)).collect())
     }
 
     async fn bounds(&self) -> Result<Bounds, SinkError> {
-        let info = self.info(&Value::Null).await?;
+        let info = self.stream_info(&Value::Null).await?;
         let number = |name: &str| info.pointer(&format!("/state/{name}")).and_then(Value::as_u64);
         match (number("first_seq"), number("last_seq")) {
             (Some(first), Some(last)) => {
@@ -227,13 +234,13 @@ impl Log for NatsLog {
 
     async fn trim(&self, below: Position) -> Result<(), SinkError> {
         // Listing also checks the stream's identity before anything is purged.
-        let notes = self.notes().await?;
-        for claims in ClaimLane::all(self).await? {
+        let notes = self.list_notes().await?;
+        for claims in ClaimLane::list_all(self).await? {
             claims.copy_forward(below).await?;
         }
         // Without a sequence, NATS purges the whole stream.
         if below.as_u64() > 1 {
-            self.api.ask("PURGE", &json!({"seq": below})).await?;
+            self.api.call_stream("PURGE", &json!({"seq": below})).await?;
         }
         for note in notes.iter().filter(|note| matches!(note, Note::Base { at, .. } if *at < below)) {
             self.delete_note(note).await?;
@@ -248,7 +255,7 @@ impl Log for NatsLog {
     }
 
     async fn flush_progress(&self) -> Result<(), SinkError> {
-        self.append_noted_progress().await
+        self.append_deferred_progress().await
     }
 
     async fn reclaim(&self, keep_from: Option<Position>) -> Result<(), SinkError> {

@@ -45,13 +45,13 @@ impl NatsLog {
 
     pub(super) async fn delete_note(&self, note: &Note) -> Result<(), SinkError> {
         match self.api.call(&format!("CONSUMER.DELETE.{}.{}", self.api.stream, note.name()), &Value::Null).await {
-            Err(failure) if !failure.is(CONSUMER_NOT_FOUND) => Err(failure.into()),
+            Err(failure) if !failure.has_code(CONSUMER_NOT_FOUND) => Err(failure.into()),
             _ => Ok(()),
         }
     }
 
-    pub(super) async fn notes(&self) -> Result<Vec<Note>, SinkError> {
-        let count = self.info(&Value::Null).await?.pointer("/state/consumer_count").and_then(Value::as_u64);
+    pub(super) async fn list_notes(&self) -> Result<Vec<Note>, SinkError> {
+        let count = self.stream_info(&Value::Null).await?.pointer("/state/consumer_count").and_then(Value::as_u64);
         let (stream, mut notes, mut offset) = (&self.api.stream, Vec::new(), 0);
         while offset < count.unwrap_or(0) {
             let page = self.api.call(&format!("CONSUMER.LIST.{stream}"), &json!({"offset": offset})).await?;

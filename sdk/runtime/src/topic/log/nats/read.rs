@@ -10,12 +10,12 @@ use serde_json::{Value, json};
 
 use super::{
     NatsLog,
-    api::{Failure, Stored},
+    api::{RequestFailure, StoredMessage},
     stream_config::{self, STREAM_NOT_FOUND},
 };
 use crate::{
     error::SinkError,
-    topic::log::{Log as _, Purged, ReadFrame, placeholder},
+    topic::log::{Log as _, PurgedRange, ReadFrame, placeholder_frame},
 };
 
 pub(super) const MESSAGE_NOT_FOUND: u64 = 10_037;
@@ -24,38 +24,42 @@ const RECHECK_AFTER: Duration = Duration::from_secs(2);
 
 impl NatsLog {
     /// The stream's state, if it is still the stream that was opened.
-    pub(super) async fn info(&self, body: &Value) -> Result<Value, SinkError> {
-        let mut info = self.api.ask("INFO", body).await;
-        let is_missing =
-            |info: &Result<Value, Failure>| info.as_ref().is_err_and(|failure| failure.is(STREAM_NOT_FOUND));
+    pub(super) async fn stream_info(&self, body: &Value) -> Result<Value, SinkError> {
+        let mut info = self.api.call_stream("INFO", body).await;
+        let is_missing = |info: &Result<Value, RequestFailure>| {
+            info.as_ref().is_err_and(|failure| failure.has_code(STREAM_NOT_FOUND))
+        };
         if is_missing(&info) {
             tokio::time::sleep(RECHECK_AFTER).await;
-            info = self.api.ask("INFO", body).await;
+            info = self.api.call_stream("INFO", body).await;
         }
-        if is_missing(&info) || info.as_ref().is_ok_and(|info| stream_config::id(info) != Some(&self.id)) {
+        if is_missing(&info) || info.as_ref().is_ok_and(|info| stream_config::topic_id(info) != Some(&self.id)) {
             return Err(SinkError::lost(format!(
                 "NATS stream {} was deleted or recreated and no longer holds topic {}",
                 self.api.stream, self.id
             )));
         }
         let info = info?;
-        *self.identified.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+        *self.id_checked_at.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
         Ok(info)
     }
 
     /// The lane of a frame, or `None` for another publisher's message. A damaged frame still has its header, so it is
     /// reported rather than skipped.
-    pub(super) fn lane_of(&self, message: &Stored) -> Option<LaneName> {
-        self.topic.lane(&message.subject).filter(|_| message.was_conditional || Frame::has_checksum(&message.payload))
+    pub(super) fn lane_of(&self, message: &StoredMessage) -> Option<LaneName> {
+        self.topic
+            .parse_lane(&message.subject)
+            .filter(|_| message.was_conditional || Frame::has_checksum(&message.payload))
     }
 
-    pub(super) fn frame(&self, message: Stored) -> Result<ReadFrame, SinkError> {
-        self.lane_of(&message).map_or_else(|| placeholder(message.at), |lane| Ok((message.at, lane, message.payload)))
+    pub(super) fn to_frame(&self, message: StoredMessage) -> Result<ReadFrame, SinkError> {
+        self.lane_of(&message)
+            .map_or_else(|| placeholder_frame(message.at), |lane| Ok((message.at, lane, message.payload)))
     }
 
     /// Consecutive frames of all lanes.
-    pub(super) async fn frames(&self, from: Position, max_bytes: usize) -> Result<Vec<ReadFrame>, SinkError> {
-        let messages = self.api.read(from, &self.topic.all(), max_bytes).await?;
+    pub(super) async fn read_frames(&self, from: Position, max_bytes: usize) -> Result<Vec<ReadFrame>, SinkError> {
+        let messages = self.api.read(from, &self.topic.wildcard_subject(), max_bytes).await?;
         if let Some(stray) = messages.iter().find(|message| self.lane_of(message).is_none()) {
             tracing::warn!(subject = ?stray.subject, sequence = %stray.at, "skipping NATS messages that this SDK did not write");
         }
@@ -64,7 +68,7 @@ impl NatsLog {
             next = self.bounds().await?.first.max(from);
         }
         let run = messages.into_iter().zip(next.as_u64()..).take_while(|(message, at)| message.at.as_u64() == *at);
-        run.map(|(message, _)| self.frame(message)).collect()
+        run.map(|(message, _)| self.to_frame(message)).collect()
     }
 
     /// Explains a position that a replica did not return. `None`: it is trimmed, unwritten or not replicated yet.
@@ -74,23 +78,23 @@ impl NatsLog {
             return Ok(None);
         }
         // Only the leader responds to this.
-        match self.api.ask("MSG.GET", &json!({"seq": at})).await {
-            Err(failure) if failure.is(MESSAGE_NOT_FOUND) => {}
+        match self.api.call_stream("MSG.GET", &json!({"seq": at})).await {
+            Err(failure) if failure.has_code(MESSAGE_NOT_FOUND) => {}
             found => return Ok(found.map(|_| None)?),
         }
         if !is_inside().await? {
             return Ok(None);
         }
         if self.accepted_gaps.iter().any(|gap| gap.contains(&at.as_u64())) {
-            return placeholder(at).map(Some);
+            return placeholder_frame(at).map(Some);
         }
-        let next = self.api.get(&json!({"seq": at, "next_by_subj": self.topic.all()})).await?;
+        let next = self.api.get(&json!({"seq": at, "next_by_subj": self.topic.wildcard_subject()})).await?;
         let last = next.map_or(self.bounds().await?.next, |next| next.at).as_u64().saturating_sub(1);
-        Err(SinkError::lost(Purged { place: self.place().to_string(), first: at, last: Position::new(last) }))
+        Err(SinkError::lost(PurgedRange { place: self.place().to_string(), first: at, last: Position::new(last) }))
     }
 
     /// Frames of one lane. The caller detects gaps, since each frame names its predecessor.
-    pub(super) async fn lane_frames(
+    pub(super) async fn read_lane_frames(
         &self,
         lane: &LaneName,
         mut from: Position,
@@ -104,7 +108,7 @@ impl NatsLog {
                 messages.into_iter().filter_map(|message| Some((message.at, self.lane_of(&message)?, message.payload)));
             let mut frames: Vec<_> = own.collect();
             if let Some((at, _, frame)) = frames.first_mut() {
-                self.restore_checkpoint(*at, frame).await?;
+                self.restore_snapshot(*at, frame).await?;
                 return Ok(frames);
             }
         }
@@ -115,7 +119,7 @@ impl NatsLog {
         &self,
         lane: &LaneName,
         mut before: Option<Position>,
-    ) -> Result<Option<Stored>, SinkError> {
+    ) -> Result<Option<StoredMessage>, SinkError> {
         let subject = self.topic.subject(lane);
         loop {
             let request = match before.map(Position::as_u64) {

@@ -41,7 +41,7 @@ impl NatsLog {
     pub(super) async fn purge_lanes(&self, keep_from: Option<Position>) -> Result<(), SinkError> {
         let end = self.bounds().await?.next;
         // Notes first: one that is missing here has reached its lane by the time that is read.
-        let notes = self.notes().await?;
+        let notes = self.list_notes().await?;
         let mut lanes = BTreeMap::new();
         for name in self.lanes().await? {
             lanes.insert(name.clone(), self.load(&name).await?);
@@ -54,7 +54,7 @@ impl NatsLog {
             }
         }
         if keep_from.is_none() && !lanes.values().any(|lane| matches!(lane.state.consumed(), Consumed::UpTo(_))) {
-            return Err(crate::topic::trim::unbounded());
+            return Err(crate::topic::trim::no_retention_limit_error());
         }
         // The frame before the cut is the anchor of the slowest reader. It survives as the last one of its lane.
         let cut = self.find_cut(&lanes, keep_from.unwrap_or(end).min(end)).await?;
@@ -62,9 +62,9 @@ impl NatsLog {
             let (LaneName::Client(_), Some(head)) = (name, lane.head) else { continue };
             let Some(base) = self.last_frame(name, Some(cut.min(head.next()))).await? else { continue };
             self.write_note(&Note::Base { at: base.at, fence: lane.state.fence() }).await?;
-            self.api.ask("PURGE", &json!({"filter": base.subject, "seq": base.at})).await?;
+            self.api.call_stream("PURGE", &json!({"filter": base.subject, "seq": base.at})).await?;
         }
-        for claims in ClaimLane::all(self).await? {
+        for claims in ClaimLane::list_all(self).await? {
             claims.purge_unused(cut).await?;
         }
         Ok(())
@@ -102,7 +102,7 @@ impl NatsLog {
         let ((head, checkpoint), mut lane) = (self.head(name).await?, Lane::default());
         while lane.head < head {
             let from = lane.head.map(Position::next).or(checkpoint).unwrap_or_default();
-            let frames = self.lane_frames(name, from, READ_BYTES).await?;
+            let frames = self.read_lane_frames(name, from, READ_BYTES).await?;
             if frames.is_empty() {
                 return Err(changed());
             }
@@ -121,13 +121,13 @@ impl NatsLog {
     }
 
     /// Adds the checkpoint to a frame that has become the first of its lane.
-    pub(super) async fn restore_checkpoint(&self, position: Position, bytes: &mut Bytes) -> Result<(), SinkError> {
+    pub(super) async fn restore_snapshot(&self, position: Position, bytes: &mut Bytes) -> Result<(), SinkError> {
         let Ok(mut frame) = Frame::decode(bytes) else { return Ok(()) };
         let Some(previous) = frame.after.filter(|_| frame.leading_checkpoint().is_none()) else { return Ok(()) };
         if self.api.get(&json!({"seq": previous})).await?.is_some() {
             return Ok(());
         }
-        for note in self.notes().await? {
+        for note in self.list_notes().await? {
             if let Note::Base { at, fence } = note
                 && at == position
             {
@@ -138,8 +138,8 @@ impl NatsLog {
         Ok(())
     }
 
-    pub(super) async fn append_noted_progress(&self) -> Result<(), SinkError> {
-        for note in self.notes().await? {
+    pub(super) async fn append_deferred_progress(&self) -> Result<(), SinkError> {
+        for note in self.list_notes().await? {
             let Note::Progress { consumer, head, consumed } = &note else { continue };
             let lane = LaneName::Consumer(consumer.clone());
             let (found, checkpoint) = self.head(&lane).await?;

@@ -6,7 +6,7 @@ use uuid::Uuid;
 
 use super::{
     Durability,
-    api::{Api, Failure},
+    api::{JetStreamApi, RequestFailure},
     subjects::NatsTopic,
 };
 use crate::error::SinkError;
@@ -27,7 +27,7 @@ const LEAST_REPLICAS: u64 = 3;
 /// What is set, and must be. Whatever would remove, change or reorder messages by itself breaks what readers rely on.
 fn demanded(topic: &NatsTopic) -> Value {
     json!({
-        "subjects": [topic.all()],
+        "subjects": [topic.wildcard_subject()],
         "storage": "file",
         "retention": "limits",
         "discard": "new",
@@ -44,8 +44,8 @@ const UNWANTED: [&str; 8] =
     ["deny_purge", "allow_rollup_hdrs", "allow_msg_ttl", "no_ack", "sealed", "mirror", "sources", "subject_transform"];
 
 /// Opens or creates the stream. Returns the topic's id and the size of the largest message.
-pub(super) async fn open(
-    api: &Api,
+pub(super) async fn open_or_create(
+    api: &JetStreamApi,
     topic: &NatsTopic,
     durability: Durability,
     max_bytes: Option<u64>,
@@ -55,15 +55,15 @@ pub(super) async fn open(
     if let Some(bytes) = max_bytes.filter(|bytes| *bytes < LEAST_BYTES) {
         return Err(unfit(format!("max_bytes is {bytes}; use at least {LEAST_BYTES}")));
     }
-    let mut info = api.ask("INFO", &Value::Null).await;
-    if info.as_ref().is_err_and(|failure| failure.is(STREAM_NOT_FOUND)) {
+    let mut info = api.call_stream("INFO", &Value::Null).await;
+    if info.as_ref().is_err_and(|failure| failure.has_code(STREAM_NOT_FOUND)) {
         info = create(api, topic, durability, max_bytes).await;
-        if info.as_ref().is_err_and(|failure| failure.is(MAX_BYTES_REQUIRED)) {
+        if info.as_ref().is_err_and(|failure| failure.has_code(MAX_BYTES_REQUIRED)) {
             let max_bytes = default_max_bytes(&api.call("INFO", &Value::Null).await?, replicas(durability));
             tracing::warn!(%stream, max_bytes, "the NATS account requires a stream size limit; using a default");
             info = create(api, topic, durability, Some(max_bytes)).await;
         }
-        if let Err(Failure::Refused(refused)) = &info
+        if let Err(RequestFailure::Rejected(refused)) = &info
             && !CLUSTER_NOT_READY.contains(&refused.code)
         {
             return Err(SinkError::rejected(format!(
@@ -77,12 +77,12 @@ pub(super) async fn open(
     if !wrong.is_empty() {
         return Err(unfit(format!("{}; edit the stream or use another topic name", wrong.join(", "))));
     }
-    let id = id(&info).ok_or_else(|| unfit(format!("its metadata has no {ID}; set that to a new UUID")))?;
+    let id = topic_id(&info).ok_or_else(|| unfit(format!("its metadata has no {ID}; set that to a new UUID")))?;
     let limits = SIZE_LIMITS.iter().filter_map(|name| usize::try_from(limit(config, name)?).ok());
     Ok((id.to_owned(), limits.fold(api.client.server_info().max_payload, usize::min)))
 }
 
-pub(super) fn id(info: &Value) -> Option<&str> {
+pub(super) fn topic_id(info: &Value) -> Option<&str> {
     info.pointer("/config/metadata")?.get(ID)?.as_str()
 }
 
@@ -109,11 +109,11 @@ fn default_max_bytes(account: &Value, replicas: u64) -> u64 {
 }
 
 async fn create(
-    api: &Api,
+    api: &JetStreamApi,
     topic: &NatsTopic,
     durability: Durability,
     max_bytes: Option<u64>,
-) -> Result<Value, Failure> {
+) -> Result<Value, RequestFailure> {
     let mut config = demanded(topic);
     if let Some(config) = config.as_object_mut() {
         config.extend(max_bytes.map(|bytes| ("max_bytes".to_owned(), json!(bytes))));
@@ -121,9 +121,11 @@ async fn create(
         config.insert("num_replicas".to_owned(), json!(replicas(durability)));
         config.insert("metadata".to_owned(), json!({ID: Uuid::new_v4().to_string()}));
     }
-    match api.ask("CREATE", &config).await {
+    match api.call_stream("CREATE", &config).await {
         // Another process was faster.
-        Err(Failure::Refused(refused)) if refused.code == STREAM_NAME_IN_USE => api.ask("INFO", &Value::Null).await,
+        Err(RequestFailure::Rejected(refused)) if refused.code == STREAM_NAME_IN_USE => {
+            api.call_stream("INFO", &Value::Null).await
+        }
         created => created,
     }
 }

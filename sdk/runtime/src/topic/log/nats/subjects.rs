@@ -32,12 +32,12 @@ const fn is_plain(byte: u8) -> bool {
 
 impl NatsTopic {
     /// The stream that holds it.
-    pub(super) fn stream(&self) -> String {
+    pub(super) fn stream_name(&self) -> String {
         format!("ratified-{}", self.0)
     }
 
     /// The subjects of all its lanes.
-    pub(super) fn all(&self) -> String {
+    pub(super) fn wildcard_subject(&self) -> String {
         format!("ratified.{}.>", self.0)
     }
 
@@ -59,7 +59,7 @@ impl NatsTopic {
     }
 
     /// The lane that has this subject.
-    pub(super) fn lane(&self, subject: &str) -> Option<LaneName> {
+    pub(super) fn parse_lane(&self, subject: &str) -> Option<LaneName> {
         let rest = subject.strip_prefix("ratified.")?.strip_prefix(&*self.0)?.strip_prefix('.')?;
         let (kind, mut escaped) = rest.split_once('.')?;
         let mut name = String::new();
@@ -86,10 +86,10 @@ mod tests {
             ("l.A_b-1~@:", "ratified.orders.l.A_b-1=7E=40=3A"),
         ] {
             let lane: LaneName = lane.parse().unwrap();
-            assert_eq!((topic.subject(&lane).as_str(), topic.lane(subject)), (subject, Some(lane)));
+            assert_eq!((topic.subject(&lane).as_str(), topic.parse_lane(subject)), (subject, Some(lane)));
         }
         for strange in ["ratified.order.l.a", "ratified.orders.x.a", "ratified.orders.l.", "ratified.orders.l.a=2"] {
-            assert_eq!(topic.lane(strange), None, "{strange}");
+            assert_eq!(topic.parse_lane(strange), None, "{strange}");
         }
     }
 

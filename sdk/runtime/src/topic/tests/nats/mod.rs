@@ -19,7 +19,7 @@ mod contract {
     use async_trait::async_trait;
 
     use super::{
-        super::contract::{Logs, keeps_the_contract},
+        super::contract::{LogFactory, assert_sink_contract},
         *,
     };
     use crate::testkit::HarnessError;
@@ -27,7 +27,7 @@ mod contract {
     struct Streams(Nats, AtomicU32);
 
     #[async_trait]
-    impl Logs for Streams {
+    impl LogFactory for Streams {
         type Place = String;
 
         async fn place(&self) -> Result<String, HarnessError> {
@@ -41,7 +41,7 @@ mod contract {
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_topic_in_nats_passes_the_testkit() {
-        keeps_the_contract(Streams(Nats::start(1), AtomicU32::new(0))).await;
+        assert_sink_contract(Streams(Nats::start(1), AtomicU32::new(0))).await;
     }
 }
 

@@ -207,7 +207,7 @@ async fn a_stream_keeps_claims_without_access_to_consumers() {
                     no_auth_user: a";
     let nats = Nats::start_with(1, settings);
     let topic = connect(&nats).await;
-    keeps_claims(&topic, &connect(&nats).await).await;
+    assert_keeps_claims(&topic, &connect(&nats).await).await;
     let claims = claims(&topic).await;
     stream(&nats, "DELETE", &json!({})).await;
     assert!(claims.store().list().await.unwrap_err().is_lost());
@@ -219,7 +219,7 @@ async fn an_accept_passes_all_trimmed_and_purged_messages_and_no_others() {
     let (topic, other) = (connect(&nats).await, "other".parse().unwrap());
     let start = topic.reader().position();
     let cut = stage(&topic, &txn(1), &["trimmed"]).await;
-    let keep_from = end(&topic).await;
+    let keep_from = log_end(&topic).await;
     publish(&topic, "a", 1).await;
     assert_eq!(commit(&topic, &txn(1), &cut).await, Committed::Now);
     topic.log().trim(keep_from).await.unwrap();
