@@ -1,16 +1,17 @@
 //! `ratify`: operates a Ratified transaction coordinator from the shell.
 
-mod act;
 mod args;
+mod commands;
+mod confirm;
 mod failure;
-mod follow;
-mod look;
+mod listing;
 mod output;
+mod polling;
 mod text;
 
 use std::{env, process::ExitCode};
 
-use clap::{CommandFactory, Parser};
+use clap::Parser;
 use ratified_runtime::{ApiOptions, CoordinatorApi, Credential, Tls};
 
 use self::{
@@ -37,9 +38,7 @@ fn main() -> ExitCode {
 async fn run(global: &Global, command: Command) -> Result<(), Failure> {
     let out = Out::new(global.output);
     if let Command::Completions { shell } = command {
-        let mut script = Vec::new();
-        clap_complete::generate(shell, &mut Cli::command(), "ratify", &mut script);
-        return out.print(&String::from_utf8_lossy(&script));
+        return commands::completions::completions(out, shell);
     }
     // A call on its own shares its request with nobody.
     let mut options = ApiOptions::default().call_deadline(global.timeout).request_timeout(global.timeout).gather(false);
@@ -50,26 +49,30 @@ async fn run(global: &Global, command: Command) -> Result<(), Failure> {
     options.tls = tls(global)?;
     let api = &CoordinatorApi::with_options(&global.url, options)?;
     match command {
-        Command::Status => look::status(api, &out, &global.url).await,
-        Command::Stuck(which) => look::stuck(api, &out, &which).await,
-        Command::Clients { prefix, sink, limit } => look::clients(api, &out, (prefix, sink), limit).await,
-        Command::Txns(which) => look::txns(api, &out, which).await,
-        Command::Show { client, txn } => look::show(api, &out, &client, txn).await,
-        Command::Outcome { client, txn } => look::outcome(api, &out, &client, txn).await,
-        Command::Decisions { participant, limit } => look::decisions(api, &out, &participant, limit).await,
-        Command::Participants { prefix, limit } => look::participants(api, &out, prefix, limit).await,
-        Command::Config => look::config(api, &out).await,
-        Command::Register { client } => act::register(api, &out, &client).await,
-        Command::Resolve(resolve) => act::resolve(api, &out, resolve).await,
-        Command::Forget { client, consent } => act::forget(api, &out, &client, &consent).await,
-        Command::Accept { client, consent } => act::accept(api, &out, &client, &consent).await,
-        Command::Backup { file, state } => look::backup(api, &out, &file, &state).await,
-        Command::Retire { participant, consent } => act::retire(api, &out, &participant, &consent).await,
-        Command::Reinstate { participant, consent } => act::reinstate(api, &out, &participant, &consent).await,
-        Command::Audit { limit, follow: false, after } => look::audit(api, &out, after, limit).await,
-        Command::Audit { limit, follow: true, after } => follow::audit(api, &out, after, limit).await,
-        Command::Watch { prefix } => follow::events(api, &out, prefix).await,
-        Command::Top { every } => follow::top(api, &out, &global.url, every).await,
+        Command::Status => commands::status::status(api, &out, &global.url).await,
+        Command::Stuck(which) => commands::stuck::stuck(api, &out, &which).await,
+        Command::Clients { prefix, sink, limit } => commands::clients::clients(api, &out, (prefix, sink), limit).await,
+        Command::Txns(which) => commands::txns::txns(api, &out, which).await,
+        Command::Show { client, txn } => commands::show::show(api, &out, &client, txn).await,
+        Command::Outcome { client, txn } => commands::outcome::outcome(api, &out, &client, txn).await,
+        Command::Decisions { participant, limit } => {
+            commands::decisions::decisions(api, &out, &participant, limit).await
+        }
+        Command::Participants { prefix, limit } => commands::participants::participants(api, &out, prefix, limit).await,
+        Command::Config => commands::config::config(api, &out).await,
+        Command::Register { client } => commands::register::register(api, &out, &client).await,
+        Command::Resolve(resolve) => commands::resolve::resolve(api, &out, resolve).await,
+        Command::Forget { client, consent } => commands::forget::forget(api, &out, &client, &consent).await,
+        Command::Accept { client, consent } => commands::accept::accept(api, &out, &client, &consent).await,
+        Command::Backup { file, state } => commands::backup::backup(api, &out, &file, &state).await,
+        Command::Retire { participant, consent } => commands::retire::retire(api, &out, &participant, &consent).await,
+        Command::Reinstate { participant, consent } => {
+            commands::reinstate::reinstate(api, &out, &participant, &consent).await
+        }
+        Command::Audit { limit, follow: false, after } => commands::audit::audit(api, &out, after, limit).await,
+        Command::Audit { limit, follow: true, after } => commands::audit::follow(api, &out, after, limit).await,
+        Command::Watch { prefix } => commands::watch::events(api, &out, prefix).await,
+        Command::Top { every } => commands::top::top(api, &out, &global.url, every).await,
         Command::Completions { .. } => Ok(()),
     }
 }

@@ -18,7 +18,7 @@ impl Consent {
     ///
     /// # Errors
     /// Nobody can be asked, or somebody said no.
-    pub(super) fn given<T: Serialize>(
+    pub(crate) fn given<T: Serialize>(
         &self,
         out: Out,
         tried: &T,
@@ -42,7 +42,7 @@ impl Consent {
     }
 
     /// Shows what is about to happen, and has its name typed.
-    pub(super) fn ask(&self, text: &str, word: &str) -> Result<(), Failure> {
+    pub(crate) fn ask(&self, text: &str, word: &str) -> Result<(), Failure> {
         if self.yes {
             return Ok(());
         }

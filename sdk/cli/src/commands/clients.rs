@@ -5,9 +5,9 @@ use ratified_runtime::{
     protocol::{ClientItem, List},
 };
 
-use super::{gather, more};
 use crate::{
     failure::Failure,
+    listing::{gather, more},
     output::Out,
     text::{Table, instant, or_dash},
 };

@@ -1,10 +1,10 @@
-//! `ratify status` and `ratify config`.
+//! `ratify status`.
 
 use std::fmt::Write as _;
 
 use ratified_runtime::{
     CoordinatorApi, TxnState,
-    protocol::{ConfigAnswer, Escaped, OverviewAnswer, Point},
+    protocol::{Escaped, OverviewAnswer, Point},
 };
 
 use crate::{
@@ -58,19 +58,6 @@ pub(crate) fn overview(answer: &OverviewAnswer, url: &str) -> String {
     ]);
     let _ = write!(text, "{table}\n{} clients, {} forgotten\n", answer.totals.clients, answer.totals.tombstones);
     text
-}
-
-pub(crate) async fn config(api: &CoordinatorApi, out: &Out) -> Result<(), Failure> {
-    out.show(&api.config().await?, keys)
-}
-
-fn keys(answer: &ConfigAnswer) -> String {
-    let mut table = Table::new(["KEY", "VALUE", ""]);
-    for key in &answer.keys {
-        let changed = if key.is_default { "" } else { "set" };
-        table.push([key.name.clone(), key.value.to_string(), changed.to_owned()]);
-    }
-    table.to_string()
 }
 
 #[cfg(test)]

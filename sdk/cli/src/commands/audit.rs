@@ -1,14 +1,17 @@
 //! `ratify audit`.
 
+use tokio::time::sleep;
+
 use ratified_runtime::{
     AuditStart, CoordinatorApi,
     protocol::{AuditItem, By, Subject},
 };
 
-use super::hidden;
 use crate::{
     failure::Failure,
+    listing::hidden,
     output::Out,
+    polling::{PAUSE, call, patiently, tell_hidden},
     text::{Table, instant, or_dash},
 };
 
@@ -67,6 +70,33 @@ pub(crate) fn who(by: &By) -> String {
     let names: Vec<_> = [&by.name, &by.actor].into_iter().flatten().map(String::as_str).collect();
     let names = if names.is_empty() { "-".to_owned() } else { names.join(", ") };
     by.address.as_ref().map_or_else(|| names.clone(), |address| format!("{names} ({address})"))
+}
+
+pub(crate) async fn follow(api: &CoordinatorApi, out: &Out, after: Option<String>, limit: u32) -> Result<(), Failure> {
+    let mut start = start(after);
+    let mut shown = None;
+    loop {
+        let feed = patiently(async || call(api.audit(&start, Some(limit))).await).await?;
+        tell_hidden(&mut shown, feed.visible);
+        if feed.gap {
+            eprintln!("ratify: skipped audit records that the coordinator no longer retains");
+        }
+        for act in &feed.items {
+            out.line(act, act_text)?;
+        }
+        start = AuditStart::After(feed.cursor);
+        if feed.items.is_empty() {
+            sleep(PAUSE).await;
+        }
+    }
+}
+
+fn act_text(act: &AuditItem) -> String {
+    let AuditItem { before, after, .. } = act;
+    let (number, subject, who) = (number(act), subject(&act.subject), who(&act.by));
+    let line = format!("{number}  {}  {} {subject}  {before} -> {after}", instant(act.time), act.act);
+    let why = or_dash(act.reason.as_ref());
+    ratified_runtime::protocol::Escaped(&format!("{line}  {who}: {why}")).to_string()
 }
 
 #[cfg(test)]

@@ -7,10 +7,10 @@ use ratified_runtime::{
     protocol::{Choice, ChoiceKind, Escaped, List, StuckItem, WaitsForKind},
 };
 
-use super::{gather, more};
 use crate::{
     args::Stuck,
     failure::{Exit, Failure},
+    listing::{gather, more},
     output::Out,
     text::{Table, age, or_dash},
 };

@@ -1,27 +1,10 @@
-//! What can be seen. Nothing here changes anything.
-
-mod audit;
-mod backup;
-mod clients;
-mod participants;
-mod status;
-mod stuck;
-mod txns;
+//! Pagination, and the notes below a listing.
 
 use ratified_runtime::{
     ApiError,
     protocol::{Escaped, List},
 };
 
-pub(crate) use self::{
-    audit::{audit, number as act_number, start as audit_start, subject, who},
-    backup::backup,
-    clients::clients,
-    participants::{decisions, participants},
-    status::{config, overview, status},
-    stuck::{find as find_stuck, stuck, table as stuck_table},
-    txns::{outcome, show, txns},
-};
 use crate::failure::Failure;
 
 /// Most items that the coordinator puts on a page.

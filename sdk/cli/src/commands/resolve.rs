@@ -1,14 +1,14 @@
-//! `ratify resolve`: one transaction, or as many as are expected.
+//! `ratify resolve`.
 
 use ratified_runtime::{
     ClientName, CoordinatorApi, TxnId, TxnState,
     protocol::{Escaped, ResolveRequest, StuckItem, Txn},
 };
 
+use super::stuck;
 use crate::{
     args::Resolve,
     failure::{Exit, Failure},
-    look,
     output::Out,
 };
 
@@ -63,7 +63,7 @@ async fn many(api: &CoordinatorApi, out: &Out, resolve: &Resolve, mut request: R
     let expected = resolve.expect.unwrap_or_default();
     let age = resolve.older_than.unwrap_or_default();
     let is_prepared = |item: &StuckItem| item.txn.state == TxnState::Prepared;
-    let found = look::find_stuck(api, expected.saturating_add(1), age, resolve.prefix.as_deref(), is_prepared).await?;
+    let found = stuck::find(api, expected.saturating_add(1), age, resolve.prefix.as_deref(), is_prepared).await?;
     let count = found.items.len();
     if count != expected as usize {
         let many = if count > expected as usize { format!("more than {expected}") } else { count.to_string() };
@@ -81,7 +81,7 @@ async fn many(api: &CoordinatorApi, out: &Out, resolve: &Resolve, mut request: R
     }
     let word = resolve.outcome.word();
     let means: String = means.iter().map(|means| format!("  {}\n", Escaped(means))).collect();
-    let text = format!("{}\n{word} these {count} transactions. Effect:\n{means}", look::stuck_table(&found.items));
+    let text = format!("{}\n{word} these {count} transactions. Effect:\n{means}", stuck::table(&found.items));
     if resolve.consent.dry_run {
         return out.show(&found, |_| text);
     }

@@ -1,16 +1,16 @@
-//! `ratify txns`, `ratify show` and `ratify outcome`.
+//! `ratify show`.
 
 use std::fmt::Write as _;
+
+use serde::Serialize;
 
 use ratified_runtime::{
     ClientName, ClientQuery, CoordinatorApi, TxnId, TxnQuery,
     protocol::{CheckBackState, ClientItem, List, PreserverAnswer, Txn},
 };
-use serde::Serialize;
 
-use super::{clients, gather, more, stuck};
+use super::{clients, stuck, txns};
 use crate::{
-    args::Txns,
     failure::Failure,
     output::Out,
     text::{Table, age, instant, or_dash},
@@ -18,41 +18,6 @@ use crate::{
 
 /// Most unfinished transactions that are shown with their client.
 const MAX_SHOWN: u32 = 100;
-
-pub(crate) async fn txns(api: &CoordinatorApi, out: &Out, which: Txns) -> Result<(), Failure> {
-    let list = gather(which.limit, async |size, page_token| {
-        let query = TxnQuery {
-            state: which.state,
-            client: which.client.clone(),
-            client_prefix: which.prefix.clone(),
-            older_than: which.older_than,
-            page_size: Some(size),
-            page_token,
-        };
-        api.txns(&query).await
-    })
-    .await?;
-    out.show(&list, |list: &List<Txn>| match list.items.as_slice() {
-        [] => format!("no transactions\n{}", more(list)),
-        items => format!("{}{}", table(items), more(list)),
-    })
-}
-
-fn table(items: &[Txn]) -> Table {
-    let mut table = Table::new(["CLIENT", "TRANSACTION", "STATE", "CHECKPOINT", "BEGAN", "ENDED", "DECIDED BY"]);
-    for txn in items {
-        table.push([
-            txn.client_name.to_string(),
-            txn.txn_id.to_string(),
-            txn.state.to_string(),
-            or_dash(txn.checkpoint_id),
-            or_dash(txn.begin_time.map(instant)),
-            or_dash(txn.end_time.map(instant)),
-            or_dash(txn.end_reason.as_ref()),
-        ]);
-    }
-    table
-}
 
 pub(crate) async fn show(
     api: &CoordinatorApi,
@@ -133,7 +98,7 @@ fn client_text(view: &ClientView) -> String {
     // Writing to a string does not fail.
     let _ = match view.unfinished.items.as_slice() {
         [] => writeln!(text, "\nno unfinished transactions"),
-        items => write!(text, "\nunfinished:\n{}", table(items)),
+        items => write!(text, "\nunfinished:\n{}", txns::table(items)),
     };
     let mut kept = Table::new(["TRANSACTION", "OUTCOME", "DECIDED BY", "CHECKPOINT", "ENDED"]);
     for outcome in &view.preserver.outcomes {
@@ -150,10 +115,6 @@ fn client_text(view: &ClientView) -> String {
         _ => write!(text, "\nretained outcomes, newest first:\n{kept}"),
     };
     text
-}
-
-pub(crate) async fn outcome(api: &CoordinatorApi, out: &Out, client: &ClientName, id: TxnId) -> Result<(), Failure> {
-    out.show(&api.preserved(client, id).await?, |kept| format!("{}\n", kept.outcome))
 }
 
 #[cfg(test)]
