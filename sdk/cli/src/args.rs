@@ -1,4 +1,6 @@
-//! The command line.
+//! The commands and their flags, as clap parses them.
+//!
+//! The doc comments on `Cli`, on variants and on fields are the text of `ratify --help`.
 
 use std::{env, path::PathBuf, time::Duration};
 
@@ -10,7 +12,7 @@ use ratified_runtime::{
     protocol::{Resolution, ShortText},
 };
 
-const EXIT_CODES: &str = "\
+const EXIT_CODES_HELP: &str = "\
 Exit codes:
   0  success
   1  other error, or `status` found the coordinator not ready
@@ -24,17 +26,17 @@ Exit codes:
 
 /// Inspect a Ratified coordinator and resolve stuck transactions.
 #[derive(Debug, Parser)]
-#[command(name = "ratify", version, about, max_term_width = 100, after_help = EXIT_CODES)]
+#[command(name = "ratify", version, about, max_term_width = 100, after_help = EXIT_CODES_HELP)]
 pub(crate) struct Cli {
     #[command(flatten)]
-    pub(crate) global: Global,
+    pub(crate) global: GlobalArgs,
     #[command(subcommand)]
     pub(crate) command: Command,
 }
 
-/// Where jobs keep the state that their commits refer to.
+/// The directories with job state that `ratify backup` copies together with the coordinator's store.
 #[derive(Debug, Args)]
-pub(crate) struct JobState {
+pub(crate) struct JobStateArgs {
     /// Copy this job's state directory to FILE.state. If the job runs its own coordinator there, back up that
     /// coordinator instead of --url. May be repeated.
     #[arg(long, value_name = "DIR")]
@@ -44,15 +46,15 @@ pub(crate) struct JobState {
     pub(crate) state_store: Vec<PathBuf>,
 }
 
-/// What every command takes.
+/// The flags that every command accepts.
 #[derive(Debug, Args)]
-pub(crate) struct Global {
+pub(crate) struct GlobalArgs {
     /// Coordinator URL.
     #[arg(long, global = true, env = "RATIFY_URL", hide_env_values = true, default_value = "http://127.0.0.1:7117")]
     pub(crate) url: String,
     /// Output format. Use json in scripts.
-    #[arg(long, short, global = true, value_enum, default_value_t = Output::Table)]
-    pub(crate) output: Output,
+    #[arg(long, short, global = true, value_enum, default_value_t = OutputFormat::Table)]
+    pub(crate) output: OutputFormat,
     /// File containing the bearer token. Defaults to the token in RATIFY_TOKEN.
     #[arg(long, global = true, env = "RATIFY_TOKEN_FILE", hide_env_values = true, value_name = "FILE")]
     pub(crate) token_file: Option<PathBuf>,
@@ -70,9 +72,9 @@ pub(crate) struct Global {
     pub(crate) timeout: Duration,
 }
 
-/// How answers are printed.
+/// The values of `--output`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Output {
+pub(crate) enum OutputFormat {
     Table,
     Json,
 }
@@ -82,7 +84,7 @@ pub(crate) enum Command {
     /// Show readiness, warnings and transaction counts.
     Status,
     /// List stuck transactions, oldest first, with their owners and next steps.
-    Stuck(Stuck),
+    Stuck(StuckArgs),
     /// List clients with their last commit and source position.
     Clients {
         /// Only names with this prefix.
@@ -91,11 +93,11 @@ pub(crate) enum Command {
         /// Only the clients of this sink: NAME.0, NAME.1 ...
         #[arg(long, value_name = "NAME")]
         sink: Option<String>,
-        #[arg(long, default_value_t = 100, value_name = "N", help = LIMIT)]
+        #[arg(long, default_value_t = 100, value_name = "N", help = LIMIT_HELP)]
         limit: u32,
     },
     /// List unfinished transactions, or retained outcomes with --state committed or aborted.
-    Txns(Txns),
+    Txns(TxnsArgs),
     /// Show a client or one of its transactions.
     Show {
         /// Client name.
@@ -114,7 +116,7 @@ pub(crate) enum Command {
     Decisions {
         /// Participant name.
         participant: ParticipantName,
-        #[arg(long, default_value_t = 100, value_name = "N", help = LIMIT)]
+        #[arg(long, default_value_t = 100, value_name = "N", help = LIMIT_HELP)]
         limit: u32,
     },
     /// List participants with their pending acknowledgements and last poll.
@@ -122,7 +124,7 @@ pub(crate) enum Command {
         /// Only names with this prefix.
         #[arg(long)]
         prefix: Option<String>,
-        #[arg(long, default_value_t = 100, value_name = "N", help = LIMIT)]
+        #[arg(long, default_value_t = 100, value_name = "N", help = LIMIT_HELP)]
         limit: u32,
     },
     /// Show the coordinator's effective configuration.
@@ -133,45 +135,45 @@ pub(crate) enum Command {
         client: ClientName,
     },
     /// Commit or abort a transaction whose job cannot finish it.
-    Resolve(Resolve),
+    Resolve(ResolveArgs),
     /// Permanently delete a client's outcomes and last position.
     Forget {
         /// Client name.
         client: ClientName,
         #[command(flatten)]
-        consent: Consent,
+        action: ActionArgs,
     },
     /// Unblock a client after a restore from backup. Check its sink's contents first.
     Accept {
         /// Client name.
         client: ClientName,
         #[command(flatten)]
-        consent: Consent,
+        action: ActionArgs,
     },
     /// Stop waiting for a participant that is gone for good. Its staged data is never published.
     Retire {
         /// Participant name.
         participant: ParticipantName,
         #[command(flatten)]
-        consent: Consent,
+        action: ActionArgs,
     },
     /// Reactivate a retired participant.
     Reinstate {
         /// Participant name.
         participant: ParticipantName,
         #[command(flatten)]
-        consent: Consent,
+        action: ActionArgs,
     },
     /// Back up the embedded or PostgreSQL store while the coordinator runs. With etcd, use `etcdctl snapshot save`.
     Backup {
         /// Backup file to write. It is replaced atomically.
         file: PathBuf,
         #[command(flatten)]
-        state: JobState,
+        state: JobStateArgs,
     },
     /// List recent operator actions in chronological order.
     Audit {
-        #[arg(long, default_value_t = 100, value_name = "N", help = LIMIT)]
+        #[arg(long, default_value_t = 100, value_name = "N", help = LIMIT_HELP)]
         limit: u32,
         /// Keep printing new actions; one per line with `--output json`.
         #[arg(long)]
@@ -200,17 +202,17 @@ pub(crate) enum Command {
     },
 }
 
-const LIMIT: &str = "Maximum number of rows";
+const LIMIT_HELP: &str = "Maximum number of rows";
 
 #[derive(Debug, Args)]
-pub(crate) struct Stuck {
+pub(crate) struct StuckArgs {
     /// Only transactions stuck for at least this long.
     #[arg(long, default_value = "1m", value_name = "TIME", value_parser = parse_duration)]
     pub(crate) older_than: Duration,
     /// Only clients whose names have this prefix.
     #[arg(long)]
     pub(crate) prefix: Option<String>,
-    #[arg(long, default_value_t = 20, value_name = "N", help = LIMIT)]
+    #[arg(long, default_value_t = 20, value_name = "N", help = LIMIT_HELP)]
     pub(crate) limit: u32,
     /// Exit with code 7 if any transaction is stuck.
     #[arg(long)]
@@ -218,7 +220,7 @@ pub(crate) struct Stuck {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Txns {
+pub(crate) struct TxnsArgs {
     /// Only transactions in this state.
     #[arg(long, value_parser = parse_state)]
     pub(crate) state: Option<TxnState>,
@@ -231,12 +233,12 @@ pub(crate) struct Txns {
     /// Only transactions at least this old.
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     pub(crate) older_than: Option<Duration>,
-    #[arg(long, default_value_t = 100, value_name = "N", help = LIMIT)]
+    #[arg(long, default_value_t = 100, value_name = "N", help = LIMIT_HELP)]
     pub(crate) limit: u32,
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Resolve {
+pub(crate) struct ResolveArgs {
     /// Outcome to record.
     #[arg(value_enum)]
     pub(crate) outcome: Decision,
@@ -256,10 +258,10 @@ pub(crate) struct Resolve {
     #[arg(long, value_name = "N", requires = "prefix", value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub(crate) expect: Option<u32>,
     #[command(flatten)]
-    pub(crate) consent: Consent,
+    pub(crate) action: ActionArgs,
 }
 
-/// What an operator decides.
+/// The outcome that an operator forces with `ratify resolve`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Decision {
     /// Publish the staged data.
@@ -276,8 +278,8 @@ impl Decision {
         }
     }
 
-    /// What to type to do it.
-    pub(crate) const fn word(self) -> &'static str {
+    /// Returns the word that the operator types to confirm this decision.
+    pub(crate) const fn confirmation_word(self) -> &'static str {
         match self {
             Self::Commit => "COMMIT",
             Self::Abort => "ABORT",
@@ -285,9 +287,9 @@ impl Decision {
     }
 }
 
-/// What every change takes.
+/// The flags of an operator action: a change that the operator confirms and the audit log records.
 #[derive(Debug, Args)]
-pub(crate) struct Consent {
+pub(crate) struct ActionArgs {
     /// Reason, recorded in the audit log.
     #[arg(long, value_name = "TEXT", value_parser = parse_reason)]
     pub(crate) reason: ShortText,
@@ -302,16 +304,20 @@ pub(crate) struct Consent {
     pub(crate) dry_run: bool,
 }
 
-impl Consent {
-    /// Who acts, behind `sudo` too.
+impl ActionArgs {
+    /// Returns the operator's name for the audit log: `--actor`, or else the login name. Under `sudo` that is the user
+    /// who ran `sudo`. Returns `None` if the environment has no valid name.
     pub(crate) fn actor(&self) -> Option<ShortText> {
-        let user = || ["SUDO_USER", "USER", "LOGNAME"].into_iter().find_map(|name| env::var(name).ok());
-        self.actor.clone().or_else(|| user()?.try_into().ok())
+        if let Some(actor) = &self.actor {
+            return Some(actor.clone());
+        }
+        let login_name = ["SUDO_USER", "USER", "LOGNAME"].into_iter().find_map(|variable| env::var(variable).ok())?;
+        ShortText::try_from(login_name).ok()
     }
 }
 
 fn parse_text(text: &str) -> Result<ShortText, String> {
-    ShortText::try_from(text.to_owned()).map_err(|e| e.to_string())
+    ShortText::try_from(text.to_owned()).map_err(|error| error.to_string())
 }
 
 fn parse_reason(text: &str) -> Result<ShortText, String> {
@@ -323,12 +329,8 @@ fn parse_reason(text: &str) -> Result<ShortText, String> {
 }
 
 fn parse_state(text: &str) -> Result<TxnState, String> {
-    let states = TxnState::ALL;
-    let names = || states.map(TxnState::as_str).join(", ");
-    states
-        .into_iter()
-        .find(|state| state.as_str().eq_ignore_ascii_case(text))
-        .ok_or_else(|| format!("one of {}", names()))
+    let state = TxnState::ALL.into_iter().find(|state| state.as_str().eq_ignore_ascii_case(text));
+    state.ok_or_else(|| format!("one of {}", TxnState::ALL.map(TxnState::as_str).join(", ")))
 }
 
 #[cfg(test)]
@@ -338,31 +340,32 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_command_line_fits_together() {
+    fn clap_definition_is_consistent() {
         Cli::command().debug_assert();
     }
 
-    fn problem(line: &str) -> String {
+    fn parse_error(line: &str) -> String {
         Cli::try_parse_from(line.split(' ')).unwrap_err().to_string()
     }
 
     #[test]
-    fn a_change_needs_a_reason() {
-        assert!(problem("ratify retire p").contains("--reason <TEXT>"));
+    fn operator_action_requires_a_non_empty_reason() {
+        assert!(parse_error("ratify retire p").contains("--reason <TEXT>"));
         assert!(Cli::try_parse_from(["ratify", "retire", "p", "--reason", " "]).is_err());
         assert!(Cli::try_parse_from(["ratify", "retire", "p", "--reason", "gone"]).is_ok());
     }
 
     #[test]
-    fn many_are_resolved_only_by_name_age_and_number() {
-        assert!(problem("ratify resolve abort --reason x").contains("<CLIENT>"));
-        assert!(problem("ratify resolve abort --prefix orders. --reason x").contains("--expect <N>"));
+    fn bulk_resolve_requires_a_prefix_and_a_bounded_expected_count() {
+        assert!(parse_error("ratify resolve abort --reason x").contains("<CLIENT>"));
+        assert!(parse_error("ratify resolve abort --prefix orders. --reason x").contains("--expect <N>"));
         assert!(
-            problem("ratify resolve abort c --prefix orders. --older-than 1m --expect 3 --reason x")
+            parse_error("ratify resolve abort c --prefix orders. --older-than 1m --expect 3 --reason x")
                 .contains("--prefix")
         );
         assert!(
-            problem("ratify resolve abort --prefix o --older-than 1m --expect 1001 --reason x").contains("1..=1000")
+            parse_error("ratify resolve abort --prefix o --older-than 1m --expect 1001 --reason x")
+                .contains("1..=1000")
         );
     }
 }

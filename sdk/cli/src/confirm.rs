@@ -1,4 +1,9 @@
-//! Asking before anything is changed.
+//! Confirmation of operator actions: `resolve`, `forget`, `accept`, `retire` and `reinstate`.
+//!
+//! 1. The command sends its request as a dry run, and the coordinator returns a preview of the effect.
+//! 2. With `--dry-run`, or if the action would change nothing, the preview is printed and the command ends.
+//! 3. Otherwise the operator reads the preview and types a confirmation word, such as `ABORT`. `--yes` skips this.
+//! 4. The command sends the real request, which the coordinator validates again.
 
 use std::io::{self, IsTerminal};
 
@@ -6,25 +11,26 @@ use ratified_runtime::protocol::Preview;
 use serde::Serialize;
 
 use crate::{
-    args::Consent,
+    args::ActionArgs,
     failure::{Exit, Failure},
-    output::Out,
+    output::Printer,
     text::Table,
 };
 
-impl Consent {
-    /// Whether to go on, by what a dry run has answered. If there is nothing to do, or nothing more than the dry run was
-    /// wanted, that is printed.
+impl ActionArgs {
+    /// Performs steps 2 and 3, and returns whether the command must send the real request.
+    ///
+    /// `preview` is the preview in `dry_run_response`. `subject` names the client, transaction or participant.
     ///
     /// # Errors
-    /// Nobody can be asked, or somebody said no.
-    pub(crate) fn given<T: Serialize>(
+    /// The preview is missing, stdin is not a terminal, or the operator did not confirm.
+    pub(crate) fn confirm<T: Serialize>(
         &self,
-        out: Out,
-        tried: &T,
+        printer: Printer,
+        dry_run_response: &T,
         preview: Option<&Preview>,
         subject: &str,
-        word: &str,
+        confirmation_word: &str,
     ) -> Result<bool, Failure> {
         let Some(preview) = preview else {
             return Err(Failure::new(
@@ -32,40 +38,40 @@ impl Consent {
                 "the coordinator returned no dry-run preview, so nothing was changed; upgrade the coordinator",
             ));
         };
-        let text = told(preview, subject, word);
+        let preview_text = format_preview(preview, subject, confirmation_word);
         if self.dry_run || !preview.changes() {
-            out.show(tried, |_| text)?;
+            printer.print(dry_run_response, |_| preview_text)?;
             return Ok(false);
         }
-        self.ask(&text, word)?;
+        self.prompt(&preview_text, confirmation_word)?;
         Ok(true)
     }
 
-    /// Shows what is about to happen, and has its name typed.
-    pub(crate) fn ask(&self, text: &str, word: &str) -> Result<(), Failure> {
+    /// Performs step 3: shows the preview on stderr, and fails unless the operator types the word. Case is ignored.
+    pub(crate) fn prompt(&self, preview_text: &str, confirmation_word: &str) -> Result<(), Failure> {
         if self.yes {
             return Ok(());
         }
         if !io::stdin().is_terminal() {
-            let problem =
+            let message =
                 "cannot confirm without a terminal, so nothing was changed; preview with --dry-run, then pass --yes";
-            return Err(Failure::new(Exit::Usage, problem));
+            return Err(Failure::new(Exit::Usage, message));
         }
-        eprint!("{text}\ntype {word} to confirm: ");
+        eprint!("{preview_text}\ntype {confirmation_word} to confirm: ");
         let mut typed = String::new();
-        io::stdin().read_line(&mut typed).map_err(|e| Failure::new(Exit::Failed, format!("stdin: {e}")))?;
-        if typed.trim().eq_ignore_ascii_case(word) {
+        io::stdin().read_line(&mut typed).map_err(|error| Failure::new(Exit::Failed, format!("stdin: {error}")))?;
+        if typed.trim().eq_ignore_ascii_case(confirmation_word) {
             return Ok(());
         }
-        Err(Failure::new(Exit::Declined, "cancelled: nothing was changed"))
+        Err(Failure::new(Exit::Cancelled, "cancelled: nothing was changed"))
     }
 }
 
-fn told(preview: &Preview, subject: &str, word: &str) -> String {
+fn format_preview(preview: &Preview, subject: &str, confirmation_word: &str) -> String {
     let table = Table::default()
-        .row([word, subject])
-        .row(["current state", &preview.before.to_string()])
-        .row(["new state", &preview.after.to_string()])
-        .row(["effect", &preview.means]);
+        .with_row([confirmation_word, subject])
+        .with_row(["current state", &preview.before.to_string()])
+        .with_row(["new state", &preview.after.to_string()])
+        .with_row(["effect", &preview.means]);
     table.to_string()
 }

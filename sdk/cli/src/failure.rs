@@ -1,38 +1,46 @@
-//! How a command ends when it does not end well.
+//! The error type of every command, and the mapping from API errors to exit codes.
 
 use std::process::ExitCode;
 
 use ratified_runtime::{ApiError, BackupError};
 
-/// The exit codes, as `ratify --help` tells them.
+/// The exit codes. Scripts rely on them, and `ratify --help` lists them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Exit {
-    /// Whoever read the output has enough.
-    Done = 0,
+    /// Ends a command early without an error, because the reader of stdout closed the pipe.
+    Success = 0,
+    /// An error without a code of its own, or `ratify status` found the coordinator not ready.
     Failed = 1,
+    /// The arguments are invalid, or the command needs a terminal.
     Usage = 2,
-    Unanswered = 3,
-    Refused = 4,
+    /// The coordinator did not respond, so a requested change may or may not have taken effect.
+    NoResponse = 3,
+    /// The current state does not allow the request.
+    Rejected = 4,
+    /// The client, transaction or participant does not exist, or the outcome has expired.
     NotFound = 5,
+    /// Authentication failed, or the credential lacks a permission.
     Forbidden = 6,
-    Found = 7,
-    Declined = 8,
+    /// `ratify stuck --check` found stuck transactions.
+    StuckFound = 7,
+    /// The operator did not confirm at the prompt.
+    Cancelled = 8,
 }
 
-/// Why a command ends, and what is said of it.
+/// Ends a command with an exit code and a message for stderr.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Failure {
     exit: Exit,
+    /// Empty if there is nothing to print.
     message: String,
 }
 
 impl Failure {
-    /// Ends with this message on stderr; an empty one is not printed.
     pub(crate) fn new(exit: Exit, message: impl Into<String>) -> Self {
         Self { exit, message: message.into() }
     }
 
-    /// Ends without a word: the output has said it.
+    /// Creates a failure without a message, for a command whose output already explains the exit code.
     pub(crate) fn silent(exit: Exit) -> Self {
         Self::new(exit, "")
     }
@@ -45,8 +53,8 @@ impl Failure {
         &self.message
     }
 
-    /// Says it.
-    pub(crate) fn end(&self) -> ExitCode {
+    /// Prints the message to stderr and returns the exit code.
+    pub(crate) fn report(&self) -> ExitCode {
         if !self.message.is_empty() {
             eprintln!("ratify: {}", self.message);
         }
@@ -57,17 +65,19 @@ impl Failure {
 impl From<ApiError> for Failure {
     fn from(error: ApiError) -> Self {
         let exit = match &error {
-            ApiError::Refused(problem) => exit_of(problem.status).unwrap_or(Exit::Refused),
-            ApiError::NotTheCoordinator { status, .. } => match exit_of(*status) {
+            ApiError::Refused(problem) => exit_for_http_status(problem.status).unwrap_or(Exit::Rejected),
+            // Another server responded, such as a proxy. It can deny access, but its other statuses prove nothing
+            // about the coordinator's state: its 404 does not mean that a transaction is unknown.
+            ApiError::NotTheCoordinator { status, .. } => match exit_for_http_status(*status) {
                 Some(Exit::Forbidden) => Exit::Forbidden,
-                _ => Exit::Unanswered,
+                _ => Exit::NoResponse,
             },
-            ApiError::Unanswered { .. } => Exit::Unanswered,
+            ApiError::Unanswered { .. } => Exit::NoResponse,
             ApiError::Setup(_) => Exit::Usage,
             _ => Exit::Failed,
         };
         let hint = match exit {
-            Exit::Unanswered => {
+            Exit::NoResponse => {
                 "\nCheck that ratifyd is running at --url (RATIFY_URL). With TLS, also check --ca, --cert and --key"
             }
             _ => "",
@@ -85,7 +95,8 @@ impl From<BackupError> for Failure {
     }
 }
 
-const fn exit_of(status: u16) -> Option<Exit> {
+/// Returns `None` for a status that has no exit code of its own.
+const fn exit_for_http_status(status: u16) -> Option<Exit> {
     match status {
         401 | 403 => Some(Exit::Forbidden),
         404 | 410 => Some(Exit::NotFound),
@@ -100,14 +111,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_script_can_tell_refusals_apart() {
+    fn exit_code_depends_on_the_kind_of_rejection() {
         let exit = |code| Failure::from(ApiError::Refused(Box::new(Problem::new(code, "x")))).exit;
         assert_eq!(exit(Code::TxnNotFound), Exit::NotFound);
         assert_eq!(exit(Code::OutcomeExpired), Exit::NotFound);
-        assert_eq!(exit(Code::InvalidTxnState), Exit::Refused);
-        assert_eq!(exit(Code::OutcomeAborted), Exit::Refused);
-        let proxy = |status| ApiError::NotTheCoordinator { call: "stuck", status, begins: String::new() };
-        assert_eq!(Failure::from(proxy(401)).exit, Exit::Forbidden);
-        assert_eq!(Failure::from(proxy(404)).exit, Exit::Unanswered, "nothing follows from a stranger's 404");
+        assert_eq!(exit(Code::InvalidTxnState), Exit::Rejected);
+        assert_eq!(exit(Code::OutcomeAborted), Exit::Rejected);
+        let proxy_error = |status| ApiError::NotTheCoordinator { call: "stuck", status, begins: String::new() };
+        assert_eq!(Failure::from(proxy_error(401)).exit, Exit::Forbidden);
+        assert_eq!(
+            Failure::from(proxy_error(404)).exit,
+            Exit::NoResponse,
+            "a proxy's 404 is not the coordinator's response"
+        );
     }
 }

@@ -1,4 +1,4 @@
-//! Pagination, and the notes below a listing.
+//! Shared by the commands that list items: fetching pages up to `--limit`, and the notes below an incomplete table.
 
 use ratified_runtime::{
     ApiError,
@@ -7,36 +7,45 @@ use ratified_runtime::{
 
 use crate::failure::Failure;
 
-/// Most items that the coordinator puts on a page.
-const MAX_PAGE: u32 = 1000;
+/// The largest page that the coordinator returns.
+const MAX_PAGE_SIZE: u32 = 1000;
 
-/// Gathers pages until there are so many items, or no more.
-pub(crate) async fn gather<T>(
+/// Fetches pages until there are `limit` items or the listing ends. A limit of 0 counts as 1.
+///
+/// `fetch_page` takes a page size and a page token, which is `None` for the first page. The result keeps the last
+/// page's `next_page_token`, so the caller can see whether more items exist.
+pub(crate) async fn fetch_pages<T>(
     limit: u32,
-    page: impl AsyncFn(u32, Option<String>) -> Result<List<T>, ApiError>,
+    fetch_page: impl AsyncFn(u32, Option<String>) -> Result<List<T>, ApiError>,
 ) -> Result<List<T>, Failure> {
     let limit = limit.max(1);
-    let mut all = page(limit.min(MAX_PAGE), None).await?;
+    let mut list = fetch_page(limit.min(MAX_PAGE_SIZE), None).await?;
     loop {
-        let room = limit.saturating_sub(u32::try_from(all.items.len()).unwrap_or(u32::MAX));
-        let Some(token) = all.next_page_token.take_if(|_| room > 0) else { return Ok(all) };
-        let next = page(room.min(MAX_PAGE), Some(token)).await?;
-        all.items.extend(next.items);
-        all.next_page_token = next.next_page_token;
+        let fetched = u32::try_from(list.items.len()).unwrap_or(u32::MAX);
+        let remaining = limit.saturating_sub(fetched);
+        if remaining == 0 {
+            return Ok(list);
+        }
+        let Some(token) = list.next_page_token.take() else { return Ok(list) };
+        let page = fetch_page(remaining.min(MAX_PAGE_SIZE), Some(token)).await?;
+        list.items.extend(page.items);
+        list.next_page_token = page.next_page_token;
     }
 }
 
-/// What stands below a table that is not all there is.
-pub(crate) fn more<T>(list: &List<T>) -> String {
-    let more = if list.next_page_token.is_some() { "more rows available; raise --limit\n" } else { "" };
-    format!("{more}{}", hidden(list.visible.as_deref()))
+/// Returns the lines below a table that `--limit` or missing permissions may have cut short. Otherwise it is empty.
+pub(crate) fn footer<T>(list: &List<T>) -> String {
+    let limit_note = if list.next_page_token.is_some() { "more rows available; raise --limit\n" } else { "" };
+    format!("{limit_note}{}", hidden_rows_note(list.visible.as_deref()))
 }
 
-/// What is said when the coordinator may have hidden something from this caller.
-pub(crate) fn hidden(visible: Option<&[String]>) -> String {
-    visible.map_or_else(String::new, |names| {
-        format!("rows may be hidden: this credential can read only {}\n", Escaped(&names.join(", ")))
-    })
+/// Returns a line that warns of rows which the credential may not read, or an empty string.
+///
+/// `readable_patterns` is a response's `visible` field: the name patterns that the credential may read, or `None` if
+/// permissions hid nothing.
+pub(crate) fn hidden_rows_note(readable_patterns: Option<&[String]>) -> String {
+    let Some(patterns) = readable_patterns else { return String::new() };
+    format!("rows may be hidden: this credential can read only {}\n", Escaped(&patterns.join(", ")))
 }
 
 #[cfg(test)]
@@ -44,27 +53,30 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_list_that_is_cut_to_the_rights_of_its_caller_says_so() {
+    fn footer_reports_rows_cut_by_the_limit_or_by_permissions() {
         let mut list = List::new(vec![1], Some("x".to_owned()));
-        assert_eq!(more(&list), "more rows available; raise --limit\n");
-        (list.next_page_token, list.visible) = (None, Some(vec!["orders.*".to_owned(), "x\u{1b}".to_owned()]));
-        assert_eq!(more(&list), "rows may be hidden: this credential can read only orders.*, x\\u{1b}\n");
+        assert_eq!(footer(&list), "more rows available; raise --limit\n");
+        list.next_page_token = None;
+        list.visible = Some(vec!["orders.*".to_owned(), "x\u{1b}".to_owned()]);
+        assert_eq!(footer(&list), "rows may be hidden: this credential can read only orders.*, x\\u{1b}\n");
     }
 
-    async fn numbers(limit: u32) -> (Vec<u32>, Option<String>) {
-        let of_five = async |size: u32, token: Option<String>| {
-            let from = token.map_or(0, |token| token.parse().unwrap());
-            let to = (from + size.min(2)).min(5);
-            Ok(List::new((from..to).collect(), (to < 5).then(|| to.to_string())))
+    /// Fetches from a listing of 0..5 with at most two items a page. Returns the items and the next page token.
+    async fn fetch_numbers(limit: u32) -> (Vec<u32>, Option<String>) {
+        let fetch_page = async |size: u32, token: Option<String>| {
+            let start = token.map_or(0, |token| token.parse().unwrap());
+            let end = (start + size.min(2)).min(5);
+            let next_page_token = (end < 5).then(|| end.to_string());
+            Ok(List::new((start..end).collect(), next_page_token))
         };
-        let all = gather(limit, of_five).await.unwrap();
-        (all.items, all.next_page_token)
+        let list = fetch_pages(limit, fetch_page).await.unwrap();
+        (list.items, list.next_page_token)
     }
 
     #[tokio::test]
-    async fn pages_are_gathered_to_the_limit_and_no_further() {
-        assert_eq!(numbers(3).await, (vec![0, 1, 2], Some("3".to_owned())));
-        assert_eq!(numbers(5).await, (vec![0, 1, 2, 3, 4], None));
-        assert_eq!(numbers(100).await, (vec![0, 1, 2, 3, 4], None));
+    async fn fetching_stops_at_the_limit_or_at_the_last_page() {
+        assert_eq!(fetch_numbers(3).await, (vec![0, 1, 2], Some("3".to_owned())));
+        assert_eq!(fetch_numbers(5).await, (vec![0, 1, 2, 3, 4], None));
+        assert_eq!(fetch_numbers(100).await, (vec![0, 1, 2, 3, 4], None));
     }
 }

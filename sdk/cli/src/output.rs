@@ -1,51 +1,58 @@
-//! Where answers go.
+//! Prints responses to stdout, as JSON or as text according to `--output`. Warnings, prompts and errors go to stderr.
 
 use std::io::{self, Write as _};
 
 use serde::Serialize;
 
 use crate::{
-    args::Output,
+    args::OutputFormat,
     failure::{Exit, Failure},
 };
 
-/// Prints answers as it was asked to.
+/// Prints in the format that `--output` selected.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Out {
-    output: Output,
+pub(crate) struct Printer {
+    format: OutputFormat,
 }
 
-impl Out {
-    pub(crate) const fn new(output: Output) -> Self {
-        Self { output }
+impl Printer {
+    pub(crate) const fn new(format: OutputFormat) -> Self {
+        Self { format }
     }
 
     pub(crate) fn is_json(self) -> bool {
-        self.output == Output::Json
+        self.format == OutputFormat::Json
     }
 
-    /// Prints an answer: as it came, or as people read it.
-    pub(crate) fn show<T: Serialize>(self, answer: &T, table: impl FnOnce(&T) -> String) -> Result<(), Failure> {
-        let text = if self.is_json() { json(answer, serde_json::to_string_pretty)? + "\n" } else { table(answer) };
-        self.print(&text)
+    /// Prints a command's whole result, as indented JSON or as the text from `to_text`, which ends with a newline.
+    pub(crate) fn print<T: Serialize>(self, response: &T, to_text: impl FnOnce(&T) -> String) -> Result<(), Failure> {
+        let text = match self.format {
+            OutputFormat::Json => serde_json::to_string_pretty(response).map_err(json_failure)? + "\n",
+            OutputFormat::Table => to_text(response),
+        };
+        self.print_raw(&text)
     }
 
-    /// Prints one of many answers on a line of its own.
-    pub(crate) fn line<T: Serialize>(self, answer: &T, text: impl FnOnce(&T) -> String) -> Result<(), Failure> {
-        let line = if self.is_json() { json(answer, serde_json::to_string)? } else { text(answer) };
-        self.print(&(line + "\n"))
+    /// Prints one item of a stream on one line, as compact JSON or as the text from `to_text`, and adds the newline.
+    pub(crate) fn print_line<T: Serialize>(self, item: &T, to_text: impl FnOnce(&T) -> String) -> Result<(), Failure> {
+        let line = match self.format {
+            OutputFormat::Json => serde_json::to_string(item).map_err(json_failure)?,
+            OutputFormat::Table => to_text(item),
+        };
+        self.print_raw(&(line + "\n"))
     }
 
-    /// Prints a text. That nobody reads on, as behind `| head`, is no failure.
-    pub(crate) fn print(self, text: &str) -> Result<(), Failure> {
+    /// Prints `text` unchanged in either format. A closed pipe, as with `| head`, ends the command with exit code 0.
+    pub(crate) fn print_raw(self, text: &str) -> Result<(), Failure> {
         let mut stdout = io::stdout().lock();
-        stdout.write_all(text.as_bytes()).and_then(|()| stdout.flush()).map_err(|e| match e.kind() {
-            io::ErrorKind::BrokenPipe => Failure::silent(Exit::Done),
-            _ => Failure::new(Exit::Failed, format!("cannot write the output: {e}")),
+        let written = stdout.write_all(text.as_bytes()).and_then(|()| stdout.flush());
+        written.map_err(|error| match error.kind() {
+            io::ErrorKind::BrokenPipe => Failure::silent(Exit::Success),
+            _ => Failure::new(Exit::Failed, format!("cannot write the output: {error}")),
         })
     }
 }
 
-fn json<T>(answer: &T, write: fn(&T) -> serde_json::Result<String>) -> Result<String, Failure> {
-    write(answer).map_err(|e| Failure::new(Exit::Failed, format!("cannot serialize the response as JSON: {e}")))
+fn json_failure(error: serde_json::Error) -> Failure {
+    Failure::new(Exit::Failed, format!("cannot serialize the response as JSON: {error}"))
 }

@@ -1,44 +1,49 @@
-//! Shared by `ratify watch`, `ratify audit --follow` and `ratify top`.
+//! Shared by the commands that poll until they are interrupted: `ratify watch`, `ratify audit --follow` and
+//! `ratify top`. They keep running while the coordinator restarts.
 
 use std::time::Duration;
 
 use ratified_runtime::ApiError;
-
 use tokio::time::sleep;
 
 use crate::{
     failure::{Exit, Failure},
-    listing::hidden,
+    listing::hidden_rows_note,
 };
 
-/// How often it is asked where it does not wait.
-pub(crate) const PAUSE: Duration = Duration::from_secs(1);
+/// The pause before a retry, and between polls of an endpoint that has no long polling.
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Asks until there is an answer: a coordinator that is started anew is waited for.
-pub(crate) async fn patiently<T>(ask: impl AsyncFn() -> Result<T, Failure>) -> Result<T, Failure> {
-    let mut is_told = false;
+/// Repeats a request until the coordinator responds, and reports the outage on stderr once. Other errors are returned.
+pub(crate) async fn retry_until_response<T>(send: impl AsyncFn() -> Result<T, ApiError>) -> Result<T, Failure> {
+    let mut is_outage_reported = false;
     loop {
-        match ask().await {
-            Err(failure) if failure.exit() == Exit::Unanswered => {
-                if !is_told {
+        match send().await.map_err(Failure::from) {
+            Err(failure) if failure.exit() == Exit::NoResponse => {
+                if !is_outage_reported {
                     eprintln!("ratify: {}\nratify: retrying until the coordinator responds", failure.message());
+                    is_outage_reported = true;
                 }
-                is_told = true;
-                sleep(PAUSE).await;
+                sleep(POLL_INTERVAL).await;
             }
-            answer => return answer,
+            result => return result,
         }
     }
 }
 
-pub(crate) async fn call<T>(answer: impl Future<Output = Result<T, ApiError>>) -> Result<T, Failure> {
-    answer.await.map_err(Failure::from)
+/// Warns on stderr that the credential's permissions may hide items of a stream, without repeating it at every poll.
+#[derive(Debug, Default)]
+pub(crate) struct HiddenRowsWarning {
+    /// The name patterns that the credential could read in the previous response. `None` if nothing was hidden.
+    readable_patterns: Option<Vec<String>>,
 }
 
-/// Says once, and when it changes, that something may be hidden from this caller.
-pub(crate) fn tell_hidden(shown: &mut Option<Vec<String>>, visible: Option<Vec<String>>) {
-    if *shown != visible {
-        eprint!("{}", hidden(visible.as_deref()));
-        *shown = visible;
+impl HiddenRowsWarning {
+    /// Takes a response's `visible` field, and prints the warning if it differs from that of the previous response.
+    pub(crate) fn print_if_changed(&mut self, readable_patterns: Option<Vec<String>>) {
+        if self.readable_patterns != readable_patterns {
+            eprint!("{}", hidden_rows_note(readable_patterns.as_deref()));
+            self.readable_patterns = readable_patterns;
+        }
     }
 }

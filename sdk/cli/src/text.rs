@@ -1,44 +1,50 @@
-//! Answers as people read them.
+//! Building blocks of the text output: durations, timestamps, tables and sparklines.
 
 use std::fmt::{self, Display, Write as _};
 
 use ratified_runtime::protocol::{Escaped, WallTime};
 
-/// A duration in its two greatest units.
-pub(crate) fn age(ms: u64) -> String {
+/// Formats a duration in its largest unit and the next smaller one, such as `1h 2m`. A zero in the latter is omitted.
+pub(crate) fn format_duration(ms: u64) -> String {
     let seconds = ms / 1000;
-    let parts = [(seconds / 86_400, "d"), (seconds / 3600 % 24, "h"), (seconds / 60 % 60, "m"), (seconds % 60, "s")];
-    let begun = parts.into_iter().skip_while(|(count, _)| *count == 0).take(2).filter(|(count, _)| *count > 0);
-    let text = begun.map(|(count, unit)| format!("{count}{unit}")).collect::<Vec<_>>().join(" ");
-    if text.is_empty() { "0s".to_owned() } else { text }
+    let units = [(seconds / 86_400, "d"), (seconds / 3600 % 24, "h"), (seconds / 60 % 60, "m"), (seconds % 60, "s")];
+    let largest_two = units.into_iter().skip_while(|(count, _)| *count == 0).take(2);
+    let parts: Vec<_> =
+        largest_two.filter(|(count, _)| *count > 0).map(|(count, unit)| format!("{count}{unit}")).collect();
+    if parts.is_empty() { "0s".to_owned() } else { parts.join(" ") }
 }
 
-/// An instant, to the second.
-pub(crate) fn instant(time: WallTime) -> String {
+/// Formats a timestamp without its fraction of a second, such as `2026-01-01T00:00:00Z`.
+pub(crate) fn format_time(time: WallTime) -> String {
     let text = time.to_string();
-    text.split_once('.').map_or_else(|| text.clone(), |(seconds, _)| format!("{seconds}Z"))
+    match text.split_once('.') {
+        Some((whole_seconds, _fraction)) => format!("{whole_seconds}Z"),
+        None => text,
+    }
 }
 
-/// What there may be, or a dash.
-pub(crate) fn or_dash(text: Option<impl Display>) -> String {
-    text.map_or_else(|| "-".to_owned(), |text| text.to_string())
+/// Formats an optional value, with `-` for `None`.
+pub(crate) fn or_dash(value: Option<impl Display>) -> String {
+    value.map_or_else(|| "-".to_owned(), |value| value.to_string())
 }
 
-/// Cells below each other. What others wrote cannot steer a terminal from here: every cell is escaped.
+/// Rows of text in left-aligned columns.
+///
+/// Cells can hold text from other users, such as owners and labels. Control characters in every cell are escaped, so
+/// that such text cannot break the layout or send commands to the terminal.
 #[derive(Debug, Default)]
 pub(crate) struct Table {
     rows: Vec<Vec<String>>,
 }
 
 impl Table {
-    /// With these names above the columns.
-    pub(crate) fn new<const N: usize>(names: [&str; N]) -> Self {
-        Self::default().row(names)
+    /// Creates a table with a header row. `Table::default()` has none.
+    pub(crate) fn new<const N: usize>(headers: [&str; N]) -> Self {
+        Self::default().with_row(headers)
     }
 
-    /// The same table with one more row.
     #[must_use]
-    pub(crate) fn row<const N: usize>(mut self, cells: [impl Display; N]) -> Self {
+    pub(crate) fn with_row<const N: usize>(mut self, cells: [impl Display; N]) -> Self {
         self.push(cells);
         self
     }
@@ -46,14 +52,18 @@ impl Table {
     pub(crate) fn push<const N: usize>(&mut self, cells: [impl Display; N]) {
         self.rows.push(cells.into_iter().map(|cell| Escaped(&cell.to_string()).to_string()).collect());
     }
+
+    /// Returns the number of characters in the column's longest cell.
+    fn column_width(&self, column: usize) -> usize {
+        let cells = self.rows.iter().filter_map(|row| row.get(column));
+        cells.map(|cell| cell.chars().count()).max().unwrap_or_default()
+    }
 }
 
 impl Display for Table {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let columns = self.rows.iter().map(Vec::len).max().unwrap_or_default();
-        let width =
-            |column| self.rows.iter().filter_map(|row| row.get(column)).map(|cell: &String| cell.chars().count()).max();
-        let widths: Vec<_> = (0..columns).map(|column| width(column).unwrap_or_default()).collect();
+        let widths: Vec<_> = (0..columns).map(|column| self.column_width(column)).collect();
         for row in &self.rows {
             let mut line = String::new();
             for (cell, width) in row.iter().zip(&widths) {
@@ -65,15 +75,18 @@ impl Display for Table {
     }
 }
 
-/// Numbers as a line of so many bars at most: each is the greatest of its part.
-pub(crate) fn bars(numbers: &[u64], most: usize) -> String {
+/// Draws a series as at most `max_width` bars. A longer series is split into buckets, and a bar shows a bucket's peak.
+pub(crate) fn sparkline(values: &[u64], max_width: usize) -> String {
     const BARS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
-    let highest = numbers.iter().copied().max().unwrap_or_default().max(1);
-    let parts = numbers.chunks(numbers.len().div_ceil(most.max(1)).max(1));
-    let heights = parts.map(|part| part.iter().copied().max().unwrap_or_default());
-    // Rounded up, so that little is not nothing.
-    let bar = |height: u64| (height * 7).div_ceil(highest);
-    heights.filter_map(|height| BARS.get(usize::try_from(bar(height)).ok()?)).collect()
+    let highest = values.iter().copied().max().unwrap_or_default().max(1);
+    let bucket_size = values.len().div_ceil(max_width.max(1)).max(1);
+    let bar_of_bucket = |bucket: &[u64]| {
+        let peak = bucket.iter().copied().max().unwrap_or_default();
+        // Round up, so that a small value is drawn higher than zero.
+        let level = (peak * 7).div_ceil(highest);
+        BARS.get(usize::try_from(level).ok()?)
+    };
+    values.chunks(bucket_size).filter_map(bar_of_bucket).collect()
 }
 
 #[cfg(test)]
@@ -81,17 +94,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_duration_is_told_in_two_units() {
-        let told =
+    fn duration_is_formatted_in_at_most_two_units() {
+        let cases =
             [(0, "0s"), (999, "0s"), (61_000, "1m 1s"), (3_600_000, "1h"), (3_605_000, "1h"), (90_061_000, "1d 1h")];
-        for (ms, text) in told {
-            assert_eq!(age(ms), text, "{ms}");
+        for (ms, text) in cases {
+            assert_eq!(format_duration(ms), text, "{ms}");
         }
     }
 
     #[test]
-    fn no_text_of_others_breaks_a_table_or_steers_a_terminal() {
-        let table = Table::new(["OWNER", "N"]).row(["a\nb\u{1b}[2J\u{202e}", "1"]).row(["ä", "22"]);
+    fn table_escapes_control_characters_and_stays_aligned() {
+        let table = Table::new(["OWNER", "N"]).with_row(["a\nb\u{1b}[2J\u{202e}", "1"]).with_row(["ä", "22"]);
         assert_eq!(
             table.to_string(),
             "OWNER                  N\na\\nb\\u{1b}[2J\\u{202e}  1\nä                      22\n"
@@ -99,8 +112,8 @@ mod tests {
     }
 
     #[test]
-    fn bars_show_the_greatest_of_each_part_and_little_is_not_nothing() {
-        assert_eq!(bars(&[0, 1, 1000, 0, 500, 0], 3), "▂█▅");
-        assert_eq!((bars(&[], 10), bars(&[0, 0], 10)), (String::new(), "▁▁".to_owned()));
+    fn sparkline_shows_the_peak_of_each_bucket_and_rounds_up() {
+        assert_eq!(sparkline(&[0, 1, 1000, 0, 500, 0], 3), "▂█▅");
+        assert_eq!((sparkline(&[], 10), sparkline(&[0, 0], 10)), (String::new(), "▁▁".to_owned()));
     }
 }

@@ -1,21 +1,25 @@
-//! `ratify accept`.
+//! `ratify accept`: unblocks a job's client after the coordinator was restored from a backup.
+//!
+//! The backup may lack the latest commits, so each restored client is read-only until an operator has checked the
+//! contents of its sink and accepts it.
 
 use ratified_runtime::{ClientName, CoordinatorApi, protocol::AcceptRequest};
 
-use crate::{args::Consent, failure::Failure, output::Out};
+use crate::{args::ActionArgs, failure::Failure, output::Printer};
 
-pub(crate) async fn accept(
+pub(crate) async fn run(
     api: &CoordinatorApi,
-    out: &Out,
+    printer: Printer,
     client: &ClientName,
-    consent: &Consent,
+    action: &ActionArgs,
 ) -> Result<(), Failure> {
-    let mut request = AcceptRequest::new(consent.reason.clone());
-    request.actor = consent.actor();
-    let tried = api.dry_run().accept(client, &request).await?;
-    if consent.given(*out, &tried, tried.dry_run.as_deref(), client.as_str(), "ACCEPT")? {
-        let done = api.accept(client, &request).await?;
-        out.show(&done, |_| format!("{client} is accepted: start its job\n"))?;
+    let mut request = AcceptRequest::new(action.reason.clone());
+    request.actor = action.actor();
+    let dry_run_response = api.dry_run().accept(client, &request).await?;
+    let preview = dry_run_response.dry_run.as_deref();
+    if !action.confirm(printer, &dry_run_response, preview, client.as_str(), "ACCEPT")? {
+        return Ok(());
     }
-    Ok(())
+    let response = api.accept(client, &request).await?;
+    printer.print(&response, |_| format!("{client} is accepted: start its job\n"))
 }

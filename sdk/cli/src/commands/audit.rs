@@ -1,102 +1,124 @@
-//! `ratify audit`.
-
-use tokio::time::sleep;
+//! `ratify audit`: prints the audit log, which has a record for each operator action, such as `ratify resolve`.
 
 use ratified_runtime::{
     AuditStart, CoordinatorApi,
-    protocol::{AuditItem, By, Subject},
+    protocol::{AuditItem, By, Escaped, Subject},
 };
+use tokio::time::sleep;
 
 use crate::{
     failure::Failure,
-    listing::hidden,
-    output::Out,
-    polling::{PAUSE, call, patiently, tell_hidden},
-    text::{Table, instant, or_dash},
+    listing::hidden_rows_note,
+    output::Printer,
+    polling::{HiddenRowsWarning, POLL_INTERVAL, retry_until_response},
+    text::{Table, format_time, or_dash},
 };
 
-/// Where to begin.
-pub(crate) fn start(after: Option<String>) -> AuditStart {
-    after.map_or(AuditStart::Newest, AuditStart::After)
-}
-
-pub(crate) async fn audit(api: &CoordinatorApi, out: &Out, after: Option<String>, limit: u32) -> Result<(), Failure> {
-    let feed = api.audit(&start(after), Some(limit)).await?;
-    out.show(&feed, |feed| {
-        let hidden = hidden(feed.visible.as_deref());
-        match feed.items.as_slice() {
-            [] => format!("no operator actions\n{hidden}"),
-            items => format!("{}{hidden}", table(items)),
+/// Prints one page of the log as a table.
+pub(crate) async fn run(
+    api: &CoordinatorApi,
+    printer: Printer,
+    after: Option<String>,
+    limit: u32,
+) -> Result<(), Failure> {
+    let page = api.audit(&start_position(after), Some(limit)).await?;
+    printer.print(&page, |page| {
+        let note = hidden_rows_note(page.visible.as_deref());
+        match page.items.as_slice() {
+            [] => format!("no operator actions\n{note}"),
+            records => format!("{}{note}", table(records)),
         }
     })
 }
 
-fn table(items: &[AuditItem]) -> Table {
+/// Implements `--follow`: prints each record on its own line, and polls for new ones until the command is interrupted.
+pub(crate) async fn follow(
+    api: &CoordinatorApi,
+    printer: Printer,
+    after: Option<String>,
+    limit: u32,
+) -> Result<(), Failure> {
+    let mut position = start_position(after);
+    let mut hidden_rows_warning = HiddenRowsWarning::default();
+    loop {
+        let page = retry_until_response(async || api.audit(&position, Some(limit)).await).await?;
+        hidden_rows_warning.print_if_changed(page.visible);
+        if page.gap {
+            eprintln!("ratify: skipped audit records that the coordinator no longer retains");
+        }
+        for record in &page.items {
+            printer.print_line(record, format_line)?;
+        }
+        position = AuditStart::After(page.cursor);
+        // The audit log has no long polling, so pause when there is nothing new.
+        if page.items.is_empty() {
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+}
+
+/// Returns the position after the `--after` cursor, or the newest page if there is no cursor.
+fn start_position(after: Option<String>) -> AuditStart {
+    after.map_or(AuditStart::Newest, AuditStart::After)
+}
+
+fn table(records: &[AuditItem]) -> Table {
     let mut table = Table::new(["NUMBER", "TIME", "ACTION", "SUBJECT", "BEFORE", "AFTER", "OPERATOR", "REASON"]);
-    for item in items {
+    for record in records {
         table.push([
-            number(item),
-            instant(item.time),
-            item.act.to_string(),
-            subject(&item.subject),
-            item.before.to_string(),
-            item.after.to_string(),
-            who(&item.by),
-            or_dash(item.reason.as_ref()),
+            format_number(record),
+            format_time(record.time),
+            record.act.to_string(),
+            format_subject(&record.subject),
+            record.before.to_string(),
+            record.after.to_string(),
+            format_operator(&record.by),
+            or_dash(record.reason.as_ref()),
         ]);
     }
     table
 }
 
-/// The number of an act; where each partition counts for itself, as one goes on behind it.
-pub(crate) fn number(item: &AuditItem) -> String {
-    item.partition.map_or_else(|| item.number.to_string(), |partition| format!("{partition}:{}", item.number))
+/// Formats a record as one line. Control characters are escaped, because the name and the reason are user input.
+fn format_line(record: &AuditItem) -> String {
+    let AuditItem { before, after, .. } = record;
+    let number = format_number(record);
+    let subject = format_subject(&record.subject);
+    let operator = format_operator(&record.by);
+    let reason = or_dash(record.reason.as_ref());
+    let change = format!("{number}  {}  {} {subject}  {before} -> {after}", format_time(record.time), record.act);
+    Escaped(&format!("{change}  {operator}: {reason}")).to_string()
 }
 
-/// What an act was about.
-pub(crate) fn subject(subject: &Subject) -> String {
-    let txn_id = subject.txn_id.map(|id| id.to_string());
+/// Formats a record's number as `--after` accepts it. On a cluster that is `PARTITION:NUMBER`, because each partition
+/// numbers its own records.
+fn format_number(record: &AuditItem) -> String {
+    match record.partition {
+        Some(partition) => format!("{partition}:{}", record.number),
+        None => record.number.to_string(),
+    }
+}
+
+/// Formats the client, transaction, participant or store that the action changed.
+fn format_subject(subject: &Subject) -> String {
     let parts = [
         subject.client_name.as_ref().map(ToString::to_string),
-        txn_id,
+        subject.txn_id.map(|id| id.to_string()),
         subject.participant.as_ref().map(ToString::to_string),
         subject.store.as_ref().map(|store| format!("store {store}")),
     ];
     parts.into_iter().flatten().collect::<Vec<_>>().join(" ")
 }
 
-/// By whom: the credential first, which the coordinator vouches for.
-pub(crate) fn who(by: &By) -> String {
-    let names: Vec<_> = [&by.name, &by.actor].into_iter().flatten().map(String::as_str).collect();
+/// Formats the operator's names and address. The credential's name comes first, because the coordinator authenticated
+/// it. The name from `--actor` is unverified.
+fn format_operator(operator: &By) -> String {
+    let names: Vec<_> = [&operator.name, &operator.actor].into_iter().flatten().map(String::as_str).collect();
     let names = if names.is_empty() { "-".to_owned() } else { names.join(", ") };
-    by.address.as_ref().map_or_else(|| names.clone(), |address| format!("{names} ({address})"))
-}
-
-pub(crate) async fn follow(api: &CoordinatorApi, out: &Out, after: Option<String>, limit: u32) -> Result<(), Failure> {
-    let mut start = start(after);
-    let mut shown = None;
-    loop {
-        let feed = patiently(async || call(api.audit(&start, Some(limit))).await).await?;
-        tell_hidden(&mut shown, feed.visible);
-        if feed.gap {
-            eprintln!("ratify: skipped audit records that the coordinator no longer retains");
-        }
-        for act in &feed.items {
-            out.line(act, act_text)?;
-        }
-        start = AuditStart::After(feed.cursor);
-        if feed.items.is_empty() {
-            sleep(PAUSE).await;
-        }
+    match &operator.address {
+        Some(address) => format!("{names} ({address})"),
+        None => names,
     }
-}
-
-fn act_text(act: &AuditItem) -> String {
-    let AuditItem { before, after, .. } = act;
-    let (number, subject, who) = (number(act), subject(&act.subject), who(&act.by));
-    let line = format!("{number}  {}  {} {subject}  {before} -> {after}", instant(act.time), act.act);
-    let why = or_dash(act.reason.as_ref());
-    ratified_runtime::protocol::Escaped(&format!("{line}  {who}: {why}")).to_string()
 }
 
 #[cfg(test)]
@@ -106,21 +128,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_act_says_who_and_why() {
-        let mut item: AuditItem = serde_json::from_value(json!({
+    fn audit_row_shows_the_operator_and_the_reason() {
+        let mut record: AuditItem = serde_json::from_value(json!({
             "number": 3, "time": "2026-01-01T00:00:00.123Z", "act": "RESOLVE", "before": "PREPARED", "after": "ABORTED",
             "subject": {"clientName": "c", "txnId": "0190f2c4-7a61-7c3e-9d0a-0d0f6b1c2e3f"},
             "by": {"actor": "mk", "address": "10.0.0.7"}, "reason": "gone", "affected": 1,
         }))
         .unwrap();
         assert_eq!(
-            table(std::slice::from_ref(&item)).to_string(),
+            table(std::slice::from_ref(&record)).to_string(),
             "\
 NUMBER  TIME                  ACTION   SUBJECT                                 BEFORE    AFTER    OPERATOR       REASON
 3       2026-01-01T00:00:00Z  RESOLVE  c 0190f2c4-7a61-7c3e-9d0a-0d0f6b1c2e3f  PREPARED  ABORTED  mk (10.0.0.7)  gone
 "
         );
-        item.partition = Some(2);
-        assert_eq!(number(&item), "2:3", "as --after takes it");
+        record.partition = Some(2);
+        assert_eq!(format_number(&record), "2:3", "the format that --after accepts");
     }
 }

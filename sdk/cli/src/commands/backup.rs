@@ -1,11 +1,12 @@
-//! A backup of the whole store, and of the jobs' state.
+//! `ratify backup`: writes a backup of the coordinator's whole store, and optionally of the jobs' state.
 //!
-//! With `--state-dir` or `--state-store`, the command also copies one verified snapshot for each job. If a snapshot is in none of
-//! the directories, it fails and leaves the previous backup in place. Without either option, it warns and names the jobs that the
-//! backup cannot restore.
+//! The last commit of a stateful job refers to a state snapshot outside the coordinator. With `--state-dir` or
+//! `--state-store`, the command also copies one verified snapshot for each job. If a snapshot is in none of the
+//! directories, it fails and leaves the previous backup in place. Without either option, it warns and names the jobs
+//! that the backup cannot restore.
 //!
-//! Jobs delete superseded snapshots, so the command writes a hold into each store while it copies. If the command is killed, the
-//! hold expires within ten minutes.
+//! Jobs delete superseded snapshots. To prevent that while it copies, the command writes a marker, called a hold, into
+//! each state store. If the command is killed, the hold expires within ten minutes.
 
 use std::{fs, path::Path};
 
@@ -16,19 +17,30 @@ use ratified_runtime::{
 use serde_json::json;
 
 use crate::{
-    args::JobState,
+    args::JobStateArgs,
     failure::{Exit, Failure},
-    output::Out,
+    output::Printer,
 };
 
-pub(crate) async fn backup(api: &CoordinatorApi, out: &Out, file: &Path, state: &JobState) -> Result<(), Failure> {
-    let dirs: Vec<_> = state.state_dir.iter().chain(&state.state_store).collect();
-    if let Some(dir) = dirs.iter().find(|dir| !dir.is_dir()) {
+pub(crate) async fn run(
+    api: &CoordinatorApi,
+    printer: Printer,
+    file: &Path,
+    state: &JobStateArgs,
+) -> Result<(), Failure> {
+    let all_dirs: Vec<_> = state.state_dir.iter().chain(&state.state_store).collect();
+    if let Some(dir) = all_dirs.iter().find(|dir| !dir.is_dir()) {
         return Err(Failure::new(Exit::Usage, format!("{} is not a directory; check the path", dir.display())));
     }
-    let backup = state.state_dir.iter().fold(JobBackup::default(), JobBackup::state_dir);
-    let backup = state.state_store.iter().map(StateDirectory::new).fold(backup, JobBackup::state_store);
-    let report = backup.write(embedded(state)?.as_ref().unwrap_or(api), file).await?;
+    let mut backup = JobBackup::default();
+    for dir in &state.state_dir {
+        backup = backup.state_dir(dir);
+    }
+    for dir in &state.state_store {
+        backup = backup.state_store(StateDirectory::new(dir));
+    }
+    let embedded_api = embedded_coordinator_api(state)?;
+    let report = backup.write(embedded_api.as_ref().unwrap_or(api), file).await?;
     if !report.incomplete.is_empty() {
         eprintln!(
             "ratify: warning: this backup alone cannot restore {}, whose state is outside the coordinator; add \
@@ -36,35 +48,42 @@ pub(crate) async fn backup(api: &CoordinatorApi, out: &Out, file: &Path, state: 
             report.incomplete.join(", ")
         );
     }
-    let (taken, snapshots) = (report.coordinator, report.snapshots);
-    let (store, batch, records, bytes) =
-        (taken.header.store.to_string(), taken.header.batch, taken.records, taken.bytes);
+
+    let header = &report.coordinator.header;
+    let records = report.coordinator.records;
+    let bytes = report.coordinator.bytes;
+    let snapshots = report.snapshots;
     let result = json!({
-        "file": file, "store": store, "batch": batch, "records": records, "bytes": bytes,
+        "file": file, "store": header.store.to_string(), "batch": header.batch, "records": records, "bytes": bytes,
         "snapshots": snapshots, "incomplete": report.incomplete,
     });
-    out.show(&result, |_| {
+    printer.print(&result, |_| {
         let file = file.display();
-        let state = format!("{file}.state: {snapshots} snapshots, verified; keep this directory with the file\n");
+        let state_line = format!("{file}.state: {snapshots} snapshots, verified; keep this directory with the file\n");
         format!(
             "{file}: {records} records, {bytes} bytes, verified; restore with `ratifyd restore --from {file} \
              --data-dir DIR`\n{}",
-            if dirs.is_empty() { "" } else { &state }
+            if all_dirs.is_empty() { "" } else { &state_line }
         )
     })
 }
 
-/// The coordinator that a job runs in its state directory.
-fn embedded(state: &JobState) -> Result<Option<CoordinatorApi>, Failure> {
+/// Returns an API client for the coordinator that a job runs in its own process, with its store in a `--state-dir`.
+/// Returns `None` if no state directory has such a coordinator, so that the backup uses `--url`.
+fn embedded_coordinator_api(state: &JobStateArgs) -> Result<Option<CoordinatorApi>, Failure> {
     let Some(dir) = state.state_dir.iter().find(|dir| dir.join("coordinator").is_dir()) else { return Ok(None) };
-    let usage = |why: &str| Failure::new(Exit::Usage, format!("{} has its own coordinator, {why}", dir.display()));
+    let usage_error =
+        |detail: &str| Failure::new(Exit::Usage, format!("{} has its own coordinator, {detail}", dir.display()));
     if state.state_dir.len() > 1 {
-        return Err(usage("so back it up without other state directories"));
+        return Err(usage_error("so back it up without other state directories"));
     }
+    // A running job holds an exclusive lock on `lock`. Without that lock, the `url` file may be stale.
     let is_running = fs::File::open(dir.join("lock")).is_ok_and(|lock| lock.try_lock_shared().is_err());
-    let Some(url) = fs::read_to_string(dir.join("url")).ok().filter(|_| is_running) else {
-        return Err(usage("and its job is not running; copy the whole directory instead"));
+    let url = match fs::read_to_string(dir.join("url")) {
+        Ok(url) if is_running => url,
+        _ => return Err(usage_error("and its job is not running; copy the whole directory instead")),
     };
+    // Request batching is off, as for every other command.
     let options = ApiOptions::default().credential(Credential::token_file(dir.join("token"))).gather(false);
     Ok(Some(CoordinatorApi::with_options(url.trim(), options)?))
 }

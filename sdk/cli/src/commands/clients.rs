@@ -1,4 +1,7 @@
-//! `ratify clients`.
+//! `ratify clients`: lists clients with their counts of unfinished transactions and their last commit.
+//!
+//! A client is the stable name under which a job runs its transactions, like Kafka's `transactional.id`. Its owner is
+//! the process that opened it last. Each open raises the client's epoch, which fences earlier owners.
 
 use ratified_runtime::{
     ClientQuery, CoordinatorApi, TxnState,
@@ -7,45 +10,48 @@ use ratified_runtime::{
 
 use crate::{
     failure::Failure,
-    listing::{gather, more},
-    output::Out,
-    text::{Table, instant, or_dash},
+    listing::{fetch_pages, footer},
+    output::Printer,
+    text::{Table, format_time, or_dash},
 };
 
-/// `names`: a prefix, or a sink.
-pub(crate) async fn clients(
+/// Lists all clients, or those whose names start with `prefix`, or those of the subtasks of `sink`.
+pub(crate) async fn run(
     api: &CoordinatorApi,
-    out: &Out,
-    names: (Option<String>, Option<String>),
+    printer: Printer,
+    prefix: Option<String>,
+    sink: Option<String>,
     limit: u32,
 ) -> Result<(), Failure> {
-    let list = gather(limit, async |size, page_token| {
-        let (prefix, sink) = names.clone();
-        api.clients(&ClientQuery { prefix, sink, page_size: Some(size), page_token }).await
+    let list = fetch_pages(limit, async |page_size, page_token| {
+        let query = ClientQuery { prefix: prefix.clone(), sink: sink.clone(), page_size: Some(page_size), page_token };
+        api.clients(&query).await
     })
     .await?;
-    out.show(&list, |list: &List<ClientItem>| match list.items.as_slice() {
-        [] => format!("no clients\n{}", more(list)),
-        items => format!("{}{}", table(items), more(list)),
+    printer.print(&list, |list: &List<ClientItem>| match list.items.as_slice() {
+        [] => format!("no clients\n{}", footer(list)),
+        items => format!("{}{}", table(items), footer(list)),
     })
 }
 
-pub(super) fn table(items: &[ClientItem]) -> Table {
+pub(super) fn table(clients: &[ClientItem]) -> Table {
     let mut table =
         Table::new(["CLIENT", "EPOCH", "OPEN", "PREPARED", "ENDING", "LAST COMMIT", "CHECKPOINT", "OWNER", "POSITION"]);
-    for item in items {
-        let last = item.last_committed.as_ref();
-        let owner = if item.forgotten { "forgotten".to_owned() } else { or_dash(item.owner.as_ref()) };
+    for client in clients {
+        // These transactions are decided, but a participant has not acknowledged the decision.
+        let ending = client.count(TxnState::Committing) + client.count(TxnState::Aborting);
+        let last_commit = client.last_committed.as_ref();
+        let owner = if client.forgotten { "forgotten".to_owned() } else { or_dash(client.owner.as_ref()) };
         table.push([
-            item.client_name.to_string(),
-            item.epoch.to_string(),
-            item.count(TxnState::Open).to_string(),
-            item.count(TxnState::Prepared).to_string(),
-            (item.count(TxnState::Committing) + item.count(TxnState::Aborting)).to_string(),
-            or_dash(last.map(|last| instant(last.end_time))),
-            or_dash(last.and_then(|last| last.checkpoint_id)),
+            client.client_name.to_string(),
+            client.epoch.to_string(),
+            client.count(TxnState::Open).to_string(),
+            client.count(TxnState::Prepared).to_string(),
+            ending.to_string(),
+            or_dash(last_commit.map(|commit| format_time(commit.end_time))),
+            or_dash(last_commit.and_then(|commit| commit.checkpoint_id)),
             owner,
-            or_dash(last.and_then(|last| last.position.as_ref())),
+            or_dash(last_commit.and_then(|commit| commit.position.as_ref())),
         ]);
     }
     table

@@ -1,18 +1,19 @@
-//! `ratify config`.
+//! `ratify config`: shows the coordinator's effective configuration, and marks the keys that are not at their default.
 
 use ratified_runtime::{CoordinatorApi, protocol::ConfigAnswer};
 
-use crate::{failure::Failure, output::Out, text::Table};
+use crate::{failure::Failure, output::Printer, text::Table};
 
-pub(crate) async fn config(api: &CoordinatorApi, out: &Out) -> Result<(), Failure> {
-    out.show(&api.config().await?, keys)
+pub(crate) async fn run(api: &CoordinatorApi, printer: Printer) -> Result<(), Failure> {
+    let config = api.config().await?;
+    printer.print(&config, format_config)
 }
 
-fn keys(answer: &ConfigAnswer) -> String {
+fn format_config(config: &ConfigAnswer) -> String {
     let mut table = Table::new(["KEY", "VALUE", ""]);
-    for key in &answer.keys {
-        let changed = if key.is_default { "" } else { "set" };
-        table.push([key.name.clone(), key.value.to_string(), changed.to_owned()]);
+    for key in &config.keys {
+        let marker = if key.is_default { "" } else { "set" };
+        table.push([key.name.clone(), key.value.to_string(), marker.to_owned()]);
     }
     table.to_string()
 }

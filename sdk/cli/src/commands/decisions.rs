@@ -1,23 +1,25 @@
-//! `ratify decisions`.
+//! `ratify decisions`: lists the commits and aborts that a participant has not yet applied and acknowledged.
+//!
+//! The command filters the list of unfinished transactions. It does not poll for decisions as the participant does,
+//! because the coordinator would record that poll as a sign that the participant is alive.
 
 use std::time::Duration;
 
 use ratified_runtime::{CoordinatorApi, ParticipantName, protocol::StuckItem};
 
 use super::stuck;
-use crate::{failure::Failure, listing::more, output::Out};
+use crate::{failure::Failure, listing::footer, output::Printer};
 
-/// Looks at what is unfinished, and does not ask as the participant does: the coordinator would take it for alive.
-pub(crate) async fn decisions(
+pub(crate) async fn run(
     api: &CoordinatorApi,
-    out: &Out,
+    printer: Printer,
     participant: &ParticipantName,
     limit: u32,
 ) -> Result<(), Failure> {
-    let is_for_it = |item: &StuckItem| item.waits_for.participants.contains(participant);
-    let list = stuck::find(api, limit, Duration::ZERO, None, is_for_it).await?;
-    out.show(&list, |list| match list.items.as_slice() {
-        [] => format!("{participant} has nothing to apply\n{}", more(list)),
-        items => format!("{}{}", stuck::table(items), more(list)),
+    let waits_for_participant = |item: &StuckItem| item.waits_for.participants.contains(participant);
+    let list = stuck::fetch(api, limit, Duration::ZERO, None, waits_for_participant).await?;
+    printer.print(&list, |list| match list.items.as_slice() {
+        [] => format!("{participant} has nothing to apply\n{}", footer(list)),
+        items => format!("{}{}", stuck::table(items), footer(list)),
     })
 }

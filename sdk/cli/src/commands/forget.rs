@@ -1,21 +1,24 @@
-//! `ratify forget`.
+//! `ratify forget`: permanently deletes the retained outcomes and the last source position of a client, which is the
+//! name under which a job runs its transactions. The coordinator rejects this while the client has an unfinished
+//! transaction.
 
 use ratified_runtime::{ClientName, CoordinatorApi, protocol::ForgetRequest};
 
-use crate::{args::Consent, failure::Failure, output::Out};
+use crate::{args::ActionArgs, failure::Failure, output::Printer};
 
-pub(crate) async fn forget(
+pub(crate) async fn run(
     api: &CoordinatorApi,
-    out: &Out,
+    printer: Printer,
     client: &ClientName,
-    consent: &Consent,
+    action: &ActionArgs,
 ) -> Result<(), Failure> {
-    let mut request = ForgetRequest::new(consent.reason.clone());
-    request.actor = consent.actor();
-    let tried = api.dry_run().forget(client, &request).await?;
-    if consent.given(*out, &tried, tried.dry_run.as_deref(), client.as_str(), "FORGET")? {
-        let done = api.forget(client, &request).await?;
-        out.show(&done, |_| format!("{client} is forgotten\n"))?;
+    let mut request = ForgetRequest::new(action.reason.clone());
+    request.actor = action.actor();
+    let dry_run_response = api.dry_run().forget(client, &request).await?;
+    let preview = dry_run_response.dry_run.as_deref();
+    if !action.confirm(printer, &dry_run_response, preview, client.as_str(), "FORGET")? {
+        return Ok(());
     }
-    Ok(())
+    let response = api.forget(client, &request).await?;
+    printer.print(&response, |_| format!("{client} is forgotten\n"))
 }

@@ -1,4 +1,7 @@
-//! `ratify participants`.
+//! `ratify participants`: lists participants with their backlog and the time since their last poll.
+//!
+//! A participant stages data for a transaction. It polls the coordinator for the decision, applies it and acknowledges
+//! it. The transaction stays unfinished until that acknowledgement arrives.
 
 use ratified_runtime::{
     CoordinatorApi, ParticipantQuery,
@@ -7,38 +10,39 @@ use ratified_runtime::{
 
 use crate::{
     failure::Failure,
-    listing::{gather, more},
-    output::Out,
-    text::{Table, age, or_dash},
+    listing::{fetch_pages, footer},
+    output::Printer,
+    text::{Table, format_duration, or_dash},
 };
 
-pub(crate) async fn participants(
+pub(crate) async fn run(
     api: &CoordinatorApi,
-    out: &Out,
+    printer: Printer,
     prefix: Option<String>,
     limit: u32,
 ) -> Result<(), Failure> {
-    let list = gather(limit, async |size, page_token| {
-        api.participants(&ParticipantQuery { prefix: prefix.clone(), page_size: Some(size), page_token }).await
+    let list = fetch_pages(limit, async |page_size, page_token| {
+        api.participants(&ParticipantQuery { prefix: prefix.clone(), page_size: Some(page_size), page_token }).await
     })
     .await?;
-    out.show(&list, |list: &List<ParticipantItem>| match list.items.as_slice() {
-        [] => format!("no participants\n{}", more(list)),
-        items => format!("{}{}", table(items), more(list)),
+    printer.print(&list, |list: &List<ParticipantItem>| match list.items.as_slice() {
+        [] => format!("no participants\n{}", footer(list)),
+        items => format!("{}{}", table(items), footer(list)),
     })
 }
 
-fn table(items: &[ParticipantItem]) -> Table {
+fn table(participants: &[ParticipantItem]) -> Table {
     let mut table = Table::new(["PARTICIPANT", "", "TRANSACTIONS", "PENDING ACKS", "OLDEST", "LAST POLL", "REASON"]);
-    for item in items {
+    for participant in participants {
+        let status = if participant.retired { "retired" } else { "active" };
         table.push([
-            item.name.to_string(),
-            if item.retired { "retired" } else { "active" }.to_owned(),
-            item.transactions.to_string(),
-            item.pending_acks.to_string(),
-            or_dash(item.oldest_pending_ms.map(age)),
-            or_dash(item.last_poll_ms.map(|ms| format!("{} ago", age(ms)))),
-            or_dash(item.reason.as_ref()),
+            participant.name.to_string(),
+            status.to_owned(),
+            participant.transactions.to_string(),
+            participant.pending_acks.to_string(),
+            or_dash(participant.oldest_pending_ms.map(format_duration)),
+            or_dash(participant.last_poll_ms.map(|ms| format!("{} ago", format_duration(ms)))),
+            or_dash(participant.reason.as_ref()),
         ]);
     }
     table

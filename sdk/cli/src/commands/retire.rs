@@ -1,21 +1,25 @@
-//! `ratify retire`.
+//! `ratify retire`: makes the coordinator stop waiting for a participant that is gone for good.
+//!
+//! A decided transaction stays unfinished until each of its participants has applied and acknowledged the decision.
+//! Retiring a participant lets such transactions finish, but the data that it staged is never published.
 
 use ratified_runtime::{CoordinatorApi, ParticipantName, protocol::RetireRequest};
 
-use crate::{args::Consent, failure::Failure, output::Out};
+use crate::{args::ActionArgs, failure::Failure, output::Printer};
 
-pub(crate) async fn retire(
+pub(crate) async fn run(
     api: &CoordinatorApi,
-    out: &Out,
+    printer: Printer,
     participant: &ParticipantName,
-    consent: &Consent,
+    action: &ActionArgs,
 ) -> Result<(), Failure> {
-    let mut request = RetireRequest::new(consent.reason.clone());
-    request.actor = consent.actor();
-    let tried = api.dry_run().retire(participant, &request).await?;
-    if consent.given(*out, &tried, tried.dry_run.as_deref(), participant.as_str(), "RETIRE")? {
-        let done = api.retire(participant, &request).await?;
-        out.show(&done, |_| format!("{participant} is retired; `ratify reinstate {participant}` reactivates it\n"))?;
+    let mut request = RetireRequest::new(action.reason.clone());
+    request.actor = action.actor();
+    let dry_run_response = api.dry_run().retire(participant, &request).await?;
+    let preview = dry_run_response.dry_run.as_deref();
+    if !action.confirm(printer, &dry_run_response, preview, participant.as_str(), "RETIRE")? {
+        return Ok(());
     }
-    Ok(())
+    let response = api.retire(participant, &request).await?;
+    printer.print(&response, |_| format!("{participant} is retired; `ratify reinstate {participant}` reactivates it\n"))
 }

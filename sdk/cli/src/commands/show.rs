@@ -1,118 +1,142 @@
-//! `ratify show`.
+//! `ratify show`: prints the details of one transaction, or of one client, which is the name under which a job runs its
+//! transactions. A client is shown with its unfinished transactions and its retained outcomes.
 
 use std::fmt::Write as _;
-
-use serde::Serialize;
 
 use ratified_runtime::{
     ClientName, ClientQuery, CoordinatorApi, TxnId, TxnQuery,
     protocol::{CheckBackState, ClientItem, List, PreserverAnswer, Txn},
 };
+use serde::Serialize;
 
 use super::{clients, stuck, txns};
 use crate::{
     failure::Failure,
-    output::Out,
-    text::{Table, age, instant, or_dash},
+    output::Printer,
+    text::{Table, format_duration, format_time, or_dash},
 };
 
-/// Most unfinished transactions that are shown with their client.
-const MAX_SHOWN: u32 = 100;
+/// The most unfinished transactions that are shown with their client.
+const MAX_UNFINISHED_SHOWN: u32 = 100;
 
-pub(crate) async fn show(
+pub(crate) async fn run(
     api: &CoordinatorApi,
-    out: &Out,
+    printer: Printer,
     client: &ClientName,
-    txn: Option<TxnId>,
+    txn_id: Option<TxnId>,
 ) -> Result<(), Failure> {
-    let Some(id) = txn else { return show_client(api, out, client).await };
-    let txn = api.get(client, id, None).await?;
-    let waiting = if txn.state.is_terminal() || out.is_json() { None } else { stuck::one(api, client, id).await? };
-    out.show(&txn, |txn| {
-        let mut text = fields(txn).to_string();
-        if let Some(item) = waiting {
-            let _ = write!(text, "\n{}", stuck::choices(&[item]));
+    match txn_id {
+        Some(txn_id) => show_txn(api, printer, client, txn_id).await,
+        None => show_client(api, printer, client).await,
+    }
+}
+
+async fn show_txn(api: &CoordinatorApi, printer: Printer, client: &ClientName, txn_id: TxnId) -> Result<(), Failure> {
+    let txn = api.get(client, txn_id, None).await?;
+    // The text output of an unfinished transaction ends with the next steps that `ratify stuck` suggests.
+    let needs_next_steps = !txn.state.is_terminal() && !printer.is_json();
+    let stuck_item = if needs_next_steps { stuck::fetch_one(api, client, txn_id).await? } else { None };
+    printer.print(&txn, |txn| {
+        let mut text = txn_details(txn).to_string();
+        if let Some(item) = stuck_item {
+            // Writing to a string cannot fail.
+            let _ = write!(text, "\n{}", stuck::format_next_steps(&[item]));
         }
         text
     })
 }
 
-/// A transaction, a member a line. What does not apply is left out.
-fn fields(txn: &Txn) -> Table {
-    let mut table = Table::default().row(["client", txn.client_name.as_str()]);
-    let mut line = |name: &str, value: Option<String>| {
+/// Returns a table with one row for each field that the transaction has.
+fn txn_details(txn: &Txn) -> Table {
+    let mut table = Table::default().with_row(["client", txn.client_name.as_str()]);
+    let mut add_row = |name: &str, value: Option<String>| {
         if let Some(value) = value {
             table.push([name, &value]);
         }
     };
-    line("transaction", Some(txn.txn_id.to_string()));
-    line("state", Some(txn.state.to_string()));
-    line("decided by", txn.end_reason.as_ref().map(ToString::to_string));
-    line("epoch", txn.epoch.map(|epoch| epoch.to_string()));
-    line("checkpoint", txn.checkpoint_id.map(|id| id.to_string()));
-    line("began", txn.begin_time.map(instant));
-    line("prepared", txn.prepare_time.map(instant));
-    line("ended", txn.end_time.map(instant));
-    line("times out in", txn.deadline_in_ms.map(age));
-    line("checked by", txn.check_back.as_ref().map(|asked| asked_for(asked)));
-    let applied = |acked| if acked { "acknowledged" } else { "pending" };
+    add_row("transaction", Some(txn.txn_id.to_string()));
+    add_row("state", Some(txn.state.to_string()));
+    add_row("decided by", txn.end_reason.as_ref().map(ToString::to_string));
+    add_row("epoch", txn.epoch.map(|epoch| epoch.to_string()));
+    add_row("checkpoint", txn.checkpoint_id.map(|id| id.to_string()));
+    add_row("began", txn.begin_time.map(format_time));
+    add_row("prepared", txn.prepare_time.map(format_time));
+    add_row("ended", txn.end_time.map(format_time));
+    add_row("times out in", txn.deadline_in_ms.map(format_duration));
+    add_row("checked by", txn.check_back.as_ref().map(|check_back| format_check_back(check_back)));
+    let is_decided = txn.state.outcome().is_some();
     for participant in txn.participants.iter().flatten() {
-        let standing = if txn.state.outcome().is_some() { applied(participant.acked) } else { "registered" };
-        line("participant", Some(format!("{} {standing}", participant.name)));
+        let status = if !is_decided {
+            "registered"
+        } else if participant.acked {
+            "acknowledged"
+        } else {
+            "pending"
+        };
+        add_row("participant", Some(format!("{} {status}", participant.name)));
     }
     for (key, value) in txn.labels.iter().flat_map(|labels| labels.as_map()) {
-        line("label", Some(format!("{key}={value}")));
+        add_row("label", Some(format!("{key}={value}")));
     }
-    line("payload", txn.payload.as_ref().map(|payload| format!("{} bytes", payload.len())));
+    add_row("payload", txn.payload.as_ref().map(|payload| format!("{} bytes", payload.len())));
     table
 }
 
-/// Who is asked for the outcome, and how that went so far.
-fn asked_for(asked: &CheckBackState) -> String {
-    let of = asked.max_checks.map_or_else(String::new, |most| format!(" of {most}"));
-    format!("{} every {}, {}{of} results UNKNOWN", asked.group, age(asked.every_ms), asked.unknown_answers)
+/// Formats a check-back: the coordinator periodically requests the outcome of a prepared transaction from a group of
+/// producers. The text has the group, the interval, and the number of checks that returned UNKNOWN.
+fn format_check_back(check_back: &CheckBackState) -> String {
+    let interval = format_duration(check_back.every_ms);
+    let of_limit = check_back.max_checks.map_or_else(String::new, |limit| format!(" of {limit}"));
+    format!("{} every {}, {}{of_limit} results UNKNOWN", check_back.group, interval, check_back.unknown_answers)
 }
 
-/// All about a client.
+/// The result of `ratify show CLIENT`. The field names are part of the JSON output.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 struct ClientView {
+    /// The client's row in `ratify clients`, or `None` if that listing does not have it.
     client: Option<ClientItem>,
     unfinished: List<Txn>,
+    /// The outcomes that the coordinator retains for the client's finished transactions.
     preserver: PreserverAnswer,
 }
 
-async fn show_client(api: &CoordinatorApi, out: &Out, name: &ClientName) -> Result<(), Failure> {
-    // It refuses a client that is not known.
+async fn show_client(api: &CoordinatorApi, printer: Printer, name: &ClientName) -> Result<(), Failure> {
+    // This request goes first, because it fails for an unknown client.
     let preserver = api.preserver(name).await?;
-    let first = ClientQuery { prefix: Some(name.to_string()), page_size: Some(1), ..ClientQuery::default() };
-    // A name comes before all that it begins.
-    let client = api.clients(&first).await?.items.into_iter().find(|item| item.client_name == *name);
-    let unfinished = TxnQuery { client: Some(name.clone()), page_size: Some(MAX_SHOWN), ..TxnQuery::default() };
-    let view = ClientView { client, unfinished: api.txns(&unfinished).await?, preserver };
-    out.show(&view, client_text)
+
+    // Clients are listed by name, and a name sorts before every longer name that starts with it. So one item is enough.
+    let client_query = ClientQuery { prefix: Some(name.to_string()), page_size: Some(1), ..ClientQuery::default() };
+    let page = api.clients(&client_query).await?;
+    let client = page.items.into_iter().find(|item| item.client_name == *name);
+
+    let txn_query =
+        TxnQuery { client: Some(name.clone()), page_size: Some(MAX_UNFINISHED_SHOWN), ..TxnQuery::default() };
+    let unfinished = api.txns(&txn_query).await?;
+
+    printer.print(&ClientView { client, unfinished, preserver }, format_client)
 }
 
-fn client_text(view: &ClientView) -> String {
+fn format_client(view: &ClientView) -> String {
     let mut text = clients::table(view.client.as_slice()).to_string();
-    // Writing to a string does not fail.
+    // Writing to a string cannot fail.
     let _ = match view.unfinished.items.as_slice() {
         [] => writeln!(text, "\nno unfinished transactions"),
         items => write!(text, "\nunfinished:\n{}", txns::table(items)),
     };
-    let mut kept = Table::new(["TRANSACTION", "OUTCOME", "DECIDED BY", "CHECKPOINT", "ENDED"]);
+    let mut outcome_table = Table::new(["TRANSACTION", "OUTCOME", "DECIDED BY", "CHECKPOINT", "ENDED"]);
     for outcome in &view.preserver.outcomes {
-        kept.push([
+        outcome_table.push([
             outcome.txn_id.to_string(),
             outcome.outcome.to_string(),
             outcome.end_reason.to_string(),
             or_dash(outcome.checkpoint_id),
-            or_dash(outcome.end_time.map(instant)),
+            or_dash(outcome.end_time.map(format_time)),
         ]);
     }
     let _ = match view.preserver.outcomes.as_slice() {
         [] => writeln!(text, "\nno retained outcomes"),
-        _ => write!(text, "\nretained outcomes, newest first:\n{kept}"),
+        _ => write!(text, "\nretained outcomes, newest first:\n{outcome_table}"),
     };
     text
 }
@@ -124,20 +148,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_is_asked_and_how_that_went_is_told() {
+    fn check_back_shows_its_group_interval_and_unknown_results() {
         let state = json!({"group": "payments", "afterMs": 1, "everyMs": 30_000, "maxChecks": 5, "unknownAnswers": 2});
-        assert_eq!(asked_for(&serde_json::from_value(state).unwrap()), "payments every 30s, 2 of 5 results UNKNOWN");
+        assert_eq!(
+            format_check_back(&serde_json::from_value(state).unwrap()),
+            "payments every 30s, 2 of 5 results UNKNOWN"
+        );
     }
 
     #[test]
-    fn a_transaction_is_told_by_what_is_known_of_it() {
+    fn transaction_details_omit_absent_fields() {
         let txn = serde_json::from_value(json!({
             "clientName": "orders.0", "txnId": "0190f2c4-7a61-7c3e-9d0a-0d0f6b1c2e3f", "state": "COMMITTING",
             "epoch": 7, "checkpointId": 42, "beginTime": "2026-01-01T00:00:00.123Z", "endReason": "OPERATOR",
             "participants": [{"name": "a", "acked": true}, {"name": "b", "acked": false}], "labels": {"job": "x\ny"},
         }));
         assert_eq!(
-            fields(&txn.unwrap()).to_string(),
+            txn_details(&txn.unwrap()).to_string(),
             "\
 client       orders.0
 transaction  0190f2c4-7a61-7c3e-9d0a-0d0f6b1c2e3f

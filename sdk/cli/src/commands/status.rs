@@ -1,4 +1,5 @@
-//! `ratify status`.
+//! `ratify status`: shows the coordinator's readiness, warnings and transaction counts, with sparklines of the last
+//! hour. It exits with 1 if the coordinator is not ready.
 
 use std::fmt::Write as _;
 
@@ -9,55 +10,68 @@ use ratified_runtime::{
 
 use crate::{
     failure::{Exit, Failure},
-    output::Out,
-    text::{Table, age, bars},
+    output::Printer,
+    text::{Table, format_duration, sparkline},
 };
 
-/// Columns of a line of bars.
-const BARS: usize = 60;
+/// The most characters in a sparkline.
+const SPARKLINE_WIDTH: usize = 60;
 
-pub(crate) async fn status(api: &CoordinatorApi, out: &Out, url: &str) -> Result<(), Failure> {
-    let answer = api.overview().await?;
-    out.show(&answer, |answer| overview(answer, url))?;
-    if answer.ready { Ok(()) } else { Err(Failure::silent(Exit::Failed)) }
+pub(crate) async fn run(api: &CoordinatorApi, printer: Printer, url: &str) -> Result<(), Failure> {
+    let overview = api.overview().await?;
+    printer.print(&overview, |overview| format_overview(overview, url))?;
+    if overview.ready { Ok(()) } else { Err(Failure::silent(Exit::Failed)) }
 }
 
-/// What there is, how old the oldest is, and how it was in the last hour.
-pub(crate) fn overview(answer: &OverviewAnswer, url: &str) -> String {
-    let ready = if answer.ready { "ready" } else { "NOT READY" };
-    let mut text =
-        format!("{url}: {ready}, version {}, up for {}\n", Escaped(&answer.version), age(answer.serving_for_ms));
-    for warning in &answer.warnings {
-        // Writing to a string does not fail.
+pub(super) fn format_overview(overview: &OverviewAnswer, url: &str) -> String {
+    let readiness = if overview.ready { "ready" } else { "NOT READY" };
+    let uptime = format_duration(overview.serving_for_ms);
+    let mut text = format!("{url}: {readiness}, version {}, up for {}\n", Escaped(&overview.version), uptime);
+    // Writing to a string cannot fail.
+    for warning in &overview.warnings {
         let _ = writeln!(text, "warning: {}", Escaped(warning));
     }
-    let count = |state: TxnState| answer.totals.transactions.get(&state.into()).copied().unwrap_or_default();
-    let hour = |number: fn(&Point) -> u64| answer.points.iter().map(number).collect::<Vec<_>>();
-    let happened = |number| hour(number).iter().sum::<u64>();
-    let since = |count: u64, ms| if count == 0 { "-".to_owned() } else { age(ms) };
-    let (open, prepared) = (count(TxnState::Open), count(TxnState::Prepared));
-    let ending = count(TxnState::Committing) + count(TxnState::Aborting);
-    let mut table = Table::new(["", "NOW", "OLDEST", "LAST HOUR"]);
-    let mut line = |name: &str, now: u64, oldest: String, points: Vec<u64>| {
-        table.push([name.to_owned(), now.to_string(), oldest, bars(&points, BARS)]);
-    };
-    line("open", open, since(open, answer.oldest.open_ms), hour(|point| point.open));
-    line("prepared", prepared, since(prepared, answer.oldest.prepared_ms), hour(|point| point.prepared));
-    line("decided, not applied", ending, since(ending, answer.oldest.ending_ms), hour(|point| point.ending));
-    let _ = writeln!(text, "\n{table}");
-    let mut table = Table::new(["", "LAST HOUR", ""]);
-    table.push([
-        "committed".to_owned(),
-        happened(|point| point.committed).to_string(),
-        bars(&hour(|point| point.committed), BARS),
-    ]);
-    table.push([
-        "aborted".to_owned(),
-        happened(|point| point.aborted).to_string(),
-        bars(&hour(|point| point.aborted), BARS),
-    ]);
-    let _ = write!(text, "{table}\n{} clients, {} forgotten\n", answer.totals.clients, answer.totals.tombstones);
+    let unfinished = unfinished_table(overview);
+    let _ = writeln!(text, "\n{unfinished}");
+    let outcomes = outcome_table(overview);
+    let totals = &overview.totals;
+    // A tombstone is the record that remains of a client after `ratify forget`.
+    let _ = write!(text, "{outcomes}\n{} clients, {} forgotten\n", totals.clients, totals.tombstones);
     text
+}
+
+/// Returns a row for each phase of unfinished transactions: their number, the age of the oldest, and the last hour.
+fn unfinished_table(overview: &OverviewAnswer) -> Table {
+    let mut table = Table::new(["", "NOW", "OLDEST", "LAST HOUR"]);
+    let mut add_row = |name: &str, count: u64, oldest_ms: u64, metric: fn(&Point) -> u64| {
+        let oldest = if count == 0 { "-".to_owned() } else { format_duration(oldest_ms) };
+        let history = sparkline(&last_hour(overview, metric), SPARKLINE_WIDTH);
+        table.push([name.to_owned(), count.to_string(), oldest, history]);
+    };
+    let count_in = |state: TxnState| overview.totals.transactions.get(&state.into()).copied().unwrap_or_default();
+    let ending = count_in(TxnState::Committing) + count_in(TxnState::Aborting);
+    add_row("open", count_in(TxnState::Open), overview.oldest.open_ms, |point| point.open);
+    add_row("prepared", count_in(TxnState::Prepared), overview.oldest.prepared_ms, |point| point.prepared);
+    add_row("decided, not applied", ending, overview.oldest.ending_ms, |point| point.ending);
+    table
+}
+
+/// Returns the commits and the aborts of the last hour, each as a total and a sparkline.
+fn outcome_table(overview: &OverviewAnswer) -> Table {
+    let mut table = Table::new(["", "LAST HOUR", ""]);
+    let mut add_row = |name: &str, metric: fn(&Point) -> u64| {
+        let counts = last_hour(overview, metric);
+        let total: u64 = counts.iter().sum();
+        table.push([name.to_owned(), total.to_string(), sparkline(&counts, SPARKLINE_WIDTH)]);
+    };
+    add_row("committed", |point| point.committed);
+    add_row("aborted", |point| point.aborted);
+    table
+}
+
+/// Returns one metric's value for each sampling interval of the last hour.
+fn last_hour(overview: &OverviewAnswer, metric: fn(&Point) -> u64) -> Vec<u64> {
+    overview.points.iter().map(metric).collect()
 }
 
 #[cfg(test)]
@@ -67,9 +81,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_overview_fits_on_a_screen() {
-        let answer = serde_json::from_value(json!({
-            "ready": true, "warnings": ["the disk\nis full"], "version": "0.1.0", "servingForMs": 3_723_000, "pointMs": 10_000,
+    fn overview_shows_warnings_counts_and_the_last_hour() {
+        let overview = serde_json::from_value(json!({
+            "ready": true, "warnings": ["the disk\nis full"], "version": "0.1.0",
+            "servingForMs": 3_723_000, "pointMs": 10_000,
             "totals": {"clients": 12, "tombstones": 3, "transactions": {"OPEN": 4, "PREPARED": 1}},
             "oldest": {"openMs": 12_000, "preparedMs": 603_000},
             "points": [
@@ -78,7 +93,7 @@ mod tests {
             ],
         }));
         assert_eq!(
-            overview(&answer.unwrap(), "http://127.0.0.1:7117"),
+            format_overview(&overview.unwrap(), "http://127.0.0.1:7117"),
             "\
 http://127.0.0.1:7117: ready, version 0.1.0, up for 1h 2m
 warning: the disk\\nis full

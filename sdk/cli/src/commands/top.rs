@@ -1,4 +1,4 @@
-//! `ratify top`.
+//! `ratify top`: redraws the output of `ratify status` and the oldest stuck transactions, until it is interrupted.
 
 use std::{
     io::{self, IsTerminal},
@@ -11,39 +11,45 @@ use tokio::time::sleep;
 use super::{status, stuck};
 use crate::{
     failure::{Exit, Failure},
-    listing::{hidden, more},
-    output::Out,
-    polling::{call, patiently},
+    listing::{footer, hidden_rows_note},
+    output::Printer,
+    polling::retry_until_response,
 };
 
-/// How much of what is stuck fits below the overview.
-const MAX_STUCK: u32 = 10;
-
-/// What has been unfinished for less is no news.
+/// The number of stuck transactions that fit on a screen below the status.
+const MAX_STUCK_SHOWN: u32 = 10;
+/// A transaction that has been unfinished for less than this is normal, and is not listed.
 const STUCK_AFTER: Duration = Duration::from_secs(60);
 
-pub(crate) async fn top(api: &CoordinatorApi, out: &Out, url: &str, every: Duration) -> Result<(), Failure> {
-    if out.is_json() || !io::stdout().is_terminal() {
+pub(crate) async fn run(
+    api: &CoordinatorApi,
+    printer: Printer,
+    url: &str,
+    refresh_interval: Duration,
+) -> Result<(), Failure> {
+    if printer.is_json() || !io::stdout().is_terminal() {
         return Err(Failure::new(
             Exit::Usage,
             "top requires a terminal and table output; use `ratify status` and `ratify stuck` in scripts",
         ));
     }
     loop {
-        let overview = patiently(async || call(api.overview()).await).await?;
-        // The list needs every partition. Waiting for it during an outage would hide the status.
-        let below = if overview.ready { stuck_text(api).await? } else { String::new() };
-        // Home, and nothing of what was there.
-        out.print(&format!("\u{1b}[H\u{1b}[2J{}\n{below}", status::overview(&overview, url)))?;
-        sleep(every).await;
+        let overview = retry_until_response(async || api.overview().await).await?;
+        // The stuck list needs every partition of a cluster. Waiting for it during an outage would hide the status.
+        let stuck_text = if overview.ready { fetch_stuck_text(api).await? } else { String::new() };
+        // The two escape sequences move the cursor to the top left and clear the screen.
+        printer.print_raw(&format!("\u{1b}[H\u{1b}[2J{}\n{stuck_text}", status::format_overview(&overview, url)))?;
+        sleep(refresh_interval).await;
     }
 }
 
-async fn stuck_text(api: &CoordinatorApi) -> Result<String, Failure> {
-    match stuck::find(api, MAX_STUCK, STUCK_AFTER, None, |_| true).await {
-        Ok(stuck) if stuck.items.is_empty() => Ok(format!("no transactions stuck for 1m or longer\n{}", more(&stuck))),
-        Ok(stuck) => Ok(format!("{}{}", stuck::table(&stuck.items), hidden(stuck.visible.as_deref()))),
-        Err(failure) if failure.exit() == Exit::Unanswered => Ok(format!("{}\n", failure.message())),
+/// Returns the lower part of the screen. If the coordinator does not respond, that is the error message, and the next
+/// refresh tries again.
+async fn fetch_stuck_text(api: &CoordinatorApi) -> Result<String, Failure> {
+    match stuck::fetch(api, MAX_STUCK_SHOWN, STUCK_AFTER, None, |_| true).await {
+        Ok(list) if list.items.is_empty() => Ok(format!("no transactions stuck for 1m or longer\n{}", footer(&list))),
+        Ok(list) => Ok(format!("{}{}", stuck::table(&list.items), hidden_rows_note(list.visible.as_deref()))),
+        Err(failure) if failure.exit() == Exit::NoResponse => Ok(format!("{}\n", failure.message())),
         Err(failure) => Err(failure),
     }
 }

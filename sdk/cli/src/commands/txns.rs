@@ -1,4 +1,5 @@
-//! `ratify txns`.
+//! `ratify txns`: lists unfinished transactions. With `--state committed` or `--state aborted`, it lists the finished
+//! transactions whose outcomes the coordinator still retains.
 
 use ratified_runtime::{
     CoordinatorApi, TxnQuery,
@@ -6,42 +7,42 @@ use ratified_runtime::{
 };
 
 use crate::{
-    args::Txns,
+    args::TxnsArgs,
     failure::Failure,
-    listing::{gather, more},
-    output::Out,
-    text::{Table, instant, or_dash},
+    listing::{fetch_pages, footer},
+    output::Printer,
+    text::{Table, format_time, or_dash},
 };
 
-pub(crate) async fn txns(api: &CoordinatorApi, out: &Out, which: Txns) -> Result<(), Failure> {
-    let list = gather(which.limit, async |size, page_token| {
+pub(crate) async fn run(api: &CoordinatorApi, printer: Printer, args: &TxnsArgs) -> Result<(), Failure> {
+    let list = fetch_pages(args.limit, async |page_size, page_token| {
         let query = TxnQuery {
-            state: which.state,
-            client: which.client.clone(),
-            client_prefix: which.prefix.clone(),
-            older_than: which.older_than,
-            page_size: Some(size),
+            state: args.state,
+            client: args.client.clone(),
+            client_prefix: args.prefix.clone(),
+            older_than: args.older_than,
+            page_size: Some(page_size),
             page_token,
         };
         api.txns(&query).await
     })
     .await?;
-    out.show(&list, |list: &List<Txn>| match list.items.as_slice() {
-        [] => format!("no transactions\n{}", more(list)),
-        items => format!("{}{}", table(items), more(list)),
+    printer.print(&list, |list: &List<Txn>| match list.items.as_slice() {
+        [] => format!("no transactions\n{}", footer(list)),
+        items => format!("{}{}", table(items), footer(list)),
     })
 }
 
-pub(super) fn table(items: &[Txn]) -> Table {
+pub(super) fn table(txns: &[Txn]) -> Table {
     let mut table = Table::new(["CLIENT", "TRANSACTION", "STATE", "CHECKPOINT", "BEGAN", "ENDED", "DECIDED BY"]);
-    for txn in items {
+    for txn in txns {
         table.push([
             txn.client_name.to_string(),
             txn.txn_id.to_string(),
             txn.state.to_string(),
             or_dash(txn.checkpoint_id),
-            or_dash(txn.begin_time.map(instant)),
-            or_dash(txn.end_time.map(instant)),
+            or_dash(txn.begin_time.map(format_time)),
+            or_dash(txn.end_time.map(format_time)),
             or_dash(txn.end_reason.as_ref()),
         ]);
     }

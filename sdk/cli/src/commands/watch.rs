@@ -1,4 +1,4 @@
-//! `ratify watch`.
+//! `ratify watch`: prints each state change of a transaction as it happens, until the command is interrupted.
 
 use std::time::Duration;
 
@@ -6,33 +6,33 @@ use ratified_runtime::{CoordinatorApi, EventQuery, protocol::EventItem};
 
 use crate::{
     failure::Failure,
-    output::Out,
-    polling::{call, patiently, tell_hidden},
-    text::instant,
+    output::Printer,
+    polling::{HiddenRowsWarning, retry_until_response},
+    text::format_time,
 };
 
-/// How long the coordinator is asked to wait for something new.
-const WAIT: Duration = Duration::from_secs(20);
+/// How long the coordinator holds a poll open while it has no new event.
+const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(20);
 
-pub(crate) async fn events(api: &CoordinatorApi, out: &Out, client_prefix: Option<String>) -> Result<(), Failure> {
-    let mut query = EventQuery { client_prefix, wait: Some(WAIT), ..EventQuery::default() };
-    let mut shown = None;
+pub(crate) async fn run(api: &CoordinatorApi, printer: Printer, client_prefix: Option<String>) -> Result<(), Failure> {
+    let mut query = EventQuery { client_prefix, wait: Some(LONG_POLL_TIMEOUT), ..EventQuery::default() };
+    let mut hidden_rows_warning = HiddenRowsWarning::default();
     loop {
-        let feed = patiently(async || call(api.events(&query)).await).await?;
-        tell_hidden(&mut shown, feed.visible);
-        if feed.gap {
+        let page = retry_until_response(async || api.events(&query).await).await?;
+        hidden_rows_warning.print_if_changed(page.visible);
+        if page.gap {
             eprintln!("ratify: skipped events that the coordinator no longer retains");
         }
-        for event in &feed.items {
-            out.line(event, event_text)?;
+        for event in &page.items {
+            printer.print_line(event, format_event)?;
         }
-        query.after = Some(feed.cursor);
+        query.after = Some(page.cursor);
     }
 }
 
-fn event_text(event: &EventItem) -> String {
-    let EventItem { client_name, txn_id, to, .. } = event;
-    let from = event.from.as_ref().map_or_else(String::new, |from| format!("{from} -> "));
-    let by = event.end_reason.as_ref().map_or_else(String::new, |reason| format!(" ({reason})"));
-    format!("{}  {client_name} {txn_id}  {from}{to}{by}", instant(event.time))
+fn format_event(event: &EventItem) -> String {
+    let EventItem { client_name, txn_id, to: new_state, .. } = event;
+    let old_state = event.from.as_ref().map_or_else(String::new, |state| format!("{state} -> "));
+    let end_reason = event.end_reason.as_ref().map_or_else(String::new, |reason| format!(" ({reason})"));
+    format!("{}  {client_name} {txn_id}  {old_state}{new_state}{end_reason}", format_time(event.time))
 }
