@@ -1,4 +1,4 @@
-//! File operations whose errors name the path.
+//! The data directory's lock, and the file operations of a migration. Their errors name the path.
 
 use std::{
     fs::{self, DirBuilder, File, TryLockError},
@@ -18,7 +18,8 @@ pub(crate) const LOCK: &str = "LOCK";
 pub(crate) struct Lock(File);
 
 impl Lock {
-    pub(crate) fn take(dir: &Path) -> Result<Self, MigrateError> {
+    /// Locks `dir` without waiting. A missing lock file is created with the directory's owner.
+    pub(crate) fn acquire(dir: &Path) -> Result<Self, MigrateError> {
         let path = dir.join(LOCK);
         let is_new = !path.exists();
         let file = File::options().read(true).write(true).create(true).truncate(false).open(&path);
@@ -41,23 +42,27 @@ impl Drop for Lock {
     }
 }
 
+/// Returns a function for `map_err` that adds the failed action and its path to an I/O error.
 pub(crate) fn file_error(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> StoreError + use<> {
     let path = path.to_owned();
     move |source| StoreError::File { action, path, source }
 }
 
+/// Syncs a file or a directory to disk.
 pub(crate) fn sync(path: &Path) -> Result<(), StoreError> {
     File::open(path).and_then(|file| file.sync_all()).map_err(file_error("sync", path))
 }
 
+/// Creates a directory and its missing parents, accessible only to their owner.
 pub(crate) fn create_dir(dir: &Path) -> Result<(), StoreError> {
     DirBuilder::new().recursive(true).mode(0o700).create(dir).map_err(file_error("create", dir))
 }
 
+/// Removes a directory with its contents, if it exists.
 pub(crate) fn remove_dir(dir: &Path) -> Result<(), StoreError> {
     match fs::remove_dir_all(dir) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        removed => removed.map_err(file_error("remove", dir)),
+        result => result.map_err(file_error("remove", dir)),
     }
 }
 
@@ -72,7 +77,8 @@ pub(crate) fn move_entry(name: &str, from: &Path, to: &Path) -> Result<(), Store
 pub(crate) fn copy_tree(from: &Path, to: &Path) -> Result<(), StoreError> {
     for entry in WalkDir::new(from).follow_links(true) {
         let entry = entry.map_err(|error| file_error("list", from)(error.into()))?;
-        let target = to.join(entry.path().iter().skip(from.iter().count()).collect::<PathBuf>());
+        let relative_path: PathBuf = entry.path().iter().skip(from.iter().count()).collect();
+        let target = to.join(relative_path);
         if entry.file_type().is_dir() {
             create_dir(&target)?;
         } else if entry.file_type().is_file() {
@@ -84,15 +90,15 @@ pub(crate) fn copy_tree(from: &Path, to: &Path) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// Gives a tree the owner of `model`, so that the service user can open a store that root has migrated.
-pub(crate) fn copy_owner(model: &Path, tree: &Path) -> Result<(), StoreError> {
-    let owner = model.metadata().map_err(file_error("inspect", model))?;
+/// Gives every file in `tree` the owner of `reference`, so that the service user can open a store that root migrated.
+pub(crate) fn copy_owner(reference: &Path, tree: &Path) -> Result<(), StoreError> {
+    let owner = reference.metadata().map_err(file_error("inspect", reference))?;
     for entry in WalkDir::new(tree).follow_root_links(false) {
         let entry = entry.map_err(|error| file_error("list", tree)(error.into()))?;
         match lchown(entry.path(), Some(owner.uid()), Some(owner.gid())) {
-            // Only root can give files away. Other users keep the files they create.
+            // Only root can change a file's owner. Other users keep the files they create.
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {}
-            changed => changed.map_err(file_error("change the owner of", entry.path()))?,
+            result => result.map_err(file_error("change the owner of", entry.path()))?,
         }
     }
     Ok(())

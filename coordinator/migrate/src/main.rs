@@ -1,4 +1,4 @@
-//! The `ratifyd-migrate` command.
+//! The `ratifyd-migrate` command: runs the migration of `lib.rs`, prints its progress and sets the exit code.
 
 use std::{
     io::{self, Write as _},
@@ -7,6 +7,7 @@ use std::{
 };
 
 use clap::Parser;
+use ratifyd_migrate::{Step, migrate};
 
 /// Convert a coordinator data directory from release 8c024a7 to the current format.
 ///
@@ -24,7 +25,10 @@ struct Cli {
 fn main() -> ExitCode {
     let dir = Cli::parse().data_dir;
     // Write errors are ignored: a closed pipe must not stop the migration.
-    match ratifyd_migrate::migrate(&dir, &mut |step| drop(writeln!(io::stderr(), "{step}"))) {
+    let mut print_progress = |step: Step| {
+        let _ = writeln!(io::stderr(), "{step}");
+    };
+    match migrate(&dir, &mut print_progress) {
         Ok(outcome) => {
             let _ = writeln!(io::stdout(), "{}: {outcome}", dir.display());
             ExitCode::SUCCESS

@@ -16,7 +16,8 @@ pub enum Step {
     Copy,
     /// About to verify and read the copy.
     Read,
-    /// A warning: without `MARK`, a truncated journal cannot be detected.
+    /// A warning: the file `MARK`, which records the last synced batch, is missing or corrupt. A truncated journal
+    /// cannot be detected without it.
     NoMark,
     /// Writing the new store.
     Write {
@@ -105,7 +106,7 @@ fn remedy(error: &StoreError) -> &'static str {
 }
 
 impl MigrateError {
-    /// Whether a file operation failed, for example on a full disk.
+    /// Returns whether a file operation failed, for example on a full disk.
     pub fn is_io(&self) -> bool {
         matches!(self, Self::Store(error) if error.is_of_the_disk())
     }

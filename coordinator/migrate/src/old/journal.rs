@@ -1,7 +1,15 @@
-//! Separates a torn journal tail from damage.
+//! Verifies the write-ahead journals of the old store, and distinguishes a torn tail from damage.
 //!
-//! fjall discards everything after the first unreadable record, and does not checksum sequence numbers. Relying on it
-//! would turn a flipped bit into silently lost outcomes.
+//! A torn tail is a last batch that a crash left partly written. It was never acknowledged, so it can be dropped. Any
+//! other unreadable batch is damage, and fails the migration.
+//!
+//! The storage engine, fjall, discards everything after the first unreadable batch, and does not checksum sequence
+//! numbers. Relying on it would turn a flipped bit into silently lost outcomes. So this file parses the journals, each
+//! a series of batches in this format, with little-endian integers:
+//!
+//! ```text
+//! START_TAG, item count (u32), sequence number (u64), items, END_TAG, XXH3 of the items (u64), TRAILER
+//! ```
 
 use std::{
     ffi::OsString,
@@ -12,181 +20,207 @@ use std::{
 use ratified_coordinator::store::StoreError;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::batch_number;
+use super::decode_batch_number;
 use crate::files::file_error;
 
 const EXTENSION: &str = "jnl";
-const START: u8 = 1;
-const ITEM: u8 = 2;
-const END: u8 = 3;
-const CLEAR: u8 = 4;
+const START_TAG: u8 = 1;
+/// An item that writes or deletes a key.
+const ITEM_TAG: u8 = 2;
+const END_TAG: u8 = 3;
+/// An item that clears a keyspace.
+const CLEAR_TAG: u8 = 4;
 const TRAILER: &[u8; 4] = b"FJL\x03";
-/// A value, a tombstone, a weak tombstone.
+/// The valid types of an item: a value, a tombstone and a weak tombstone.
 const VALUE_TYPES: [u8; 3] = [0, 1, 2];
 /// The unit that a disk writes atomically, in bytes.
-const SECTOR: usize = 512;
+const SECTOR_BYTES: usize = 512;
 /// A larger gap between consecutive sequence numbers means corruption.
-const MAX_STEP: u64 = 1 << 32;
+const MAX_SEQUENCE_GAP: u64 = 1 << 32;
 
 /// Returns the name of each journal and its length without a torn tail.
 pub(super) fn valid_lengths(engine: &Path) -> Result<Vec<(OsString, u64)>, StoreError> {
-    let (mut order, mut lengths) = (Order::default(), Vec::new());
-    for path in list(engine)? {
+    let mut order = BatchOrder::default();
+    let mut lengths = Vec::new();
+    for path in list_journals(engine)? {
         let bytes = read_without_padding(&path).map_err(file_error("read", &path))?;
-        let mut at = 0;
-        while let Some(batch) = read_batch(&bytes, at) {
-            order.follow(&batch).map_err(|problem| damaged(&path, at, problem))?;
-            at = batch.end;
+        let mut valid_length = 0;
+        while let Some(batch) = read_batch(&bytes, valid_length) {
+            order.advance(&batch).map_err(|problem| damaged(&path, valid_length, problem))?;
+            valid_length = batch.end_offset;
         }
-        let tail = bytes.get(at..).unwrap_or_default();
-        if let Some(end) = find_trailer(tail, order.sequence)
-            && (end < tail.len() || !has_unwritten_sector(&bytes, at))
-        {
-            return Err(damaged(&path, at, "a completely written record is corrupt"));
+        if is_tail_damaged(&bytes, valid_length, order.last_sequence) {
+            return Err(damaged(&path, valid_length, "a completely written record is corrupt"));
         }
-        lengths.push((path.file_name().unwrap_or_default().to_owned(), at as u64));
+        let name = path.file_name().unwrap_or_default().to_owned();
+        lengths.push((name, valid_length as u64));
     }
     Ok(lengths)
 }
 
-/// Lists the journals, oldest first.
-fn list(dir: &Path) -> Result<Vec<PathBuf>, StoreError> {
-    let mut found = Vec::new();
-    for entry in fs::read_dir(dir).map_err(file_error("list", dir))? {
-        let path = entry.map_err(file_error("list", dir))?.path();
-        if path.extension().is_some_and(|e| e == EXTENSION) {
-            let number = path.file_stem().and_then(|s| s.to_str()).and_then(|s| s.parse::<u64>().ok());
-            let number = number.ok_or_else(|| damaged(&path, 0, "the journal name is not a number"))?;
-            found.push((number, path));
-        }
-    }
-    found.sort();
-    Ok(found.into_iter().map(|(_, path)| path).collect())
+/// Returns whether the unreadable bytes from `tail_offset` on are damage, rather than a torn tail or nothing at all.
+fn is_tail_damaged(journal: &[u8], tail_offset: usize, last_sequence: Option<u64>) -> bool {
+    let tail = journal.get(tail_offset..).unwrap_or_default();
+    // Without a trailer, the write of the last batch never finished.
+    let Some(batch_end) = find_batch_end(tail, last_sequence) else { return false };
+    // A crash tears only the last batch. That batch can have its trailer if the disk wrote sectors out of order.
+    let is_last_batch = batch_end == tail.len();
+    let is_torn = is_last_batch && has_unwritten_sector(journal, tail_offset);
+    !is_torn
 }
 
-fn damaged(path: &Path, at: usize, problem: impl Into<String>) -> StoreError {
-    StoreError::damaged(format!("{} at byte {at}", path.display()), problem)
+/// Lists the journals, oldest first.
+fn list_journals(dir: &Path) -> Result<Vec<PathBuf>, StoreError> {
+    let mut journals = Vec::new();
+    for entry in fs::read_dir(dir).map_err(file_error("list", dir))? {
+        let path = entry.map_err(file_error("list", dir))?.path();
+        if path.extension().is_some_and(|extension| extension == EXTENSION) {
+            let stem = path.file_stem().and_then(|stem| stem.to_str());
+            let number = stem.and_then(|stem| stem.parse::<u64>().ok());
+            let number = number.ok_or_else(|| damaged(&path, 0, "the journal name is not a number"))?;
+            journals.push((number, path));
+        }
+    }
+    journals.sort();
+    Ok(journals.into_iter().map(|(_, path)| path).collect())
+}
+
+fn damaged(path: &Path, offset: usize, problem: impl Into<String>) -> StoreError {
+    StoreError::damaged(format!("{} at byte {offset}", path.display()), problem)
 }
 
 /// Reads a journal without its preallocated zeros.
 fn read_without_padding(path: &Path) -> io::Result<Vec<u8>> {
     const ZEROS: [u8; 4096] = [0; 4096];
     let mut bytes = fs::read(path)?;
-    let padding = bytes.rchunks(ZEROS.len()).take_while(|block| ZEROS.starts_with(block)).map(<[u8]>::len).sum();
+    // Drop whole blocks of zeros first, which is faster than checking each byte.
+    let zero_blocks = bytes.rchunks(ZEROS.len()).take_while(|block| ZEROS.starts_with(block));
+    let padding = zero_blocks.map(<[u8]>::len).sum();
     bytes.truncate(bytes.len().saturating_sub(padding));
-    let end = bytes.iter().rposition(|b| *b != 0).map_or(0, |last| last + 1);
+    let end = bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
     bytes.truncate(end);
     Ok(bytes)
 }
 
-/// A valid batch: fjall's sequence number, the coordinator's batch number and the end offset.
+/// A batch that parsed and has a valid checksum.
 struct JournalBatch {
+    /// fjall's sequence number.
     sequence: u64,
-    number: Option<u64>,
-    end: usize,
+    /// The coordinator's own batch number, if an item of the batch stores it.
+    batch_number: Option<u64>,
+    end_offset: usize,
 }
 
+/// Checks the order of batches across all journals. Each field is `None` until a batch has supplied it.
 #[derive(Default)]
-struct Order {
-    sequence: Option<u64>,
-    number: Option<u64>,
+struct BatchOrder {
+    last_sequence: Option<u64>,
+    last_batch_number: Option<u64>,
 }
 
-impl Order {
-    fn follow(&mut self, batch: &JournalBatch) -> Result<(), String> {
-        if let Some(before) = self.sequence {
-            let step = batch.sequence.saturating_sub(before);
-            if step == 0 || step > MAX_STEP {
-                return Err(format!("sequence number {} follows {before}", batch.sequence));
+impl BatchOrder {
+    /// Records the next batch. Its sequence number must increase, and its batch number must increase by exactly one.
+    fn advance(&mut self, batch: &JournalBatch) -> Result<(), String> {
+        if let Some(previous) = self.last_sequence {
+            let gap = batch.sequence.saturating_sub(previous);
+            if gap == 0 || gap > MAX_SEQUENCE_GAP {
+                return Err(format!("sequence number {} follows {previous}", batch.sequence));
             }
         }
-        if let (Some(before), Some(number)) = (self.number, batch.number)
-            && before.checked_add(1) != Some(number)
+        if let (Some(previous), Some(number)) = (self.last_batch_number, batch.batch_number)
+            && previous.checked_add(1) != Some(number)
         {
-            return Err(format!("batch {number} follows batch {before}"));
+            return Err(format!("batch {number} follows batch {previous}"));
         }
-        self.sequence = Some(batch.sequence);
-        self.number = batch.number.or(self.number);
+        self.last_sequence = Some(batch.sequence);
+        self.last_batch_number = batch.batch_number.or(self.last_batch_number);
         Ok(())
     }
 }
 
-/// Parses the batch at this offset. Every field is validated, because fjall panics on some invalid values.
-fn read_batch(bytes: &[u8], at: usize) -> Option<JournalBatch> {
-    let mut cursor = Cursor { bytes, at };
-    if cursor.byte()? != START {
+/// Parses the batch at `offset`, or returns `None` if it is incomplete or invalid. Every field is validated, because
+/// fjall panics on some invalid values.
+fn read_batch(bytes: &[u8], offset: usize) -> Option<JournalBatch> {
+    let mut cursor = Cursor { bytes, offset };
+    if cursor.byte()? != START_TAG {
         return None;
     }
-    let items = cursor.u32()?;
+    let item_count = cursor.u32()?;
     let sequence = cursor.u64()?;
-    let items_at = cursor.at;
-    let mut number = None;
-    for _ in 0..items {
+    let items_start = cursor.offset;
+    let mut batch_number = None;
+    for _ in 0..item_count {
         match cursor.byte()? {
-            ITEM => number = read_item(&mut cursor)?.or(number),
-            CLEAR => {
-                cursor.u64()?;
+            ITEM_TAG => batch_number = read_item(&mut cursor)?.or(batch_number),
+            CLEAR_TAG => {
+                let _keyspace = cursor.u64()?;
             }
             _ => return None,
         }
     }
-    let items_end = cursor.at;
-    if cursor.byte()? != END {
+    let items_end = cursor.offset;
+    if cursor.byte()? != END_TAG {
         return None;
     }
     let checksum = cursor.u64()?;
-    let is_whole = cursor.take(TRAILER.len())? == TRAILER && xxh3_64(bytes.get(items_at..items_end)?) == checksum;
-    is_whole.then_some(JournalBatch { sequence, number, end: cursor.at })
+    let is_intact = cursor.take(TRAILER.len())? == TRAILER && xxh3_64(bytes.get(items_start..items_end)?) == checksum;
+    is_intact.then_some(JournalBatch { sequence, batch_number, end_offset: cursor.offset })
 }
 
-/// Parses an item. The inner value is the coordinator's batch number, if this item stores it.
+/// Parses an item after its tag, or returns `None` if it is invalid. The inner value is the coordinator's batch number,
+/// if this item stores it.
 fn read_item(cursor: &mut Cursor<'_>) -> Option<Option<u64>> {
     let value_type = cursor.byte()?;
     let compression = cursor.byte()?;
     let _keyspace = cursor.u64()?;
     let key_bytes = usize::from(cursor.u16()?);
-    let plain_bytes = cursor.u32()?;
+    let uncompressed_bytes = cursor.u32()?;
     let value_bytes = cursor.u32()?;
-    if !VALUE_TYPES.contains(&value_type) || compression != 0 || plain_bytes != value_bytes {
+    // The old release did not compress journals, so the two lengths of the value are equal.
+    if !VALUE_TYPES.contains(&value_type) || compression != 0 || uncompressed_bytes != value_bytes {
         return None;
     }
     let key = cursor.take(key_bytes)?;
     let value = cursor.take(usize::try_from(value_bytes).ok()?)?;
-    Some(batch_number(key, value))
+    Some(decode_batch_number(key, value))
 }
 
-/// Finds the end of a record: a trailer followed by the next record or the end of the journal.
-fn find_trailer(bytes: &[u8], last_sequence: Option<u64>) -> Option<usize> {
-    let is_next = |at: usize| {
-        let mut cursor = Cursor { bytes, at };
-        let starts = cursor.byte() == Some(START) && cursor.u32().is_some();
-        let step = cursor.u64().map(|sequence| sequence.wrapping_sub(last_sequence.unwrap_or_default()));
-        starts && step.is_some_and(|step| (1..=MAX_STEP).contains(&step))
+/// Returns the offset after the first trailer in `tail` that ends a batch. A value can contain the same bytes, so a
+/// trailer counts only if the end of the journal or a plausible next batch follows it.
+fn find_batch_end(tail: &[u8], last_sequence: Option<u64>) -> Option<usize> {
+    let is_batch_start = |offset: usize| {
+        let mut cursor = Cursor { bytes: tail, offset };
+        let has_tag_and_count = cursor.byte() == Some(START_TAG) && cursor.u32().is_some();
+        let gap = cursor.u64().map(|sequence| sequence.wrapping_sub(last_sequence.unwrap_or_default()));
+        has_tag_and_count && gap.is_some_and(|gap| (1..=MAX_SEQUENCE_GAP).contains(&gap))
     };
-    let ends = bytes.windows(TRAILER.len()).enumerate().filter(|(_, w)| w == TRAILER).map(|(at, _)| at + TRAILER.len());
-    ends.into_iter().find(|end| *end == bytes.len() || is_next(*end))
+    let trailers = tail.windows(TRAILER.len()).enumerate().filter(|(_, window)| window == TRAILER);
+    let mut trailer_ends = trailers.map(|(offset, _)| offset + TRAILER.len());
+    trailer_ends.find(|end| *end == tail.len() || is_batch_start(*end))
 }
 
-/// Whether a sector from this offset on is all zeros, as after a power cut during an out-of-order write.
-fn has_unwritten_sector(bytes: &[u8], from: usize) -> bool {
-    let first = bytes.get(from..from.next_multiple_of(SECTOR)).unwrap_or_default();
-    if !first.is_empty() && first.iter().all(|byte| *byte == 0) {
+/// Returns whether a sector from `offset` on is all zeros, as after a power cut during an out-of-order write.
+fn has_unwritten_sector(bytes: &[u8], offset: usize) -> bool {
+    // The first sector can start with the previous batch, so only the part from `offset` on counts.
+    let partial_sector = bytes.get(offset..offset.next_multiple_of(SECTOR_BYTES)).unwrap_or_default();
+    if !partial_sector.is_empty() && partial_sector.iter().all(|byte| *byte == 0) {
         return true;
     }
-    let sectors = bytes.chunks_exact(SECTOR).skip(from.div_ceil(SECTOR));
-    sectors.into_iter().any(|sector| sector == [0; SECTOR])
+    let mut whole_sectors = bytes.chunks_exact(SECTOR_BYTES).skip(offset.div_ceil(SECTOR_BYTES));
+    whole_sectors.any(|sector| sector == [0; SECTOR_BYTES])
 }
 
+/// Reads little-endian values from a byte slice. Each method returns `None` if too few bytes remain.
 struct Cursor<'a> {
     bytes: &'a [u8],
-    at: usize,
+    offset: usize,
 }
 
 impl<'a> Cursor<'a> {
     fn take(&mut self, count: usize) -> Option<&'a [u8]> {
-        let end = self.at.checked_add(count)?;
-        let taken = self.bytes.get(self.at..end)?;
-        self.at = end;
+        let end = self.offset.checked_add(count)?;
+        let taken = self.bytes.get(self.offset..end)?;
+        self.offset = end;
         Some(taken)
     }
 
