@@ -31,40 +31,23 @@
 //! `book/` owns the state and maintains its indexes, timers and dirty records. Handlers in `txn/` and `operator/` validate a
 //! request and apply it through `step.rs`.
 
-mod book;
+mod client_map;
 mod deprecated;
-mod dispatch;
-mod effect;
-mod history;
-mod limits;
-mod lineage;
 mod machine;
-mod moving;
-mod operator;
-mod paged;
-mod record;
-mod stats;
-mod step;
-mod sweep;
-mod time;
-mod txn;
+mod preserver;
+mod recovery;
+mod requests;
+mod state;
+mod types;
 mod waiting;
 
-pub use book::{Recovery, RecoveryError};
 pub use deprecated::*;
-pub use effect::{
-    Act, Answer, AuditFrom, Checked, ClientNames, Effect, Input, Operate, Ownership, OwnershipEvent, Page, Request,
-    Revision, StuckFilter, Success, Sweep, Ticket, Transition, TxnCall, TxnFilter,
-};
-pub use history::LoadHistory;
-pub use limits::Limits;
-pub use lineage::{Lineage, LineageFull, Restoration};
 pub use machine::{StateMachine, check_all};
-pub use moving::StorePart;
-pub use operator::means_of_retiring;
-pub use record::{
-    AuditRecord, ByRecord, CheckBackRecord, ClientRecord, DecisionRecord, Key, LastCommittedRecord, Origin,
-    OutcomeRecord, ParticipantEntry, ParticipantRecord, Record, SubjectRecord, TransactionRecord, Write,
+pub use recovery::{LineageFull, LoadHistory, Recovery, RecoveryError, Restoration, StorePart};
+pub use requests::means_of_retiring;
+pub use types::{
+    Act, Answer, AuditFrom, AuditRecord, ByRecord, CheckBackRecord, Checked, ClientNames, ClientRecord, DecisionRecord,
+    Effect, Gauges, Input, Key, LastCommittedRecord, Limits, Lineage, Now, Operate, Origin, OutcomeRecord, Ownership,
+    OwnershipEvent, Page, ParticipantEntry, ParticipantRecord, Record, Request, Revision, Stats, StuckFilter,
+    SubjectRecord, Success, Sweep, Ticket, TransactionRecord, Transition, TxnCall, TxnFilter, Uptime, Write,
 };
-pub use stats::{Gauges, Stats};
-pub use time::{Now, Uptime};

@@ -1,14 +1,10 @@
 //! The state machine: the only way anything changes.
 
 use crate::{
-    book::{Book, HalfDone, Whole},
-    effect::{Effect, Input, Revision},
-    paged::Pages,
-    record::{Key, Record},
-    stats::{Gauges, Stats},
-    step::Step,
-    time::{Now, Uptime},
-    waiting::Waiting,
+    requests::Step,
+    state::{Book, Whole},
+    types::{Effect, Gauges, Input, Key, Now, Record, Revision, Stats, Uptime},
+    waiting::{HalfDone, Pages, Waiting},
 };
 
 /// The state machine: all that the coordinator knows, and all rules by which it changes.
@@ -67,7 +63,7 @@ impl StateMachine {
         self.book.uptime()
     }
 
-    /// When [`crate::Sweep::Timeouts`] next has something to do.
+    /// When [`Sweep::Timeouts`](crate::types::Sweep::Timeouts) next has something to do.
     pub fn next_deadline(&self) -> Option<Uptime> {
         self.book.next_deadline().into_iter().chain(self.waiting.next_deadline()).min()
     }

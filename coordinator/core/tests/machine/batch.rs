@@ -3,7 +3,7 @@
 use ratified_core::Write;
 use serde_json::{Value, json};
 
-use crate::support::{Driver, batch, begin, epoch, get, id_text, many, open, told::brief_txn};
+use crate::support::{Driver, batch, begin, epoch, get, id_text, many, open, wire_response::brief_txn};
 
 fn op(op: &str, n: u64, extra: &Value) -> Value {
     let mut item = json!({"op": op, "txnId": id_text(n)});

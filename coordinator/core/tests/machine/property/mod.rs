@@ -3,9 +3,9 @@
 
 mod commands;
 mod oracle;
-mod restoring;
+mod restore;
 mod snapshot;
-mod steps;
+mod step_invariants;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,9 +21,12 @@ use self::{
     commands::{Claim, Command, Op, PARTICIPANTS},
     oracle::{Asked, Oracle},
     snapshot::{Snapshot, TxnKey},
-    steps::{Cause, Seen},
+    step_invariants::{Cause, Seen},
 };
-use crate::support::{self, Driver, Told, client, id, recover, replies, told::number};
+use crate::{
+    support,
+    support::{Driver, Told, client, id, recover, replies, wire_response::number},
+};
 
 /// Everything small and short, so that limits, eviction, expiry and tombstones happen all the time.
 const LIMITS: Limits = Limits {

@@ -7,7 +7,7 @@ use ratified_protocol::{ClientName, Outcome, TxnState};
 use serde_json::Value;
 
 use super::snapshot::{Snapshot, TxnKey};
-use crate::support::{Told, id, told::number};
+use crate::support::{Told, id, wire_response::number};
 
 /// Who asked, so that an answer can be understood.
 #[derive(Debug, Clone)]

@@ -2,7 +2,7 @@
 //! after every seal the state machine's records are compared with what was written.
 
 pub(crate) mod requests;
-pub(crate) mod told;
+pub(crate) mod wire_response;
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -11,10 +11,9 @@ use ratified_core::{
     StateMachine, StorePart, Sweep, Ticket, Uptime, Write, check_all,
 };
 use ratified_protocol::{StoreId, WallTime};
-use uuid::Uuid;
-
 pub(crate) use requests::*;
-pub(crate) use told::{Told, replies, reply};
+use uuid::Uuid;
+pub(crate) use wire_response::{Told, replies, reply};
 
 /// What a store holds.
 pub(crate) type Disk = BTreeMap<Key, Record>;

@@ -1,0 +1,103 @@
+//! TODO
+
+use ratified_protocol::{ClientName, Outcome, TxnId};
+
+use super::{Entry, Kept, TransactionMetadataPreserver, ring::Ring};
+use crate::types::Uptime;
+
+/// An outcome that was dropped.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Dropped {
+    pub(crate) client: ClientName,
+    pub(crate) txn_id: TxnId,
+    pub(crate) flushed: bool,
+}
+
+impl TransactionMetadataPreserver {
+    /// Drops one outcome that is older than the persist time, if there is one.
+    pub(crate) fn expire_next(&mut self, now: Uptime) -> Option<Dropped> {
+        let (ended, client, outcome) = self.oldest.first()?.clone();
+        if now.millis_since(ended) < self.limits.persist_time_ms {
+            return None;
+        }
+        self.drop_oldest(&client, outcome)
+    }
+
+    /// Drops one outcome beyond N that is older than the retention, if there is one.
+    pub(crate) fn evict_next(&mut self, now: Uptime) -> Option<Dropped> {
+        let (ended, client, outcome) = self.surplus.first()?.clone();
+        if now.millis_since(ended) < self.limits.gc_retention_ms {
+            return None;
+        }
+        self.drop_oldest(&client, outcome)
+    }
+
+    /// Drops what is beyond `max_outcomes_per_client`, whatever its age.
+    pub(crate) fn trim(&mut self, client: &ClientName, outcome: Outcome) -> Vec<Dropped> {
+        let most = self.most_outcomes();
+        let mut dropped = Vec::new();
+        while self.queue_len(client, outcome) > most {
+            dropped.extend(self.drop_oldest(client, outcome));
+        }
+        dropped
+    }
+
+    /// The clients of which more is kept.
+    pub(crate) fn overfull(&self) -> Vec<ClientName> {
+        let most = self.most_outcomes();
+        let is_overfull = |kept: &Kept| kept.committed.len().max(kept.aborted.len()) > most;
+        self.clients.iter().filter(|(_, kept)| is_overfull(kept)).map(|(name, _)| name.clone()).collect()
+    }
+
+    /// How many outcomes of a kind are kept of a client at most.
+    fn most_outcomes(&self) -> usize {
+        self.limits.max_outcomes_per_client.max(self.limits.persist_count)
+    }
+
+    /// How much longer an outcome is kept, whatever comes: eviction by count may take it once its retention is over,
+    /// since N newer ones may come meanwhile.
+    pub(super) fn kept_for_ms(&self, entry: Entry, now: Uptime) -> u64 {
+        let age = entry.terminal.map_or(0, |t| now.millis_since(t.ended));
+        self.limits.persist_time_ms.min(self.limits.gc_retention_ms).saturating_sub(age)
+    }
+
+    /// How many of the newest outcomes of a client expiry leaves, however old they are.
+    pub(super) const fn never_expiring(&self, outcome: Outcome) -> usize {
+        match outcome {
+            Outcome::Committed => self.limits.min_committed_per_client,
+            Outcome::Aborted => 0,
+        }
+    }
+
+    /// Has sweeps pass over what is kept of a client, or look at it again.
+    pub(crate) fn hold(&mut self, client: &ClientName, is_held: bool) {
+        for outcome in Outcome::ALL {
+            self.change(client, outcome, |ring| ring.hold(is_held));
+        }
+    }
+
+    /// Drops everything of a client; the caller must know that it has no live header.
+    pub(crate) fn forget(&mut self, client: &ClientName) -> Vec<Dropped> {
+        let mut dropped = Vec::new();
+        for outcome in Outcome::ALL {
+            while let Some(one) = self.drop_oldest(client, outcome) {
+                dropped.push(one);
+            }
+        }
+        dropped
+    }
+
+    fn drop_oldest(&mut self, client: &ClientName, outcome: Outcome) -> Option<Dropped> {
+        let (id, entry) = self.change(client, outcome, Ring::pop)??;
+        if self.clients.get(client).is_some_and(Kept::is_empty) {
+            self.clients.remove(client);
+        }
+        if let Some(ids) = self.unflushed.get_mut(client) {
+            ids.remove(&id);
+            if ids.is_empty() {
+                self.unflushed.remove(client);
+            }
+        }
+        Some(Dropped { client: client.clone(), txn_id: id, flushed: entry.flushed })
+    }
+}

@@ -1,0 +1,263 @@
+//! The preserver: per client, the newest N outcomes of each kind (PIP-255), so that a repeated commit is told the true
+//! outcome instead of "not found".
+//!
+//! `append` and `flush` are apart so that one write serves all that ended meanwhile. PIP-255 keeps one N for both
+//! outcomes; here N counts per outcome, since a crash-looping job's aborts would otherwise evict the very commit that
+//! its checkpoint still lists.
+
+mod expiry;
+mod lookup;
+mod ring;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Bound,
+};
+
+use ratified_protocol::{CheckpointId, ClientName, EndReason, Outcome, TxnId};
+
+use self::ring::Ring;
+pub(crate) use self::{expiry::Dropped, lookup::preserved_view};
+use crate::{
+    client_map::ByClient,
+    types::{Limits, Now, OutcomeRecord, Revision, Uptime},
+};
+
+/// An outcome in memory.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Entry {
+    pub(crate) outcome: Outcome,
+    pub(crate) end_reason: EndReason,
+    pub(crate) checkpoint_id: Option<CheckpointId>,
+    /// `None` while the header is live: exempt from eviction and expiry.
+    pub(crate) terminal: Option<OutcomeRecord>,
+    /// Whether the store holds it, or will with the batch at hand.
+    pub(crate) flushed: bool,
+    /// The newest step that changed it.
+    pub(crate) changed: Revision,
+}
+
+/// What is kept of a client.
+#[derive(Debug, Clone)]
+struct Kept {
+    /// Decided, and their headers live.
+    pending: BTreeMap<TxnId, Entry>,
+    committed: Ring,
+    aborted: Ring,
+}
+
+impl Kept {
+    const fn new() -> Self {
+        Self {
+            pending: BTreeMap::new(),
+            committed: Ring::new(Outcome::Committed),
+            aborted: Ring::new(Outcome::Aborted),
+        }
+    }
+
+    const fn ring(&self, outcome: Outcome) -> &Ring {
+        match outcome {
+            Outcome::Committed => &self.committed,
+            Outcome::Aborted => &self.aborted,
+        }
+    }
+
+    const fn ring_mut(&mut self, outcome: Outcome) -> &mut Ring {
+        match outcome {
+            Outcome::Committed => &mut self.committed,
+            Outcome::Aborted => &mut self.aborted,
+        }
+    }
+
+    fn is_empty(&self) -> bool {
+        self.pending.is_empty() && self.committed.len() == 0 && self.aborted.len() == 0
+    }
+
+    fn bytes(&self) -> u64 {
+        (self.committed.bytes() + self.aborted.bytes()) as u64
+    }
+
+    fn get(&self, id: TxnId) -> Option<Entry> {
+        let pending = self.pending.get(&id).copied();
+        pending.or_else(|| self.committed.get(id)).or_else(|| self.aborted.get(id))
+    }
+
+    fn first_id(&self, ids: (Bound<TxnId>, Bound<TxnId>)) -> Option<TxnId> {
+        let pending = self.pending.range(ids).next().map(|(id, _)| *id);
+        pending.into_iter().chain(self.committed.first_id(ids)).chain(self.aborted.first_id(ids)).min()
+    }
+}
+
+type Due = BTreeSet<(Uptime, ClientName, Outcome)>;
+
+/// The outcomes of every client.
+#[derive(Debug, Clone)]
+pub(crate) struct TransactionMetadataPreserver {
+    limits: Limits,
+    clients: ByClient<Kept>,
+    /// The oldest entry of each queue, by its end, unless it is among the newest that never expire: what expires next.
+    oldest: Due,
+    /// The oldest entry of each queue longer than N: what may be evicted next.
+    surplus: Due,
+    /// Terminal and not yet written.
+    unflushed: BTreeMap<ClientName, BTreeSet<TxnId>>,
+    next_termination: u64,
+    totals: PerOutcome<u64>,
+    bytes: u64,
+}
+
+/// One of a kind for each outcome.
+#[derive(Debug, Clone, Default)]
+struct PerOutcome<T> {
+    committed: T,
+    aborted: T,
+}
+
+impl<T> PerOutcome<T> {
+    const fn of_mut(&mut self, outcome: Outcome) -> &mut T {
+        match outcome {
+            Outcome::Committed => &mut self.committed,
+            Outcome::Aborted => &mut self.aborted,
+        }
+    }
+}
+
+impl TransactionMetadataPreserver {
+    pub(crate) fn new(limits: Limits) -> Self {
+        Self {
+            limits,
+            clients: ByClient::new(),
+            oldest: Due::new(),
+            surplus: Due::new(),
+            unflushed: BTreeMap::new(),
+            next_termination: 1,
+            totals: PerOutcome::default(),
+            bytes: 0,
+        }
+    }
+
+    /// Remembers a decision, in memory only; from here a lookup answers it. A second append is a no-op.
+    pub(crate) fn append(&mut self, client: &ClientName, id: TxnId, entry: Entry) -> bool {
+        assert!(entry.terminal.is_none(), "a decision is appended before its header is terminal");
+        self.make_room_for(client);
+        let Some(kept) = self.clients.get_mut(client).filter(|kept| kept.get(id).is_none()) else { return false };
+        kept.pending.insert(id, entry);
+        true
+    }
+
+    /// Caches the position of this client, for the lookups that follow.
+    pub(crate) fn turn_to(&mut self, client: &ClientName) {
+        self.clients.name(client);
+    }
+
+    fn make_room_for(&mut self, client: &ClientName) {
+        if self.clients.get_mut(client).is_none() {
+            self.clients.insert(client.clone(), Kept::new());
+        }
+    }
+
+    /// The header is terminal: the outcome gets its place in the order of eviction and waits for the flush. Returns
+    /// what `max_outcomes_per_client` drops for it.
+    pub(crate) fn terminate(&mut self, client: &ClientName, id: TxnId, now: Now, at: Revision) -> Vec<Dropped> {
+        let termination = self.next_termination;
+        let Some(entry) = self.clients.get_mut(client).and_then(|kept| kept.pending.remove(&id)) else {
+            debug_assert!(false, "terminal without append, or twice");
+            return Vec::new();
+        };
+        self.next_termination += 1;
+        let outcome = entry.outcome;
+        let record = OutcomeRecord {
+            outcome,
+            end_reason: entry.end_reason,
+            checkpoint_id: entry.checkpoint_id,
+            end_time: now.wall,
+            ended: now.uptime,
+            termination,
+        };
+        self.unflushed.entry(client.clone()).or_default().insert(id);
+        self.change(client, outcome, |ring| ring.push(id, &record, at));
+        self.trim(client, outcome)
+    }
+
+    /// Takes the outcomes of a client that the store holds, of one kind and in order of termination.
+    pub(crate) fn restore(&mut self, client: &ClientName, outcome: Outcome, outcomes: &[(TxnId, OutcomeRecord)]) {
+        let Some((_, newest)) = outcomes.last() else { return };
+        self.next_termination = self.next_termination.max(newest.termination + 1);
+        self.make_room_for(client);
+        self.change(client, outcome, |ring| ring.restore(outcomes));
+    }
+
+    /// Clients with outcomes to write.
+    pub(crate) fn dirty(&self) -> Vec<ClientName> {
+        self.unflushed.keys().cloned().collect()
+    }
+
+    /// Everything of this client that is terminal and not yet written; nothing when it is clean.
+    pub(crate) fn flush(&mut self, client: &ClientName) -> Vec<(TxnId, OutcomeRecord)> {
+        let ids = self.unflushed.remove(client).unwrap_or_default();
+        let Some(kept) = self.clients.get_mut(client) else { return Vec::new() };
+        let mut records = Vec::with_capacity(ids.len());
+        for id in ids {
+            let record = kept.committed.flush(id).or_else(|| kept.aborted.flush(id));
+            records.extend(record.map(|record| (id, record)));
+        }
+        records
+    }
+
+    /// What is told about an outcome changes with this step.
+    pub(crate) fn note_change(&mut self, client: &ClientName, id: TxnId, at: Revision) {
+        let Some(kept) = self.clients.get_mut(client) else { return };
+        if let Some(entry) = kept.pending.get_mut(&id) {
+            entry.changed = at;
+        }
+        kept.committed.note_change(id, at);
+        kept.aborted.note_change(id, at);
+    }
+
+    /// Outcomes kept: COMMITTED, ABORTED.
+    pub(crate) const fn totals(&self) -> [u64; 2] {
+        [self.totals.committed, self.totals.aborted]
+    }
+
+    /// What the outcomes take in memory, in bytes.
+    pub(crate) const fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// The door to a ring: what is next to go, and the sums, follow.
+    fn change<R>(&mut self, client: &ClientName, outcome: Outcome, change: impl FnOnce(&mut Ring) -> R) -> Option<R> {
+        let name = self.clients.name(client)?.clone();
+        let kept = self.clients.get_mut(client)?;
+        let (bytes, len, oldest) = (kept.bytes(), kept.ring(outcome).len(), kept.ring(outcome).next_due());
+        let result = change(kept.ring_mut(outcome));
+        let (bytes_now, len_now, oldest_now) = (kept.bytes(), kept.ring(outcome).len(), kept.ring(outcome).next_due());
+        self.bytes = self.bytes - bytes + bytes_now;
+        let total = self.totals.of_mut(outcome);
+        *total = *total - len as u64 + len_now as u64;
+        let (most, least) = (self.limits.persist_count, self.never_expiring(outcome));
+        let key = |ended: Uptime| (ended, name.clone(), outcome);
+        move_entry(&mut self.surplus, oldest.filter(|_| len > most), oldest_now.filter(|_| len_now > most), key);
+        move_entry(&mut self.oldest, oldest.filter(|_| len > least), oldest_now.filter(|_| len_now > least), key);
+        Some(result)
+    }
+}
+
+fn move_entry<K: Ord>(
+    index: &mut BTreeSet<K>,
+    before: Option<Uptime>,
+    after: Option<Uptime>,
+    key: impl Fn(Uptime) -> K,
+) {
+    if before == after {
+        return;
+    }
+    if let Some(before) = before {
+        index.remove(&key(before));
+    }
+    if let Some(after) = after {
+        index.insert(key(after));
+    }
+}
+
+#[cfg(test)]
+mod tests;

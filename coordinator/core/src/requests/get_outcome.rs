@@ -1,0 +1,34 @@
+//! TODO
+
+use ratified_protocol::{ClientName, Code, Outcome, PreservedOutcome, TxnId};
+
+use super::context::{Refusal, Step};
+use crate::types::Revision;
+
+impl Step<'_> {
+    /// One outcome. COMMITTING counts as COMMITTED, ABORTING as ABORTED (PIP-255).
+    pub(crate) fn preserver_lookup(
+        &mut self,
+        name: &ClientName,
+        id: TxnId,
+    ) -> Result<(PreservedOutcome, Revision), Refusal> {
+        self.require_client(name)?;
+        self.settle(name, id);
+        if let Some(entry) = self.book().outcome(name, id) {
+            let found = (self.book().preserved_outcome(id, entry), entry.changed);
+            self.stats().lookup_hits += 1;
+            return Ok(found);
+        }
+        if self.txn(name, id).is_some() {
+            let detail = "the transaction has no outcome yet; retry after it is committed or aborted";
+            return Err(self.refuse_with_txn(name, id, Code::InvalidTxnState, detail));
+        }
+        let last = self.client(name).and_then(|c| c.record().last_committed).filter(|last| last.txn_id == id);
+        let Some(last) = last else { return Err(self.absent(name, id)) };
+        self.stats().lookup_hits += 1;
+        let mut outcome = PreservedOutcome::new(id, Outcome::Committed, last.end_reason);
+        outcome.checkpoint_id = last.checkpoint_id;
+        outcome.end_time = Some(last.end_time);
+        Ok((outcome, self.client_revision(name)))
+    }
+}

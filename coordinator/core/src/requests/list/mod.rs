@@ -1,0 +1,7 @@
+//! TODO
+
+mod audit;
+mod clients;
+mod outcomes;
+mod participants;
+mod transactions;

@@ -1,0 +1,140 @@
+//! What operators do and see: every act is judged first, recorded with who and why in its own batch, and can be tried
+//! without effect.
+
+mod accept;
+mod backup;
+mod consequences;
+mod forget;
+mod reinstate;
+mod resolve;
+mod retire;
+mod stuck;
+
+use ratified_protocol::{ActKind, Code, ParticipantName, Preview, Problem, Standing};
+
+use super::context::{Refusal, Step};
+use crate::{
+    state::Book,
+    types::{Act, Answer, AuditRecord, Operate, Revision, SubjectRecord, Ticket},
+};
+
+/// What retiring a participant does that is in so many unfinished transactions: for those who add up what several partitions
+/// say.
+pub fn means_of_retiring(name: &ParticipantName, transactions: u64) -> String {
+    consequences::retire(std::slice::from_ref(name), Some(transactions))
+}
+
+/// What an act comes to: where its subject stands, and where it will.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Judged {
+    kind: ActKind,
+    before: Standing,
+    after: Standing,
+    /// How many transactions or outcomes it concerns.
+    affected: u64,
+    /// What it does to the job.
+    means: String,
+}
+
+impl Judged {
+    /// Whether there is anything left to do.
+    fn changes(&self) -> bool {
+        self.before != self.after
+    }
+
+    fn preview(self) -> Box<Preview> {
+        Box::new(Preview::new(self.kind, self.before, self.after, self.affected, self.means))
+    }
+}
+
+impl Step<'_> {
+    /// An operator's call.
+    pub(crate) fn operate(&mut self, ticket: Ticket, operate: &Operate) {
+        match &operate.act {
+            Act::Resolve { client, txn_id, outcome, if_state } => {
+                let result = self.resolve(client, *txn_id, (*outcome, *if_state), operate);
+                self.reply_txn(ticket, result);
+            }
+            Act::Retire(participant) => self.retire(ticket, participant, operate),
+            Act::Reinstate(participant) => {
+                let result = self.reinstate(participant, operate);
+                let after = self.book().revision();
+                self.reply(ticket, result.map(|answer| (Answer::Participant(answer), after)));
+            }
+            Act::Accept(client) => {
+                let result = self.accept(client, operate);
+                let after = self.book().revision();
+                self.reply(ticket, result.map(|item| (Answer::Client(Box::new(item)), after)));
+            }
+            Act::Forget(client) => self.forget(ticket, client, operate),
+            Act::Backup(_) => {
+                let result = self.note_backup(operate);
+                self.reply(ticket, result.map(|(record, after)| (Answer::Audit(record), after)));
+            }
+        }
+    }
+
+    /// Does what was judged, with its record, if there is anything to do. If it is only tried, this says what it would do.
+    fn perform(
+        &mut self,
+        operate: &Operate,
+        judged: Judged,
+        change: impl FnOnce(&mut Book),
+    ) -> Result<Option<Box<Preview>>, Refusal> {
+        if judged.changes() {
+            self.check_audit()?;
+        }
+        if operate.is_dry_run {
+            return Ok(Some(judged.preview()));
+        }
+        if judged.changes() {
+            self.record(operate, &judged);
+            self.enter(change);
+        }
+        Ok(None)
+    }
+
+    /// The revision of an answer that depends on everything that has happened.
+    pub(super) const fn everything(&self) -> Revision {
+        self.book().revision()
+    }
+
+    /// Refuses an act for which no record can make room.
+    fn check_audit(&self) -> Result<(), Refusal> {
+        if self.book().has_room_for_act() {
+            return Ok(());
+        }
+        let most = self.book().limits().max_audit_records;
+        let detail = format!(
+            "the audit log is full: {most} actions were recorded in the last 24 hours; raise \
+                 max_audit_records or retry later"
+        );
+        Err(Refusal { problem: Problem::new(Code::Overloaded, detail), after: self.everything() })
+    }
+
+    /// Records an act in the batch of what it changes. The caller must have asked whether there is room.
+    fn record(&mut self, operate: &Operate, judged: &Judged) {
+        let act = AuditRecord {
+            time: self.now().wall,
+            at: self.book().uptime(),
+            act: judged.kind,
+            subject: subject(&operate.act),
+            by: operate.by.clone(),
+            reason: operate.reason.clone(),
+            before: judged.before,
+            after: judged.after,
+            affected: judged.affected,
+        };
+        let number = self.enter(|book| book.record_act(act.clone()));
+        self.tell_act(number, act);
+    }
+}
+
+fn subject(act: &Act) -> SubjectRecord {
+    match act {
+        Act::Resolve { client, txn_id, .. } => SubjectRecord::Transaction(client.clone(), *txn_id),
+        Act::Retire(name) | Act::Reinstate(name) => SubjectRecord::Participant(name.clone()),
+        Act::Forget(client) | Act::Accept(client) => SubjectRecord::Client(client.clone()),
+        Act::Backup(store) => SubjectRecord::Store(store.clone()),
+    }
+}

@@ -1,0 +1,16 @@
+//! TODO
+
+use ratified_protocol::{AbortRequest, ClientName, EndReason, Outcome, TxnId};
+
+use crate::requests::context::{Step, TxnResult};
+
+impl Step<'_> {
+    pub(super) fn abort(&mut self, name: &ClientName, id: TxnId, request: AbortRequest) -> TxnResult {
+        if let Some(told) = self.tell_decided(name, id, Outcome::Aborted)? {
+            return Ok(told);
+        }
+        self.check_epoch(name, request.epoch)?;
+        self.enter(|book| book.decide(name, id, Outcome::Aborted, EndReason::Client));
+        self.told_ending(name, id)
+    }
+}

@@ -1,0 +1,28 @@
+//! TODO
+
+use ratified_protocol::{ClientName, ParticipantName, TxnId};
+
+use super::{
+    Book,
+    timers::{Due, Since},
+};
+
+impl Book {
+    /// Drops a deadline that names nothing that is over.
+    pub(crate) fn drop_stray_deadline(&mut self, due: &Due) {
+        self.stats.stray_index_entries += 1;
+        self.timers.drop_deadline(due);
+    }
+
+    /// Drops a check that names no transaction.
+    pub(crate) fn drop_stray_check(&mut self, group: &ParticipantName, (at, client, id): &Since) {
+        self.stats.stray_index_entries += 1;
+        self.checks.remove(&(group.clone(), *at), client, *id);
+    }
+
+    /// Drops a membership that names no transaction.
+    pub(crate) fn drop_stray_membership(&mut self, participant: &ParticipantName, client: &ClientName, id: TxnId) {
+        self.stats.stray_index_entries += 1;
+        self.participants.leave(participant, client, id);
+    }
+}

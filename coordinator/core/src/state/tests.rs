@@ -1,0 +1,74 @@
+//! One bad entry of an index never stops the rest.
+
+use ratified_protocol::{BeginRequest, Epoch, EpochRequest, Incarnation, OpenRequest, ParticipantName};
+use uuid::Uuid;
+
+use super::*;
+use crate::{
+    machine::StateMachine,
+    recovery::Recovery,
+    types::{Act, Effect, Input, Operate, Request, Sweep, Ticket, TxnCall},
+};
+
+fn at(ms: u64) -> Now {
+    Now { uptime: Uptime::from_millis(ms), ..Now::default() }
+}
+
+fn step(machine: &mut StateMachine, ms: u64, input: Input) -> Vec<Effect> {
+    let mut effects = Vec::new();
+    machine.step(at(ms), input, &mut effects);
+    effects
+}
+
+/// Client `c` with one OPEN transaction that is due at 60000.
+fn machine() -> (StateMachine, ClientName, TxnId) {
+    let limits = Limits { client_retention_ms: Some(1000), ..Limits::default() };
+    let (mut machine, _) = Recovery::new(limits, 1).finish(at(0)).unwrap();
+    let client: ClientName = "c".parse().unwrap();
+    let txn_id: TxnId = "0190f2c4-7a61-7c3e-9d0a-0d0f6b1c2e3f".parse().unwrap();
+    let body =
+        OpenRequest { incarnation: Incarnation::new(Uuid::from_u128(1)), owner: None, create: true, generation: None };
+    let open = Request::Open { client: client.clone(), body, by: None };
+    step(&mut machine, 0, Input::Request { ticket: Ticket(1), request: open });
+    let call = TxnCall::Begin(BeginRequest { epoch: Some(Epoch::FIRST), ..BeginRequest::default() });
+    let begin = Request::Txn { client: client.clone(), txn_id, call, wait_ms: 0 };
+    step(&mut machine, 0, Input::Request { ticket: Ticket(2), request: begin });
+    (machine, client, txn_id)
+}
+
+#[test]
+fn one_bad_deadline_is_dropped_and_counted_and_the_rest_goes_on() {
+    let (mut machine, client, txn_id) = machine();
+    let stranger = "stranger".parse().unwrap();
+    machine.book_mut().timers.insert_deadline((Uptime::from_millis(1), stranger, txn_id));
+    machine.book_mut().timers.insert_deadline((Uptime::from_millis(2), client.clone(), txn_id));
+    step(&mut machine, 60_000, Input::Sweep(Sweep::Timeouts));
+    assert_eq!(machine.stats().stray_index_entries, 2);
+    assert!(machine.book_mut().clients.get(&client).unwrap().txns.is_empty());
+    assert_eq!(step(&mut machine, 60_000, Input::Sweep(Sweep::Timeouts)), []);
+}
+
+#[test]
+fn one_bad_membership_is_counted_and_the_retirement_goes_on() {
+    let (mut machine, client, txn_id) = machine();
+    let participant: ParticipantName = "p".parse().unwrap();
+    machine.book_mut().participants.join(&participant, &"a-stranger".parse().unwrap(), txn_id);
+    let call = TxnCall::Register(participant.clone(), EpochRequest { epoch: Some(Epoch::FIRST) });
+    let register = Request::Txn { client: client.clone(), txn_id, call, wait_ms: 0 };
+    step(&mut machine, 0, Input::Request { ticket: Ticket(3), request: register });
+    let retire = Request::Operate(Box::new(Operate::new(Act::Retire(participant), None)));
+    step(&mut machine, 0, Input::Request { ticket: Ticket(4), request: retire });
+    assert_eq!(machine.stats().stray_index_entries, 1);
+    assert_eq!(machine.book_mut().clients.get(&client).unwrap().txns.get(&txn_id).unwrap().members().count(), 0);
+}
+
+#[test]
+fn one_bad_idle_client_is_dropped_and_counted_and_the_rest_goes_on() {
+    let (mut machine, client, _) = machine();
+    machine.book_mut().timers.set_idle(None, Some(Uptime::from_millis(0)), &client);
+    machine.book_mut().timers.set_idle(None, Some(Uptime::from_millis(0)), &"stranger".parse().unwrap());
+    step(&mut machine, 1000, Input::Sweep(Sweep::IdleClients));
+    assert_eq!(machine.stats().stray_index_entries, 2);
+    assert!(!machine.book_mut().clients.get(&client).unwrap().record.forgotten, "it has an unfinished transaction");
+    assert_eq!(machine.book_mut().timers.idle_names().count(), 0);
+}

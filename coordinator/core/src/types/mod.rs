@@ -1,0 +1,29 @@
+//! TODO
+
+mod effect;
+mod input;
+mod limits;
+mod lineage;
+mod operator_action;
+mod record;
+mod request;
+mod response;
+mod stats;
+mod time;
+
+pub(crate) use self::lineage::EPOCHS_PER_RESTORE;
+pub use self::{
+    effect::{Checked, Effect, Ownership, OwnershipEvent, Revision, Transition},
+    input::{Input, Sweep, Ticket},
+    limits::Limits,
+    lineage::Lineage,
+    operator_action::{Act, Operate},
+    record::{
+        AuditRecord, ByRecord, CheckBackRecord, ClientRecord, DecisionRecord, Key, LastCommittedRecord, Origin,
+        OutcomeRecord, ParticipantEntry, ParticipantRecord, Record, SubjectRecord, TransactionRecord, Write,
+    },
+    request::{AuditFrom, ClientNames, Page, Request, StuckFilter, TxnCall, TxnFilter},
+    response::{Answer, Success},
+    stats::{Gauges, Stats},
+    time::{Now, Uptime},
+};
