@@ -15,7 +15,7 @@ const MAX_RECENT: usize = 1024;
 
 /// An ordered map that remembers where it found what was changed of late.
 #[derive(Debug, Clone)]
-pub(crate) struct ByClient<T> {
+pub(crate) struct ClientMap<T> {
     places: BTreeMap<ClientName, usize>,
     things: Vec<Option<Box<T>>>,
     /// Places that were given up.
@@ -37,7 +37,7 @@ fn slot(name: &ClientName) -> usize {
     usize::try_from(end.wrapping_mul(SPREAD) >> 54).unwrap_or_default() % MAX_RECENT
 }
 
-impl<T> ByClient<T> {
+impl<T> ClientMap<T> {
     pub(crate) const fn new() -> Self {
         Self { places: BTreeMap::new(), things: Vec::new(), free: Vec::new(), last: None, recent: Vec::new() }
     }
@@ -58,17 +58,17 @@ impl<T> ByClient<T> {
     }
 
     pub(crate) fn get_mut(&mut self, name: &ClientName) -> Option<&mut T> {
-        let place = self.turn_to(name)?.1;
+        let place = self.find_and_cache(name)?.1;
         self.things.get_mut(place)?.as_deref_mut()
     }
 
     /// The name as it is held here, so that its text is there once.
-    pub(crate) fn name(&mut self, name: &ClientName) -> Option<&ClientName> {
-        self.turn_to(name).map(|(name, _)| name)
+    pub(crate) fn intern(&mut self, name: &ClientName) -> Option<&ClientName> {
+        self.find_and_cache(name).map(|(name, _)| name)
     }
 
     /// From here on this one is found at once, until another one is changed.
-    fn turn_to(&mut self, name: &ClientName) -> Option<(&ClientName, usize)> {
+    fn find_and_cache(&mut self, name: &ClientName) -> Option<(&ClientName, usize)> {
         if self.last.as_ref().is_none_or(|(last, _)| last != name) {
             let found = match self.recent(name) {
                 Some(found) => found.clone(),
@@ -152,7 +152,7 @@ mod tests {
 
     #[test]
     fn what_was_found_last_is_forgotten_with_it_and_its_place_is_used_again() {
-        let mut things = ByClient::new();
+        let mut things = ClientMap::new();
         assert_eq!(things.insert(name("b"), 1), None);
         assert_eq!(things.insert(name("a"), 2), None);
         assert_eq!(things.get_mut(&name("b")), Some(&mut 1));
@@ -174,7 +174,7 @@ mod tests {
         let names: Vec<_> = (0..2 * MAX_RECENT).map(|n| name(&format!("sink.{n}"))).collect();
         let alike = [name("a.12345678"), name("b.12345678")];
         assert_eq!(slot(&alike[0]), slot(&alike[1]));
-        let mut things = ByClient::new();
+        let mut things = ClientMap::new();
         for (n, name) in names.iter().chain(&alike).enumerate() {
             assert_eq!(things.insert(name.clone(), n), None);
         }

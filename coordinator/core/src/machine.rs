@@ -2,9 +2,9 @@
 
 use crate::{
     requests::Step,
-    state::{Book, Whole},
+    state::{InvariantView, State},
     types::{Effect, Gauges, Input, Key, Now, Record, Revision, Stats, Uptime},
-    waiting::{HalfDone, Pages, Waiting},
+    waiting::{InterruptedRequest, PagedQueue, ParkedRequests},
 };
 
 /// The state machine: all that the coordinator knows, and all rules by which it changes.
@@ -13,19 +13,19 @@ use crate::{
 /// atomic batch, and lets replies go only when the revision they depend on is synced.
 #[derive(Debug, Clone)]
 pub struct StateMachine {
-    book: Book,
-    waiting: Waiting,
+    state: State,
+    parked: ParkedRequests,
     /// Calls that take several steps.
-    pages: Pages,
+    paged: PagedQueue,
 }
 
 impl StateMachine {
     /// Goes on from what was recovered; and what has to be written before anything is served.
-    pub(crate) fn resume(book: Book, half_done: Vec<HalfDone>) -> (Self, Vec<Effect>) {
-        let mut machine = Self { book, waiting: Waiting::default(), pages: Pages::resume(half_done) };
+    pub(crate) fn resume(book: State, half_done: Vec<InterruptedRequest>) -> (Self, Vec<Effect>) {
+        let mut machine = Self { state: book, parked: ParkedRequests::default(), paged: PagedQueue::resume(half_done) };
         let mut effects = Vec::new();
-        let now = machine.book.now();
-        machine.start(now, &mut effects).tell_news();
+        let now = machine.state.now();
+        machine.new_step(now, &mut effects).dispatch_events();
         machine.seal(&mut effects);
         (machine, effects)
     }
@@ -33,10 +33,10 @@ impl StateMachine {
     /// Carries out one input and appends what the shell has to do. Memory is ahead of the disk until the batch that
     /// [`StateMachine::seal`] ends is synced.
     pub fn step(&mut self, now: Now, input: Input, out: &mut Vec<Effect>) {
-        self.book.begin_step(now);
-        let mut step = self.start(now, out);
+        self.state.begin_step(now);
+        let mut step = self.new_step(now, out);
         match input {
-            Input::Request { ticket, request } => step.request(ticket, request),
+            Input::Request { ticket, request } => step.dispatch(ticket, request),
             Input::Sweep(sweep) => step.sweep(sweep),
         }
     }
@@ -44,74 +44,74 @@ impl StateMachine {
     /// Ends a batch: appends what has to be written. Outcomes that ended since the last call are flushed first, one
     /// flush per client whatever their number (PIP-255); in the same batch the headers go.
     pub fn seal(&mut self, out: &mut Vec<Effect>) {
-        self.book.seal(out);
+        self.state.seal(out);
     }
 
     /// Tells whether the store is short of room: then nothing new is begun and no client is made; what ends something
     /// goes on.
     pub const fn set_short_of_room(&mut self, is_short: bool) {
-        self.book.set_short_of_room(is_short);
+        self.state.set_low_on_space(is_short);
     }
 
     /// The newest step that changed something durable.
     pub const fn revision(&self) -> Revision {
-        self.book.revision()
+        self.state.revision()
     }
 
     /// The greatest uptime a step was judged at; to be written with every batch.
     pub const fn uptime(&self) -> Uptime {
-        self.book.uptime()
+        self.state.uptime()
     }
 
     /// When [`Sweep::Timeouts`](crate::types::Sweep::Timeouts) next has something to do.
     pub fn next_deadline(&self) -> Option<Uptime> {
-        self.book.next_deadline().into_iter().chain(self.waiting.next_deadline()).min()
+        self.state.next_deadline().into_iter().chain(self.parked.next_deadline()).min()
     }
 
     /// Counters since the start.
     pub const fn stats(&self) -> &Stats {
-        self.book.stats()
+        self.state.stats()
     }
 
     /// What is there now.
     pub fn gauges(&self, now: Uptime) -> Gauges {
-        Gauges { waiting: self.waiting.len() as u64, ..self.book.gauges(now) }
+        Gauges { waiting: self.parked.len() as u64, ..self.state.gauges(now) }
     }
 
     /// Everything durable, as records: what a store would hold if the batch at hand were written. For tests and
     /// tools; the order is that of the keys.
     pub fn records(&self) -> Vec<Record> {
-        self.book.records()
+        self.state.records()
     }
 
     /// The keys the batch at hand has touched so far. For tests and simulations, which check every change at the step
     /// that makes it.
     pub fn touched(&self) -> impl Iterator<Item = &Key> {
-        self.book.touched()
+        self.state.dirty_keys()
     }
 
     /// How many keys the batch at hand has touched so far: about as many changes as it will have.
     pub fn touched_keys(&self) -> usize {
-        self.book.touched_keys()
+        self.state.dirty_key_count()
     }
 
     /// What lies at one key, as [`StateMachine::records`] has it.
     pub fn record_at(&self, key: &Key) -> Option<Record> {
-        self.book.record_at(key)
+        self.state.record_at(key)
     }
 
-    fn start<'a>(&'a mut self, now: Now, out: &'a mut Vec<Effect>) -> Step<'a> {
-        Step::new(&mut self.book, &mut self.waiting, &mut self.pages, now, out)
+    fn new_step<'a>(&'a mut self, now: Now, out: &'a mut Vec<Effect>) -> Step<'a> {
+        Step::new(&mut self.state, &mut self.parked, &mut self.paged, now, out)
     }
 
-    pub(crate) const fn whole(&self) -> Whole<'_> {
-        Whole { book: &self.book, waiting: &self.waiting, pages: &self.pages }
+    pub(crate) const fn invariant_view(&self) -> InvariantView<'_> {
+        InvariantView { state: &self.state, parked: &self.parked, paged: &self.paged }
     }
 
     /// For tests that break one thing.
     #[cfg(test)]
-    pub(crate) const fn book_mut(&mut self) -> &mut Book {
-        &mut self.book
+    pub(crate) const fn state_mut(&mut self) -> &mut State {
+        &mut self.state
     }
 }
 
@@ -120,5 +120,5 @@ impl StateMachine {
 /// # Errors
 /// The first invariant that does not hold, and where.
 pub fn check_all(machine: &StateMachine) -> Result<(), String> {
-    machine.whole().check_all()
+    machine.invariant_view().check_all()
 }

@@ -16,16 +16,16 @@ use std::{
 
 use ratified_protocol::{CheckpointId, ClientName, EndReason, Outcome, TxnId};
 
-use self::ring::Ring;
-pub(crate) use self::{expiry::Dropped, lookup::preserved_view};
+use self::ring::OutcomeRing;
+pub(crate) use self::{expiry::RemovedOutcome, lookup::preserved_txn};
 use crate::{
-    client_map::ByClient,
+    client_map::ClientMap,
     types::{Limits, Now, OutcomeRecord, Revision, Uptime},
 };
 
 /// An outcome in memory.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Entry {
+pub(crate) struct OutcomeEntry {
     pub(crate) outcome: Outcome,
     pub(crate) end_reason: EndReason,
     pub(crate) checkpoint_id: Option<CheckpointId>,
@@ -34,35 +34,35 @@ pub(crate) struct Entry {
     /// Whether the store holds it, or will with the batch at hand.
     pub(crate) flushed: bool,
     /// The newest step that changed it.
-    pub(crate) changed: Revision,
+    pub(crate) revision: Revision,
 }
 
 /// What is kept of a client.
 #[derive(Debug, Clone)]
-struct Kept {
+struct ClientOutcomes {
     /// Decided, and their headers live.
-    pending: BTreeMap<TxnId, Entry>,
-    committed: Ring,
-    aborted: Ring,
+    pending: BTreeMap<TxnId, OutcomeEntry>,
+    committed: OutcomeRing,
+    aborted: OutcomeRing,
 }
 
-impl Kept {
+impl ClientOutcomes {
     const fn new() -> Self {
         Self {
             pending: BTreeMap::new(),
-            committed: Ring::new(Outcome::Committed),
-            aborted: Ring::new(Outcome::Aborted),
+            committed: OutcomeRing::new(Outcome::Committed),
+            aborted: OutcomeRing::new(Outcome::Aborted),
         }
     }
 
-    const fn ring(&self, outcome: Outcome) -> &Ring {
+    const fn ring(&self, outcome: Outcome) -> &OutcomeRing {
         match outcome {
             Outcome::Committed => &self.committed,
             Outcome::Aborted => &self.aborted,
         }
     }
 
-    const fn ring_mut(&mut self, outcome: Outcome) -> &mut Ring {
+    const fn ring_mut(&mut self, outcome: Outcome) -> &mut OutcomeRing {
         match outcome {
             Outcome::Committed => &mut self.committed,
             Outcome::Aborted => &mut self.aborted,
@@ -77,7 +77,7 @@ impl Kept {
         (self.committed.bytes() + self.aborted.bytes()) as u64
     }
 
-    fn get(&self, id: TxnId) -> Option<Entry> {
+    fn get(&self, id: TxnId) -> Option<OutcomeEntry> {
         let pending = self.pending.get(&id).copied();
         pending.or_else(|| self.committed.get(id)).or_else(|| self.aborted.get(id))
     }
@@ -88,17 +88,17 @@ impl Kept {
     }
 }
 
-type Due = BTreeSet<(Uptime, ClientName, Outcome)>;
+type ExpiryIndex = BTreeSet<(Uptime, ClientName, Outcome)>;
 
 /// The outcomes of every client.
 #[derive(Debug, Clone)]
 pub(crate) struct TransactionMetadataPreserver {
     limits: Limits,
-    clients: ByClient<Kept>,
+    clients: ClientMap<ClientOutcomes>,
     /// The oldest entry of each queue, by its end, unless it is among the newest that never expire: what expires next.
-    oldest: Due,
+    expiry_index: ExpiryIndex,
     /// The oldest entry of each queue longer than N: what may be evicted next.
-    surplus: Due,
+    eviction_index: ExpiryIndex,
     /// Terminal and not yet written.
     unflushed: BTreeMap<ClientName, BTreeSet<TxnId>>,
     next_termination: u64,
@@ -126,9 +126,9 @@ impl TransactionMetadataPreserver {
     pub(crate) fn new(limits: Limits) -> Self {
         Self {
             limits,
-            clients: ByClient::new(),
-            oldest: Due::new(),
-            surplus: Due::new(),
+            clients: ClientMap::new(),
+            expiry_index: ExpiryIndex::new(),
+            eviction_index: ExpiryIndex::new(),
             unflushed: BTreeMap::new(),
             next_termination: 1,
             totals: PerOutcome::default(),
@@ -137,28 +137,34 @@ impl TransactionMetadataPreserver {
     }
 
     /// Remembers a decision, in memory only; from here a lookup answers it. A second append is a no-op.
-    pub(crate) fn append(&mut self, client: &ClientName, id: TxnId, entry: Entry) -> bool {
+    pub(crate) fn append(&mut self, client: &ClientName, id: TxnId, entry: OutcomeEntry) -> bool {
         assert!(entry.terminal.is_none(), "a decision is appended before its header is terminal");
-        self.make_room_for(client);
+        self.ensure_client(client);
         let Some(kept) = self.clients.get_mut(client).filter(|kept| kept.get(id).is_none()) else { return false };
         kept.pending.insert(id, entry);
         true
     }
 
     /// Caches the position of this client, for the lookups that follow.
-    pub(crate) fn turn_to(&mut self, client: &ClientName) {
-        self.clients.name(client);
+    pub(crate) fn cache_client(&mut self, client: &ClientName) {
+        self.clients.intern(client);
     }
 
-    fn make_room_for(&mut self, client: &ClientName) {
+    fn ensure_client(&mut self, client: &ClientName) {
         if self.clients.get_mut(client).is_none() {
-            self.clients.insert(client.clone(), Kept::new());
+            self.clients.insert(client.clone(), ClientOutcomes::new());
         }
     }
 
     /// The header is terminal: the outcome gets its place in the order of eviction and waits for the flush. Returns
     /// what `max_outcomes_per_client` drops for it.
-    pub(crate) fn terminate(&mut self, client: &ClientName, id: TxnId, now: Now, at: Revision) -> Vec<Dropped> {
+    pub(crate) fn mark_terminal(
+        &mut self,
+        client: &ClientName,
+        id: TxnId,
+        now: Now,
+        at: Revision,
+    ) -> Vec<RemovedOutcome> {
         let termination = self.next_termination;
         let Some(entry) = self.clients.get_mut(client).and_then(|kept| kept.pending.remove(&id)) else {
             debug_assert!(false, "terminal without append, or twice");
@@ -175,20 +181,20 @@ impl TransactionMetadataPreserver {
             termination,
         };
         self.unflushed.entry(client.clone()).or_default().insert(id);
-        self.change(client, outcome, |ring| ring.push(id, &record, at));
+        self.update_ring(client, outcome, |ring| ring.push(id, &record, at));
         self.trim(client, outcome)
     }
 
     /// Takes the outcomes of a client that the store holds, of one kind and in order of termination.
-    pub(crate) fn restore(&mut self, client: &ClientName, outcome: Outcome, outcomes: &[(TxnId, OutcomeRecord)]) {
+    pub(crate) fn load(&mut self, client: &ClientName, outcome: Outcome, outcomes: &[(TxnId, OutcomeRecord)]) {
         let Some((_, newest)) = outcomes.last() else { return };
         self.next_termination = self.next_termination.max(newest.termination + 1);
-        self.make_room_for(client);
-        self.change(client, outcome, |ring| ring.restore(outcomes));
+        self.ensure_client(client);
+        self.update_ring(client, outcome, |ring| ring.load(outcomes));
     }
 
     /// Clients with outcomes to write.
-    pub(crate) fn dirty(&self) -> Vec<ClientName> {
+    pub(crate) fn unflushed_clients(&self) -> Vec<ClientName> {
         self.unflushed.keys().cloned().collect()
     }
 
@@ -198,20 +204,20 @@ impl TransactionMetadataPreserver {
         let Some(kept) = self.clients.get_mut(client) else { return Vec::new() };
         let mut records = Vec::with_capacity(ids.len());
         for id in ids {
-            let record = kept.committed.flush(id).or_else(|| kept.aborted.flush(id));
+            let record = kept.committed.mark_flushed(id).or_else(|| kept.aborted.mark_flushed(id));
             records.extend(record.map(|record| (id, record)));
         }
         records
     }
 
     /// What is told about an outcome changes with this step.
-    pub(crate) fn note_change(&mut self, client: &ClientName, id: TxnId, at: Revision) {
+    pub(crate) fn set_revision(&mut self, client: &ClientName, id: TxnId, at: Revision) {
         let Some(kept) = self.clients.get_mut(client) else { return };
         if let Some(entry) = kept.pending.get_mut(&id) {
-            entry.changed = at;
+            entry.revision = at;
         }
-        kept.committed.note_change(id, at);
-        kept.aborted.note_change(id, at);
+        kept.committed.set_revision(id, at);
+        kept.aborted.set_revision(id, at);
     }
 
     /// Outcomes kept: COMMITTED, ABORTED.
@@ -225,24 +231,40 @@ impl TransactionMetadataPreserver {
     }
 
     /// The door to a ring: what is next to go, and the sums, follow.
-    fn change<R>(&mut self, client: &ClientName, outcome: Outcome, change: impl FnOnce(&mut Ring) -> R) -> Option<R> {
-        let name = self.clients.name(client)?.clone();
+    fn update_ring<R>(
+        &mut self,
+        client: &ClientName,
+        outcome: Outcome,
+        change: impl FnOnce(&mut OutcomeRing) -> R,
+    ) -> Option<R> {
+        let name = self.clients.intern(client)?.clone();
         let kept = self.clients.get_mut(client)?;
-        let (bytes, len, oldest) = (kept.bytes(), kept.ring(outcome).len(), kept.ring(outcome).next_due());
+        let (bytes, len, oldest) = (kept.bytes(), kept.ring(outcome).len(), kept.ring(outcome).oldest_expirable());
         let result = change(kept.ring_mut(outcome));
-        let (bytes_now, len_now, oldest_now) = (kept.bytes(), kept.ring(outcome).len(), kept.ring(outcome).next_due());
+        let (bytes_now, len_now, oldest_now) =
+            (kept.bytes(), kept.ring(outcome).len(), kept.ring(outcome).oldest_expirable());
         self.bytes = self.bytes - bytes + bytes_now;
         let total = self.totals.of_mut(outcome);
         *total = *total - len as u64 + len_now as u64;
-        let (most, least) = (self.limits.persist_count, self.never_expiring(outcome));
+        let (most, least) = (self.limits.persist_count, self.min_retained(outcome));
         let key = |ended: Uptime| (ended, name.clone(), outcome);
-        move_entry(&mut self.surplus, oldest.filter(|_| len > most), oldest_now.filter(|_| len_now > most), key);
-        move_entry(&mut self.oldest, oldest.filter(|_| len > least), oldest_now.filter(|_| len_now > least), key);
+        update_index(
+            &mut self.eviction_index,
+            oldest.filter(|_| len > most),
+            oldest_now.filter(|_| len_now > most),
+            key,
+        );
+        update_index(
+            &mut self.expiry_index,
+            oldest.filter(|_| len > least),
+            oldest_now.filter(|_| len_now > least),
+            key,
+        );
         Some(result)
     }
 }
 
-fn move_entry<K: Ord>(
+fn update_index<K: Ord>(
     index: &mut BTreeSet<K>,
     before: Option<Uptime>,
     after: Option<Uptime>,

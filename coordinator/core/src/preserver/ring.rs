@@ -5,7 +5,7 @@ use std::{cmp::Ordering, collections::VecDeque, ops::Bound};
 
 use ratified_protocol::{CheckpointId, EndReason, Outcome, TxnId, WallTime};
 
-use super::Entry;
+use super::OutcomeEntry;
 use crate::types::{OutcomeRecord, Revision, Uptime};
 
 /// An outcome without anything that lies elsewhere: its kind is that of its ring.
@@ -17,7 +17,7 @@ struct Packed {
     end_time: WallTime,
     /// 0 without one, if `has_checkpoint` says so.
     checkpoint_id: u64,
-    changed: Revision,
+    revision: Revision,
     end_reason: EndReason,
     has_checkpoint: bool,
     flushed: bool,
@@ -31,14 +31,14 @@ impl Packed {
             ended: record.ended,
             end_time: record.end_time,
             checkpoint_id: record.checkpoint_id.map_or(0, CheckpointId::as_u64),
-            changed,
+            revision: changed,
             end_reason: record.end_reason,
             has_checkpoint: record.checkpoint_id.is_some(),
             flushed: false,
         }
     }
 
-    fn entry(&self, outcome: Outcome) -> Entry {
+    fn entry(&self, outcome: Outcome) -> OutcomeEntry {
         let checkpoint_id = self.has_checkpoint.then(|| CheckpointId::new(self.checkpoint_id));
         let record = OutcomeRecord {
             outcome,
@@ -48,13 +48,13 @@ impl Packed {
             ended: self.ended,
             termination: self.termination,
         };
-        Entry {
+        OutcomeEntry {
             outcome,
             end_reason: self.end_reason,
             checkpoint_id,
             terminal: Some(record),
             flushed: self.flushed,
-            changed: self.changed,
+            revision: self.revision,
         }
     }
 }
@@ -65,19 +65,19 @@ const _: () = assert!(BYTES_PER_OUTCOME * 5 / 4 <= 100, "an outcome is compact")
 
 /// Outcomes in order of termination.
 #[derive(Debug, Clone)]
-pub(super) struct Ring {
+pub(super) struct OutcomeRing {
     outcome: Outcome,
     entries: VecDeque<Packed>,
     /// The entries by id, each as its number: the numbers go on from `first`, the number of the oldest entry.
     by_id: VecDeque<u32>,
     first: u32,
     /// Whether sweeps pass over it.
-    is_held: bool,
+    is_expiry_paused: bool,
 }
 
-impl Ring {
+impl OutcomeRing {
     pub(super) const fn new(outcome: Outcome) -> Self {
-        Self { outcome, entries: VecDeque::new(), by_id: VecDeque::new(), first: 0, is_held: false }
+        Self { outcome, entries: VecDeque::new(), by_id: VecDeque::new(), first: 0, is_expiry_paused: false }
     }
 
     pub(super) fn len(&self) -> usize {
@@ -90,16 +90,16 @@ impl Ring {
     }
 
     /// When the oldest one ended, unless sweeps pass over it.
-    pub(super) fn next_due(&self) -> Option<Uptime> {
-        self.entries.front().filter(|_| !self.is_held).map(|oldest| oldest.ended)
+    pub(super) fn oldest_expirable(&self) -> Option<Uptime> {
+        self.entries.front().filter(|_| !self.is_expiry_paused).map(|oldest| oldest.ended)
     }
 
-    pub(super) const fn hold(&mut self, is_held: bool) {
-        self.is_held = is_held;
+    pub(super) const fn set_expiry_paused(&mut self, is_held: bool) {
+        self.is_expiry_paused = is_held;
     }
 
     /// Takes many that are flushed, in order of termination.
-    pub(super) fn restore(&mut self, outcomes: &[(TxnId, OutcomeRecord)]) {
+    pub(super) fn load(&mut self, outcomes: &[(TxnId, OutcomeRecord)]) {
         self.entries.reserve_exact(outcomes.len());
         self.by_id.reserve_exact(outcomes.len());
         for (id, record) in outcomes {
@@ -124,7 +124,7 @@ impl Ring {
     }
 
     /// Gives up the oldest one; and whether the store holds it.
-    pub(super) fn pop(&mut self) -> Option<(TxnId, Entry)> {
+    pub(super) fn pop_oldest(&mut self) -> Option<(TxnId, OutcomeEntry)> {
         let oldest = *self.entries.front()?;
         // Mostly its id is the smallest, too.
         let place = if self.by_id.front() == Some(&self.first) { Ok(0) } else { self.search(oldest.id) };
@@ -138,13 +138,13 @@ impl Ring {
         Some((oldest.id, oldest.entry(self.outcome)))
     }
 
-    pub(super) fn get(&self, id: TxnId) -> Option<Entry> {
+    pub(super) fn get(&self, id: TxnId) -> Option<OutcomeEntry> {
         let place = self.search(id).ok()?;
         Some(self.at(*self.by_id.get(place)?)?.entry(self.outcome))
     }
 
     /// Takes one as written; what has to be written of it.
-    pub(super) fn flush(&mut self, id: TxnId) -> Option<OutcomeRecord> {
+    pub(super) fn mark_flushed(&mut self, id: TxnId) -> Option<OutcomeRecord> {
         let outcome = self.outcome;
         let one = self.find_mut(id)?;
         one.flushed = true;
@@ -152,9 +152,9 @@ impl Ring {
     }
 
     /// What is told about one changes.
-    pub(super) fn note_change(&mut self, id: TxnId, at: Revision) {
+    pub(super) fn set_revision(&mut self, id: TxnId, at: Revision) {
         if let Some(one) = self.find_mut(id) {
-            one.changed = at;
+            one.revision = at;
         }
     }
 
@@ -246,8 +246,8 @@ mod tests {
         }
     }
 
-    fn ring(ids: &[u8]) -> Ring {
-        let mut ring = Ring::new(Outcome::Aborted);
+    fn ring(ids: &[u8]) -> OutcomeRing {
+        let mut ring = OutcomeRing::new(Outcome::Aborted);
         for (n, one) in ids.iter().enumerate() {
             ring.push(id(*one), &record(n as u64 + 1), Revision(7));
         }
@@ -261,9 +261,9 @@ mod tests {
             assert_eq!(ring.get(id(*one)).and_then(|entry| entry.terminal), Some(record(n as u64 + 1)));
         }
         assert_eq!(ring.get(id(2)).map(|entry| entry.outcome), None);
-        let left: Vec<_> = std::iter::from_fn(|| ring.pop()).map(|(id, _)| id).collect();
+        let left: Vec<_> = std::iter::from_fn(|| ring.pop_oldest()).map(|(id, _)| id).collect();
         assert_eq!(left, [id(5), id(9), id(1), id(7)]);
-        assert_eq!(ring.next_due(), None);
+        assert_eq!(ring.oldest_expirable(), None);
     }
 
     #[test]
@@ -280,12 +280,12 @@ mod tests {
 
     #[test]
     fn numbers_wrap_around_and_ids_are_found_all_the_same() {
-        let mut ring = Ring::new(Outcome::Aborted);
+        let mut ring = OutcomeRing::new(Outcome::Aborted);
         ring.first = u32::MAX - 1;
         for n in 1..=4 {
             ring.push(id(n), &record(n.into()), Revision(0));
         }
-        assert_eq!(ring.pop().map(|(id, _)| id), Some(id(1)));
+        assert_eq!(ring.pop_oldest().map(|(id, _)| id), Some(id(1)));
         ring.push(id(0), &record(5), Revision(0));
         let found: Vec<_> = (0..=4).map(|n| ring.get(id(n)).map(|e| e.terminal.unwrap().termination)).collect();
         assert_eq!(found, [Some(5), None, Some(2), Some(3), Some(4)]);
@@ -309,11 +309,11 @@ mod tests {
         let mut ring = ring(&(0..200).collect::<Vec<_>>());
         assert!(ring.bytes() <= 200 * 100, "{} bytes", ring.bytes());
         while ring.len() > 4 {
-            ring.pop();
+            ring.pop_oldest();
         }
         assert!(ring.bytes() <= 16 * 100, "{} bytes", ring.bytes());
-        let mut restored = Ring::new(Outcome::Aborted);
-        restored.restore(&[(id(1), record(1)), (id(2), record(2)), (id(3), record(3))]);
+        let mut restored = OutcomeRing::new(Outcome::Aborted);
+        restored.load(&[(id(1), record(1)), (id(2), record(2)), (id(3), record(3))]);
         assert_eq!(restored.bytes(), 3 * BYTES_PER_OUTCOME);
         assert_eq!(restored.get(id(2)).map(|entry| entry.flushed), Some(true));
     }

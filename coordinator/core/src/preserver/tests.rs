@@ -25,14 +25,14 @@ pub(super) fn id(n: u8) -> TxnId {
     TxnId::from_bytes(bytes).unwrap()
 }
 
-fn entry(outcome: Outcome) -> Entry {
-    Entry {
+fn entry(outcome: Outcome) -> OutcomeEntry {
+    OutcomeEntry {
         outcome,
         end_reason: EndReason::Client,
         checkpoint_id: None,
         terminal: None,
         flushed: false,
-        changed: Revision(0),
+        revision: Revision(0),
     }
 }
 
@@ -42,7 +42,7 @@ fn at(ms: u64) -> Now {
 
 fn end(p: &mut TransactionMetadataPreserver, n: u8, outcome: Outcome, ms: u64) -> Vec<TxnId> {
     p.append(&name(), id(n), entry(outcome));
-    p.terminate(&name(), id(n), at(ms), Revision(1)).into_iter().map(|d| d.txn_id).collect()
+    p.mark_terminal(&name(), id(n), at(ms), Revision(1)).into_iter().map(|d| d.txn_id).collect()
 }
 
 #[test]

@@ -10,10 +10,10 @@ use bytes::Bytes;
 use ratified_protocol::{ClientName, ParticipantName, TxnId};
 use thiserror::Error;
 
-use super::validation::{Header, check_client, check_header, check_outcome};
+use super::validation::{StoredTxn, check_client, check_outcome, check_transaction};
 use crate::{
     machine::StateMachine,
-    state::{Book, Client},
+    state::{Client, State},
     types::{
         AuditRecord, ClientRecord, Effect, Key, Limits, Lineage, Now, OutcomeRecord, ParticipantRecord, Record,
         TransactionRecord,
@@ -43,7 +43,7 @@ fn damaged(place: &str, client: &ClientName, id: TxnId, problem: impl Into<Strin
 #[derive(Debug)]
 pub struct Recovery {
     limits: Limits,
-    loads: u64,
+    load_number: u64,
     lineage: Lineage,
     clients: BTreeMap<ClientName, ClientRecord>,
     transactions: BTreeMap<TxnKey, TransactionRecord>,
@@ -51,7 +51,7 @@ pub struct Recovery {
     payloads: BTreeMap<TxnKey, Bytes>,
     outcomes: BTreeMap<ClientName, Outcomes>,
     participants: BTreeMap<ParticipantName, ParticipantRecord>,
-    acts: BTreeMap<u64, AuditRecord>,
+    audit_records: BTreeMap<u64, AuditRecord>,
 }
 
 impl Recovery {
@@ -59,7 +59,7 @@ impl Recovery {
     pub const fn new(limits: Limits, loads: u64) -> Self {
         Self {
             limits,
-            loads,
+            load_number: loads,
             lineage: Lineage::new(Vec::new(), None),
             clients: BTreeMap::new(),
             transactions: BTreeMap::new(),
@@ -67,7 +67,7 @@ impl Recovery {
             payloads: BTreeMap::new(),
             outcomes: BTreeMap::new(),
             participants: BTreeMap::new(),
-            acts: BTreeMap::new(),
+            audit_records: BTreeMap::new(),
         }
     }
 
@@ -104,7 +104,9 @@ impl Recovery {
             Record::Participant(name, record) => {
                 self.participants.insert(name.clone(), record).is_some().then_some(Key::Participant(name))
             }
-            Record::Audit(number, record) => self.acts.insert(number, record).is_some().then_some(Key::Audit(number)),
+            Record::Audit(number, record) => {
+                self.audit_records.insert(number, record).is_some().then_some(Key::Audit(number))
+            }
         };
         match twice {
             None => Ok(()),
@@ -126,23 +128,23 @@ impl Recovery {
     /// # Errors
     /// The records contradict each other; the caller must refuse to start and show the place.
     pub fn finish(mut self, now: Now) -> Result<(StateMachine, Vec<Effect>), RecoveryError> {
-        let mut book = Book::empty(self.limits, self.loads, std::mem::take(&mut self.lineage), now);
+        let mut book = State::empty(self.limits, self.load_number, std::mem::take(&mut self.lineage), now);
         for (name, record) in std::mem::take(&mut self.participants) {
             book.load_participant(name, record);
         }
-        book.load_audit_log(std::mem::take(&mut self.acts)).map_err(|missing| RecoveryError {
+        book.load_audit_log(std::mem::take(&mut self.audit_records)).map_err(|missing| RecoveryError {
             place: format!("audit {missing}"),
             problem: "the record is missing although later ones exist".to_owned(),
         })?;
-        self.restore_clients(&mut book)?;
-        self.restore_preserver(&mut book)?;
-        let ending = self.restore_transactions(&mut book)?;
+        self.load_clients(&mut book)?;
+        self.load_outcomes(&mut book)?;
+        let ending = self.load_transactions(&mut book)?;
         self.refuse_orphans()?;
         let half_done = book.finish_load(ending);
         Ok(StateMachine::resume(book, half_done))
     }
 
-    fn restore_clients(&mut self, book: &mut Book) -> Result<(), RecoveryError> {
+    fn load_clients(&mut self, book: &mut State) -> Result<(), RecoveryError> {
         for (name, record) in std::mem::take(&mut self.clients) {
             check_client(&record)
                 .map_err(|problem| RecoveryError { place: format!("client {name}"), problem: problem.to_owned() })?;
@@ -160,7 +162,7 @@ impl Recovery {
         Ok(())
     }
 
-    fn restore_preserver(&mut self, book: &mut Book) -> Result<(), RecoveryError> {
+    fn load_outcomes(&mut self, book: &mut State) -> Result<(), RecoveryError> {
         self.refuse_shared_places()?;
         for (name, outcomes) in std::mem::take(&mut self.outcomes) {
             self.check_outcomes(book.client(&name), &name, &outcomes)?;
@@ -204,7 +206,7 @@ impl Recovery {
     }
 
     /// Returns the transactions that were ending.
-    fn restore_transactions(&mut self, book: &mut Book) -> Result<Vec<TxnKey>, RecoveryError> {
+    fn load_transactions(&mut self, book: &mut State) -> Result<Vec<TxnKey>, RecoveryError> {
         let mut ending = Vec::new();
         let mut decisions = BTreeSet::new();
         for ((name, id), record) in std::mem::take(&mut self.transactions) {
@@ -214,8 +216,8 @@ impl Recovery {
             };
             let payload = self.payloads.remove(&key);
             let acks = self.acks.remove(&key).unwrap_or_default();
-            let header = Header { id, record: &record, acks: &acks, has_payload: payload.is_some() };
-            check_header(client, &header).map_err(|problem| damaged("transaction", &name, id, problem))?;
+            let header = StoredTxn { id, record: &record, acks: &acks, has_payload: payload.is_some() };
+            check_transaction(client, &header).map_err(|problem| damaged("transaction", &name, id, problem))?;
             if record.decision.is_some_and(|decision| !decisions.insert(decision.number)) {
                 return Err(damaged("transaction", &name, id, "duplicate decision sequence number"));
             }

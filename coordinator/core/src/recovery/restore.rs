@@ -7,7 +7,7 @@ use ratified_protocol::{ActKind, Epoch, Incarnation, ShortText, Standing, StoreI
 use thiserror::Error;
 
 use crate::{
-    state::REMEMBERED_INCARNATIONS,
+    state::MAX_INCARNATIONS,
     types::{AuditRecord, ByRecord, ClientRecord, EPOCHS_PER_RESTORE, Lineage, Origin, Record, SubjectRecord, Uptime},
 };
 
@@ -101,7 +101,7 @@ impl Restoration {
     fn client(&self, mut client: ClientRecord) -> ClientRecord {
         client.epoch = Epoch::new(client.epoch.as_u64().saturating_add(EPOCHS_PER_RESTORE));
         client.incarnations.push(self.incarnation);
-        client.incarnations.drain(..client.incarnations.len().saturating_sub(REMEMBERED_INCARNATIONS));
+        client.incarnations.drain(..client.incarnations.len().saturating_sub(MAX_INCARNATIONS));
         client.previous_owner = client.owner.take();
         client.owner = (!client.forgotten).then(|| self.owner.clone());
         // The newest id stays what the backup knew: by it a job sees that its sink is further.

@@ -17,7 +17,7 @@ fn refuse_if(contradicts: bool, problem: &'static str) -> Verdict {
 }
 
 /// A header and what lies beside it.
-pub(super) struct Header<'a> {
+pub(super) struct StoredTxn<'a> {
     pub(super) id: TxnId,
     pub(super) record: &'a TransactionRecord,
     pub(super) acks: &'a BTreeSet<ParticipantName>,
@@ -41,8 +41,8 @@ pub(super) fn check_outcome(client: &Client, id: TxnId, record: &OutcomeRecord) 
     refuse_if(!is_commit && last == Some(id), "an aborted transaction is recorded as its client's last commit")
 }
 
-pub(super) fn check_header(client: &Client, header: &Header<'_>) -> Verdict {
-    let Header { id, record, .. } = *header;
+pub(super) fn check_transaction(client: &Client, header: &StoredTxn<'_>) -> Verdict {
+    let StoredTxn { id, record, .. } = *header;
     let decided = record.state.outcome();
     let last = client.record().last_committed.map(|last| last.txn_id);
     refuse_if(record.state.is_terminal(), "a finished transaction is stored as a live one")?;
@@ -56,7 +56,7 @@ pub(super) fn check_header(client: &Client, header: &Header<'_>) -> Verdict {
     refuse_if(record.decision.is_some_and(|d| d.number == u64::MAX), "decision sequence number is at the maximum")?;
     let is_due = is_open || (decided.is_none() && record.prepared_timeout_ms.is_some());
     refuse_if(
-        client.is_held() && is_due,
+        client.is_awaiting_accept() && is_due,
         "the transaction could expire although its restored client has not been accepted",
     )?;
     refuse_if(is_open && header.has_payload, "an OPEN transaction has a payload")?;
@@ -67,7 +67,7 @@ pub(super) fn check_header(client: &Client, header: &Header<'_>) -> Verdict {
     check_participants(header)
 }
 
-fn check_participants(header: &Header<'_>) -> Verdict {
+fn check_participants(header: &StoredTxn<'_>) -> Verdict {
     let entries = &header.record.participants;
     let in_order = entries.iter().zip(entries.iter().skip(1)).all(|(a, b)| a.name < b.name);
     refuse_if(!in_order, "its participants are not sorted")?;

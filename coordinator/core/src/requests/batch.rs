@@ -2,7 +2,7 @@
 
 use ratified_protocol::{BatchAnswer, BatchItem, BatchOp, BatchResult, ClientName, ManyAnswer, ManyItem, Problem};
 
-use super::context::{PayloadBudget, Refusal, Step};
+use super::context::{PayloadBudget, Rejection, Step};
 use crate::types::{Revision, TxnCall};
 
 impl Step<'_> {
@@ -12,7 +12,7 @@ impl Step<'_> {
         name: &ClientName,
         items: Vec<Result<BatchItem, Problem>>,
         ordered: bool,
-    ) -> Result<(BatchAnswer, Revision), Refusal> {
+    ) -> Result<(BatchAnswer, Revision), Rejection> {
         self.require_client(name)?;
         let mut results = Vec::with_capacity(items.len());
         let mut stopped_at = None;
@@ -35,7 +35,7 @@ impl Step<'_> {
     }
 
     /// As [`Self::batch`] over many clients: whatever ails an operation, its client included, it fails alone.
-    pub(crate) fn many(&mut self, items: Vec<Result<ManyItem, Problem>>) -> (ManyAnswer, Revision) {
+    pub(crate) fn multi_client_batch(&mut self, items: Vec<Result<ManyItem, Problem>>) -> (ManyAnswer, Revision) {
         let mut after = Revision::default();
         let mut budget = PayloadBudget::new();
         let mut one = |item: Result<ManyItem, Problem>| {
@@ -64,17 +64,17 @@ impl Step<'_> {
             BatchOp::Ack(participant, request) => TxnCall::Ack(participant, request),
             BatchOp::Get => TxnCall::Get,
         };
-        match self.txn_call(name, item.txn_id, &call) {
+        match self.dispatch_txn_call(name, item.txn_id, &call) {
             Ok(mut told) => {
-                budget.fit(&mut told.txn);
+                budget.spend_or_omit(&mut told.txn);
                 let status = told.success.status();
-                (BatchResult::done(status, told.txn), told.after)
+                (BatchResult::done(status, told.txn), told.depends_on)
             }
             Err(mut refusal) => {
                 if let Some(txn) = refusal.problem.txn.as_deref_mut() {
-                    budget.fit(txn);
+                    budget.spend_or_omit(txn);
                 }
-                (BatchResult::refused(refusal.problem), refusal.after)
+                (BatchResult::refused(refusal.problem), refusal.depends_on)
             }
         }
     }

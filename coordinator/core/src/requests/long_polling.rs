@@ -2,7 +2,7 @@
 
 use ratified_protocol::{ClientName, TxnId};
 
-use super::context::{Step, Told, TxnResult};
+use super::context::{Step, TxnResponse, TxnResult};
 use crate::{
     types::{Answer, Success, Ticket, TxnCall},
     waiting::WaitFor,
@@ -18,12 +18,12 @@ impl Step<'_> {
         (call, wait_ms): (&TxnCall, u64),
         result: TxnResult,
     ) {
-        let decides = matches!(call, TxnCall::Commit(_) | TxnCall::Abort(_));
-        let waits = wait_ms > 0 && (decides || matches!(call, TxnCall::Get));
+        let is_commit_or_abort = matches!(call, TxnCall::Commit(_) | TxnCall::Abort(_));
+        let waits = wait_ms > 0 && (is_commit_or_abort || matches!(call, TxnCall::Get));
         match result {
-            Ok(told) if waits && !told.txn.state.is_terminal() && self.may_park() => {
+            Ok(told) if waits && !told.txn.state.is_terminal() && self.can_park() => {
                 let replayed = told.txn.replayed;
-                let what = WaitFor::Terminal { client: name.clone(), txn_id: id, replayed, decides };
+                let what = WaitFor::Terminal { client: name.clone(), txn_id: id, replayed, is_commit_or_abort };
                 self.park(ticket, wait_ms, what);
             }
             result => self.reply_txn(ticket, result),
@@ -31,21 +31,24 @@ impl Step<'_> {
     }
 
     /// Answers a parked request with how things stand now.
-    pub(crate) fn answer_parked(&mut self, ticket: Ticket, what: &WaitFor) {
+    pub(crate) fn wake_parked(&mut self, ticket: Ticket, what: &WaitFor) {
         match what {
-            WaitFor::Terminal { client, txn_id, replayed, decides } => {
-                let result = self.told(client, *txn_id, Success::Ok, *replayed).map(|told| {
-                    let success =
-                        if *decides && !told.txn.state.is_terminal() { Success::Accepted } else { Success::Ok };
-                    Told { success, ..told }
+            WaitFor::Terminal { client, txn_id, replayed, is_commit_or_abort } => {
+                let result = self.txn_response(client, *txn_id, Success::Ok, *replayed).map(|told| {
+                    let success = if *is_commit_or_abort && !told.txn.state.is_terminal() {
+                        Success::Accepted
+                    } else {
+                        Success::Ok
+                    };
+                    TxnResponse { success, ..told }
                 });
                 self.reply_txn(ticket, result);
             }
             WaitFor::Decision { participant, after } => {
                 let answer = self.pending_decisions(participant, *after);
-                self.reply_now(ticket, Answer::Decisions(answer));
+                self.reply_at_latest_revision(ticket, Answer::Decisions(answer));
             }
-            WaitFor::Check(poll) => self.tell_checks(ticket, poll.clone()),
+            WaitFor::Check(poll) => self.reply_or_park_checks(ticket, poll.clone()),
         }
     }
 }

@@ -13,7 +13,7 @@ const MAX_DECISIONS: usize = 1000;
 
 impl Step<'_> {
     /// Decided and not acknowledged, oldest first; waits when there is nothing newer than the cursor.
-    pub(crate) fn decisions(
+    pub(crate) fn poll_decisions(
         &mut self,
         ticket: Ticket,
         participant: ParticipantName,
@@ -22,17 +22,17 @@ impl Step<'_> {
     ) {
         let Some(after) = self.parse_cursor(cursor) else {
             let problem = Problem::new(Code::InvalidArgument, "after: must be the cursor of an earlier response");
-            self.reply_now(ticket, Answer::Problem(Box::new(problem)));
+            self.reply_at_latest_revision(ticket, Answer::Problem(Box::new(problem)));
             return;
         };
-        self.enter(|book| book.note_poll(&participant));
-        let nothing = self.book().awaited(&participant, after).next().is_none();
-        if nothing && wait_ms > 0 && self.may_park() {
+        self.update(|book| book.record_poll(&participant));
+        let nothing = self.state().unacked_decisions(&participant, after).next().is_none();
+        if nothing && wait_ms > 0 && self.can_park() {
             self.park(ticket, wait_ms, WaitFor::Decision { participant, after });
             return;
         }
         let answer = self.pending_decisions(&participant, after);
-        self.reply_now(ticket, Answer::Decisions(answer));
+        self.reply_at_latest_revision(ticket, Answer::Decisions(answer));
     }
 
     /// The decision number in a cursor. One of an earlier load counts as absent: numbers begin anew with each load.
@@ -40,15 +40,15 @@ impl Step<'_> {
         let Some(cursor) = cursor else { return Some(0) };
         let (loads, number) = cursor.split_once('.')?;
         let (loads, number): (u64, u64) = (loads.parse().ok()?, number.parse().ok()?);
-        Some(if loads == self.book().loads() { number } else { 0 })
+        Some(if loads == self.state().load_number() { number } else { 0 })
     }
 
     pub(crate) fn pending_decisions(&self, participant: &ParticipantName, after: u64) -> DecisionsAnswer {
         let mut decisions = Vec::new();
         let mut last = after;
         let mut room = MAX_ANSWER_PAYLOAD_BYTES;
-        for (number, (client, id)) in self.book().awaited(participant, after).take(MAX_DECISIONS) {
-            let Some(txn) = self.txn(client, *id) else { continue };
+        for (number, (client, id)) in self.state().unacked_decisions(participant, after).take(MAX_DECISIONS) {
+            let Some(txn) = self.unfinished_txn(client, *id) else { continue };
             let Some(outcome) = txn.state().outcome() else { continue };
             let bytes = txn.payload().map_or(0, bytes::Bytes::len);
             let Some(left) = room.checked_sub(bytes) else { break };
@@ -57,6 +57,6 @@ impl Step<'_> {
             let payload = txn.payload().cloned().map(Payload::new);
             decisions.push(Decision::new(client.clone(), *id, outcome, payload));
         }
-        DecisionsAnswer::new(decisions, format!("{}.{last}", self.book().loads()))
+        DecisionsAnswer::new(decisions, format!("{}.{last}", self.state().load_number()))
     }
 }

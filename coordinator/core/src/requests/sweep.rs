@@ -11,18 +11,18 @@ impl Step<'_> {
     pub(crate) fn sweep(&mut self, sweep: Sweep) {
         let mut more = false;
         let page = match sweep {
-            Sweep::Rewrite => self.page_len(),
+            Sweep::Rewrite => self.entries_per_step(),
             _ => SWEEP_PAGE,
         };
         // What is left follows in later steps, between requests.
         for left in (0..page).rev() {
             let acted = match sweep {
                 Sweep::Timeouts => self.sweep_timeout(),
-                Sweep::Expiry => self.enter(|book| book.expire_next() || book.expire_next_act()),
-                Sweep::Gc => self.enter(|book| book.evict_next()),
-                Sweep::IdleClients => self.enter(|book| book.shrink_next()),
-                Sweep::Rewrite => self.enter(|book| book.rewrite_next()),
-                Sweep::Calls => return self.sweep_calls(),
+                Sweep::Expiry => self.update(|book| book.expire_next_outcome() || book.expire_next_audit_record()),
+                Sweep::Gc => self.update(|book| book.evict_next_outcome()),
+                Sweep::IdleClients => self.update(|book| book.forget_next_idle_client()),
+                Sweep::Rewrite => self.update(|book| book.compact_next()),
+                Sweep::Calls => return self.run_next_paged(),
             };
             if !acted {
                 break;
@@ -35,16 +35,16 @@ impl Step<'_> {
     }
 
     fn sweep_timeout(&mut self) -> bool {
-        if let Some(due) = self.book().first_due() {
+        if let Some(due) = self.state().first_passed_deadline() {
             let (_, name, id) = &due;
-            if !self.settle(name, *id) {
+            if !self.abort_if_stale(name, *id) {
                 // One bad entry must never stop the rest.
-                self.enter(|book| book.drop_stray_deadline(&due));
+                self.update(|book| book.drop_stray_deadline(&due));
             }
             return true;
         }
-        if let Some((ticket, what)) = self.take_parked(self.now().uptime) {
-            self.answer_parked(ticket, &what);
+        if let Some((ticket, what)) = self.take_expired_parked(self.now().uptime) {
+            self.wake_parked(ticket, &what);
             return true;
         }
         false

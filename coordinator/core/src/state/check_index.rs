@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ratified_protocol::{ClientName, ParticipantName, TxnId};
 
-use super::timers::Since;
+use super::timers::TimedTxn;
 use crate::types::Uptime;
 
 /// Whom a transaction's next check is for, and when it is due.
@@ -12,12 +12,12 @@ pub(super) type NextCheck = (ParticipantName, Uptime);
 
 /// The index by group. The truth is in the headers; this follows them.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Checks {
-    by_group: BTreeMap<ParticipantName, BTreeSet<Since>>,
+pub(super) struct CheckIndex {
+    by_group: BTreeMap<ParticipantName, BTreeSet<TimedTxn>>,
     count: u64,
 }
 
-impl Checks {
+impl CheckIndex {
     pub(super) fn add(&mut self, (group, at): &NextCheck, client: &ClientName, id: TxnId) {
         let is_new = self.by_group.entry(group.clone()).or_default().insert((*at, client.clone(), id));
         self.count += u64::from(is_new);
@@ -32,7 +32,7 @@ impl Checks {
     }
 
     /// The next check of a group.
-    pub(super) fn first(&self, group: &ParticipantName) -> Option<&Since> {
+    pub(super) fn first(&self, group: &ParticipantName) -> Option<&TimedTxn> {
         self.by_group.get(group)?.first()
     }
 
@@ -42,7 +42,7 @@ impl Checks {
     }
 
     /// For the invariants.
-    pub(super) fn all(&self) -> impl Iterator<Item = (&ParticipantName, &Since)> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&ParticipantName, &TimedTxn)> {
         self.by_group.iter().flat_map(|(group, checks)| checks.iter().map(move |check| (group, check)))
     }
 }

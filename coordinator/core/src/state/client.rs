@@ -11,26 +11,26 @@ use super::Transaction;
 use crate::types::{ClientRecord, LastCommittedRecord, Lineage, Origin, Revision, Uptime};
 
 /// How many incarnations of a client are remembered: late duplicates of an `open` among them disturb nobody.
-pub(crate) const REMEMBERED_INCARNATIONS: usize = 16;
+pub(crate) const MAX_INCARNATIONS: usize = 16;
 
 /// A client in memory.
 #[derive(Debug, Clone)]
 pub(crate) struct Client {
     pub(super) record: ClientRecord,
     /// Live transactions.
-    pub(super) txns: BTreeMap<TxnId, Transaction>,
+    pub(super) unfinished: BTreeMap<TxnId, Transaction>,
     /// The payload of `record.last_committed`.
     pub(super) last_payload: Option<Bytes>,
     /// How many live transactions are in each of OPEN, PREPARED, COMMITTING, ABORTING.
-    pub(super) counts: [u64; 4],
+    pub(super) unfinished_counts: [u64; 4],
     /// How many are OPEN under an older epoch than the current one: they are still to be fenced.
-    pub(super) overtaken: u64,
+    pub(super) superseded_open_count: u64,
     /// The newest step that changed anything of this client.
-    pub(super) changed: Revision,
+    pub(super) revision: Revision,
     /// When anything of this client last changed.
-    pub(super) active: Uptime,
+    pub(super) last_changed: Uptime,
     /// When its job was last heard of; memory only.
-    pub(super) seen: Option<Uptime>,
+    pub(super) last_seen: Option<Uptime>,
     /// Under which time it stands in the index of idle clients.
     pub(super) idle_since: Option<Uptime>,
 }
@@ -38,7 +38,7 @@ pub(crate) struct Client {
 const _: () = assert!(size_of::<Client>() <= 400, "a client is compact");
 
 /// Where a live state is counted; `None` for a terminal one.
-pub(super) const fn live_index(state: TxnState) -> Option<usize> {
+pub(super) const fn unfinished_index(state: TxnState) -> Option<usize> {
     match state {
         TxnState::Open => Some(0),
         TxnState::Prepared => Some(1),
@@ -51,12 +51,12 @@ pub(super) const fn live_index(state: TxnState) -> Option<usize> {
 impl Client {
     /// What a client takes in memory, in bytes: itself, its incarnations and its place among the others. Texts come on top.
     pub(super) const BYTES: u64 =
-        (size_of::<Self>() + REMEMBERED_INCARNATIONS * size_of::<Incarnation>() + 2 * size_of::<usize>() * 3) as u64;
+        (size_of::<Self>() + MAX_INCARNATIONS * size_of::<Incarnation>() + 2 * size_of::<usize>() * 3) as u64;
 
     /// A name that was never opened here: the next epoch is the first that no store before this one can have given out.
     pub(super) fn unopened(now: Uptime, lineage: &Lineage) -> Self {
         Self::from_record(ClientRecord {
-            epoch: lineage.epoch(),
+            epoch: lineage.initial_epoch(),
             incarnations: Vec::new(),
             owner: None,
             previous_owner: None,
@@ -75,13 +75,13 @@ impl Client {
         let active = record.written;
         Self {
             record,
-            txns: BTreeMap::new(),
+            unfinished: BTreeMap::new(),
             last_payload: None,
-            counts: [0; 4],
-            overtaken: 0,
-            changed: Revision::default(),
-            active,
-            seen: None,
+            unfinished_counts: [0; 4],
+            superseded_open_count: 0,
+            revision: Revision::default(),
+            last_changed: active,
+            last_seen: None,
             idle_since: None,
         }
     }
@@ -91,8 +91,8 @@ impl Client {
     }
 
     /// Live transactions.
-    pub(crate) const fn txns(&self) -> &BTreeMap<TxnId, Transaction> {
-        &self.txns
+    pub(crate) const fn unfinished(&self) -> &BTreeMap<TxnId, Transaction> {
+        &self.unfinished
     }
 
     /// The payload of the last commit.
@@ -101,27 +101,27 @@ impl Client {
     }
 
     /// How many live transactions are in each of OPEN, PREPARED, COMMITTING, ABORTING.
-    pub(crate) const fn counts(&self) -> [u64; 4] {
-        self.counts
+    pub(crate) const fn unfinished_counts(&self) -> [u64; 4] {
+        self.unfinished_counts
     }
 
     pub(crate) const fn open_count(&self) -> u64 {
-        self.counts[0]
+        self.unfinished_counts[0]
     }
 
     /// Whether an older epoch has left something OPEN that is still to be fenced.
     pub(crate) const fn is_being_fenced(&self) -> bool {
-        self.overtaken > 0
+        self.superseded_open_count > 0
     }
 
     /// Whether it is from a backup, and no operator has accepted that: nothing changes it.
-    pub(crate) fn is_held(&self) -> bool {
+    pub(crate) fn is_awaiting_accept(&self) -> bool {
         self.record.origin == Origin::Restored
     }
 
     /// The newest step that changed anything of this client.
-    pub(crate) const fn changed(&self) -> Revision {
-        self.changed
+    pub(crate) const fn revision(&self) -> Revision {
+        self.revision
     }
 
     /// By which credential and from which address its owner opened it.
@@ -130,8 +130,8 @@ impl Client {
     }
 
     /// When its job was last heard of; `None`: not since the coordinator started.
-    pub(crate) const fn seen(&self) -> Option<Uptime> {
-        self.seen
+    pub(crate) const fn last_seen(&self) -> Option<Uptime> {
+        self.last_seen
     }
 
     /// The epoch before the current one; `None` at first. Every `open` raises the epoch by exactly one.
@@ -140,20 +140,20 @@ impl Client {
     }
 
     /// Whether this incarnation holds the client; `None` when it is not remembered.
-    pub(crate) fn is_current(&self, incarnation: Incarnation) -> Option<bool> {
+    pub(crate) fn is_current_incarnation(&self, incarnation: Incarnation) -> Option<bool> {
         let incarnation = incarnation.if_epoch(None);
         let known = self.record.incarnations.contains(&incarnation);
         known.then(|| self.record.incarnations.last() == Some(&incarnation))
     }
 
     /// Gives the client to a new incarnation.
-    pub(super) fn hand_over(&mut self, epoch: Epoch, request: &OpenRequest, by: Option<ShortText>) {
+    pub(super) fn start_epoch(&mut self, epoch: Epoch, request: &OpenRequest, by: Option<ShortText>) {
         assert!(epoch > self.record.epoch, "an epoch is never reused");
         self.record.epoch = epoch;
-        self.overtaken = self.open_count();
+        self.superseded_open_count = self.open_count();
         self.record.previous_owner = std::mem::replace(&mut self.record.owner, request.owner.clone());
         self.record.incarnations.push(request.incarnation.if_epoch(None));
-        let surplus = self.record.incarnations.len().saturating_sub(REMEMBERED_INCARNATIONS);
+        let surplus = self.record.incarnations.len().saturating_sub(MAX_INCARNATIONS);
         self.record.incarnations.drain(..surplus);
         self.record.generation = self.record.generation.max(request.generation);
         self.record.opened_by = by;
@@ -169,8 +169,8 @@ impl Client {
     }
 
     /// Leaves nothing but the epoch and the watermark.
-    pub(super) fn shrink(&mut self) {
-        assert!(self.txns.is_empty() && !self.record.forgotten, "only an idle client shrinks");
+    pub(super) fn make_tombstone(&mut self) {
+        assert!(self.unfinished.is_empty() && !self.record.forgotten, "only an idle client shrinks");
         self.record.forgotten = true;
         self.record.owner = None;
         self.record.previous_owner = None;
@@ -181,23 +181,23 @@ impl Client {
     }
 
     /// The last commit.
-    pub(super) fn last_id(&self) -> Option<TxnId> {
+    pub(super) fn last_committed_id(&self) -> Option<TxnId> {
         self.record.last_committed.map(|last| last.txn_id)
     }
 
     /// How long the payload of the last commit is, if its header is gone: a live header has its own.
-    pub(super) fn spare_payload(&self) -> Option<u64> {
-        let is_spare = self.last_id().is_some_and(|last| !self.txns.contains_key(&last));
+    pub(super) fn unshared_payload_bytes(&self) -> Option<u64> {
+        let is_spare = self.last_committed_id().is_some_and(|last| !self.unfinished.contains_key(&last));
         self.last_payload.as_ref().filter(|_| is_spare).map(|payload| payload.len() as u64)
     }
 
     /// Whether a transaction was left OPEN by an older epoch.
-    pub(crate) fn has_overtaken(&self, txn: &Transaction) -> bool {
-        txn.is_overtaken_by(self.record.epoch)
+    pub(crate) fn has_superseded(&self, txn: &Transaction) -> bool {
+        txn.is_superseded_by(self.record.epoch)
     }
 
     /// Whether an id lies at or below the watermark: if it is absent, it is not known whether it ever began.
-    pub(crate) fn has_evicted(&self, id: TxnId) -> bool {
+    pub(crate) fn may_have_evicted(&self, id: TxnId) -> bool {
         self.record.evicted_through.is_some_and(|through| id <= through)
     }
 
@@ -210,7 +210,7 @@ impl Client {
     }
 
     /// Without payload, for listings.
-    pub(crate) fn last_committed_brief(&self) -> Option<LastCommitted> {
+    pub(crate) fn last_committed_summary(&self) -> Option<LastCommitted> {
         let mut view = last_committed_view(self.record.last_committed.as_ref()?, None);
         view.position = self.last_payload.as_deref().and_then(describe_position);
         Some(view)
@@ -220,8 +220,8 @@ impl Client {
         self.record.owner.clone().map(String::from)
     }
 
-    pub(super) fn count(&mut self, state: TxnState, change: i64) {
-        if let Some(count) = live_index(state).and_then(|i| self.counts.get_mut(i)) {
+    pub(super) fn adjust_count(&mut self, state: TxnState, change: i64) {
+        if let Some(count) = unfinished_index(state).and_then(|i| self.unfinished_counts.get_mut(i)) {
             *count = count.saturating_add_signed(change);
         }
     }

@@ -8,14 +8,14 @@ use crate::types::Key;
 
 /// Keys, each with whether the store had it before.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Dirty {
+pub(super) struct DirtyKeys {
     keys: BTreeMap<Key, bool>,
     /// Those that came last: a step changes the same two several times.
     recent: [Option<Key>; 2],
     has_outcomes: bool,
 }
 
-impl Dirty {
+impl DirtyKeys {
     /// Takes a key; what was said of it first counts.
     pub(super) fn add(&mut self, key: Key, existed: bool) {
         if self.recent.iter().flatten().any(|known| *known == key) {
@@ -56,7 +56,7 @@ mod tests {
     #[test]
     fn a_key_is_there_once_and_what_was_said_first_counts() {
         let key = Key::Audit;
-        let mut dirty = Dirty::default();
+        let mut dirty = DirtyKeys::default();
         for (number, existed) in [(1, true), (1, false), (2, false), (3, false), (1, false), (2, true)] {
             dirty.add(key(number), existed);
         }
@@ -69,7 +69,7 @@ mod tests {
     #[test]
     fn an_outcome_that_was_given_up_can_come_again() {
         let (client, id): (ClientName, _) = ("c".parse().unwrap(), TxnId::FIRST);
-        let mut dirty = Dirty::default();
+        let mut dirty = DirtyKeys::default();
         dirty.add(Key::Outcome(client.clone(), id), false);
         dirty.remove_outcome(&client, id);
         assert_eq!(dirty.len(), 0);

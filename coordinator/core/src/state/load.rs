@@ -5,14 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use ratified_protocol::{ClientName, Outcome, ParticipantName, TxnId};
 
-use super::{Book, Client, Transaction, audit_log::Trail};
+use super::{Client, State, Transaction, audit_log::AuditLog};
 use crate::{
-    preserver::Entry,
+    preserver::OutcomeEntry,
     types::{AuditRecord, ClientRecord, OutcomeRecord, ParticipantRecord, Revision, TransactionRecord},
-    waiting::HalfDone,
+    waiting::InterruptedRequest,
 };
 
-impl Book {
+impl State {
     /// Adds a stored participant.
     pub(crate) fn load_participant(&mut self, name: ParticipantName, record: ParticipantRecord) {
         self.participants.set_record(name, record);
@@ -20,7 +20,7 @@ impl Book {
 
     /// Adds the stored audit log. If its numbers have a gap, the error is the first missing number.
     pub(crate) fn load_audit_log(&mut self, records: BTreeMap<u64, AuditRecord>) -> Result<(), u64> {
-        self.audit = Trail::restore(records)?;
+        self.audit_log = AuditLog::load(records)?;
         Ok(())
     }
 
@@ -34,9 +34,9 @@ impl Book {
         last_payload: Option<Bytes>,
         is_payload_shared: bool,
     ) {
-        self.tombstones += usize::from(record.forgotten);
+        self.tombstone_count += usize::from(record.forgotten);
         let mut client = Client::from_record(record);
-        client.record.newest_txn_id = client.record.newest_txn_id.max(client.last_id());
+        client.record.newest_txn_id = client.record.newest_txn_id.max(client.last_committed_id());
         if !is_payload_shared {
             self.payload_bytes += last_payload.as_ref().map_or(0, |payload| payload.len() as u64);
         }
@@ -46,19 +46,19 @@ impl Book {
 
     /// Adds the stored outcomes of a loaded client. They must be sorted by transaction id.
     pub(crate) fn load_outcomes(&mut self, name: ClientName, mut outcomes: Vec<(TxnId, OutcomeRecord)>) {
-        let name = self.clients.name(&name).cloned().unwrap_or(name);
+        let name = self.clients.intern(&name).cloned().unwrap_or(name);
         let Some(client) = self.clients.get_mut(&name) else { return };
         client.record.newest_txn_id = client.record.newest_txn_id.max(outcomes.last().map(|(id, _)| *id));
-        let is_held = client.is_held();
+        let is_held = client.is_awaiting_accept();
         // Commits first, and both in order of termination.
         let is_commit = |record: &OutcomeRecord| record.outcome == Outcome::Committed;
         outcomes.sort_unstable_by_key(|(_, record)| (!is_commit(record), record.termination));
         let commits = outcomes.partition_point(|(_, record)| is_commit(record));
         let (committed, aborted) = outcomes.split_at(commits);
-        self.preserver.restore(&name, Outcome::Committed, committed);
-        self.preserver.restore(&name, Outcome::Aborted, aborted);
+        self.preserver.load(&name, Outcome::Committed, committed);
+        self.preserver.load(&name, Outcome::Aborted, aborted);
         if is_held {
-            self.preserver.hold(&name, true);
+            self.preserver.set_expiry_paused(&name, true);
         }
     }
 
@@ -72,13 +72,13 @@ impl Book {
         payload: Option<Bytes>,
     ) {
         let Some(client) = self.clients.get_mut(name) else { return };
-        let txn = Transaction::restore(record, acks, payload, self.now.uptime);
+        let txn = Transaction::load(record, acks, payload, self.now.uptime);
         if let Some(decision) = txn.record.decision {
-            self.next_decision = self.next_decision.max(decision.number + 1);
+            self.next_decision_number = self.next_decision_number.max(decision.number + 1);
         }
         client.record.newest_txn_id = client.record.newest_txn_id.max(Some(id));
         let appended = pending_outcome(&txn);
-        self.insert_header(name, id, txn);
+        self.insert_txn(name, id, txn);
         if let Some(entry) = appended {
             self.preserver.append(name, id, entry);
         }
@@ -87,38 +87,38 @@ impl Book {
     /// Completes the load, and finishes each `decided` transaction that has all its acknowledgements.
     ///
     /// Returns the paged requests that the restart interrupted.
-    pub(crate) fn finish_load(&mut self, decided: Vec<(ClientName, TxnId)>) -> Vec<HalfDone> {
+    pub(crate) fn finish_load(&mut self, decided: Vec<(ClientName, TxnId)>) -> Vec<InterruptedRequest> {
         for (name, id) in decided {
-            self.end_if_acked(&name, id);
+            self.finish_if_acked(&name, id);
         }
-        let half_done = self.half_done();
+        let half_done = self.interrupted_requests();
         self.trim_all_outcomes();
         self.reindex_all_idle();
         half_done
     }
 
-    fn half_done(&self) -> Vec<HalfDone> {
+    fn interrupted_requests(&self) -> Vec<InterruptedRequest> {
         let fenced = self.clients.iter().filter(|(_, client)| client.is_being_fenced());
         let is_half_gone = |participant: &&ParticipantName| {
             self.participants.is_retired(participant) && self.participants.first_membership(participant).is_some()
         };
         let retired = self.participants.names().filter(is_half_gone);
         fenced
-            .map(|(name, client)| HalfDone::Fencing(name.clone(), client.record.epoch))
-            .chain(retired.map(|participant| HalfDone::Retirement(participant.clone())))
+            .map(|(name, client)| InterruptedRequest::Open(name.clone(), client.record.epoch))
+            .chain(retired.map(|participant| InterruptedRequest::Retire(participant.clone())))
             .collect()
     }
 }
 
 /// The preserver's entry of a header that was ending: step 3 of the chain, taken again.
-fn pending_outcome(txn: &Transaction) -> Option<Entry> {
+fn pending_outcome(txn: &Transaction) -> Option<OutcomeEntry> {
     let (outcome, decision) = (txn.record.state.outcome()?, txn.record.decision?);
-    Some(Entry {
+    Some(OutcomeEntry {
         outcome,
         end_reason: decision.reason,
         checkpoint_id: txn.record.checkpoint_id,
         terminal: None,
         flushed: false,
-        changed: Revision::default(),
+        revision: Revision::default(),
     })
 }

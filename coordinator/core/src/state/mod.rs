@@ -30,97 +30,97 @@ use std::{
 use ratified_protocol::{ClientName, ParticipantName, TxnId};
 
 use self::{
-    audit_log::Trail, check_index::Checks, compaction::Place, dirty_keys::Dirty, participant_index::Participants,
-    timers::Timers,
+    audit_log::AuditLog, check_index::CheckIndex, compaction::CompactionCursor, dirty_keys::DirtyKeys,
+    participant_index::ParticipantIndex, timers::Timers,
 };
 pub(crate) use self::{
-    client::{Client, REMEMBERED_INCARNATIONS},
-    invariants::Whole,
-    timers::Since,
+    client::{Client, MAX_INCARNATIONS},
+    invariants::InvariantView,
+    timers::TimedTxn,
     transaction::Transaction,
 };
 use crate::{
-    client_map::ByClient,
+    client_map::ClientMap,
     preserver::TransactionMetadataPreserver,
     types::{Key, Limits, Lineage, Now, ParticipantRecord, Revision, Stats, Transition, Uptime},
 };
 
 /// Names in a range.
-pub(crate) type Names<'a> = (Bound<&'a str>, Bound<&'a str>);
+pub(crate) type NameRange<'a> = (Bound<&'a str>, Bound<&'a str>);
 
 /// What came of a change, for those who wait for it and for the log.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum News {
+pub(crate) enum StateEvent {
     /// A transaction has another state.
-    Moved(Transition),
+    Transition(Transition),
     /// A transaction is terminal, and its header is gone.
-    Ended(ClientName, TxnId),
+    Finished(ClientName, TxnId),
     /// A decision waits for this participant.
-    Awaits(ParticipantName),
+    DecisionPending(ParticipantName),
     /// This group's next check is due earlier than it was.
-    Asks(ParticipantName),
+    CheckDueEarlier(ParticipantName),
 }
 
 /// All that the coordinator knows.
 #[derive(Debug, Clone)]
-pub(crate) struct Book {
+pub(crate) struct State {
     limits: Limits,
-    loads: u64,
+    load_number: u64,
     lineage: Lineage,
-    clients: ByClient<Client>,
+    clients: ClientMap<Client>,
     /// Clients with live transactions, so that listings need not look at the others.
-    busy: BTreeSet<ClientName>,
-    tombstones: usize,
+    clients_with_unfinished: BTreeSet<ClientName>,
+    tombstone_count: usize,
     preserver: TransactionMetadataPreserver,
-    participants: Participants,
-    checks: Checks,
-    audit: Trail,
+    participants: ParticipantIndex,
+    checks: CheckIndex,
+    audit_log: AuditLog,
     timers: Timers,
-    dirty: Dirty,
+    dirty: DirtyKeys,
     revision: Revision,
     /// Whether the step at hand has changed something durable.
-    has_changed: bool,
+    step_has_writes: bool,
     /// What the step at hand is judged at.
     now: Now,
     /// The greatest uptime a step was judged at.
     uptime: Uptime,
-    next_decision: u64,
-    live: [u64; 4],
+    next_decision_number: u64,
+    unfinished_counts: [u64; 4],
     payload_bytes: u64,
     stats: Stats,
     /// How far rewriting is.
-    rewritten: Option<Place>,
+    compaction_cursor: Option<CompactionCursor>,
     /// Whether the store has no room for anything new.
-    is_short: bool,
-    news: VecDeque<News>,
+    is_low_on_space: bool,
+    events: VecDeque<StateEvent>,
 }
 
-impl Book {
+impl State {
     pub(crate) fn empty(limits: Limits, loads: u64, lineage: Lineage, now: Now) -> Self {
         Self {
             limits,
-            loads,
+            load_number: loads,
             lineage,
-            clients: ByClient::new(),
-            busy: BTreeSet::new(),
-            tombstones: 0,
+            clients: ClientMap::new(),
+            clients_with_unfinished: BTreeSet::new(),
+            tombstone_count: 0,
             preserver: TransactionMetadataPreserver::new(limits),
-            participants: Participants::default(),
-            checks: Checks::default(),
-            audit: Trail::default(),
+            participants: ParticipantIndex::default(),
+            checks: CheckIndex::default(),
+            audit_log: AuditLog::default(),
             timers: Timers::default(),
-            dirty: Dirty::default(),
+            dirty: DirtyKeys::default(),
             revision: Revision::default(),
-            has_changed: false,
+            step_has_writes: false,
             now,
             uptime: now.uptime,
-            next_decision: 1,
-            live: [0; 4],
+            next_decision_number: 1,
+            unfinished_counts: [0; 4],
             payload_bytes: 0,
             stats: Stats::default(),
-            rewritten: None,
-            is_short: false,
-            news: VecDeque::new(),
+            compaction_cursor: None,
+            is_low_on_space: false,
+            events: VecDeque::new(),
         }
     }
 
@@ -128,41 +128,41 @@ impl Book {
     pub(crate) fn begin_step(&mut self, now: Now) {
         self.now = now;
         self.uptime = self.uptime.max(now.uptime);
-        self.has_changed = false;
+        self.step_has_writes = false;
     }
 
     /// What comes next is about this client, if it is known: from here on it is found at once, and the soonest by the name
     /// that is held, which this gives.
-    pub(crate) fn turn_to(&mut self, name: &ClientName) -> ClientName {
-        let held = self.clients.name(name).unwrap_or(name).clone();
-        self.preserver.turn_to(&held);
+    pub(crate) fn cache_client(&mut self, name: &ClientName) -> ClientName {
+        let held = self.clients.intern(name).unwrap_or(name).clone();
+        self.preserver.cache_client(&held);
         held
     }
 
     /// What came of the changes, oldest first; each is told once.
-    pub(crate) fn next_news(&mut self) -> Option<News> {
-        self.news.pop_front()
+    pub(crate) fn pop_event(&mut self) -> Option<StateEvent> {
+        self.events.pop_front()
     }
 
-    pub(crate) const fn set_short_of_room(&mut self, is_short: bool) {
-        self.is_short = is_short;
+    pub(crate) const fn set_low_on_space(&mut self, is_short: bool) {
+        self.is_low_on_space = is_short;
     }
 
     /// Marks a durable thing as changed by this step; `existed` says whether the store may hold it already.
-    fn touch(&mut self, key: Key, existed: bool) {
-        if !self.has_changed {
-            self.has_changed = true;
+    fn mark_dirty(&mut self, key: Key, existed: bool) {
+        if !self.step_has_writes {
+            self.step_has_writes = true;
             self.revision.0 += 1;
         }
         self.dirty.add(key, existed);
     }
 
     /// Something of this client has changed in this step.
-    fn note_activity(&mut self, name: &ClientName) {
+    fn mark_client_changed(&mut self, name: &ClientName) {
         let (revision, uptime) = (self.revision, self.uptime);
         if let Some(client) = self.clients.get_mut(name) {
-            client.changed = revision;
-            client.active = uptime;
+            client.revision = revision;
+            client.last_changed = uptime;
         }
         self.reindex_idle(name);
     }
@@ -171,7 +171,7 @@ impl Book {
     pub(crate) fn set_participant(&mut self, name: &ParticipantName, record: ParticipantRecord) {
         let existed = self.participants.record(name).is_some();
         self.participants.set_record(name.clone(), record);
-        self.touch(Key::Participant(name.clone()), existed);
+        self.mark_dirty(Key::Participant(name.clone()), existed);
     }
 
     pub(crate) const fn stats(&self) -> &Stats {
@@ -184,8 +184,8 @@ impl Book {
     }
 
     /// A participant has asked for decisions.
-    pub(crate) fn note_poll(&mut self, name: &ParticipantName) {
-        self.participants.note_poll(name, self.now.uptime);
+    pub(crate) fn record_poll(&mut self, name: &ParticipantName) {
+        self.participants.record_poll(name, self.now.uptime);
     }
 }
 

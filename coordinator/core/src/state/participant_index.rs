@@ -7,14 +7,14 @@ use std::{
 
 use ratified_protocol::{ClientName, ParticipantName, TxnId};
 
-use super::Names;
+use super::NameRange;
 use crate::types::{ParticipantRecord, Uptime};
 
 type TxnKey = (ClientName, TxnId);
 
 /// The index by participant. The truth is in the headers; this follows them.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Participants {
+pub(super) struct ParticipantIndex {
     records: BTreeMap<ParticipantName, ParticipantRecord>,
     members: BTreeMap<ParticipantName, BTreeSet<TxnKey>>,
     pending: BTreeMap<ParticipantName, BTreeMap<u64, TxnKey>>,
@@ -48,19 +48,19 @@ impl Polls {
 
 /// What is known of a participant.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Known<'a> {
+pub(crate) struct ParticipantStatus<'a> {
     pub(crate) record: Option<&'a ParticipantRecord>,
     /// In how many unfinished transactions it takes part.
     pub(crate) transactions: usize,
     /// How many decisions wait for it.
-    pub(crate) pending: usize,
+    pub(crate) pending_acks: usize,
     /// The oldest of them.
-    pub(crate) oldest: Option<&'a TxnKey>,
+    pub(crate) oldest_pending: Option<&'a TxnKey>,
     /// When it last asked for decisions.
-    pub(crate) polled: Option<Uptime>,
+    pub(crate) last_poll: Option<Uptime>,
 }
 
-impl Participants {
+impl ParticipantIndex {
     pub(super) fn record(&self, name: &ParticipantName) -> Option<&ParticipantRecord> {
         self.records.get(name)
     }
@@ -69,7 +69,7 @@ impl Participants {
         self.records.keys()
     }
 
-    pub(super) fn name_behind(&self, name: Option<&ParticipantName>) -> Option<&ParticipantName> {
+    pub(super) fn name_after(&self, name: Option<&ParticipantName>) -> Option<&ParticipantName> {
         self.records
             .range::<ParticipantName, _>((name.map_or(Unbounded, Excluded), Unbounded))
             .next()
@@ -77,7 +77,7 @@ impl Participants {
     }
 
     /// The first name in a range of whatever is known.
-    pub(super) fn first_name(&self, names: Names<'_>) -> Option<&ParticipantName> {
+    pub(super) fn first_name(&self, names: NameRange<'_>) -> Option<&ParticipantName> {
         let firsts = [
             self.records.range::<str, _>(names).next().map(|(name, _)| name),
             self.members.range::<str, _>(names).next().map(|(name, _)| name),
@@ -86,18 +86,18 @@ impl Participants {
         firsts.into_iter().flatten().min()
     }
 
-    pub(super) fn standing(&self, name: &ParticipantName) -> Known<'_> {
+    pub(super) fn status(&self, name: &ParticipantName) -> ParticipantStatus<'_> {
         let pending = self.pending.get(name);
-        Known {
+        ParticipantStatus {
             record: self.records.get(name),
             transactions: self.membership_count(name),
-            pending: pending.map_or(0, BTreeMap::len),
-            oldest: pending.and_then(|decisions| decisions.first_key_value()).map(|(_, key)| key),
-            polled: self.polls.by_name.get(name).copied(),
+            pending_acks: pending.map_or(0, BTreeMap::len),
+            oldest_pending: pending.and_then(|decisions| decisions.first_key_value()).map(|(_, key)| key),
+            last_poll: self.polls.by_name.get(name).copied(),
         }
     }
 
-    pub(super) fn note_poll(&mut self, name: &ParticipantName, now: Uptime) {
+    pub(super) fn record_poll(&mut self, name: &ParticipantName, now: Uptime) {
         self.polls.note(name, now);
     }
 
@@ -140,7 +140,7 @@ impl Participants {
     }
 
     /// A decision does not wait for this participant any more.
-    pub(super) fn settle(&mut self, name: &ParticipantName, decision: u64) {
+    pub(super) fn remove_expected_ack(&mut self, name: &ParticipantName, decision: u64) {
         if let Some(decisions) = self.pending.get_mut(name) {
             if decisions.remove(&decision).is_some() {
                 self.pending_acks -= 1;
@@ -152,7 +152,7 @@ impl Participants {
     }
 
     /// Decisions that wait for a participant, oldest first, those numbered above `after`.
-    pub(super) fn decisions(&self, name: &ParticipantName, after: u64) -> impl Iterator<Item = (u64, &TxnKey)> {
+    pub(super) fn unacked_decisions(&self, name: &ParticipantName, after: u64) -> impl Iterator<Item = (u64, &TxnKey)> {
         let above = (std::ops::Bound::Excluded(after), std::ops::Bound::Unbounded);
         self.pending.get(name).into_iter().flat_map(move |d| d.range(above)).map(|(number, key)| (*number, key))
     }

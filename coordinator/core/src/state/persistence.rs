@@ -2,14 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use super::Book;
+use super::State;
 use crate::types::{Effect, Key, Record, Write};
 
-impl Book {
+impl State {
     /// Ends a batch: appends what has to be written. Outcomes that ended since the last call are flushed first, one
     /// flush per client whatever their number (PIP-255); in the same batch the headers go.
     pub(crate) fn seal(&mut self, out: &mut Vec<Effect>) {
-        for client in self.preserver.dirty() {
+        for client in self.preserver.unflushed_clients() {
             let records = self.preserver.flush(&client);
             self.stats.preserver_flush_writes += u64::from(!records.is_empty());
             for (id, record) in records {
@@ -34,7 +34,7 @@ impl Book {
             if let Some(last) = client.record.last_committed {
                 keys.insert(Key::Payload(name.clone(), last.txn_id));
             }
-            for (id, txn) in &client.txns {
+            for (id, txn) in &client.unfinished {
                 keys.insert(Key::Transaction(name.clone(), *id));
                 keys.insert(Key::Payload(name.clone(), *id));
                 keys.extend(txn.acks.iter().map(|p| Key::Ack(name.clone(), *id, p.clone())));
@@ -42,17 +42,17 @@ impl Book {
             keys.extend(self.preserver.entries(name).map(|(id, _)| Key::Outcome(name.clone(), id)));
         }
         keys.extend(self.participants.names().cloned().map(Key::Participant));
-        keys.extend(self.act_numbers().map(Key::Audit));
+        keys.extend(self.audit_numbers().map(Key::Audit));
         keys.iter().filter_map(|key| self.record_at(key)).collect()
     }
 
     /// The keys the batch at hand has touched so far.
-    pub(crate) fn touched(&self) -> impl Iterator<Item = &Key> {
+    pub(crate) fn dirty_keys(&self) -> impl Iterator<Item = &Key> {
         self.dirty.keys()
     }
 
     /// How many they are.
-    pub(crate) fn touched_keys(&self) -> usize {
+    pub(crate) fn dirty_key_count(&self) -> usize {
         self.dirty.len()
     }
 
@@ -61,17 +61,17 @@ impl Book {
         match key {
             Key::Client(name) => Some(Record::Client(name.clone(), self.clients.get(name)?.record.clone())),
             Key::Transaction(name, id) => {
-                let txn = self.clients.get(name)?.txns.get(id)?;
+                let txn = self.clients.get(name)?.unfinished.get(id)?;
                 Some(Record::Transaction(name.clone(), *id, txn.record.clone()))
             }
             Key::Ack(name, id, participant) => {
-                let acks = &self.clients.get(name)?.txns.get(id)?.acks;
+                let acks = &self.clients.get(name)?.unfinished.get(id)?.acks;
                 acks.contains(participant).then(|| Record::Ack(name.clone(), *id, participant.clone()))
             }
             Key::Payload(name, id) => {
                 let client = self.clients.get(name)?;
                 let last = client.last_payload.as_ref().filter(|_| client.is_last_committed(*id));
-                let payload = client.txns.get(id).and_then(|txn| txn.payload.as_ref()).or(last)?;
+                let payload = client.unfinished.get(id).and_then(|txn| txn.payload.as_ref()).or(last)?;
                 Some(Record::Payload(name.clone(), *id, payload.clone()))
             }
             Key::Outcome(name, id) => {
@@ -79,7 +79,7 @@ impl Book {
                 Some(Record::Outcome(name.clone(), *id, record))
             }
             Key::Participant(name) => Some(Record::Participant(name.clone(), self.participants.record(name)?.clone())),
-            Key::Audit(number) => Some(Record::Audit(*number, self.audit.get(*number)?.clone())),
+            Key::Audit(number) => Some(Record::Audit(*number, self.audit_log.get(*number)?.clone())),
         }
     }
 }

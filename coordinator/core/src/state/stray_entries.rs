@@ -3,19 +3,19 @@
 use ratified_protocol::{ClientName, ParticipantName, TxnId};
 
 use super::{
-    Book,
-    timers::{Due, Since},
+    State,
+    timers::{Deadline, TimedTxn},
 };
 
-impl Book {
+impl State {
     /// Drops a deadline that names nothing that is over.
-    pub(crate) fn drop_stray_deadline(&mut self, due: &Due) {
+    pub(crate) fn drop_stray_deadline(&mut self, due: &Deadline) {
         self.stats.stray_index_entries += 1;
-        self.timers.drop_deadline(due);
+        self.timers.remove_deadline(due);
     }
 
     /// Drops a check that names no transaction.
-    pub(crate) fn drop_stray_check(&mut self, group: &ParticipantName, (at, client, id): &Since) {
+    pub(crate) fn drop_stray_check(&mut self, group: &ParticipantName, (at, client, id): &TimedTxn) {
         self.stats.stray_index_entries += 1;
         self.checks.remove(&(group.clone(), *at), client, *id);
     }

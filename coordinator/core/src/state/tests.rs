@@ -40,11 +40,11 @@ fn machine() -> (StateMachine, ClientName, TxnId) {
 fn one_bad_deadline_is_dropped_and_counted_and_the_rest_goes_on() {
     let (mut machine, client, txn_id) = machine();
     let stranger = "stranger".parse().unwrap();
-    machine.book_mut().timers.insert_deadline((Uptime::from_millis(1), stranger, txn_id));
-    machine.book_mut().timers.insert_deadline((Uptime::from_millis(2), client.clone(), txn_id));
+    machine.state_mut().timers.insert_deadline((Uptime::from_millis(1), stranger, txn_id));
+    machine.state_mut().timers.insert_deadline((Uptime::from_millis(2), client.clone(), txn_id));
     step(&mut machine, 60_000, Input::Sweep(Sweep::Timeouts));
     assert_eq!(machine.stats().stray_index_entries, 2);
-    assert!(machine.book_mut().clients.get(&client).unwrap().txns.is_empty());
+    assert!(machine.state_mut().clients.get(&client).unwrap().unfinished.is_empty());
     assert_eq!(step(&mut machine, 60_000, Input::Sweep(Sweep::Timeouts)), []);
 }
 
@@ -52,23 +52,35 @@ fn one_bad_deadline_is_dropped_and_counted_and_the_rest_goes_on() {
 fn one_bad_membership_is_counted_and_the_retirement_goes_on() {
     let (mut machine, client, txn_id) = machine();
     let participant: ParticipantName = "p".parse().unwrap();
-    machine.book_mut().participants.join(&participant, &"a-stranger".parse().unwrap(), txn_id);
+    machine.state_mut().participants.join(&participant, &"a-stranger".parse().unwrap(), txn_id);
     let call = TxnCall::Register(participant.clone(), EpochRequest { epoch: Some(Epoch::FIRST) });
     let register = Request::Txn { client: client.clone(), txn_id, call, wait_ms: 0 };
     step(&mut machine, 0, Input::Request { ticket: Ticket(3), request: register });
     let retire = Request::Operate(Box::new(Operate::new(Act::Retire(participant), None)));
     step(&mut machine, 0, Input::Request { ticket: Ticket(4), request: retire });
     assert_eq!(machine.stats().stray_index_entries, 1);
-    assert_eq!(machine.book_mut().clients.get(&client).unwrap().txns.get(&txn_id).unwrap().members().count(), 0);
+    assert_eq!(
+        machine
+            .state_mut()
+            .clients
+            .get(&client)
+            .unwrap()
+            .unfinished
+            .get(&txn_id)
+            .unwrap()
+            .active_participants()
+            .count(),
+        0
+    );
 }
 
 #[test]
 fn one_bad_idle_client_is_dropped_and_counted_and_the_rest_goes_on() {
     let (mut machine, client, _) = machine();
-    machine.book_mut().timers.set_idle(None, Some(Uptime::from_millis(0)), &client);
-    machine.book_mut().timers.set_idle(None, Some(Uptime::from_millis(0)), &"stranger".parse().unwrap());
+    machine.state_mut().timers.set_idle(None, Some(Uptime::from_millis(0)), &client);
+    machine.state_mut().timers.set_idle(None, Some(Uptime::from_millis(0)), &"stranger".parse().unwrap());
     step(&mut machine, 1000, Input::Sweep(Sweep::IdleClients));
     assert_eq!(machine.stats().stray_index_entries, 2);
-    assert!(!machine.book_mut().clients.get(&client).unwrap().record.forgotten, "it has an unfinished transaction");
-    assert_eq!(machine.book_mut().timers.idle_names().count(), 0);
+    assert!(!machine.state_mut().clients.get(&client).unwrap().record.forgotten, "it has an unfinished transaction");
+    assert_eq!(machine.state_mut().timers.idle_clients().count(), 0);
 }

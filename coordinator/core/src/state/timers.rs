@@ -8,12 +8,12 @@ use super::Transaction;
 use crate::types::Uptime;
 
 /// A deadline that has passed.
-pub(crate) type Due = (Uptime, ClientName, TxnId);
+pub(crate) type Deadline = (Uptime, ClientName, TxnId);
 
 /// Since when a transaction has been in its state.
-pub(crate) type Since = (Uptime, ClientName, TxnId);
+pub(crate) type TimedTxn = (Uptime, ClientName, TxnId);
 
-type ByTime = BTreeSet<Since>;
+type ByTime = BTreeSet<TimedTxn>;
 
 /// What is due when. The truth is in the headers; this follows them.
 #[derive(Debug, Clone, Default)]
@@ -21,7 +21,7 @@ pub(super) struct Timers {
     deadlines: ByTime,
     open_since: ByTime,
     prepared_since: ByTime,
-    ending_since: ByTime,
+    awaiting_acks_since: ByTime,
     /// The same transactions as `ending_since`, by their age in the list of stuck ones.
     stalled_since: ByTime,
     idle_since: BTreeSet<(Uptime, ClientName)>,
@@ -29,15 +29,15 @@ pub(super) struct Timers {
 
 /// Under which times a header stands.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct Times {
+pub(super) struct TxnTimes {
     deadline: Option<Uptime>,
     open_since: Option<Uptime>,
     prepared_since: Option<Uptime>,
-    ending_since: Option<Uptime>,
+    awaiting_acks_since: Option<Uptime>,
     stalled_since: Option<Uptime>,
 }
 
-impl Times {
+impl TxnTimes {
     pub(super) fn of(txn: &Transaction) -> Self {
         let record = &txn.record;
         let is = |state| record.state == state;
@@ -45,7 +45,7 @@ impl Times {
             deadline: txn.deadline,
             open_since: is(TxnState::Open).then_some(record.begun),
             prepared_since: is(TxnState::Prepared).then(|| record.prepared.unwrap_or(record.begun)),
-            ending_since: txn.ending_since,
+            awaiting_acks_since: txn.awaiting_acks_since,
             stalled_since: stalled_since(txn),
         }
     }
@@ -54,27 +54,27 @@ impl Times {
 /// Since when a decided transaction counts as stuck. A job's own commit is progress and restarts the clock. After an abort
 /// or an operator's decision the age is kept: otherwise the transaction would leave the list before it is finished.
 fn stalled_since(txn: &Transaction) -> Option<Uptime> {
-    let (decided, record) = (txn.ending_since?, &txn.record);
+    let (decided, record) = (txn.awaiting_acks_since?, &txn.record);
     let keeps_age = record.state == TxnState::Aborting || record.decision?.reason == EndReason::Operator;
     Some(if keeps_age { record.prepared.unwrap_or(record.begun) } else { decided })
 }
 
 impl Timers {
-    pub(super) fn add(&mut self, name: &ClientName, id: TxnId, times: Times) {
-        self.replace(name, id, Times::default(), times);
+    pub(super) fn add(&mut self, name: &ClientName, id: TxnId, times: TxnTimes) {
+        self.replace(name, id, TxnTimes::default(), times);
     }
 
-    pub(super) fn remove(&mut self, name: &ClientName, id: TxnId, times: Times) {
-        self.replace(name, id, times, Times::default());
+    pub(super) fn remove(&mut self, name: &ClientName, id: TxnId, times: TxnTimes) {
+        self.replace(name, id, times, TxnTimes::default());
     }
 
     /// Most changes of a header leave most of its times as they are.
-    pub(super) fn replace(&mut self, name: &ClientName, id: TxnId, before: Times, after: Times) {
+    pub(super) fn replace(&mut self, name: &ClientName, id: TxnId, before: TxnTimes, after: TxnTimes) {
         let indexes = [
             (&mut self.deadlines, before.deadline, after.deadline),
             (&mut self.open_since, before.open_since, after.open_since),
             (&mut self.prepared_since, before.prepared_since, after.prepared_since),
-            (&mut self.ending_since, before.ending_since, after.ending_since),
+            (&mut self.awaiting_acks_since, before.awaiting_acks_since, after.awaiting_acks_since),
             (&mut self.stalled_since, before.stalled_since, after.stalled_since),
         ];
         for (index, before, after) in indexes.into_iter().filter(|(_, before, after)| before != after) {
@@ -99,18 +99,18 @@ impl Timers {
         self.prepared_since.first().map(|(since, _, _)| *since)
     }
 
-    pub(super) fn oldest_ending(&self) -> Option<Uptime> {
-        self.ending_since.first().map(|(since, _, _)| *since)
+    pub(super) fn oldest_awaiting_acks(&self) -> Option<Uptime> {
+        self.awaiting_acks_since.first().map(|(since, _, _)| *since)
     }
 
     /// The transaction that has been stuck the longest, of those from a place on.
-    pub(super) fn next_unfinished(&self, from: Bound<&Since>) -> Option<&Since> {
+    pub(super) fn next_oldest_unfinished(&self, from: Bound<&TimedTxn>) -> Option<&TimedTxn> {
         let range = (from, Bound::Unbounded);
         let indexes = [&self.open_since, &self.prepared_since, &self.stalled_since];
-        indexes.into_iter().filter_map(|index| index.range::<Since, _>(range).next()).min()
+        indexes.into_iter().filter_map(|index| index.range::<TimedTxn, _>(range).next()).min()
     }
 
-    pub(super) fn first_due(&self, now: Uptime) -> Option<(Uptime, ClientName, TxnId)> {
+    pub(super) fn first_passed_deadline(&self, now: Uptime) -> Option<(Uptime, ClientName, TxnId)> {
         self.deadlines.first().filter(|(deadline, _, _)| *deadline <= now).cloned()
     }
 
@@ -124,7 +124,7 @@ impl Timers {
         self.deadlines.insert(entry);
     }
 
-    pub(super) fn drop_deadline(&mut self, entry: &(Uptime, ClientName, TxnId)) {
+    pub(super) fn remove_deadline(&mut self, entry: &(Uptime, ClientName, TxnId)) {
         self.deadlines.remove(entry);
     }
 
@@ -143,13 +143,13 @@ impl Timers {
             self.deadlines.len(),
             self.open_since.len(),
             self.prepared_since.len(),
-            self.ending_since.len(),
+            self.awaiting_acks_since.len(),
             self.stalled_since.len(),
         ]
     }
 
     /// For the invariants: whether every index names this transaction as it should.
-    pub(super) fn names(&self, name: &ClientName, id: TxnId, txn: &Transaction) -> bool {
+    pub(super) fn has_entries_for(&self, name: &ClientName, id: TxnId, txn: &Transaction) -> bool {
         let has = |set: &ByTime, at: Uptime| set.contains(&(at, name.clone(), id));
         let deadline = txn.deadline.is_none_or(|d| has(&self.deadlines, d));
         let since = match txn.record.state {
@@ -157,14 +157,14 @@ impl Timers {
             TxnState::Prepared => has(&self.prepared_since, txn.record.prepared.unwrap_or(txn.record.begun)),
             _ => true,
         };
-        let ending = match (txn.record.decision, txn.ending_since) {
-            (Some(_), Some(at)) => has(&self.ending_since, at),
+        let ending = match (txn.record.decision, txn.awaiting_acks_since) {
+            (Some(_), Some(at)) => has(&self.awaiting_acks_since, at),
             (decision, since) => decision.is_none() && since.is_none(),
         };
         deadline && since && ending && stalled_since(txn).is_none_or(|at| has(&self.stalled_since, at))
     }
 
-    pub(super) fn idle_names(&self) -> impl Iterator<Item = &(Uptime, ClientName)> {
+    pub(super) fn idle_clients(&self) -> impl Iterator<Item = &(Uptime, ClientName)> {
         self.idle_since.iter()
     }
 }

@@ -22,16 +22,16 @@ pub(crate) struct Transaction {
     /// When its group is asked for the outcome; memory only (a restart begins anew).
     pub(super) next_check: Option<Uptime>,
     /// Since when its decision waits for acknowledgements; memory only (a restart begins anew).
-    pub(super) ending_since: Option<Uptime>,
+    pub(super) awaiting_acks_since: Option<Uptime>,
     /// The newest step that changed it.
-    pub(super) changed: Revision,
+    pub(super) revision: Revision,
     /// What the change at hand has to have written.
-    touched: Touched,
+    pending_writes: PendingWrites,
 }
 
 /// What a change of a header has to have written.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Touched {
+pub(super) struct PendingWrites {
     pub(super) record: bool,
     pub(super) payload: bool,
     pub(super) acks: Vec<ParticipantName>,
@@ -63,29 +63,38 @@ impl Transaction {
             payload: None,
             deadline: Some(now.uptime.plus_millis(request.timeout_ms.as_millis())),
             next_check: None,
-            ending_since: None,
-            changed: Revision::default(),
-            touched: Touched::default(),
+            awaiting_acks_since: None,
+            revision: Revision::default(),
+            pending_writes: PendingWrites::default(),
         }
     }
 
     /// A header that the store holds: it gets one full new period.
-    pub(super) fn restore(
+    pub(super) fn load(
         record: TransactionRecord,
         acks: BTreeSet<ParticipantName>,
         payload: Option<Bytes>,
         now: Uptime,
     ) -> Self {
-        let (changed, touched) = (Revision::default(), Touched::default());
+        let (changed, touched) = (Revision::default(), PendingWrites::default());
         let ending_since = record.decision.map(|_| now);
-        let mut txn = Self { record, acks, payload, deadline: None, next_check: None, ending_since, changed, touched };
+        let mut txn = Self {
+            record,
+            acks,
+            payload,
+            deadline: None,
+            next_check: None,
+            awaiting_acks_since: ending_since,
+            revision: changed,
+            pending_writes: touched,
+        };
         txn.deadline = txn.period_from(now);
         txn.next_check = txn.first_check_from(now);
         txn
     }
 
-    pub(super) fn take_touched(&mut self) -> Touched {
-        std::mem::take(&mut self.touched)
+    pub(super) fn take_pending_writes(&mut self) -> PendingWrites {
+        std::mem::take(&mut self.pending_writes)
     }
 
     /// From here the transaction is held until somebody decides.
@@ -99,27 +108,27 @@ impl Transaction {
         self.record.check_back = request.check_back.as_ref().map(CheckBackRecord::new).map(Box::new);
         self.deadline = self.period_from(now.uptime);
         self.next_check = self.first_check_from(now.uptime);
-        self.touched.record = true;
-        self.give_payload(request.payload.as_ref());
+        self.pending_writes.record = true;
+        self.set_payload(request.payload.as_ref());
     }
 
     /// What a commit from OPEN brings with it.
-    pub(crate) fn give(&mut self, checkpoint_id: Option<CheckpointId>, payload: Option<&Payload>) {
+    pub(crate) fn set_commit_data(&mut self, checkpoint_id: Option<CheckpointId>, payload: Option<&Payload>) {
         self.record.checkpoint_id = checkpoint_id;
-        self.touched.record = true;
-        self.give_payload(payload);
+        self.pending_writes.record = true;
+        self.set_payload(payload);
     }
 
     /// A payload is written once, with the step that sets it.
-    fn give_payload(&mut self, payload: Option<&Payload>) {
+    fn set_payload(&mut self, payload: Option<&Payload>) {
         let Some(payload) = payload else { return };
         assert!(self.payload.is_none(), "a payload is never rewritten");
         self.payload = Some(payload.to_bytes());
-        self.touched.payload = true;
+        self.pending_writes.payload = true;
     }
 
     /// Renews begin's timeout, in memory only.
-    pub(crate) fn renew(&mut self, now: Uptime) {
+    pub(crate) fn renew_deadline(&mut self, now: Uptime) {
         // A request that waited in the queue must not shorten what a later one has already renewed.
         self.deadline = self.deadline.max(self.period_from(now));
     }
@@ -133,26 +142,26 @@ impl Transaction {
         self.next_check = None;
         // Who waits for nobody ends with the same step, and need not be looked for.
         let is_awaited = self.missing_acks().next().is_some();
-        self.ending_since = is_awaited.then_some(now);
-        self.touched.record = true;
+        self.awaiting_acks_since = is_awaited.then_some(now);
+        self.pending_writes.record = true;
     }
 
     /// Its group was asked, and is not asked again for a while; in memory only.
-    pub(crate) fn put_off_check(&mut self, now: Uptime) {
+    pub(crate) fn postpone_check(&mut self, now: Uptime) {
         let asked = self.record.check_back.as_ref().filter(|_| self.next_check.is_some());
         self.next_check = asked.map(|asked| now.plus_millis(asked.every_ms.as_millis()));
     }
 
     /// A check was answered by somebody who does not know. Whether that was the last one that is asked.
-    pub(crate) fn note_unknown(&mut self) -> bool {
+    pub(crate) fn count_unknown_answer(&mut self) -> bool {
         let Some(asked) = &mut self.record.check_back else { return false };
         asked.unknown_answers += 1;
-        self.touched.record = true;
+        self.pending_writes.record = true;
         asked.is_exhausted()
     }
 
     /// A participant joins, or joins again.
-    pub(crate) fn join(&mut self, participant: &ParticipantName) {
+    pub(crate) fn add_participant(&mut self, participant: &ParticipantName) {
         let entries = &mut self.record.participants;
         match entries.binary_search_by(|p| p.name.cmp(participant)) {
             Ok(at) => entries.get_mut(at).into_iter().for_each(|entry| entry.retired = false),
@@ -160,20 +169,20 @@ impl Transaction {
                 entries.insert(at, ParticipantEntry { name: participant.clone(), at_begin: false, retired: false });
             }
         }
-        self.touched.record = true;
+        self.pending_writes.record = true;
     }
 
     /// A participant was retired: nothing waits for it any longer.
-    pub(crate) fn leave(&mut self, participant: &ParticipantName) {
+    pub(crate) fn retire_participant(&mut self, participant: &ParticipantName) {
         let entries = self.record.participants.iter_mut();
         entries.filter(|p| p.name == *participant).for_each(|entry| entry.retired = true);
-        self.touched.record = true;
+        self.pending_writes.record = true;
     }
 
     /// A participant has applied the outcome.
     pub(crate) fn acknowledge(&mut self, participant: &ParticipantName) {
         self.acks.insert(participant.clone());
-        self.touched.acks.push(participant.clone());
+        self.pending_writes.acks.push(participant.clone());
     }
 
     pub(crate) const fn record(&self) -> &TransactionRecord {
@@ -189,12 +198,12 @@ impl Transaction {
     }
 
     /// The newest step that changed it.
-    pub(crate) const fn changed(&self) -> Revision {
-        self.changed
+    pub(crate) const fn revision(&self) -> Revision {
+        self.revision
     }
 
     /// Whether it was left OPEN by an older epoch than this.
-    pub(super) fn is_overtaken_by(&self, epoch: Epoch) -> bool {
+    pub(super) fn is_superseded_by(&self, epoch: Epoch) -> bool {
         self.record.state == TxnState::Open && self.record.epoch < epoch
     }
 
@@ -215,7 +224,7 @@ impl Transaction {
     }
 
     /// Whether its deadline has passed: at the deadline itself it has.
-    pub(crate) fn is_due(&self, now: Uptime) -> bool {
+    pub(crate) fn is_past_deadline(&self, now: Uptime) -> bool {
         self.deadline.is_some_and(|deadline| deadline <= now)
     }
 
@@ -245,19 +254,20 @@ impl Transaction {
     }
 
     /// Who takes part and was not retired.
-    pub(crate) fn members(&self) -> impl Iterator<Item = &ParticipantName> {
+    pub(crate) fn active_participants(&self) -> impl Iterator<Item = &ParticipantName> {
         self.record.participants.iter().filter(|p| !p.retired).map(|p| &p.name)
     }
 
     /// Whose acknowledgement is missing.
     pub(crate) fn missing_acks(&self) -> impl Iterator<Item = &ParticipantName> {
-        self.members().filter(|name| !self.acks.contains(*name))
+        self.active_participants().filter(|name| !self.acks.contains(*name))
     }
 
     /// The transaction as told to a caller.
     pub(crate) fn view(&self, client: &ClientName, id: TxnId, now: Uptime) -> Txn {
         let record = &self.record;
-        let participants = self.members().map(|n| ParticipantState::new(n.clone(), self.acks.contains(n))).collect();
+        let participants =
+            self.active_participants().map(|n| ParticipantState::new(n.clone(), self.acks.contains(n))).collect();
         let mut view = Txn::new(client.clone(), id, record.state);
         view.epoch = Some(record.epoch);
         view.checkpoint_id = record.checkpoint_id;

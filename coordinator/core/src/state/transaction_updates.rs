@@ -2,9 +2,12 @@
 
 use ratified_protocol::{BeginRequest, ClientName, EndReason, Outcome, ParticipantName, TxnId, TxnState};
 
-use super::{Book, News, Transaction, check_index::NextCheck, client::live_index, timers::Times, transaction::Touched};
+use super::{
+    State, StateEvent, Transaction, check_index::NextCheck, client::unfinished_index, timers::TxnTimes,
+    transaction::PendingWrites,
+};
 use crate::{
-    preserver::Entry,
+    preserver::OutcomeEntry,
     types::{DecisionRecord, Key, Transition},
 };
 
@@ -25,7 +28,7 @@ impl Derived {
         Self {
             state: txn.record.state,
             payload_bytes: payload_len(txn),
-            members: txn.members().cloned().collect(),
+            members: txn.active_participants().cloned().collect(),
             awaited,
             next_check: txn.next_check(),
         }
@@ -36,28 +39,28 @@ fn payload_len(txn: &Transaction) -> u64 {
     txn.payload.as_ref().map_or(0, |payload| payload.len() as u64)
 }
 
-impl Book {
+impl State {
     /// Begins a transaction; the caller must know that the id is new and the client there.
     pub(crate) fn begin(&mut self, name: &ClientName, id: TxnId, request: &BeginRequest) {
         let Some(client) = self.clients.get_mut(name) else { return };
         let txn = Transaction::begin(request, client.record.epoch, self.now);
         client.record.newest_txn_id = client.record.newest_txn_id.max(Some(id));
-        self.insert_header(name, id, txn);
-        self.touch(Key::Transaction(name.clone(), id), false);
-        self.note_told(name, id);
+        self.insert_txn(name, id, txn);
+        self.mark_dirty(Key::Transaction(name.clone(), id), false);
+        self.mark_txn_changed(name, id);
         self.stats.begun += 1;
-        self.note_move(name, id, None, TxnState::Open);
+        self.emit_transition(name, id, None, TxnState::Open);
     }
 
     /// Changes a header; `None` when there is none. It ends when it is decided and waits for nobody any longer.
-    pub(crate) fn change<R>(
+    pub(crate) fn update_txn<R>(
         &mut self,
         name: &ClientName,
         id: TxnId,
         change: impl FnOnce(&mut Transaction) -> R,
     ) -> Option<R> {
-        let result = self.change_header(name, id, change)?;
-        self.end_if_acked(name, id);
+        let result = self.update_and_reindex(name, id, change)?;
+        self.finish_if_acked(name, id);
         Some(result)
     }
 
@@ -74,31 +77,39 @@ impl Book {
         (outcome, reason): (Outcome, EndReason),
         give: impl FnOnce(&mut Transaction),
     ) {
-        let decision = DecisionRecord { reason, number: self.next_decision };
+        let decision = DecisionRecord { reason, number: self.next_decision_number };
         let now = self.now.uptime;
-        let decided = self.change_header(name, id, |txn| {
+        let decided = self.update_and_reindex(name, id, |txn| {
             give(txn);
             txn.decide(outcome, decision, now);
             txn.record.checkpoint_id
         });
         let Some(checkpoint_id) = decided else { return };
-        self.next_decision += 1;
-        self.stats.note_decision(outcome, reason);
+        self.next_decision_number += 1;
+        self.stats.count_decision(outcome, reason);
         if outcome == Outcome::Committed {
-            self.move_last_committed(name, id, checkpoint_id, reason);
+            self.advance_last_committed(name, id, checkpoint_id, reason);
         }
         // PIP-255 `append`: in memory only; from here a lookup answers the outcome.
         let changed = self.revision;
-        let entry = Entry { outcome, end_reason: reason, checkpoint_id, terminal: None, flushed: false, changed };
+        let entry = OutcomeEntry {
+            outcome,
+            end_reason: reason,
+            checkpoint_id,
+            terminal: None,
+            flushed: false,
+            revision: changed,
+        };
         // Names are held once.
-        let held = self.clients.name(name).unwrap_or(name).clone();
+        let held = self.clients.intern(name).unwrap_or(name).clone();
         self.stats.preserver_appends += u64::from(self.preserver.append(&held, id, entry));
-        let missing: Vec<_> = self.txn(name, id).into_iter().flat_map(Transaction::missing_acks).cloned().collect();
-        self.news.extend(missing.into_iter().map(News::Awaits));
-        self.end_if_acked(name, id);
+        let missing: Vec<_> =
+            self.unfinished_txn(name, id).into_iter().flat_map(Transaction::missing_acks).cloned().collect();
+        self.events.extend(missing.into_iter().map(StateEvent::DecisionPending));
+        self.finish_if_acked(name, id);
     }
 
-    fn change_header<R>(
+    fn update_and_reindex<R>(
         &mut self,
         name: &ClientName,
         id: TxnId,
@@ -106,162 +117,179 @@ impl Book {
     ) -> Option<R> {
         let client = self.clients.get_mut(name)?;
         let epoch = client.record.epoch;
-        let txn = client.txns.get_mut(&id)?;
-        let was_overtaken = txn.is_overtaken_by(epoch);
-        let (times, before) = (Times::of(txn), Derived::of(txn));
+        let txn = client.unfinished.get_mut(&id)?;
+        let was_overtaken = txn.is_superseded_by(epoch);
+        let (times, before) = (TxnTimes::of(txn), Derived::of(txn));
         let result = change(txn);
-        self.timers.replace(name, id, times, Times::of(txn));
+        self.timers.replace(name, id, times, TxnTimes::of(txn));
         let after = Derived::of(txn);
-        let touched = txn.take_touched();
-        if was_overtaken && !txn.is_overtaken_by(epoch) {
-            client.overtaken -= 1;
+        let touched = txn.take_pending_writes();
+        if was_overtaken && !txn.is_superseded_by(epoch) {
+            client.superseded_open_count -= 1;
         }
         self.payload_bytes = self.payload_bytes - before.payload_bytes + after.payload_bytes;
-        self.write_header(name, id, touched);
+        self.mark_txn_dirty(name, id, touched);
         if before != after {
-            self.rederive(name, id, &before, &after);
+            self.reindex_txn(name, id, &before, &after);
         }
         Some(result)
     }
 
-    fn rederive(&mut self, name: &ClientName, id: TxnId, before: &Derived, after: &Derived) {
+    fn reindex_txn(&mut self, name: &ClientName, id: TxnId, before: &Derived, after: &Derived) {
         if before.members != after.members || before.awaited != after.awaited {
-            self.vacate(name, id, before);
-            self.seat(name, id, after);
+            self.unindex_participants(name, id, before);
+            self.index_participants(name, id, after);
         }
-        self.move_check((name, id), before.next_check.as_ref(), after.next_check.as_ref());
+        self.reschedule_check((name, id), before.next_check.as_ref(), after.next_check.as_ref());
         if before.state != after.state {
-            self.count(name, before.state, -1);
-            self.count(name, after.state, 1);
-            self.note_move(name, id, Some(before.state), after.state);
+            self.adjust_counts(name, before.state, -1);
+            self.adjust_counts(name, after.state, 1);
+            self.emit_transition(name, id, Some(before.state), after.state);
         }
     }
 
     /// Whoever waits for a check of the group learns that one is due earlier.
-    fn move_check(&mut self, (name, id): (&ClientName, TxnId), before: Option<&NextCheck>, after: Option<&NextCheck>) {
+    fn reschedule_check(
+        &mut self,
+        (name, id): (&ClientName, TxnId),
+        before: Option<&NextCheck>,
+        after: Option<&NextCheck>,
+    ) {
         if before == after {
             return;
         }
-        let first = after.and_then(|(group, _)| self.next_check(group));
+        let first = after.and_then(|(group, _)| self.next_check_time(group));
         before.into_iter().for_each(|before| self.checks.remove(before, name, id));
         let Some(after) = after else { return };
         self.checks.add(after, name, id);
         if first.is_none_or(|first| after.1 < first) {
-            self.news.push_back(News::Asks(after.0.clone()));
+            self.events.push_back(StateEvent::CheckDueEarlier(after.0.clone()));
         }
     }
 
     /// Has written what a change of a header says it has changed.
-    fn write_header(&mut self, name: &ClientName, id: TxnId, touched: Touched) {
-        if touched == Touched::default() {
+    fn mark_txn_dirty(&mut self, name: &ClientName, id: TxnId, touched: PendingWrites) {
+        if touched == PendingWrites::default() {
             return;
         }
         if touched.record {
-            self.touch(Key::Transaction(name.clone(), id), true);
+            self.mark_dirty(Key::Transaction(name.clone(), id), true);
         }
         if touched.payload {
-            self.touch(Key::Payload(name.clone(), id), false);
+            self.mark_dirty(Key::Payload(name.clone(), id), false);
         }
         for participant in touched.acks {
-            self.touch(Key::Ack(name.clone(), id, participant), false);
+            self.mark_dirty(Key::Ack(name.clone(), id, participant), false);
         }
-        self.note_told(name, id);
+        self.mark_txn_changed(name, id);
     }
 
     /// What is told about a transaction changes with this step.
-    fn note_told(&mut self, name: &ClientName, id: TxnId) {
+    fn mark_txn_changed(&mut self, name: &ClientName, id: TxnId) {
         let revision = self.revision;
-        if let Some(txn) = self.clients.get_mut(name).and_then(|client| client.txns.get_mut(&id)) {
-            txn.changed = revision;
+        if let Some(txn) = self.clients.get_mut(name).and_then(|client| client.unfinished.get_mut(&id)) {
+            txn.revision = revision;
         }
-        self.note_activity(name);
+        self.mark_client_changed(name);
     }
 
-    fn note_move(&mut self, name: &ClientName, id: TxnId, from: Option<TxnState>, to: TxnState) {
-        let reason = self.txn(name, id).and_then(|txn| txn.record.decision).map(|decision| decision.reason);
-        self.news.push_back(News::Moved(Transition { client: name.clone(), txn_id: id, from, to, reason }));
+    fn emit_transition(&mut self, name: &ClientName, id: TxnId, from: Option<TxnState>, to: TxnState) {
+        let reason = self.unfinished_txn(name, id).and_then(|txn| txn.record.decision).map(|decision| decision.reason);
+        self.events.push_back(StateEvent::Transition(Transition {
+            client: name.clone(),
+            txn_id: id,
+            from,
+            to,
+            reason,
+        }));
     }
 
     /// Ends a decided transaction that waits for nobody.
-    pub(super) fn end_if_acked(&mut self, name: &ClientName, id: TxnId) {
-        let Some(txn) = self.txn(name, id) else { return };
+    pub(super) fn finish_if_acked(&mut self, name: &ClientName, id: TxnId) {
+        let Some(txn) = self.unfinished_txn(name, id) else { return };
         if txn.record.state.outcome().is_some() && txn.missing_acks().next().is_none() {
-            self.end(name, id);
+            self.finish(name, id);
         }
     }
 
     /// Every participant has acknowledged: the outcome takes the header's place, in one batch.
-    fn end(&mut self, name: &ClientName, id: TxnId) {
+    fn finish(&mut self, name: &ClientName, id: TxnId) {
         let keeps_payload = self.client(name).is_some_and(|client| client.is_last_committed(id));
-        let Some(txn) = self.remove_header(name, id) else { return };
+        let Some(txn) = self.remove_txn(name, id) else { return };
         assert!(txn.missing_acks().next().is_none(), "terminal only when every participant acked");
         let ending = txn.record.state;
         let Some(outcome) = ending.outcome() else {
             assert!(ending.outcome().is_some(), "terminal only after a decision, not from {ending}");
             return;
         };
-        self.touch(Key::Transaction(name.clone(), id), true);
+        self.mark_dirty(Key::Transaction(name.clone(), id), true);
         for participant in &txn.acks {
-            self.touch(Key::Ack(name.clone(), id, participant.clone()), true);
+            self.mark_dirty(Key::Ack(name.clone(), id, participant.clone()), true);
         }
         if txn.payload.is_some() && !keeps_payload {
-            self.touch(Key::Payload(name.clone(), id), true);
+            self.mark_dirty(Key::Payload(name.clone(), id), true);
         }
         // What waited for nobody has ended with its decision, and is noted so.
-        if keeps_payload && txn.ending_since.is_some() {
-            self.end_last_committed(name);
+        if keeps_payload && txn.awaiting_acks_since.is_some() {
+            self.set_last_committed_end_time(name);
         }
-        self.terminate_outcome(name, id);
-        self.note_activity(name);
+        self.mark_outcome_terminal(name, id);
+        self.mark_client_changed(name);
         let reason = txn.record.decision.map(|decision| decision.reason);
         let (from, to) = (Some(ending), outcome.terminal());
-        self.news.push_back(News::Moved(Transition { client: name.clone(), txn_id: id, from, to, reason }));
-        self.news.push_back(News::Ended(name.clone(), id));
+        self.events.push_back(StateEvent::Transition(Transition {
+            client: name.clone(),
+            txn_id: id,
+            from,
+            to,
+            reason,
+        }));
+        self.events.push_back(StateEvent::Finished(name.clone(), id));
     }
 
     /// Puts a header in its place. Its client must be there; without it nothing is done.
-    pub(super) fn insert_header(&mut self, name: &ClientName, id: TxnId, txn: Transaction) {
+    pub(super) fn insert_txn(&mut self, name: &ClientName, id: TxnId, txn: Transaction) {
         let Some(client) = self.clients.get_mut(name) else { return };
         let derived = Derived::of(&txn);
-        self.timers.add(name, id, Times::of(&txn));
+        self.timers.add(name, id, TxnTimes::of(&txn));
         self.payload_bytes += derived.payload_bytes;
-        client.overtaken += u64::from(txn.is_overtaken_by(client.record.epoch));
-        let before = client.txns.insert(id, txn);
+        client.superseded_open_count += u64::from(txn.is_superseded_by(client.record.epoch));
+        let before = client.unfinished.insert(id, txn);
         debug_assert!(before.is_none(), "an id names one transaction for ever");
-        self.busy.insert(name.clone());
-        self.count(name, derived.state, 1);
-        self.seat(name, id, &derived);
-        self.move_check((name, id), None, derived.next_check.as_ref());
+        self.clients_with_unfinished.insert(name.clone());
+        self.adjust_counts(name, derived.state, 1);
+        self.index_participants(name, id, &derived);
+        self.reschedule_check((name, id), None, derived.next_check.as_ref());
     }
 
     /// Takes a header away. The payload of the client's last commit stays counted: it outlives its header.
-    fn remove_header(&mut self, name: &ClientName, id: TxnId) -> Option<Transaction> {
+    fn remove_txn(&mut self, name: &ClientName, id: TxnId) -> Option<Transaction> {
         let client = self.clients.get_mut(name)?;
-        let txn = client.txns.remove(&id)?;
-        if client.txns.is_empty() {
-            self.busy.remove(name);
+        let txn = client.unfinished.remove(&id)?;
+        if client.unfinished.is_empty() {
+            self.clients_with_unfinished.remove(name);
         }
         if !client.is_last_committed(id) {
             self.payload_bytes -= payload_len(&txn);
         }
-        self.timers.remove(name, id, Times::of(&txn));
-        self.count(name, txn.record.state, -1);
+        self.timers.remove(name, id, TxnTimes::of(&txn));
+        self.adjust_counts(name, txn.record.state, -1);
         let derived = Derived::of(&txn);
-        self.vacate(name, id, &derived);
-        self.move_check((name, id), derived.next_check.as_ref(), None);
+        self.unindex_participants(name, id, &derived);
+        self.reschedule_check((name, id), derived.next_check.as_ref(), None);
         Some(txn)
     }
 
-    fn count(&mut self, client: &ClientName, state: TxnState, change: i64) {
+    fn adjust_counts(&mut self, client: &ClientName, state: TxnState, change: i64) {
         if let Some(client) = self.clients.get_mut(client) {
-            client.count(state, change);
+            client.adjust_count(state, change);
         }
-        if let Some(count) = live_index(state).and_then(|i| self.live.get_mut(i)) {
+        if let Some(count) = unfinished_index(state).and_then(|i| self.unfinished_counts.get_mut(i)) {
             *count = count.saturating_add_signed(change);
         }
     }
 
-    fn seat(&mut self, name: &ClientName, id: TxnId, derived: &Derived) {
+    fn index_participants(&mut self, name: &ClientName, id: TxnId, derived: &Derived) {
         for participant in &derived.members {
             self.participants.join(participant, name, id);
         }
@@ -272,13 +300,13 @@ impl Book {
         }
     }
 
-    fn vacate(&mut self, name: &ClientName, id: TxnId, derived: &Derived) {
+    fn unindex_participants(&mut self, name: &ClientName, id: TxnId, derived: &Derived) {
         for participant in &derived.members {
             self.participants.leave(participant, name, id);
         }
         if let Some((number, awaited)) = &derived.awaited {
             for participant in awaited {
-                self.participants.settle(participant, *number);
+                self.participants.remove_expected_ack(participant, *number);
             }
         }
     }

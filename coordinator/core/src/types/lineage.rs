@@ -45,7 +45,7 @@ impl Lineage {
     }
 
     /// The epoch before the first one of a client that is not known here.
-    pub(crate) fn epoch(&self) -> Epoch {
+    pub(crate) fn initial_epoch(&self) -> Epoch {
         Epoch::new(EPOCHS_PER_RESTORE.saturating_mul(self.stores.len() as u64))
     }
 }

@@ -62,7 +62,7 @@ impl Stats {
         }
     }
 
-    pub(crate) fn note_decision(&mut self, outcome: Outcome, reason: EndReason) {
+    pub(crate) fn count_decision(&mut self, outcome: Outcome, reason: EndReason) {
         let by_outcome = Outcome::ALL.iter().position(|one| *one == outcome);
         let by_reason = EndReason::ALL.iter().position(|one| *one == reason);
         let (Some(outcome), Some(reason)) = (by_outcome, by_reason) else { return };

@@ -4,6 +4,6 @@ mod paged;
 mod parked;
 
 pub(crate) use self::{
-    paged::{Collected, From, HalfDone, Paged, Pages},
-    parked::{Poll, WaitFor, Waiting},
+    paged::{CollectedOutcomes, Cursor, InterruptedRequest, PagedQueue, PagedRequest},
+    parked::{CheckPoll, ParkedRequests, WaitFor},
 };

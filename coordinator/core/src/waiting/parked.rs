@@ -9,12 +9,12 @@ use crate::types::{Ticket, Uptime};
 
 /// Somebody who asks for the checks of a group.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Poll {
+pub(crate) struct CheckPoll {
     pub(crate) group: ParticipantName,
     /// At most so many.
-    pub(crate) most: usize,
+    pub(crate) max_checks: usize,
     /// How long it waits for the first.
-    pub(crate) until: Uptime,
+    pub(crate) deadline: Uptime,
 }
 
 /// What a parked request waits for.
@@ -27,12 +27,12 @@ pub(crate) enum WaitFor {
         /// What the request's own step said.
         replayed: bool,
         /// Whether it asked for an outcome (202 while acknowledgements are missing) or only looked (200).
-        decides: bool,
+        is_commit_or_abort: bool,
     },
     /// A decision numbered above `after`.
     Decision { participant: ParticipantName, after: u64 },
     /// A check that is due. It is looked at when the next one is, so that only a group that somebody waits for wakes anybody.
-    Check(Poll),
+    Check(CheckPoll),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -54,13 +54,13 @@ impl WaitFor {
 
 /// The parked requests.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Waiting {
+pub(crate) struct ParkedRequests {
     parked: BTreeMap<Ticket, (Uptime, WaitFor)>,
     by_topic: BTreeMap<Topic, BTreeSet<Ticket>>,
     by_deadline: BTreeSet<(Uptime, Ticket)>,
 }
 
-impl Waiting {
+impl ParkedRequests {
     pub(crate) fn len(&self) -> usize {
         self.parked.len()
     }
@@ -75,7 +75,7 @@ impl Waiting {
         self.by_deadline.first().map(|(until, _)| *until)
     }
 
-    pub(crate) fn take_due(&mut self, now: Uptime) -> Option<(Ticket, WaitFor)> {
+    pub(crate) fn take_expired(&mut self, now: Uptime) -> Option<(Ticket, WaitFor)> {
         let (until, ticket) = *self.by_deadline.first()?;
         if until > now { None } else { self.take(ticket) }
     }
@@ -93,7 +93,7 @@ impl Waiting {
     }
 
     /// Each with when it is looked at again.
-    pub(crate) fn all(&self) -> impl Iterator<Item = &(Uptime, WaitFor)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &(Uptime, WaitFor)> {
         self.parked.values()
     }
 
@@ -126,17 +126,17 @@ mod tests {
 
     #[test]
     fn a_parked_request_is_given_back_once() {
-        let mut waiting = Waiting::default();
+        let mut waiting = ParkedRequests::default();
         let at = Uptime::from_millis;
         waiting.park(Ticket(1), at(5), decision("a"));
         waiting.park(Ticket(2), at(3), decision("a"));
         waiting.park(Ticket(3), at(4), decision("b"));
         assert_eq!(waiting.next_deadline(), Some(at(3)));
-        assert_eq!(waiting.take_due(at(2)), None);
-        assert_eq!(waiting.take_due(at(3)), Some((Ticket(2), decision("a"))));
+        assert_eq!(waiting.take_expired(at(2)), None);
+        assert_eq!(waiting.take_expired(at(3)), Some((Ticket(2), decision("a"))));
         assert_eq!(waiting.take_for_participant(&"a".parse().unwrap()), [(Ticket(1), decision("a"))]);
         assert_eq!(waiting.take_for_participant(&"a".parse().unwrap()), []);
-        assert_eq!(waiting.take_due(at(9)), Some((Ticket(3), decision("b"))));
+        assert_eq!(waiting.take_expired(at(9)), Some((Ticket(3), decision("b"))));
         assert_eq!((waiting.len(), waiting.next_deadline()), (0, None));
     }
 }

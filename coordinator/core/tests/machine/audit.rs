@@ -5,7 +5,7 @@ use ratified_protocol::{NameSet, StoreId};
 use serde_json::json;
 use uuid::Uuid;
 
-use crate::support::{Driver, Told, begin, dry, epoch, forget, open, operate, reinstate, resolve, retire};
+use crate::support::{Driver, WireResponse, begin, dry_run, epoch, forget, open, operate, reinstate, resolve, retire};
 
 const DAY_MS: u64 = 24 * 3_600_000;
 
@@ -18,24 +18,24 @@ fn after(cursor: &str) -> AuditFrom {
 }
 
 /// Numbers, cursor, gap.
-fn short(told: &Told) -> (Vec<u64>, String, bool) {
+fn short(told: &WireResponse) -> (Vec<u64>, String, bool) {
     let numbers = told.body["items"].as_array().unwrap().iter().map(|item| item["number"].as_u64().unwrap());
-    (numbers.collect(), told.member("cursor").as_str().unwrap().to_owned(), told.member("gap").as_bool().unwrap())
+    (numbers.collect(), told.field("cursor").as_str().unwrap().to_owned(), told.field("gap").as_bool().unwrap())
 }
 
 fn numbers(d: &mut Driver) -> Vec<u64> {
-    short(&d.read(audit(AuditFrom::Oldest, 1000))).0
+    short(&d.call_read_only(audit(AuditFrom::Oldest, 1000))).0
 }
 
 #[test]
 fn an_act_is_told_with_who_and_why_also_after_a_restart() {
     let mut d = Driver::opened();
-    d.pass(7);
+    d.advance_time(7);
     d.call(begin("c", 1, &epoch(1)));
     d.call(resolve("c", 1, "ABORT"));
     for _ in 0..2 {
         assert_eq!(
-            d.read(audit(AuditFrom::Oldest, 10)).body,
+            d.call_read_only(audit(AuditFrom::Oldest, 10)).body,
             json!({
                 "items": [{
                     "number": 1,
@@ -62,10 +62,15 @@ fn an_act_is_told_with_who_and_why_also_after_a_restart() {
 fn repeats_refusals_and_dry_runs_are_not_recorded() {
     let mut d = Driver::opened();
     d.call(retire("p"));
-    for request in
-        [retire("p"), dry(retire("q")), dry(reinstate("p")), reinstate("q"), forget("nobody"), resolve("c", 1, "ABORT")]
-    {
-        d.read(request);
+    for request in [
+        retire("p"),
+        dry_run(retire("q")),
+        dry_run(reinstate("p")),
+        reinstate("q"),
+        forget("nobody"),
+        resolve("c", 1, "ABORT"),
+    ] {
+        d.call_read_only(request);
     }
     assert_eq!(numbers(&mut d), [1]);
 }
@@ -73,7 +78,7 @@ fn repeats_refusals_and_dry_runs_are_not_recorded() {
 #[test]
 fn pages_go_on_from_their_cursor_and_tell_a_gap() {
     let mut d = Driver::new(Limits { audit_retention_ms: 2 * DAY_MS, ..Limits::default() });
-    assert_eq!(short(&d.read(audit(AuditFrom::Oldest, 10))), (vec![], "0".to_owned(), false));
+    assert_eq!(short(&d.call_read_only(audit(AuditFrom::Oldest, 10))), (vec![], "0".to_owned(), false));
     for n in 0..5 {
         d.call(retire(&format!("p{n}")));
     }
@@ -86,14 +91,14 @@ fn pages_go_on_from_their_cursor_and_tell_a_gap() {
         (after("9"), (vec![1, 2], "2", true)),
     ] {
         let (items, cursor, gap) = expected;
-        assert_eq!(short(&d.read(audit(from, 2))), (items, cursor.to_owned(), gap));
+        assert_eq!(short(&d.call_read_only(audit(from, 2))), (items, cursor.to_owned(), gap));
     }
-    assert_eq!(d.read(audit(after("x"), 2)).brief(), "400 INVALID_ARGUMENT");
-    assert_eq!(d.read(audit(AuditFrom::Before("x".to_owned()), 2)).brief(), "400 INVALID_ARGUMENT");
-    d.pass(2 * DAY_MS);
+    assert_eq!(d.call_read_only(audit(after("x"), 2)).summary(), "400 INVALID_ARGUMENT");
+    assert_eq!(d.call_read_only(audit(AuditFrom::Before("x".to_owned()), 2)).summary(), "400 INVALID_ARGUMENT");
+    d.advance_time(2 * DAY_MS);
     d.call(retire("late"));
     d.sweep(Sweep::Expiry);
-    assert_eq!(short(&d.read(audit(after("2"), 10))), (vec![6], "6".to_owned(), true));
+    assert_eq!(short(&d.call_read_only(audit(after("2"), 10))), (vec![6], "6".to_owned(), true));
 }
 
 #[test]
@@ -103,7 +108,7 @@ fn from_the_newest_pages_lead_back_to_the_oldest() {
         d.call(retire(&format!("p{n}")));
     }
     let mut page = |from, size| {
-        let told = d.read(audit(from, size));
+        let told = d.call_read_only(audit(from, size));
         (short(&told).0, told.body.get("nextPageToken").map(|token| token.as_str().unwrap().to_owned()))
     };
     let before = |token: &str| AuditFrom::Before(token.to_owned());
@@ -125,9 +130,9 @@ fn acts_are_told_to_whoever_may_be_shown_their_subject() {
     d.call(operate(Act::Backup(StoreId::new(Uuid::nil(), 7)), "nightly"));
     let mut told = |patterns: &[&str], from, size| {
         let visible: NameSet = patterns.iter().map(|pattern| pattern.parse().unwrap()).collect();
-        let told = d.read(Request::Audit { from, visible, size: Some(size) });
+        let told = d.call_read_only(Request::Audit { from, visible, size: Some(size) });
         let (numbers, cursor, _) = short(&told);
-        (numbers, cursor, told.member("visible"))
+        (numbers, cursor, told.field("visible"))
     };
     let cut = json!(["a", "a.*"]);
     assert_eq!(told(&["a", "a.*"], AuditFrom::Oldest, 10), (vec![1, 3, 5], "7".to_owned(), cut.clone()));
@@ -146,12 +151,12 @@ fn every_backup_is_recorded_and_a_full_audit_refuses_one() {
     for _ in 0..2 {
         assert_eq!(d.call(backup()).status, 200);
     }
-    let acts = d.read(audit(AuditFrom::Oldest, 10)).body["items"].clone();
+    let acts = d.call_read_only(audit(AuditFrom::Oldest, 10)).body["items"].clone();
     assert_eq!(
         (&acts[1]["act"], &acts[1]["subject"], &acts[1]["after"]),
         (&json!("BACKUP"), &json!({"store": "00000000-0000-0000-0000-000000000000.7"}), &json!("BACKED_UP"))
     );
-    assert_eq!(d.read(backup()).status, 429);
+    assert_eq!(d.call_read_only(backup()).status, 429);
 }
 
 #[test]
@@ -159,10 +164,10 @@ fn the_newest_act_never_expires_so_that_no_number_is_used_twice() {
     let mut d = Driver::new(Limits { audit_retention_ms: 0, ..Limits::default() });
     d.call(retire("a"));
     d.call(retire("b"));
-    d.pass(DAY_MS - 1);
+    d.advance_time(DAY_MS - 1);
     d.sweep(Sweep::Expiry);
     assert_eq!(numbers(&mut d), [1, 2], "none within a day, whatever is configured");
-    d.pass(1);
+    d.advance_time(1);
     d.sweep(Sweep::Expiry);
     assert_eq!(numbers(&mut d), [2]);
     d.restart();
@@ -176,17 +181,21 @@ fn a_full_audit_refuses_further_acts_until_its_oldest_is_a_day_old() {
     d.call(open("idle", 1));
     d.call(begin("c", 1, &epoch(1)));
     d.call(retire("a"));
-    d.pass(1000);
+    d.advance_time(1000);
     d.call(retire("b"));
     for request in [resolve("c", 1, "ABORT"), retire("c"), reinstate("a"), forget("idle")] {
-        assert_eq!(d.read(dry(request.clone())).brief().split(':').next(), Some("429 OVERLOADED"), "judged alike");
-        assert_eq!(d.read(request).brief().split(':').next(), Some("429 OVERLOADED"));
+        assert_eq!(
+            d.call_read_only(dry_run(request.clone())).summary().split(':').next(),
+            Some("429 OVERLOADED"),
+            "judged alike"
+        );
+        assert_eq!(d.call_read_only(request).summary().split(':').next(), Some("429 OVERLOADED"));
     }
-    assert_eq!(d.read(retire("a")).status, 200, "a repeat needs no room");
-    d.pass(DAY_MS - 1000);
+    assert_eq!(d.call_read_only(retire("a")).status, 200, "a repeat needs no room");
+    d.advance_time(DAY_MS - 1000);
     assert_eq!(d.call(retire("c")).status, 200);
     assert_eq!(numbers(&mut d), [2, 3]);
-    assert_eq!(d.read(retire("d")).status, 429, "the next one is a second younger");
+    assert_eq!(d.call_read_only(retire("d")).status, 429, "the next one is a second younger");
     let acts: Vec<_> = d.synced.keys().filter(|key| matches!(key, Key::Audit(_))).cloned().collect();
     assert_eq!(acts, [Key::Audit(2), Key::Audit(3)]);
 }

@@ -3,7 +3,7 @@
 use ratified_core::Write;
 use serde_json::{Value, json};
 
-use crate::support::{Driver, batch, begin, epoch, get, id_text, many, open, wire_response::brief_txn};
+use crate::support::{Driver, batch, begin, epoch, get, id_text, multi_client_batch, open, wire_response::txn_summary};
 
 fn op(op: &str, n: u64, extra: &Value) -> Value {
     let mut item = json!({"op": op, "txnId": id_text(n)});
@@ -14,7 +14,8 @@ fn op(op: &str, n: u64, extra: &Value) -> Value {
 /// The results in short: `201 OPEN`, `409 FENCED`.
 fn results(body: &Value) -> Vec<String> {
     let short = |result: &Value| {
-        let what = result.get("txn").map_or_else(|| result["problem"]["code"].as_str().unwrap().to_owned(), brief_txn);
+        let what =
+            result.get("txn").map_or_else(|| result["problem"]["code"].as_str().unwrap().to_owned(), txn_summary);
         format!("{} {what}", result["status"])
     };
     body["results"].as_array().unwrap().iter().map(short).collect()
@@ -36,13 +37,13 @@ fn items_see_the_items_before_them_and_are_one_write() {
         ],
         true,
     ));
-    assert_eq!(d.answer(ticket), None, "nothing is told before the write is synced");
+    assert_eq!(d.take_response(ticket), None, "nothing is told before the write is synced");
     assert_eq!(d.machine.revision().0, 2, "one step");
     let writes = d.seal();
     assert!(writes.iter().all(|write| matches!(write, Write::Put(_))), "what came and went is not written: {writes:?}");
     assert_eq!(writes.len(), 3, "client and two outcomes");
     d.sync();
-    let told = d.answer(ticket).unwrap();
+    let told = d.take_response(ticket).unwrap();
     assert_eq!(
         results(&told.body),
         [
@@ -55,7 +56,7 @@ fn items_see_the_items_before_them_and_are_one_write() {
             "200 ABORTED CLIENT preserved",
         ]
     );
-    assert_eq!(told.member("stoppedAt"), Value::Null);
+    assert_eq!(told.field("stoppedAt"), Value::Null);
 }
 
 fn half_wrong() -> Vec<Value> {
@@ -74,11 +75,11 @@ fn an_ordered_batch_stops_at_the_first_failed_item() {
     let mut d = Driver::opened();
     let told = d.call(batch("c", half_wrong(), true));
     assert_eq!(results(&told.body), ["201 OPEN", "409 EPOCH_UNKNOWN"]);
-    assert_eq!(told.member("stoppedAt"), 1);
-    assert_eq!(d.read(get("c", 1)).brief(), "200 OPEN", "what succeeded stays");
-    assert_eq!(d.read(get("c", 5)).brief(), "404 TXN_NOT_FOUND");
-    let told = d.read(batch("c", half_wrong().split_off(2), true));
-    assert_eq!((results(&told.body), told.member("stoppedAt")), (vec!["400 INVALID_ARGUMENT".to_owned()], json!(0)));
+    assert_eq!(told.field("stoppedAt"), 1);
+    assert_eq!(d.call_read_only(get("c", 1)).summary(), "200 OPEN", "what succeeded stays");
+    assert_eq!(d.call_read_only(get("c", 5)).summary(), "404 TXN_NOT_FOUND");
+    let told = d.call_read_only(batch("c", half_wrong().split_off(2), true));
+    assert_eq!((results(&told.body), told.field("stoppedAt")), (vec!["400 INVALID_ARGUMENT".to_owned()], json!(0)));
 }
 
 #[test]
@@ -96,14 +97,14 @@ fn an_unordered_batch_goes_on_and_each_item_fails_alone() {
             "201 OPEN"
         ]
     );
-    assert_eq!(told.member("stoppedAt"), Value::Null);
+    assert_eq!(told.field("stoppedAt"), Value::Null);
 }
 
 #[test]
 fn a_batch_of_an_unknown_client_is_refused_whole() {
     let mut d = Driver::opened();
-    assert_eq!(d.read(batch("x", half_wrong(), false)).brief(), "404 CLIENT_NOT_FOUND");
-    assert_eq!(d.read(batch("c", Vec::new(), true)).body, json!({"results": [], "stoppedAt": null}));
+    assert_eq!(d.call_read_only(batch("x", half_wrong(), false)).summary(), "404 CLIENT_NOT_FOUND");
+    assert_eq!(d.call_read_only(batch("c", Vec::new(), true)).body, json!({"results": [], "stoppedAt": null}));
 }
 
 #[test]
@@ -111,7 +112,7 @@ fn a_repeated_batch_is_told_the_same_and_writes_nothing() {
     let mut d = Driver::opened();
     let items = || vec![op("begin", 1, &epoch(1)), op("commit", 1, &epoch(1))];
     d.call(batch("c", items(), true));
-    let told = d.read(batch("c", items(), true));
+    let told = d.call_read_only(batch("c", items(), true));
     let replayed = "200 COMMITTED CLIENT replayed preserved";
     assert_eq!(results(&told.body), [replayed, replayed]);
 }
@@ -121,11 +122,11 @@ fn a_batch_that_only_reads_synced_state_leaves_at_once() {
     let mut d = Driver::opened();
     d.call(begin("c", 1, &epoch(1)));
     let ticket = d.submit(batch("c", vec![op("get", 1, &json!({}))], true));
-    assert!(d.answer(ticket).is_some());
+    assert!(d.take_response(ticket).is_some());
     // And one that reads an unsynced step waits for it.
     d.submit(begin("c", 2, &epoch(1)));
     let ticket = d.submit(batch("c", vec![op("get", 2, &json!({}))], true));
-    assert_eq!(d.answer(ticket), None);
+    assert_eq!(d.take_response(ticket), None);
 }
 
 #[test]
@@ -152,7 +153,7 @@ fn of(client: &str, mut operation: Value) -> Value {
 fn operations_of_many_clients_are_one_write_and_each_fails_alone() {
     let mut d = Driver::opened();
     assert_eq!(d.call(open("d", 1)).status, 200);
-    let ticket = d.submit(many(vec![
+    let ticket = d.submit(multi_client_batch(vec![
         of("c", op("begin", 1, &epoch(1))),
         of("d", op("begin", 1, &epoch(1))),
         of("c", op("begin", 2, &epoch(9))),
@@ -164,10 +165,10 @@ fn operations_of_many_clients_are_one_write_and_each_fails_alone() {
         of("c", op("commit", 1, &epoch(1))),
         of("d", op("abort", 1, &epoch(1))),
     ]));
-    assert_eq!(d.answer(ticket), None, "nothing is told before the write is synced");
+    assert_eq!(d.take_response(ticket), None, "nothing is told before the write is synced");
     assert_eq!(d.seal().len(), 3, "what the one that committed is, and two outcomes");
     d.sync();
-    let told = d.answer(ticket).unwrap();
+    let told = d.take_response(ticket).unwrap();
     assert_eq!(
         results(&told.body),
         [
@@ -184,5 +185,5 @@ fn operations_of_many_clients_are_one_write_and_each_fails_alone() {
         ]
     );
     assert_eq!(told.body.as_object().unwrap().keys().collect::<Vec<_>>(), ["results"]);
-    assert_eq!(d.read(many(Vec::new())).body, json!({"results": []}));
+    assert_eq!(d.call_read_only(multi_client_batch(Vec::new())).body, json!({"results": []}));
 }

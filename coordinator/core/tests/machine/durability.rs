@@ -5,24 +5,24 @@ use ratified_protocol::Outcome::Committed;
 use serde_json::json;
 
 use crate::support::{
-    Driver, abort, ack, begin, client, clients, commit, decisions, epoch, forget, get, keep_alive, lookup, open,
-    open_with, prepare, preserver, reply, retire, txns,
+    Driver, abort, ack, begin, client, clients, commit, decisions, epoch, forget, get, keep_alive, list_outcomes,
+    lookup, only_reply, open, open_with, prepare, retire, txns,
 };
 
 /// Asserts that an answer is held until the batch at hand is synced.
 fn assert_held(d: &mut Driver, request: Request) {
     let ticket = d.submit(request);
-    assert_eq!(d.answer(ticket), None, "before the seal");
+    assert_eq!(d.take_response(ticket), None, "before the seal");
     let mut d = d.clone();
     d.seal();
-    assert_eq!(d.answer(ticket), None, "before the sync");
+    assert_eq!(d.take_response(ticket), None, "before the sync");
     d.sync();
-    assert!(d.answer(ticket).is_some());
+    assert!(d.take_response(ticket).is_some());
 }
 
 fn assert_leaves(d: &mut Driver, request: Request) {
     let ticket = d.submit(request);
-    assert!(d.answer(ticket).is_some());
+    assert!(d.take_response(ticket).is_some());
 }
 
 #[test]
@@ -35,7 +35,7 @@ fn repeats_refusals_absences_and_lists_wait_for_the_step_they_depend_on() {
         abort("c", 1, &epoch(1)),
         get("c", 1),
         lookup("c", 1),
-        preserver("c"),
+        list_outcomes("c"),
         open("c", 1),
         begin("c", 1, &json!({"epoch": 1, "participants": ["p"]})),
         decisions("p", None),
@@ -65,7 +65,7 @@ fn an_absence_waits_for_the_eviction_it_tells_of() {
     let mut d = Driver::opened();
     d.call(begin("c", 1, &epoch(1)));
     d.call(abort("c", 1, &epoch(1)));
-    d.pass(Limits::default().persist_time_ms);
+    d.advance_time(Limits::default().persist_time_ms);
     d.step(ratified_core::Input::Sweep(Sweep::Expiry));
     assert_held(&mut d, get("c", 1));
     assert_held(&mut d, begin("c", 1, &epoch(1)));
@@ -130,8 +130,8 @@ fn the_end_that_a_retirement_brings_is_told_when_it_is_durable() {
 fn steps_of_one_batch_have_revisions_of_their_own() {
     let mut d = Driver::opened();
     let mut after = |request| {
-        let ticket = d.ticket();
-        reply(&d.step(ratified_core::Input::Request { ticket, request })).0
+        let ticket = d.next_ticket();
+        only_reply(&d.step(ratified_core::Input::Request { ticket, request })).0
     };
     assert_eq!(after(begin("c", 1, &epoch(1))), 2);
     assert_eq!(after(begin("c", 2, &epoch(1))), 3);
@@ -148,8 +148,8 @@ fn what_is_not_synced_dies_with_the_process_and_was_told_to_nobody() {
     let ticket = d.submit(commit("c", 1, &epoch(1)));
     d.seal();
     d.crash(0);
-    assert_eq!(d.answer(ticket), None);
-    assert_eq!(d.call(abort("c", 1, &epoch(1))).brief(), "200 ABORTED CLIENT preserved");
+    assert_eq!(d.take_response(ticket), None);
+    assert_eq!(d.call(abort("c", 1, &epoch(1))).summary(), "200 ABORTED CLIENT preserved");
     assert!(d.synced.contains_key(&ratified_core::Key::Client(client("c"))));
 }
 
@@ -160,6 +160,6 @@ fn what_survived_unsynced_wins_over_any_later_request() {
     let ticket = d.submit(commit("c", 1, &epoch(1)));
     d.seal();
     d.crash(1);
-    assert_eq!(d.answer(ticket), None);
-    assert_eq!(d.call(abort("c", 1, &epoch(1))).brief(), "409 OUTCOME_COMMITTED: COMMITTED CLIENT preserved");
+    assert_eq!(d.take_response(ticket), None);
+    assert_eq!(d.call(abort("c", 1, &epoch(1))).summary(), "409 OUTCOME_COMMITTED: COMMITTED CLIENT preserved");
 }

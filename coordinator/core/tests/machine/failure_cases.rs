@@ -5,7 +5,7 @@ use ratified_protocol::Outcome::{Aborted, Committed};
 use serde_json::json;
 
 use crate::support::{
-    Driver, abort, ack, begin, commit, decisions, epoch, get, id_text, open, prepare, preserver, register, retire,
+    Driver, abort, ack, begin, commit, decisions, epoch, get, id_text, list_outcomes, open, prepare, register, retire,
 };
 
 /// Pulsar #19629, pulsar-flink #417: the commit is applied, its answer lost, and the job sends it again.
@@ -20,7 +20,7 @@ fn a_commit_whose_answer_was_lost_is_told_the_same_however_often_it_is_sent() {
     for restart in 0..5 {
         d.restart();
         d.call(open("c", 10 + restart));
-        assert_eq!(d.read(commit("c", 1, &json!({}))).brief(), "200 COMMITTED CLIENT replayed preserved");
+        assert_eq!(d.call_read_only(commit("c", 1, &json!({}))).summary(), "200 COMMITTED CLIENT replayed preserved");
     }
 }
 
@@ -32,9 +32,9 @@ fn the_same_id_of_another_client_is_another_transaction() {
     d.call(begin("c", 1, &epoch(1)));
     d.call(begin("d", 1, &epoch(1)));
     d.call(commit("c", 1, &epoch(1)));
-    assert_eq!(d.read(get("d", 1)).brief(), "200 OPEN");
-    assert_eq!(d.call(abort("d", 1, &epoch(1))).brief(), "200 ABORTED CLIENT preserved");
-    assert_eq!(d.read(get("c", 1)).brief(), "200 COMMITTED CLIENT preserved");
+    assert_eq!(d.call_read_only(get("d", 1)).summary(), "200 OPEN");
+    assert_eq!(d.call(abort("d", 1, &epoch(1))).summary(), "200 ABORTED CLIENT preserved");
+    assert_eq!(d.call_read_only(get("c", 1)).summary(), "200 COMMITTED CLIENT preserved");
 }
 
 /// Pulsar PR 20356: more than N terminations in flight.
@@ -47,7 +47,7 @@ fn more_than_n_endings_in_flight_lose_no_outcome() {
     }
     d.sweep(Sweep::Gc);
     for n in 1..=6 {
-        assert_eq!(d.read(abort("c", n, &epoch(1))).brief(), "202 ABORTING CLIENT replayed");
+        assert_eq!(d.call_read_only(abort("c", n, &epoch(1))).summary(), "202 ABORTING CLIENT replayed");
     }
 }
 
@@ -66,8 +66,8 @@ fn a_crash_looping_job_does_not_push_out_the_commit_its_checkpoint_lists() {
         d.call(begin("c", attempt + 1, &epoch(attempt)));
         d.sweep(Sweep::Gc);
     }
-    assert_eq!(d.read(preserver("c")).ids("outcomes").len(), 64 + 2);
-    assert_eq!(d.read(commit("c", 1, &json!({}))).brief(), "200 COMMITTED CLIENT replayed preserved");
+    assert_eq!(d.call_read_only(list_outcomes("c")).ids("outcomes").len(), 64 + 2);
+    assert_eq!(d.call_read_only(commit("c", 1, &json!({}))).summary(), "200 COMMITTED CLIENT replayed preserved");
 }
 
 /// Pulsar PR 10131: end retried while COMMITTING joins the running end.
@@ -76,8 +76,8 @@ fn a_commit_retried_while_committing_joins_the_running_end() {
     let mut d = Driver::opened();
     d.call(begin("c", 1, &json!({"epoch": 1, "participants": ["p"]})));
     d.call(commit("c", 1, &epoch(1)));
-    assert_eq!(d.read(commit("c", 1, &epoch(1))).brief(), "202 COMMITTING CLIENT replayed");
-    assert_eq!(d.read(decisions("p", None)).ids("decisions"), [1], "decided once");
+    assert_eq!(d.call_read_only(commit("c", 1, &epoch(1))).summary(), "202 COMMITTING CLIENT replayed");
+    assert_eq!(d.call_read_only(decisions("p", None)).ids("decisions"), [1], "decided once");
 }
 
 /// FLINK-7784, FLINK-24131: a prepared transaction timed out, was logged and dropped, and the job stayed green.
@@ -86,8 +86,8 @@ fn a_prepared_transaction_that_is_gone_is_told_with_its_reason() {
     let mut d = Driver::opened();
     d.call(begin("c", 1, &epoch(1)));
     d.call(prepare("c", 1, &json!({"epoch": 1, "preparedTimeoutMs": 10})));
-    d.pass(10);
-    assert_eq!(d.call(commit("c", 1, &json!({}))).brief(), "409 OUTCOME_ABORTED: ABORTED PREPARED_TIMEOUT preserved");
+    d.advance_time(10);
+    assert_eq!(d.call(commit("c", 1, &json!({}))).summary(), "409 OUTCOME_ABORTED: ABORTED PREPARED_TIMEOUT preserved");
 }
 
 /// KAFKA-6119, Jepsen on Bufstream: a timeout reported as "fenced".
@@ -95,9 +95,9 @@ fn a_prepared_transaction_that_is_gone_is_told_with_its_reason() {
 fn a_timeout_is_never_told_as_fenced() {
     let mut d = Driver::opened();
     d.call(begin("c", 1, &json!({"epoch": 1, "timeoutMs": 10})));
-    d.pass(10);
+    d.advance_time(10);
     d.call(open("c", 2));
-    assert_eq!(d.read(commit("c", 1, &epoch(1))).brief(), "409 OUTCOME_ABORTED: ABORTED TIMEOUT preserved");
+    assert_eq!(d.call_read_only(commit("c", 1, &epoch(1))).summary(), "409 OUTCOME_ABORTED: ABORTED TIMEOUT preserved");
 }
 
 /// FLINK-31363, RisingWave PR 26498: an empty transaction behaves like any other.
@@ -105,10 +105,10 @@ fn a_timeout_is_never_told_as_fenced() {
 fn an_empty_transaction_is_prepared_committed_and_replayed_like_any_other() {
     let mut d = Driver::opened();
     d.call(begin("c", 1, &epoch(1)));
-    assert_eq!(d.call(prepare("c", 1, &epoch(1))).brief(), "200 PREPARED");
-    assert_eq!(d.read(prepare("c", 1, &epoch(1))).brief(), "200 PREPARED replayed");
-    assert_eq!(d.call(commit("c", 1, &json!({}))).brief(), "200 COMMITTED CLIENT preserved");
-    assert_eq!(d.read(commit("c", 1, &json!({}))).brief(), "200 COMMITTED CLIENT replayed preserved");
+    assert_eq!(d.call(prepare("c", 1, &epoch(1))).summary(), "200 PREPARED");
+    assert_eq!(d.call_read_only(prepare("c", 1, &epoch(1))).summary(), "200 PREPARED replayed");
+    assert_eq!(d.call(commit("c", 1, &json!({}))).summary(), "200 COMMITTED CLIENT preserved");
+    assert_eq!(d.call_read_only(commit("c", 1, &json!({}))).summary(), "200 COMMITTED CLIENT replayed preserved");
 }
 
 /// KAFKA-14055, Pulsar PR 25884: the decision is deleted while a participant may still ask.
@@ -119,12 +119,12 @@ fn the_decision_stays_while_one_acknowledgement_is_missing() {
     d.call(commit("c", 1, &json!({"epoch": 1, "payload": "eA=="})));
     d.call(ack("c", 1, "q", Committed));
     for _ in 0..3 {
-        d.pass(Limits::default().persist_time_ms);
+        d.advance_time(Limits::default().persist_time_ms);
         for sweep in Sweep::ALL {
             d.sweep(sweep);
         }
         d.restart();
-        let told = d.read(decisions("p", None));
+        let told = d.call_read_only(decisions("p", None));
         assert_eq!((told.ids("decisions"), told.body["decisions"][0]["payload"].clone()), (vec![1], json!("eA==")));
     }
 }
@@ -135,8 +135,11 @@ fn nobody_joins_an_ending_transaction() {
     let mut d = Driver::opened();
     d.call(begin("c", 1, &json!({"epoch": 1, "participants": ["p"]})));
     d.call(abort("c", 1, &epoch(1)));
-    assert_eq!(d.read(register("c", 1, "late", &epoch(1))).brief(), "409 INVALID_TXN_STATE: ABORTING CLIENT");
-    assert_eq!(d.call(ack("c", 1, "p", Aborted)).brief(), "200 ABORTED CLIENT preserved");
+    assert_eq!(
+        d.call_read_only(register("c", 1, "late", &epoch(1))).summary(),
+        "409 INVALID_TXN_STATE: ABORTING CLIENT"
+    );
+    assert_eq!(d.call(ack("c", 1, "p", Aborted)).summary(), "200 ABORTED CLIENT preserved");
 }
 
 /// KAFKA-14880, RocketMQ #9500: one that hangs must not starve the rest.
@@ -147,16 +150,16 @@ fn a_stuck_participant_delays_only_its_own_transactions() {
         let who = if n == 2 { "stuck" } else { "well" };
         d.call(begin("c", n, &json!({"epoch": 1, "timeoutMs": 10, "participants": [who]})));
     }
-    d.pass(10);
+    d.advance_time(10);
     d.sweep(Sweep::Timeouts);
-    for n in d.read(decisions("well", None)).ids("decisions") {
+    for n in d.call_read_only(decisions("well", None)).ids("decisions") {
         d.call(ack("c", n, "well", Aborted));
     }
-    assert_eq!(d.read(get("c", 1)).brief(), "200 ABORTED TIMEOUT preserved");
-    assert_eq!(d.read(get("c", 2)).brief(), "200 ABORTING TIMEOUT");
-    assert_eq!(d.read(get("c", 3)).brief(), "200 ABORTED TIMEOUT preserved");
+    assert_eq!(d.call_read_only(get("c", 1)).summary(), "200 ABORTED TIMEOUT preserved");
+    assert_eq!(d.call_read_only(get("c", 2)).summary(), "200 ABORTING TIMEOUT");
+    assert_eq!(d.call_read_only(get("c", 3)).summary(), "200 ABORTED TIMEOUT preserved");
     d.call(retire("stuck"));
-    assert_eq!(d.read(get("c", 2)).brief(), "200 ABORTED TIMEOUT preserved");
+    assert_eq!(d.call_read_only(get("c", 2)).summary(), "200 ABORTED TIMEOUT preserved");
 }
 
 /// KAFKA-8803: a clock that moves back changes nothing.
@@ -172,7 +175,7 @@ fn a_clock_that_moves_back_breaks_no_rule() {
     for sweep in Sweep::ALL {
         assert_eq!(d.step(Input::Sweep(sweep)), []);
     }
-    assert_eq!(d.read(preserver("c")).ids("outcomes"), [2, 1]);
+    assert_eq!(d.call_read_only(list_outcomes("c")).ids("outcomes"), [2, 1]);
 }
 
 /// Real Flink 2.3: every restore sends commits again, for all of the checkpoint, in no order, before or after `open`.
@@ -184,15 +187,18 @@ fn commits_sent_again_by_anybody_in_any_order_change_nothing() {
         d.call(prepare("c", n, &json!({"epoch": 1, "checkpointId": 5})));
     }
     for n in [2, 1, 3] {
-        assert_eq!(d.call(commit("c", n, &json!({}))).brief(), "200 COMMITTED CLIENT preserved");
+        assert_eq!(d.call(commit("c", n, &json!({}))).summary(), "200 COMMITTED CLIENT preserved");
     }
     for attempt in 2..13 {
         for n in [3, 1, 2] {
-            assert_eq!(d.read(commit("c", n, &json!({}))).brief(), "200 COMMITTED CLIENT replayed preserved");
+            assert_eq!(
+                d.call_read_only(commit("c", n, &json!({}))).summary(),
+                "200 COMMITTED CLIENT replayed preserved"
+            );
         }
         d.call(open("c", attempt));
     }
-    assert_eq!(d.read(preserver("c")).body["lastCommitted"]["txnId"], id_text(3));
+    assert_eq!(d.call_read_only(list_outcomes("c")).body["lastCommitted"]["txnId"], id_text(3));
 }
 
 /// Greenplum PR 10393: a slow prepare arrives after the owner changed.
@@ -201,9 +207,9 @@ fn a_slow_prepare_of_the_owner_before_leaves_no_orphan() {
     let mut d = Driver::opened();
     d.call(begin("c", 1, &epoch(1)));
     d.call(open("c", 2));
-    assert_eq!(d.read(prepare("c", 1, &epoch(1))).brief(), "409 OUTCOME_ABORTED: ABORTED FENCED preserved");
+    assert_eq!(d.call_read_only(prepare("c", 1, &epoch(1))).summary(), "409 OUTCOME_ABORTED: ABORTED FENCED preserved");
     d.call(begin("c", 2, &epoch(2)));
-    assert_eq!(d.read(prepare("c", 2, &epoch(1))).brief(), "409 FENCED: OPEN");
+    assert_eq!(d.call_read_only(prepare("c", 2, &epoch(1))).summary(), "409 FENCED: OPEN");
 }
 
 /// Z1 - Z6: an old process wakes and writes, prepares, opens late.
@@ -214,14 +220,14 @@ fn an_old_owner_that_wakes_changes_nothing_of_the_new_one() {
     d.call(prepare("c", 1, &epoch(1)));
     d.call(open("c", 2));
     d.call(begin("c", 2, &epoch(2)));
-    d.read(begin("c", 3, &epoch(1)));
-    d.read(abort("c", 1, &epoch(1)));
-    d.read(abort("c", 2, &epoch(1)));
-    d.read(commit("c", 2, &epoch(1)));
-    d.read(register("c", 2, "p", &epoch(1)));
-    d.read(open("c", 1));
-    assert_eq!(d.read(get("c", 1)).brief(), "200 PREPARED");
-    assert_eq!(d.read(get("c", 2)).brief(), "200 OPEN");
+    d.call_read_only(begin("c", 3, &epoch(1)));
+    d.call_read_only(abort("c", 1, &epoch(1)));
+    d.call_read_only(abort("c", 2, &epoch(1)));
+    d.call_read_only(commit("c", 2, &epoch(1)));
+    d.call_read_only(register("c", 2, "p", &epoch(1)));
+    d.call_read_only(open("c", 1));
+    assert_eq!(d.call_read_only(get("c", 1)).summary(), "200 PREPARED");
+    assert_eq!(d.call_read_only(get("c", 2)).summary(), "200 OPEN");
 }
 
 /// K13: decided, and the host is lost before the data is applied.
@@ -233,9 +239,9 @@ fn the_next_owner_finds_what_was_decided_with_its_payload() {
     d.call(commit("c", 1, &json!({})));
     d.restart();
     let told = d.call(open("c", 2));
-    assert_eq!(told.each("unfinished", "state"), ["COMMITTING"]);
+    assert_eq!(told.field_of_each("unfinished", "state"), ["COMMITTING"]);
     assert_eq!(told.body["unfinished"][0]["payload"], "eA==");
-    assert_eq!(d.call(ack("c", 1, "c", Committed)).brief(), "200 COMMITTED CLIENT preserved");
+    assert_eq!(d.call(ack("c", 1, "c", Committed)).summary(), "200 COMMITTED CLIENT preserved");
 }
 
 /// D1 - D3, dtm, Stripe: late duplicates never bring anything back.
@@ -244,12 +250,12 @@ fn a_late_duplicate_of_begin_resurrects_nothing() {
     let mut d = Driver::opened();
     d.call(begin("c", 1, &epoch(1)));
     d.call(abort("c", 1, &epoch(1)));
-    assert_eq!(d.read(begin("c", 1, &epoch(1))).brief(), "200 ABORTED CLIENT replayed preserved");
-    d.pass(Limits::default().persist_time_ms);
+    assert_eq!(d.call_read_only(begin("c", 1, &epoch(1))).summary(), "200 ABORTED CLIENT replayed preserved");
+    d.advance_time(Limits::default().persist_time_ms);
     d.sweep(Sweep::Expiry);
-    assert_eq!(d.read(begin("c", 1, &epoch(1))).brief(), "410 TXN_ID_TOO_OLD");
+    assert_eq!(d.call_read_only(begin("c", 1, &epoch(1))).summary(), "410 TXN_ID_TOO_OLD");
     d.restart();
-    assert_eq!(d.read(begin("c", 1, &epoch(1))).brief(), "410 TXN_ID_TOO_OLD");
+    assert_eq!(d.call_read_only(begin("c", 1, &epoch(1))).summary(), "410 TXN_ID_TOO_OLD");
 }
 
 /// Materialize #11334: two jobs with one name fence each other; the loser learns who won.
@@ -259,9 +265,9 @@ fn of_two_owners_that_start_at_once_exactly_one_epoch_wins() {
     let (one, other) = (d.submit(open("c", 2)), d.submit(open("c", 3)));
     d.seal();
     d.sync();
-    let epochs = [d.answer(one).unwrap().member("epoch"), d.answer(other).unwrap().member("epoch")];
+    let epochs = [d.take_response(one).unwrap().field("epoch"), d.take_response(other).unwrap().field("epoch")];
     assert_eq!(epochs, [json!(2), json!(3)]);
-    let told = d.read(begin("c", 1, &epoch(2)));
-    assert_eq!((told.brief().as_str(), told.member("owner")), ("409 FENCED", json!("owner-3")));
-    assert_eq!(d.call(begin("c", 1, &epoch(3))).brief(), "201 OPEN");
+    let told = d.call_read_only(begin("c", 1, &epoch(2)));
+    assert_eq!((told.summary().as_str(), told.field("owner")), ("409 FENCED", json!("owner-3")));
+    assert_eq!(d.call(begin("c", 1, &epoch(3))).summary(), "201 OPEN");
 }

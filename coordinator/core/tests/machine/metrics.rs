@@ -5,7 +5,7 @@ use ratified_protocol::Outcome;
 use serde_json::json;
 
 use crate::support::{
-    Driver, abort, ack, begin, commit, epoch, forget, get, keep_alive, lookup, open, prepare, resolve, waiting,
+    Driver, abort, ack, begin, commit, epoch, forget, get, keep_alive, lookup, open, prepare, resolve, with_wait,
 };
 
 /// What a call changes in the counters.
@@ -45,7 +45,7 @@ fn decisions_are_counted_by_reason() {
     d.call(begin("c", 4, &epoch(1)));
     d.call(prepare("c", 4, &epoch(1)));
     d.call(begin("c", 5, &epoch(1)));
-    d.pass(10);
+    d.advance_time(10);
     d.sweep(Sweep::Timeouts);
     d.call(resolve("c", 3, "ABORT"));
     d.call(resolve("c", 4, "COMMIT"));
@@ -69,7 +69,7 @@ fn whoever_asks_about_what_is_decided_is_counted_as_a_hit_and_a_repeat_as_a_repl
     assert_counts(&mut d, abort("c", 1, &epoch(1)), hit);
     assert_counts(&mut d, begin("c", 1, &epoch(1)), replayed_hit);
     assert_counts(&mut d, commit("c", 1, &epoch(1)), replayed_hit);
-    d.pass(Limits::default().persist_time_ms);
+    d.advance_time(Limits::default().persist_time_ms);
     assert_eq!(d.sweep(Sweep::Expiry), 1);
     assert_counts(&mut d, lookup("c", 1), hit);
 }
@@ -110,14 +110,14 @@ fn crowded() -> Driver {
     let mut d = Driver::opened();
     d.call(open("gone", 1));
     d.call(forget("gone"));
-    d.pass(5);
+    d.advance_time(5);
     d.call(begin("c", 1, &epoch(1)));
-    d.pass(10);
+    d.advance_time(10);
     d.call(begin("c", 2, &epoch(1)));
-    d.pass(5);
+    d.advance_time(5);
     d.call(prepare("c", 2, &json!({"epoch": 1, "payload": "eA=="})));
     d.call(begin("c", 3, &json!({"epoch": 1, "participants": ["p", "q"]})));
-    d.submit(waiting(commit("c", 3, &json!({"epoch": 1, "payload": "eHh4"})), 1000));
+    d.submit(with_wait(commit("c", 3, &json!({"epoch": 1, "payload": "eHh4"})), 1000));
     d.call(begin("c", 4, &json!({"epoch": 1, "participants": ["p"]})));
     d.call(abort("c", 4, &epoch(1)));
     d.call(begin("c", 5, &epoch(1)));
@@ -126,7 +126,7 @@ fn crowded() -> Driver {
         d.call(begin("c", n, &epoch(1)));
         d.call(abort("c", n, &epoch(1)));
     }
-    d.pass(25);
+    d.advance_time(25);
     d
 }
 
@@ -166,7 +166,7 @@ fn the_oldest_decision_that_waits_is_the_one_whose_acknowledgements_are_missing(
     for n in [1, 2] {
         d.call(begin("c", n, &json!({"epoch": 1, "participants": ["p"]})));
         d.call(abort("c", n, &epoch(1)));
-        d.pass(10);
+        d.advance_time(10);
     }
     let oldest = |d: &Driver| d.machine.gauges(d.now().uptime).oldest_ending_ms;
     assert_eq!(oldest(&d), 20);

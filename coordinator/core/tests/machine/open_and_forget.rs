@@ -5,8 +5,8 @@ use ratified_protocol::Outcome::{Aborted, Committed};
 use serde_json::{Value, json};
 
 use crate::support::{
-    Driver, abort, ack, batch, begin, clients, commit, epoch, forget, get, id_text, open, open_of, open_with, prepare,
-    preserver,
+    Driver, abort, ack, batch, begin, clients, commit, epoch, forget, get, id_text, list_outcomes, open, open_with,
+    open_with_generation, prepare,
 };
 
 #[test]
@@ -24,34 +24,34 @@ fn the_first_open_gives_epoch_1_and_knows_nothing() {
 #[test]
 fn open_without_create_never_makes_a_client() {
     let mut d = Driver::new(Limits::default());
-    assert_eq!(d.read(open_with("c", 1, false)).brief(), "404 CLIENT_NOT_FOUND");
+    assert_eq!(d.call_read_only(open_with("c", 1, false)).summary(), "404 CLIENT_NOT_FOUND");
     d.call(open("c", 1));
-    assert_eq!(d.call(open_with("c", 2, false)).member("epoch"), 2);
+    assert_eq!(d.call(open_with("c", 2, false)).field("epoch"), 2);
     d.call(forget("c"));
-    assert_eq!(d.read(open_with("c", 3, false)).brief(), "404 CLIENT_NOT_FOUND");
+    assert_eq!(d.call_read_only(open_with("c", 3, false)).summary(), "404 CLIENT_NOT_FOUND");
 }
 
 #[test]
 fn a_new_owner_is_told_who_was_before() {
     let mut d = Driver::opened();
     let told = d.call(open("c", 2));
-    assert_eq!(told.member("epoch"), 2);
-    assert_eq!((told.member("previousEpoch"), told.member("previousOwner")), (json!(1), json!("owner-1")));
+    assert_eq!(told.field("epoch"), 2);
+    assert_eq!((told.field("previousEpoch"), told.field("previousOwner")), (json!(1), json!("owner-1")));
     d.restart();
-    let told = d.read(open("c", 2));
-    assert_eq!((told.member("previousEpoch"), told.member("previousOwner")), (json!(1), json!("owner-1")));
+    let told = d.call_read_only(open("c", 2));
+    assert_eq!((told.field("previousEpoch"), told.field("previousOwner")), (json!(1), json!("owner-1")));
 }
 
 #[test]
 fn the_same_incarnation_again_is_given_the_same_epoch_and_the_lists_read_anew() {
     let mut d = Driver::opened();
     d.call(begin("c", 1, &epoch(1)));
-    let told = d.read(open("c", 1));
-    assert_eq!((told.member("epoch"), told.member("newestTxnId")), (json!(1), json!(id_text(1))));
+    let told = d.call_read_only(open("c", 1));
+    assert_eq!((told.field("epoch"), told.field("newestTxnId")), (json!(1), json!(id_text(1))));
     assert_eq!(told.ids("unfinished"), [1]);
-    assert_eq!(d.read(get("c", 1)).brief(), "200 OPEN", "its own transactions are untouched");
+    assert_eq!(d.call_read_only(get("c", 1)).summary(), "200 OPEN", "its own transactions are untouched");
     d.restart();
-    assert_eq!(d.read(open("c", 1)).member("epoch"), 1);
+    assert_eq!(d.call_read_only(open("c", 1)).field("epoch"), 1);
 }
 
 #[test]
@@ -59,41 +59,49 @@ fn a_superseded_incarnation_is_fenced_and_disturbs_nobody() {
     let mut d = Driver::opened();
     d.call(open("c", 2));
     d.call(begin("c", 1, &epoch(2)));
-    let told = d.read(open("c", 1));
-    assert_eq!(told.brief(), "409 FENCED");
-    assert_eq!((told.member("currentEpoch"), told.member("owner")), (json!(2), json!("owner-2")));
+    let told = d.call_read_only(open("c", 1));
+    assert_eq!(told.summary(), "409 FENCED");
+    assert_eq!((told.field("currentEpoch"), told.field("owner")), (json!(2), json!("owner-2")));
     d.restart();
-    assert_eq!(d.read(open("c", 1)).brief(), "409 FENCED");
-    assert_eq!(d.read(get("c", 1)).brief(), "200 OPEN");
+    assert_eq!(d.call_read_only(open("c", 1)).summary(), "409 FENCED");
+    assert_eq!(d.call_read_only(get("c", 1)).summary(), "200 OPEN");
 }
 
 #[test]
 fn a_smaller_generation_than_the_greatest_seen_is_fenced_and_changes_nothing() {
     let mut d = Driver::new(Limits::default());
-    d.call(open_of("c", 1, 5));
+    d.call(open_with_generation("c", 1, 5));
     d.call(begin("c", 1, &epoch(1)));
-    let late = d.read(open_of("c", 2, 4));
-    assert_eq!(late.brief(), "409 FENCED");
-    assert_eq!((late.member("currentEpoch"), late.member("owner")), (json!(1), json!("owner-1")));
-    assert_eq!(d.read(get("c", 1)).brief(), "200 OPEN");
+    let late = d.call_read_only(open_with_generation("c", 2, 4));
+    assert_eq!(late.summary(), "409 FENCED");
+    assert_eq!((late.field("currentEpoch"), late.field("owner")), (json!(1), json!("owner-1")));
+    assert_eq!(d.call_read_only(get("c", 1)).summary(), "200 OPEN");
     d.restart();
-    assert_eq!(d.read(open_of("c", 2, 4)).brief(), "409 FENCED");
-    assert_eq!(d.call(open_of("c", 2, 5)).member("epoch"), 2, "the same one is a restart within an attempt");
-    assert_eq!(d.call(open("c", 3)).member("epoch"), 3, "an owner without one is a new owner like any other");
+    assert_eq!(d.call_read_only(open_with_generation("c", 2, 4)).summary(), "409 FENCED");
+    assert_eq!(
+        d.call(open_with_generation("c", 2, 5)).field("epoch"),
+        2,
+        "the same one is a restart within an attempt"
+    );
+    assert_eq!(d.call(open("c", 3)).field("epoch"), 3, "an owner without one is a new owner like any other");
     d.restart();
-    assert_eq!(d.read(open_of("c", 4, 4)).brief(), "409 FENCED", "and takes nothing back");
+    assert_eq!(d.call_read_only(open_with_generation("c", 4, 4)).summary(), "409 FENCED", "and takes nothing back");
 }
 
 #[test]
 fn the_greatest_generation_outlives_forgetting_and_a_repeat_may_raise_it() {
     let mut d = Driver::new(Limits::default());
-    d.call(open_of("c", 1, 5));
-    assert_eq!(d.call(open_of("c", 1, 6)).member("epoch"), 1);
-    assert_eq!(d.read(open_of("c", 1, 5)).brief(), "409 FENCED", "the current incarnation, too");
+    d.call(open_with_generation("c", 1, 5));
+    assert_eq!(d.call(open_with_generation("c", 1, 6)).field("epoch"), 1);
+    assert_eq!(
+        d.call_read_only(open_with_generation("c", 1, 5)).summary(),
+        "409 FENCED",
+        "the current incarnation, too"
+    );
     d.call(forget("c"));
     d.restart();
-    assert_eq!(d.read(open_of("c", 2, 5)).brief(), "409 FENCED");
-    assert_eq!(d.call(open_of("c", 2, 6)).member("epoch"), 2);
+    assert_eq!(d.call_read_only(open_with_generation("c", 2, 5)).summary(), "409 FENCED");
+    assert_eq!(d.call(open_with_generation("c", 2, 6)).field("epoch"), 2);
 }
 
 #[test]
@@ -107,13 +115,13 @@ fn whoever_finds_its_work_aborted_by_a_newer_owner_learns_who_that_is() {
     d.call(open("c", 2));
     d.call(ack("c", 2, "p", Aborted));
     for (n, state) in [(1, "ABORTING"), (2, "ABORTED")] {
-        let told = d.read(commit("c", n, &epoch(1)));
-        assert_eq!((told.status, told.member("code")), (409, json!("OUTCOME_ABORTED")));
+        let told = d.call_read_only(commit("c", n, &epoch(1)));
+        assert_eq!((told.status, told.field("code")), (409, json!("OUTCOME_ABORTED")));
         assert_eq!((&told.body["txn"]["state"], &told.body["txn"]["endReason"]), (&json!(state), &json!("FENCED")));
-        assert_eq!((told.member("currentEpoch"), told.member("owner")), (json!(2), json!("owner-2")));
+        assert_eq!((told.field("currentEpoch"), told.field("owner")), (json!(2), json!("owner-2")));
     }
-    let own = d.read(commit("c", 3, &epoch(1)));
-    assert_eq!((own.member("currentEpoch"), own.member("owner")), (Value::Null, Value::Null), "its own abort");
+    let own = d.call_read_only(commit("c", 3, &epoch(1)));
+    assert_eq!((own.field("currentEpoch"), own.field("owner")), (Value::Null, Value::Null), "its own abort");
 }
 
 #[test]
@@ -123,11 +131,11 @@ fn the_last_16_incarnations_are_remembered() {
         d.call(open("c", by));
     }
     for by in 2..=16 {
-        assert_eq!(d.read(open("c", by)).brief(), "409 FENCED", "{by}");
+        assert_eq!(d.call_read_only(open("c", by)).summary(), "409 FENCED", "{by}");
     }
-    assert_eq!(d.read(open("c", 17)).member("epoch"), 17);
+    assert_eq!(d.call_read_only(open("c", 17)).field("epoch"), 17);
     // The first one is forgotten: it is a new owner like any other.
-    assert_eq!(d.call(open("c", 1)).member("epoch"), 18);
+    assert_eq!(d.call(open("c", 1)).field("epoch"), 18);
 }
 
 #[test]
@@ -140,11 +148,11 @@ fn open_aborts_what_older_epochs_left_open_and_never_what_is_prepared_or_ending(
     d.call(commit("c", 3, &json!({"epoch": 1})));
     let told = d.call(open("c", 2));
     assert_eq!(told.ids("unfinished"), [1, 2, 3, 4]);
-    assert_eq!(told.each("unfinished", "state"), ["ABORTING", "PREPARED", "COMMITTING", "ABORTING"]);
+    assert_eq!(told.field_of_each("unfinished", "state"), ["ABORTING", "PREPARED", "COMMITTING", "ABORTING"]);
     assert_eq!(told.body["unfinished"][0]["endReason"], "FENCED");
     assert_eq!(told.body["unfinished"][1]["payload"], "eA==");
-    assert_eq!(told.member("newestTxnId"), id_text(4));
-    assert_eq!(told.member("lastCommitted")["txnId"], id_text(3));
+    assert_eq!(told.field("newestTxnId"), id_text(4));
+    assert_eq!(told.field("lastCommitted")["txnId"], id_text(3));
 }
 
 #[test]
@@ -155,11 +163,11 @@ fn open_tells_the_true_reason_of_a_passed_deadline_and_aborts_in_order() {
     d.call(begin("c", 3, &epoch(1)));
     d.call(prepare("c", 3, &json!({"epoch": 1, "preparedTimeoutMs": 10})));
     d.call(begin("c", 4, &epoch(1)));
-    d.pass(10);
-    assert_eq!(d.call(open("c", 2)).member("unfinished"), json!([]));
-    let told = d.read(preserver("c"));
+    d.advance_time(10);
+    assert_eq!(d.call(open("c", 2)).field("unfinished"), json!([]));
+    let told = d.call_read_only(list_outcomes("c"));
     assert_eq!(told.ids("outcomes"), [4, 3, 2, 1], "newest termination first");
-    assert_eq!(told.each("outcomes", "endReason"), ["FENCED", "PREPARED_TIMEOUT", "TIMEOUT", "FENCED"]);
+    assert_eq!(told.field_of_each("outcomes", "endReason"), ["FENCED", "PREPARED_TIMEOUT", "TIMEOUT", "FENCED"]);
 }
 
 #[test]
@@ -189,7 +197,7 @@ fn open_carries_payloads_up_to_a_mebibyte_the_last_commits_first() {
     assert_eq!(has, expected, "16 payloads of 64 KiB, one of them the last commit's");
     assert_eq!(told.body["unfinished"][14].get("payloadOmitted"), None);
     assert_eq!(told.body["unfinished"][15]["payloadOmitted"], true);
-    assert_eq!(d.read(get("c", 16)).member("payload"), payload);
+    assert_eq!(d.call_read_only(get("c", 16)).field("payload"), payload);
 }
 
 #[test]
@@ -197,12 +205,12 @@ fn clients_are_bounded_and_tombstones_do_not_count() {
     let mut d = Driver::new(Limits { max_clients: 2, ..Limits::default() });
     d.call(open("a", 1));
     d.call(open("b", 1));
-    let told = d.read(open("c", 1));
-    assert_eq!((told.brief().as_str(), told.member("retryable")), ("429 TOO_MANY_CLIENTS", json!(true)));
-    assert_eq!(d.call(open("a", 2)).member("epoch"), 2);
+    let told = d.call_read_only(open("c", 1));
+    assert_eq!((told.summary().as_str(), told.field("retryable")), ("429 TOO_MANY_CLIENTS", json!(true)));
+    assert_eq!(d.call(open("a", 2)).field("epoch"), 2);
     d.call(forget("a"));
-    assert_eq!(d.call(open("c", 1)).member("epoch"), 1);
-    assert_eq!(d.read(open("a", 3)).brief(), "429 TOO_MANY_CLIENTS");
+    assert_eq!(d.call(open("c", 1)).field("epoch"), 1);
+    assert_eq!(d.call_read_only(open("a", 3)).summary(), "429 TOO_MANY_CLIENTS");
 }
 
 #[test]
@@ -220,13 +228,13 @@ fn forget_leaves_a_tombstone_with_epoch_and_watermark() {
                "counts": {"OPEN": 0, "PREPARED": 0, "COMMITTING": 0, "COMMITTED": 0, "ABORTING": 0, "ABORTED": 0}})
     );
     assert_eq!(d.synced.len(), 2, "only the records of the client and of the act are left");
-    assert_eq!(d.read(forget("c")).body, told.body, "again: the same, and no write");
-    let told = d.read(preserver("c"));
-    assert_eq!((told.member("outcomes"), told.member("lastCommitted")), (json!([]), Value::Null));
-    assert_eq!(told.member("evictedThrough"), id_text(2));
+    assert_eq!(d.call_read_only(forget("c")).body, told.body, "again: the same, and no write");
+    let told = d.call_read_only(list_outcomes("c"));
+    assert_eq!((told.field("outcomes"), told.field("lastCommitted")), (json!([]), Value::Null));
+    assert_eq!(told.field("evictedThrough"), id_text(2));
     d.restart();
-    assert_eq!(d.read(begin("c", 3, &epoch(2))).brief(), "404 CLIENT_NOT_FOUND");
-    assert_eq!(d.read(begin("c", 1, &epoch(2))).brief(), "404 CLIENT_NOT_FOUND");
+    assert_eq!(d.call_read_only(begin("c", 3, &epoch(2))).summary(), "404 CLIENT_NOT_FOUND");
+    assert_eq!(d.call_read_only(begin("c", 1, &epoch(2))).summary(), "404 CLIENT_NOT_FOUND");
 }
 
 #[test]
@@ -236,50 +244,50 @@ fn a_forgotten_client_goes_on_where_it_stopped() {
     d.call(begin("c", 5, &epoch(2)));
     d.call(commit("c", 5, &epoch(2)));
     d.call(forget("c"));
-    assert_eq!(d.read(open("c", 1)).brief(), "409 FENCED", "its incarnations are remembered");
+    assert_eq!(d.call_read_only(open("c", 1)).summary(), "409 FENCED", "its incarnations are remembered");
     let told = d.call(open("c", 3));
-    assert_eq!(told.member("epoch"), 3);
-    assert_eq!((told.member("previousEpoch"), told.member("lastCommitted")), (json!(2), Value::Null));
-    assert_eq!((told.member("evictedThrough"), told.member("newestTxnId")), (json!(id_text(5)), json!(id_text(5))));
-    assert_eq!(d.read(begin("c", 5, &epoch(3))).brief(), "410 TXN_ID_TOO_OLD");
-    assert_eq!(d.call(begin("c", 6, &epoch(3))).brief(), "201 OPEN");
+    assert_eq!(told.field("epoch"), 3);
+    assert_eq!((told.field("previousEpoch"), told.field("lastCommitted")), (json!(2), Value::Null));
+    assert_eq!((told.field("evictedThrough"), told.field("newestTxnId")), (json!(id_text(5)), json!(id_text(5))));
+    assert_eq!(d.call_read_only(begin("c", 5, &epoch(3))).summary(), "410 TXN_ID_TOO_OLD");
+    assert_eq!(d.call(begin("c", 6, &epoch(3))).summary(), "201 OPEN");
 }
 
 #[test]
 fn the_owner_of_a_forgotten_client_that_asks_again_keeps_its_epoch() {
     let mut d = Driver::opened();
     d.call(forget("c"));
-    assert_eq!(d.call(open("c", 1)).member("epoch"), 1);
-    assert_eq!(d.read(open("c", 1)).member("epoch"), 1);
-    let told = d.read(clients(None, Page::default()));
+    assert_eq!(d.call(open("c", 1)).field("epoch"), 1);
+    assert_eq!(d.call_read_only(open("c", 1)).field("epoch"), 1);
+    let told = d.call_read_only(clients(None, Page::default()));
     assert_eq!(
         (&told.body["items"][0]["forgotten"], &told.body["items"][0]["owner"]),
         (&json!(false), &json!("owner-1"))
     );
-    assert_eq!(d.call(begin("c", 1, &epoch(1))).brief(), "201 OPEN");
+    assert_eq!(d.call(begin("c", 1, &epoch(1))).summary(), "201 OPEN");
 }
 
 #[test]
 fn a_client_with_unfinished_transactions_is_not_forgotten() {
     let mut d = Driver::opened();
     d.call(begin("c", 1, &json!({"epoch": 1, "participants": ["p"]})));
-    assert_eq!(d.read(forget("c")).brief(), "409 CLIENT_BUSY");
+    assert_eq!(d.call_read_only(forget("c")).summary(), "409 CLIENT_BUSY");
     d.call(prepare("c", 1, &epoch(1)));
-    assert_eq!(d.read(forget("c")).brief(), "409 CLIENT_BUSY");
+    assert_eq!(d.call_read_only(forget("c")).summary(), "409 CLIENT_BUSY");
     d.call(commit("c", 1, &json!({})));
-    assert_eq!(d.read(forget("c")).brief(), "409 CLIENT_BUSY");
+    assert_eq!(d.call_read_only(forget("c")).summary(), "409 CLIENT_BUSY");
     d.call(ack("c", 1, "p", Committed));
-    assert_eq!(d.call(forget("c")).member("forgotten"), true);
-    assert_eq!(d.read(forget("x")).brief(), "404 CLIENT_NOT_FOUND");
+    assert_eq!(d.call(forget("c")).field("forgotten"), true);
+    assert_eq!(d.call_read_only(forget("x")).summary(), "404 CLIENT_NOT_FOUND");
 }
 
 #[test]
 fn a_passed_deadline_does_not_keep_a_client_busy() {
     let mut d = Driver::opened();
     d.call(begin("c", 1, &json!({"epoch": 1, "timeoutMs": 10})));
-    d.pass(10);
-    assert_eq!(d.call(forget("c")).member("forgotten"), true);
-    assert_eq!(d.read(get("c", 1)).brief(), "410 OUTCOME_EXPIRED");
+    d.advance_time(10);
+    assert_eq!(d.call(forget("c")).field("forgotten"), true);
+    assert_eq!(d.call_read_only(get("c", 1)).summary(), "410 OUTCOME_EXPIRED");
 }
 
 #[test]
@@ -290,11 +298,11 @@ fn the_newest_id_never_falls_back() {
     d.call(begin("c", 3, &json!({"epoch": 1, "participants": ["p"]})));
     d.call(abort("c", 3, &epoch(1)));
     d.call(ack("c", 3, "p", Aborted));
-    let newest = |d: &mut Driver| d.read(open("c", 1)).member("newestTxnId");
+    let newest = |d: &mut Driver| d.call_read_only(open("c", 1)).field("newestTxnId");
     assert_eq!(newest(&mut d), id_text(9));
     d.restart();
     assert_eq!(newest(&mut d), id_text(9));
-    d.pass(Limits::default().persist_time_ms);
+    d.advance_time(Limits::default().persist_time_ms);
     d.sweep(Sweep::Expiry);
     assert_eq!(newest(&mut d), id_text(9));
     d.restart();

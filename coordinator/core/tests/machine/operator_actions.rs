@@ -5,7 +5,7 @@ use ratified_protocol::TxnState;
 use serde_json::{Value, json};
 
 use crate::support::{
-    Driver, begin, commit, dry, epoch, forget, get, open, prepare, reinstate, resolve, resolve_if, retire,
+    Driver, begin, commit, dry_run, epoch, forget, get, open, prepare, reinstate, resolve, resolve_if, retire,
 };
 
 /// Client `c` with 1 PREPARED for checkpoint 42, 2 OPEN, 3 COMMITTING for `p`.
@@ -21,9 +21,9 @@ fn three() -> Driver {
 
 /// What a dry run says, and how things stand: `act before after affected`.
 fn tried(d: &mut Driver, request: Request) -> (String, Value) {
-    let told = d.read(dry(request));
+    let told = d.call_read_only(dry_run(request));
     assert_eq!(told.status, 200, "{told:?}");
-    let run = told.member("dryRun");
+    let run = told.field("dryRun");
     let word = |name: &str| run[name].as_str().unwrap().to_owned();
     (format!("{} {} {} {}", word("act"), word("before"), word("after"), run["affected"]), told.body)
 }
@@ -59,8 +59,8 @@ fn a_dry_run_is_refused_as_the_act_would_be() {
         (resolve("nobody", 1, "ABORT"), "404 CLIENT_NOT_FOUND"),
         (forget("c"), "409 CLIENT_BUSY"),
     ] {
-        assert_eq!(d.read(dry(request.clone())).brief(), expected);
-        assert_eq!(d.read(request).brief(), expected);
+        assert_eq!(d.call_read_only(dry_run(request.clone())).summary(), expected);
+        assert_eq!(d.call_read_only(request).summary(), expected);
     }
 }
 
@@ -68,9 +68,9 @@ fn a_dry_run_is_refused_as_the_act_would_be() {
 fn a_decision_is_made_only_in_the_state_that_the_operator_has_seen() {
     let mut d = three();
     let seen = |state| resolve_if("c", 2, "ABORT", Some(state));
-    assert_eq!(d.read(seen(TxnState::Prepared)).brief(), "409 INVALID_TXN_STATE: OPEN");
-    assert_eq!(d.read(get("c", 2)).brief(), "200 OPEN");
-    assert_eq!(d.call(seen(TxnState::Open)).brief(), "200 ABORTED OPERATOR preserved");
-    let again = d.read(seen(TxnState::Open)).brief();
+    assert_eq!(d.call_read_only(seen(TxnState::Prepared)).summary(), "409 INVALID_TXN_STATE: OPEN");
+    assert_eq!(d.call_read_only(get("c", 2)).summary(), "200 OPEN");
+    assert_eq!(d.call(seen(TxnState::Open)).summary(), "200 ABORTED OPERATOR preserved");
+    let again = d.call_read_only(seen(TxnState::Open)).summary();
     assert_eq!(again, "200 ABORTED OPERATOR replayed preserved", "a repeat is told what was decided");
 }

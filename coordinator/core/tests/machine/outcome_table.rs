@@ -15,7 +15,7 @@ fn every_epoch() -> Vec<Value> {
 /// Client `c` at epoch 2.
 fn at_epoch_2(limits: Limits) -> Driver {
     let mut d = Driver::opened_with(limits);
-    assert_eq!(d.call(open("c", 2)).member("epoch"), 2);
+    assert_eq!(d.call(open("c", 2)).field("epoch"), 2);
     d
 }
 
@@ -23,7 +23,7 @@ fn begun(n: u64, extra: &Value) -> Driver {
     let mut d = at_epoch_2(Limits { min_committed_per_client: 0, ..Limits::default() });
     let mut parameters = epoch(2);
     parameters.as_object_mut().unwrap().extend(extra.as_object().unwrap().clone());
-    assert_eq!(d.call(begin("c", n, &parameters)).brief(), "201 OPEN");
+    assert_eq!(d.call(begin("c", n, &parameters)).summary(), "201 OPEN");
     d
 }
 
@@ -33,10 +33,10 @@ fn assert_row(situation: &Driver, bodies: &[Value], [to_commit, to_abort, to_get
     restarted.restart();
     for d in [situation, &restarted] {
         for body in bodies {
-            assert_eq!(d.clone().call(commit("c", 1, body)).brief(), to_commit, "commit {body}");
-            assert_eq!(d.clone().call(abort("c", 1, body)).brief(), to_abort, "abort {body}");
+            assert_eq!(d.clone().call(commit("c", 1, body)).summary(), to_commit, "commit {body}");
+            assert_eq!(d.clone().call(abort("c", 1, body)).summary(), to_abort, "abort {body}");
         }
-        assert_eq!(d.clone().call(get("c", 1)).brief(), to_get);
+        assert_eq!(d.clone().call(get("c", 1)).summary(), to_get);
     }
 }
 
@@ -45,10 +45,10 @@ fn assert_settled_row(situation: &Driver, row: [&str; 3]) {
     assert_row(situation, &every_epoch(), row);
     let mut d = situation.clone();
     for body in every_epoch() {
-        d.read(commit("c", 1, &body));
-        d.read(abort("c", 1, &body));
+        d.call_read_only(commit("c", 1, &body));
+        d.call_read_only(abort("c", 1, &body));
     }
-    d.read(get("c", 1));
+    d.call_read_only(get("c", 1));
 }
 
 #[test]
@@ -88,7 +88,7 @@ fn open_is_not_decided_by_another_epoch_or_without_one() {
 
 fn prepared() -> Driver {
     let mut d = begun(1, &json!({}));
-    assert_eq!(d.call(prepare("c", 1, &epoch(2))).brief(), "200 PREPARED");
+    assert_eq!(d.call(prepare("c", 1, &epoch(2))).summary(), "200 PREPARED");
     d
 }
 
@@ -179,7 +179,7 @@ fn aborted_by_the_client_tells_so() {
 #[test]
 fn aborted_by_its_deadline_tells_so() {
     let mut d = begun(1, &json!({"timeoutMs": 100}));
-    d.pass(100);
+    d.advance_time(100);
     d.call(get("c", 1));
     assert_aborted_row(&d, "TIMEOUT");
 }
@@ -202,7 +202,7 @@ fn aborted_by_an_operator_tells_so() {
 fn aborted_by_its_prepared_timeout_tells_so() {
     let mut d = begun(1, &json!({}));
     d.call(prepare("c", 1, &json!({"epoch": 2, "preparedTimeoutMs": 100})));
-    d.pass(100);
+    d.advance_time(100);
     d.call(get("c", 1));
     assert_aborted_row(&d, "PREPARED_TIMEOUT");
 }
@@ -211,7 +211,7 @@ fn aborted_by_its_prepared_timeout_tells_so() {
 fn a_committed_outcome_no_longer_preserved_is_told_while_it_is_the_last_commit() {
     let mut d = begun(1, &json!({}));
     d.call(commit("c", 1, &epoch(2)));
-    d.pass(Limits::default().persist_time_ms);
+    d.advance_time(Limits::default().persist_time_ms);
     d.sweep(ratified_core::Sweep::Expiry);
     assert_settled_row(
         &d,
@@ -234,7 +234,7 @@ fn an_id_above_the_watermark_never_began_here() {
 fn expired() -> Driver {
     let mut d = begun(1, &json!({}));
     d.call(abort("c", 1, &epoch(2)));
-    d.pass(Limits::default().persist_time_ms);
+    d.advance_time(Limits::default().persist_time_ms);
     d.sweep(ratified_core::Sweep::Expiry);
     d
 }
@@ -247,10 +247,10 @@ fn an_id_at_or_below_the_watermark_is_no_longer_known() {
     // Below it as well, although it never began: nobody can tell any more.
     let mut d = begun(2, &json!({}));
     d.call(abort("c", 2, &epoch(2)));
-    d.pass(Limits::default().persist_time_ms);
+    d.advance_time(Limits::default().persist_time_ms);
     d.sweep(ratified_core::Sweep::Expiry);
     assert_settled_row(&d, row);
-    assert_eq!(d.read(get("c", 3)).brief(), "404 TXN_NOT_FOUND");
+    assert_eq!(d.call_read_only(get("c", 3)).summary(), "404 TXN_NOT_FOUND");
 }
 
 #[test]
@@ -267,14 +267,14 @@ fn a_forgotten_client_answers_by_its_watermark() {
     d.call(commit("c", 1, &epoch(2)));
     d.call(forget("c"));
     assert_settled_row(&d, ["410 OUTCOME_EXPIRED", "410 OUTCOME_EXPIRED", "410 OUTCOME_EXPIRED"]);
-    assert_eq!(d.read(commit("c", 2, &epoch(2))).brief(), "404 TXN_NOT_FOUND");
-    assert_eq!(d.read(abort("c", 2, &epoch(2))).brief(), "404 TXN_NOT_FOUND");
-    assert_eq!(d.read(get("c", 2)).brief(), "404 TXN_NOT_FOUND");
+    assert_eq!(d.call_read_only(commit("c", 2, &epoch(2))).summary(), "404 TXN_NOT_FOUND");
+    assert_eq!(d.call_read_only(abort("c", 2, &epoch(2))).summary(), "404 TXN_NOT_FOUND");
+    assert_eq!(d.call_read_only(get("c", 2)).summary(), "404 TXN_NOT_FOUND");
 }
 
 #[test]
 fn a_final_refusal_says_that_asking_again_is_in_vain() {
-    let flags = |told: crate::support::Told| (told.member("retryable"), told.member("final"));
+    let flags = |told: crate::support::WireResponse| (told.field("retryable"), told.field("final"));
     let mut d = begun(1, &json!({}));
     assert_eq!(flags(d.call(commit("c", 1, &epoch(1)))), (json!(false), json!(false)));
     assert_eq!(flags(d.call(commit("c", 2, &epoch(2)))), (json!(false), json!(false)));
@@ -287,7 +287,7 @@ fn a_final_refusal_says_that_asking_again_is_in_vain() {
 #[test]
 fn a_transaction_is_told_whole_while_it_is_live_and_by_what_is_kept_afterwards() {
     let mut d = begun(1, &json!({"timeoutMs": 500, "participants": ["q", "p"], "labels": {"job": "orders"}}));
-    d.pass(10);
+    d.advance_time(10);
     d.call(prepare("c", 1, &json!({"epoch": 2, "checkpointId": 42, "payload": "cGF5"})));
     d.call(commit("c", 1, &json!({})));
     d.call(ack("c", 1, "q", Committed));
@@ -302,7 +302,7 @@ fn a_transaction_is_told_whole_while_it_is_live_and_by_what_is_kept_afterwards()
             "labels": {"job": "orders"}, "payload": "cGF5"
         })
     );
-    d.pass(10);
+    d.advance_time(10);
     d.call(ack("c", 1, "p", Committed));
     assert_eq!(
         d.call(get("c", 1)).body,

@@ -5,8 +5,8 @@ use ratified_protocol::{Outcome, TxnState};
 use serde_json::{Value, json};
 
 use crate::support::{
-    Driver, Told, ack, batch, begin, commit, epoch, forget, get, id_text, open, prepare, preserver, register,
-    reinstate, retire,
+    Driver, WireResponse, ack, batch, begin, commit, epoch, forget, get, id_text, list_outcomes, open, prepare,
+    register, reinstate, retire,
 };
 
 const PAGE: usize = 2;
@@ -38,7 +38,7 @@ fn ids(numbers: std::ops::RangeInclusive<u64>) -> Vec<String> {
 
 /// Hands a request in, and does no more than its own step.
 fn first_page(d: &mut Driver, request: Request) -> (Ticket, Vec<Effect>) {
-    let ticket = d.ticket();
+    let ticket = d.next_ticket();
     let effects = d.step(Input::Request { ticket, request });
     d.seal();
     d.sync();
@@ -65,15 +65,15 @@ fn an_open_ends_a_page_in_a_step_and_is_answered_after_the_last() {
         let mut taken = 0;
         let mut is_left = effects.contains(&again());
         while is_left {
-            assert_eq!(d.answer(ticket), None);
+            assert_eq!(d.take_response(ticket), None);
             let effects = next_page(&mut d);
             taken += 1;
             assert_eq!(aborted(&effects), ids(2 * taken + 1..=count.min(2 * taken + 2)));
             is_left = effects.contains(&again());
         }
         assert_eq!(taken, steps, "{count}");
-        let told = d.answer(ticket).unwrap();
-        assert_eq!((told.member("epoch"), told.member("unfinished")), (json!(2), json!([])), "{count}");
+        let told = d.take_response(ticket).unwrap();
+        assert_eq!((told.field("epoch"), told.field("unfinished")), (json!(2), json!([])), "{count}");
     }
 }
 
@@ -81,23 +81,23 @@ fn an_open_ends_a_page_in_a_step_and_is_answered_after_the_last() {
 fn the_epoch_is_raised_with_the_first_page_and_nothing_older_is_decided_otherwise() {
     let mut d = with_open(6, &[]);
     let (opening, _) = first_page(&mut d, open("c", 2));
-    assert_eq!(d.answer(opening), None);
-    let fenced = |told: Told| (told.brief(), told.member("currentEpoch"));
+    assert_eq!(d.take_response(opening), None);
+    let fenced = |told: WireResponse| (told.summary(), told.field("currentEpoch"));
     let submit = |d: &mut Driver, request| {
         let (ticket, _) = first_page(d, request);
-        d.answer(ticket).unwrap()
+        d.take_response(ticket).unwrap()
     };
     assert_eq!(fenced(submit(&mut d, begin("c", 9, &epoch(1)))), ("409 FENCED".to_owned(), json!(2)));
     // Whoever meets one that is still OPEN ends it, whatever epoch it says.
     let ended = "ABORTED FENCED preserved";
-    assert_eq!(submit(&mut d, commit("c", 6, &epoch(2))).brief(), format!("409 OUTCOME_ABORTED: {ended}"));
-    assert_eq!(submit(&mut d, prepare("c", 5, &epoch(2))).brief(), format!("409 OUTCOME_ABORTED: {ended}"));
-    assert_eq!(submit(&mut d, get("c", 4)).brief(), format!("200 {ended}"));
-    d.finish_calls();
+    assert_eq!(submit(&mut d, commit("c", 6, &epoch(2))).summary(), format!("409 OUTCOME_ABORTED: {ended}"));
+    assert_eq!(submit(&mut d, prepare("c", 5, &epoch(2))).summary(), format!("409 OUTCOME_ABORTED: {ended}"));
+    assert_eq!(submit(&mut d, get("c", 4)).summary(), format!("200 {ended}"));
+    d.finish_paged_requests();
     d.seal();
     d.sync();
-    assert_eq!(d.answer(opening).unwrap().member("epoch"), 2);
-    assert_eq!(d.read(get("c", 3)).brief(), format!("200 {ended}"));
+    assert_eq!(d.take_response(opening).unwrap().field("epoch"), 2);
+    assert_eq!(d.call_read_only(get("c", 3)).summary(), format!("200 {ended}"));
 }
 
 #[test]
@@ -111,9 +111,9 @@ fn a_start_goes_on_with_an_open_that_was_half_done() {
     d.restart();
     // The same call again, since it was not answered.
     let told = d.call(open("c", 2));
-    assert_eq!((told.member("epoch"), told.member("unfinished")), (json!(2), json!([])));
+    assert_eq!((told.field("epoch"), told.field("unfinished")), (json!(2), json!([])));
     for n in 1..=5 {
-        assert_eq!(d.read(get("c", n)).brief(), "200 ABORTED FENCED preserved", "{n}");
+        assert_eq!(d.call_read_only(get("c", n)).summary(), "200 ABORTED FENCED preserved", "{n}");
     }
 }
 
@@ -123,13 +123,13 @@ fn a_second_open_between_the_pages_wins_and_the_first_is_told() {
     let (first, _) = first_page(&mut d, open("c", 2));
     let (second, _) = first_page(&mut d, open("c", 3));
     let (repeated, _) = first_page(&mut d, open("c", 2));
-    assert_eq!(d.answer(repeated).unwrap().brief(), "409 FENCED");
-    d.finish_calls();
+    assert_eq!(d.take_response(repeated).unwrap().summary(), "409 FENCED");
+    d.finish_paged_requests();
     d.seal();
     d.sync();
-    let told = d.answer(first).unwrap();
-    assert_eq!((told.brief(), told.member("currentEpoch")), ("409 FENCED".to_owned(), json!(3)));
-    assert_eq!(d.answer(second).unwrap().member("epoch"), 3);
+    let told = d.take_response(first).unwrap();
+    assert_eq!((told.summary(), told.field("currentEpoch")), ("409 FENCED".to_owned(), json!(3)));
+    assert_eq!(d.take_response(second).unwrap().field("epoch"), 3);
 }
 
 #[test]
@@ -142,10 +142,10 @@ fn what_is_prepared_is_looked_at_and_left_alone() {
     assert_eq!(aborted(&effects), [] as [String; 0], "two were looked at");
     assert_eq!(aborted(&next_page(&mut d)), ids(3..=3));
     assert_eq!(aborted(&next_page(&mut d)), ids(5..=5));
-    assert_eq!(d.answer(ticket).unwrap().ids("unfinished"), [1, 2, 4]);
+    assert_eq!(d.take_response(ticket).unwrap().ids("unfinished"), [1, 2, 4]);
     let (again, effects) = first_page(&mut d, open("c", 2));
     assert_eq!(
-        (effects.len(), d.answer(again).unwrap().ids("unfinished")),
+        (effects.len(), d.take_response(again).unwrap().ids("unfinished")),
         (1, vec![1, 2, 4]),
         "nothing is left to do"
     );
@@ -160,14 +160,14 @@ fn a_retirement_leaves_a_page_in_a_step_and_is_answered_after_the_last() {
         let mut taken = 0;
         let mut is_left = effects.contains(&again());
         while is_left {
-            assert_eq!(d.answer(ticket), None);
+            assert_eq!(d.take_response(ticket), None);
             taken += 1;
             is_left = next_page(&mut d).contains(&again());
         }
         assert_eq!(taken, steps, "{count}");
-        assert_eq!(d.answer(ticket).unwrap().member("retired"), true);
+        assert_eq!(d.take_response(ticket).unwrap().field("retired"), true);
         for n in 2..=count {
-            assert_eq!(d.read(get("c", n)).member("participants"), json!([]), "{n}");
+            assert_eq!(d.call_read_only(get("c", n)).field("participants"), json!([]), "{n}");
         }
     }
 }
@@ -178,15 +178,15 @@ fn between_the_pages_a_retired_participant_joins_nothing_and_may_still_acknowled
     d.call(commit("c", 5, &epoch(1)));
     let (ticket, _) = first_page(&mut d, retire("p"));
     let (joining, _) = first_page(&mut d, register("c", 4, "p", &epoch(1)));
-    assert_eq!(d.answer(joining).unwrap().status, 200, "it takes part in that already");
+    assert_eq!(d.take_response(joining).unwrap().status, 200, "it takes part in that already");
     let (beginning, _) = first_page(&mut d, begin("c", 9, &json!({"epoch": 1, "participants": ["p"]})));
-    assert_eq!(d.answer(beginning).unwrap().brief(), "409 PARTICIPANT_RETIRED");
+    assert_eq!(d.take_response(beginning).unwrap().summary(), "409 PARTICIPANT_RETIRED");
     let (acking, _) = first_page(&mut d, ack("c", 5, "p", Outcome::Committed));
-    assert_eq!(d.answer(acking).unwrap().brief(), "200 COMMITTED CLIENT preserved");
-    d.finish_calls();
+    assert_eq!(d.take_response(acking).unwrap().summary(), "200 COMMITTED CLIENT preserved");
+    d.finish_paged_requests();
     d.seal();
     d.sync();
-    assert_eq!(d.answer(ticket).unwrap().member("retired"), true);
+    assert_eq!(d.take_response(ticket).unwrap().field("retired"), true);
 }
 
 #[test]
@@ -195,19 +195,19 @@ fn a_start_goes_on_with_a_retirement_and_a_reinstatement_ends_it() {
     d.call(commit("c", 5, &epoch(1)));
     first_page(&mut d, retire("p"));
     d.restart();
-    d.finish_calls();
+    d.finish_paged_requests();
     d.seal();
     d.sync();
-    assert_eq!(d.read(get("c", 5)).brief(), "200 COMMITTED CLIENT preserved");
-    assert_eq!(d.read(get("c", 4)).member("participants"), json!([]));
+    assert_eq!(d.call_read_only(get("c", 5)).summary(), "200 COMMITTED CLIENT preserved");
+    assert_eq!(d.call_read_only(get("c", 4)).field("participants"), json!([]));
 
     let mut d = with_open(5, &["p"]);
     let (ticket, _) = first_page(&mut d, retire("p"));
     let (_, effects) = first_page(&mut d, reinstate("p"));
     assert!(!effects.contains(&again()));
     next_page(&mut d);
-    assert_eq!(d.answer(ticket).unwrap().member("retired"), false);
-    let takes_part = |d: &mut Driver, n| d.read(get("c", n)).member("participants") != json!([]);
+    assert_eq!(d.take_response(ticket).unwrap().field("retired"), false);
+    let takes_part = |d: &mut Driver, n| d.call_read_only(get("c", n)).field("participants") != json!([]);
     assert_eq!([1, 2, 3, 4, 5].map(|n| takes_part(&mut d, n)), [false, false, true, true, true]);
 }
 
@@ -217,17 +217,17 @@ fn a_client_is_forgotten_once_all_that_is_over_of_it_is_ended() {
         let mut d = driver();
         let item = |n| json!({"op": "begin", "txnId": id_text(n), "epoch": 1, "timeoutMs": 50});
         d.call(batch("c", (1..=count).map(item).collect(), true));
-        d.pass(50);
+        d.advance_time(50);
         let (ticket, effects) = first_page(&mut d, forget("c"));
         assert_eq!(aborted(&effects), ids(1..=count.min(2)));
         let (mut taken, mut is_left) = (0, effects.contains(&again()));
         while is_left {
-            assert_eq!(d.answer(ticket), None);
+            assert_eq!(d.take_response(ticket), None);
             taken += 1;
             is_left = next_page(&mut d).contains(&again());
         }
         assert_eq!(taken, steps, "{count}");
-        assert_eq!(d.answer(ticket).unwrap().member("forgotten"), true, "{count}");
+        assert_eq!(d.take_response(ticket).unwrap().field("forgotten"), true, "{count}");
     }
 }
 
@@ -239,16 +239,16 @@ fn what_has_expired_between_the_pages_of_a_list_is_not_told_any_more() {
         d.call(begin("c", n, &epoch(1)));
         d.call(commit("c", n, &epoch(1)));
     }
-    let (ticket, _) = first_page(&mut d, preserver("c"));
-    d.pass(100);
+    let (ticket, _) = first_page(&mut d, list_outcomes("c"));
+    d.advance_time(100);
     d.step(Input::Sweep(Sweep::Expiry));
     let (looking, _) = first_page(&mut d, get("c", 1));
-    assert_eq!(d.answer(looking).unwrap().brief(), "410 OUTCOME_EXPIRED");
-    d.finish_calls();
+    assert_eq!(d.take_response(looking).unwrap().summary(), "410 OUTCOME_EXPIRED");
+    d.finish_paged_requests();
     d.seal();
     d.sync();
-    let told = d.answer(ticket).unwrap();
-    assert_eq!((told.member("outcomes"), &told.member("lastCommitted")["txnId"]), (json!([]), &json!(id_text(5))));
+    let told = d.take_response(ticket).unwrap();
+    assert_eq!((told.field("outcomes"), &told.field("lastCommitted")["txnId"]), (json!([]), &json!(id_text(5))));
 }
 
 #[test]
@@ -265,15 +265,15 @@ fn a_list_of_the_preserver_is_the_same_in_pages_as_in_one() {
                 d.call(commit("c", n, &epoch(1)));
             }
         }
-        d.pass(50);
-        d.call(preserver("c")).body
+        d.advance_time(50);
+        d.call(list_outcomes("c")).body
     };
     let whole: Value = listed(256);
     assert_eq!(whole["outcomes"].as_array().unwrap().len(), 5, "what is over is ended first");
     for page in [1, 2, 3, 4, 5, 6] {
         assert_eq!(listed(page), whole, "{page}");
     }
-    assert_eq!(driver().read(preserver("x")).brief(), "404 CLIENT_NOT_FOUND");
+    assert_eq!(driver().call_read_only(list_outcomes("x")).summary(), "404 CLIENT_NOT_FOUND");
 }
 
 #[test]
@@ -283,12 +283,12 @@ fn more_calls_on_their_way_than_may_wait_are_refused_and_done_all_the_same() {
     let item = |n| json!({"op": "begin", "txnId": id_text(n), "epoch": 1});
     d.call(batch("c", (1..=5).map(item).collect(), true));
     let (ticket, _) = first_page(&mut d, open("c", 2));
-    assert_eq!(d.answer(ticket).unwrap().brief(), "429 OVERLOADED");
-    d.finish_calls();
+    assert_eq!(d.take_response(ticket).unwrap().summary(), "429 OVERLOADED");
+    d.finish_paged_requests();
     d.seal();
     d.sync();
-    assert_eq!(d.read(get("c", 5)).brief(), "200 ABORTED FENCED preserved");
-    assert_eq!(d.call(open("c", 2)).member("epoch"), 2, "the same call again");
+    assert_eq!(d.call_read_only(get("c", 5)).summary(), "200 ABORTED FENCED preserved");
+    assert_eq!(d.call(open("c", 2)).field("epoch"), 2, "the same call again");
 }
 
 #[test]
@@ -296,12 +296,12 @@ fn a_client_is_forgotten_even_if_nobody_may_wait_for_it() {
     let mut d = Driver::opened_with(Limits { page: PAGE, max_waiting: 0, ..Limits::default() });
     let item = |n| json!({"op": "begin", "txnId": id_text(n), "epoch": 1, "timeoutMs": 50});
     d.call(batch("c", (1..=3).map(item).collect(), true));
-    d.pass(50);
+    d.advance_time(50);
     let (ticket, _) = first_page(&mut d, forget("c"));
-    assert_eq!(d.answer(ticket).unwrap().brief(), "429 OVERLOADED");
-    d.finish_calls();
+    assert_eq!(d.take_response(ticket).unwrap().summary(), "429 OVERLOADED");
+    d.finish_paged_requests();
     d.seal();
     d.sync();
-    assert_eq!(d.read(forget("c")).member("forgotten"), true, "the same call again");
-    assert_eq!(d.read(get("c", 3)).brief(), "410 OUTCOME_EXPIRED");
+    assert_eq!(d.call_read_only(forget("c")).field("forgotten"), true, "the same call again");
+    assert_eq!(d.call_read_only(get("c", 3)).summary(), "410 OUTCOME_EXPIRED");
 }

@@ -5,7 +5,7 @@ use ratified_protocol::Outcome::{Aborted, Committed};
 use serde_json::{Value, json};
 
 use crate::support::{
-    Driver, abort, ack, begin, client, commit, epoch, forget, get, id, id_text, lookup, prepare, preserver, retire,
+    Driver, abort, ack, begin, client, commit, epoch, forget, get, id, id_text, list_outcomes, lookup, prepare, retire,
 };
 
 const RETENTION_MS: u64 = 100;
@@ -29,25 +29,25 @@ fn end(d: &mut Driver, n: u64, how: fn(&str, u64, &Value) -> ratified_core::Requ
 }
 
 fn kept(d: &mut Driver) -> Vec<u64> {
-    d.read(preserver("c")).ids("outcomes")
+    d.call_read_only(list_outcomes("c")).ids("outcomes")
 }
 
 fn watermark(d: &mut Driver) -> Value {
-    d.read(preserver("c")).member("evictedThrough")
+    d.call_read_only(list_outcomes("c")).field("evictedThrough")
 }
 
 #[test]
 fn the_list_tells_outcomes_newest_first_the_watermark_and_the_last_commit() {
     let mut d = Driver::opened_with(small());
     end(&mut d, 2, commit);
-    d.pass(5);
+    d.advance_time(5);
     end(&mut d, 1, abort);
     d.call(begin("c", 3, &json!({"epoch": 1, "participants": ["p"]})));
     d.call(prepare("c", 3, &json!({"epoch": 1, "checkpointId": 8, "payload": "eA=="})));
     d.call(commit("c", 3, &json!({})));
     d.call(begin("c", 4, &epoch(1)));
     assert_eq!(
-        d.read(preserver("c")).body,
+        d.call_read_only(list_outcomes("c")).body,
         json!({
             "clientName": "c", "persistCount": 2,
             "outcomes": [
@@ -63,16 +63,16 @@ fn the_list_tells_outcomes_newest_first_the_watermark_and_the_last_commit() {
                               "endTime": "1970-01-01T00:00:00.005Z", "endReason": "CLIENT"}
         })
     );
-    assert_eq!(d.read(preserver("x")).brief(), "404 CLIENT_NOT_FOUND");
+    assert_eq!(d.call_read_only(list_outcomes("x")).summary(), "404 CLIENT_NOT_FOUND");
 }
 
 #[test]
 fn a_lookup_answers_by_what_is_known() {
     let mut d = Driver::opened_with(small());
     d.call(begin("c", 1, &json!({"epoch": 1, "participants": ["p"]})));
-    assert_eq!(d.read(lookup("c", 1)).brief(), "409 INVALID_TXN_STATE: OPEN");
+    assert_eq!(d.call_read_only(lookup("c", 1)).summary(), "409 INVALID_TXN_STATE: OPEN");
     d.call(prepare("c", 1, &json!({"epoch": 1, "checkpointId": 8})));
-    assert_eq!(d.read(lookup("c", 1)).brief(), "409 INVALID_TXN_STATE: PREPARED");
+    assert_eq!(d.call_read_only(lookup("c", 1)).summary(), "409 INVALID_TXN_STATE: PREPARED");
     d.call(commit("c", 1, &json!({})));
     let told = |outcome: &str, end: Value, kept: Value| {
         let mut body = json!({"txnId": id_text(1), "outcome": outcome, "endReason": "CLIENT", "checkpointId": 8,
@@ -82,28 +82,28 @@ fn a_lookup_answers_by_what_is_known() {
         }
         body
     };
-    assert_eq!(d.read(lookup("c", 1)).body, told("COMMITTED", Value::Null, json!(100)), "COMMITTING counts");
-    d.pass(3);
+    assert_eq!(d.call_read_only(lookup("c", 1)).body, told("COMMITTED", Value::Null, json!(100)), "COMMITTING counts");
+    d.advance_time(3);
     d.call(ack("c", 1, "p", Committed));
-    d.pass(4);
+    d.advance_time(4);
     let end = json!("1970-01-01T00:00:00.003Z");
-    assert_eq!(d.read(lookup("c", 1)).body, told("COMMITTED", end.clone(), json!(96)));
-    d.pass(PERSIST_MS);
+    assert_eq!(d.call_read_only(lookup("c", 1)).body, told("COMMITTED", end.clone(), json!(96)));
+    d.advance_time(PERSIST_MS);
     d.sweep(Sweep::Expiry);
-    assert_eq!(d.read(lookup("c", 1)).body, told("COMMITTED", end, Value::Null), "still the last commit");
-    assert_eq!(d.read(lookup("c", 2)).brief(), "404 TXN_NOT_FOUND");
-    assert_eq!(d.read(lookup("x", 1)).brief(), "404 CLIENT_NOT_FOUND");
+    assert_eq!(d.call_read_only(lookup("c", 1)).body, told("COMMITTED", end, Value::Null), "still the last commit");
+    assert_eq!(d.call_read_only(lookup("c", 2)).summary(), "404 TXN_NOT_FOUND");
+    assert_eq!(d.call_read_only(lookup("x", 1)).summary(), "404 CLIENT_NOT_FOUND");
     d.call(forget("c"));
-    assert_eq!(d.read(lookup("c", 1)).brief(), "410 OUTCOME_EXPIRED");
+    assert_eq!(d.call_read_only(lookup("c", 1)).summary(), "410 OUTCOME_EXPIRED");
 }
 
 #[test]
 fn an_aborting_transaction_is_looked_up_as_aborted_and_a_passed_deadline_is_met() {
     let mut d = Driver::opened_with(small());
     d.call(begin("c", 1, &json!({"epoch": 1, "timeoutMs": 10, "participants": ["p"]})));
-    d.pass(10);
+    d.advance_time(10);
     let told = d.call(lookup("c", 1));
-    assert_eq!((told.member("outcome"), told.member("endReason")), (json!("ABORTED"), json!("TIMEOUT")));
+    assert_eq!((told.field("outcome"), told.field("endReason")), (json!("ABORTED"), json!("TIMEOUT")));
 }
 
 #[test]
@@ -113,16 +113,16 @@ fn count_keeps_the_newest_n_of_each_outcome() {
         end(&mut d, n, commit);
         end(&mut d, n + 10, abort);
     }
-    d.pass(RETENTION_MS - 1);
+    d.advance_time(RETENTION_MS - 1);
     d.sweep(Sweep::Gc);
     assert_eq!(kept(&mut d), [13, 3, 12, 2, 11, 1], "too young");
-    d.pass(1);
+    d.advance_time(1);
     d.sweep(Sweep::Gc);
     assert_eq!(kept(&mut d), [13, 3, 12, 2]);
     assert_eq!(watermark(&mut d), id_text(11));
-    assert_eq!(d.read(get("c", 1)).brief(), "410 OUTCOME_EXPIRED");
-    assert_eq!(d.read(get("c", 4)).brief(), "410 OUTCOME_EXPIRED", "below the watermark nobody can tell");
-    assert_eq!(d.read(get("c", 14)).brief(), "404 TXN_NOT_FOUND");
+    assert_eq!(d.call_read_only(get("c", 1)).summary(), "410 OUTCOME_EXPIRED");
+    assert_eq!(d.call_read_only(get("c", 4)).summary(), "410 OUTCOME_EXPIRED", "below the watermark nobody can tell");
+    assert_eq!(d.call_read_only(get("c", 14)).summary(), "404 TXN_NOT_FOUND");
     assert_eq!(d.machine.stats().evicted_by_count, 2);
     d.restart();
     assert_eq!(kept(&mut d), [13, 3, 12, 2]);
@@ -137,10 +137,10 @@ fn aborts_never_push_out_a_commit() {
     for n in 3..=20 {
         end(&mut d, n, abort);
     }
-    d.pass(RETENTION_MS);
+    d.advance_time(RETENTION_MS);
     d.sweep(Sweep::Gc);
     assert_eq!(kept(&mut d), [20, 19, 2, 1]);
-    assert_eq!(d.read(commit("c", 1, &json!({}))).brief(), "200 COMMITTED CLIENT replayed preserved");
+    assert_eq!(d.call_read_only(commit("c", 1, &json!({}))).summary(), "200 COMMITTED CLIENT replayed preserved");
 }
 
 #[test]
@@ -153,12 +153,12 @@ fn eviction_follows_the_order_of_termination_not_of_ids() {
     for n in [3, 1, 2] {
         d.call(ack("c", n, "p", Aborted));
     }
-    d.pass(RETENTION_MS);
+    d.advance_time(RETENTION_MS);
     d.sweep(Sweep::Gc);
     assert_eq!(kept(&mut d), [2, 1]);
     assert_eq!(watermark(&mut d), id_text(3));
     // Preserved outcomes below the watermark are still told.
-    assert_eq!(d.read(get("c", 1)).brief(), "200 ABORTED CLIENT preserved");
+    assert_eq!(d.call_read_only(get("c", 1)).summary(), "200 ABORTED CLIENT preserved");
 }
 
 #[test]
@@ -198,16 +198,16 @@ fn a_limit_below_n_is_n() {
 fn outcomes_expire_after_the_persist_time() {
     let mut d = Driver::opened_with(small());
     end(&mut d, 1, abort);
-    d.pass(1);
+    d.advance_time(1);
     end(&mut d, 2, abort);
-    d.pass(PERSIST_MS - 2);
+    d.advance_time(PERSIST_MS - 2);
     d.sweep(Sweep::Expiry);
     assert_eq!(kept(&mut d), [2, 1]);
-    d.pass(1);
+    d.advance_time(1);
     d.sweep(Sweep::Expiry);
     assert_eq!((kept(&mut d), watermark(&mut d)), (vec![2], json!(id_text(1))));
-    assert_eq!(d.read(abort("c", 1, &epoch(1))).brief(), "410 OUTCOME_EXPIRED");
-    d.pass(1);
+    assert_eq!(d.call_read_only(abort("c", 1, &epoch(1))).summary(), "410 OUTCOME_EXPIRED");
+    d.advance_time(1);
     d.sweep(Sweep::Expiry);
     assert_eq!((kept(&mut d), watermark(&mut d)), (vec![], json!(id_text(2))));
     assert_eq!(d.machine.stats().expired, 2);
@@ -218,7 +218,7 @@ fn outcomes_expire_after_the_persist_time() {
 fn downtime_does_not_age_outcomes() {
     let mut d = Driver::opened_with(small());
     end(&mut d, 1, abort);
-    d.pass(PERSIST_MS - 1);
+    d.advance_time(PERSIST_MS - 1);
     d.call(begin("c", 2, &epoch(1)));
     d.restart();
     d.sweep(Sweep::Expiry);
@@ -229,21 +229,21 @@ fn downtime_does_not_age_outcomes() {
 fn what_is_told_to_be_kept_is_kept_whatever_comes() {
     let mut d = Driver::opened_with(Limits { max_outcomes_per_client: 1000, ..small() });
     end(&mut d, 1, commit);
-    d.pass(99);
-    assert_eq!(d.read(lookup("c", 1)).member("keptForMs"), 1);
+    d.advance_time(99);
+    assert_eq!(d.call_read_only(lookup("c", 1)).field("keptForMs"), 1);
     for n in 2..=9 {
         end(&mut d, n, commit);
     }
     d.sweep(Sweep::Gc);
     assert!(kept(&mut d).contains(&1));
-    d.pass(1);
-    assert_eq!(d.read(lookup("c", 1)).member("keptForMs"), 0, "N newer ones are there");
+    d.advance_time(1);
+    assert_eq!(d.call_read_only(lookup("c", 1)).field("keptForMs"), 0, "N newer ones are there");
     d.sweep(Sweep::Gc);
     assert!(!kept(&mut d).contains(&1));
     let mut d = Driver::opened_with(Limits { gc_retention_ms: PERSIST_MS * 2, ..small() });
     end(&mut d, 1, abort);
-    d.pass(1);
-    assert_eq!(d.read(lookup("c", 1)).member("keptForMs"), 999, "age ends it first");
+    d.advance_time(1);
+    assert_eq!(d.call_read_only(lookup("c", 1)).field("keptForMs"), 999, "age ends it first");
 }
 
 #[test]
@@ -254,10 +254,10 @@ fn the_newest_committed_outcomes_never_expire_since_a_checkpoint_may_list_them()
         end(&mut d, n, commit);
         end(&mut d, n + 10, abort);
     }
-    d.pass(limits.persist_time_ms * 10);
+    d.advance_time(limits.persist_time_ms * 10);
     d.sweep(Sweep::Expiry);
     assert_eq!(kept(&mut d), [9, 8, 7, 6, 5, 4, 3, 2], "the newest 8, and no abort");
-    assert_eq!(d.read(commit("c", 2, &json!({}))).brief(), "200 COMMITTED CLIENT replayed preserved");
+    assert_eq!(d.call_read_only(commit("c", 2, &json!({}))).summary(), "200 COMMITTED CLIENT replayed preserved");
     d.restart();
     end(&mut d, 20, commit);
     d.sweep(Sweep::Expiry);
@@ -271,7 +271,7 @@ fn how_many_committed_outcomes_never_expire_is_a_limit() {
         for n in 1..=3 {
             end(&mut d, n, commit);
         }
-        d.pass(PERSIST_MS);
+        d.advance_time(PERSIST_MS);
         d.sweep(Sweep::Expiry);
         assert_eq!(kept(&mut d), left, "{min_committed_per_client}");
     }
@@ -281,13 +281,13 @@ fn how_many_committed_outcomes_never_expire_is_a_limit() {
 fn the_last_commit_outlives_expiry_and_its_trace_ends_with_the_next_one() {
     let mut d = Driver::opened_with(small());
     end(&mut d, 1, commit);
-    d.pass(PERSIST_MS);
+    d.advance_time(PERSIST_MS);
     d.sweep(Sweep::Expiry);
     assert_eq!((kept(&mut d), watermark(&mut d)), (vec![], Value::Null), "the last commit is still a trace");
-    assert_eq!(d.read(commit("c", 1, &json!({}))).brief(), "200 COMMITTED CLIENT replayed");
+    assert_eq!(d.call_read_only(commit("c", 1, &json!({}))).summary(), "200 COMMITTED CLIENT replayed");
     end(&mut d, 2, commit);
     assert_eq!((kept(&mut d), watermark(&mut d)), (vec![2], json!(id_text(1))));
-    assert_eq!(d.read(commit("c", 1, &json!({}))).brief(), "410 OUTCOME_EXPIRED");
+    assert_eq!(d.call_read_only(commit("c", 1, &json!({}))).summary(), "410 OUTCOME_EXPIRED");
 }
 
 #[test]
@@ -313,11 +313,11 @@ fn a_count_of_zero_is_honoured() {
     end(&mut d, 1, abort);
     end(&mut d, 2, commit);
     assert_eq!(kept(&mut d), [2, 1], "the retention holds");
-    d.pass(RETENTION_MS);
+    d.advance_time(RETENTION_MS);
     d.sweep(Sweep::Gc);
     assert_eq!((kept(&mut d), watermark(&mut d)), (vec![], json!(id_text(1))));
-    assert_eq!(d.read(abort("c", 1, &epoch(1))).brief(), "410 OUTCOME_EXPIRED");
-    assert_eq!(d.read(commit("c", 2, &json!({}))).brief(), "200 COMMITTED CLIENT replayed");
+    assert_eq!(d.call_read_only(abort("c", 1, &epoch(1))).summary(), "410 OUTCOME_EXPIRED");
+    assert_eq!(d.call_read_only(commit("c", 2, &json!({}))).summary(), "200 COMMITTED CLIENT replayed");
 }
 
 #[test]
@@ -328,16 +328,16 @@ fn an_ending_outcome_is_exempt_from_count_and_expiry_and_its_age_begins_at_its_e
     for n in 2..=9 {
         end(&mut d, n, abort);
     }
-    d.pass(PERSIST_MS * 2);
+    d.advance_time(PERSIST_MS * 2);
     d.sweep(Sweep::Gc);
     d.sweep(Sweep::Expiry);
     assert_eq!(kept(&mut d), [1]);
-    assert_eq!(d.read(get("c", 1)).brief(), "200 ABORTING CLIENT");
+    assert_eq!(d.call_read_only(get("c", 1)).summary(), "200 ABORTING CLIENT");
     d.call(ack("c", 1, "p", Aborted));
-    d.pass(PERSIST_MS - 1);
+    d.advance_time(PERSIST_MS - 1);
     d.sweep(Sweep::Expiry);
     assert_eq!(kept(&mut d), [1]);
-    d.pass(1);
+    d.advance_time(1);
     d.sweep(Sweep::Expiry);
     assert!(kept(&mut d).is_empty());
     assert_eq!(watermark(&mut d), id_text(9), "it never falls");

@@ -8,8 +8,8 @@ use ratified_protocol::{EndReason, Epoch, Outcome, TimeoutMs, TxnState, WallTime
 use serde_json::{Value, json};
 
 use crate::support::{
-    Driver, abort, ack, batch, begin, client, commit, decisions, epoch, get, id, id_text, incarnation, open,
-    participant, prepare, preserver, recover, retire, text,
+    Driver, abort, ack, batch, begin, client, commit, decisions, epoch, get, id, id_text, incarnation, list_outcomes,
+    open, participant, prepare, recover, retire, text,
 };
 
 /// One transaction in each live state, with a deadline where it can have one; outcomes; a retired participant.
@@ -56,43 +56,43 @@ fn the_order_of_the_records_does_not_matter() {
 fn endings_go_on_without_any_client() {
     let mut d = crowded();
     d.restart();
-    let told = d.read(decisions("p", None));
+    let told = d.call_read_only(decisions("p", None));
     assert_eq!(told.ids("decisions"), [6, 5], "in the order they were decided");
-    assert_eq!(told.each("decisions", "outcome"), ["COMMITTED", "ABORTED"]);
+    assert_eq!(told.field_of_each("decisions", "outcome"), ["COMMITTED", "ABORTED"]);
     assert_eq!(told.body["decisions"][0]["payload"], "eQ==");
-    assert_eq!(d.read(decisions("q", None)).ids("decisions"), [5], "an acknowledgement survives");
-    assert_eq!(d.call(ack("c", 6, "p", Outcome::Committed)).brief(), "200 COMMITTED CLIENT preserved");
-    assert_eq!(d.read(get("c", 6)).member("payload"), "eQ==");
+    assert_eq!(d.call_read_only(decisions("q", None)).ids("decisions"), [5], "an acknowledgement survives");
+    assert_eq!(d.call(ack("c", 6, "p", Outcome::Committed)).summary(), "200 COMMITTED CLIENT preserved");
+    assert_eq!(d.call_read_only(get("c", 6)).field("payload"), "eQ==");
 }
 
 #[test]
 fn a_recovered_ending_counts_as_its_outcome_at_once() {
     let mut d = crowded();
     d.restart();
-    let told = d.read(preserver("c"));
+    let told = d.call_read_only(list_outcomes("c"));
     assert_eq!(told.ids("outcomes"), [6, 5, 2, 1]);
-    assert_eq!(told.each("outcomes", "outcome"), ["COMMITTED", "ABORTED", "ABORTED", "COMMITTED"]);
+    assert_eq!(told.field_of_each("outcomes", "outcome"), ["COMMITTED", "ABORTED", "ABORTED", "COMMITTED"]);
     assert_eq!(told.body["lastCommitted"]["checkpointId"], 6);
-    assert_eq!(d.read(abort("c", 6, &json!({}))).brief(), "409 OUTCOME_COMMITTED: COMMITTING CLIENT");
+    assert_eq!(d.call_read_only(abort("c", 6, &json!({}))).summary(), "409 OUTCOME_COMMITTED: COMMITTING CLIENT");
 }
 
 #[test]
 fn open_and_prepared_with_a_timeout_get_one_full_new_period() {
     let mut d = crowded();
-    d.pass(400);
+    d.advance_time(400);
     d.call(begin("c", 9, &epoch(1)));
     d.restart();
     assert_eq!(d.now_ms, 400);
-    assert_eq!(d.read(get("c", 7)).member("deadlineInMs"), 1000);
-    assert_eq!(d.read(get("c", 3)).member("deadlineInMs"), 500);
+    assert_eq!(d.call_read_only(get("c", 7)).field("deadlineInMs"), 1000);
+    assert_eq!(d.call_read_only(get("c", 3)).field("deadlineInMs"), 500);
     d.now_ms = 899;
     d.sweep(Sweep::Timeouts);
-    assert_eq!(d.read(get("c", 3)).brief(), "200 PREPARED");
+    assert_eq!(d.call_read_only(get("c", 3)).summary(), "200 PREPARED");
     d.now_ms = 900;
     d.sweep(Sweep::Timeouts);
-    assert_eq!(d.read(get("c", 3)).brief(), "200 ABORTED PREPARED_TIMEOUT preserved");
+    assert_eq!(d.call_read_only(get("c", 3)).summary(), "200 ABORTED PREPARED_TIMEOUT preserved");
     d.now_ms = 1400;
-    assert_eq!(d.call(get("c", 7)).brief(), "200 ABORTING TIMEOUT");
+    assert_eq!(d.call(get("c", 7)).summary(), "200 ABORTING TIMEOUT");
 }
 
 #[test]
@@ -102,9 +102,9 @@ fn prepared_without_a_timeout_is_held_over_any_number_of_restarts() {
     d.call(prepare("c", 1, &epoch(1)));
     for _ in 0..20 {
         d.restart();
-        d.pass(1_000_000);
+        d.advance_time(1_000_000);
         d.sweep(Sweep::Timeouts);
-        assert_eq!(d.read(get("c", 1)).member("deadlineInMs"), Value::Null);
+        assert_eq!(d.call_read_only(get("c", 1)).field("deadlineInMs"), Value::Null);
     }
 }
 
@@ -114,11 +114,15 @@ fn numbers_go_on_where_they_were() {
     d.restart();
     d.call(begin("c", 8, &json!({"epoch": 1, "participants": ["p"]})));
     d.call(commit("c", 8, &epoch(1)));
-    assert_eq!(d.read(decisions("p", None)).ids("decisions"), [6, 5, 8], "the newest decision is told last");
+    assert_eq!(d.call_read_only(decisions("p", None)).ids("decisions"), [6, 5, 8], "the newest decision is told last");
     d.call(begin("c", 4, &epoch(1)));
     d.call(abort("c", 4, &epoch(1)));
-    assert_eq!(d.read(preserver("c")).ids("outcomes"), [8, 6, 5, 4, 2, 1], "the newest end is listed first");
-    assert_eq!(d.call(open("c", 2)).member("epoch"), 2);
+    assert_eq!(
+        d.call_read_only(list_outcomes("c")).ids("outcomes"),
+        [8, 6, 5, 4, 2, 1],
+        "the newest end is listed first"
+    );
+    assert_eq!(d.call(open("c", 2)).field("epoch"), 2);
 }
 
 #[test]
@@ -128,8 +132,8 @@ fn a_lower_limit_trims_what_was_kept_and_raises_the_watermark_before_anything_is
     d.call(batch("c", (1..=9).flat_map(|n| [op("begin", n), op("abort", n)]).collect(), true));
     d.limits = Limits { persist_count: 2, max_outcomes_per_client: 3, ..d.limits };
     d.restart();
-    let told = d.read(preserver("c"));
-    assert_eq!((told.ids("outcomes"), told.member("evictedThrough")), (vec![9, 8, 7], json!(id_text(6))));
+    let told = d.call_read_only(list_outcomes("c"));
+    assert_eq!((told.ids("outcomes"), told.field("evictedThrough")), (vec![9, 8, 7], json!(id_text(6))));
     assert_eq!(d.machine.stats().evicted_by_limit, 6);
     assert_eq!(d.synced.len(), 4, "and it is written");
 }
@@ -168,13 +172,13 @@ fn a_crash_at_any_point_of_the_chain_is_driven_on_to_the_same_end() {
             "200 COMMITTING CLIENT",
             "200 COMMITTED CLIENT preserved",
         ];
-        assert_eq!(d.read(get("c", 1)).brief(), stood[kept]);
+        assert_eq!(d.call_read_only(get("c", 1)).summary(), stood[kept]);
         // Whoever goes on with the same requests comes to the same end.
         d.call(begin("c", 1, &json!({"epoch": 1, "participants": ["p"]})));
         d.call(prepare("c", 1, &json!({"epoch": 1, "payload": "eA=="})));
         d.call(commit("c", 1, &json!({})));
         d.call(ack("c", 1, "p", Outcome::Committed));
-        assert_eq!(d.read(get("c", 1)).brief(), "200 COMMITTED CLIENT preserved");
+        assert_eq!(d.call_read_only(get("c", 1)).summary(), "200 COMMITTED CLIENT preserved");
     }
 }
 

@@ -9,7 +9,7 @@ use uuid::Uuid;
 
 use crate::support::{
     Driver, abort, accept, ack, batch, begin, client, clients, commit, epoch, forget, get, id, id_text, incarnation,
-    keep_alive, open, open_with, prepare, register, reopen, resolve, text,
+    keep_alive, open, open_restored, open_with, prepare, register, resolve, text,
 };
 
 /// Client `c` with a transaction in each state: 1 committed, 2 aborted, 3 prepared with a timeout, 4 open, 5 committing,
@@ -58,14 +58,14 @@ fn until_it_is_accepted_a_restored_client_tells_what_is_decided_and_changes_noth
         (commit("c", 4, &epoch(1)), "409 STORE_RESTORED"),
         (begin("c", 9, &epoch(1)), "409 STORE_RESTORED"),
         (open("c", 2), "409 STORE_RESTORED"),
-        (reopen("c", 2), "409 STORE_RESTORED"),
+        (open_restored("c", 2), "409 STORE_RESTORED"),
         (forget("c"), "409 STORE_RESTORED"),
     ] {
-        assert_eq!(d.read(request.clone()).brief(), told, "{request:?}");
+        assert_eq!(d.call_read_only(request.clone()).summary(), told, "{request:?}");
     }
-    let told = d.read(batch("c", vec![json!({"op": "commit", "txnId": id_text(3)})], true));
-    assert_eq!(told.member("results")[0]["problem"]["code"], "STORE_RESTORED");
-    assert_eq!(d.read(clients(None, Page::default())).body["items"][0]["unaccepted"], true);
+    let told = d.call_read_only(batch("c", vec![json!({"op": "commit", "txnId": id_text(3)})], true));
+    assert_eq!(told.field("results")[0]["problem"]["code"], "STORE_RESTORED");
+    assert_eq!(d.call_read_only(clients(None, Page::default())).body["items"][0]["unaccepted"], true);
 }
 
 #[test]
@@ -76,7 +76,7 @@ fn what_is_unfinished_of_a_restored_client_waits_for_an_operator_to_accept_it() 
         Request::Stuck { filter, visible: NameSet::all(), page: Page::default() }
     };
     let told = |d: &mut Driver| {
-        let items = d.read(stuck()).body["items"].as_array().unwrap().clone();
+        let items = d.call_read_only(stuck()).body["items"].as_array().unwrap().clone();
         let first = |item: &Value| format!("{} {}", item["waitsFor"]["kind"], item["choices"][0]["choice"]);
         items.iter().map(first).collect::<Vec<_>>()
     };
@@ -95,78 +95,85 @@ fn sweeps_skip_a_restored_client_until_it_is_accepted() {
     d.call(prepare("c", 3, &json!({"epoch": 1, "preparedTimeoutMs": 500})));
     d.restore();
     let before = d.machine.records();
-    d.pass(1000 * 3_600_000);
+    d.advance_time(1000 * 3_600_000);
     for sweep in Sweep::ALL {
         d.sweep(sweep);
     }
     assert_eq!(d.machine.records(), before);
     d.call(accept("c"));
     d.call(accept("idle"));
-    d.pass(1);
-    assert_eq!(d.read(get("c", 1)).brief(), "200 ABORTED CLIENT preserved");
+    d.advance_time(1);
+    assert_eq!(d.call_read_only(get("c", 1)).summary(), "200 ABORTED CLIENT preserved");
     for sweep in Sweep::ALL {
         d.sweep(sweep);
     }
-    assert_eq!(d.read(get("c", 1)).brief(), "410 OUTCOME_EXPIRED");
-    assert_eq!(d.read(get("c", 3)).brief(), "200 PREPARED", "a prepared one is held, whatever timeout it had");
-    assert_eq!(d.read(clients(Some("idle"), Page::default())).body["items"][0]["forgotten"], true);
+    assert_eq!(d.call_read_only(get("c", 1)).summary(), "410 OUTCOME_EXPIRED");
+    assert_eq!(
+        d.call_read_only(get("c", 3)).summary(),
+        "200 PREPARED",
+        "a prepared one is held, whatever timeout it had"
+    );
+    assert_eq!(d.call_read_only(clients(Some("idle"), Page::default())).body["items"][0]["forgotten"], true);
 }
 
 #[test]
 fn an_accepted_client_goes_on_behind_everything_that_the_lost_time_may_have_given_out() {
     let mut d = restored();
     let item = d.call(accept("c"));
-    assert_eq!((item.member("epoch"), item.member("unaccepted")), (json!((1_u64 << 32) + 1), Value::Null));
-    assert_eq!(d.read(accept("c")).status, 200, "again, without a change");
-    let late = d.read(commit("c", 3, &epoch(1)));
-    assert_eq!(late.brief(), "409 FENCED: PREPARED");
-    assert_eq!(late.member("owner"), "restore");
-    assert_eq!(d.read(open("c", 1)).brief(), "409 FENCED", "who held it when the backup was made");
+    assert_eq!((item.field("epoch"), item.field("unaccepted")), (json!((1_u64 << 32) + 1), Value::Null));
+    assert_eq!(d.call_read_only(accept("c")).status, 200, "again, without a change");
+    let late = d.call_read_only(commit("c", 3, &epoch(1)));
+    assert_eq!(late.summary(), "409 FENCED: PREPARED");
+    assert_eq!(late.field("owner"), "restore");
+    assert_eq!(d.call_read_only(open("c", 1)).summary(), "409 FENCED", "who held it when the backup was made");
 
-    let told = d.call(reopen("c", 2));
-    assert_eq!(told.member("epoch"), (1_u64 << 32) + 2);
-    assert_eq!(told.member("acceptedFrom"), json!(["00000000-0000-0000-0000-000000000001.1"]));
-    assert_eq!(told.member("newestTxnId"), id_text(5), "what the backup knew, so that a sink is seen to be further");
+    let told = d.call(open_restored("c", 2));
+    assert_eq!(told.field("epoch"), (1_u64 << 32) + 2);
+    assert_eq!(told.field("acceptedFrom"), json!(["00000000-0000-0000-0000-000000000001.1"]));
+    assert_eq!(told.field("newestTxnId"), id_text(5), "what the backup knew, so that a sink is seen to be further");
     assert_eq!(told.ids("unfinished"), [3, 5]);
-    assert_eq!(d.read(begin("c", 4, &epoch((1 << 32) + 2))).brief(), "410 TXN_ID_TOO_OLD");
-    assert_eq!(d.call(commit("c", 3, &json!({}))).brief(), "200 COMMITTED CLIENT preserved");
+    assert_eq!(d.call_read_only(begin("c", 4, &epoch((1 << 32) + 2))).summary(), "410 TXN_ID_TOO_OLD");
+    assert_eq!(d.call(commit("c", 3, &json!({}))).summary(), "200 COMMITTED CLIENT preserved");
     d.restart();
-    assert_eq!(d.read(reopen("c", 2)).member("acceptedFrom"), json!(["00000000-0000-0000-0000-000000000001.1"]));
+    assert_eq!(
+        d.call_read_only(open_restored("c", 2)).field("acceptedFrom"),
+        json!(["00000000-0000-0000-0000-000000000001.1"])
+    );
 }
 
 #[test]
 fn ids_up_to_seven_days_ahead_of_the_restore_are_no_longer_known_rather_than_new() {
     let mut d = Driver::opened();
-    d.pass(1_700_000_000_000);
+    d.advance_time(1_700_000_000_000);
     d.restore();
     d.call(accept("c"));
-    let told = d.call(reopen("c", 2));
-    assert_eq!(told.member("evictedThrough"), "018bf3f1-ec00-7fff-bfff-ffffffffffff");
-    assert_eq!(told.member("newestTxnId"), Value::Null);
+    let told = d.call(open_restored("c", 2));
+    assert_eq!(told.field("evictedThrough"), "018bf3f1-ec00-7fff-bfff-ffffffffffff");
+    assert_eq!(told.field("newestTxnId"), Value::Null);
 }
 
 #[test]
 fn a_client_that_the_backup_does_not_know_is_not_taken_for_a_new_one_by_who_knows_the_lost_store() {
     let mut d = restored();
-    assert_eq!(d.read(reopen("later", 1)).brief(), "409 STORE_RESTORED");
-    assert_eq!(d.read(open_with("later", 1, false)).brief(), "404 CLIENT_NOT_FOUND");
+    assert_eq!(d.call_read_only(open_restored("later", 1)).summary(), "409 STORE_RESTORED");
+    assert_eq!(d.call_read_only(open_with("later", 1, false)).summary(), "404 CLIENT_NOT_FOUND");
     // Somebody who knows no store may begin, behind all that was lost.
     let told = d.call(open("new", 1));
-    assert_eq!((told.member("epoch"), told.member("acceptedFrom")), (json!((1_u64 << 32) + 1), json!([])));
-    assert!(told.member("evictedThrough").is_string());
-    assert_eq!(d.read(reopen("new", 2)).brief(), "409 STORE_RESTORED");
+    assert_eq!((told.field("epoch"), told.field("acceptedFrom")), (json!((1_u64 << 32) + 1), json!([])));
+    assert!(told.field("evictedThrough").is_string());
+    assert_eq!(d.call_read_only(open_restored("new", 2)).summary(), "409 STORE_RESTORED");
     assert_eq!(d.call(accept("later")).status, 200);
-    let told = d.call(reopen("later", 1));
-    assert_eq!((told.member("epoch"), told.member("lastCommitted")), (json!((1_u64 << 32) + 1), Value::Null));
-    assert_eq!(told.member("acceptedFrom"), json!(["00000000-0000-0000-0000-000000000001.1"]));
+    let told = d.call(open_restored("later", 1));
+    assert_eq!((told.field("epoch"), told.field("lastCommitted")), (json!((1_u64 << 32) + 1), Value::Null));
+    assert_eq!(told.field("acceptedFrom"), json!(["00000000-0000-0000-0000-000000000001.1"]));
 }
 
 #[test]
 fn a_store_that_was_never_restored_has_nothing_to_accept() {
     let mut d = Driver::opened();
-    assert_eq!(d.read(accept("c")).status, 200);
-    assert_eq!(d.read(accept("nobody")).brief(), "404 CLIENT_NOT_FOUND");
-    assert_eq!(d.read(reopen("c", 2)).brief(), "409 STORE_RESTORED");
+    assert_eq!(d.call_read_only(accept("c")).status, 200);
+    assert_eq!(d.call_read_only(accept("nobody")).summary(), "404 CLIENT_NOT_FOUND");
+    assert_eq!(d.call_read_only(open_restored("c", 2)).summary(), "409 STORE_RESTORED");
 }
 
 #[test]
@@ -174,12 +181,12 @@ fn a_restore_of_a_restored_store_asks_again_and_knows_both_before() {
     let mut d = restored();
     d.call(accept("c"));
     d.restore();
-    assert_eq!(d.read(open("c", 2)).brief(), "409 STORE_RESTORED");
+    assert_eq!(d.call_read_only(open("c", 2)).summary(), "409 STORE_RESTORED");
     d.call(accept("c"));
-    let told = d.call(reopen("c", 2));
-    assert_eq!(told.member("epoch"), (2_u64 << 32) + 2);
+    let told = d.call(open_restored("c", 2));
+    assert_eq!(told.field("epoch"), (2_u64 << 32) + 2);
     let second = format!("00000000-0000-0000-0000-000000000002.{}", (1_u64 << 32) + 2);
-    assert_eq!(told.member("acceptedFrom"), json!(["00000000-0000-0000-0000-000000000001.1", second]));
+    assert_eq!(told.field("acceptedFrom"), json!(["00000000-0000-0000-0000-000000000001.1", second]));
 }
 
 #[test]

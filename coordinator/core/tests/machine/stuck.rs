@@ -8,8 +8,8 @@ use ratified_protocol::{
 use serde_json::{Value, json};
 
 use crate::support::{
-    Driver, Told, abort, ack, begin, commit, decisions, epoch, keep_alive, open, page, prepare, reinstate, resolve,
-    retire,
+    Driver, WireResponse, abort, ack, begin, commit, decisions, epoch, keep_alive, open, page, prepare, reinstate,
+    resolve, retire,
 };
 
 fn stuck(older_than_ms: u64, prefix: &str, page: Page) -> Request {
@@ -31,12 +31,12 @@ fn shown(patterns: &[&str], mut request: Request) -> Request {
     request
 }
 
-fn items(told: &Told) -> Vec<Value> {
+fn items(told: &WireResponse) -> Vec<Value> {
     told.body["items"].as_array().unwrap().clone()
 }
 
 /// `client number sinceMs waitsFor`
-fn short(told: &Told) -> Vec<String> {
+fn short(told: &WireResponse) -> Vec<String> {
     let line = |item: &Value| {
         let text = |value: &Value| value.as_str().unwrap().to_owned();
         let (txn, kind) = (&item["txn"], text(&item["waitsFor"]["kind"]));
@@ -57,14 +57,14 @@ fn unfinished() -> Driver {
     d.call(open("b", 1));
     d.call(begin("b", 2, &epoch(1)));
     d.call(begin("b", 3, &json!({"epoch": 1, "participants": ["p", "q", "r"]})));
-    d.pass(300);
+    d.advance_time(300);
     d.call(prepare("b", 2, &json!({"epoch": 1, "checkpointId": 42, "payload": "AAAA"})));
-    d.pass(100);
+    d.advance_time(100);
     d.call(commit("b", 3, &epoch(1)));
     d.call(ack("b", 3, "q", Committed));
-    d.pass(100);
+    d.advance_time(100);
     d.call(begin("a", 1, &epoch(1)));
-    d.pass(500);
+    d.advance_time(500);
     d
 }
 
@@ -72,24 +72,24 @@ fn unfinished() -> Driver {
 fn the_longest_in_their_state_come_first() {
     let mut d = unfinished();
     let all = ["b 2 700 JOB_COMMIT", "b 3 600 ACKS", "a 1 500 JOB"];
-    assert_eq!(short(&d.read(stuck(0, "", Page::default()))), all);
-    assert_eq!(short(&d.read(stuck(600, "", Page::default()))), all[..2]);
-    assert_eq!(short(&d.read(stuck(601, "", Page::default()))), all[..1]);
-    assert_eq!(short(&d.read(stuck(0, "a", Page::default()))), all[2..]);
+    assert_eq!(short(&d.call_read_only(stuck(0, "", Page::default()))), all);
+    assert_eq!(short(&d.call_read_only(stuck(600, "", Page::default()))), all[..2]);
+    assert_eq!(short(&d.call_read_only(stuck(601, "", Page::default()))), all[..1]);
+    assert_eq!(short(&d.call_read_only(stuck(0, "a", Page::default()))), all[2..]);
     let mut token = None;
     for (at, one) in all.iter().enumerate() {
-        let told = d.read(stuck(0, "", page(1, token.as_deref())));
+        let told = d.call_read_only(stuck(0, "", page(1, token.as_deref())));
         assert_eq!(short(&told), [*one]);
-        token = told.member("nextPageToken").as_str().map(str::to_owned);
+        token = told.field("nextPageToken").as_str().map(str::to_owned);
         assert_eq!(token.is_some(), at < 2);
     }
-    assert_eq!(d.read(stuck(0, "", page(1, Some("x")))).brief(), "400 INVALID_ARGUMENT");
+    assert_eq!(d.call_read_only(stuck(0, "", page(1, Some("x")))).summary(), "400 INVALID_ARGUMENT");
 }
 
 #[test]
 fn one_item_says_who_since_when_waiting_for_what_and_what_each_choice_does() {
     let mut d = unfinished();
-    let all = items(&d.read(stuck(0, "", Page::default())));
+    let all = items(&d.call_read_only(stuck(0, "", Page::default())));
     let prepared = &all[0];
     assert_eq!(
         (&prepared["owner"], &prepared["openedBy"], &prepared["clientSeenMs"]),
@@ -116,37 +116,37 @@ fn one_item_says_who_since_when_waiting_for_what_and_what_each_choice_does() {
 #[test]
 fn a_client_is_seen_by_its_own_calls_and_forgotten_as_seen_by_a_restart() {
     let mut d = unfinished();
-    let seen = |d: &mut Driver| items(&d.read(stuck(0, "a", Page::default())))[0]["clientSeenMs"].clone();
+    let seen = |d: &mut Driver| items(&d.call_read_only(stuck(0, "a", Page::default())))[0]["clientSeenMs"].clone();
     assert_eq!(seen(&mut d), 500);
-    d.read(keep_alive("a", 1, &epoch(1)));
+    d.call_read_only(keep_alive("a", 1, &epoch(1)));
     assert_eq!(seen(&mut d), 0);
-    d.pass(5);
-    d.read(keep_alive("a", 1, &epoch(9)));
+    d.advance_time(5);
+    d.call_read_only(keep_alive("a", 1, &epoch(9)));
     assert_eq!(seen(&mut d), 5, "a stranger's call");
     d.restart();
     assert_eq!(seen(&mut d), Value::Null);
-    assert_eq!(items(&d.read(stuck(0, "a", Page::default())))[0]["openedBy"], "10.0.0.7");
+    assert_eq!(items(&d.call_read_only(stuck(0, "a", Page::default())))[0]["openedBy"], "10.0.0.7");
 }
 
 #[test]
 fn what_is_over_by_itself_is_not_stuck() {
     let mut d = Driver::opened();
     d.call(begin("c", 1, &json!({"epoch": 1, "timeoutMs": 100})));
-    d.pass(100);
+    d.advance_time(100);
     assert_eq!(short(&d.call(stuck(0, "", Page::default()))), [""; 0]);
 }
 
 #[test]
 fn participants_are_listed_with_what_waits_for_them() {
     let mut d = unfinished();
-    d.read(decisions("r", None));
-    d.read(decisions("idle", None));
+    d.call_read_only(decisions("r", None));
+    d.call_read_only(decisions("idle", None));
     d.call(retire("gone"));
     d.call(retire("back"));
     d.call(reinstate("back"));
-    d.pass(50);
-    let told = d.read(participants("", Page::default()));
-    assert_eq!(told.each("items", "name"), ["back", "gone", "idle", "p", "q", "r"]);
+    d.advance_time(50);
+    let told = d.call_read_only(participants("", Page::default()));
+    assert_eq!(told.field_of_each("items", "name"), ["back", "gone", "idle", "p", "q", "r"]);
     let all = items(&told);
     assert_eq!(
         all[5],
@@ -160,28 +160,28 @@ fn participants_are_listed_with_what_waits_for_them() {
         (&all[1]["retired"], &all[1]["reason"], &all[1]["lastPollMs"]),
         (&json!(true), &json!("gone"), &json!(null))
     );
-    let first = d.read(participants("", page(4, None)));
-    assert_eq!(first.member("nextPageToken"), "p");
-    assert_eq!(d.read(participants("", page(4, Some("p")))).each("items", "name"), ["q", "r"]);
-    assert_eq!(d.read(participants("g", Page::default())).each("items", "name"), ["gone"]);
+    let first = d.call_read_only(participants("", page(4, None)));
+    assert_eq!(first.field("nextPageToken"), "p");
+    assert_eq!(d.call_read_only(participants("", page(4, Some("p")))).field_of_each("items", "name"), ["q", "r"]);
+    assert_eq!(d.call_read_only(participants("g", Page::default())).field_of_each("items", "name"), ["gone"]);
 }
 
 #[test]
 fn lists_are_cut_to_what_their_caller_may_see_and_say_so() {
     let mut d = unfinished();
-    let told = d.read(shown(&["a", "c.*"], stuck(0, "", Page::default())));
-    assert_eq!((short(&told), told.member("visible")), (vec!["a 1 500 JOB".to_owned()], json!(["a", "c.*"])));
-    let told = d.read(shown(&["a"], stuck(0, "b", Page::default())));
-    assert_eq!((short(&told), told.member("visible")), (vec![], json!(["a"])));
-    assert_eq!(d.read(shown(&["b.*", "*"], stuck(0, "b", Page::default()))).member("visible"), Value::Null);
+    let told = d.call_read_only(shown(&["a", "c.*"], stuck(0, "", Page::default())));
+    assert_eq!((short(&told), told.field("visible")), (vec!["a 1 500 JOB".to_owned()], json!(["a", "c.*"])));
+    let told = d.call_read_only(shown(&["a"], stuck(0, "b", Page::default())));
+    assert_eq!((short(&told), told.field("visible")), (vec![], json!(["a"])));
+    assert_eq!(d.call_read_only(shown(&["b.*", "*"], stuck(0, "b", Page::default()))).field("visible"), Value::Null);
 
     let mut seen = Vec::new();
     let mut token = None;
     loop {
-        let told = d.read(shown(&["p", "r", "z"], participants("", page(1, token.as_deref()))));
-        assert_eq!(told.member("visible"), json!(["p", "r", "z"]));
-        seen.extend(told.each("items", "name"));
-        token = told.member("nextPageToken").as_str().map(str::to_owned);
+        let told = d.call_read_only(shown(&["p", "r", "z"], participants("", page(1, token.as_deref()))));
+        assert_eq!(told.field("visible"), json!(["p", "r", "z"]));
+        seen.extend(told.field_of_each("items", "name"));
+        token = told.field("nextPageToken").as_str().map(str::to_owned);
         if token.is_none() {
             break;
         }
@@ -197,17 +197,17 @@ fn no_token_names_what_is_hidden_however_much_lies_between() {
         d.call(open(name, 1));
         d.call(begin(name, 1, &epoch(1)));
     }
-    d.pass(1);
+    d.advance_time(1);
     d.call(open("b.3", 1));
     d.call(begin("b.3", 1, &epoch(1)));
-    d.pass(1);
+    d.advance_time(1);
     d.call(begin("a.1", 2, &epoch(1)));
     let (mut seen, mut token) = (Vec::new(), None);
     loop {
-        let told = d.read(shown(&["a.*", "c.*"], stuck(0, "", page(1, token.as_deref()))));
+        let told = d.call_read_only(shown(&["a.*", "c.*"], stuck(0, "", page(1, token.as_deref()))));
         assert!(!told.body.to_string().contains("b."), "{}", told.body);
         seen.extend(short(&told));
-        token = told.member("nextPageToken").as_str().map(str::to_owned);
+        token = told.field("nextPageToken").as_str().map(str::to_owned);
         if token.is_none() {
             break;
         }
@@ -215,7 +215,7 @@ fn no_token_names_what_is_hidden_however_much_lies_between() {
     assert_eq!(seen, ["a.1 1 2 JOB", "c.1 1 2 JOB", "a.1 2 0 JOB"]);
     // Where a page ended at its bound among hidden ones, it goes on with the next name that may be shown.
     for (token, next) in [("0,c.", "c.1 1 2 JOB"), ("1,0", "a.1 2 0 JOB")] {
-        assert_eq!(short(&d.read(shown(&["a.*", "c.*"], stuck(0, "", page(1, Some(token)))))), [next]);
+        assert_eq!(short(&d.call_read_only(shown(&["a.*", "c.*"], stuck(0, "", page(1, Some(token)))))), [next]);
     }
 }
 
@@ -224,10 +224,10 @@ fn of_the_last_polls_ten_thousand_are_remembered() {
     let mut d = Driver::opened();
     for n in 0..10_001 {
         d.submit(decisions(&format!("p{n:05}"), None));
-        d.pass(1);
+        d.advance_time(1);
     }
-    let told = d.read(participants("p0000", page(1, None)));
-    assert_eq!(told.each("items", "name"), ["p00001"]);
+    let told = d.call_read_only(participants("p0000", page(1, None)));
+    assert_eq!(told.field_of_each("items", "name"), ["p00001"]);
 }
 
 #[test]
@@ -240,9 +240,9 @@ fn an_aborted_or_resolved_transaction_stays_stuck_until_it_is_acknowledged() {
         let mut d = Driver::opened();
         d.call(begin("c", 1, &json!({"epoch": 1, "participants": ["p"]})));
         d.call(prepare("c", 1, &epoch(1)));
-        d.pass(90_000);
+        d.advance_time(90_000);
         d.call(decision);
-        let listed = |d: &mut Driver| short(&d.read(stuck(60_000, "", Page::default())));
+        let listed = |d: &mut Driver| short(&d.call_read_only(stuck(60_000, "", Page::default())));
         assert_eq!(listed(&mut d), ["c 1 90000 ACKS"]);
         d.restart();
         assert_eq!(listed(&mut d), ["c 1 90000 ACKS"]);

@@ -5,7 +5,8 @@ use ratified_protocol::Outcome::Aborted;
 use serde_json::{Value, json};
 
 use crate::support::{
-    Driver, abort, ack, batch, begin, clients, commit, epoch, get, id_text, keep_alive, open, page, prepare, preserver,
+    Driver, abort, ack, batch, begin, clients, commit, epoch, get, id_text, keep_alive, list_outcomes, open, page,
+    prepare,
 };
 
 const TIMEOUT_MS: u64 = 1000;
@@ -36,8 +37,8 @@ fn a_commit_before_the_deadline_wins_and_at_or_after_it_loses_to_the_timeout() {
             }
             d.seal();
             d.sync();
-            assert_eq!(d.answer(ticket).unwrap().brief(), to_commit, "at {arrival_ms}");
-            assert_eq!(d.read(get("c", 1)).brief(), then_to_get, "at {arrival_ms}");
+            assert_eq!(d.take_response(ticket).unwrap().summary(), to_commit, "at {arrival_ms}");
+            assert_eq!(d.call_read_only(get("c", 1)).summary(), then_to_get, "at {arrival_ms}");
         }
     }
 }
@@ -57,10 +58,10 @@ fn every_call_that_meets_a_passed_deadline_writes_the_abort_first() {
         let mut d = begun_at_0();
         d.now_ms = TIMEOUT_MS;
         let ticket = d.submit(call("c", 1, &epoch(1)));
-        assert_eq!(d.answer(ticket), None, "it waits for the sync of the abort");
+        assert_eq!(d.take_response(ticket), None, "it waits for the sync of the abort");
         d.seal();
         d.sync();
-        assert_eq!(d.answer(ticket).unwrap().brief(), expected);
+        assert_eq!(d.take_response(ticket).unwrap().summary(), expected);
     }
 }
 
@@ -71,7 +72,7 @@ fn a_request_is_judged_at_its_arrival_not_at_its_place_in_the_queue() {
     d.now_ms = 1500;
     d.call(keep_alive("c", 2, &epoch(1)));
     d.now_ms = 999;
-    assert_eq!(d.call(commit("c", 1, &epoch(1))).brief(), "200 COMMITTED CLIENT preserved");
+    assert_eq!(d.call(commit("c", 1, &epoch(1))).summary(), "200 COMMITTED CLIENT preserved");
     assert_eq!(d.machine.uptime(), Uptime::from_millis(1500), "the clock of the store never goes back");
 }
 
@@ -83,7 +84,7 @@ fn the_sweep_aborts_at_the_deadline_and_never_before() {
     assert_eq!(d.step(Input::Sweep(Sweep::Timeouts)), []);
     d.now_ms = TIMEOUT_MS;
     d.sweep(Sweep::Timeouts);
-    assert_eq!(d.read(get("c", 1)).brief(), "200 ABORTED TIMEOUT preserved");
+    assert_eq!(d.call_read_only(get("c", 1)).summary(), "200 ABORTED TIMEOUT preserved");
     assert_eq!(d.machine.next_deadline(), None);
     assert_eq!(d.step(Input::Sweep(Sweep::Timeouts)), [], "two at once are one");
 }
@@ -92,15 +93,19 @@ fn the_sweep_aborts_at_the_deadline_and_never_before() {
 fn a_timed_out_transaction_with_participants_is_aborting_until_they_acknowledge() {
     let mut d = Driver::opened();
     d.call(begin("c", 1, &json!({"epoch": 1, "timeoutMs": 10, "participants": ["p"]})));
-    d.pass(10);
+    d.advance_time(10);
     d.sweep(Sweep::Timeouts);
-    assert_eq!(d.read(get("c", 1)).brief(), "200 ABORTING TIMEOUT");
-    d.pass(1_000_000_000);
+    assert_eq!(d.call_read_only(get("c", 1)).summary(), "200 ABORTING TIMEOUT");
+    d.advance_time(1_000_000_000);
     for sweep in Sweep::ALL {
         d.sweep(sweep);
     }
-    assert_eq!(d.read(get("c", 1)).brief(), "200 ABORTING TIMEOUT", "no sweep touches a header with a missing ack");
-    assert_eq!(d.call(ack("c", 1, "p", Aborted)).brief(), "200 ABORTED TIMEOUT preserved");
+    assert_eq!(
+        d.call_read_only(get("c", 1)).summary(),
+        "200 ABORTING TIMEOUT",
+        "no sweep touches a header with a missing ack"
+    );
+    assert_eq!(d.call(ack("c", 1, "p", Aborted)).summary(), "200 ABORTED TIMEOUT preserved");
 }
 
 #[test]
@@ -109,27 +114,27 @@ fn no_sweep_ever_touches_a_prepared_transaction() {
     d.call(begin("c", 1, &json!({"epoch": 1, "timeoutMs": 10})));
     d.call(prepare("c", 1, &epoch(1)));
     assert_eq!(d.machine.next_deadline(), None);
-    d.pass(u64::from(u32::MAX) * 1000);
+    d.advance_time(u64::from(u32::MAX) * 1000);
     for sweep in Sweep::ALL {
         assert_eq!(d.step(Input::Sweep(sweep)), []);
     }
     d.restart();
-    d.pass(u64::from(u32::MAX) * 1000);
+    d.advance_time(u64::from(u32::MAX) * 1000);
     d.sweep(Sweep::Timeouts);
-    assert_eq!(d.call(commit("c", 1, &json!({}))).brief(), "200 COMMITTED CLIENT preserved");
+    assert_eq!(d.call(commit("c", 1, &json!({}))).summary(), "200 COMMITTED CLIENT preserved");
 }
 
 #[test]
 fn a_prepared_timeout_runs_from_prepare_and_aborts_at_its_end() {
     let mut d = begun_at_0();
-    d.pass(400);
+    d.advance_time(400);
     d.call(prepare("c", 1, &json!({"epoch": 1, "preparedTimeoutMs": 5000})));
     d.now_ms = 5399;
     d.sweep(Sweep::Timeouts);
-    assert_eq!(d.read(get("c", 1)).brief(), "200 PREPARED");
+    assert_eq!(d.call_read_only(get("c", 1)).summary(), "200 PREPARED");
     d.now_ms = 5400;
     d.sweep(Sweep::Timeouts);
-    assert_eq!(d.read(get("c", 1)).brief(), "200 ABORTED PREPARED_TIMEOUT preserved");
+    assert_eq!(d.call_read_only(get("c", 1)).summary(), "200 ABORTED PREPARED_TIMEOUT preserved");
 }
 
 #[test]
@@ -146,21 +151,21 @@ fn sweeps_are_paged_and_ask_to_be_run_again() {
         (1..=300).map(item).collect()
     };
     d.call(batch("c", ops("begin", true), true));
-    d.pass(300);
+    d.advance_time(300);
     let effects = d.step(Input::Sweep(Sweep::Timeouts));
     assert_eq!(effects.last(), Some(&Effect::SweepAgain(Sweep::Timeouts)));
     let ended = effects.iter().filter(|e| matches!(e, Effect::Transition(t) if t.to.is_terminal())).count();
     assert_eq!(ended, 256, "oldest deadline first, one page");
     assert_eq!(d.machine.next_deadline(), Some(Uptime::from_millis(257)));
     assert_eq!(d.sweep(Sweep::Timeouts), 1);
-    assert_eq!(d.read(preserver("c")).ids("outcomes").len(), 300);
+    assert_eq!(d.call_read_only(list_outcomes("c")).ids("outcomes").len(), 300);
 
-    d.pass(Limits::default().gc_retention_ms);
+    d.advance_time(Limits::default().gc_retention_ms);
     assert_eq!(d.sweep(Sweep::Gc), 1, "236 of 300 are surplus");
-    assert_eq!(d.read(preserver("c")).ids("outcomes"), (237..=300).rev().collect::<Vec<_>>());
-    d.pass(Limits::default().persist_time_ms);
+    assert_eq!(d.call_read_only(list_outcomes("c")).ids("outcomes"), (237..=300).rev().collect::<Vec<_>>());
+    d.advance_time(Limits::default().persist_time_ms);
     assert_eq!(d.sweep(Sweep::Expiry), 1);
-    assert_eq!(d.read(preserver("c")).member("outcomes"), json!([]));
+    assert_eq!(d.call_read_only(list_outcomes("c")).field("outcomes"), json!([]));
 }
 
 #[test]
@@ -168,7 +173,7 @@ fn expired_outcomes_beyond_a_page_follow_in_the_next_step() {
     let mut d = Driver::opened();
     let op = |op: &str, n: u64| json!({"op": op, "txnId": id_text(n), "epoch": 1});
     d.call(batch("c", (1..=257).flat_map(|n| [op("begin", n), op("abort", n)]).collect(), true));
-    d.pass(Limits::default().persist_time_ms);
+    d.advance_time(Limits::default().persist_time_ms);
     assert_eq!(d.sweep(Sweep::Expiry), 2);
     assert_eq!(d.machine.stats().expired, 257);
 }
@@ -198,7 +203,7 @@ fn with_client_retention() -> Driver {
 }
 
 fn is_tombstone(d: &mut Driver) -> bool {
-    d.read(clients(Some("c"), page(1, None))).body["items"][0]["forgotten"] == Value::Bool(true)
+    d.call_read_only(clients(Some("c"), page(1, None))).body["items"][0]["forgotten"] == Value::Bool(true)
 }
 
 #[test]
@@ -210,8 +215,8 @@ fn an_idle_client_shrinks_to_a_tombstone_after_its_retention() {
     d.now_ms = RETENTION_MS;
     d.sweep(Sweep::IdleClients);
     assert!(is_tombstone(&mut d));
-    assert_eq!(d.read(begin("c", 1, &epoch(1))).brief(), "404 CLIENT_NOT_FOUND");
-    assert_eq!(d.call(open("c", 2)).member("epoch"), 2, "its epoch goes on");
+    assert_eq!(d.call_read_only(begin("c", 1, &epoch(1))).summary(), "404 CLIENT_NOT_FOUND");
+    assert_eq!(d.call(open("c", 2)).field("epoch"), 2, "its epoch goes on");
 }
 
 #[test]
@@ -232,7 +237,7 @@ fn a_client_with_anything_left_is_not_idle() {
     d.now_ms = 61_000;
     d.sweep(Sweep::IdleClients);
     assert!(is_tombstone(&mut d));
-    assert_eq!(d.read(get("c", 1)).brief(), "410 OUTCOME_EXPIRED");
+    assert_eq!(d.call_read_only(get("c", 1)).summary(), "410 OUTCOME_EXPIRED");
 }
 
 #[test]
@@ -240,12 +245,12 @@ fn a_last_commit_keeps_its_client_for_ever() {
     let mut d = with_client_retention();
     d.call(begin("c", 1, &epoch(1)));
     d.call(commit("c", 1, &epoch(1)));
-    d.pass(1_000_000);
+    d.advance_time(1_000_000);
     d.sweep(Sweep::Expiry);
-    d.pass(1_000_000);
+    d.advance_time(1_000_000);
     d.sweep(Sweep::IdleClients);
     assert!(!is_tombstone(&mut d));
-    assert_eq!(d.read(commit("c", 1, &json!({}))).brief(), "200 COMMITTED CLIENT replayed");
+    assert_eq!(d.call_read_only(commit("c", 1, &json!({}))).summary(), "200 COMMITTED CLIENT replayed");
 }
 
 #[test]
@@ -260,7 +265,7 @@ fn idle_clients_are_found_again_after_a_restart() {
 #[test]
 fn by_default_clients_are_kept_for_ever() {
     let mut d = Driver::opened();
-    d.pass(u64::MAX / 2);
+    d.advance_time(u64::MAX / 2);
     d.sweep(Sweep::IdleClients);
     assert!(!is_tombstone(&mut d));
 }

@@ -12,39 +12,39 @@ mod timeout_and_fencing;
 use ratified_protocol::{ClientName, TxnId};
 
 pub(crate) use self::{
-    listing::{MAX_VISITS, bad_token, page_of, page_size, place, shown},
+    listing::{MAX_SCANNED, invalid_page_token, list_page, page_size, start_bound, visible_names},
     payload_budget::PayloadBudget,
-    response::{Listed, Refusal, Told, TxnResult},
+    response::{ListResult, Rejection, TxnResponse, TxnResult},
 };
 use crate::{
-    state::{Book, Client, News, Transaction},
+    state::{Client, State, StateEvent, Transaction},
     types::{AuditRecord, Checked, Effect, Now, Ownership, OwnershipEvent, Stats, Sweep, Ticket, Uptime},
-    waiting::{Paged, Pages, WaitFor, Waiting},
+    waiting::{PagedQueue, PagedRequest, ParkedRequests, WaitFor},
 };
 
 /// A step on its way.
 pub(crate) struct Step<'a> {
-    book: &'a mut Book,
-    waiting: &'a mut Waiting,
-    pages: &'a mut Pages,
+    state: &'a mut State,
+    parked: &'a mut ParkedRequests,
+    paged: &'a mut PagedQueue,
     now: Now,
-    out: &'a mut Vec<Effect>,
+    effects: &'a mut Vec<Effect>,
 }
 
 impl<'a> Step<'a> {
     pub(crate) const fn new(
-        book: &'a mut Book,
-        waiting: &'a mut Waiting,
-        pages: &'a mut Pages,
+        book: &'a mut State,
+        waiting: &'a mut ParkedRequests,
+        pages: &'a mut PagedQueue,
         now: Now,
         out: &'a mut Vec<Effect>,
     ) -> Self {
-        Self { book, waiting, pages, now, out }
+        Self { state: book, parked: waiting, paged: pages, now, effects: out }
     }
 
     /// What is known.
-    pub(crate) const fn book(&self) -> &Book {
-        self.book
+    pub(crate) const fn state(&self) -> &State {
+        self.state
     }
 
     /// When this step is judged.
@@ -53,69 +53,69 @@ impl<'a> Step<'a> {
     }
 
     pub(crate) fn client(&self, name: &ClientName) -> Option<&Client> {
-        self.book.client(name)
+        self.state.client(name)
     }
 
-    pub(crate) fn txn(&self, name: &ClientName, id: TxnId) -> Option<&Transaction> {
-        self.book.txn(name, id)
+    pub(crate) fn unfinished_txn(&self, name: &ClientName, id: TxnId) -> Option<&Transaction> {
+        self.state.unfinished_txn(name, id)
     }
 
-    /// See [`Book::turn_to`].
-    pub(crate) fn turn_to(&mut self, name: &ClientName) -> ClientName {
-        self.book.turn_to(name)
+    /// See [`State::cache_client`].
+    pub(crate) fn cache_client(&mut self, name: &ClientName) -> ClientName {
+        self.state.cache_client(name)
     }
 
     /// The door: changes the book, and tells what came of it.
-    pub(crate) fn enter<R>(&mut self, change: impl FnOnce(&mut Book) -> R) -> R {
-        let result = change(self.book);
-        self.tell_news();
+    pub(crate) fn update<R>(&mut self, change: impl FnOnce(&mut State) -> R) -> R {
+        let result = change(self.state);
+        self.dispatch_events();
         result
     }
 
     /// Counts what is asked and answered.
-    pub(crate) const fn stats(&mut self) -> &mut Stats {
-        self.book.stats_mut()
+    pub(crate) const fn stats_mut(&mut self) -> &mut Stats {
+        self.state.stats_mut()
     }
 
     /// Logs what has moved, and answers who waits for it.
-    pub(crate) fn tell_news(&mut self) {
-        while let Some(news) = self.book.next_news() {
+    pub(crate) fn dispatch_events(&mut self) {
+        while let Some(news) = self.state.pop_event() {
             let told = match news {
-                News::Moved(transition) => {
-                    self.out.push(Effect::Transition(transition));
+                StateEvent::Transition(transition) => {
+                    self.effects.push(Effect::Transition(transition));
                     continue;
                 }
-                News::Ended(client, id) => self.waiting.take_for_txn(&client, id),
-                News::Awaits(participant) => self.waiting.take_for_participant(&participant),
-                News::Asks(group) => self.waiting.take_for_group(&group),
+                StateEvent::Finished(client, id) => self.parked.take_for_txn(&client, id),
+                StateEvent::DecisionPending(participant) => self.parked.take_for_participant(&participant),
+                StateEvent::CheckDueEarlier(group) => self.parked.take_for_group(&group),
             };
             for (ticket, what) in told {
-                self.answer_parked(ticket, &what);
+                self.wake_parked(ticket, &what);
             }
         }
     }
 
     /// One line in the log about an operator's act.
-    pub(crate) fn tell_act(&mut self, number: u64, act: AuditRecord) {
-        self.out.push(Effect::Audit(number, Box::new(act)));
+    pub(crate) fn log_operator_action(&mut self, number: u64, act: AuditRecord) {
+        self.effects.push(Effect::Audit(number, Box::new(act)));
     }
 
     /// One line in the log about the answer to a check.
-    pub(crate) fn tell_check(&mut self, checked: Checked) {
-        self.out.push(Effect::Checked(Box::new(checked)));
+    pub(crate) fn log_check(&mut self, checked: Checked) {
+        self.effects.push(Effect::Checked(Box::new(checked)));
     }
 
     /// A sweep has stopped at its bound.
     pub(crate) fn sweep_again(&mut self, sweep: Sweep) {
         let again = Effect::SweepAgain(sweep);
-        if self.out.last() != Some(&again) {
-            self.out.push(again);
+        if self.effects.last() != Some(&again) {
+            self.effects.push(again);
         }
     }
 
     /// Whether one more request may be parked; beyond the bound the current state is answered at once.
-    pub(crate) fn may_park(&self) -> bool {
-        self.waiting.len() + self.pages.attended() < self.book.limits().max_waiting
+    pub(crate) fn can_park(&self) -> bool {
+        self.parked.len() + self.paged.waiting_count() < self.state.limits().max_waiting
     }
 
     pub(crate) fn park(&mut self, ticket: Ticket, wait_ms: u64, what: WaitFor) {
@@ -123,35 +123,35 @@ impl<'a> Step<'a> {
     }
 
     pub(crate) fn park_until(&mut self, ticket: Ticket, until: Uptime, what: WaitFor) {
-        self.waiting.park(ticket, until, what);
+        self.parked.park(ticket, until, what);
     }
 
     /// A request that has waited long enough by now.
-    pub(crate) fn take_parked(&mut self, now: Uptime) -> Option<(Ticket, WaitFor)> {
-        self.waiting.take_due(now)
+    pub(crate) fn take_expired_parked(&mut self, now: Uptime) -> Option<(Ticket, WaitFor)> {
+        self.parked.take_expired(now)
     }
 
     /// A call is not done: it will have its turn again.
-    pub(crate) fn push_page(&mut self, rest: Paged) {
-        self.pages.push(rest);
-        self.call_pages();
+    pub(crate) fn push_paged(&mut self, rest: PagedRequest) {
+        self.paged.push(rest);
+        self.schedule_paged();
     }
 
     /// The call whose turn it is.
-    pub(crate) fn pop_page(&mut self) -> Option<Paged> {
-        self.pages.pop()
+    pub(crate) fn pop_paged(&mut self) -> Option<PagedRequest> {
+        self.paged.pop()
     }
 
     /// Has calls that are not done go on in a later step.
-    pub(crate) fn call_pages(&mut self) {
-        if !self.pages.is_empty() {
+    pub(crate) fn schedule_paged(&mut self) {
+        if !self.paged.is_empty() {
             self.sweep_again(Sweep::Calls);
         }
     }
 
     /// One line in the log about who holds a client.
-    pub(crate) fn tell_ownership(&mut self, name: &ClientName, event: OwnershipEvent) {
-        let Some(client) = self.book.client(name) else { return };
+    pub(crate) fn log_ownership(&mut self, name: &ClientName, event: OwnershipEvent) {
+        let Some(client) = self.state.client(name) else { return };
         let record = client.record();
         let ownership = Ownership {
             client: name.clone(),
@@ -160,11 +160,11 @@ impl<'a> Step<'a> {
             previous_owner: record.previous_owner.clone(),
             event,
         };
-        self.out.push(Effect::Ownership { after: client.changed(), ownership });
+        self.effects.push(Effect::Ownership { after: client.revision(), ownership });
     }
 
     /// Most entries of a page.
-    pub(crate) fn page_len(&self) -> usize {
-        self.book().limits().page.max(1)
+    pub(crate) fn entries_per_step(&self) -> usize {
+        self.state().limits().page.max(1)
     }
 }

@@ -16,7 +16,7 @@ impl PayloadBudget {
     }
 
     /// Takes the payload out of a transaction when there is no room for it.
-    pub(crate) fn fit(&mut self, txn: &mut Txn) {
+    pub(crate) fn spend_or_omit(&mut self, txn: &mut Txn) {
         let Some(payload) = &txn.payload else { return };
         if payload.len() <= self.0 {
             self.0 -= payload.len();

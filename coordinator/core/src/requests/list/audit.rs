@@ -3,33 +3,33 @@
 use ratified_protocol::{AuditItem, By, Code, Feed, NameSet, Problem, ShortText, Subject};
 
 use crate::{
-    requests::context::{MAX_VISITS, Refusal, Step, bad_token, page_size},
+    requests::context::{MAX_SCANNED, Rejection, Step, invalid_page_token, page_size},
     types::{AuditFrom, AuditRecord, ByRecord, Revision, SubjectRecord},
 };
 
 impl Step<'_> {
     /// Acts on what the caller may be told of, oldest first.
-    pub(crate) fn audit(
+    pub(crate) fn list_audit(
         &self,
         from: &AuditFrom,
         visible: &NameSet,
         size: Option<u64>,
-    ) -> Result<(Feed<AuditItem>, Revision), Refusal> {
-        let (size, kept) = (page_size(size), self.book().act_numbers());
+    ) -> Result<(Feed<AuditItem>, Revision), Rejection> {
+        let (size, kept) = (page_size(size), self.state().audit_numbers());
         let next = match from {
             AuditFrom::Oldest => kept.start,
-            AuditFrom::Newest => return Ok((self.acts_before(kept.end, visible, size), self.everything())),
+            AuditFrom::Newest => return Ok((self.acts_before(kept.end, visible, size), self.latest_revision())),
             AuditFrom::Before(token) => {
-                let end = token.parse().map_err(|_| bad_token())?;
-                return Ok((self.acts_before(end, visible, size), self.everything()));
+                let end = token.parse().map_err(|_| invalid_page_token())?;
+                return Ok((self.acts_before(end, visible, size), self.latest_revision()));
             }
             AuditFrom::After(cursor) => cursor.parse::<u64>().map_err(|_| bad_cursor())?.saturating_add(1),
         };
         // One of the future belongs to a store that has forgotten, and then everything is news.
         let (next, gap) = if next > kept.end.max(1) { (kept.start, true) } else { (next, next < kept.start) };
         let (mut items, mut last) = (Vec::new(), kept.end.saturating_sub(1));
-        for (visits, (number, act)) in self.book().acts_from(next).enumerate() {
-            if items.len() == size || visits == MAX_VISITS {
+        for (visits, (number, act)) in self.state().audit_records_from(next).enumerate() {
+            if items.len() == size || visits == MAX_SCANNED {
                 last = number - 1;
                 break;
             }
@@ -37,20 +37,20 @@ impl Step<'_> {
         }
         let mut feed = Feed::new(items, last.to_string(), gap);
         feed.visible = visible.cut("");
-        Ok((feed, self.everything()))
+        Ok((feed, self.latest_revision()))
     }
 
     /// The newest acts with numbers below this one, and where older ones begin: a number again.
     fn acts_before(&self, end: u64, visible: &NameSet, size: usize) -> Feed<AuditItem> {
-        let kept = self.book().act_numbers();
+        let kept = self.state().audit_numbers();
         let end = end.min(kept.end);
         let (mut items, mut older) = (Vec::new(), None);
         for (visits, number) in (kept.start..end).rev().enumerate() {
-            if items.len() == size || visits == MAX_VISITS {
+            if items.len() == size || visits == MAX_SCANNED {
                 older = Some((number + 1).to_string());
                 break;
             }
-            let act = self.book().act(number).filter(|act| is_told(&act.subject, visible));
+            let act = self.state().audit_record(number).filter(|act| is_told(&act.subject, visible));
             items.extend(act.map(|act| item(number, act)));
         }
         items.reverse();
@@ -60,9 +60,9 @@ impl Step<'_> {
     }
 }
 
-fn bad_cursor() -> Refusal {
+fn bad_cursor() -> Rejection {
     let detail = "after: must be the cursor of an earlier response";
-    Refusal { problem: Problem::new(Code::InvalidArgument, detail), after: Revision::default() }
+    Rejection { problem: Problem::new(Code::InvalidArgument, detail), depends_on: Revision::default() }
 }
 
 /// Whether a caller who may be shown these names is told of an act. What is about the store as a whole is for those who may

@@ -5,13 +5,13 @@ use std::{borrow::Cow, collections::BTreeMap};
 use ratified_protocol::{ClientItem, ClientName, List, NameSet, Outcome, TxnState};
 
 use crate::{
-    requests::context::{MAX_VISITS, Refusal, Step, bad_token, page_of, place, shown},
+    requests::context::{MAX_SCANNED, Rejection, Step, invalid_page_token, list_page, start_bound, visible_names},
     types::{ClientNames, Page},
 };
 
 impl Page {
-    fn client_position(&self) -> Result<Option<ClientName>, Refusal> {
-        self.token.as_deref().map(|token| token.parse().map_err(|_| bad_token())).transpose()
+    fn client_position(&self) -> Result<Option<ClientName>, Rejection> {
+        self.token.as_deref().map(|token| token.parse().map_err(|_| invalid_page_token())).transpose()
     }
 }
 
@@ -39,41 +39,41 @@ impl Step<'_> {
         which: &ClientNames,
         visible: &NameSet,
         page: &Page,
-    ) -> Result<List<ClientItem>, Refusal> {
+    ) -> Result<List<ClientItem>, Rejection> {
         let size = page.size();
         let after = page.client_position()?;
         let prefix = which.prefix();
         let cut = visible.cut(&prefix);
-        let names = shown(visible, place(&prefix, after.as_ref().map(ClientName::as_str)), |names| {
-            self.book().clients_in(names)
+        let names = visible_names(visible, start_bound(&prefix, after.as_ref().map(ClientName::as_str)), |names| {
+            self.state().clients_in(names)
         });
         let mut items = Vec::new();
         let mut seen = None;
         for (visits, name) in names.take_while(|name| name.as_str().starts_with(&*prefix)).enumerate() {
-            if items.len() == size || visits == MAX_VISITS {
-                return Ok(page_of(items, seen.map(ClientName::to_string), cut));
+            if items.len() == size || visits == MAX_SCANNED {
+                return Ok(list_page(items, seen.map(ClientName::to_string), cut));
             }
             if which.takes(name) {
                 items.push(self.client_item(name));
             }
             seen = Some(name);
         }
-        Ok(page_of(items, None, cut))
+        Ok(list_page(items, None, cut))
     }
 
     pub(crate) fn client_item(&self, name: &ClientName) -> ClientItem {
-        let unopened = self.book().unopened();
+        let unopened = self.state().unopened_client();
         let client = self.client(name).unwrap_or(&unopened);
         let live = [TxnState::Open, TxnState::Prepared, TxnState::Committing, TxnState::Aborting];
-        let mut counts: BTreeMap<_, _> = live.into_iter().zip(client.counts()).collect();
+        let mut counts: BTreeMap<_, _> = live.into_iter().zip(client.unfinished_counts()).collect();
         for outcome in Outcome::ALL {
-            counts.insert(outcome.terminal(), self.book().outcome_count(name, outcome));
+            counts.insert(outcome.terminal(), self.state().outcome_count(name, outcome));
         }
         let mut item = ClientItem::new(name.clone(), client.record().epoch);
         item.owner = client.owner();
         item.forgotten = client.record().forgotten;
-        item.unaccepted = client.is_held();
-        item.last_committed = client.last_committed_brief();
+        item.unaccepted = client.is_awaiting_accept();
+        item.last_committed = client.last_committed_summary();
         item.counts = counts.into_iter().map(|(state, count)| (state.into(), count)).collect();
         item
     }

@@ -3,7 +3,7 @@
 use ratified_protocol::{List, NameSet, ParticipantItem, ParticipantName};
 
 use crate::{
-    requests::context::{Refusal, Step, bad_token, page_of, page_size, place, shown},
+    requests::context::{Rejection, Step, invalid_page_token, list_page, page_size, start_bound, visible_names},
     types::Page,
 };
 
@@ -14,19 +14,19 @@ impl Step<'_> {
         prefix: &str,
         visible: &NameSet,
         page: &Page,
-    ) -> Result<List<ParticipantItem>, Refusal> {
+    ) -> Result<List<ParticipantItem>, Rejection> {
         let (size, cut) = (page_size(page.size), visible.cut(prefix));
         let mut after: Option<ParticipantName> =
-            page.token.as_deref().map(|token| token.parse().map_err(|_| bad_token())).transpose()?;
+            page.token.as_deref().map(|token| token.parse().map_err(|_| invalid_page_token())).transpose()?;
         let mut items = Vec::new();
         loop {
-            let from = place(prefix, after.as_ref().map(ParticipantName::as_str));
-            let next = shown(visible, from, |names| self.book().first_participant(names).into_iter()).next();
+            let from = start_bound(prefix, after.as_ref().map(ParticipantName::as_str));
+            let next = visible_names(visible, from, |names| self.state().first_participant(names).into_iter()).next();
             let Some(name) = next.filter(|name| name.as_str().starts_with(prefix)) else {
-                return Ok(page_of(items, None, cut));
+                return Ok(list_page(items, None, cut));
             };
             if items.len() == size {
-                return Ok(page_of(items, after.map(String::from), cut));
+                return Ok(list_page(items, after.map(String::from), cut));
             }
             items.push(self.participant_item(name));
             after = Some(name.clone());
@@ -34,16 +34,16 @@ impl Step<'_> {
     }
 
     fn participant_item(&self, name: &ParticipantName) -> ParticipantItem {
-        let (book, now) = (self.book(), self.now().uptime);
-        let known = book.standing(name);
+        let (book, now) = (self.state(), self.now().uptime);
+        let known = book.participant_status(name);
         let mut item = ParticipantItem::new(name.clone());
         item.retired = known.record.is_some_and(|record| record.retired);
         item.reason = known.record.and_then(|record| record.reason.clone()).map(String::from);
         item.transactions = known.transactions as u64;
-        item.pending_acks = known.pending as u64;
-        let oldest = known.oldest.and_then(|key| book.ending_since(key));
+        item.pending_acks = known.pending_acks as u64;
+        let oldest = known.oldest_pending.and_then(|key| book.awaiting_acks_since(key));
         item.oldest_pending_ms = oldest.map(|since| now.millis_since(since));
-        item.last_poll_ms = known.polled.map(|at| now.millis_since(at));
+        item.last_poll_ms = known.last_poll.map(|at| now.millis_since(at));
         item
     }
 }

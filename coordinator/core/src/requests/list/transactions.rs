@@ -5,8 +5,10 @@ use std::ops::Bound;
 use ratified_protocol::{ClientName, List, NameSet, Txn, TxnId, TxnState};
 
 use crate::{
-    requests::context::{MAX_VISITS, PayloadBudget, Refusal, Step, bad_token, page_of, place, shown},
-    state::Names,
+    requests::context::{
+        MAX_SCANNED, PayloadBudget, Rejection, Step, invalid_page_token, list_page, start_bound, visible_names,
+    },
+    state::NameRange,
     types::{Page, TxnFilter, Uptime},
 };
 
@@ -22,20 +24,20 @@ impl Page {
     }
 
     /// Reverses [`only_txn`](Self::only_txn).
-    fn split_only_txn(&self) -> Result<(Self, Option<TxnId>), Refusal> {
+    fn split_only_txn(&self) -> Result<(Self, Option<TxnId>), Rejection> {
         let Some((token, id)) = self.token.as_deref().and_then(|token| token.split_once(ONLY)) else {
             return Ok((self.clone(), None));
         };
         let token = Some(token.to_owned()).filter(|token| !token.is_empty());
-        Ok((Self { token, size: self.size }, Some(id.parse().map_err(|_| bad_token())?)))
+        Ok((Self { token, size: self.size }, Some(id.parse().map_err(|_| invalid_page_token())?)))
     }
 
-    fn txn_position(&self) -> Result<Option<(ClientName, TxnId)>, Refusal> {
+    fn txn_position(&self) -> Result<Option<(ClientName, TxnId)>, Rejection> {
         let parse = |token: &str| {
             let (client, id) = token.split_once(',')?;
             client.parse().ok().zip(id.parse().ok())
         };
-        self.token.as_deref().map(|token| parse(token).ok_or_else(bad_token)).transpose()
+        self.token.as_deref().map(|token| parse(token).ok_or_else(invalid_page_token)).transpose()
     }
 }
 
@@ -62,32 +64,32 @@ impl Step<'_> {
         filter: &TxnFilter,
         visible: &NameSet,
         page: &Page,
-    ) -> Result<List<Txn>, Refusal> {
+    ) -> Result<List<Txn>, Rejection> {
         let (page, only) = page.split_only_txn()?;
         let size = page.size();
         let cut = filter.cut(visible);
         let mut position = page.txn_position()?;
         if position.as_ref().is_some_and(|(client, _)| !filter.takes(client)) {
-            return Err(bad_token());
+            return Err(invalid_page_token());
         }
         let mut items = Vec::new();
         let mut budget = PayloadBudget::new();
-        for _ in 0..MAX_VISITS {
+        for _ in 0..MAX_SCANNED {
             let Some((client, id)) = self.next_candidate(filter, only, visible, position.as_ref()) else {
-                return Ok(page_of(items, None, cut));
+                return Ok(list_page(items, None, cut));
             };
-            self.settle(&client, id);
+            self.abort_if_stale(&client, id);
             if let Some(mut txn) = self.matching(filter, &client, id) {
                 if items.len() == size {
                     break;
                 }
-                budget.fit(&mut txn);
+                budget.spend_or_omit(&mut txn);
                 items.push(txn);
             }
             position = Some((client, id));
         }
         let token = position.map(|(client, id)| format!("{client},{id}"));
-        Ok(page_of(items, token, cut))
+        Ok(list_page(items, token, cut))
     }
 
     /// The first transaction behind the position that may match.
@@ -112,12 +114,16 @@ impl Step<'_> {
             }
             None => {
                 let prefix = filter.client_prefix.as_deref().unwrap_or_default();
-                let first = |names: Names<'_>| {
-                    let book = self.book();
-                    let name = if wants_ended(filter) { book.first_decided(names) } else { book.first_busy(names) };
+                let first = |names: NameRange<'_>| {
+                    let book = self.state();
+                    let name = if wants_ended(filter) {
+                        book.first_client_with_outcomes(names)
+                    } else {
+                        book.first_client_with_unfinished(names)
+                    };
                     name.into_iter()
                 };
-                shown(visible, place(prefix, after.map(ClientName::as_str)), first)
+                visible_names(visible, start_bound(prefix, after.map(ClientName::as_str)), first)
                     .next()
                     .filter(|name| name.as_str().starts_with(prefix))?
             }
@@ -138,9 +144,9 @@ impl Step<'_> {
         }
         let range = (after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
         if wants_ended(filter) {
-            self.book().first_outcome(client, range)
+            self.state().first_outcome_id(client, range)
         } else {
-            self.client(client)?.txns().range(range).next().map(|(id, _)| *id)
+            self.client(client)?.unfinished().range(range).next().map(|(id, _)| *id)
         }
     }
 
@@ -148,12 +154,12 @@ impl Step<'_> {
         let old_enough =
             |since: Uptime| filter.older_than_ms.is_none_or(|age| self.now().uptime.millis_since(since) >= age);
         if wants_ended(filter) {
-            let entry = self.book().outcome(name, id)?;
+            let entry = self.state().outcome(name, id)?;
             let ended = entry.terminal?.ended;
             let wanted = Some(entry.outcome.terminal()) == filter.state && old_enough(ended);
-            return self.tell(name, id).filter(|_| wanted).map(|(txn, _)| txn);
+            return self.find_txn(name, id).filter(|_| wanted).map(|(txn, _)| txn);
         }
-        let txn = self.txn(name, id)?;
+        let txn = self.unfinished_txn(name, id)?;
         let wanted = filter.state.is_none_or(|state| state == txn.state()) && old_enough(txn.record().begun);
         wanted.then(|| txn.view(name, id, self.now().uptime))
     }

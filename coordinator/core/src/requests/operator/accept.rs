@@ -2,35 +2,35 @@
 
 use ratified_protocol::{ActKind, ClientItem, ClientName, Standing};
 
-use super::{Judged, consequences};
+use super::{ActionPlan, consequences};
 use crate::{
-    requests::context::{Refusal, Step},
+    requests::context::{Rejection, Step},
     types::{Operate, Origin},
 };
 
 impl Step<'_> {
     /// Lets a client go on in a store that was restored from a backup, whether the backup knew it or not. In any other store
     /// there is nothing to accept.
-    pub(super) fn accept(&mut self, name: &ClientName, operate: &Operate) -> Result<ClientItem, Refusal> {
-        if self.book().lineage().stores().is_empty() {
+    pub(super) fn accept(&mut self, name: &ClientName, operate: &Operate) -> Result<ClientItem, Rejection> {
+        if self.state().lineage().stores().is_empty() {
             self.require_client(name)?;
         }
-        let tried = self.perform(operate, self.judge_accept(name), |book| book.accept(name))?;
+        let tried = self.apply_or_preview(operate, self.plan_accept(name), |book| book.accept_client(name))?;
         let mut item = self.client_item(name);
         item.dry_run = tried;
         Ok(item)
     }
 
-    fn judge_accept(&self, name: &ClientName) -> Judged {
+    fn plan_accept(&self, name: &ClientName) -> ActionPlan {
         let client = self.client(name);
-        let affected = client.map_or(0, |client| client.txns().len() as u64);
-        let is_done = self.book().lineage().stores().is_empty()
+        let affected = client.map_or(0, |client| client.unfinished().len() as u64);
+        let is_done = self.state().lineage().stores().is_empty()
             || client.is_some_and(|client| client.record().origin == Origin::Accepted);
         let (before, means) = if is_done {
-            (Standing::Accepted, consequences::NOTHING.to_owned())
+            (Standing::Accepted, consequences::NO_CHANGE.to_owned())
         } else {
             (Standing::Restored, consequences::ACCEPT.to_owned())
         };
-        Judged { kind: ActKind::Accept, before, after: Standing::Accepted, affected, means }
+        ActionPlan { kind: ActKind::Accept, before, after: Standing::Accepted, affected, consequence: means }
     }
 }

@@ -32,7 +32,7 @@ pub(super) fn resolve(
 }
 
 /// What forcing the outcome of a direct commit does.
-pub(super) fn force(outcome: Outcome, sink: &str) -> String {
+pub(super) fn force_direct_commit(outcome: Outcome, sink: &str) -> String {
     let contradiction = if outcome == Outcome::Committed { "has not committed" } else { "has committed" };
     format!(
         "the destination decides, not the coordinator: this changes nothing in {sink}. If the marker there shows that it \
@@ -41,7 +41,7 @@ pub(super) fn force(outcome: Outcome, sink: &str) -> String {
 }
 
 /// What starting the job does to a direct commit that it has not settled.
-pub(super) fn settle(state: TxnState, sink: &str) -> String {
+pub(super) fn start_job_for_direct_commit(state: TxnState, sink: &str) -> String {
     match state {
         TxnState::Prepared => format!(
             "the job will settle the transaction when it starts and reaches {sink}; nothing is lost or duplicated"
@@ -53,7 +53,7 @@ pub(super) fn settle(state: TxnState, sink: &str) -> String {
 }
 
 /// What retiring participants does to a direct commit.
-pub(super) fn retire_direct(names: &[ParticipantName], sink: &str) -> String {
+pub(super) fn retire_from_direct_commit(names: &[ParticipantName], sink: &str) -> String {
     format!(
         "the transaction stops waiting for {}. This neither commits nor undoes it in {sink}. Possible data loss: data \
          staged in the job's other sinks is never published or cleaned up. New transactions cannot use a retired participant",
@@ -62,17 +62,17 @@ pub(super) fn retire_direct(names: &[ParticipantName], sink: &str) -> String {
 }
 
 /// What aborting does to what a group is asked for.
-pub(super) fn discard(group: &ParticipantName) -> String {
+pub(super) fn discard_half_message(group: &ParticipantName) -> String {
     format!("the message is discarded even if the local transaction of {group} committed; check that transaction first")
 }
 
 /// What starting an instance of the group does that is asked for the outcome.
-pub(super) fn answer(group: &ParticipantName) -> String {
+pub(super) fn start_check_back_group(group: &ParticipantName) -> String {
     format!("start any instance of {group}: it checks the local transaction and reports the outcome")
 }
 
 /// What starting the job, or a participant, does.
-pub(super) fn start(state: TxnState, missing: &[ParticipantName]) -> String {
+pub(super) fn start_job(state: TxnState, missing: &[ParticipantName]) -> String {
     match state {
         TxnState::Open => "on restart the job aborts the transaction and rewrites its records".to_owned(),
         TxnState::Prepared => "on restart the job finishes the transaction; nothing is lost or duplicated".to_owned(),
@@ -109,7 +109,7 @@ pub(super) fn forget(outcomes: u64) -> String {
 pub(super) const ACCEPT: &str = "the job resumes from its position in the backup, so output written since the \
      backup may be duplicated; check the sink's contents first";
 /// What there is to say when there is nothing left to do.
-pub(super) const NOTHING: &str = "no change: already in that state";
+pub(super) const NO_CHANGE: &str = "no change: already in that state";
 
 fn list(names: &[ParticipantName]) -> String {
     let shown: Vec<_> = names.iter().take(MAX_LISTED).map(ParticipantName::as_str).collect();

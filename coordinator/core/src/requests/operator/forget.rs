@@ -2,11 +2,11 @@
 
 use ratified_protocol::{ActKind, ClientItem, ClientName, Code, Outcome, Standing};
 
-use super::{Judged, consequences, resolve::decider_of};
+use super::{ActionPlan, consequences, resolve::deciding_sink_name};
 use crate::{
-    requests::context::{Refusal, Step},
+    requests::context::{Rejection, Step},
     types::{Operate, Ticket},
-    waiting::Paged,
+    waiting::PagedRequest,
 };
 
 impl Step<'_> {
@@ -16,39 +16,40 @@ impl Step<'_> {
         match self.require_client(name).map(drop).and_then(|()| self.check_accepted(name)) {
             Ok(()) => {
                 let (client, operate) = (name.clone(), Box::new(operate.clone()));
-                self.go_on(Paged::Forget { ticket: Some(ticket), client, operate });
+                self.run_paged(PagedRequest::Forget { ticket: Some(ticket), client, operate });
             }
             Err(refusal) => self.reply(ticket, Err(refusal)),
         }
     }
 
     /// The same, once nothing is left of the client that is over by itself.
-    pub(crate) fn forget_settled(&mut self, name: &ClientName, operate: &Operate) -> Result<ClientItem, Refusal> {
-        let unfinished = self.client(name).map_or(0, |c| c.txns().len());
+    pub(crate) fn finish_forget(&mut self, name: &ClientName, operate: &Operate) -> Result<ClientItem, Rejection> {
+        let unfinished = self.client(name).map_or(0, |c| c.unfinished().len());
         if unfinished > 0 {
-            let is_direct = self.client(name).is_some_and(|c| c.txns().values().any(|txn| decider_of(txn).is_some()));
+            let is_direct =
+                self.client(name).is_some_and(|c| c.unfinished().values().any(|txn| deciding_sink_name(txn).is_some()));
             let remedy = if is_direct { "start the job once to settle them" } else { "resolve them first" };
             let detail = format!(
                 "{name} has {unfinished} unfinished transactions; list them with `ratify show {name}` and {remedy}"
             );
-            return Err(self.refuse(name, Code::ClientBusy, detail));
+            return Err(self.reject(name, Code::ClientBusy, detail));
         }
-        let tried = self.perform(operate, self.judge_forget(name), |book| {
-            book.shrink(name);
+        let tried = self.apply_or_preview(operate, self.plan_forget(name), |book| {
+            book.forget_client(name);
         })?;
         let mut item = self.client_item(name);
         item.dry_run = tried;
         Ok(item)
     }
 
-    fn judge_forget(&self, name: &ClientName) -> Judged {
+    fn plan_forget(&self, name: &ClientName) -> ActionPlan {
         let is_forgotten = self.client(name).is_some_and(|client| client.record().forgotten);
-        let affected = Outcome::ALL.into_iter().map(|outcome| self.book().outcome_count(name, outcome)).sum();
+        let affected = Outcome::ALL.into_iter().map(|outcome| self.state().outcome_count(name, outcome)).sum();
         let (before, means) = if is_forgotten {
-            (Standing::Forgotten, consequences::NOTHING.to_owned())
+            (Standing::Forgotten, consequences::NO_CHANGE.to_owned())
         } else {
             (Standing::Known, consequences::forget(affected))
         };
-        Judged { kind: ActKind::Forget, before, after: Standing::Forgotten, affected, means }
+        ActionPlan { kind: ActKind::Forget, before, after: Standing::Forgotten, affected, consequence: means }
     }
 }

@@ -12,9 +12,9 @@ mod stuck;
 
 use ratified_protocol::{ActKind, Code, ParticipantName, Preview, Problem, Standing};
 
-use super::context::{Refusal, Step};
+use super::context::{Rejection, Step};
 use crate::{
-    state::Book,
+    state::State,
     types::{Act, Answer, AuditRecord, Operate, Revision, SubjectRecord, Ticket},
 };
 
@@ -26,30 +26,30 @@ pub fn means_of_retiring(name: &ParticipantName, transactions: u64) -> String {
 
 /// What an act comes to: where its subject stands, and where it will.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Judged {
+struct ActionPlan {
     kind: ActKind,
     before: Standing,
     after: Standing,
     /// How many transactions or outcomes it concerns.
     affected: u64,
     /// What it does to the job.
-    means: String,
+    consequence: String,
 }
 
-impl Judged {
+impl ActionPlan {
     /// Whether there is anything left to do.
-    fn changes(&self) -> bool {
+    fn has_effect(&self) -> bool {
         self.before != self.after
     }
 
     fn preview(self) -> Box<Preview> {
-        Box::new(Preview::new(self.kind, self.before, self.after, self.affected, self.means))
+        Box::new(Preview::new(self.kind, self.before, self.after, self.affected, self.consequence))
     }
 }
 
 impl Step<'_> {
     /// An operator's call.
-    pub(crate) fn operate(&mut self, ticket: Ticket, operate: &Operate) {
+    pub(crate) fn dispatch_operator_action(&mut self, ticket: Ticket, operate: &Operate) {
         match &operate.act {
             Act::Resolve { client, txn_id, outcome, if_state } => {
                 let result = self.resolve(client, *txn_id, (*outcome, *if_state), operate);
@@ -58,65 +58,65 @@ impl Step<'_> {
             Act::Retire(participant) => self.retire(ticket, participant, operate),
             Act::Reinstate(participant) => {
                 let result = self.reinstate(participant, operate);
-                let after = self.book().revision();
+                let after = self.state().revision();
                 self.reply(ticket, result.map(|answer| (Answer::Participant(answer), after)));
             }
             Act::Accept(client) => {
                 let result = self.accept(client, operate);
-                let after = self.book().revision();
+                let after = self.state().revision();
                 self.reply(ticket, result.map(|item| (Answer::Client(Box::new(item)), after)));
             }
             Act::Forget(client) => self.forget(ticket, client, operate),
             Act::Backup(_) => {
-                let result = self.note_backup(operate);
+                let result = self.record_backup(operate);
                 self.reply(ticket, result.map(|(record, after)| (Answer::Audit(record), after)));
             }
         }
     }
 
     /// Does what was judged, with its record, if there is anything to do. If it is only tried, this says what it would do.
-    fn perform(
+    fn apply_or_preview(
         &mut self,
         operate: &Operate,
-        judged: Judged,
-        change: impl FnOnce(&mut Book),
-    ) -> Result<Option<Box<Preview>>, Refusal> {
-        if judged.changes() {
-            self.check_audit()?;
+        judged: ActionPlan,
+        change: impl FnOnce(&mut State),
+    ) -> Result<Option<Box<Preview>>, Rejection> {
+        if judged.has_effect() {
+            self.check_audit_capacity()?;
         }
         if operate.is_dry_run {
             return Ok(Some(judged.preview()));
         }
-        if judged.changes() {
-            self.record(operate, &judged);
-            self.enter(change);
+        if judged.has_effect() {
+            self.record_action(operate, &judged);
+            self.update(change);
         }
         Ok(None)
     }
 
     /// The revision of an answer that depends on everything that has happened.
-    pub(super) const fn everything(&self) -> Revision {
-        self.book().revision()
+    pub(super) const fn latest_revision(&self) -> Revision {
+        self.state().revision()
     }
 
     /// Refuses an act for which no record can make room.
-    fn check_audit(&self) -> Result<(), Refusal> {
-        if self.book().has_room_for_act() {
+    fn check_audit_capacity(&self) -> Result<(), Rejection> {
+        if self.state().has_audit_capacity() {
             return Ok(());
         }
-        let most = self.book().limits().max_audit_records;
+        let most = self.state().limits().max_audit_records;
         let detail = format!(
             "the audit log is full: {most} actions were recorded in the last 24 hours; raise \
                  max_audit_records or retry later"
         );
-        Err(Refusal { problem: Problem::new(Code::Overloaded, detail), after: self.everything() })
+        Err(Rejection { problem: Problem::new(Code::Overloaded, detail), depends_on: self.latest_revision() })
     }
 
     /// Records an act in the batch of what it changes. The caller must have asked whether there is room.
-    fn record(&mut self, operate: &Operate, judged: &Judged) {
+    fn record_action(&mut self, operate: &Operate, judged: &ActionPlan) {
         let act = AuditRecord {
             time: self.now().wall,
-            at: self.book().uptime(),
+            at: self.state().uptime(),
             act: judged.kind,
             subject: subject(&operate.act),
             by: operate.by.clone(),
@@ -125,8 +125,8 @@ impl Step<'_> {
             after: judged.after,
             affected: judged.affected,
         };
-        let number = self.enter(|book| book.record_act(act.clone()));
-        self.tell_act(number, act);
+        let number = self.update(|book| book.append_audit_record(act.clone()));
+        self.log_operator_action(number, act);
     }
 }
 

@@ -3,7 +3,7 @@
 use ratified_protocol::{ActKind, ParticipantAnswer, ParticipantName};
 
 use crate::{
-    requests::context::{Refusal, Step},
+    requests::context::{Rejection, Step},
     types::{Operate, ParticipantRecord},
 };
 
@@ -13,10 +13,10 @@ impl Step<'_> {
         &mut self,
         name: &ParticipantName,
         operate: &Operate,
-    ) -> Result<ParticipantAnswer, Refusal> {
+    ) -> Result<ParticipantAnswer, Rejection> {
         let record = ParticipantRecord { retired: false, reason: operate.reason.clone() };
-        let judged = self.judge_participant(name, ActKind::Reinstate);
-        let tried = self.perform(operate, judged, |book| book.set_participant(name, record))?;
-        Ok(self.answer_with(name, tried))
+        let judged = self.plan_participant_action(name, ActKind::Reinstate);
+        let tried = self.apply_or_preview(operate, judged, |book| book.set_participant(name, record))?;
+        Ok(self.participant_response_with_preview(name, tried))
     }
 }

@@ -6,11 +6,11 @@ use crate::requests::context::{Step, TxnResult};
 
 impl Step<'_> {
     pub(super) fn abort(&mut self, name: &ClientName, id: TxnId, request: AbortRequest) -> TxnResult {
-        if let Some(told) = self.tell_decided(name, id, Outcome::Aborted)? {
+        if let Some(told) = self.replay_decision(name, id, Outcome::Aborted)? {
             return Ok(told);
         }
         self.check_epoch(name, request.epoch)?;
-        self.enter(|book| book.decide(name, id, Outcome::Aborted, EndReason::Client));
-        self.told_ending(name, id)
+        self.update(|book| book.decide(name, id, Outcome::Aborted, EndReason::Client));
+        self.decision_response(name, id)
     }
 }

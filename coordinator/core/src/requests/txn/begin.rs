@@ -3,7 +3,7 @@
 use ratified_protocol::{BeginRequest, ClientName, Code, TxnId};
 
 use crate::{
-    requests::context::{Refusal, Step, Told, TxnResult},
+    requests::context::{Rejection, Step, TxnResponse, TxnResult},
     state::Transaction,
     types::Success,
 };
@@ -14,60 +14,60 @@ impl Step<'_> {
         let client = self.require_client(name)?;
         if client.record().forgotten {
             let detail = format!("client {name} was forgotten; open it with create:true to use it again");
-            return Err(self.refuse(name, Code::ClientNotFound, detail));
+            return Err(self.reject(name, Code::ClientNotFound, detail));
         }
-        let live = self.txn(name, id).map(Transaction::state);
+        let live = self.unfinished_txn(name, id).map(Transaction::state);
         let Some(state) = live else {
-            if let Some((mut txn, after)) = self.tell(name, id) {
-                self.stats().lookup_hits += 1;
+            if let Some((mut txn, after)) = self.find_txn(name, id) {
+                self.stats_mut().lookup_hits += 1;
                 txn.replayed = true;
-                return Ok(Told { success: Success::Ok, txn, after });
+                return Ok(TxnResponse { success: Success::Ok, txn, depends_on: after });
             }
             return self.begin_new(name, id, request);
         };
         if state.outcome().is_none() {
             self.check_epoch(name, request.epoch)?;
-            if !self.txn(name, id).is_some_and(|txn| txn.was_begun_with(request)) {
+            if !self.unfinished_txn(name, id).is_some_and(|txn| txn.was_begun_with(request)) {
                 let detail = "this transaction id was already begun with different parameters; generate a new id";
-                return Err(self.refuse_with_txn(name, id, Code::TxnIdReused, detail));
+                return Err(self.reject_with_txn(name, id, Code::TxnIdReused, detail));
             }
         }
-        self.told(name, id, Success::Ok, true)
+        self.txn_response(name, id, Success::Ok, true)
     }
 
     fn begin_new(&mut self, name: &ClientName, id: TxnId, request: &BeginRequest) -> TxnResult {
-        if self.client(name).is_some_and(|c| c.has_evicted(id)) {
-            self.stats().lookup_expired += 1;
+        if self.client(name).is_some_and(|c| c.may_have_evicted(id)) {
+            self.stats_mut().lookup_expired += 1;
             let detail = format!("{id} is not above evictedThrough, so it may already have ended; generate a newer id");
-            return Err(self.refuse(name, Code::TxnIdTooOld, detail));
+            return Err(self.reject(name, Code::TxnIdTooOld, detail));
         }
         self.check_epoch(name, request.epoch)?;
-        if let Some(gone) = request.participants.as_set().iter().find(|p| self.book().is_retired(p)) {
+        if let Some(gone) = request.participants.as_set().iter().find(|p| self.state().is_retired(p)) {
             let detail = format!("participants: {gone} is retired; reinstate it or leave it out");
-            return Err(self.refuse(name, Code::ParticipantRetired, detail));
+            return Err(self.reject(name, Code::ParticipantRetired, detail));
         }
         self.check_unfinished(name)?;
-        self.check_store(name)?;
-        self.enter(|book| book.begin(name, id, request));
-        self.told(name, id, Success::Created, false)
+        self.check_store_space(name)?;
+        self.update(|book| book.begin(name, id, request));
+        self.txn_response(name, id, Success::Created, false)
     }
 
     /// Headers are held in memory until they are terminal, so their number is bounded, whatever they wait for: a decision,
     /// or a participant that does not come back.
-    fn check_unfinished(&mut self, name: &ClientName) -> Result<(), Refusal> {
-        let limits = *self.book().limits();
+    fn check_unfinished(&mut self, name: &ClientName) -> Result<(), Rejection> {
+        let limits = *self.state().limits();
         let (most_open, most) = (limits.max_open_per_client, limits.max_unfinished_per_client);
         let most = most.max(most_open);
         let is_full = |step: &Self| {
-            step.client(name).is_some_and(|c| c.open_count() >= most_open as u64 || c.txns().len() >= most)
+            step.client(name).is_some_and(|c| c.open_count() >= most_open as u64 || c.unfinished().len() >= most)
         };
         if is_full(self) {
-            self.settle_some(name);
+            self.abort_some_stale(name);
         }
         if !is_full(self) {
             return Ok(());
         }
-        let detail = if self.client(name).is_some_and(|c| c.txns().len() >= most) {
+        let detail = if self.client(name).is_some_and(|c| c.unfinished().len() >= most) {
             format!(
                 "{name} has {most} unfinished transactions (max_unfinished_per_client); resolve some or start \
                  their participants, then retry"
@@ -75,6 +75,6 @@ impl Step<'_> {
         } else {
             format!("{name} has {most_open} OPEN transactions (max_open_per_client); commit or abort some, then retry")
         };
-        Err(self.refuse(name, Code::TooManyOpen, detail))
+        Err(self.reject(name, Code::TooManyOpen, detail))
     }
 }

@@ -5,7 +5,7 @@ use ratified_protocol::{
 };
 
 use crate::{
-    requests::context::{Refusal, Step, Told, TxnResult},
+    requests::context::{Rejection, Step, TxnResponse, TxnResult},
     types::{Checked, Success},
 };
 
@@ -17,59 +17,60 @@ impl Step<'_> {
             Verdict::Abort => Outcome::Aborted,
             Verdict::Unknown => return self.check_unknown(name, id, request),
         };
-        if let Some(told) = self.tell_decided(name, id, outcome)? {
+        if let Some(told) = self.replay_decision(name, id, outcome)? {
             return Ok(told);
         }
         let number = self.asked_for(name, id, &request.group)?;
         self.tell_checked(name, id, request, number);
-        self.enter(|book| book.decide(name, id, outcome, EndReason::CheckBack));
-        self.told_ending(name, id)
+        self.update(|book| book.decide(name, id, outcome, EndReason::CheckBack));
+        self.decision_response(name, id)
     }
 
     /// An answer that decides nothing counts once, and as many as `maxChecks` end the transaction.
     fn check_unknown(&mut self, name: &ClientName, id: TxnId, request: &CheckRequest) -> TxnResult {
-        let Some((txn, after)) = self.tell(name, id) else { return Err(self.absent(name, id)) };
+        let Some((txn, after)) = self.find_txn(name, id) else { return Err(self.reject_missing(name, id)) };
         if txn.state.outcome().is_some() {
-            self.stats().lookup_hits += 1;
-            return Ok(Told { success: Success::Ok, txn, after });
+            self.stats_mut().lookup_hits += 1;
+            return Ok(TxnResponse { success: Success::Ok, txn, depends_on: after });
         }
         let number = self.asked_for(name, id, &request.group)?;
         let given = request.number.unwrap_or_default();
         if given < number {
-            return self.told(name, id, Success::Ok, true);
+            return self.txn_response(name, id, Success::Ok, true);
         }
         if given > number {
             let detail = format!("number: expected check {number}, not {given}; poll for checks again");
-            return Err(self.refuse_with_txn(name, id, Code::InvalidTxnState, &detail));
+            return Err(self.reject_with_txn(name, id, Code::InvalidTxnState, &detail));
         }
         self.tell_checked(name, id, request, number);
-        self.stats().checks_unknown += 1;
-        let is_last = self.enter(|book| book.change(name, id, |txn| txn.note_unknown())).unwrap_or_default();
+        self.stats_mut().checks_unknown += 1;
+        let is_last =
+            self.update(|book| book.update_txn(name, id, |txn| txn.count_unknown_answer())).unwrap_or_default();
         if is_last {
-            self.enter(|book| book.decide(name, id, Outcome::Aborted, EndReason::ChecksExhausted));
+            self.update(|book| book.decide(name, id, Outcome::Aborted, EndReason::ChecksExhausted));
         }
-        self.told(name, id, Success::Ok, false)
+        self.txn_response(name, id, Success::Ok, false)
     }
 
     /// The number of the check that is to be answered, if this group is asked for the transaction.
-    fn asked_for(&mut self, name: &ClientName, id: TxnId, group: &ParticipantName) -> Result<u64, Refusal> {
-        let Some(txn) = self.txn(name, id) else { return Err(self.absent(name, id)) };
+    fn asked_for(&mut self, name: &ClientName, id: TxnId, group: &ParticipantName) -> Result<u64, Rejection> {
+        let Some(txn) = self.unfinished_txn(name, id) else { return Err(self.reject_missing(name, id)) };
         if txn.state() == TxnState::Open {
             let detail = "an OPEN transaction cannot be checked; prepare it with checkBack first";
-            return Err(self.refuse_with_txn(name, id, Code::TxnNotPrepared, detail));
+            return Err(self.reject_with_txn(name, id, Code::TxnNotPrepared, detail));
         }
         match txn.record().check_back.as_ref().filter(|asked| asked.group == *group) {
             Some(asked) => Ok(asked.unknown_answers + 1),
             None => {
                 let detail = format!("group: {group} is not the checkBack group of this transaction");
-                Err(self.refuse_with_txn(name, id, Code::InvalidTxnState, &detail))
+                Err(self.reject_with_txn(name, id, Code::InvalidTxnState, &detail))
             }
         }
     }
 
     fn tell_checked(&mut self, name: &ClientName, id: TxnId, request: &CheckRequest, number: u64) {
         let CheckRequest { group, answer, by, .. } = request.clone();
-        self.tell_check(Checked { client: name.clone(), txn_id: id, group, answer, number, by });
+        self.log_check(Checked { client: name.clone(), txn_id: id, group, answer, number, by });
     }
 }
 

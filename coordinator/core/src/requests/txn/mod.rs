@@ -13,14 +13,14 @@ mod register;
 use ratified_protocol::{ClientName, TxnId};
 
 use self::check::without_payload;
-use super::context::{Refusal, Step, TxnResult};
+use super::context::{Rejection, Step, TxnResult};
 use crate::types::TxnCall;
 
 impl Step<'_> {
     /// Any call about one transaction.
-    pub(crate) fn txn_call(&mut self, name: &ClientName, id: TxnId, call: &TxnCall) -> TxnResult {
-        let result = self.about_txn(name, id, |step, name| {
-            step.check_held(name, id, call)?;
+    pub(crate) fn dispatch_txn_call(&mut self, name: &ClientName, id: TxnId, call: &TxnCall) -> TxnResult {
+        let result = self.run_txn_call(name, id, |step, name| {
+            step.check_read_only(name, id, call)?;
             match call {
                 TxnCall::Begin(request) => step.begin(name, id, request),
                 TxnCall::Prepare(request) => step.prepare(name, id, request),
@@ -37,30 +37,30 @@ impl Step<'_> {
     }
 
     /// What every call about one transaction has in common, whoever makes it.
-    pub(crate) fn about_txn(
+    pub(crate) fn run_txn_call(
         &mut self,
         name: &ClientName,
         id: TxnId,
         call: impl FnOnce(&mut Self, &ClientName) -> TxnResult,
     ) -> TxnResult {
-        let name = &self.turn_to(name);
+        let name = &self.cache_client(name);
         self.require_client(name)?;
-        self.settle(name, id);
+        self.abort_if_stale(name, id);
         let result = call(self, name);
-        self.stats().replays += u64::from(result.as_ref().is_ok_and(|told| told.txn.replayed));
-        result.map_err(|refusal| self.with_live_txn(name, id, refusal))
+        self.stats_mut().replays += u64::from(result.as_ref().is_ok_and(|told| told.txn.replayed));
+        result.map_err(|refusal| self.attach_unfinished_txn(name, id, refusal))
     }
 
     /// Of a client that was restored and not accepted what is decided is told, and nothing is changed.
-    fn check_held(&self, name: &ClientName, id: TxnId, call: &TxnCall) -> Result<(), Refusal> {
+    fn check_read_only(&self, name: &ClientName, id: TxnId, call: &TxnCall) -> Result<(), Rejection> {
         let Err(refusal) = self.check_accepted(name) else { return Ok(()) };
-        let is_decided = self.book().outcome(name, id).is_some()
+        let is_decided = self.state().outcome(name, id).is_some()
             || self.client(name).is_some_and(|client| client.is_last_committed(id));
         let changes = match call {
             TxnCall::Get => false,
-            TxnCall::Ack(participant, _) if is_decided => {
-                self.txn(name, id).is_some_and(|txn| txn.missing_acks().any(|missing| missing == participant))
-            }
+            TxnCall::Ack(participant, _) if is_decided => self
+                .unfinished_txn(name, id)
+                .is_some_and(|txn| txn.missing_acks().any(|missing| missing == participant)),
             _ => !is_decided,
         };
         if changes { Err(refusal) } else { Ok(()) }

@@ -3,7 +3,7 @@
 use ratified_protocol::{ClientName, Code, EpochRequest, MAX_PARTICIPANTS, ParticipantName, TxnId, TxnState};
 
 use crate::{
-    requests::context::{Refusal, Step, TxnResult},
+    requests::context::{Rejection, Step, TxnResult},
     types::Success,
 };
 
@@ -17,7 +17,7 @@ impl Step<'_> {
         participant: &ParticipantName,
         request: EpochRequest,
     ) -> TxnResult {
-        let Some(txn) = self.txn(name, id) else {
+        let Some(txn) = self.unfinished_txn(name, id) else {
             return Err(self.refuse_ended(
                 name,
                 id,
@@ -25,35 +25,35 @@ impl Step<'_> {
             ));
         };
         let state = txn.state();
-        let known = txn.members().any(|p| p == participant);
-        let count = txn.members().count();
+        let known = txn.active_participants().any(|p| p == participant);
+        let count = txn.active_participants().count();
         if state.outcome().is_none() {
             self.check_epoch(name, request.epoch)?;
         }
         if known {
-            return self.told(name, id, Success::Ok, true);
+            return self.txn_response(name, id, Success::Ok, true);
         }
         if state != TxnState::Open {
             let detail = "a participant can only join while the transaction is OPEN";
-            return Err(self.refuse_with_txn(name, id, Code::InvalidTxnState, detail));
+            return Err(self.reject_with_txn(name, id, Code::InvalidTxnState, detail));
         }
-        if self.book().is_retired(participant) {
+        if self.state().is_retired(participant) {
             let detail = format!("{participant} is retired; reinstate it first");
-            return Err(self.refuse(name, Code::ParticipantRetired, detail));
+            return Err(self.reject(name, Code::ParticipantRetired, detail));
         }
         if count >= MAX_PARTICIPANTS {
             let detail =
                 format!("participant: the transaction already has the maximum of {MAX_PARTICIPANTS} participants");
-            return Err(self.refuse(name, Code::InvalidArgument, detail));
+            return Err(self.reject(name, Code::InvalidArgument, detail));
         }
-        self.enter(|book| book.change(name, id, |txn| txn.join(participant)));
-        self.told(name, id, Success::Created, false)
+        self.update(|book| book.update_txn(name, id, |txn| txn.add_participant(participant)));
+        self.txn_response(name, id, Success::Created, false)
     }
 
-    fn refuse_ended(&mut self, name: &ClientName, id: TxnId, detail: &str) -> Refusal {
-        if self.tell(name, id).is_none() {
-            return self.absent(name, id);
+    fn refuse_ended(&mut self, name: &ClientName, id: TxnId, detail: &str) -> Rejection {
+        if self.find_txn(name, id).is_none() {
+            return self.reject_missing(name, id);
         }
-        self.refuse_ended_or_live(name, id, detail)
+        self.reject_invalid_state(name, id, detail)
     }
 }

@@ -10,9 +10,9 @@ use uuid::Uuid;
 use super::*;
 use crate::{
     machine::{StateMachine, check_all},
-    preserver::Entry,
+    preserver::OutcomeEntry,
     recovery::Recovery,
-    state::timers::Times,
+    state::timers::TxnTimes,
     types::{
         Act, DecisionRecord, Effect, Input, LastCommittedRecord, Limits, Now, Operate, ParticipantRecord, Request,
         Revision, Ticket, TxnCall, Uptime,
@@ -116,17 +116,17 @@ fn machine() -> StateMachine {
     scene.0
 }
 
-fn client<'a>(book: &'a mut Book, of: &str) -> &'a mut Client {
+fn client<'a>(book: &'a mut State, of: &str) -> &'a mut Client {
     book.clients.get_mut(&name(of)).unwrap()
 }
 
-fn txn(book: &mut Book, n: u64) -> &mut Transaction {
-    client(book, "c").txns.get_mut(&id(n)).unwrap()
+fn txn(book: &mut State, n: u64) -> &mut Transaction {
+    client(book, "c").unfinished.get_mut(&id(n)).unwrap()
 }
 
-fn entry(outcome: Outcome, flushed: bool) -> Entry {
+fn entry(outcome: Outcome, flushed: bool) -> OutcomeEntry {
     let end_reason = EndReason::Client;
-    Entry { outcome, end_reason, checkpoint_id: None, terminal: None, flushed, changed: Revision::default() }
+    OutcomeEntry { outcome, end_reason, checkpoint_id: None, terminal: None, flushed, revision: Revision::default() }
 }
 
 fn last(n: u64) -> LastCommittedRecord {
@@ -136,111 +136,111 @@ fn last(n: u64) -> LastCommittedRecord {
 
 /// What an invariant says of a state machine in which one thing is broken.
 #[track_caller]
-fn assert_broken(check: Check, place: &str, break_it: impl FnOnce(&mut Book)) {
+fn assert_broken(check: Invariant, place: &str, break_it: impl FnOnce(&mut State)) {
     let mut machine = machine();
-    assert_eq!(check(&machine.whole()), Ok(()), "before it is broken");
-    break_it(machine.book_mut());
-    assert_eq!(check(&machine.whole()), Err(place.to_owned()));
+    assert_eq!(check(&machine.invariant_view()), Ok(()), "before it is broken");
+    break_it(machine.state_mut());
+    assert_eq!(check(&machine.invariant_view()), Err(place.to_owned()));
 }
 
 #[test]
 fn a_state_machine_in_order_passes_and_the_first_broken_invariant_is_named() {
     let mut machine = machine();
     assert_eq!(check_all(&machine), Ok(()));
-    let book = machine.book_mut();
-    assert_eq!(book.live, [1, 2, 1, 1]);
-    book.tombstones = 2;
-    book.live = [0; 4];
+    let book = machine.state_mut();
+    assert_eq!(book.unfinished_counts, [1, 2, 1, 1]);
+    book.tombstone_count = 2;
+    book.unfinished_counts = [0; 4];
     assert_eq!(check_all(&machine), Err("a tombstone has nothing left: 1 tombstones".to_owned()));
 }
 
 #[test]
 fn a_header_that_is_terminal_or_has_a_decision_of_no_outcome_is_found() {
-    assert_broken(headers_are_live, "c/00000000-0000-7000-8000-000000000005 COMMITTED", |book| {
+    assert_broken(states_match_decisions, "c/00000000-0000-7000-8000-000000000005 COMMITTED", |book| {
         txn(book, COMMITTING).record.state = TxnState::Committed;
     });
-    assert_broken(headers_are_live, "c/00000000-0000-7000-8000-000000000005 COMMITTING", |book| {
+    assert_broken(states_match_decisions, "c/00000000-0000-7000-8000-000000000005 COMMITTING", |book| {
         txn(book, COMMITTING).record.decision = None;
     });
 }
 
 #[test]
 fn an_ending_header_that_waits_for_nobody_is_found() {
-    assert_broken(ending_headers_wait, "c/00000000-0000-7000-8000-000000000005 COMMITTING", |book| {
+    assert_broken(decided_txns_await_acks, "c/00000000-0000-7000-8000-000000000005 COMMITTING", |book| {
         txn(book, COMMITTING).acks.insert(participant("p"));
     });
 }
 
 #[test]
 fn an_open_transaction_of_an_older_epoch_and_any_of_a_newer_one_is_found() {
-    assert_broken(open_is_current, "c/00000000-0000-7000-8000-000000000008", |book| {
+    assert_broken(open_txns_have_current_epoch, "c/00000000-0000-7000-8000-000000000008", |book| {
         client(book, "c").record.epoch = Epoch::new(3);
     });
-    assert_broken(open_is_current, "c/00000000-0000-7000-8000-000000000001", |book| {
+    assert_broken(open_txns_have_current_epoch, "c/00000000-0000-7000-8000-000000000001", |book| {
         txn(book, HELD).record.epoch = Epoch::new(3);
     });
 }
 
 #[test]
 fn a_missing_and_a_needless_deadline_are_found() {
-    assert_broken(deadlines_belong, "c/00000000-0000-7000-8000-000000000008 OPEN", |book| {
+    assert_broken(deadlines_match_states, "c/00000000-0000-7000-8000-000000000008 OPEN", |book| {
         txn(book, OPEN).deadline = None;
     });
-    assert_broken(deadlines_belong, "c/00000000-0000-7000-8000-000000000001 PREPARED", |book| {
+    assert_broken(deadlines_match_states, "c/00000000-0000-7000-8000-000000000001 PREPARED", |book| {
         txn(book, HELD).deadline = Some(Uptime::from_millis(1));
     });
 }
 
 #[test]
 fn a_missing_and_a_needless_timer_are_found() {
-    assert_broken(timers_follow_headers, "c/00000000-0000-7000-8000-000000000008", |book| {
+    assert_broken(timers_match_txns, "c/00000000-0000-7000-8000-000000000008", |book| {
         let header = txn(book, OPEN).clone();
-        book.timers.remove(&name("c"), id(OPEN), Times::of(&header));
+        book.timers.remove(&name("c"), id(OPEN), TxnTimes::of(&header));
     });
     // One of two entries, the other is there.
     for (n, place) in
         [(OPEN, "c/00000000-0000-7000-8000-000000000008"), (LEASED, "c/00000000-0000-7000-8000-000000000002")]
     {
-        assert_broken(timers_follow_headers, place, |book| {
+        assert_broken(timers_match_txns, place, |book| {
             let mut since = txn(book, n).clone();
             since.deadline = None;
-            book.timers.remove(&name("c"), id(n), Times::of(&since));
+            book.timers.remove(&name("c"), id(n), TxnTimes::of(&since));
         });
-        assert_broken(timers_follow_headers, place, |book| {
+        assert_broken(timers_match_txns, place, |book| {
             let mut since = txn(book, n).clone();
-            book.timers.remove(&name("c"), id(n), Times::of(&since));
+            book.timers.remove(&name("c"), id(n), TxnTimes::of(&since));
             since.deadline = None;
-            book.timers.add(&name("c"), id(n), Times::of(&since));
+            book.timers.add(&name("c"), id(n), TxnTimes::of(&since));
         });
     }
-    assert_broken(timers_follow_headers, "[2, 2, 2, 2, 2] entries for [2, 1, 2, 2, 2]", |book| {
+    assert_broken(timers_match_txns, "[2, 2, 2, 2, 2] entries for [2, 1, 2, 2, 2]", |book| {
         let mut stranger = txn(book, OPEN).clone();
         stranger.deadline = None;
-        book.timers.add(&name("idle"), id(OPEN), Times::of(&stranger));
+        book.timers.add(&name("idle"), id(OPEN), TxnTimes::of(&stranger));
     });
-    assert_broken(timers_follow_headers, "c/00000000-0000-7000-8000-000000000005", |book| {
+    assert_broken(timers_match_txns, "c/00000000-0000-7000-8000-000000000005", |book| {
         let header = txn(book, COMMITTING).clone();
-        book.timers.remove(&name("c"), id(COMMITTING), Times::of(&header));
+        book.timers.remove(&name("c"), id(COMMITTING), TxnTimes::of(&header));
     });
-    assert_broken(timers_follow_headers, "c/00000000-0000-7000-8000-000000000007", |book| {
-        txn(book, ABORTING).ending_since = None;
+    assert_broken(timers_match_txns, "c/00000000-0000-7000-8000-000000000007", |book| {
+        txn(book, ABORTING).awaiting_acks_since = None;
     });
-    assert_broken(timers_follow_headers, "busy clients", |book| {
-        book.busy.insert(name("idle"));
+    assert_broken(timers_match_txns, "busy clients", |book| {
+        book.clients_with_unfinished.insert(name("idle"));
     });
 }
 
 #[test]
 fn a_participant_that_is_indexed_wrongly_is_found() {
-    assert_broken(participants_follow_headers, "members", |book| {
+    assert_broken(participant_index_matches_txns, "members", |book| {
         book.participants.leave(&participant("p"), &name("c"), id(COMMITTING));
     });
-    assert_broken(participants_follow_headers, "pending decisions", |book| {
+    assert_broken(participant_index_matches_txns, "pending decisions", |book| {
         let number = txn(book, COMMITTING).record.decision.unwrap().number;
-        book.participants.settle(&participant("p"), number);
+        book.participants.remove_expected_ack(&participant("p"), number);
     });
     let place = "c/00000000-0000-7000-8000-000000000005 has a retired participant";
-    assert_broken(participants_follow_headers, place, |book| {
+    assert_broken(participant_index_matches_txns, place, |book| {
         book.participants.set_record(participant("p"), ParticipantRecord { retired: true, reason: None });
     });
 }
@@ -248,10 +248,10 @@ fn a_participant_that_is_indexed_wrongly_is_found() {
 #[test]
 fn a_check_that_is_indexed_wrongly_or_follows_the_last_one_is_found() {
     let next = (participant("g"), Uptime::from_millis(1000));
-    assert_broken(checks_follow_headers, "index", |book| book.checks.remove(&next, &name("c"), id(HELD)));
-    assert_broken(checks_follow_headers, "index", |book| book.checks.add(&next, &name("c"), id(LEASED)));
+    assert_broken(check_index_matches_txns, "index", |book| book.checks.remove(&next, &name("c"), id(HELD)));
+    assert_broken(check_index_matches_txns, "index", |book| book.checks.add(&next, &name("c"), id(LEASED)));
     let place = "c/00000000-0000-7000-8000-000000000001 was asked for often enough";
-    assert_broken(checks_follow_headers, place, |book| {
+    assert_broken(check_index_matches_txns, place, |book| {
         let asked = txn(book, HELD).record.check_back.as_mut().unwrap();
         (asked.max_checks, asked.unknown_answers) = (1.try_into().ok(), 1);
     });
@@ -259,16 +259,16 @@ fn a_check_that_is_indexed_wrongly_or_follows_the_last_one_is_found() {
 
 #[test]
 fn an_outcome_without_its_header_and_one_that_is_early_are_found() {
-    assert_broken(preserver_follows_headers, "c/00000000-0000-7000-8000-000000000008 outcome", |book| {
+    assert_broken(preserver_matches_txns, "c/00000000-0000-7000-8000-000000000008 outcome", |book| {
         book.preserver.append(&name("c"), id(OPEN), entry(Outcome::Committed, false));
     });
-    assert_broken(preserver_follows_headers, "c/00000000-0000-7000-8000-000000000008 early", |book| {
+    assert_broken(preserver_matches_txns, "c/00000000-0000-7000-8000-000000000008 early", |book| {
         let header = txn(book, OPEN);
         header.record.state = TxnState::Aborting;
         header.record.decision = Some(DecisionRecord { reason: EndReason::Client, number: 3 });
         book.preserver.append(&name("c"), id(OPEN), entry(Outcome::Aborted, true));
     });
-    assert_broken(preserver_follows_headers, "c/00000000-0000-7000-8000-000000000009 live false", |book| {
+    assert_broken(preserver_matches_txns, "c/00000000-0000-7000-8000-000000000009 live false", |book| {
         book.preserver.append(&name("c"), id(ABSENT), entry(Outcome::Committed, false));
     });
 }
@@ -294,50 +294,52 @@ fn a_last_commit_that_is_not_the_newest_or_has_another_payload_is_found() {
 
 #[test]
 fn a_newest_id_that_is_not_and_a_stamp_of_the_future_are_found() {
-    assert_broken(watermarks_cover, &format!("c newest {:?}", Some(id(ABORTING))), |book| {
+    assert_broken(watermarks_cover_ids_and_times, &format!("c newest {:?}", Some(id(ABORTING))), |book| {
         client(book, "c").record.newest_txn_id = Some(id(ABORTING));
     });
-    assert_broken(watermarks_cover, "c stamp", |book| {
+    assert_broken(watermarks_cover_ids_and_times, "c stamp", |book| {
         client(book, "c").record.written = Uptime::from_millis(1);
     });
-    assert_broken(watermarks_cover, "c stamp", |book| client(book, "c").active = Uptime::from_millis(1));
+    assert_broken(watermarks_cover_ids_and_times, "c stamp", |book| {
+        client(book, "c").last_changed = Uptime::from_millis(1)
+    });
 }
 
 #[test]
 fn a_tombstone_with_anything_left_is_found() {
-    assert_broken(tombstones_are_bare, "gone", |book| {
+    assert_broken(tombstones_are_empty, "gone", |book| {
         let header = txn(book, OPEN).clone();
-        client(book, "gone").txns.insert(id(OPEN), header);
+        client(book, "gone").unfinished.insert(id(OPEN), header);
     });
-    assert_broken(tombstones_are_bare, "gone", |book| client(book, "gone").record.last_committed = Some(last(1)));
-    assert_broken(tombstones_are_bare, "gone", |book| {
+    assert_broken(tombstones_are_empty, "gone", |book| client(book, "gone").record.last_committed = Some(last(1)));
+    assert_broken(tombstones_are_empty, "gone", |book| {
         client(book, "gone").record.owner = Some(ShortText::try_from("somebody".to_owned()).unwrap());
     });
-    assert_broken(tombstones_are_bare, "gone", |book| {
+    assert_broken(tombstones_are_empty, "gone", |book| {
         book.preserver.append(&name("gone"), id(1), entry(Outcome::Aborted, false));
     });
-    assert_broken(tombstones_are_bare, "gone", |book| client(book, "gone").record.evicted_through = None);
-    assert_broken(tombstones_are_bare, "1 tombstones", |book| book.tombstones = 2);
+    assert_broken(tombstones_are_empty, "gone", |book| client(book, "gone").record.evicted_through = None);
+    assert_broken(tombstones_are_empty, "1 tombstones", |book| book.tombstone_count = 2);
 }
 
 #[test]
 fn a_wrong_count_is_found() {
-    assert_broken(counts_are_right, "c [1, 2, 1, 1]", |book| client(book, "c").counts = [1, 2, 1, 2]);
-    assert_broken(counts_are_right, "[1, 2, 1, 1]", |book| book.live = [1, 2, 1, 2]);
-    assert_broken(counts_are_right, "8 payload bytes", |book| book.payload_bytes = 12);
-    assert_broken(counts_are_right, "stray index entries", |book| book.stats.stray_index_entries = 1);
+    assert_broken(counts_match_contents, "c [1, 2, 1, 1]", |book| client(book, "c").unfinished_counts = [1, 2, 1, 2]);
+    assert_broken(counts_match_contents, "[1, 2, 1, 1]", |book| book.unfinished_counts = [1, 2, 1, 2]);
+    assert_broken(counts_match_contents, "8 payload bytes", |book| book.payload_bytes = 12);
+    assert_broken(counts_match_contents, "stray index entries", |book| book.stats.stray_index_entries = 1);
 }
 
 #[test]
 fn a_parked_request_with_nothing_to_wait_for_is_found() {
-    assert_broken(parked_requests_wait, "too many", |book| book.limits.max_waiting = 1);
-    assert_broken(parked_requests_wait, "c/00000000-0000-7000-8000-000000000005", |book| {
-        client(book, "c").txns.remove(&id(COMMITTING));
+    assert_broken(parked_requests_are_pending, "too many", |book| book.limits.max_waiting = 1);
+    assert_broken(parked_requests_are_pending, "c/00000000-0000-7000-8000-000000000005", |book| {
+        client(book, "c").unfinished.remove(&id(COMMITTING));
     });
-    assert_broken(parked_requests_wait, "q", |book| {
+    assert_broken(parked_requests_are_pending, "q", |book| {
         book.participants.expect_ack(&participant("q"), 3, &name("c"), id(COMMITTING));
     });
-    assert_broken(parked_requests_wait, "g", |book| {
+    assert_broken(parked_requests_are_pending, "g", |book| {
         let sooner = (participant("g"), Uptime::from_millis(999));
         book.checks.add(&sooner, &name("c"), id(HELD));
     });
@@ -348,5 +350,5 @@ fn an_idle_client_that_is_not_indexed_or_under_another_time_is_found() {
     assert_broken(idle_clients_are_indexed, "1 idle clients", |book| {
         book.timers.set_idle(Some(Uptime::default()), None, &name("idle"));
     });
-    assert_broken(idle_clients_are_indexed, "idle", |book| client(book, "idle").active = Uptime::from_millis(1));
+    assert_broken(idle_clients_are_indexed, "idle", |book| client(book, "idle").last_changed = Uptime::from_millis(1));
 }

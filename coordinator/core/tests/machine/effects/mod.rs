@@ -13,14 +13,15 @@ use ratified_protocol::{
 use serde_json::json;
 
 use crate::support::{
-    Driver, Told, abort, ack, begin, client, commit, epoch, forget, get, id, incarnation, keep_alive, now, open,
-    open_of, participant, prepare, register, reinstate, replies, resolve, retire, text,
+    Driver, WireResponse, abort, ack, begin, client, commit, epoch, forget, get, id, incarnation, keep_alive, now,
+    open, open_with_generation, participant, prepare, register, reinstate, replies, resolve, retire, text,
 };
 
 /// The effects without replies, and the replies in short: ticket, revision, `status state`.
 fn split(effects: Vec<Effect>) -> (Vec<Effect>, Vec<(u64, u64, String)>) {
-    let told =
-        |(ticket, after, answer): (Ticket, Revision, _)| (ticket.0, after.0, Told::of(answer).status.to_string());
+    let told = |(ticket, after, answer): (Ticket, Revision, _)| {
+        (ticket.0, after.0, WireResponse::from_answer(answer).status.to_string())
+    };
     let answers = replies(&effects).into_iter().map(told).collect();
     (effects.into_iter().filter(|e| !matches!(e, Effect::Reply { .. })).collect(), answers)
 }
@@ -28,7 +29,7 @@ fn split(effects: Vec<Effect>) -> (Vec<Effect>, Vec<(u64, u64, String)>) {
 /// Runs a request as the `n`th one and `n`th step that changes something; its reply waits for just that step.
 fn assert_effects(d: &mut Driver, request: Request, status: u16, expected: &[Effect]) {
     let before = d.machine.revision().0;
-    let ticket = d.clone().ticket().0;
+    let ticket = d.clone().next_ticket().0;
     let (effects, answers) = split(d.effects(request));
     assert_eq!(effects, expected);
     assert_eq!(answers, [(ticket, before + 1, status.to_string())]);
@@ -150,7 +151,7 @@ fn delete_header() -> Effect {
 fn begun(participants: &[&str]) -> Driver {
     let mut d = Driver::opened();
     d.call(begin("c", 1, &json!({"epoch": 1, "participants": participants})));
-    d.pass(10);
+    d.advance_time(10);
     d
 }
 
@@ -161,7 +162,7 @@ const CLIENT: Option<EndReason> = Some(EndReason::Client);
 #[test]
 fn open_writes_the_client() {
     let mut d = Driver::new(ratified_core::Limits::default());
-    d.pass(10);
+    d.advance_time(10);
     let record = ClientRecord { newest_txn_id: None, ..client_record() };
     assert_effects(&mut d, open("c", 1), 200, &[opened(1, 1, None), put_client(record)]);
 }
@@ -208,9 +209,9 @@ fn a_refused_owner_is_told_with_both_owners_and_waits_for_the_open_that_supersed
         "a superseded incarnation"
     );
     let refused = OwnershipEvent::OpenFenced { by: Some(text("owner-4")), generation: Some(Generation::new(6)) };
-    d.call(open_of("c", 3, 7));
+    d.call(open_with_generation("c", 3, 7));
     assert_eq!(
-        effects_without_reply(&mut d, open_of("c", 4, 6)),
+        effects_without_reply(&mut d, open_with_generation("c", 4, 6)),
         [ownership(4, 3, Some("owner-2"), refused)],
         "a smaller generation"
     );
@@ -361,7 +362,7 @@ fn an_acknowledgement_is_a_record_of_its_own_and_the_last_one_ends_the_transacti
     let acked = |who: &str| (client("c"), id(1), participant(who));
     let (name, txn, who) = acked("q");
     assert_effects(&mut d, ack("c", 1, "q", Outcome::Committed), 200, &[put(Record::Ack(name, txn, who))]);
-    d.pass(5);
+    d.advance_time(5);
     let mut record = committed_at_10(None);
     record.written = Uptime::from_millis(15);
     record.last_committed.as_mut().unwrap().end_time = wall(15);
@@ -410,7 +411,7 @@ fn a_deadline_writes_the_abort() {
 fn expiry_deletes_the_outcome_and_raises_the_watermark_in_the_same_batch() {
     let mut d = begun(&[]);
     d.call(abort("c", 1, &epoch(1)));
-    d.pass(72 * 3_600_000);
+    d.advance_time(72 * 3_600_000);
     let now = d.now();
     assert_eq!(d.step(Input::Sweep(Sweep::Expiry)), []);
     let Now { uptime, .. } = now;

@@ -13,7 +13,7 @@ pub(super) const PARTICIPANTS: [&str; 2] = ["p", "q"];
 
 /// Which epoch a call carries, seen from the client's current one.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(super) enum Claim {
+pub(super) enum EpochChoice {
     Current,
     Older,
     Newer,
@@ -31,7 +31,7 @@ pub(super) enum Op {
     Prepare {
         timeout_ms: Option<u64>,
         payload: bool,
-        asks: bool,
+        has_check_back: bool,
     },
     Commit {
         payload: bool,
@@ -40,8 +40,8 @@ pub(super) enum Op {
     KeepAlive,
     Register(&'static str),
     Ack {
-        who: &'static str,
-        truly: bool,
+        participant: &'static str,
+        matches_decision: bool,
     },
     Resolve(&'static str),
     /// An answer to a check, by its number.
@@ -60,13 +60,13 @@ pub(super) enum Command {
     Txn {
         client: &'static str,
         above: i64,
-        claim: Claim,
+        claim: EpochChoice,
         op: Op,
         wait_ms: u64,
     },
     Batch {
         client: &'static str,
-        claim: Claim,
+        claim: EpochChoice,
         items: Vec<(i64, Op)>,
         ordered: bool,
     },
@@ -90,7 +90,7 @@ pub(super) enum Command {
     Txns(Option<TxnState>),
     Clients,
     Sweep(Sweep),
-    Pass(u64),
+    AdvanceTime(u64),
     Seal,
     SyncOne,
     Sync,
@@ -109,12 +109,12 @@ fn who() -> impl Strategy<Value = &'static str> {
     prop::sample::select(PARTICIPANTS.to_vec())
 }
 
-fn claim() -> impl Strategy<Value = Claim> {
+fn claim() -> impl Strategy<Value = EpochChoice> {
     prop_oneof![
-        12 => Just(Claim::Current),
-        1 => Just(Claim::Older),
-        1 => Just(Claim::Newer),
-        2 => Just(Claim::Missing),
+        12 => Just(EpochChoice::Current),
+        1 => Just(EpochChoice::Older),
+        1 => Just(EpochChoice::Newer),
+        2 => Just(EpochChoice::Missing),
     ]
 }
 
@@ -131,12 +131,12 @@ fn begin() -> impl Strategy<Value = Op> {
 fn op() -> impl Strategy<Value = Op> {
     prop_oneof![
         7 => (prop::option::weighted(0.3, Just(50)), prop::bool::weighted(0.7), prop::bool::weighted(0.5))
-            .prop_map(|(timeout_ms, payload, asks)| Op::Prepare { timeout_ms, payload, asks }),
+            .prop_map(|(timeout_ms, payload, has_check_back)| Op::Prepare { timeout_ms, payload, has_check_back }),
         8 => prop::bool::weighted(0.2).prop_map(|payload| Op::Commit { payload }),
         4 => Just(Op::Abort),
         2 => Just(Op::KeepAlive),
         2 => who().prop_map(Op::Register),
-        10 => (who(), prop::bool::weighted(0.9)).prop_map(|(who, truly)| Op::Ack { who, truly }),
+        10 => (who(), prop::bool::weighted(0.9)).prop_map(|(participant, matches_decision)| Op::Ack { participant, matches_decision }),
         2 => prop::sample::select(vec!["COMMIT", "ABORT"]).prop_map(Op::Resolve),
         3 => (prop::sample::select(vec!["COMMIT", "ABORT", "UNKNOWN", "UNKNOWN"]), 1_u64..4)
             .prop_map(|(answer, number)| Op::Check { answer, number }),
@@ -185,7 +185,7 @@ fn request() -> impl Strategy<Value = Command> {
 fn surroundings() -> impl Strategy<Value = Command> {
     prop_oneof![
         10 => prop::sample::select(Sweep::ALL.to_vec()).prop_map(Command::Sweep),
-        6 => (1_u64..30).prop_map(Command::Pass),
+        6 => (1_u64..30).prop_map(Command::AdvanceTime),
         10 => Just(Command::Seal),
         6 => Just(Command::SyncOne),
         4 => Just(Command::Sync),
@@ -209,13 +209,13 @@ impl Op {
             Self::Begin { timeout_ms, participants, require_prepare } => {
                 json!({"timeoutMs": timeout_ms, "participants": participants, "requirePrepare": require_prepare})
             }
-            Self::Prepare { timeout_ms, payload, asks } => {
+            Self::Prepare { timeout_ms, payload, has_check_back: asks } => {
                 let check_back = json!({"group": "g", "afterMs": 10, "everyMs": 15, "maxChecks": 2});
                 json!({"preparedTimeoutMs": timeout_ms, "payload": payload.then_some("eA=="), "checkpointId": 7,
                     "checkBack": asks.then_some(check_back)})
             }
             Self::Commit { payload } => json!({"payload": payload.then_some("eA==")}),
-            Self::Ack { who, truly } => {
+            Self::Ack { participant: who, matches_decision: truly } => {
                 let told = if *truly { decided } else { other(decided) };
                 return json!({"participant": who, "outcome": told});
             }
@@ -235,7 +235,9 @@ impl Op {
             Self::Abort => support::abort(client, n, &body),
             Self::KeepAlive => support::keep_alive(client, n, &body),
             Self::Register(who) => support::register(client, n, who, &body),
-            Self::Ack { who, truly } => support::ack(client, n, who, if *truly { decided } else { other(decided) }),
+            Self::Ack { participant: who, matches_decision: truly } => {
+                support::ack(client, n, who, if *truly { decided } else { other(decided) })
+            }
             Self::Resolve(outcome) => support::resolve(client, n, outcome),
             Self::Check { answer, number } => support::check(client, n, answer, Some(*number)),
             Self::Get => support::get(client, n),
@@ -259,7 +261,7 @@ impl Op {
     }
 
     /// Only these may wait.
-    pub(super) fn waits(&self) -> bool {
+    pub(super) fn can_wait(&self) -> bool {
         matches!(self, Self::Commit { .. } | Self::Abort | Self::Get)
     }
 }

@@ -18,14 +18,14 @@ use ratified_core::{Effect, Input, Limits, Request, Sweep};
 use ratified_protocol::{ClientName, Outcome, TxnState};
 
 use self::{
-    commands::{Claim, Command, Op, PARTICIPANTS},
-    oracle::{Asked, Oracle},
+    commands::{Command, EpochChoice, Op, PARTICIPANTS},
+    oracle::{Oracle, RequestInfo},
     snapshot::{Snapshot, TxnKey},
-    step_invariants::{Cause, Seen},
+    step_invariants::{ObservedStep, StepInput},
 };
 use crate::{
     support,
-    support::{Driver, Told, client, id, recover, replies, wire_response::number},
+    support::{Driver, WireResponse, client, id, recover, replies, wire_response::id_number},
 };
 
 /// Everything small and short, so that limits, eviction, expiry and tombstones happen all the time.
@@ -49,7 +49,7 @@ const LIMITS: Limits = Limits {
 type Reached = BTreeMap<String, usize>;
 
 struct Run {
-    d: Driver,
+    driver: Driver,
     oracle: Oracle,
     current: Snapshot,
     deadlines: BTreeMap<TxnKey, u64>,
@@ -61,7 +61,7 @@ struct Run {
 impl Run {
     fn new() -> Self {
         Self {
-            d: Driver::new(LIMITS),
+            driver: Driver::new(LIMITS),
             oracle: Oracle::default(),
             current: Snapshot::default(),
             deadlines: BTreeMap::new(),
@@ -80,37 +80,39 @@ impl Run {
             Command::Batch { client, claim, items, ordered } => self.batch(client, *claim, items, *ordered),
             Command::Open { client: name, incarnation, create } => {
                 let request = support::open_with(name, *incarnation, *create);
-                let asked = Asked { incarnation: Some(*incarnation), ..asked_of(Some(name)) };
-                self.request(request, Cause::Open(client(name)), asked);
+                let asked = RequestInfo { incarnation: Some(*incarnation), ..asked_of(Some(name)) };
+                self.request(request, StepInput::Open(client(name)), asked);
             }
             Command::Forget(name) => {
                 self.forgetting.insert(client(name));
-                self.request(support::forget(name), Cause::Forget(client(name)), asked_of(Some(name)));
+                self.request(support::forget(name), StepInput::Forget(client(name)), asked_of(Some(name)));
             }
-            Command::Preserver(name) => self.request(support::preserver(name), Cause::Other, asked_of(Some(name))),
+            Command::Preserver(name) => {
+                self.request(support::list_outcomes(name), StepInput::Other, asked_of(Some(name)))
+            }
             Command::Decisions { who, wait_ms } => {
-                self.other(support::waiting(support::decisions(who, None), *wait_ms));
+                self.other(support::with_wait(support::decisions(who, None), *wait_ms));
             }
-            Command::Checks { wait_ms } => self.other(support::waiting(support::checks("g", None), *wait_ms)),
+            Command::Checks { wait_ms } => self.other(support::with_wait(support::checks("g", None), *wait_ms)),
             Command::Retire(who) => self.other(support::retire(who)),
             Command::Reinstate(who) => self.other(support::reinstate(who)),
             Command::Txns(state) => self.other(commands::listing(*state)),
             Command::Clients => self.other(support::clients(None, support::page(10, None))),
             Command::Sweep(Sweep::Calls) => {
-                let effects = self.step(Input::Sweep(Sweep::Calls), &Cause::Calls(self.forgetting.clone()));
+                let effects = self.step(Input::Sweep(Sweep::Calls), &StepInput::PagedRequests(self.forgetting.clone()));
                 if !effects.contains(&Effect::SweepAgain(Sweep::Calls)) {
                     self.forgetting.clear();
                 }
             }
-            Command::Sweep(sweep) => drop(self.step(Input::Sweep(*sweep), &Cause::Other)),
-            Command::Pass(ms) => self.d.pass(*ms),
+            Command::Sweep(sweep) => drop(self.step(Input::Sweep(*sweep), &StepInput::Other)),
+            Command::AdvanceTime(ms) => self.driver.advance_time(*ms),
             Command::Seal => self.seal(),
             Command::SyncOne => drop(self.sync_one()),
             Command::Sync => while self.sync_one() {},
             Command::Crash(kept) => self.crash(*kept),
             Command::CrashTwice(first, second) => {
                 // What the first load read is not durable yet when the process dies again.
-                self.d.clone().crash(*first);
+                self.driver.clone().crash(*first);
                 self.crash((*first).min(*second));
                 self.reach("second crash");
             }
@@ -118,104 +120,108 @@ impl Run {
     }
 
     fn other(&mut self, request: Request) {
-        self.request(request, Cause::Other, asked_of(None));
+        self.request(request, StepInput::Other, asked_of(None));
     }
 
     /// The id this far above the newest one.
     fn key(&self, name: &str, above: i64) -> TxnKey {
         let name = client(name);
         let newest = self.current.clients.get(&name).and_then(|record| record.newest_txn_id);
-        let newest = newest.map_or(0, |id| i64::try_from(number(&id.to_string())).unwrap());
+        let newest = newest.map_or(0, |id| i64::try_from(id_number(&id.to_string())).unwrap());
         (name, id(u64::try_from((newest + above).max(1)).unwrap()))
     }
 
-    fn epoch(&self, key: &TxnKey, claim: Claim) -> Option<u64> {
+    fn epoch(&self, key: &TxnKey, claim: EpochChoice) -> Option<u64> {
         let current = self.current.epoch(&key.0);
         match claim {
-            Claim::Current => Some(current),
-            Claim::Older => Some(current.saturating_sub(1)),
-            Claim::Newer => Some(current + 1),
-            Claim::Missing => None,
+            EpochChoice::Current => Some(current),
+            EpochChoice::Older => Some(current.saturating_sub(1)),
+            EpochChoice::Newer => Some(current + 1),
+            EpochChoice::Missing => None,
         }
     }
 
-    fn txn(&mut self, name: &str, above: i64, claim: Claim, op: &Op, wait_ms: u64) {
+    fn txn(&mut self, name: &str, above: i64, claim: EpochChoice, op: &Op, wait_ms: u64) {
         let key = self.key(name, above);
         let epoch = self.epoch(&key, claim);
         let decided = self.current.decided(&key).unwrap_or(Outcome::Committed);
-        let mut request = op.request(name, number(&key.1.to_string()), epoch, decided);
-        if op.waits() {
-            request = support::waiting(request, wait_ms);
+        let mut request = op.request(name, id_number(&key.1.to_string()), epoch, decided);
+        if op.can_wait() {
+            request = support::with_wait(request, wait_ms);
         }
-        let asked = Asked { key: Some(key.clone()), is_begin: matches!(op, Op::Begin { .. }), ..asked_of(Some(name)) };
-        self.request(request, Cause::Txn { key, op: op.clone(), epoch }, asked);
+        let asked =
+            RequestInfo { key: Some(key.clone()), is_begin: matches!(op, Op::Begin { .. }), ..asked_of(Some(name)) };
+        self.request(request, StepInput::Txn { key, op: op.clone(), epoch }, asked);
     }
 
-    fn batch(&mut self, name: &str, claim: Claim, items: &[(i64, Op)], ordered: bool) {
+    fn batch(&mut self, name: &str, claim: EpochChoice, items: &[(i64, Op)], ordered: bool) {
         let epoch = self.epoch(&self.key(name, 0), claim);
         let keyed: Vec<_> = items.iter().map(|(above, op)| (self.key(name, *above), op.clone())).collect();
         let item = |(key, op): &(TxnKey, Op)| {
             let decided = self.current.decided(key).unwrap_or(Outcome::Committed);
-            op.item(number(&key.1.to_string()), epoch, decided)
+            op.item(id_number(&key.1.to_string()), epoch, decided)
         };
         let request = support::batch(name, keyed.iter().map(item).collect(), ordered);
         let items = keyed.into_iter().map(|(key, op)| (key.1, op)).collect();
-        self.request(request, Cause::Batch { client: client(name), items, epoch }, asked_of(Some(name)));
+        self.request(request, StepInput::Batch { client: client(name), items, epoch }, asked_of(Some(name)));
     }
 
-    fn request(&mut self, request: Request, cause: Cause, asked: Asked) {
-        let ticket = self.d.ticket();
-        self.oracle.ask(ticket, asked);
-        let revision = self.d.machine.revision();
+    fn request(&mut self, request: Request, cause: StepInput, asked: RequestInfo) {
+        let ticket = self.driver.next_ticket();
+        self.oracle.record_request(ticket, asked);
+        let revision = self.driver.machine.revision();
         let effects = self.step(Input::Request { ticket, request: request.clone() }, &cause);
-        let own = replies(&effects).into_iter().find(|(to, _, _)| *to == ticket).map(|(_, _, answer)| Told::of(answer));
+        let own = replies(&effects)
+            .into_iter()
+            .find(|(to, _, _)| *to == ticket)
+            .map(|(_, _, answer)| WireResponse::from_answer(answer));
         if let Some(told) = own {
             self.note(&told);
             let moved = effects.iter().any(|effect| matches!(effect, Effect::Transition(_)));
-            if told.member("replayed") == true && !moved {
-                assert_eq!(self.d.machine.revision(), revision, "a replay writes nothing: {told:?}");
+            if told.field("replayed") == true && !moved {
+                assert_eq!(self.driver.machine.revision(), revision, "a replay writes nothing: {told:?}");
             }
         }
-        if !matches!(cause, Cause::Batch { .. }) {
+        if !matches!(cause, StepInput::Batch { .. }) {
             self.asking_again_changes_nothing(request);
         }
     }
 
-    fn note(&mut self, told: &Told) {
+    fn note(&mut self, told: &WireResponse) {
         match told.body.get("code") {
             Some(code) => self.reach(code.as_str().unwrap().to_owned()),
-            None if told.body.get("state").is_some() => self.reach(told.brief()),
+            None if told.body.get("state").is_some() => self.reach(told.summary()),
             None => {}
         }
     }
 
     fn asking_again_changes_nothing(&self, request: Request) {
-        let mut again = self.d.clone();
+        let mut again = self.driver.clone();
         let asked_at = again.machine.revision();
-        again.finish_calls();
+        again.finish_paged_requests();
         if again.machine.revision() != asked_at {
             // Calls on their way have ended transactions: there may be room now for what was refused.
             again.submit(request.clone());
-            again.finish_calls();
+            again.finish_paged_requests();
         }
         let (revision, records) = (again.machine.revision(), again.machine.records());
         again.submit(request.clone());
-        again.finish_calls();
+        again.finish_paged_requests();
         assert_eq!(again.machine.revision(), revision, "asking again: {request:?}");
         assert_eq!(again.machine.records(), records, "asking again");
     }
 
-    fn step(&mut self, input: Input, cause: &Cause) -> Vec<Effect> {
-        let effects = self.d.step(input);
-        let after = Snapshot::of(&self.d.machine.records());
+    fn step(&mut self, input: Input, cause: &StepInput) -> Vec<Effect> {
+        let effects = self.driver.step(input);
+        let after = Snapshot::of(&self.driver.machine.records());
         let before = std::mem::replace(&mut self.current, after);
-        Seen {
+        ObservedStep {
             cause,
             before: &before,
             after: &self.current,
             effects: &effects,
-            now_ms: self.d.now_ms,
-            uptime_ms: self.d.machine.uptime().as_millis(),
+            now_ms: self.driver.now_ms,
+            uptime_ms: self.driver.machine.uptime().as_millis(),
             limits: LIMITS,
             deadlines: &self.deadlines,
         }
@@ -237,17 +243,18 @@ impl Run {
         }
     }
 
-    fn follow_deadlines(&mut self, before: &Snapshot, cause: &Cause, effects: &[Effect]) {
-        let now_ms = self.d.now_ms;
+    fn follow_deadlines(&mut self, before: &Snapshot, cause: &StepInput, effects: &[Effect]) {
+        let now_ms = self.driver.now_ms;
         let renewed = match cause {
-            Cause::Txn { key, op: Op::KeepAlive, .. } => {
-                let told = replies(effects).into_iter().next_back().map(|(_, _, answer)| Told::of(answer));
-                told.is_some_and(|told| told.brief() == "200 OPEN").then(|| key.clone())
+            StepInput::Txn { key, op: Op::KeepAlive, .. } => {
+                let told =
+                    replies(effects).into_iter().next_back().map(|(_, _, answer)| WireResponse::from_answer(answer));
+                told.is_some_and(|told| told.summary() == "200 OPEN").then(|| key.clone())
             }
             _ => None,
         };
-        self.deadlines.retain(|key, _| self.current.headers.contains_key(key));
-        for (key, header) in &self.current.headers {
+        self.deadlines.retain(|key, _| self.current.unfinished.contains_key(key));
+        for (key, header) in &self.current.unfinished {
             let period = match header.state {
                 TxnState::Open => Some(header.timeout_ms),
                 TxnState::Prepared => header.prepared_timeout_ms,
@@ -269,22 +276,22 @@ impl Run {
 
     /// Answers that have left must hold on what no crash takes away.
     fn listen(&mut self) {
-        for (ticket, answer) in self.d.take_released() {
-            self.oracle.hear(ticket, &Told::of(&answer));
+        for (ticket, answer) in self.driver.take_released() {
+            self.oracle.check_response(ticket, &WireResponse::from_answer(&answer));
         }
-        self.oracle.holds_on(&Snapshot::of(self.d.synced.values()));
+        self.oracle.check_against_disk(&Snapshot::of(self.driver.synced.values()));
     }
 
     fn seal(&mut self) {
-        self.d.seal();
+        self.driver.seal();
         self.survives_any_crash();
     }
 
     fn sync_one(&mut self) -> bool {
-        if !self.d.sync_one() {
+        if !self.driver.sync_one() {
             return false;
         }
-        self.oracle.see_durable(&Snapshot::of(self.d.synced.values()));
+        self.oracle.record_durable(&Snapshot::of(self.driver.synced.values()));
         self.listen();
         self.survives_any_crash();
         true
@@ -292,22 +299,22 @@ impl Run {
 
     /// A crash here, with any suffix of the unsynced batches lost.
     fn survives_any_crash(&self) {
-        for kept in 0..=self.d.unsynced_batches() {
-            let mut crashed = self.d.clone();
+        for kept in 0..=self.driver.unsynced_batches() {
+            let mut crashed = self.driver.clone();
             crashed.crash(kept);
-            self.oracle.clone().see_durable(&Snapshot::of(crashed.synced.values()));
+            self.oracle.clone().record_durable(&Snapshot::of(crashed.synced.values()));
         }
     }
 
     fn crash(&mut self, kept: usize) {
-        self.d.crash(kept);
-        let records = self.d.machine.records();
-        let (again, writes) = recover(LIMITS, self.d.loads, self.d.now_ms, records.clone()).unwrap();
+        self.driver.crash(kept);
+        let records = self.driver.machine.records();
+        let (again, writes) = recover(LIMITS, self.driver.loads, self.driver.now_ms, records.clone()).unwrap();
         assert_eq!((again.records(), writes), (records, Vec::new()), "recovering twice is recovering once");
-        self.current = Snapshot::of(&self.d.machine.records());
+        self.current = Snapshot::of(&self.driver.machine.records());
         self.deadlines.clear();
-        self.follow_deadlines(&Snapshot::default(), &Cause::Other, &[]);
-        self.oracle.see_durable(&Snapshot::of(self.d.synced.values()));
+        self.follow_deadlines(&Snapshot::default(), &StepInput::Other, &[]);
+        self.oracle.record_durable(&Snapshot::of(self.driver.synced.values()));
         self.reach("crash");
     }
 
@@ -323,7 +330,7 @@ impl Run {
     /// Without any client, and with participants that do their part, everything but what is held ends.
     fn ends(&mut self) {
         self.apply(&Command::Crash(usize::MAX));
-        self.d.pass(1_000_000);
+        self.driver.advance_time(1_000_000);
         self.apply(&Command::Sweep(Sweep::Timeouts));
         for who in PARTICIPANTS {
             self.apply(&Command::Retire(who));
@@ -332,8 +339,8 @@ impl Run {
         let held = |header: &&ratified_core::TransactionRecord| {
             header.state == TxnState::Prepared && header.prepared_timeout_ms.is_none()
         };
-        assert!(self.current.headers.values().all(|header| held(&header)), "{:?}", self.current.headers);
-        self.d.pass(1_000_000);
+        assert!(self.current.unfinished.values().all(|header| held(&header)), "{:?}", self.current.unfinished);
+        self.driver.advance_time(1_000_000);
         self.sweep_all();
         let left = self.current.outcomes.iter().map(|((name, _), record)| (name, record.outcome)).collect::<Vec<_>>();
         assert!(left.iter().all(|(_, outcome)| *outcome == Outcome::Committed), "aborts expire: {left:?}");
@@ -343,8 +350,8 @@ impl Run {
     }
 }
 
-fn asked_of(name: Option<&str>) -> Asked {
-    Asked { client: name.map(client), key: None, incarnation: None, is_begin: false }
+fn asked_of(name: Option<&str>) -> RequestInfo {
+    RequestInfo { client: name.map(client), key: None, incarnation: None, is_begin: false }
 }
 
 fn run(commands: &[Command]) -> Reached {

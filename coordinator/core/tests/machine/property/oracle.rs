@@ -7,11 +7,11 @@ use ratified_protocol::{ClientName, Outcome, TxnState};
 use serde_json::Value;
 
 use super::snapshot::{Snapshot, TxnKey};
-use crate::support::{Told, id, wire_response::number};
+use crate::support::{WireResponse, id, wire_response::id_number};
 
 /// Who asked, so that an answer can be understood.
 #[derive(Debug, Clone)]
-pub(super) struct Asked {
+pub(super) struct RequestInfo {
     pub(super) client: Option<ClientName>,
     pub(super) key: Option<TxnKey>,
     pub(super) incarnation: Option<u128>,
@@ -37,16 +37,16 @@ pub(super) struct Oracle {
     /// What was decided on disk.
     durable: BTreeMap<TxnKey, Outcome>,
     durable_epochs: BTreeMap<ClientName, u64>,
-    asked: BTreeMap<Ticket, Asked>,
+    asked: BTreeMap<Ticket, RequestInfo>,
 }
 
 impl Oracle {
-    pub(super) fn ask(&mut self, ticket: Ticket, asked: Asked) {
+    pub(super) fn record_request(&mut self, ticket: Ticket, asked: RequestInfo) {
         self.asked.insert(ticket, asked);
     }
 
     /// An answer has left.
-    pub(super) fn hear(&mut self, ticket: Ticket, told: &Told) {
+    pub(super) fn check_response(&mut self, ticket: Ticket, told: &WireResponse) {
         let asked = self.asked.remove(&ticket).expect("only what was asked is answered");
         // A batch tells how each item went; somebody who waited may have heard of a later one first.
         let is_history = told.body.get("results").is_some();
@@ -61,7 +61,7 @@ impl Oracle {
         }
     }
 
-    fn hear_refusal(&mut self, asked: &Asked, code: &str) {
+    fn hear_refusal(&mut self, asked: &RequestInfo, code: &str) {
         let Some(key) = &asked.key else { return };
         let facts = self.facts.entry(key.clone()).or_default();
         match code {
@@ -84,7 +84,7 @@ impl Oracle {
                 let named = members.get("clientName").map(|name| name.as_str().unwrap().parse().unwrap());
                 let client = named.as_ref().or(client);
                 if let (Some(client), Some(text)) = (client, members.get("txnId")) {
-                    let key = (client.clone(), id(number(text.as_str().unwrap())));
+                    let key = (client.clone(), id(id_number(text.as_str().unwrap())));
                     self.hear_txn(key, value, is_history);
                 }
                 members.values().for_each(|member| self.hear_mentions(client, member, is_history));
@@ -128,7 +128,7 @@ impl Oracle {
     }
 
     /// Everything told must be on a disk that survives, or legally gone.
-    pub(super) fn holds_on(&self, disk: &Snapshot) {
+    pub(super) fn check_against_disk(&self, disk: &Snapshot) {
         for (key, facts) in &self.facts {
             let evicted = disk.watermark(&key.0).is_some_and(|through| key.1 <= through);
             let header = disk.state(key);
@@ -158,13 +158,13 @@ impl Oracle {
     }
 
     /// The disk after a sync or a load: what is decided there is never contradicted.
-    pub(super) fn see_durable(&mut self, disk: &Snapshot) {
-        for key in disk.headers.keys().chain(disk.outcomes.keys()) {
+    pub(super) fn record_durable(&mut self, disk: &Snapshot) {
+        for key in disk.unfinished.keys().chain(disk.outcomes.keys()) {
             if let (Some(before), now) = (self.durable.get(key), disk.decided(key)) {
                 assert_eq!(Some(*before), now, "{key:?} was durably {before}");
             }
         }
-        for key in disk.traces() {
+        for key in disk.known_txns() {
             if let Some(outcome) = disk.decided(&key) {
                 let before = self.durable.insert(key.clone(), outcome);
                 assert!(before.is_none_or(|before| before == outcome), "{key:?} was durably {before:?}");
@@ -174,6 +174,6 @@ impl Oracle {
             let before = self.durable_epochs.insert(client.clone(), record.epoch.as_u64());
             assert!(before.is_none_or(|before| before <= record.epoch.as_u64()), "the epoch of {client} went back");
         }
-        self.holds_on(disk);
+        self.check_against_disk(disk);
     }
 }

@@ -21,18 +21,18 @@ fn restored(before: &[Command], after: &[Command]) -> usize {
     before.iter().for_each(|command| run.apply(command));
     // A backup has what is durable, and nothing else.
     [Command::Seal, Command::Sync].iter().for_each(|command| run.apply(command));
-    let mut restored = run.d.clone();
-    restored.finish_calls();
+    let mut restored = run.driver.clone();
+    restored.finish_paged_requests();
     restored.restore();
     let known = Snapshot::of(&restored.machine.records());
     after.iter().for_each(|command| run.apply(command));
     let lost = run.current;
-    let decided: Vec<_> = lost.traces().into_iter().filter_map(|key| Some((lost.decided(&key)?, key))).collect();
+    let decided: Vec<_> = lost.known_txns().into_iter().filter_map(|key| Some((lost.decided(&key)?, key))).collect();
     let compare = |restored: &mut Driver| {
         for (outcome, key) in &decided {
-            let told = restored.read(get(key.0.as_str(), number(&key.1.to_string())));
+            let told = restored.call_read_only(get(key.0.as_str(), id_number(&key.1.to_string())));
             let state =
-                told.member("state").as_str().and_then(|state| TxnState::ALL.into_iter().find(|s| s.as_str() == state));
+                told.field("state").as_str().and_then(|state| TxnState::ALL.into_iter().find(|s| s.as_str() == state));
             assert!(state != Some(TxnState::Open), "{key:?} is decided, and would be open: {told:?}");
             let contradicted = state.and_then(TxnState::outcome).is_some_and(|told| told != *outcome);
             assert!(!contradicted, "{key:?} was {outcome:?}: {told:?}");
@@ -49,10 +49,10 @@ fn restored(before: &[Command], after: &[Command]) -> usize {
             // A tombstone, and there is no room to take it back.
             continue;
         }
-        let given = opened.member("epoch").as_u64().unwrap();
+        let given = opened.field("epoch").as_u64().unwrap();
         assert!(given > record.epoch.as_u64(), "{name}: epoch {given} was given out before");
         if let Some(newest) = record.newest_txn_id.filter(|_| known.clients.contains_key(name)) {
-            let again = restored.call(begin(name.as_str(), number(&newest.to_string()), &epoch(given)));
+            let again = restored.call(begin(name.as_str(), id_number(&newest.to_string()), &epoch(given)));
             assert_ne!(again.status, 201, "{name}: {newest} begins a second time");
         }
     }

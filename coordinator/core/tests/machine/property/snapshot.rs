@@ -11,7 +11,7 @@ pub(super) type TxnKey = (ClientName, TxnId);
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct Snapshot {
     pub(super) clients: BTreeMap<ClientName, ClientRecord>,
-    pub(super) headers: BTreeMap<TxnKey, TransactionRecord>,
+    pub(super) unfinished: BTreeMap<TxnKey, TransactionRecord>,
     pub(super) outcomes: BTreeMap<TxnKey, OutcomeRecord>,
 }
 
@@ -21,7 +21,7 @@ impl Snapshot {
         for record in records {
             match record.clone() {
                 Record::Client(name, record) => drop(snapshot.clients.insert(name, record)),
-                Record::Transaction(name, id, record) => drop(snapshot.headers.insert((name, id), record)),
+                Record::Transaction(name, id, record) => drop(snapshot.unfinished.insert((name, id), record)),
                 Record::Outcome(name, id, record) => drop(snapshot.outcomes.insert((name, id), record)),
                 _ => {}
             }
@@ -31,7 +31,7 @@ impl Snapshot {
 
     /// What was decided about a transaction, by any trace of it.
     pub(super) fn decided(&self, key: &TxnKey) -> Option<Outcome> {
-        let header = self.headers.get(key).and_then(|header| header.state.outcome());
+        let header = self.unfinished.get(key).and_then(|header| header.state.outcome());
         let outcome = self.outcomes.get(key).map(|outcome| outcome.outcome);
         let is_last = self.last_committed(&key.0) == Some(key.1);
         header.or(outcome).or(is_last.then_some(Outcome::Committed))
@@ -50,12 +50,12 @@ impl Snapshot {
     }
 
     /// Every id of which there is a trace.
-    pub(super) fn traces(&self) -> BTreeSet<TxnKey> {
+    pub(super) fn known_txns(&self) -> BTreeSet<TxnKey> {
         let last = self.clients.keys().filter_map(|name| Some((name.clone(), self.last_committed(name)?)));
-        self.headers.keys().chain(self.outcomes.keys()).cloned().chain(last).collect()
+        self.unfinished.keys().chain(self.outcomes.keys()).cloned().chain(last).collect()
     }
 
     pub(super) fn state(&self, key: &TxnKey) -> Option<TxnState> {
-        self.headers.get(key).map(|header| header.state)
+        self.unfinished.get(key).map(|header| header.state)
     }
 }

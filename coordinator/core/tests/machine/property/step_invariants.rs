@@ -12,7 +12,7 @@ use super::{
 
 /// What a step was asked.
 #[derive(Debug, Clone)]
-pub(super) enum Cause {
+pub(super) enum StepInput {
     Txn {
         key: TxnKey,
         op: Op,
@@ -26,11 +26,11 @@ pub(super) enum Cause {
     Open(ClientName),
     Forget(ClientName),
     /// Calls that take several steps go on; of these clients one may be forgotten.
-    Calls(BTreeSet<ClientName>),
+    PagedRequests(BTreeSet<ClientName>),
     Other,
 }
 
-impl Cause {
+impl StepInput {
     fn items(&self) -> Vec<(TxnKey, &Op, Option<u64>)> {
         match self {
             Self::Txn { key, op, epoch } => vec![(key.clone(), op, *epoch)],
@@ -51,8 +51,8 @@ impl Cause {
 }
 
 /// A step, seen from outside.
-pub(super) struct Seen<'a> {
-    pub(super) cause: &'a Cause,
+pub(super) struct ObservedStep<'a> {
+    pub(super) cause: &'a StepInput,
     pub(super) before: &'a Snapshot,
     pub(super) after: &'a Snapshot,
     pub(super) effects: &'a [Effect],
@@ -63,7 +63,7 @@ pub(super) struct Seen<'a> {
     pub(super) deadlines: &'a BTreeMap<TxnKey, u64>,
 }
 
-impl Seen<'_> {
+impl ObservedStep<'_> {
     pub(super) fn check(&self) {
         self.only_begin_creates();
         for effect in self.effects {
@@ -83,11 +83,11 @@ impl Seen<'_> {
     }
 
     fn only_begin_creates(&self) {
-        for key in self.after.headers.keys().filter(|key| !self.before.headers.contains_key(key)) {
+        for key in self.after.unfinished.keys().filter(|key| !self.before.unfinished.contains_key(key)) {
             let begun =
                 self.cause.asks(key, self.epoch(key), |op, current, _| matches!(op, Op::Begin { .. }) && current);
             assert!(begun, "{key:?} was created by {:?}", self.cause);
-            assert!(!self.before.traces().contains(key), "{key:?} began again");
+            assert!(!self.before.known_txns().contains(key), "{key:?} began again");
             let watermark = self.before.watermark(&key.0);
             assert!(watermark < Some(key.1), "{key:?} began at or below {watermark:?}");
         }
@@ -100,7 +100,7 @@ impl Seen<'_> {
             assert!(from.may_become(t.to), "{}", place());
         }
         let epoch = self.epoch(&key);
-        let header = self.before.headers.get(&key);
+        let header = self.before.unfinished.get(&key);
         let due = self.deadlines.get(&key).is_some_and(|deadline| *deadline <= self.now_ms);
         let decides = t.from.is_some_and(|from| from.outcome().is_none()) && t.to.outcome().is_some();
         let allowed = match (t.to, t.reason) {
@@ -174,7 +174,7 @@ impl Seen<'_> {
 
     /// `evictedThrough` is the greatest id whose last trace is gone: neither less nor more.
     fn watermarks_are_exact(&self) {
-        let (before, after) = (self.before.traces(), self.after.traces());
+        let (before, after) = (self.before.known_txns(), self.after.known_txns());
         for (client, record) in &self.after.clients {
             let was_forgotten = self.before.clients.get(client).is_some_and(|record| record.forgotten);
             if record.forgotten && !was_forgotten {
@@ -184,7 +184,7 @@ impl Seen<'_> {
             let removed = before.difference(&after).filter(|key| key.0 == *client).map(|key| key.1).max();
             let expected = self.before.watermark(client).max(removed);
             // What begins and goes in one step leaves no trace between two looks.
-            if matches!(self.cause, Cause::Batch { .. }) {
+            if matches!(self.cause, StepInput::Batch { .. }) {
                 assert!(record.evicted_through >= expected, "{client}: {expected:?}");
             } else {
                 assert_eq!(record.evicted_through, expected, "{client}");
@@ -207,13 +207,13 @@ impl Seen<'_> {
         for (client, before) in &self.before.clients {
             let after = &self.after.clients[client];
             assert!(after.epoch >= before.epoch, "epoch of {client}");
-            assert!(after.epoch == before.epoch || matches!(&self.cause, Cause::Open(opened) if opened == client));
+            assert!(after.epoch == before.epoch || matches!(&self.cause, StepInput::Open(opened) if opened == client));
             assert!(after.evicted_through >= before.evicted_through, "watermark of {client}");
             assert!(after.newest_txn_id >= before.newest_txn_id, "newest id of {client}");
             assert!(after.written >= before.written, "stamp of {client}");
             let forgets = match &self.cause {
-                Cause::Forget(forgotten) => forgotten == client,
-                Cause::Calls(forgotten) => forgotten.contains(client),
+                StepInput::Forget(forgotten) => forgotten == client,
+                StepInput::PagedRequests(forgotten) => forgotten.contains(client),
                 _ => false,
             };
             if after.forgotten && !before.forgotten && !forgets {
@@ -224,10 +224,10 @@ impl Seen<'_> {
 
     /// A request about a transaction never meets it past its deadline.
     fn deadlines_are_met(&self) {
-        if let Cause::Txn { key, .. } = self.cause {
+        if let StepInput::Txn { key, .. } = self.cause {
             let due = self.deadlines.get(key).is_some_and(|deadline| *deadline <= self.now_ms);
-            let open = self.after.headers.get(key).is_some_and(|header| header.state.outcome().is_none());
-            let asked_of_known = self.before.headers.contains_key(key);
+            let open = self.after.unfinished.get(key).is_some_and(|header| header.state.outcome().is_none());
+            let asked_of_known = self.before.unfinished.contains_key(key);
             assert!(!(due && open && asked_of_known), "{key:?} is past its deadline at {}", self.now_ms);
         }
     }

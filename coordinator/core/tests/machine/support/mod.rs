@@ -13,7 +13,7 @@ use ratified_core::{
 use ratified_protocol::{StoreId, WallTime};
 pub(crate) use requests::*;
 use uuid::Uuid;
-pub(crate) use wire_response::{Told, replies, reply};
+pub(crate) use wire_response::{WireResponse, only_reply, replies};
 
 /// What a store holds.
 pub(crate) type Disk = BTreeMap<Key, Record>;
@@ -79,7 +79,7 @@ impl Driver {
     }
 
     /// On a store that holds this.
-    pub(crate) fn on(limits: Limits, part: StorePart) -> Self {
+    pub(crate) fn from_store(limits: Limits, part: StorePart) -> Self {
         let mut driver = Self::new(limits);
         driver.synced_uptime_ms = part.uptime.as_millis();
         driver.synced = disk_of(part.records);
@@ -88,7 +88,7 @@ impl Driver {
     }
 
     /// What its store holds.
-    pub(crate) fn part(&mut self) -> StorePart {
+    pub(crate) fn to_store(&mut self) -> StorePart {
         self.seal();
         self.sync();
         StorePart { uptime: Uptime::from_millis(self.synced_uptime_ms), records: self.machine.records() }
@@ -102,7 +102,7 @@ impl Driver {
     pub(crate) fn step(&mut self, input: Input) -> Vec<Effect> {
         let mut effects = Vec::new();
         self.machine.step(self.now(), input, &mut effects);
-        self.check();
+        self.check_invariants();
         for (ticket, after, answer) in replies(&effects) {
             assert!(after <= self.machine.revision(), "an answer depends on nothing that is still to come");
             self.held.push((ticket, after, answer.clone()));
@@ -111,7 +111,7 @@ impl Driver {
         effects
     }
 
-    pub(crate) fn check(&self) {
+    pub(crate) fn check_invariants(&self) {
         if let Err(broken) = check_all(&self.machine) {
             panic!("{broken}");
         }
@@ -119,13 +119,13 @@ impl Driver {
 
     /// Hands a request in; the answer is there once it is due and what it depends on is synced.
     pub(crate) fn submit(&mut self, request: Request) -> Ticket {
-        let ticket = self.ticket();
+        let ticket = self.next_ticket();
         self.step(Input::Request { ticket, request });
         ticket
     }
 
     /// The ticket of the next request.
-    pub(crate) fn ticket(&mut self) -> Ticket {
+    pub(crate) fn next_ticket(&mut self) -> Ticket {
         self.next_ticket += 1;
         Ticket(self.next_ticket - 1)
     }
@@ -134,13 +134,17 @@ impl Driver {
     pub(crate) fn seal(&mut self) -> Vec<Write> {
         let mut effects = Vec::new();
         self.machine.seal(&mut effects);
-        self.check();
+        self.check_invariants();
         let writes = writes_of(effects);
         self.sealed_upto = self.machine.revision();
         let uptime_ms = self.machine.uptime().as_millis();
         self.unsynced.push_back(Batch { writes: writes.clone(), upto: self.sealed_upto, uptime_ms });
-        let written = self.written();
-        assert_eq!(lifted(&written), lifted(&disk_of(self.machine.records())), "memory and batches agree");
+        let written = self.disk_after_sync();
+        assert_eq!(
+            with_newest_ids(&written),
+            with_newest_ids(&disk_of(self.machine.records())),
+            "memory and batches agree"
+        );
         writes
     }
 
@@ -163,7 +167,7 @@ impl Driver {
     }
 
     /// What the disk holds if every batch arrives.
-    pub(crate) fn written(&self) -> Disk {
+    pub(crate) fn disk_after_sync(&self) -> Disk {
         let mut disk = self.synced.clone();
         self.unsynced.iter().for_each(|batch| apply(&mut disk, &batch.writes));
         disk
@@ -181,9 +185,9 @@ impl Driver {
     }
 
     /// The answer that has left, if it has.
-    pub(crate) fn answer(&mut self, ticket: Ticket) -> Option<Told> {
+    pub(crate) fn take_response(&mut self, ticket: Ticket) -> Option<WireResponse> {
         let at = self.released.iter().position(|(other, _)| *other == ticket)?;
-        Some(Told::of(&self.released.remove(at).1))
+        Some(WireResponse::from_answer(&self.released.remove(at).1))
     }
 
     /// Answers that have left and were not asked for yet.
@@ -192,25 +196,25 @@ impl Driver {
     }
 
     /// A request, its batch, and its sync.
-    pub(crate) fn call(&mut self, request: Request) -> Told {
+    pub(crate) fn call(&mut self, request: Request) -> WireResponse {
         let ticket = self.submit(request);
-        self.finish_calls();
+        self.finish_paged_requests();
         self.seal();
         self.sync();
-        self.answer(ticket).unwrap()
+        self.take_response(ticket).unwrap()
     }
 
     /// The steps that calls on their way still take.
-    pub(crate) fn finish_calls(&mut self) {
+    pub(crate) fn finish_paged_requests(&mut self) {
         while self.step(Input::Sweep(Sweep::Calls)).contains(&Effect::SweepAgain(Sweep::Calls)) {}
     }
 
     /// A call that must change nothing durable.
-    pub(crate) fn read(&mut self, request: Request) -> Told {
+    pub(crate) fn call_read_only(&mut self, request: Request) -> WireResponse {
         let before = (self.machine.revision(), self.machine.records());
         let ticket = self.submit(request);
-        self.finish_calls();
-        let answer = self.answer(ticket).unwrap();
+        self.finish_paged_requests();
+        let answer = self.take_response(ticket).unwrap();
         assert_eq!(self.seal(), [], "nothing to write");
         assert_eq!(before, (self.machine.revision(), self.machine.records()));
         self.sync();
@@ -219,7 +223,7 @@ impl Driver {
 
     /// All effects of a request, those of the seal included.
     pub(crate) fn effects(&mut self, request: Request) -> Vec<Effect> {
-        let ticket = self.ticket();
+        let ticket = self.next_ticket();
         let mut effects = self.step(Input::Request { ticket, request });
         effects.extend(self.seal().into_iter().map(Effect::Persist));
         self.sync();
@@ -247,7 +251,7 @@ impl Driver {
 
     pub(crate) fn try_crash(&mut self, kept: usize) -> Result<(), RecoveryError> {
         self.unsynced.truncate(kept);
-        let survived = self.written();
+        let survived = self.disk_after_sync();
         let uptime_ms = self.unsynced.back().map_or(self.synced_uptime_ms, |batch| batch.uptime_ms);
         self.unsynced.clear();
         self.held.clear();
@@ -261,8 +265,12 @@ impl Driver {
         self.synced_upto = self.machine.revision();
         self.sealed_upto = self.synced_upto;
         self.synced_uptime_ms = uptime_ms;
-        self.check();
-        assert_eq!(lifted(&self.synced), lifted(&disk_of(self.machine.records())), "memory and disk agree");
+        self.check_invariants();
+        assert_eq!(
+            with_newest_ids(&self.synced),
+            with_newest_ids(&disk_of(self.machine.records())),
+            "memory and disk agree"
+        );
         Ok(())
     }
 
@@ -287,7 +295,7 @@ impl Driver {
     }
 
     /// Lets time pass.
-    pub(crate) fn pass(&mut self, ms: u64) {
+    pub(crate) fn advance_time(&mut self, ms: u64) {
         self.now_ms += ms;
     }
 }
@@ -356,7 +364,7 @@ fn apply(disk: &mut Disk, writes: &[Write]) {
 
 /// The same records with each client's newest id as a load reads it: `begin` does not rewrite the client, since the
 /// header itself tells the id.
-pub(crate) fn lifted(disk: &Disk) -> Disk {
+pub(crate) fn with_newest_ids(disk: &Disk) -> Disk {
     let mut lifted = disk.clone();
     for key in disk.keys() {
         let (Key::Transaction(client, id) | Key::Outcome(client, id)) = key else { continue };

@@ -62,7 +62,7 @@ pub(crate) fn open_with(name: &str, by: u128, create: bool) -> Request {
 }
 
 /// [`open`] without `create`, by a caller that knows a store which this one was restored from.
-pub(crate) fn reopen(name: &str, by: u128) -> Request {
+pub(crate) fn open_restored(name: &str, by: u128) -> Request {
     match open_with(name, by, false) {
         Request::Open { client, body, by } => Request::OpenRestored { client, body, by },
         other => other,
@@ -74,7 +74,7 @@ pub(crate) fn accept(name: &str) -> Request {
 }
 
 /// [`open`] with a generation.
-pub(crate) fn open_of(name: &str, by: u128, generation: u64) -> Request {
+pub(crate) fn open_with_generation(name: &str, by: u128, generation: u64) -> Request {
     let mut request = open(name, by);
     if let Request::Open { body, .. } = &mut request {
         body.generation = Some(Generation::new(generation));
@@ -87,7 +87,7 @@ pub(crate) fn txn(name: &str, n: u64, call: TxnCall) -> Request {
 }
 
 /// The same call with `waitMs`.
-pub(crate) fn waiting(mut request: Request, ms: u64) -> Request {
+pub(crate) fn with_wait(mut request: Request, ms: u64) -> Request {
     match &mut request {
         Request::Txn { wait_ms, .. } | Request::Decisions { wait_ms, .. } | Request::Checks { wait_ms, .. } => {
             *wait_ms = ms;
@@ -145,7 +145,7 @@ pub(crate) fn operate(act: Act, reason: &str) -> Request {
 }
 
 /// The same call, without effect.
-pub(crate) fn dry(mut request: Request) -> Request {
+pub(crate) fn dry_run(mut request: Request) -> Request {
     match &mut request {
         Request::Operate(operate) => operate.is_dry_run = true,
         other => panic!("{other:?} is no operator's call"),
@@ -167,7 +167,7 @@ pub(crate) fn batch(name: &str, operations: Vec<Value>, ordered: bool) -> Reques
     Request::Batch { client: client(name), items, ordered }
 }
 
-pub(crate) fn many(operations: Vec<Value>) -> Request {
+pub(crate) fn multi_client_batch(operations: Vec<Value>) -> Request {
     Request::Many { items: operations.into_iter().map(ManyItem::parse).collect() }
 }
 
@@ -183,7 +183,7 @@ pub(crate) fn reinstate(who: &str) -> Request {
     operate(Act::Reinstate(participant(who)), "back")
 }
 
-pub(crate) fn preserver(name: &str) -> Request {
+pub(crate) fn list_outcomes(name: &str) -> Request {
     Request::Preserver { client: client(name) }
 }
 
@@ -200,7 +200,7 @@ pub(crate) fn clients(prefix: Option<&str>, page: Page) -> Request {
     Request::Clients { names, visible: NameSet::all(), page }
 }
 
-pub(crate) fn clients_of(sink: &str, page: Page) -> Request {
+pub(crate) fn sink_clients(sink: &str, page: Page) -> Request {
     Request::Clients { names: ClientNames::Of(client(sink)), visible: NameSet::all(), page }
 }
 

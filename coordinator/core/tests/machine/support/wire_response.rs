@@ -7,13 +7,13 @@ use serde_json::Value;
 
 /// An answer on the wire.
 #[derive(Clone, PartialEq)]
-pub(crate) struct Told {
+pub(crate) struct WireResponse {
     pub(crate) status: u16,
     pub(crate) body: Value,
 }
 
-impl Told {
-    pub(crate) fn of(answer: &Answer) -> Self {
+impl WireResponse {
+    pub(crate) fn from_answer(answer: &Answer) -> Self {
         let (status, body) = match answer {
             Answer::Txn(success, txn) => (success.status(), serde_json::to_value(txn)),
             Answer::Open(open) => (200, serde_json::to_value(open)),
@@ -37,39 +37,39 @@ impl Told {
 
     /// What decides, in one line: `201 OPEN`, `200 COMMITTED CLIENT replayed preserved`,
     /// `409 OUTCOME_ABORTED: ABORTED TIMEOUT preserved`, `404 TXN_NOT_FOUND`.
-    pub(crate) fn brief(&self) -> String {
+    pub(crate) fn summary(&self) -> String {
         match self.body.get("code") {
             Some(code) => {
-                let txn = self.body.get("txn").map_or_else(String::new, |txn| format!(": {}", brief_txn(txn)));
+                let txn = self.body.get("txn").map_or_else(String::new, |txn| format!(": {}", txn_summary(txn)));
                 format!("{} {}{txn}", self.status, code.as_str().unwrap())
             }
-            None => format!("{} {}", self.status, brief_txn(&self.body)),
+            None => format!("{} {}", self.status, txn_summary(&self.body)),
         }
     }
 
     /// A member of the body; null when it is absent.
-    pub(crate) fn member(&self, name: &str) -> Value {
+    pub(crate) fn field(&self, name: &str) -> Value {
         self.body.get(name).cloned().unwrap_or(Value::Null)
     }
 
     /// One member of each item of a list.
-    pub(crate) fn each(&self, list: &str, name: &str) -> Vec<String> {
+    pub(crate) fn field_of_each(&self, list: &str, name: &str) -> Vec<String> {
         let items = self.body[list].as_array().unwrap();
         items.iter().map(|item| item[name].as_str().unwrap().to_owned()).collect()
     }
 
     /// The last digits of the transaction ids in a list.
     pub(crate) fn ids(&self, list: &str) -> Vec<u64> {
-        self.each(list, "txnId").iter().map(|id| number(id)).collect()
+        self.field_of_each(list, "txnId").iter().map(|id| id_number(id)).collect()
     }
 }
 
 /// The number an id was made of.
-pub(crate) fn number(id: &str) -> u64 {
+pub(crate) fn id_number(id: &str) -> u64 {
     u64::from_str_radix(id.rsplit('-').next().unwrap(), 16).unwrap()
 }
 
-pub(crate) fn brief_txn(txn: &Value) -> String {
+pub(crate) fn txn_summary(txn: &Value) -> String {
     let mut words = vec![txn["state"].as_str().unwrap().to_owned()];
     words.extend(txn.get("endReason").map(|reason| reason.as_str().unwrap().to_owned()));
     for flag in ["replayed", "preserved"] {
@@ -80,7 +80,7 @@ pub(crate) fn brief_txn(txn: &Value) -> String {
     words.join(" ")
 }
 
-impl fmt::Debug for Told {
+impl fmt::Debug for WireResponse {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {:#}", self.status, self.body)
     }
@@ -96,8 +96,8 @@ pub(crate) fn replies(effects: &[Effect]) -> Vec<(Ticket, Revision, &Answer)> {
 }
 
 /// The only reply among effects, and the revision it waits for.
-pub(crate) fn reply(effects: &[Effect]) -> (u64, Told) {
+pub(crate) fn only_reply(effects: &[Effect]) -> (u64, WireResponse) {
     let all = replies(effects);
     assert_eq!(all.len(), 1, "one reply in {effects:?}");
-    (all[0].1.0, Told::of(all[0].2))
+    (all[0].1.0, WireResponse::from_answer(all[0].2))
 }
