@@ -1,6 +1,6 @@
 //! Names of earlier releases.
 
-use crate::StateMachine;
+use crate::machine::StateMachine;
 
 /// The former name of [`StateMachine`].
 #[deprecated(since = "0.2.0", note = "use `StateMachine`")]

@@ -1,35 +1,52 @@
 //! The transaction state machine of the Ratified coordinator.
 //!
-//! Pure and deterministic: the same inputs give the same effects. Time is an argument, the disk is a list of effects,
-//! and all rules of the protocol are decided here and nowhere else.
+//! It decides every rule of the protocol, and is deterministic: the same inputs give the same effects. It does no I/O.
+//! The server passes in the time with each [`Input`], and gets writes and responses back as [`Effect`]s.
 //!
-//! # Commit sequence
+//! Start with [`Recovery`], which builds a [`StateMachine`] from stored records.
 //!
-//! The sequence follows Pulsar's PIP-255. Every step is idempotent.
+//! # The path of a commit
 //!
-//! 1. Persist the decision (`COMMITTING` or `ABORTING`) and the client's last commit. Nothing is reported before this is durable.
-//! 2. Add the outcome to the preserver in memory, where lookups find it.
-//! 3. Notify participants and record their acknowledgements.
-//! 4. Write the client's fully acknowledged outcomes, once per batch.
-//! 5. Delete the transaction and its acknowledgements, never before step 4.
-//! 6. Respond to waiting requests.
+//! A *client* is a named writer, like Kafka's transactional id. A *participant* applies a decision and acknowledges it.
+//! The *preserver* keeps recent outcomes, so that a retried commit gets its outcome instead of "not found". The
+//! sequence follows Pulsar's PIP-255, and every step is idempotent.
 //!
-//! Without participants, the whole sequence is one atomic batch and one sync. After a restart, a decided transaction resumes at
-//! step 2.
+//! 1. Dispatch. [`StateMachine::step`] passes the request to its handler (`requests/txn/commit.rs`).
+//! 2. Replay. If the transaction is already decided, the handler returns that outcome and changes nothing
+//!    (`requests/context/replay_decision.rs`, `preserver/lookup.rs`).
+//! 3. Decide. Record the decision (`COMMITTING` or `ABORTING`) and the client's last commit
+//!    (`state/transaction_updates.rs`). No response reports a decision before it is durable.
+//! 4. Preserve. Add the outcome to the preserver in memory, where lookups find it (`preserver/mod.rs`).
+//! 5. Notify. Participants poll for the decision and acknowledge it (`requests/poll_decisions.rs`,
+//!    `requests/txn/ack.rs`).
+//! 6. Write. [`StateMachine::seal`] writes the fully acknowledged outcomes, once per client and batch. Only then does
+//!    it delete their transactions and acknowledgements (`state/persistence.rs`).
+//! 7. Respond. Requests that wait for the end of the transaction get their response (`requests/long_polling.rs`).
+//! 8. Expire. Later, a *sweep*, which is a periodic cleanup, removes the outcome by age or by count
+//!    (`requests/sweep.rs`, `preserver/expiry.rs`).
+//!
+//! Without participants, steps 3 to 7 take one atomic batch and one sync. After a restart, a decided transaction
+//! resumes at step 4 (`state/load.rs`).
 //!
 //! # Time
 //!
-//! Deadlines and retention use uptime: the greatest stored uptime plus monotonic time since startup. Clock jumps and downtime
-//! have no effect. A request is evaluated at its arrival time, and a sweep at that of the oldest queued request. Sweeps handle
-//! 256 entries per step through the same state machine as requests, so a race with a commit has one winner.
+//! Deadlines and retention use uptime: the greatest stored uptime plus monotonic time since startup. Clock jumps and
+//! downtime therefore have no effect. A request is evaluated at its arrival time, and a sweep at that of the oldest
+//! queued request. Sweeps run in the same state machine as requests, so a race with a commit has one winner.
 //!
-//! Each step does bounded work. Sweeps and large `open` or `retire` requests run in pages between other requests. They take
-//! effect from the first page, and resume after a restart.
-//!
-//! # Modules
-//!
-//! `book/` owns the state and maintains its indexes, timers and dirty records. Handlers in `txn/` and `operator/` validate a
-//! request and apply it through `step.rs`.
+//! Each step does bounded work. A sweep handles 256 entries per step. Sweeps and large `open` or `retire` requests run
+//! in pages between other requests. They take effect from the first page, and resume after a restart.
+
+// A module imports only from the rows below its own.
+//
+//   recovery/       Loading, restoring and migrating a store
+//   machine.rs      `StateMachine`: steps and batches
+//   requests/       One handler for each call of the protocol, and the sweeps
+//   state/          Clients, unfinished transactions and their indexes
+//   waiting/        Queues of the requests that outlast one step
+//   preserver/      Recent outcomes: lookup and expiry
+//   client_map.rs   A map by client name, with a lookup cache
+//   types/          Requests, responses, effects, records and other plain values
 
 mod client_map;
 mod deprecated;

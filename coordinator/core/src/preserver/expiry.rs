@@ -1,4 +1,10 @@
-//! TODO
+//! Removes preserved outcomes, oldest first. Three rules apply to each client's commits, and separately to its aborts:
+//!
+//! - Expiry removes an outcome after `persist_time_ms`. It spares the newest `min_committed_per_client` commits.
+//! - Eviction removes outcomes beyond the newest `persist_count`, once they are older than `gc_retention_ms`.
+//! - Trimming removes outcomes beyond `max_outcomes_per_client` at once, whatever their age.
+//!
+//! An outcome that still awaits acknowledgements is never removed.
 
 use ratified_protocol::{ClientName, Outcome, TxnId};
 

@@ -1,4 +1,4 @@
-//! TODO
+//! Looks up preserved outcomes. A repeated commit or abort of a finished transaction gets its outcome from here.
 
 use std::ops::Bound;
 

@@ -1,9 +1,14 @@
-//! The preserver: per client, the newest N outcomes of each kind (PIP-255), so that a repeated commit is told the true
-//! outcome instead of "not found".
+//! The preserver keeps each client's newest outcomes, so that a repeated commit gets its outcome, not "not found".
 //!
-//! `append` and `flush` are apart so that one write serves all that ended meanwhile. PIP-255 keeps one N for both
-//! outcomes; here N counts per outcome, since a crash-looping job's aborts would otherwise evict the very commit that
-//! its checkpoint still lists.
+//! It follows Pulsar's PIP-255. An outcome goes through these stages:
+//!
+//! 1. `append` adds it in memory when the transaction is decided. From then on, `lookup.rs` finds it.
+//! 2. `mark_terminal` moves it into the client's ring (`ring.rs`) once every participant has acknowledged.
+//! 3. `flush` returns it for writing. This is separate from `append`, so that one write covers many outcomes.
+//! 4. `expiry.rs` removes it when it is too old, or when the client has too many newer ones.
+//!
+//! PIP-255 keeps the newest N outcomes of both kinds together. Here N (`persist_count`) applies to commits and aborts
+//! separately. Otherwise the aborts of a crash-looping job would evict the commit that its checkpoint still lists.
 
 mod expiry;
 mod lookup;

@@ -1,7 +1,7 @@
-//! Which stores this one was restored from, and what the records of a backup become before anybody is served from them.
+//! Adjusts the records of a backup before a coordinator serves them.
 //!
-//! Between the backup and the loss the old store went on: it gave out epochs, began transactions and told outcomes that
-//! nobody knows here. None of that may be given out again, nor be taken for something that never was.
+//! After the backup, the lost store went on to issue epochs, begin transactions and report outcomes. The restored store
+//! knows none of these. It must not issue them again, or report that such a transaction never began.
 
 use ratified_protocol::{ActKind, Epoch, Incarnation, ShortText, Standing, StoreId, TxnId, TxnState, WallTime};
 use thiserror::Error;

@@ -1,4 +1,4 @@
-//! TODO
+//! Passes each request to its handler, and turns the result into a response.
 
 use std::ops::Bound;
 

@@ -1,4 +1,4 @@
-//! TODO
+//! `GET /v1/preserver/{client}/{id}`: returns the preserved outcome of one transaction.
 
 use ratified_protocol::{ClientName, Code, Outcome, PreservedOutcome, TxnId};
 

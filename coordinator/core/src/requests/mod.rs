@@ -1,4 +1,23 @@
-//! TODO
+//! The request handlers: one file for each call of the protocol.
+//!
+//! Every handler is a method of [`Step`], the context of one step of the state machine. A request takes this path:
+//!
+//! 1. `dispatch.rs` selects the handler.
+//! 2. The handler validates the request against the state (`context/preconditions.rs`).
+//! 3. It applies its change through `Step::update`, which also wakes the requests that wait for that change.
+//! 4. It responds (`context/response.rs`). The response names the revision that must be durable before it is sent.
+//!
+//! A request may instead wait for an event (`long_polling.rs`) or continue in later steps (`paging.rs`).
+
+//   open.rs         Take over a client with a new epoch
+//   txn/            Calls about one transaction: begin, prepare, commit, abort and others
+//   batch.rs        Several of those calls in one step
+//   get_outcome.rs  Read one outcome from the preserver
+//   poll_*.rs       Long polls for decisions and check-backs
+//   list/           Listings
+//   operator/       Operator actions
+//   sweep.rs        Periodic cleanup: timeouts, expiry and compaction
+//   context/        What the handlers share
 
 mod batch;
 mod context;

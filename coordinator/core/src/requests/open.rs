@@ -1,4 +1,6 @@
-//! Which rule answers which request.
+//! `open`: gives the client a new epoch, aborts what older epochs left OPEN, and returns its unfinished transactions.
+//!
+//! It corresponds to Kafka's `InitProducerId`.
 
 use std::ops::Bound;
 

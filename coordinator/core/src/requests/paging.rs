@@ -1,5 +1,7 @@
-//! Calls that grow with data: a bounded page of each in a step, so that none holds up the others. What a page changes is
-//! durable like any step; the answer leaves after the last one. A start that finds one half done goes on with it.
+//! Runs the requests whose work grows with the data, one bounded page per step, so that none delays the others.
+//!
+//! Each page's changes are durable like those of any step. The response follows the last page. After a restart, an
+//! interrupted `open` or `retire` continues.
 
 use std::ops::Bound;
 

@@ -1,4 +1,7 @@
-//! TODO
+//! `GET /v1/groups/{group}/checks`: returns the check-backs that are due (PIP-31).
+//!
+//! A check-back asks a group of producers for the outcome of a transaction that one of them prepared. Any member may
+//! respond, through `txn/check.rs`.
 
 use ratified_protocol::{Check, ChecksAnswer, ClientName, ParticipantName, TxnId};
 

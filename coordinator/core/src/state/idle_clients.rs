@@ -1,4 +1,6 @@
-//! What is due: sweeps ask here, and one bad entry of an index never stops the rest.
+//! Finds clients that have been idle for `client_retention_hours`, and reduces them to tombstones.
+//!
+//! A tombstone keeps the epoch and the `evictedThrough` watermark, so that no epoch or transaction id is used twice.
 
 use ratified_protocol::ClientName;
 

@@ -1,4 +1,4 @@
-//! TODO
+//! Fills the state from stored records at startup. `recovery/load.rs` validates the records and calls these methods.
 
 use std::collections::{BTreeMap, BTreeSet};
 

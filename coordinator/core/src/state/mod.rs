@@ -1,8 +1,16 @@
-//! The book: everything that is known, and the only doors by which it changes.
+//! The coordinator's state in memory: clients, their unfinished transactions, outcomes, participants and the audit log.
 //!
-//! Headers, clients and outcomes are the truth. Whoever changes one goes through a door of this module, and all that
-//! follows from it follows by itself: timers, counts, sums of bytes, the indexes by participant and by idleness, what has
-//! to be written, and what is to be told.
+//! A transaction is *unfinished* from `begin` until it is decided and every participant has acknowledged. After that,
+//! only its outcome remains, in the preserver.
+//!
+//! Other modules change the state only through the methods of [`State`]. Each update does four things:
+//!
+//! 1. It changes a transaction, a client or an outcome (`*_updates.rs`).
+//! 2. It adjusts the derived data: counts, byte totals and indexes (`timers.rs`, `*_index.rs`, `idle_clients.rs`).
+//! 3. It marks the changed keys (`dirty_keys.rs`). At the end of the batch, `persistence.rs` turns them into writes.
+//! 4. It queues a [`StateEvent`] if a transition must be logged or a parked request woken.
+//!
+//! `queries.rs` reads the state, `load.rs` fills it at startup, and `invariants/` checks it in tests and simulations.
 
 mod audit_log;
 mod check_index;

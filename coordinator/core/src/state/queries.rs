@@ -1,4 +1,4 @@
-//! TODO
+//! Read-only access to the state, for request handlers and metrics.
 
 use std::ops::Bound;
 

@@ -1,4 +1,6 @@
-//! TODO
+//! Removes index entries that match no transaction.
+//!
+//! Only a defect leaves such an entry. It is counted and dropped, so that it cannot block the entries after it.
 
 use ratified_protocol::{ClientName, ParticipantName, TxnId};
 

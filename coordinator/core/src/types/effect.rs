@@ -1,4 +1,4 @@
-//! What goes into the state machine and what comes out of it: the whole surface between the core and its shell.
+//! The outputs of the state machine: writes, responses and log events, which the server carries out.
 
 use ratified_protocol::{
     ClientName, EndReason, Epoch, Generation, ParticipantName, ShortText, TxnId, TxnState, Verdict,

@@ -1,4 +1,4 @@
-//! TODO
+//! The inputs of the state machine: requests, and the periodic cleanups that are called sweeps.
 
 use super::request::Request;
 

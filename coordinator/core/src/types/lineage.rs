@@ -1,4 +1,7 @@
-//! TODO
+//! A store's lineage: the earlier stores from whose backups it was restored.
+//!
+//! Those stores may have issued epochs and accepted transaction ids after the backup. The lineage bounds both, so that
+//! this store uses none of them again. `recovery/restore.rs` extends it.
 
 use ratified_protocol::{Epoch, StoreId, TxnId};
 

@@ -1,4 +1,4 @@
-//! TODO
+//! Plain values: the state machine's inputs and effects, its stored records, and its limits, clock and counters.
 
 mod effect;
 mod input;

@@ -1,4 +1,4 @@
-//! TODO
+//! Operator actions, such as resolving a transaction, together with who requested them and why.
 
 use ratified_protocol::{ClientName, Outcome, ParticipantName, ShortText, StoreId, TxnId, TxnState};
 

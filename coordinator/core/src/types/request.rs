@@ -1,4 +1,4 @@
-//! TODO
+//! The requests of the protocol, after the server has parsed them, and the filters of the listings.
 
 use ratified_protocol::{
     AbortRequest, AckRequest, BatchItem, BeginRequest, CheckRequest, ClientName, CommitRequest, EpochRequest, ManyItem,

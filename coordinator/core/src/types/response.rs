@@ -1,4 +1,4 @@
-//! What a request is answered.
+//! The responses of the state machine, before the server encodes them.
 
 use ratified_protocol::{
     AuditItem, BatchAnswer, BatchResult, ChecksAnswer, ClientItem, Code, DecisionsAnswer, Feed, List, ManyAnswer,

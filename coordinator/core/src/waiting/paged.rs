@@ -1,4 +1,4 @@
-//! TODO
+//! The queue of paged requests. Their work grows with the data, so they take turns and do one page per step.
 
 use std::{collections::VecDeque, ops::Bound};
 

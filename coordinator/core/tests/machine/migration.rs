@@ -37,7 +37,7 @@ fn parts_that_become_one_store_keep_what_they_have_told_its_age_and_its_order() 
     old.call(retire("gone"));
     young.call(open("c", 2));
     let before = (kept_for(&mut young, "a"), kept_for(&mut old, "b"));
-    let mut d = Driver::from_store(Limits::default(), StorePart::join(vec![young.to_store(), old.to_store()]));
+    let mut d = Driver::from_store(Limits::default(), StorePart::join(vec![young.export_store(), old.export_store()]));
     assert_eq!((kept_for(&mut d, "a"), kept_for(&mut d, "b")), before);
     for name in ["a", "b"] {
         assert_eq!(d.call_read_only(get(name, 1)).summary(), "200 COMMITTED CLIENT preserved");
@@ -55,7 +55,7 @@ fn a_store_that_is_cut_and_made_whole_again_is_what_it_was() {
     let mut d = used(&["a", "b", "c", "d"]);
     d.call(retire("gone"));
     // With the numbers that it has when it is made of parts.
-    let whole = StorePart::join(vec![d.to_store(), StorePart::default()]);
+    let whole = StorePart::join(vec![d.export_store(), StorePart::default()]);
     let parts = whole.clone().split(3, |client| usize::from(client.as_str().as_bytes()[0]) % 3);
     for part in &parts {
         // It is a store by itself: a load refuses what does not belong together.

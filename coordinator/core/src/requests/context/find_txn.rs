@@ -1,4 +1,4 @@
-//! What is told about a transaction, and what is said of one that is absent.
+//! Finds a transaction by its id: among the unfinished ones, in the preserver, or as its client's last commit.
 
 use ratified_protocol::{ClientName, Code, Outcome, Payload, Txn, TxnId};
 

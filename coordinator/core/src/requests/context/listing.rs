@@ -1,4 +1,4 @@
-//! TODO
+//! Helpers for listings: page sizes, page tokens, and skipping the names that the caller has no permission to see.
 
 use std::{borrow::Borrow, ops::Bound};
 

@@ -1,5 +1,7 @@
-//! One step: what every call sees of the state machine. It reads the book, and changes it through one door, which tells
-//! those who wait what came of it.
+//! [`Step`], the context that all handlers share, and their common helpers.
+//!
+//! A handler reads the state through `Step::state`. It changes the state through `Step::update`, which then logs the
+//! transitions and wakes the parked requests.
 
 mod find_txn;
 mod listing;

@@ -1,4 +1,4 @@
-//! TODO
+//! Limits the total size of the payloads in one response.
 
 use ratified_protocol::{MAX_ANSWER_PAYLOAD_BYTES, Txn};
 

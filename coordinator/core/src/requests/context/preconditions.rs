@@ -1,4 +1,4 @@
-//! TODO
+//! Checks that handlers share: the client exists and is writable, its epoch is current, and the store has space.
 
 use ratified_protocol::{ClientName, Code, Epoch};
 

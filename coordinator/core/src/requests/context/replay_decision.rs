@@ -1,4 +1,7 @@
-//! TODO
+//! Gives a repeated commit or abort the outcome that was already decided.
+//!
+//! A caller whose response was lost sends the same request again. That retry changes nothing, and gets the outcome even
+//! if the caller's epoch has been fenced since.
 
 use ratified_protocol::{ClientName, Code, EndReason, Outcome, TxnId};
 

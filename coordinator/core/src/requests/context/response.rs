@@ -1,4 +1,4 @@
-//! TODO
+//! Builds responses and rejections. Each carries the revision that must be durable before the server sends it.
 
 use ratified_protocol::{ClientName, Code, Problem, Txn, TxnId};
 

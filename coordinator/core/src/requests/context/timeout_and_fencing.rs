@@ -1,4 +1,6 @@
-//! What is over by itself: the first step that meets it ends it, a GET included.
+//! Aborts stale transactions: those past their deadline, and those that an older epoch left OPEN.
+//!
+//! The first step that encounters a stale transaction aborts it, even if that step is only a GET.
 
 use std::ops::Bound;
 

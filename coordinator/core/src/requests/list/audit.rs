@@ -1,4 +1,4 @@
-//! The record of an act, and how the records are told.
+//! `GET /v1/audit`: lists the recorded operator actions.
 
 use ratified_protocol::{AuditItem, By, Code, Feed, NameSet, Problem, ShortText, Subject};
 

@@ -1,4 +1,4 @@
-//! TODO
+//! `GET /v1/clients`: lists clients by name.
 
 use std::{borrow::Cow, collections::BTreeMap};
 

@@ -1,4 +1,4 @@
-//! What the preserver tells when it is asked itself.
+//! `GET /v1/preserver/{client}`: lists a client's preserved outcomes. `requests/paging.rs` collects them in pages.
 
 use std::ops::Bound;
 

@@ -1,4 +1,4 @@
-//! TODO
+//! `GET /v1/participants`: lists participants with their pending acknowledgements.
 
 use ratified_protocol::{List, NameSet, ParticipantItem, ParticipantName};
 

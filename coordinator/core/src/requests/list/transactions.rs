@@ -1,4 +1,4 @@
-//! Listings: a bounded number of entries per step, and a token that leads on.
+//! `GET /v1/txns`: lists unfinished transactions or preserved outcomes, by client and id.
 
 use std::ops::Bound;
 

@@ -1,4 +1,4 @@
-//! TODO
+//! `backup`: records in the audit log that a backup has begun. The server writes the backup itself.
 
 use ratified_protocol::{ActKind, AuditItem, Feed, Standing};
 

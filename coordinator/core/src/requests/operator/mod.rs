@@ -1,5 +1,10 @@
-//! What operators do and see: every act is judged first, recorded with who and why in its own batch, and can be tried
-//! without effect.
+//! Operator actions, and the list of stuck transactions that suggests them.
+//!
+//! 1. The action's handler validates the request and builds an [`ActionPlan`].
+//! 2. A dry run returns that plan as a preview, and changes nothing.
+//! 3. Otherwise the change and its audit record, which says who acted and why, are written in one batch.
+//!
+//! `consequences.rs` has the sentences that explain each action to the operator.
 
 mod accept;
 mod backup;

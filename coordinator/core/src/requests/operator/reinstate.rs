@@ -1,4 +1,4 @@
-//! TODO
+//! `reinstate`: allows new transactions to use a retired participant again.
 
 use ratified_protocol::{ActKind, ParticipantAnswer, ParticipantName};
 

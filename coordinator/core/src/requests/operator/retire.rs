@@ -1,4 +1,4 @@
-//! retire and reinstate: participants that are gone, and that come back.
+//! `retire`: declares that a participant is gone, so that no transaction waits for its acknowledgement.
 
 use ratified_protocol::{ActKind, ClientName, ParticipantAnswer, ParticipantName, Preview, Standing, TxnId};
 

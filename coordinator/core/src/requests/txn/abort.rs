@@ -1,4 +1,4 @@
-//! TODO
+//! `abort`: decides that an OPEN or PREPARED transaction is aborted.
 
 use ratified_protocol::{AbortRequest, ClientName, EndReason, Outcome, TxnId};
 

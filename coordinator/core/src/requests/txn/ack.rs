@@ -1,4 +1,4 @@
-//! Participants of one transaction: joining it and acknowledging its outcome.
+//! `ack`: a participant reports that it has applied the outcome. The last acknowledgement finishes the transaction.
 
 use ratified_protocol::{ClientName, Code, Outcome, ParticipantName, TxnId};
 

@@ -1,4 +1,4 @@
-//! begin, prepare, keep-alive: what happens before a decision.
+//! `begin`: creates an OPEN transaction with an id that the caller chose.
 
 use ratified_protocol::{BeginRequest, ClientName, Code, TxnId};
 

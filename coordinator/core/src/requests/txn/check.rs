@@ -1,4 +1,7 @@
-//! Check-back (PIP-31): a group is asked for the outcome of what one of its instances has prepared, and any of them answers.
+//! `check`: responds to a check-back (PIP-31) with COMMIT, ABORT or UNKNOWN.
+//!
+//! A check-back asks a group of producers for the outcome of a transaction that one of them prepared. The group
+//! receives it through `requests/poll_checks.rs`.
 
 use ratified_protocol::{
     CheckRequest, ClientName, Code, EndReason, Outcome, ParticipantName, TxnId, TxnState, Verdict,

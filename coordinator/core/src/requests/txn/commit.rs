@@ -1,4 +1,4 @@
-//! commit, abort, get: the outcome table.
+//! `commit`: decides that an OPEN or PREPARED transaction is committed. A repeated commit gets the earlier outcome.
 
 use ratified_protocol::{ClientName, Code, CommitRequest, EndReason, Outcome, Payload, TxnId, TxnState};
 

@@ -1,4 +1,4 @@
-//! TODO
+//! `get`: returns the current state or the outcome of a transaction.
 
 use ratified_protocol::{ClientName, TxnId};
 

@@ -1,4 +1,4 @@
-//! TODO
+//! `keep-alive`: restarts the timeout of an OPEN transaction.
 
 use ratified_protocol::{ClientName, EpochRequest, Outcome, TxnId, TxnState};
 

@@ -1,4 +1,4 @@
-//! TODO
+//! The calls about one transaction, and the checks that run before each of them.
 
 mod abort;
 mod ack;

@@ -1,4 +1,4 @@
-//! TODO
+//! `prepare`: the first phase of a two-phase commit. A PREPARED transaction survives a change of its client's epoch.
 
 use ratified_protocol::{ClientName, Code, Outcome, PrepareRequest, TxnId, TxnState};
 

@@ -1,4 +1,4 @@
-//! TODO
+//! `register`: adds a participant to an OPEN transaction. The participant must later acknowledge the outcome.
 
 use ratified_protocol::{ClientName, Code, EpochRequest, MAX_PARTICIPANTS, ParticipantName, TxnId, TxnState};
 

@@ -88,7 +88,7 @@ impl Driver {
     }
 
     /// What its store holds.
-    pub(crate) fn to_store(&mut self) -> StorePart {
+    pub(crate) fn export_store(&mut self) -> StorePart {
         self.seal();
         self.sync();
         StorePart { uptime: Uptime::from_millis(self.synced_uptime_ms), records: self.machine.records() }
