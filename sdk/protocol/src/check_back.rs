@@ -64,11 +64,11 @@ impl CheckBack {
 }
 
 const fn after_ms() -> TimeoutMs {
-    TimeoutMs::FIRST_CHECK
+    TimeoutMs::DEFAULT_CHECK_DELAY
 }
 
 const fn every_ms() -> TimeoutMs {
-    TimeoutMs::NEXT_CHECK
+    TimeoutMs::DEFAULT_CHECK_INTERVAL
 }
 
 fn after_unless_given<'de, D: Deserializer<'de>>(deserializer: D) -> Result<TimeoutMs, D::Error> {

@@ -13,7 +13,7 @@ use thiserror::Error;
 
 use crate::{
     ids::ParticipantName,
-    json::{Texts, deserialize_from_str},
+    json::{UniqueStringMap, deserialize_from_str},
 };
 
 /// Longest `timeoutMs` and `preparedTimeoutMs`: one week.
@@ -63,9 +63,9 @@ impl TimeoutMs {
     /// The default timeout of `begin`: one minute.
     pub const DEFAULT: Self = Self(60_000);
     /// How long after `prepare` a group is asked for the outcome, when nothing else is given.
-    pub(crate) const FIRST_CHECK: Self = Self(6000);
+    pub(crate) const DEFAULT_CHECK_DELAY: Self = Self(6000);
     /// How long after that it is asked again.
-    pub(crate) const NEXT_CHECK: Self = Self(30_000);
+    pub(crate) const DEFAULT_CHECK_INTERVAL: Self = Self(30_000);
 
     /// The timeout in milliseconds.
     pub const fn as_millis(self) -> u64 {
@@ -99,7 +99,7 @@ impl From<TimeoutMs> for u64 {
 
 /// User-defined transaction labels: at most 16, with keys and values of at most 256 bytes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(try_from = "Texts")]
+#[serde(try_from = "UniqueStringMap")]
 pub struct Labels(BTreeMap<String, String>);
 
 impl Labels {
@@ -109,9 +109,9 @@ impl Labels {
     }
 }
 
-impl TryFrom<Texts> for Labels {
+impl TryFrom<UniqueStringMap> for Labels {
     type Error = ValueError;
-    fn try_from(texts: Texts) -> Result<Self, ValueError> {
+    fn try_from(texts: UniqueStringMap) -> Result<Self, ValueError> {
         texts.0.try_into()
     }
 }

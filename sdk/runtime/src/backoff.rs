@@ -28,7 +28,7 @@ impl Default for RetryDelays {
 
 impl RetryDelays {
     /// The jittered delay after this many earlier retries.
-    pub(crate) fn after(self, retries: u32) -> Duration {
+    pub(crate) fn delay_after(self, retries: u32) -> Duration {
         let mut backoff = self.start();
         jittered(std::iter::from_fn(|| backoff.next_backoff()).nth(retries.min(64) as usize).unwrap_or(self.longest))
     }
@@ -53,38 +53,38 @@ pub(crate) fn jittered(delay: Duration) -> Duration {
 
 /// When to stop asking.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Limit {
+pub(crate) enum RetryLimit {
     /// Never: what was decided must be carried out.
-    Never,
+    Unlimited,
     /// At this instant.
     Until(Instant),
 }
 
-impl Limit {
+impl RetryLimit {
     /// The limit that ends first.
-    pub(crate) fn earlier(self, other: Self) -> Self {
+    pub(crate) fn earliest(self, other: Self) -> Self {
         match (self, other) {
-            (Self::Never, limit) | (limit, Self::Never) => limit,
+            (Self::Unlimited, limit) | (limit, Self::Unlimited) => limit,
             (Self::Until(a), Self::Until(b)) => Self::Until(a.min(b)),
         }
     }
 
     /// When an attempt that begins now ends under this limit, if `longest` is its own bound.
-    pub(crate) fn attempt_end(self, longest: Duration) -> Instant {
+    pub(crate) fn attempt_deadline(self, longest: Duration) -> Instant {
         let end = Instant::now() + longest;
         match self {
-            Self::Never => end,
+            Self::Unlimited => end,
             Self::Until(limit) => limit.min(end),
         }
     }
 }
 
 /// What one attempt came to.
-pub(crate) enum Attempt<T, E> {
+pub(crate) enum AttemptResult<T, E> {
     /// It is settled, for better or worse.
-    Settled(Result<T, E>),
+    Done(Result<T, E>),
     /// It must be asked again, not before `after` if given.
-    Again {
+    Retry {
         /// The least delay, if the other side named one.
         after: Option<Duration>,
         /// Why.
@@ -93,11 +93,11 @@ pub(crate) enum Attempt<T, E> {
 }
 
 /// Why a repeated call ended without success.
-pub(crate) enum Ended<E> {
+pub(crate) enum RetryError<E> {
     /// With a definite error.
     Failed(E),
     /// The limit was reached.
-    GaveUp {
+    DeadlineExceeded {
         /// How often it was tried.
         attempts: u64,
         /// What went wrong last.
@@ -106,25 +106,25 @@ pub(crate) enum Ended<E> {
 }
 
 /// Repeats `attempt` until it settles or the limit is reached.
-pub(crate) async fn until_settled<T, E, F, Fut>(
+pub(crate) async fn retry_until_done<T, E, F, Fut>(
     call: &'static str,
     delays: RetryDelays,
-    limit: Limit,
+    limit: RetryLimit,
     mut attempt: F,
-) -> Result<T, Ended<E>>
+) -> Result<T, RetryError<E>>
 where
     F: FnMut() -> Fut,
-    Fut: Future<Output = Attempt<T, E>>,
+    Fut: Future<Output = AttemptResult<T, E>>,
 {
     let mut retrier = Retrier::new(call, delays, limit);
     loop {
         match attempt().await {
-            Attempt::Settled(Ok(value)) => {
-                retrier.recovered();
+            AttemptResult::Done(Ok(value)) => {
+                retrier.log_recovery();
                 return Ok(value);
             }
-            Attempt::Settled(Err(error)) => return Err(Ended::Failed(error)),
-            Attempt::Again { after, cause } => retrier.pause(after, cause).await?,
+            AttemptResult::Done(Err(error)) => return Err(RetryError::Failed(error)),
+            AttemptResult::Retry { after, cause } => retrier.back_off(after, cause).await?,
         }
     }
 }
@@ -135,44 +135,44 @@ pub(crate) struct Retrier {
     delays: RetryDelays,
     /// Most calls need none.
     backoff: Option<ExponentialBackoff>,
-    limit: Limit,
+    limit: RetryLimit,
     attempts: u64,
 }
 
 impl Retrier {
-    pub(crate) fn new(call: &'static str, delays: RetryDelays, limit: Limit) -> Self {
+    pub(crate) fn new(call: &'static str, delays: RetryDelays, limit: RetryLimit) -> Self {
         Self { call, delays, backoff: None, limit, attempts: 0 }
     }
 
     /// Reports the end of the outage, if an attempt has failed.
-    pub(crate) fn recovered(&self) {
+    pub(crate) fn log_recovery(&self) {
         if self.attempts > 0 {
             tracing::warn!(call = self.call, attempts = self.attempts + 1, "call succeeded; the outage is over");
         }
     }
 
     /// Goes on without waiting, since somebody else is asked; gives up if the limit is reached.
-    pub(crate) fn at_once<E>(&mut self, cause: Cause) -> Result<(), Ended<E>> {
+    pub(crate) fn retry_immediately<E>(&mut self, cause: Cause) -> Result<(), RetryError<E>> {
         self.attempts = self.attempts.saturating_add(1);
-        if let Limit::Until(end) = self.limit
+        if let RetryLimit::Until(end) = self.limit
             && Instant::now() >= end
         {
-            return Err(Ended::GaveUp { attempts: self.attempts, cause });
+            return Err(RetryError::DeadlineExceeded { attempts: self.attempts, cause });
         }
         note_retry(self.call, self.limit, self.attempts, &cause);
         Ok(())
     }
 
     /// Waits before the next attempt, or gives up if that would be past the limit.
-    pub(crate) async fn pause<E>(&mut self, after: Option<Duration>, cause: Cause) -> Result<(), Ended<E>> {
+    pub(crate) async fn back_off<E>(&mut self, after: Option<Duration>, cause: Cause) -> Result<(), RetryError<E>> {
         self.attempts = self.attempts.saturating_add(1);
         let backoff = self.backoff.get_or_insert_with(|| self.delays.start());
         let drawn = jittered(backoff.next_backoff().unwrap_or(self.delays.longest));
         let wake = Instant::now() + drawn.max(after.unwrap_or_default().min(MAX_RETRY_AFTER));
-        if let Limit::Until(end) = self.limit
+        if let RetryLimit::Until(end) = self.limit
             && wake >= end
         {
-            return Err(Ended::GaveUp { attempts: self.attempts, cause });
+            return Err(RetryError::DeadlineExceeded { attempts: self.attempts, cause });
         }
         note_retry(self.call, self.limit, self.attempts, &cause);
         tokio::time::sleep_until(wake).await;
@@ -180,13 +180,13 @@ impl Retrier {
     }
 }
 
-fn note_retry(call: &'static str, limit: Limit, attempts: u64, cause: &Cause) {
+fn note_retry(call: &'static str, limit: RetryLimit, attempts: u64, cause: &Cause) {
     metrics::counter!("ratified_sdk_retries_total", "call" => call).increment(1);
     // Powers of two: an outage of hours must not fill the log.
     match limit {
         _ if !attempts.is_power_of_two() => tracing::debug!(call, attempts, %cause, "call failed; retrying"),
-        Limit::Never => tracing::warn!(call, attempts, %cause, "call failed; retrying until it succeeds"),
-        Limit::Until(_) => tracing::warn!(call, attempts, %cause, "call failed; retrying until the deadline"),
+        RetryLimit::Unlimited => tracing::warn!(call, attempts, %cause, "call failed; retrying until it succeeds"),
+        RetryLimit::Until(_) => tracing::warn!(call, attempts, %cause, "call failed; retrying until the deadline"),
     }
 }
 
@@ -196,8 +196,8 @@ mod tests {
 
     const DELAYS: RetryDelays = RetryDelays { first: Duration::from_millis(10), longest: Duration::from_millis(80) };
 
-    fn again<T>(after: Option<Duration>) -> Attempt<T, ()> {
-        Attempt::Again { after, cause: Cause::new("not yet") }
+    fn again<T>(after: Option<Duration>) -> AttemptResult<T, ()> {
+        AttemptResult::Retry { after, cause: Cause::new("not yet") }
     }
 
     #[test]
@@ -212,10 +212,10 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn without_a_limit_it_goes_on_until_it_settles() {
         let mut left = 1000;
-        let result = until_settled("test", DELAYS, Limit::Never, || {
+        let result = retry_until_done("test", DELAYS, RetryLimit::Unlimited, || {
             left -= 1;
             let settled = left == 0;
-            async move { if settled { Attempt::Settled(Ok::<_, ()>(7)) } else { again(None) } }
+            async move { if settled { AttemptResult::Done(Ok::<_, ()>(7)) } else { again(None) } }
         });
         assert!(matches!(result.await, Ok(7)));
         assert_eq!(left, 0);
@@ -223,13 +223,13 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn at_the_limit_it_gives_up_and_says_how_often_it_asked() {
-        let limit = Limit::Until(Instant::now() + Duration::from_secs(1));
+        let limit = RetryLimit::Until(Instant::now() + Duration::from_secs(1));
         let mut sent = 0;
-        let result = until_settled("test", DELAYS, limit, || {
+        let result = retry_until_done("test", DELAYS, limit, || {
             sent += 1;
             async { again::<()>(None) }
         });
-        let Err(Ended::GaveUp { attempts, cause }) = result.await else { panic!("must give up") };
+        let Err(RetryError::DeadlineExceeded { attempts, cause }) = result.await else { panic!("must give up") };
         assert_eq!(attempts, sent);
         assert!(attempts > 5, "{attempts}");
         assert_eq!(cause.to_string(), "not yet");
@@ -240,11 +240,11 @@ mod tests {
         for (named, least, most) in [(30, 30, 31), (100_000, 300, 301)] {
             let start = Instant::now();
             let mut first = true;
-            let result = until_settled("test", DELAYS, Limit::Never, || {
+            let result = retry_until_done("test", DELAYS, RetryLimit::Unlimited, || {
                 let asked_before = !std::mem::take(&mut first);
                 async move {
                     if asked_before {
-                        Attempt::Settled(Ok::<_, ()>(()))
+                        AttemptResult::Done(Ok::<_, ()>(()))
                     } else {
                         again(Some(Duration::from_secs(named)))
                     }
@@ -258,7 +258,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_definite_error_ends_it_at_once() {
-        let result = until_settled("test", DELAYS, Limit::Never, || async { Attempt::Settled(Err::<(), _>(5)) });
-        assert!(matches!(result.await, Err(Ended::Failed(5))));
+        let result =
+            retry_until_done("test", DELAYS, RetryLimit::Unlimited, || async { AttemptResult::Done(Err::<(), _>(5)) });
+        assert!(matches!(result.await, Err(RetryError::Failed(5))));
     }
 }

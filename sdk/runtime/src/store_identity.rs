@@ -6,7 +6,7 @@ use ratified_protocol::{IdError, KnownStore, LoadNonce, StoreId};
 use uuid::Uuid;
 
 /// A partition of a store; the whole of one that has none.
-pub(crate) type Part = Option<u16>;
+pub(crate) type PartitionKey = Option<u16>;
 
 /// The store identity that a client has observed: the cluster id, and each partition's load count and nonce.
 ///
@@ -16,7 +16,7 @@ pub(crate) type Part = Option<u16>;
 pub struct MetStore {
     cluster_id: Uuid,
     /// Never empty.
-    loads: BTreeMap<Part, Load>,
+    loads: BTreeMap<PartitionKey, Load>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -27,7 +27,7 @@ struct Load {
 
 impl MetStore {
     /// The store that an answer names; a nonce belongs to one load, and is left out where the answer is of several.
-    pub(crate) fn named(id: &StoreId, nonce: Option<LoadNonce>) -> Self {
+    pub(crate) fn from_headers(id: &StoreId, nonce: Option<LoadNonce>) -> Self {
         let nonce = nonce.filter(|_| id.parts().count() == 1);
         let loads = id.parts().map(|(part, loads)| (part, Load { loads, nonce })).collect();
         Self { cluster_id: id.cluster_id(), loads }
@@ -44,25 +44,26 @@ impl MetStore {
     }
 
     /// The only partition it was met as, if it was one; a store that has none counts as its first one.
-    pub(crate) fn only_partition(&self) -> Option<u16> {
+    pub(crate) fn single_partition(&self) -> Option<u16> {
         let mut parts = self.loads.keys();
         parts.next().map(|part| part.unwrap_or_default()).filter(|_| parts.next().is_none())
     }
 
     /// What a request about this partition says the caller knows; without one, what is known of the only part. A store
     /// that was moved is known by what it was before, until the partition has answered.
-    pub(crate) fn as_known(&self, partition: Part) -> Option<KnownStore> {
+    pub(crate) fn known_store_for(&self, partition: PartitionKey) -> Option<KnownStore> {
         let only = || self.loads.first_key_value().filter(|_| self.loads.len() == 1);
         let of_partition = partition.and_then(|p| self.loads.get_key_value(&Some(p)));
         let whole = || partition.and_then(|_| self.loads.get_key_value(&None));
         let (part, load) = if partition.is_some() { of_partition.or_else(whole)? } else { only()? };
-        Some(KnownStore { store: self.one(*part, load.loads)?, nonce: load.nonce? })
+        Some(KnownStore { store: self.partition_store_id(*part, load.loads)?, nonce: load.nonce? })
     }
 
     /// Every load that it was met with, where its nonce is known.
-    pub(crate) fn loads_met(&self) -> impl Iterator<Item = KnownStore> + '_ {
-        let of =
-            |(part, load): (&Part, &Load)| Some(KnownStore { store: self.one(*part, load.loads)?, nonce: load.nonce? });
+    pub(crate) fn known_loads(&self) -> impl Iterator<Item = KnownStore> + '_ {
+        let of = |(part, load): (&PartitionKey, &Load)| {
+            Some(KnownStore { store: self.partition_store_id(*part, load.loads)?, nonce: load.nonce? })
+        };
         self.loads.iter().filter_map(of)
     }
 
@@ -73,7 +74,7 @@ impl MetStore {
             .unwrap_or_else(|_| StoreId::new(self.cluster_id, self.newest_loads()))
     }
 
-    fn one(&self, part: Part, loads: u64) -> Option<StoreId> {
+    fn partition_store_id(&self, part: PartitionKey, loads: u64) -> Option<StoreId> {
         match part {
             None => Some(StoreId::new(self.cluster_id, loads)),
             Some(partition) => StoreId::partitioned(self.cluster_id, BTreeMap::from([(partition, loads)])).ok(),
@@ -81,26 +82,30 @@ impl MetStore {
     }
 
     /// Whether an answer of this store says something about what that one names.
-    pub(crate) fn covers(&self, known: &KnownStore) -> bool {
-        let is_there = |part: Part| part.is_none() || self.loads.contains_key(&part) || self.loads.contains_key(&None);
+    pub(crate) fn includes_partition_of(&self, known: &KnownStore) -> bool {
+        let is_there =
+            |part: PartitionKey| part.is_none() || self.loads.contains_key(&part) || self.loads.contains_key(&None);
         known.store.parts().all(|(part, _)| is_there(part))
     }
 
     /// Whether a store that was this may not answer so later. A whole store that became partitions, or the other way
     /// round, goes on above all that was known.
-    pub(crate) fn forbids(&self, met: &Self) -> bool {
+    pub(crate) fn is_invalid_successor(&self, met: &Self) -> bool {
         self.cluster_id != met.cluster_id
             || met.loads.iter().any(|(part, load)| match (part, self.loads.get(part)) {
-                (_, Some(known)) => load.loads < known.loads || load.is_another(known),
+                (_, Some(known)) => load.loads < known.loads || load.has_conflicting_nonce(known),
                 (Some(_), None) => self.loads.get(&None).is_some_and(|whole| load.loads <= whole.loads),
                 (None, None) => self.loads.values().any(|known| load.loads <= known.loads),
             })
     }
 
     /// Whether one load of the store would have had two nonces.
-    pub(crate) fn contradicts(&self, met: &Self) -> bool {
+    pub(crate) fn conflicts_with(&self, met: &Self) -> bool {
         self.cluster_id != met.cluster_id
-            || met.loads.iter().any(|(part, load)| self.loads.get(part).is_some_and(|known| load.is_another(known)))
+            || met
+                .loads
+                .iter()
+                .any(|(part, load)| self.loads.get(part).is_some_and(|known| load.has_conflicting_nonce(known)))
     }
 
     /// The greatest loads of both.
@@ -119,20 +124,20 @@ impl MetStore {
 }
 
 impl Load {
-    fn is_another(&self, known: &Self) -> bool {
+    fn has_conflicting_nonce(&self, known: &Self) -> bool {
         self.loads == known.loads && self.nonce.zip(known.nonce).is_some_and(|(nonce, known)| nonce != known)
     }
 }
 
 impl From<StoreId> for MetStore {
     fn from(id: StoreId) -> Self {
-        Self::named(&id, None)
+        Self::from_headers(&id, None)
     }
 }
 
 impl From<KnownStore> for MetStore {
     fn from(known: KnownStore) -> Self {
-        Self::named(&known.store, Some(known.nonce))
+        Self::from_headers(&known.store, Some(known.nonce))
     }
 }
 
@@ -198,8 +203,9 @@ mod tests {
 
     #[test]
     fn a_request_says_what_is_known_of_the_partition_it_is_about() {
-        let known =
-            |parts: &str, partition| met(parts).as_known(partition).map(|known| MetStore::from(known).to_string());
+        let known = |parts: &str, partition| {
+            met(parts).known_store_for(partition).map(|known| MetStore::from(known).to_string())
+        };
         let says = |parts: &str| Some(met(parts).to_string());
         assert_eq!(known("0:5.N,3:7.N", Some(3)), says("3:7.N"));
         assert_eq!(known("0:5.N,3:7.N", Some(4)), None);
@@ -213,7 +219,7 @@ mod tests {
     fn an_answer_of_one_partition_is_no_word_about_another() {
         let known: KnownStore = format!("{CLUSTER}.3:5.{NONCE}").parse().unwrap();
         for (answered, covers) in [("3:9", true), ("0:9,3:9", true), ("9", true), ("0:9", false)] {
-            assert_eq!(met(answered).covers(&known), covers, "{answered}");
+            assert_eq!(met(answered).includes_partition_of(&known), covers, "{answered}");
         }
     }
 }

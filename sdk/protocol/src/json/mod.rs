@@ -11,5 +11,5 @@ mod unique_keys;
 pub use self::maybe_known::{Told, Word};
 pub(crate) use self::{
     from_str::deserialize_from_str,
-    unique_keys::{Texts, values_with_unique_keys},
+    unique_keys::{UniqueStringMap, values_with_unique_keys},
 };

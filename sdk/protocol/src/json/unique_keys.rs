@@ -16,24 +16,24 @@ pub(crate) fn values_with_unique_keys<'de, D: Deserializer<'de>>(deserializer: D
 
 /// Texts by name.
 #[derive(Debug)]
-pub(crate) struct Texts(pub(crate) BTreeMap<String, String>);
+pub(crate) struct UniqueStringMap(pub(crate) BTreeMap<String, String>);
 
-impl<'de> Deserialize<'de> for Texts {
+impl<'de> Deserialize<'de> for UniqueStringMap {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_map(TextsVisitor)
+        deserializer.deserialize_map(UniqueStringMapVisitor)
     }
 }
 
-struct TextsVisitor;
+struct UniqueStringMapVisitor;
 
-impl<'de> Visitor<'de> for TextsVisitor {
-    type Value = Texts;
+impl<'de> Visitor<'de> for UniqueStringMapVisitor {
+    type Value = UniqueStringMap;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("an object with string values")
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> Result<Texts, A::Error> {
+    fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> Result<UniqueStringMap, A::Error> {
         let mut texts = BTreeMap::new();
         while let Some((name, text)) = members.next_entry::<String, String>()? {
             if texts.contains_key(&name) {
@@ -41,7 +41,7 @@ impl<'de> Visitor<'de> for TextsVisitor {
             }
             texts.insert(name, text);
         }
-        Ok(Texts(texts))
+        Ok(UniqueStringMap(texts))
     }
 }
 

@@ -58,7 +58,7 @@ impl ManyRequest {
     }
 }
 
-pub(crate) fn check_count(operations: &[Value]) -> Result<(), Problem> {
+pub(crate) fn check_operation_count(operations: &[Value]) -> Result<(), Problem> {
     if operations.len() <= MAX_BATCH_OPERATIONS {
         return Ok(());
     }
@@ -82,7 +82,7 @@ impl ManyItem {
     /// # Errors
     /// The body is not a [`ManyRequest`]; see [`decode_body`].
     pub fn parse_all(body: &[u8]) -> Result<Vec<Result<Self, Problem>>, Problem> {
-        match batch_fast_path::operations(body).filter(|items| items.len() <= MAX_BATCH_OPERATIONS) {
+        match batch_fast_path::try_parse_operations(body).filter(|items| items.len() <= MAX_BATCH_OPERATIONS) {
             Some(items) => Ok(items),
             None => Ok(decode_body::<ManyRequest>(body)?.operations.into_iter().map(Self::parse).collect()),
         }

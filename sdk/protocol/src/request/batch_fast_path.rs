@@ -22,7 +22,7 @@ use crate::{
 };
 
 /// The operations of a body over many clients, none of them refused; nothing if it, or one of them, is not in order.
-pub(crate) fn operations(body: &[u8]) -> Option<Vec<Result<ManyItem, Problem>>> {
+pub(crate) fn try_parse_operations(body: &[u8]) -> Option<Vec<Result<ManyItem, Problem>>> {
     // What is no object could be read as the members of one, without their names.
     let is_object = body.iter().find(|b| !b.is_ascii_whitespace()) == Some(&b'{');
     let read = is_object.then(|| serde_json::from_slice::<Operations>(body).ok()).flatten()?;

@@ -6,7 +6,7 @@ use serde_json::Value;
 use super::{
     AcceptRequest, AckRequest, BatchRequest, BeginRequest, CheckRequest, CommitRequest, EmptyRequest, EpochRequest,
     ForgetRequest, ManyRequest, OpenRequest, PrepareRequest, ReinstateRequest, ResolveRequest, RetireRequest,
-    batch::check_count, transaction::check_payload,
+    batch::check_operation_count, transaction::check_payload_size,
 };
 use crate::response::{Code, Problem};
 
@@ -33,12 +33,12 @@ impl RequestBody for ReinstateRequest {}
 impl RequestBody for EmptyRequest {}
 impl RequestBody for PrepareRequest {
     fn check(&self) -> Result<(), Problem> {
-        check_payload(self.payload.as_ref())
+        check_payload_size(self.payload.as_ref())
     }
 }
 impl RequestBody for CommitRequest {
     fn check(&self) -> Result<(), Problem> {
-        check_payload(self.payload.as_ref())
+        check_payload_size(self.payload.as_ref())
     }
 }
 impl RequestBody for CheckRequest {
@@ -48,12 +48,12 @@ impl RequestBody for CheckRequest {
 }
 impl RequestBody for BatchRequest {
     fn check(&self) -> Result<(), Problem> {
-        check_count(&self.operations)
+        check_operation_count(&self.operations)
     }
 }
 impl RequestBody for ManyRequest {
     fn check(&self) -> Result<(), Problem> {
-        check_count(&self.operations)
+        check_operation_count(&self.operations)
     }
 }
 

@@ -131,7 +131,7 @@ pub struct AckRequest {
 pub struct EmptyRequest {}
 
 /// Refuses a payload over [`MAX_PAYLOAD_BYTES`].
-pub(crate) fn check_payload(payload: Option<&Payload>) -> Result<(), Problem> {
+pub(crate) fn check_payload_size(payload: Option<&Payload>) -> Result<(), Problem> {
     match payload {
         Some(payload) if payload.len() > MAX_PAYLOAD_BYTES => {
             let detail = format!(

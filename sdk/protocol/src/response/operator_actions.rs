@@ -60,7 +60,8 @@ pub struct Subject {
 
 /// The operator behind an action. Callers supply some of these strings: escape them for display.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
+// `expecting` keeps the text of decoding errors independent of the name of this type.
+#[serde(rename_all = "camelCase", expecting = "struct By")]
 #[non_exhaustive]
 pub struct By {
     /// The authenticated name from `token_file`.

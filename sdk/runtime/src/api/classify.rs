@@ -9,65 +9,80 @@ use std::time::Duration;
 use ratified_protocol::Code;
 
 use super::{
-    connection::response::Reply,
-    request::{Answer, Question, ReadAnswer},
+    connection::response::RawResponse,
+    request::{AnyResponse, DecodeResponse, Request},
 };
 use crate::error::{ApiError, Cause};
 
 /// What one attempt came to.
-pub(super) enum Verdict<T> {
+pub(super) enum AttemptOutcome<T> {
     /// The coordinator's answer.
-    Answered(Result<T, ApiError>),
+    Final(Result<T, ApiError>),
     /// No answer: it must be asked again, not before `after` if given.
-    Unanswered { after: Option<Duration>, cause: Cause },
+    NoValidResponse { after: Option<Duration>, cause: Cause },
     /// As much was asked already as is taken: the next one would say no other.
-    Busy { after: Option<Duration>, cause: Cause },
+    Throttled { after: Option<Duration>, cause: Cause },
     /// A definite refusal, but not a word about the transaction: it may be gone as soon as somebody mends what is in front.
-    InFront(ApiError),
+    RejectedBeforeProcessing(ApiError),
 }
 
-impl<T> Verdict<T> {
+impl<T> AttemptOutcome<T> {
     /// Whether another URL of the coordinator may say more.
-    pub(super) const fn is_of_this_url(&self) -> bool {
-        matches!(self, Self::Unanswered { .. } | Self::InFront(ApiError::NotTheCoordinator { .. }))
+    pub(super) const fn is_endpoint_failure(&self) -> bool {
+        matches!(
+            self,
+            Self::NoValidResponse { .. } | Self::RejectedBeforeProcessing(ApiError::NotTheCoordinator { .. })
+        )
     }
 
     pub(super) fn cause(&self) -> Cause {
         match self {
-            Self::Unanswered { cause, .. } | Self::Busy { cause, .. } => cause.clone(),
-            Self::InFront(error) | Self::Answered(Err(error)) => Cause::new(error.clone()),
-            Self::Answered(Ok(_)) => Cause::new("answered"),
+            Self::NoValidResponse { cause, .. } | Self::Throttled { cause, .. } => cause.clone(),
+            Self::RejectedBeforeProcessing(error) | Self::Final(Err(error)) => Cause::new(error.clone()),
+            Self::Final(Ok(_)) => Cause::new("answered"),
         }
     }
 }
 
-pub(super) fn judge(question: &Question<'_, Answer>, read: ReadAnswer, reply: &mut Reply) -> Verdict<Answer> {
+pub(super) fn classify_response(
+    question: &Request<'_, AnyResponse>,
+    read: DecodeResponse,
+    reply: &mut RawResponse,
+) -> AttemptOutcome<AnyResponse> {
     if (200..300).contains(&reply.status) {
         return match read(&mut reply.body) {
-            Ok(answer) if (question.is_answer)(&answer) => Verdict::Answered(Ok(answer)),
-            Ok(_) => not_an_answer(reply, "the body does not match the request"),
-            Err(error) => not_an_answer(reply, &error.to_string()),
+            Ok(answer) if (question.is_matching_response)(&answer) => AttemptOutcome::Final(Ok(answer)),
+            Ok(_) => invalid_response(reply, "the body does not match the request"),
+            Err(error) => invalid_response(reply, &error.to_string()),
         };
     }
     let problem = reply.body.problem();
     // The class of the status decides what kind of answer it is, whoever gave it.
-    if passes(reply.status) {
+    if is_retryable_status(reply.status) {
         let cause = problem.map_or_else(|| Cause::new(format!("status {}", reply.status)), Cause::new);
         let after = reply.retry_after;
-        return if reply.status == 429 { Verdict::Busy { after, cause } } else { Verdict::Unanswered { after, cause } };
+        return if reply.status == 429 {
+            AttemptOutcome::Throttled { after, cause }
+        } else {
+            AttemptOutcome::NoValidResponse { after, cause }
+        };
     }
     let problem = match problem {
         Some(problem) if problem.code.known().map_or(problem.status, Code::status) == reply.status => problem,
-        None if reply.store.is_some() && is_truncated(reply.body.text()) => {
-            return not_an_answer(reply, "the body is truncated");
+        None if reply.store.is_some() && is_truncated(reply.body.bytes()) => {
+            return invalid_response(reply, "the body is truncated");
         }
-        _ => return Verdict::InFront(not_the_coordinator(question.call, reply)),
+        _ => return AttemptOutcome::RejectedBeforeProcessing(not_the_coordinator(question.call, reply)),
     };
-    if problem.txn.as_ref().is_some_and(|txn| !(question.is_subject)(txn)) {
-        return not_an_answer(reply, "the error does not match the request");
+    if problem.txn.as_ref().is_some_and(|txn| !(question.is_matching_txn)(txn)) {
+        return invalid_response(reply, "the error does not match the request");
     }
     let refused = ApiError::Refused(Box::new(problem));
-    if matches!(reply.status, 401 | 403) { Verdict::InFront(refused) } else { Verdict::Answered(Err(refused)) }
+    if matches!(reply.status, 401 | 403) {
+        AttemptOutcome::RejectedBeforeProcessing(refused)
+    } else {
+        AttemptOutcome::Final(Err(refused))
+    }
 }
 
 fn is_truncated(body: &[u8]) -> bool {
@@ -75,16 +90,20 @@ fn is_truncated(body: &[u8]) -> bool {
 }
 
 /// Statuses after which the same request may succeed: 5xx, and those by which a proxy says that it came at a bad time.
-const fn passes(status: u16) -> bool {
+const fn is_retryable_status(status: u16) -> bool {
     status >= 500 || matches!(status, 408 | 425 | 429)
 }
 
 /// An answer that does not name its store. A coordinator that is loading may refuse so what no store has to be asked
 /// about; all else is not the coordinator's, or not to be acted on.
-pub(super) fn unsigned<T>(question: &Question<'_, T>, reply: &Reply, answer: Result<T, ApiError>) -> Verdict<T> {
+pub(super) fn classify_without_store_header<T>(
+    question: &Request<'_, T>,
+    reply: &RawResponse,
+    answer: Result<T, ApiError>,
+) -> AttemptOutcome<T> {
     match answer {
-        Ok(answer) if !question.names_store => Verdict::Answered(Ok(answer)),
-        Ok(_) => not_an_answer(reply, "the Ratified-Store header is missing"),
+        Ok(answer) if !question.requires_store_header => AttemptOutcome::Final(Ok(answer)),
+        Ok(_) => invalid_response(reply, "the Ratified-Store header is missing"),
         Err(error) => match error.code() {
             Some(
                 Code::InvalidArgument
@@ -92,17 +111,17 @@ pub(super) fn unsigned<T>(question: &Question<'_, T>, reply: &Reply, answer: Res
                 | Code::MethodNotAllowed
                 | Code::UnsupportedMediaType
                 | Code::TooLarge,
-            ) => Verdict::InFront(error),
-            _ => Verdict::InFront(not_the_coordinator(question.call, reply)),
+            ) => AttemptOutcome::RejectedBeforeProcessing(error),
+            _ => AttemptOutcome::RejectedBeforeProcessing(not_the_coordinator(question.call, reply)),
         },
     }
 }
 
-pub(super) fn not_an_answer<T>(reply: &Reply, why: &str) -> Verdict<T> {
+pub(super) fn invalid_response<T>(reply: &RawResponse, why: &str) -> AttemptOutcome<T> {
     let cause = Cause::new(format!("invalid response with status {}: {why}", reply.status));
-    Verdict::Unanswered { after: reply.retry_after, cause }
+    AttemptOutcome::NoValidResponse { after: reply.retry_after, cause }
 }
 
-pub(super) fn not_the_coordinator(call: &'static str, reply: &Reply) -> ApiError {
-    ApiError::NotTheCoordinator { call, status: reply.status, begins: reply.body.begins() }
+pub(super) fn not_the_coordinator(call: &'static str, reply: &RawResponse) -> ApiError {
+    ApiError::NotTheCoordinator { call, status: reply.status, begins: reply.body.excerpt() }
 }

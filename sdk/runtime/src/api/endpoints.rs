@@ -12,9 +12,9 @@ use ratified_protocol::ClientName;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{
-    MANY,
-    batching::Gathering,
-    connection::{credential::is_private, response::Reply, tls::Tls, transport::HttpTransport},
+    BATCH_PATH,
+    batching::Batcher,
+    connection::{credential::is_https_or_loopback, response::RawResponse, tls::Tls, transport::HttpTransport},
 };
 use crate::error::{ApiError, Cause};
 
@@ -28,7 +28,7 @@ const MAX_REMEMBERED: usize = 10_000;
 /// One URL of a coordinator, and the calls that share requests to it.
 pub(super) struct Endpoint {
     base: reqwest::Url,
-    pub(super) gathering: Option<Gathering>,
+    pub(super) batcher: Option<Batcher>,
     /// Whether it lives, and when that was known, if it was doubted.
     doubted: tokio::sync::Mutex<Option<(Instant, bool)>>,
 }
@@ -49,7 +49,7 @@ impl Endpoint {
 
     /// Returns when a call that may take `longest` waits in vain, since nobody there even says that he lives. An answer may take
     /// long, and is not asked for a second time for that alone: where there is too much to do, it would be more.
-    pub(super) async fn falls_silent(&self, transport: &dyn HttpTransport, longest: Duration) {
+    pub(super) async fn wait_until_unresponsive(&self, transport: &dyn HttpTransport, longest: Duration) {
         loop {
             sleep(longest / 10).await;
             if !self.lives(transport, longest).await {
@@ -81,45 +81,43 @@ impl Endpoint {
 
 /// Which calls share requests.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Gather {
+pub(super) enum BatchScope {
     /// None.
-    Off,
+    Disabled,
     /// Those of all clients in this process.
-    OfThisProcess,
+    Process,
     /// Those of the clones of one client.
     #[cfg(any(test, feature = "simulation"))]
-    OfClones,
+    Clones,
 }
 
 /// How endpoints are reached.
-pub(super) struct Way {
+pub(super) struct ConnectionSettings {
     pub(super) transport: Arc<dyn HttpTransport>,
-    pub(super) gather: Gather,
+    pub(super) batch_scope: BatchScope,
     /// Whom is trusted: only calls that trust the same may share requests.
     pub(super) tls: Tls,
     /// Whether requests say who calls.
-    pub(super) has_secret: bool,
+    pub(super) has_credential: bool,
 }
 
-impl Way {
-    fn to(&self, base: reqwest::Url) -> Arc<Endpoint> {
-        let (many, transport) = (below(&base, MANY), self.transport.clone());
-        let gathering = match self.gather {
-            Gather::Off => None,
-            Gather::OfThisProcess => {
-                Some(Gathering::of_this_process(&format!("{base} {:?}", self.tls), many, transport))
-            }
+impl ConnectionSettings {
+    fn new_endpoint(&self, base: reqwest::Url) -> Arc<Endpoint> {
+        let (many, transport) = (below(&base, BATCH_PATH), self.transport.clone());
+        let gathering = match self.batch_scope {
+            BatchScope::Disabled => None,
+            BatchScope::Process => Some(Batcher::shared_by_process(&format!("{base} {:?}", self.tls), many, transport)),
             #[cfg(any(test, feature = "simulation"))]
-            Gather::OfClones => Some(Gathering::of_clones(many, transport)),
+            BatchScope::Clones => Some(Batcher::shared_by_clones(many, transport)),
         };
-        Arc::new(Endpoint { base, gathering, doubted: tokio::sync::Mutex::default() })
+        Arc::new(Endpoint { base, batcher: gathering, doubted: tokio::sync::Mutex::default() })
     }
 }
 
 /// All URLs of a coordinator.
 pub(super) struct Endpoints {
-    way: Way,
-    given: Vec<Arc<Endpoint>>,
+    settings: ConnectionSettings,
+    configured: Vec<Arc<Endpoint>>,
     learnt: Mutex<Learnt>,
 }
 
@@ -141,7 +139,7 @@ struct Silence {
 }
 
 /// Whom to ask, in this order, before anything is waited for.
-pub(super) struct Round {
+pub(super) struct Candidates {
     /// The partition that the call is about, if it was told.
     pub(super) partition: Option<u16>,
     pub(super) endpoints: Vec<Arc<Endpoint>>,
@@ -149,11 +147,11 @@ pub(super) struct Round {
 
 /// How an endpoint has failed a call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Failure {
+pub(super) enum EndpointFailure {
     /// It could not be connected, said nothing in time, or is somebody else's.
-    Silent,
+    Unreachable,
     /// It said that it cannot answer now, or was cut short.
-    Refused,
+    Unavailable,
 }
 
 impl Endpoints {
@@ -161,7 +159,7 @@ impl Endpoints {
     ///
     /// # Errors
     /// [`ApiError::Setup`]; the caller must mend the URLs.
-    pub(super) fn parse(urls: &str, way: Way) -> Result<Self, ApiError> {
+    pub(super) fn parse(urls: &str, way: ConnectionSettings) -> Result<Self, ApiError> {
         let mut given: Vec<Arc<Endpoint>> = Vec::new();
         for url in urls.split(',').map(str::trim) {
             let base = reqwest::Url::parse(url).map_err(|e| ApiError::Setup(Cause::new(format!("{url:?}: {e}"))))?;
@@ -169,29 +167,29 @@ impl Endpoints {
                 return Err(ApiError::Setup(Cause::new(format!("{url} is not an http or https URL"))));
             }
             if given.iter().all(|other| other.base != base) {
-                given.push(way.to(base));
+                given.push(way.new_endpoint(base));
             }
         }
-        Ok(Self { way, given, learnt: Mutex::default() })
+        Ok(Self { settings: way, configured: given, learnt: Mutex::default() })
     }
 
-    pub(super) fn none(way: Way) -> Self {
-        Self { way, given: Vec::new(), learnt: Mutex::default() }
+    pub(super) fn empty(way: ConnectionSettings) -> Self {
+        Self { settings: way, configured: Vec::new(), learnt: Mutex::default() }
     }
 
     /// Whom a call about this client asks.
-    pub(super) fn round(&self, client: Option<&ClientName>) -> Round {
+    pub(super) fn candidates(&self, client: Option<&ClientName>) -> Candidates {
         let learnt = self.lock();
         let partition = client.and_then(|client| learnt.partitions.get(client).copied());
         let owner = partition.and_then(|partition| learnt.owners.get(&partition));
         let others = self.in_order(&learnt).filter(|given| owner.is_none_or(|owner| owner.base != given.base));
         let endpoints = owner.into_iter().chain(others).cloned().collect();
-        Round { partition, endpoints }
+        Candidates { partition, endpoints }
     }
 
     /// The given ones as they are asked: last those that have not answered.
     fn in_order<'a>(&'a self, learnt: &'a Learnt) -> impl Iterator<Item = &'a Arc<Endpoint>> {
-        let (before, from) = self.given.split_at(learnt.first.min(self.given.len()));
+        let (before, from) = self.configured.split_at(learnt.first.min(self.configured.len()));
         let now = Instant::now();
         let those = move |are_avoided| {
             from.iter().chain(before).filter(move |given| learnt.avoids(&given.base, now) == are_avoided)
@@ -200,10 +198,10 @@ impl Endpoints {
     }
 
     /// Learns from an answer to a call about this client who owns its partition.
-    pub(super) fn answered(&self, by: &Arc<Endpoint>, client: Option<&ClientName>, reply: &Reply) {
+    pub(super) fn record_response(&self, by: &Arc<Endpoint>, client: Option<&ClientName>, reply: &RawResponse) {
         let mut learnt = self.lock();
         learnt.silent.remove(by.base.as_str());
-        let Some(partition) = reply.store.as_deref().and_then(crate::store_identity::MetStore::only_partition) else {
+        let Some(partition) = reply.store.as_deref().and_then(crate::store_identity::MetStore::single_partition) else {
             return;
         };
         if let Some(client) = client.filter(|client| learnt.partitions.get(*client) != Some(&partition)) {
@@ -211,13 +209,13 @@ impl Endpoints {
             learnt.partitions.insert(client.clone(), partition);
         }
         // Whoever names nobody else has it. Others may have no way to him.
-        let is_owner = client.is_some() && reply.owner.is_none() && self.given.len() > 1;
+        let is_owner = client.is_some() && reply.owner.is_none() && self.configured.len() > 1;
         if is_owner && learnt.owners.get(&partition).is_none_or(|known| !Arc::ptr_eq(known, by)) {
             learnt.owners.insert(partition, by.clone());
         }
         let Some(owner) = reply.owner.as_ref().filter(|owner| by.may_send_to(owner)) else { return };
         // Who calls is told only where nobody overhears it.
-        if self.way.has_secret && !is_private(owner) {
+        if self.settings.has_credential && !is_https_or_loopback(owner) {
             return;
         }
         if learnt.owners.get(&partition).is_some_and(|known| known.base == **owner)
@@ -225,20 +223,20 @@ impl Endpoints {
         {
             return;
         }
-        let known = learnt.owners.values().chain(&self.given).find(|known| known.base == **owner).cloned();
-        let owner = known.unwrap_or_else(|| self.way.to(reqwest::Url::clone(owner)));
+        let known = learnt.owners.values().chain(&self.configured).find(|known| known.base == **owner).cloned();
+        let owner = known.unwrap_or_else(|| self.settings.new_endpoint(reqwest::Url::clone(owner)));
         learnt.owners.insert(partition, owner);
     }
 
     /// Takes note of an endpoint that has not answered a call about this partition. Of one that says nothing no partition is
     /// asked for a while: each would wait for it as long. That others reach it does not mean that it can be reached from here.
-    pub(super) fn failed(&self, endpoint: &Endpoint, partition: Option<u16>, failure: Failure) {
+    pub(super) fn record_failure(&self, endpoint: &Endpoint, partition: Option<u16>, failure: EndpointFailure) {
         let mut learnt = self.lock();
         if self.in_order(&learnt).next().is_some_and(|first| first.base == endpoint.base) {
-            let at = self.given.iter().position(|given| given.base == endpoint.base).unwrap_or_default();
-            learnt.first = (at + 1) % self.given.len().max(1);
+            let at = self.configured.iter().position(|given| given.base == endpoint.base).unwrap_or_default();
+            learnt.first = (at + 1) % self.configured.len().max(1);
         }
-        let is_silent = failure == Failure::Silent;
+        let is_silent = failure == EndpointFailure::Unreachable;
         learnt.owners.retain(|owned, owner| owner.base != endpoint.base || !(is_silent || partition == Some(*owned)));
         if is_silent {
             learnt.avoid(&endpoint.base);
@@ -247,17 +245,17 @@ impl Endpoints {
 
     /// How all of them are reached.
     pub(super) fn transport(&self) -> &dyn HttpTransport {
-        &*self.way.transport
+        &*self.settings.transport
     }
 
     /// The same, as they are.
-    pub(super) fn bases(&self) -> Vec<&reqwest::Url> {
-        self.given.iter().map(|endpoint| &endpoint.base).collect()
+    pub(super) fn base_urls(&self) -> Vec<&reqwest::Url> {
+        self.configured.iter().map(|endpoint| &endpoint.base).collect()
     }
 
     /// The URLs that were given.
     pub(super) fn urls(&self) -> Vec<&str> {
-        self.given.iter().map(|endpoint| endpoint.base.as_str()).collect()
+        self.configured.iter().map(|endpoint| endpoint.base.as_str()).collect()
     }
 
     fn lock(&self) -> MutexGuard<'_, Learnt> {
@@ -314,8 +312,12 @@ mod tests {
     const C: &str = "http://c:1/";
 
     fn endpoints(urls: &str) -> Endpoints {
-        let (transport, tls) = (transport::production(&Tls::default()).unwrap(), Tls::default());
-        Endpoints::parse(urls, Way { transport, gather: Gather::Off, tls, has_secret: false }).unwrap()
+        let (transport, tls) = (transport::default_transport(&Tls::default()).unwrap(), Tls::default());
+        Endpoints::parse(
+            urls,
+            ConnectionSettings { transport, batch_scope: BatchScope::Disabled, tls, has_credential: false },
+        )
+        .unwrap()
     }
 
     fn job(n: u32) -> ClientName {
@@ -324,27 +326,27 @@ mod tests {
 
     impl Endpoints {
         fn order(&self, client: &ClientName) -> Vec<String> {
-            self.round(Some(client)).endpoints.iter().map(|endpoint| endpoint.base.to_string()).collect()
+            self.candidates(Some(client)).endpoints.iter().map(|endpoint| endpoint.base.to_string()).collect()
         }
 
         /// The first that is asked about a client answers, and names this owner of this partition, if it is another.
         fn answers(&self, client: &ClientName, partition: u16, owner: &str) {
             let store: MetStore = format!("0190f2c4-7a61-4c3e-9d0a-0d0f6b1c2e3f.{partition}:5").parse().unwrap();
             let owner = Some(owner).filter(|owner| !owner.is_empty()).map(|owner| Arc::new(owner.parse().unwrap()));
-            let reply = Reply {
+            let reply = RawResponse {
                 status: 200,
                 store: Some(Arc::new(store)),
                 owner,
                 retry_after: None,
-                body: Body::Text(Vec::new()),
+                body: Body::Bytes(Vec::new()),
             };
-            let by = self.round(Some(client)).endpoints[0].clone();
-            self.answered(&by, Some(client), &reply);
+            let by = self.candidates(Some(client)).endpoints[0].clone();
+            self.record_response(&by, Some(client), &reply);
         }
 
-        fn fails(&self, client: &ClientName, failure: Failure) {
-            let round = self.round(Some(client));
-            self.failed(&round.endpoints[0], round.partition, failure);
+        fn fails(&self, client: &ClientName, failure: EndpointFailure) {
+            let round = self.candidates(Some(client));
+            self.record_failure(&round.endpoints[0], round.partition, failure);
         }
     }
 
@@ -352,14 +354,14 @@ mod tests {
     fn the_given_ones_are_asked_in_order_from_the_first_that_has_not_failed() {
         let all = endpoints("http://a:1, http://b:1,http://a:1/,http://c:1");
         assert_eq!(all.order(&job(1)), [A, B, C]);
-        all.fails(&job(1), Failure::Refused);
+        all.fails(&job(1), EndpointFailure::Unavailable);
         assert_eq!(all.order(&job(2)), [B, C, A]);
-        all.fails(&job(1), Failure::Silent);
+        all.fails(&job(1), EndpointFailure::Unreachable);
         assert_eq!(all.order(&job(2)), [C, A, B]);
-        all.fails(&job(1), Failure::Refused);
+        all.fails(&job(1), EndpointFailure::Unavailable);
         assert_eq!(all.order(&job(2)), [A, C, B], "who says nothing is asked last");
-        all.fails(&job(1), Failure::Silent);
-        all.fails(&job(1), Failure::Silent);
+        all.fails(&job(1), EndpointFailure::Unreachable);
+        all.fails(&job(1), EndpointFailure::Unreachable);
         assert_eq!(all.order(&job(2)), [A, B, C]);
     }
 
@@ -371,7 +373,7 @@ mod tests {
         assert_eq!(all.order(&job(2)), [A, B], "which partition it is in was not told");
         all.answers(&job(2), 3, B);
         assert_eq!((all.order(&job(1)), all.order(&job(2))), (vec![B.into(), A.into()], vec![B.into(), A.into()]));
-        all.fails(&job(1), Failure::Refused);
+        all.fails(&job(1), EndpointFailure::Unavailable);
         assert_eq!(all.order(&job(1)), [A, B]);
         all.answers(&job(1), 3, B);
         assert_eq!(all.order(&job(1)), [B, A], "it was only late");
@@ -382,7 +384,7 @@ mod tests {
     fn who_answers_and_names_nobody_else_is_the_owner() {
         let all = endpoints("http://a:1,http://b:1");
         all.answers(&job(1), 3, "");
-        all.fails(&job(2), Failure::Refused);
+        all.fails(&job(2), EndpointFailure::Unavailable);
         assert_eq!((all.order(&job(1)), all.order(&job(2))), (vec![A.into(), B.into()], vec![B.into(), A.into()]));
     }
 
@@ -392,12 +394,12 @@ mod tests {
         for partition in [3, 4, 5] {
             all.answers(&job(partition.into()), partition, C);
         }
-        all.fails(&job(3), Failure::Refused);
+        all.fails(&job(3), EndpointFailure::Unavailable);
         assert_eq!(
             (all.order(&job(3)), all.order(&job(4))),
             (vec![A.into(), B.into()], vec![C.into(), A.into(), B.into()])
         );
-        all.fails(&job(4), Failure::Silent);
+        all.fails(&job(4), EndpointFailure::Unreachable);
         assert_eq!(all.order(&job(5)), [A, B]);
     }
 
@@ -407,7 +409,7 @@ mod tests {
         for partition in [3, 4] {
             all.answers(&job(partition.into()), partition, C);
         }
-        all.fails(&job(3), Failure::Silent);
+        all.fails(&job(3), EndpointFailure::Unreachable);
         assert_eq!(all.order(&job(4)), [A], "it owns nothing");
         tokio::time::advance(Duration::from_secs(59)).await;
         all.answers(&job(3), 3, C);
@@ -416,7 +418,7 @@ mod tests {
         all.answers(&job(3), 3, C);
         assert_eq!(all.order(&job(3)), [C, A]);
 
-        all.fails(&job(3), Failure::Silent);
+        all.fails(&job(3), EndpointFailure::Unreachable);
         for (seconds, order) in [(61, vec![A]), (60, vec![C, A])] {
             tokio::time::advance(Duration::from_secs(seconds)).await;
             all.answers(&job(3), 3, C);
@@ -424,7 +426,7 @@ mod tests {
         }
         // This time it answers itself.
         all.answers(&job(3), 3, C);
-        all.fails(&job(3), Failure::Silent);
+        all.fails(&job(3), EndpointFailure::Unreachable);
         tokio::time::advance(Duration::from_secs(61)).await;
         all.answers(&job(3), 3, C);
         assert_eq!(all.order(&job(3)), [C, A]);

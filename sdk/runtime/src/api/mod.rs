@@ -44,11 +44,11 @@ use self::{
         credential::Authorization,
         transport::{self, HttpTransport},
     },
-    endpoints::{Endpoints, Gather, Way},
+    endpoints::{BatchScope, ConnectionSettings, Endpoints},
     store_tracker::StoreTracker,
 };
 use crate::{
-    backoff::{Limit, RetryDelays},
+    backoff::{RetryDelays, RetryLimit},
     error::{ApiError, Cause},
     store_identity::MetStore,
 };
@@ -96,8 +96,8 @@ pub struct CoordinatorApi {
     endpoints: Arc<Endpoints>,
     options: ApiOptions,
     authorization: Option<Authorization>,
-    store: StoreTracker,
-    limit: Limit,
+    store_tracker: StoreTracker,
+    retry_limit: RetryLimit,
 }
 
 impl std::fmt::Debug for CoordinatorApi {
@@ -123,9 +123,9 @@ impl CoordinatorApi {
     /// # Errors
     /// [`ApiError::Setup`] if a URL, the credential or a TLS file is invalid.
     pub fn with_options(urls: &str, options: ApiOptions) -> Result<Self, ApiError> {
-        let gather = if options.gather { Gather::OfThisProcess } else { Gather::Off };
-        let transport = transport::production(&options.tls)?;
-        Self::by(urls, options, transport, gather)
+        let gather = if options.gather { BatchScope::Process } else { BatchScope::Disabled };
+        let transport = transport::default_transport(&options.tls)?;
+        Self::build(urls, options, transport, gather)
     }
 
     /// A client with the credentials that `ratify` would use.
@@ -156,45 +156,60 @@ impl CoordinatorApi {
         options: ApiOptions,
         transport: Arc<dyn HttpTransport>,
     ) -> Result<Self, ApiError> {
-        let gather = if options.gather { Gather::OfClones } else { Gather::Off };
-        Self::by(urls, options, transport, gather)
+        let gather = if options.gather { BatchScope::Clones } else { BatchScope::Disabled };
+        Self::build(urls, options, transport, gather)
     }
 
     /// A client without URLs, whose calls fail at once. [`Runner::coordinator`](crate::job::Runner::coordinator) returns
     /// it for a job that has no coordinator.
     pub(crate) fn without_urls() -> Self {
-        let way =
-            Way { transport: Arc::new(transport::Absent), gather: Gather::Off, tls: Tls::default(), has_secret: false };
+        let way = ConnectionSettings {
+            transport: Arc::new(transport::DisabledTransport),
+            batch_scope: BatchScope::Disabled,
+            tls: Tls::default(),
+            has_credential: false,
+        };
         Self {
-            endpoints: Arc::new(Endpoints::none(way)),
+            endpoints: Arc::new(Endpoints::empty(way)),
             options: ApiOptions::default(),
             authorization: None,
-            store: StoreTracker::default(),
-            limit: Limit::Until(Instant::now()),
+            store_tracker: StoreTracker::default(),
+            retry_limit: RetryLimit::Until(Instant::now()),
         }
     }
 
-    fn by(
+    fn build(
         urls: &str,
         options: ApiOptions,
         transport: Arc<dyn HttpTransport>,
-        gather: Gather,
+        gather: BatchScope,
     ) -> Result<Self, ApiError> {
-        let way = Way { transport, gather, tls: options.tls.clone(), has_secret: options.credential.is_some() };
+        let way = ConnectionSettings {
+            transport,
+            batch_scope: gather,
+            tls: options.tls.clone(),
+            has_credential: options.credential.is_some(),
+        };
         let endpoints = Arc::new(Endpoints::parse(urls, way)?);
-        let authorization = options.credential.as_ref().map(|one| Authorization::new(one, &endpoints.bases()));
-        let (store, limit) = (StoreTracker::default(), Limit::Never);
-        Ok(Self { endpoints, options, authorization: authorization.transpose()?, store, limit })
+        let authorization = options.credential.as_ref().map(|one| Authorization::new(one, &endpoints.base_urls()));
+        let (store, limit) = (StoreTracker::default(), RetryLimit::Unlimited);
+        Ok(Self {
+            endpoints,
+            options,
+            authorization: authorization.transpose()?,
+            store_tracker: store,
+            retry_limit: limit,
+        })
     }
 
     /// The span in which a call is made now.
-    fn trace(&self) -> Option<TraceParent> {
+    fn current_trace(&self) -> Option<TraceParent> {
         self.options.tracer.as_ref().and_then(Tracer::current)
     }
 
     /// The store identity and the greatest load counts observed so far.
     pub fn known_store(&self) -> Option<MetStore> {
-        self.store.known()
+        self.store_tracker.known()
     }
 
     /// Pins a previously observed store. Later requests fail if the coordinator has a different or rolled-back store.
@@ -202,18 +217,18 @@ impl CoordinatorApi {
     /// # Errors
     /// [`ApiError::StoreChanged`] if `store` conflicts with what this client has observed. Stop the job.
     pub fn expect_store(&self, store: &MetStore) -> Result<(), ApiError> {
-        self.store.expect(store)
+        self.store_tracker.expect_store(store)
     }
 
     /// The same calls with a tracker of its own: what a job knows about its store must not depend on its neighbours.
-    pub(crate) fn with_own_store(&self) -> Self {
-        Self { store: StoreTracker::default(), ..self.clone() }
+    pub(crate) fn with_own_store_tracker(&self) -> Self {
+        Self { store_tracker: StoreTracker::default(), ..self.clone() }
     }
 
     /// The same calls for another Tokio runtime. A pooled connection only works while the runtime that has opened it runs.
     pub(crate) fn with_own_connections(&self) -> Self {
         match Self::with_options(&self.endpoints.urls().join(","), self.options.clone().gather(false)) {
-            Ok(own) => Self { store: self.store.clone(), ..own },
+            Ok(own) => Self { store_tracker: self.store_tracker.clone(), ..own },
             Err(error) => {
                 tracing::warn!(%error, "cannot connect separately for keep-alives; they stop while the program blocks");
                 self.clone()
@@ -222,21 +237,23 @@ impl CoordinatorApi {
     }
 
     /// The same calls, each of which ends at this instant, also those that are otherwise repeated for ever.
-    pub(crate) fn until(&self, end: Instant) -> Self {
-        self.within(Limit::Until(end))
+    pub(crate) fn with_deadline(&self, end: Instant) -> Self {
+        self.with_retry_limit(RetryLimit::Until(end))
     }
 
-    pub(crate) fn within(&self, limit: Limit) -> Self {
-        Self { limit: self.limit.earlier(limit), ..self.clone() }
+    pub(crate) fn with_retry_limit(&self, limit: RetryLimit) -> Self {
+        Self { retry_limit: self.retry_limit.earliest(limit), ..self.clone() }
     }
 
-    pub(crate) fn delays(&self) -> RetryDelays {
+    pub(crate) fn retry_delays(&self) -> RetryDelays {
         self.options.delays
     }
 
     /// The limit of a call that is repeated within a deadline.
-    pub(crate) fn within_deadline(&self) -> Limit {
-        self.limit.earlier(Instant::now().checked_add(self.options.call_deadline).map_or(Limit::Never, Limit::Until))
+    pub(crate) fn call_limit(&self) -> RetryLimit {
+        self.retry_limit.earliest(
+            Instant::now().checked_add(self.options.call_deadline).map_or(RetryLimit::Unlimited, RetryLimit::Until),
+        )
     }
 
     pub(crate) fn with_call_deadline(mut self, deadline: Option<Duration>) -> Self {
@@ -246,4 +263,4 @@ impl CoordinatorApi {
 }
 
 /// The call over many clients.
-const MANY: &str = "/v1/batch";
+const BATCH_PATH: &str = "/v1/batch";

@@ -10,24 +10,24 @@ use uuid::Uuid;
 
 use crate::{
     error::ApiError,
-    store_identity::{MetStore, Part},
+    store_identity::{MetStore, PartitionKey},
 };
 
 /// What was known of the store when a request was sent.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Sent {
+pub(crate) struct StoreExpectation {
     known: Option<Arc<MetStore>>,
-    header: Option<Arc<Said>>,
+    header: Option<Arc<KnownStoreHeader>>,
 }
 
 /// What requests say of a store.
 #[derive(Debug)]
-struct Said {
+struct KnownStoreHeader {
     known: KnownStore,
     text: Arc<str>,
 }
 
-impl Sent {
+impl StoreExpectation {
     /// What the request must say the caller knows.
     pub(crate) fn header(&self) -> Option<&Arc<str>> {
         self.header.as_ref().map(|said| &said.text)
@@ -54,7 +54,7 @@ struct State {
     /// Loads that somebody else has met, of which the coordinator was not asked yet whether it had them.
     unconfirmed: Vec<KnownStore>,
     /// What was said last about each partition: most requests say it again.
-    said: BTreeMap<Part, Arc<Said>>,
+    said: BTreeMap<PartitionKey, Arc<KnownStoreHeader>>,
     /// Stores that this one was restored from, and an operator accepts that.
     accepted: BTreeSet<Uuid>,
     stopped: Option<Box<(MetStore, MetStore)>>,
@@ -62,16 +62,16 @@ struct State {
 
 impl State {
     /// What a request about this partition says; about any, if it is not known which.
-    fn header(&mut self, partition: Part) -> Option<Arc<Said>> {
+    fn header(&mut self, partition: PartitionKey) -> Option<Arc<KnownStoreHeader>> {
         let is_about = |known: &&KnownStore| {
             partition.is_none() || known.store.parts().all(|(part, _)| part.is_none() || part == partition)
         };
-        let greatest = || self.greatest.as_ref().and_then(|met| met.as_known(partition));
+        let greatest = || self.greatest.as_ref().and_then(|met| met.known_store_for(partition));
         let known = self.unconfirmed.iter().find(is_about).cloned().or_else(greatest)?;
         if let Some(said) = self.said.get(&partition).filter(|said| said.known == known) {
             return Some(said.clone());
         }
-        let said = Arc::new(Said { text: known.to_string().into(), known });
+        let said = Arc::new(KnownStoreHeader { text: known.to_string().into(), known });
         self.said.insert(partition, said.clone());
         Some(said)
     }
@@ -100,19 +100,24 @@ impl StoreTracker {
     ///
     /// # Errors
     /// Once a changed store was met: nothing such a store says may be acted on.
-    pub(crate) fn send(&self, partition: Part) -> Result<Sent, ApiError> {
+    pub(crate) fn expectation_for(&self, partition: PartitionKey) -> Result<StoreExpectation, ApiError> {
         let mut state = self.lock();
         if let Some(stopped) = &state.stopped {
             let (known, met) = (**stopped).clone();
             return Err(ApiError::StoreChanged { known, met });
         }
         let header = state.header(partition);
-        Ok(Sent { known: state.greatest.clone(), header })
+        Ok(StoreExpectation { known: state.greatest.clone(), header })
     }
 
     /// Takes note of the store that answered a request. A restart between request and answer makes an older number than
     /// the one known *now* legitimate. `accepted`: the stores that an operator accepts this one to be restored from.
-    pub(crate) fn observe(&self, sent: &Sent, met: &MetStore, accepted: &[StoreId]) -> Result<(), ApiError> {
+    pub(crate) fn observe(
+        &self,
+        sent: &StoreExpectation,
+        met: &MetStore,
+        accepted: &[StoreId],
+    ) -> Result<(), ApiError> {
         let mut state = self.lock();
         let is_before = |known: &MetStore| {
             let before = known.cluster_id();
@@ -125,40 +130,42 @@ impl StoreTracker {
         state.has_answered = true;
         let (before, same): (Vec<_>, Vec<_>) = std::mem::take(&mut state.others).into_iter().partition(is_before);
         state.accepted.extend(before.iter().map(MetStore::cluster_id));
-        if let Some(known) = same.into_iter().find(|known| known.forbids(met)) {
+        if let Some(known) = same.into_iter().find(|known| known.is_invalid_successor(met)) {
             return Err(state.stop(known, met.clone()));
         }
         let went_back = sent.known.as_ref().filter(|known| !state.accepted.contains(&known.cluster_id()));
-        let went_back = went_back.filter(|known| known.forbids(met));
-        let other = state.greatest.as_ref().filter(|known| known.contradicts(met));
+        let went_back = went_back.filter(|known| known.is_invalid_successor(met));
+        let other = state.greatest.as_ref().filter(|known| known.conflicts_with(met));
         if let Some(known) = went_back.or(other).map(|known| MetStore::clone(known)) {
             return Err(state.stop(known, met.clone()));
         }
-        state.unconfirmed.retain(|known| !sent.asks_about(known) || !met.covers(known));
+        state.unconfirmed.retain(|known| !sent.asks_about(known) || !met.includes_partition_of(known));
         state.merge(met);
         Ok(())
     }
 
     /// Whether an answer about a client may be that of an owner which was overtaken and does not know it yet: it names an older
     /// load of its partition than is known, and was not asked whether it had that one. The caller must ask again, and say it.
-    pub(crate) fn may_be_overtaken(&self, sent: &Sent, met: &MetStore) -> bool {
+    pub(crate) fn may_be_from_fenced_owner(&self, sent: &StoreExpectation, met: &MetStore) -> bool {
         let known = sent.known.as_ref().filter(|known| sent.header.is_none() && known.cluster_id() == met.cluster_id());
-        known.is_some_and(|known| known.forbids(met) && known.as_known(met.only_partition()).is_some())
+        known.is_some_and(|known| {
+            known.is_invalid_successor(met) && known.known_store_for(met.single_partition()).is_some()
+        })
     }
 
     /// The coordinator says that its store is not the one the request knew.
-    pub(crate) fn refused(&self, sent: &Sent, met: &MetStore) -> ApiError {
+    pub(crate) fn record_store_changed(&self, sent: &StoreExpectation, met: &MetStore) -> ApiError {
         let known = sent.header.as_ref().map_or_else(|| met.clone(), |said| said.known.clone().into());
         self.lock().stop(known, met.clone())
     }
 
     /// Makes known what somebody else has met: the next request asks the coordinator whether it had that load.
-    pub(crate) fn expect(&self, met: &MetStore) -> Result<(), ApiError> {
+    pub(crate) fn expect_store(&self, met: &MetStore) -> Result<(), ApiError> {
         let mut state = self.lock();
         if state.accepted.contains(&met.cluster_id()) {
             return Ok(());
         }
-        if let Some(known) = state.greatest.as_deref().filter(|known| known.contradicts(met)).cloned() {
+        if let Some(known) = state.greatest.as_deref().filter(|known| known.conflicts_with(met)).cloned() {
             if state.has_answered || known.cluster_id() == met.cluster_id() {
                 return Err(state.stop(known, met.clone()));
             }
@@ -167,7 +174,7 @@ impl StoreTracker {
             return Ok(());
         }
         state.merge(met);
-        for known in met.loads_met() {
+        for known in met.known_loads() {
             if !state.unconfirmed.contains(&known) {
                 state.unconfirmed.push(known);
             }
@@ -190,11 +197,11 @@ mod tests {
     }
 
     fn observe(tracker: &StoreTracker, met: &MetStore) -> Result<(), ApiError> {
-        tracker.observe(&tracker.send(None)?, met, &[])
+        tracker.observe(&tracker.expectation_for(None)?, met, &[])
     }
 
     fn header(tracker: &StoreTracker) -> Option<String> {
-        tracker.send(None).unwrap().header().map(ToString::to_string)
+        tracker.expectation_for(None).unwrap().header().map(ToString::to_string)
     }
 
     #[test]
@@ -214,7 +221,7 @@ mod tests {
         observe(&tracker, &met(1, "5", None)).unwrap();
         let stopped = observe(&tracker, &met(1, "4", None)).unwrap_err().to_string();
         assert!(stopped.contains("e01.5 and now is") && stopped.contains("e01.4: an older copy"), "{stopped}");
-        assert!(tracker.send(None).is_err());
+        assert!(tracker.expectation_for(None).is_err());
     }
 
     #[test]
@@ -222,14 +229,14 @@ mod tests {
         let tracker = StoreTracker::default();
         observe(&tracker, &met(1, "5", Some(1))).unwrap();
         assert!(observe(&tracker, &met(1, "5", Some(2))).is_err());
-        assert!(tracker.send(None).is_err());
+        assert!(tracker.expectation_for(None).is_err());
     }
 
     #[test]
     fn an_answer_from_before_a_restart_may_come_late() {
         let tracker = StoreTracker::default();
         observe(&tracker, &met(1, "5", None)).unwrap();
-        let sent = tracker.send(None).unwrap();
+        let sent = tracker.expectation_for(None).unwrap();
         tracker.observe(&sent, &met(1, "6", None), &[]).unwrap();
         assert!(tracker.observe(&sent, &met(1, "5", None), &[]).is_ok());
         assert_eq!(tracker.known(), Some(met(1, "6", None)));
@@ -239,18 +246,18 @@ mod tests {
     fn another_cluster_stops_whatever_its_loads() {
         let tracker = StoreTracker::default();
         observe(&tracker, &met(1, "5", None)).unwrap();
-        assert!(tracker.observe(&Sent::default(), &met(2, "99", None), &[]).is_err());
+        assert!(tracker.observe(&StoreExpectation::default(), &met(2, "99", None), &[]).is_err());
     }
 
     #[test]
     fn a_restored_store_is_taken_for_the_one_it_was_restored_from_once_that_is_accepted() {
         let tracker = StoreTracker::default();
-        tracker.expect(&met(1, "5", Some(1))).unwrap();
+        tracker.expect_store(&met(1, "5", Some(1))).unwrap();
         let from = ["0190f2c4-7a61-4c3e-9d0a-0d0f6b1c2e01.3".parse().unwrap()];
-        tracker.observe(&tracker.send(None).unwrap(), &met(2, "1", Some(7)), &from).unwrap();
+        tracker.observe(&tracker.expectation_for(None).unwrap(), &met(2, "1", Some(7)), &from).unwrap();
         assert_eq!(tracker.known(), Some(met(2, "1", Some(7))));
         assert_eq!(header(&tracker), Some(met(2, "1", Some(7)).to_string()));
-        tracker.expect(&met(1, "5", Some(1))).unwrap();
+        tracker.expect_store(&met(1, "5", Some(1))).unwrap();
         assert!(observe(&tracker, &met(1, "6", None)).is_err(), "the one before is a stranger now");
     }
 
@@ -261,12 +268,12 @@ mod tests {
         for expected in [[&before, &now], [&now, &before]] {
             let expecting = || {
                 let tracker = StoreTracker::default();
-                expected.iter().for_each(|store| tracker.expect(store).unwrap());
+                expected.iter().for_each(|store| tracker.expect_store(store).unwrap());
                 tracker
             };
             let answered = |met: &MetStore, accepted: &[StoreId]| {
                 let tracker = expecting();
-                tracker.observe(&tracker.send(None)?, met, accepted).map(|()| tracker.known())
+                tracker.observe(&tracker.expectation_for(None)?, met, accepted).map(|()| tracker.known())
             };
             assert_eq!(answered(&now, &from).unwrap(), Some(now.clone()));
             assert!(answered(&now, &[]).is_err(), "nobody accepts it");
@@ -279,11 +286,11 @@ mod tests {
     fn what_somebody_else_has_met_is_asked_about_once() {
         let tracker = StoreTracker::default();
         observe(&tracker, &met(1, "7", Some(7))).unwrap();
-        tracker.expect(&met(1, "6", Some(6))).unwrap();
+        tracker.expect_store(&met(1, "6", Some(6))).unwrap();
         assert_eq!(header(&tracker), Some(met(1, "6", Some(6)).to_string()));
         observe(&tracker, &met(1, "7", Some(7))).unwrap();
         assert_eq!(header(&tracker), Some(met(1, "7", Some(7)).to_string()));
-        assert!(tracker.expect(&met(1, "7", Some(8))).is_err());
+        assert!(tracker.expect_store(&met(1, "7", Some(8))).is_err());
     }
 
     #[test]

@@ -12,7 +12,7 @@ use tokio::{
     net::TcpListener,
 };
 
-use super::{connection::response::MAX_ANSWER_BYTES, *};
+use super::{connection::response::MAX_RESPONSE_BYTES, *};
 use crate::{ClientName, Code, Outcome, TxnState, backoff::RetryDelays};
 
 const STORE: &str = "0190f2c4-7a61-4c3e-9d0a-0d0f6b1c2e3f";
@@ -145,8 +145,8 @@ async fn what_is_not_an_answer_is_asked_again() {
 
 #[tokio::test]
 async fn an_endless_answer_is_cut_off_and_asked_again() {
-    let endless = answer(200, 1, &" ".repeat(MAX_ANSWER_BYTES + 1));
-    let longest = answer(200, 1, &format!("{}{}", " ".repeat(MAX_ANSWER_BYTES - 200), txn("COMMITTED")));
+    let endless = answer(200, 1, &" ".repeat(MAX_RESPONSE_BYTES + 1));
+    let longest = answer(200, 1, &format!("{}{}", " ".repeat(MAX_RESPONSE_BYTES - 200), txn("COMMITTED")));
     let server = Server::start(vec![endless, longest]).await;
     assert_eq!(commit(&server.api()).await.unwrap().state, TxnState::Committed);
     assert_eq!(server.asked().len(), 2);
@@ -370,7 +370,7 @@ async fn an_answer_by_an_older_load_of_a_partition_is_asked_again_by_the_one_tha
     let api = server.api();
     let newest = format!("{STORE}.3:5.6ba7b8109dad41d180b400c04fd430c8");
     let met = format!("{newest},4:9").parse().unwrap();
-    api.store.observe(&api.store.send(None).unwrap(), &met, &[]).unwrap();
+    api.store_tracker.observe(&api.store_tracker.expectation_for(None).unwrap(), &met, &[]).unwrap();
     assert_eq!(commit(&api).await.unwrap().state, TxnState::Committed);
     assert_eq!(*server.known.lock().unwrap(), [None, Some(newest)]);
 }

@@ -8,10 +8,10 @@ use uuid::Uuid;
 use super::{
     Client, TxnError,
     journal::Journal,
-    keep_alive::{background, keep_alive},
-    release::Vacancy,
+    keep_alive::{background_runtime, send_keep_alives},
+    release::ReleaseReason,
     shared::Shared,
-    standby::{Candidate, keep_beating},
+    standby::{Candidate, send_heartbeats},
 };
 use crate::{
     api::CoordinatorApi,
@@ -122,7 +122,7 @@ impl ClientBuilder {
         let name: ClientName =
             self.name.parse().map_err(|why| TxnError::setup(format!("invalid client name {:?}: {why}", self.name)))?;
         let api = self.api.ok_or_else(|| TxnError::setup("the client has no coordinator; call .coordinator(url)"))?;
-        let api = api.map_err(TxnError::Coordinator)?.with_own_store().with_call_deadline(self.deadline);
+        let api = api.map_err(TxnError::Coordinator)?.with_own_store_tracker().with_call_deadline(self.deadline);
         let dir =
             self.pending_dir.ok_or_else(|| TxnError::setup("the client has no directory; call .pending_dir(path)"))?;
         let timeout = TimeoutMs::try_from(u64::try_from(self.transaction_timeout.as_millis()).unwrap_or(u64::MAX))
@@ -130,26 +130,26 @@ impl ClientBuilder {
 
         let mut accepted_losses = accepted_by_operator()?;
         accepted_losses.extend(self.accepted_loss);
-        let background =
-            background().map_err(|why| TxnError::setup(format!("cannot start the keep-alive thread: {why}")))?;
+        let background = background_runtime()
+            .map_err(|why| TxnError::setup(format!("cannot start the keep-alive thread: {why}")))?;
 
         let mut journal = Journal::open(&dir, &name).await?;
         let opened = if self.is_standby {
             reported(open_in_turn(&api, &name, &journal, self.timing)).await?
         } else {
-            reported(send_open(&api, &name, &journal, None)).await.map_err(|error| journal.explain(error))?
+            reported(send_open(&api, &name, &journal, None)).await.map_err(|error| journal.map_api_error(error))?
         };
         let resumed = reported(journal.resume(&opened, api.known_store(), &accepted_losses)).await;
         if let Err(TxnError::CommitsLost { newest, .. }) = resumed {
-            let declared = reported(Vacancy::CommitsLost(newest).declare(&api, &name, opened.epoch)).await;
-            declared.map_err(|error| journal.explain(error))?;
+            let declared = reported(ReleaseReason::CommitsLost(newest).release_client(&api, &name, opened.epoch)).await;
+            declared.map_err(|error| journal.map_api_error(error))?;
         }
         resumed?;
         let client = Arc::new(Shared::new(name, api.clone(), journal, timeout, opened));
         if self.is_standby {
-            client.spawn_on(&background, keep_beating(Arc::downgrade(&client), api.clone(), self.timing));
+            client.spawn_on(&background, send_heartbeats(Arc::downgrade(&client), api.clone(), self.timing));
         }
-        client.spawn_on(&background, keep_alive(Arc::downgrade(&client), api, timeout.as_duration()));
+        client.spawn_on(&background, send_keep_alives(Arc::downgrade(&client), api, timeout.as_duration()));
         Ok(Client(client))
     }
 }
@@ -170,7 +170,7 @@ async fn open_in_turn(
 ) -> Result<OpenAnswer, TxnError> {
     let mut candidate = Candidate::new(api, name, timing);
     loop {
-        let epoch = candidate.wait(journal).await?;
+        let epoch = candidate.wait_until_free(journal).await?;
         match send_open(api, name, journal, Some(epoch)).await {
             Ok(opened) => {
                 candidate.log_takeover();
@@ -180,7 +180,7 @@ async fn open_in_turn(
             Err(error) if error.code() == Some(Code::Fenced) || matches!(error, ApiError::Unanswered { .. }) => {
                 tokio::time::sleep(timing.poll()).await;
             }
-            Err(error) => return Err(journal.explain(error)),
+            Err(error) => return Err(journal.map_api_error(error)),
         }
     }
 }
@@ -193,7 +193,7 @@ async fn send_open(
 ) -> Result<OpenAnswer, ApiError> {
     let mut request = OpenRequest::new(Incarnation::new(Uuid::new_v4()).if_epoch(if_epoch));
     request.owner = this_process().try_into().ok();
-    match journal.store() {
+    match journal.recorded_store() {
         Some(store) => api.expect_store(&store)?,
         None => request.create = true,
     }

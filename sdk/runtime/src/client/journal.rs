@@ -9,7 +9,7 @@ use std::{
 use ratified_protocol::{ClientName, Code, OpenAnswer, TxnId};
 use tokio::sync::Mutex;
 
-use super::{LastCommit, TxnError, release::Vacancy};
+use super::{LastCommit, TxnError, release::ReleaseReason};
 use crate::{
     error::{ApiError, Cause},
     pending::{FileStore, PendingLog, PendingStore as _},
@@ -27,8 +27,8 @@ pub(super) struct Journal {
     file: PathBuf,
     log: Arc<dyn PendingLog>,
     last_commit_entry: TxnId,
-    noted_store: Mutex<Option<MetStore>>,
-    noting_commits: Mutex<()>,
+    last_recorded_store: Mutex<Option<MetStore>>,
+    commit_recording_lock: Mutex<()>,
     restored: BTreeSet<TxnId>,
     fenced: OnceLock<TxnError>,
 }
@@ -40,8 +40,8 @@ impl Journal {
             client: client.clone(),
             file: dir.join(format!("{client}.pending")),
             last_commit_entry: LAST_COMMIT_ENTRY.parse().map_err(TxnError::setup)?,
-            noted_store: Mutex::default(),
-            noting_commits: Mutex::default(),
+            last_recorded_store: Mutex::default(),
+            commit_recording_lock: Mutex::default(),
             restored: BTreeSet::new(),
             fenced: OnceLock::new(),
             log,
@@ -49,11 +49,11 @@ impl Journal {
     }
 
     /// `None` if the client has never run.
-    pub(super) fn store(&self) -> Option<MetStore> {
+    pub(super) fn recorded_store(&self) -> Option<MetStore> {
         self.log.contents().store
     }
 
-    pub(super) fn ids(&self) -> Vec<TxnId> {
+    pub(super) fn pending_ids(&self) -> Vec<TxnId> {
         self.log.contents().entries.into_keys().filter(|id| *id != self.last_commit_entry).collect()
     }
 
@@ -63,13 +63,13 @@ impl Journal {
     }
 
     /// The id of the last commit that this directory knows.
-    pub(super) fn noted_commit(&self) -> Option<TxnId> {
+    pub(super) fn recorded_commit(&self) -> Option<TxnId> {
         let handle = self.log.contents().entries.remove(&self.last_commit_entry)??;
         TxnId::from_bytes(handle.try_into().ok()?).ok()
     }
 
     fn is_other_store(&self, store: Option<&MetStore>) -> bool {
-        self.store().zip(store).is_some_and(|(earlier, now)| earlier.cluster_id() != now.cluster_id())
+        self.recorded_store().zip(store).is_some_and(|(earlier, now)| earlier.cluster_id() != now.cluster_id())
     }
 
     /// Checks the coordinator's response to `open` against the earlier runs, and records this one.
@@ -81,20 +81,20 @@ impl Journal {
         store: Option<MetStore>,
         accepted_losses: &[TxnId],
     ) -> Result<(), TxnError> {
-        if let Some(Vacancy::CommitsLost(id)) = Vacancy::of(opened.previous_owner.as_deref()) {
+        if let Some(ReleaseReason::CommitsLost(id)) = ReleaseReason::from_owner(opened.previous_owner.as_deref()) {
             self.advance_to(Some(id)).await?;
         }
         let found = opened.last_committed.as_ref().map(|last| last.txn_id);
-        let lost = self.noted_commit().filter(|noted| found < Some(*noted));
+        let lost = self.recorded_commit().filter(|noted| found < Some(*noted));
         if let Some(newest) = lost.filter(|id| !accepted_losses.contains(id)) {
             return Err(self.commits_lost(newest, opened));
         }
         // The request succeeds on another store only if an operator has accepted its restore.
         if lost.is_some() || self.is_other_store(store.as_ref()) {
-            for id in self.ids() {
+            for id in self.pending_ids() {
                 self.log.attach(id, RESTORED.to_vec()).await?;
             }
-        } else if self.store().is_none() && !opened.accepted_from.is_empty() {
+        } else if self.recorded_store().is_none() && !opened.accepted_from.is_empty() {
             tracing::warn!(
                 client = %self.client,
                 "the coordinator was once restored from a backup, and this new pending directory cannot show whether it lacks commits"
@@ -103,7 +103,7 @@ impl Journal {
         let entries = self.log.contents().entries;
         let marked = entries.iter().filter(|(_, handle)| handle.as_deref() == Some(RESTORED));
         self.restored = marked.map(|(id, _)| *id).collect();
-        self.note_store(store).await?;
+        self.record_store(store).await?;
         self.advance_to(found).await
     }
 
@@ -113,13 +113,17 @@ impl Journal {
             return self.store_lost(Cause::new(format!("it lacks the commit {newest}")));
         }
         let restored = opened.last_committed.clone().map(|last| Box::new(LastCommit::new(last.txn_id, last.payload)));
-        TxnError::CommitsLost { client: self.client.clone(), newest, restored, pending: self.ids() }
+        TxnError::CommitsLost { client: self.client.clone(), newest, restored, pending: self.pending_ids() }
     }
 
     /// Records what a waiting copy has read, so that it too notices a lost or restored store when it takes over.
-    pub(super) async fn note_seen(&self, store: Option<MetStore>, commit: Option<TxnId>) -> Result<(), TxnError> {
-        if self.store().is_none() {
-            self.note_store(store).await?;
+    pub(super) async fn record_observation(
+        &self,
+        store: Option<MetStore>,
+        commit: Option<TxnId>,
+    ) -> Result<(), TxnError> {
+        if self.recorded_store().is_none() {
+            self.record_store(store).await?;
         }
         self.advance_to(commit).await
     }
@@ -129,13 +133,13 @@ impl Journal {
             self.log.begin(self.last_commit_entry).await?;
         }
         match commit {
-            Some(id) if commit > self.noted_commit() => self.note_commit(id).await,
+            Some(id) if commit > self.recorded_commit() => self.record_commit(id).await,
             _ => Ok(()),
         }
     }
 
-    async fn note_store(&self, store: Option<MetStore>) -> Result<(), TxnError> {
-        let mut noted = self.noted_store.lock().await;
+    async fn record_store(&self, store: Option<MetStore>) -> Result<(), TxnError> {
+        let mut noted = self.last_recorded_store.lock().await;
         if let Some(store) = store.filter(|store| noted.as_ref() != Some(store)) {
             self.log.note_store(store.clone()).await?;
             *noted = Some(store);
@@ -144,15 +148,15 @@ impl Journal {
     }
 
     pub(super) async fn begin(&self, id: TxnId, store: Option<MetStore>) -> Result<(), TxnError> {
-        self.note_store(store).await?;
+        self.record_store(store).await?;
         Ok(self.log.begin(id).await?)
     }
 
     /// Notes the `latest` commit, unless another task is doing so. One entry per commit would make the file compact twice as often.
-    pub(super) async fn note_commits(&self, latest: impl Fn() -> TxnId) -> Result<(), TxnError> {
-        while let Ok(turn) = self.noting_commits.try_lock() {
+    pub(super) async fn record_latest_commit(&self, latest: impl Fn() -> TxnId) -> Result<(), TxnError> {
+        while let Ok(turn) = self.commit_recording_lock.try_lock() {
             let id = latest();
-            self.note_commit(id).await?;
+            self.record_commit(id).await?;
             drop(turn);
             if latest() == id {
                 break;
@@ -161,7 +165,7 @@ impl Journal {
         Ok(())
     }
 
-    async fn note_commit(&self, id: TxnId) -> Result<(), TxnError> {
+    async fn record_commit(&self, id: TxnId) -> Result<(), TxnError> {
         Ok(self.log.attach(self.last_commit_entry, id.as_bytes().to_vec()).await?)
     }
 
@@ -170,7 +174,7 @@ impl Journal {
     }
 
     /// The meaning of an error for the client as a whole.
-    pub(super) fn explain(&self, error: ApiError) -> TxnError {
+    pub(super) fn map_api_error(&self, error: ApiError) -> TxnError {
         match (&error, error.code()) {
             (ApiError::StoreChanged { known, met }, _) => {
                 self.store_lost(Cause::new(format!("its store was {known}, and now is {met}")))
@@ -192,6 +196,6 @@ impl Journal {
     }
 
     fn store_lost(&self, cause: Cause) -> TxnError {
-        TxnError::StoreLost { client: self.client.clone(), pending: self.ids(), file: self.file.clone(), cause }
+        TxnError::StoreLost { client: self.client.clone(), pending: self.pending_ids(), file: self.file.clone(), cause }
     }
 }

@@ -21,7 +21,7 @@ use crate::api::CoordinatorApi;
 const MAX_CONCURRENT_REQUESTS: usize = 64;
 
 /// The runtime of that thread. All clients of a process share it.
-pub(super) fn background() -> io::Result<Handle> {
+pub(super) fn background_runtime() -> io::Result<Handle> {
     static STARTED: Mutex<Option<Handle>> = Mutex::new(None);
     let mut started = STARTED.lock().unwrap_or_else(PoisonError::into_inner);
     if let Some(handle) = &*started {
@@ -34,33 +34,35 @@ pub(super) fn background() -> io::Result<Handle> {
 }
 
 /// The transaction gets keep-alives until this is dropped.
-pub(super) struct KeptAlive {
+pub(super) struct KeepAliveGuard {
     client: Arc<Shared>,
     id: TxnId,
 }
 
-impl KeptAlive {
+impl KeepAliveGuard {
     pub(super) fn new(client: Arc<Shared>, id: TxnId) -> Self {
         client.open_ids().insert(id);
         Self { client, id }
     }
 }
 
-impl Drop for KeptAlive {
+impl Drop for KeepAliveGuard {
     fn drop(&mut self) {
         self.client.open_ids().remove(&self.id);
     }
 }
 
 /// Holds the client only between requests, so that dropping it unlocks the pending file at once.
-pub(super) async fn keep_alive(client: Weak<Shared>, api: CoordinatorApi, timeout: Duration) {
+pub(super) async fn send_keep_alives(client: Weak<Shared>, api: CoordinatorApi, timeout: Duration) {
     let api = LazyLock::new(move || api.with_own_connections());
     let mut next = Instant::now() + timeout / 3;
     loop {
         sleep_until(next).await;
         next = Instant::now() + timeout / 3;
         let Some(ids) = client.upgrade().map(|client| client.open_ids().clone()) else { return };
-        stream::iter(ids).for_each_concurrent(MAX_CONCURRENT_REQUESTS, |id| renew(&client, api.until(next), id)).await;
+        stream::iter(ids)
+            .for_each_concurrent(MAX_CONCURRENT_REQUESTS, |id| renew(&client, api.with_deadline(next), id))
+            .await;
     }
 }
 
@@ -69,7 +71,7 @@ async fn renew(client: &Weak<Shared>, api: CoordinatorApi, id: TxnId) {
     // The next call of the transaction reports why it has ended.
     if let Err(error) = api.keep_alive(&name, id, epoch).await
         && let Some(client) = client.upgrade()
-        && !matches!(client.explain(id, error), TxnError::Coordinator(_))
+        && !matches!(client.map_api_error(id, error), TxnError::Coordinator(_))
     {
         client.open_ids().remove(&id);
     }

@@ -34,7 +34,7 @@ pub use self::{
     error::TxnError,
     txn::{AbortedTxn, CommittedTxn, LastCommit, OpenTxn, PreparedTxn, Recovered},
 };
-use self::{release::Vacancy, shared::Shared};
+use self::{release::ReleaseReason, shared::Shared};
 use crate::warnings::reported;
 
 /// Commits transactions under a stable name, and finds their outcomes after a crash.
@@ -135,8 +135,8 @@ impl Client {
     /// # Errors
     /// The coordinator is unavailable.
     pub async fn close(self) -> Result<(), TxnError> {
-        let closed = reported(Vacancy::Closed.declare(&self.0.api(), self.name(), self.0.epoch)).await;
-        closed.map_err(|error| self.0.journal.explain(error))
+        let closed = reported(ReleaseReason::Closed.release_client(&self.0.api(), self.name(), self.0.epoch)).await;
+        closed.map_err(|error| self.0.journal.map_api_error(error))
     }
 
     /// Begins a transaction. Its id is on disk before this returns.
@@ -152,7 +152,7 @@ impl Client {
     /// # Errors
     /// As for [`OpenTxn::commit`]. A restart aborts an unprepared transaction whose commit had not reached the coordinator.
     pub async fn retry_commit(&self, id: TxnId) -> Result<CommittedTxn, TxnError> {
-        match reported(recovery::resolve(self.0.lease(id)?)).await? {
+        match reported(recovery::resolve(self.0.lease_dropped(id)?)).await? {
             Some(Recovered::Committed(txn)) => Ok(txn),
             Some(Recovered::Prepared(txn)) => txn.commit().await,
             Some(Recovered::Aborted(txn)) => Err(TxnError::Aborted { id, reason: txn.reason() }),
@@ -172,14 +172,14 @@ impl Client {
     /// The coordinator is unavailable, or has lost the client.
     pub async fn outcome(&self, id: TxnId) -> Result<TxnOutcome, TxnError> {
         match reported(self.0.api().get(self.name(), id, None)).await {
-            Ok(txn) => Ok(match recovery::state_of(&txn)?.outcome() {
+            Ok(txn) => Ok(match recovery::known_state(&txn)?.outcome() {
                 Some(Outcome::Committed) => TxnOutcome::Committed,
                 Some(Outcome::Aborted) => TxnOutcome::Aborted,
                 None => TxnOutcome::Undecided,
             }),
             Err(error) if error.code() == Some(Code::TxnNotFound) => Ok(TxnOutcome::NotBegun),
             Err(error) if error.code() == Some(Code::OutcomeExpired) => Ok(TxnOutcome::Expired),
-            Err(error) => Err(self.0.explain(id, error)),
+            Err(error) => Err(self.0.map_api_error(id, error)),
         }
     }
 
@@ -189,7 +189,7 @@ impl Client {
     /// # Errors
     /// The coordinator is unavailable, or the pending directory cannot be written.
     pub async fn forget(&self, id: TxnId) -> Result<(), TxnError> {
-        match self.0.lease(id) {
+        match self.0.lease_dropped(id) {
             Ok(lease) => reported(recovery::forget_if_lost(lease)).await,
             Err(_) => Ok(()),
         }

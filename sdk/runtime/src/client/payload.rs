@@ -18,7 +18,7 @@ pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, TxnError> {
     from_own_json(bytes).map_err(|error| TxnError::Payload(Cause::new(error)))
 }
 
-pub(super) fn checked(bytes: Vec<u8>) -> Result<Payload, TxnError> {
+pub(super) fn check_size(bytes: Vec<u8>) -> Result<Payload, TxnError> {
     if bytes.len() > MAX_PAYLOAD_BYTES {
         return Err(TxnError::PayloadTooLarge { bytes: bytes.len() });
     }

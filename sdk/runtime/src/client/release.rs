@@ -10,14 +10,14 @@ const COMMITS_LOST: &str = "(stopped) lost commit ";
 
 /// Why a client has no owner.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Vacancy {
+pub(super) enum ReleaseReason {
     Closed,
     /// A restore has lost the commits up to this one. This also stops a copy with a new pending directory.
     CommitsLost(TxnId),
 }
 
-impl Vacancy {
-    pub(super) fn of(owner: Option<&str>) -> Option<Self> {
+impl ReleaseReason {
+    pub(super) fn from_owner(owner: Option<&str>) -> Option<Self> {
         match owner? {
             CLOSED => Some(Self::Closed),
             other => other.strip_prefix(COMMITS_LOST)?.parse().ok().map(Self::CommitsLost),
@@ -25,7 +25,12 @@ impl Vacancy {
     }
 
     /// Takes the next epoch for nobody, unless another copy has taken it.
-    pub(super) async fn declare(self, api: &CoordinatorApi, name: &ClientName, epoch: Epoch) -> Result<(), ApiError> {
+    pub(super) async fn release_client(
+        self,
+        api: &CoordinatorApi,
+        name: &ClientName,
+        epoch: Epoch,
+    ) -> Result<(), ApiError> {
         let owner = match self {
             Self::Closed => CLOSED.to_owned(),
             Self::CommitsLost(id) => format!("{COMMITS_LOST}{id}"),

@@ -40,7 +40,7 @@ pub(super) struct Lease {
     pub(super) client: Arc<Shared>,
     pub(super) id: TxnId,
     /// The payload of a commit that may have been sent, and whose outcome is not known.
-    pub(super) started_commit: Option<Payload>,
+    pub(super) in_doubt_commit: Option<Payload>,
     is_finished: bool,
 }
 
@@ -52,9 +52,9 @@ impl Shared {
         timeout: TimeoutMs,
         opened: OpenAnswer,
     ) -> Self {
-        let unfinished = journal.ids().into_iter().chain(opened.unfinished.iter().map(|txn| txn.txn_id));
+        let unfinished = journal.pending_ids().into_iter().chain(opened.unfinished.iter().map(|txn| txn.txn_id));
         let dropped: BTreeMap<_, _> = unfinished.map(|id| (id, None)).collect();
-        let ids = IdSource::above(dropped.keys().copied().chain(newest_of(&opened)).chain(journal.noted_commit()));
+        let ids = IdSource::above(dropped.keys().copied().chain(newest_of(&opened)).chain(journal.recorded_commit()));
         let last_commit = opened.last_committed.map(|last| LastCommit::new(last.txn_id, last.payload));
         Self {
             name,
@@ -85,11 +85,11 @@ impl Shared {
 
     /// For one request, whose deadline starts now.
     pub(super) fn api(&self) -> CoordinatorApi {
-        self.api.within(self.api.within_deadline())
+        self.api.with_retry_limit(self.api.call_limit())
     }
 
     fn lease_of(self: &Arc<Self>, id: TxnId, started_commit: Option<Payload>) -> Lease {
-        Lease { client: self.clone(), id, started_commit, is_finished: false }
+        Lease { client: self.clone(), id, in_doubt_commit: started_commit, is_finished: false }
     }
 
     pub(super) fn lease_new(self: &Arc<Self>) -> Result<Lease, TxnError> {
@@ -100,12 +100,12 @@ impl Shared {
         self.state().ids.draw().map_err(TxnError::setup)
     }
 
-    pub(super) fn lease(self: &Arc<Self>, id: TxnId) -> Result<Lease, TxnError> {
+    pub(super) fn lease_dropped(self: &Arc<Self>, id: TxnId) -> Result<Lease, TxnError> {
         let started_commit = self.state().dropped.remove(&id).ok_or(TxnError::NotPending { id })?;
         Ok(self.lease_of(id, started_commit))
     }
 
-    pub(super) fn lease_all(self: &Arc<Self>) -> Vec<Lease> {
+    pub(super) fn lease_all_dropped(self: &Arc<Self>) -> Vec<Lease> {
         let dropped = std::mem::take(&mut self.state().dropped);
         dropped.into_iter().map(|(id, started_commit)| self.lease_of(id, started_commit)).collect()
     }
@@ -114,7 +114,7 @@ impl Shared {
         self.state().last_commit.clone()
     }
 
-    pub(super) async fn note_commit(&self, commit: LastCommit) {
+    pub(super) async fn record_commit(&self, commit: LastCommit) {
         let id = commit.id();
         {
             let last = &mut self.state().last_commit;
@@ -124,12 +124,13 @@ impl Shared {
             *last = Some(commit);
         }
         // The commit has happened, so it must not be reported as failed. The next write returns the same error.
-        let _ = self.journal.note_commits(|| self.state().last_commit.as_ref().map_or(id, LastCommit::id)).await;
+        let _ =
+            self.journal.record_latest_commit(|| self.state().last_commit.as_ref().map_or(id, LastCommit::id)).await;
     }
 
     /// The meaning of an error for one transaction.
-    pub(super) fn explain(&self, id: TxnId, error: ApiError) -> TxnError {
-        let error = self.journal.explain(error);
+    pub(super) fn map_api_error(&self, id: TxnId, error: ApiError) -> TxnError {
+        let error = self.journal.map_api_error(error);
         let TxnError::Coordinator(ApiError::Refused(problem)) = &error else { return error };
         match problem.code.known() {
             Some(Code::OutcomeAborted) => {
@@ -143,11 +144,11 @@ impl Shared {
 }
 
 impl Lease {
-    pub(super) fn explain(&self, error: ApiError) -> TxnError {
-        self.client.explain(self.id, error)
+    pub(super) fn map_api_error(&self, error: ApiError) -> TxnError {
+        self.client.map_api_error(self.id, error)
     }
 
-    pub(super) fn end(mut self) {
+    pub(super) fn mark_finished(mut self) {
         self.is_finished = true;
     }
 }
@@ -155,7 +156,7 @@ impl Lease {
 impl Drop for Lease {
     fn drop(&mut self) {
         if !self.is_finished {
-            self.client.state().dropped.insert(self.id, self.started_commit.take());
+            self.client.state().dropped.insert(self.id, self.in_doubt_commit.take());
         }
     }
 }

@@ -9,7 +9,7 @@ use std::{collections::BTreeMap, sync::Weak, time::Duration};
 use ratified_protocol::{BeginRequest, ClientItem, ClientName, Epoch, EpochRequest, Escaped, TxnState};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::{TxnError, journal::Journal, release::Vacancy, shared::Shared};
+use super::{TxnError, journal::Journal, release::ReleaseReason, shared::Shared};
 use crate::{
     api::{CoordinatorApi, TxnQuery},
     backoff::jittered,
@@ -38,23 +38,25 @@ impl<'a> Candidate<'a> {
     }
 
     /// Waits until the client is free, and returns its epoch. That of an unknown client is 0.
-    pub(super) async fn wait(&mut self, journal: &Journal) -> Result<Epoch, TxnError> {
+    pub(super) async fn wait_until_free(&mut self, journal: &Journal) -> Result<Epoch, TxnError> {
         let mut signs = Signs::new(self.timing.timeout);
         loop {
             // Only `open` can tell an accepted restore from a wrong store, so a reading expects no store.
-            let api = self.api.with_own_store();
-            let api = if self.has_read { api.until(Instant::now() + self.timing.period()) } else { api };
+            let api = self.api.with_own_store_tracker();
+            let api = if self.has_read { api.with_deadline(Instant::now() + self.timing.period()) } else { api };
             match read(&api, self.name).await {
                 Ok(None) => return Ok(Epoch::new(0)),
                 Ok(Some((item, reading))) => {
                     self.has_read = true;
                     signs.observe(Instant::now(), reading);
                     // Nobody can own a restored client before `ratify accept`, and `open` says so.
-                    if item.unaccepted || Vacancy::of(item.owner.as_deref()).is_some() || signs.is_free(Instant::now())
+                    if item.unaccepted
+                        || ReleaseReason::from_owner(item.owner.as_deref()).is_some()
+                        || signs.is_free(Instant::now())
                     {
                         return Ok(item.epoch);
                     }
-                    journal.note_seen(api.known_store(), item.last_committed.map(|last| last.txn_id)).await?;
+                    journal.record_observation(api.known_store(), item.last_committed.map(|last| last.txn_id)).await?;
                     let owner = item.owner.as_deref().unwrap_or("another copy");
                     self.log(format!("this copy waits as a standby for {}", Escaped(owner)));
                 }
@@ -62,7 +64,7 @@ impl<'a> Candidate<'a> {
                     signs.read_failed();
                     self.log("this standby cannot reach the coordinator; retrying".to_owned());
                 }
-                Err(error) => return Err(journal.explain(error)),
+                Err(error) => return Err(journal.map_api_error(error)),
             }
             sleep(jittered(self.timing.poll() * 2 / 3)).await;
         }
@@ -104,7 +106,7 @@ async fn read(api: &CoordinatorApi, name: &ClientName) -> Result<Option<(ClientI
 }
 
 /// Beats until the client is dropped or fenced.
-pub(super) async fn keep_beating(client: Weak<Shared>, api: CoordinatorApi, timing: Timing) {
+pub(super) async fn send_heartbeats(client: Weak<Shared>, api: CoordinatorApi, timing: Timing) {
     let Some((name, epoch)) = client.upgrade().map(|client| (client.name.clone(), Some(client.epoch))) else { return };
     let api = api.with_own_connections();
     let labels = BTreeMap::from([("ratified".to_owned(), "standby heartbeat".to_owned())]);
@@ -117,8 +119,8 @@ pub(super) async fn keep_beating(client: Weak<Shared>, api: CoordinatorApi, timi
         sleep_until(next).await;
         next = Instant::now() + period;
         let Some(id) = client.upgrade().and_then(|client| client.new_id().ok()) else { return };
-        let begun = api.until(next).begin(&name, id, &request).await;
-        match begun.map_err(|error| client.upgrade().map(|client| client.journal.explain(error))) {
+        let begun = api.with_deadline(next).begin(&name, id, &request).await;
+        match begun.map_err(|error| client.upgrade().map(|client| client.journal.map_api_error(error))) {
             Ok(_) => has_failed = false,
             Err(Some(TxnError::Coordinator(error))) => {
                 if !has_failed {
@@ -132,7 +134,7 @@ pub(super) async fn keep_beating(client: Weak<Shared>, api: CoordinatorApi, timi
         }
         if let Some(old) = previous.replace(id) {
             // It times out if this fails.
-            let _ = api.until(next).abort(&name, old, &EpochRequest { epoch }, None).await;
+            let _ = api.with_deadline(next).abort(&name, old, &EpochRequest { epoch }, None).await;
         }
     }
 }

@@ -10,8 +10,8 @@ use serde::{Serialize, de::DeserializeOwned};
 use super::{
     TxnError,
     end_txn::{abort, commit, finish},
-    keep_alive::KeptAlive,
-    payload::{checked, decode, encode, or_empty},
+    keep_alive::KeepAliveGuard,
+    payload::{check_size, decode, encode, or_empty},
     shared::Lease,
 };
 use crate::{error::ApiError, warnings::reported};
@@ -31,7 +31,7 @@ pub enum Recovered {
 #[must_use = "a transaction that is dropped is aborted"]
 pub struct OpenTxn {
     lease: Lease,
-    _kept_alive: KeptAlive,
+    _kept_alive: KeepAliveGuard,
 }
 
 /// A transaction that waits for a decision. It has no timeout, and survives a restart.
@@ -95,7 +95,7 @@ impl OpenTxn {
     pub(super) async fn begin(lease: Lease) -> Result<Self, TxnError> {
         let client = lease.client.clone();
         if let Err(error) = client.journal.begin(lease.id, client.api().known_store()).await {
-            lease.end();
+            lease.mark_finished();
             return Err(error);
         }
         let request = BeginRequest {
@@ -107,14 +107,14 @@ impl OpenTxn {
         if let Err(error) = client.api().begin(&client.name, lease.id, &request).await {
             // Nothing was staged. An id that the coordinator has never seen would later count as expired.
             client.journal.remove(lease.id).await?;
-            let error = lease.explain(error);
+            let error = lease.map_api_error(error);
             // The request may have taken effect, so `recover` must look. After a restart, the coordinator lists it.
             if !matches!(error, TxnError::Coordinator(ApiError::Unanswered { .. })) {
-                lease.end();
+                lease.mark_finished();
             }
             return Err(error);
         }
-        Ok(Self { _kept_alive: KeptAlive::new(client, lease.id), lease })
+        Ok(Self { _kept_alive: KeepAliveGuard::new(client, lease.id), lease })
     }
 
     /// The transaction's id. Name its staged work after this, so that a restart can find it.
@@ -136,7 +136,7 @@ impl OpenTxn {
     /// # Errors
     /// As for `commit`.
     pub async fn commit_bytes(self, payload: impl Into<Vec<u8>>) -> Result<CommittedTxn, TxnError> {
-        commit(self.lease, checked(payload.into())?).await
+        commit(self.lease, check_size(payload.into())?).await
     }
 
     /// Stores the payload, and leaves the decision for later. The staged work must be durable first.
@@ -153,10 +153,10 @@ impl OpenTxn {
     /// As for `prepare`.
     pub async fn prepare_bytes(self, payload: impl Into<Vec<u8>>) -> Result<PreparedTxn, TxnError> {
         let client = &self.lease.client;
-        let payload = Some(checked(payload.into())?);
+        let payload = Some(check_size(payload.into())?);
         let request = PrepareRequest { epoch: Some(client.epoch), payload, ..PrepareRequest::default() };
         let prepared = reported(client.api().prepare(&client.name, self.lease.id, &request)).await;
-        prepared.map_err(|error| self.lease.explain(error))?;
+        prepared.map_err(|error| self.lease.map_api_error(error))?;
         Ok(PreparedTxn::new(self.lease, request.payload))
     }
 
@@ -218,7 +218,7 @@ impl PreparedTxn {
 impl CommittedTxn {
     pub(super) async fn new(lease: Lease, payload: Option<Payload>) -> Self {
         let commit = LastCommit::new(lease.id, payload);
-        lease.client.note_commit(commit.clone()).await;
+        lease.client.record_commit(commit.clone()).await;
         Self { lease, commit }
     }
 

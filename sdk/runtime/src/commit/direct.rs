@@ -63,7 +63,7 @@ use super::{
     transaction::{Sealed, Transactions},
 };
 use crate::{
-    backoff::Limit,
+    backoff::RetryLimit,
     connector::TxnContext,
     error::{ErrorScope, SinkError},
 };
@@ -115,7 +115,7 @@ pub(super) async fn commit(
     }
 
     let txn = &sealed.txn;
-    match record_commit(&session, Limit::Never, txn).await {
+    match record_commit(&session, RetryLimit::Unlimited, txn).await {
         Err(RuntimeError::TxnAborted { .. }) => Err(unrecorded(&session, txn, payload)),
         recorded => recorded,
     }
@@ -124,7 +124,7 @@ pub(super) async fn commit(
 async fn prepare(
     session: &Session,
     claim: &WriterClaim,
-    limit: Limit,
+    limit: RetryLimit,
     txn: &TxnContext,
     payload: &Payload,
 ) -> Result<(), RuntimeError> {
@@ -134,7 +134,7 @@ async fn prepare(
     session.authority.prepare(txn, payload).await
 }
 
-async fn record_commit(session: &Session, limit: Limit, txn: &TxnContext) -> Result<(), RuntimeError> {
+async fn record_commit(session: &Session, limit: RetryLimit, txn: &TxnContext) -> Result<(), RuntimeError> {
     session.authority.commit_prepared(limit, &txn.client, txn.txn_id, Some(txn.epoch)).await.map(drop)
 }
 
@@ -142,7 +142,7 @@ async fn record_commit(session: &Session, limit: Limit, txn: &TxnContext) -> Res
 async fn resolve_failure(
     transactions: &Transactions,
     claim: &WriterClaim,
-    limit: Limit,
+    limit: RetryLimit,
     sealed: &Sealed,
     payload: &Payload,
     error: SinkError,
@@ -153,7 +153,7 @@ async fn resolve_failure(
     if let Some(fenced) = session.successor(&txn.client, txn.epoch).await {
         return Err(fenced);
     }
-    match settle(session, Limit::Never, txn, payload).await {
+    match settle(session, RetryLimit::Unlimited, txn, payload).await {
         Ok(Outcome::Committed) => return Ok(()),
         Ok(_) => {}
         // A successor may have pruned the commit from the marker while this process was frozen.
@@ -169,7 +169,7 @@ async fn resolve_failure(
 /// Asks the deciding sink for the outcome. The sink first ends the transaction, or waits for its end.
 pub(super) async fn settle(
     session: &Session,
-    limit: Limit,
+    limit: RetryLimit,
     txn: &TxnContext,
     payload: &Payload,
 ) -> Result<Outcome, RuntimeError> {
@@ -224,7 +224,7 @@ pub(super) async fn settle_earlier(context: &OpenContext, opened: &Opened) -> Re
 /// The payload of a transaction that a sink decides; `None` for any other.
 pub(super) async fn direct_payload(
     session: &Session,
-    limit: Limit,
+    limit: RetryLimit,
     txn: &Txn,
 ) -> Result<Option<Payload>, RuntimeError> {
     let payload =

@@ -17,7 +17,7 @@ use super::{
 };
 use crate::{
     api::CoordinatorApi,
-    backoff::Limit,
+    backoff::RetryLimit,
     connector::{Services, author::lost},
     error::SinkError,
 };
@@ -112,12 +112,12 @@ impl Inspector {
         Ok(Self { is_exclusive: builder.authority.is_exclusive(), ..Self::new(builder).await? })
     }
 
-    fn limit(&self) -> Limit {
+    fn limit(&self) -> RetryLimit {
         self.settings.open_limit()
     }
 
     /// The limit of the first call for a client, which starts once the sink has read its records.
-    async fn limit_for(&self, client: &ClientName) -> Limit {
+    async fn limit_for(&self, client: &ClientName) -> RetryLimit {
         self.services.catch_up(client).await;
         self.limit()
     }
@@ -179,7 +179,7 @@ impl Inspector {
         self.session.retry_claims(limit, attempt).await
     }
 
-    async fn inspect_once(&self, client: &ClientName, limit: Limit) -> Result<Inspection, RuntimeError> {
+    async fn inspect_once(&self, client: &ClientName, limit: RetryLimit) -> Result<Inspection, RuntimeError> {
         let session = &self.session;
         let (mut found, unfinished) = self.session.authority.read(&self.session, limit, client).await?;
         let mut ledger = Ledger::load(session, limit, &found.lineage, &unfinished).await?;

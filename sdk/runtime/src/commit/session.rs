@@ -17,7 +17,7 @@ use super::{
     status::Status,
 };
 use crate::{
-    backoff::{Limit, RetryDelays},
+    backoff::{RetryDelays, RetryLimit},
     boxed::boxed,
     connector::{
         Committed, TxnContext,
@@ -46,7 +46,7 @@ pub(crate) struct Session {
 
 impl Session {
     /// Connects the sink's committer. This sends no request to the authority.
-    pub(crate) async fn connect(builder: &DynSinkBuilder, limit: Limit) -> Result<Self, RuntimeError> {
+    pub(crate) async fn connect(builder: &DynSinkBuilder, limit: RetryLimit) -> Result<Self, RuntimeError> {
         let DynSinkBuilder { sink, authority, settings, .. } = builder;
         let committer = sink_call("sink.committer", settings.delays, limit, || sink.committer()).await?;
         Ok(Self {
@@ -125,7 +125,7 @@ impl Session {
     /// Makes a decided transaction visible.
     pub(crate) async fn publish(
         &self,
-        limit: Limit,
+        limit: RetryLimit,
         txn: &TxnContext,
         handle: &Handle,
     ) -> Result<Committed, RuntimeError> {
@@ -139,7 +139,7 @@ impl Session {
     /// Calls the sink's `commit` without checking or writing commit records.
     pub(crate) async fn publish_unrecorded(
         &self,
-        limit: Limit,
+        limit: RetryLimit,
         txn: &TxnContext,
         handle: &Handle,
     ) -> Result<Committed, RuntimeError> {
@@ -159,7 +159,7 @@ impl Session {
     /// Removes the staged data of an aborted transaction.
     pub(crate) async fn remove_staged(
         &self,
-        limit: Limit,
+        limit: RetryLimit,
         txn: &TxnContext,
         handle: Option<&Handle>,
     ) -> Result<(), RuntimeError> {
@@ -168,13 +168,13 @@ impl Session {
         Ok(())
     }
 
-    pub(crate) async fn list_staged(&self, limit: Limit, client: &ClientName) -> Result<Vec<TxnId>, RuntimeError> {
+    pub(crate) async fn list_staged(&self, limit: RetryLimit, client: &ClientName) -> Result<Vec<TxnId>, RuntimeError> {
         self.sink_call("sink.list_staged", limit, || self.committer.list_staged(client)).await
     }
 
     pub(crate) async fn list_visible(
         &self,
-        limit: Limit,
+        limit: RetryLimit,
         client: &ClientName,
     ) -> Result<Option<Vec<TxnId>>, RuntimeError> {
         self.sink_call("sink.list_visible", limit, || self.committer.list_visible(client)).await
@@ -184,7 +184,7 @@ impl Session {
     pub(crate) async fn sink_call<T: Send, F, Fut>(
         &self,
         call: &'static str,
-        limit: Limit,
+        limit: RetryLimit,
         f: F,
     ) -> Result<T, RuntimeError>
     where
@@ -198,7 +198,7 @@ impl Session {
     pub(crate) async fn retry<T: Send, Fut>(
         &self,
         call: &'static str,
-        limit: Limit,
+        limit: RetryLimit,
         attempt: impl Fn() -> Fut + Send + Sync,
     ) -> Result<T, RuntimeError>
     where
@@ -216,7 +216,7 @@ impl Session {
     /// Like [`retry`](Self::retry), for steps that use the destination's records.
     pub(crate) fn retry_claims<T: Send, Fut>(
         &self,
-        limit: Limit,
+        limit: RetryLimit,
         attempt: impl Fn() -> Fut + Send + Sync,
     ) -> impl Future<Output = Result<T, RuntimeError>> + Send
     where

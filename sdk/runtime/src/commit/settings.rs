@@ -20,7 +20,7 @@ use super::{
     start_over,
 };
 use crate::{
-    backoff::{Limit, RetryDelays},
+    backoff::{RetryDelays, RetryLimit},
     boxed::boxed,
     connector::erased::DynSink,
     ids::this_process,
@@ -83,8 +83,8 @@ pub(crate) struct Settings {
 
 impl Settings {
     /// The limit of a step that starts now.
-    pub(crate) fn open_limit(&self) -> Limit {
-        Limit::Until(Instant::now() + self.open_deadline)
+    pub(crate) fn open_limit(&self) -> RetryLimit {
+        RetryLimit::Until(Instant::now() + self.open_deadline)
     }
 
     /// Removes the transactions that `accept_unknown_data_through` covers.

@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use super::error::RuntimeError;
 use crate::{
-    backoff::{Attempt, Ended, Limit, RetryDelays, until_settled},
+    backoff::{AttemptResult, RetryDelays, RetryError, RetryLimit, retry_until_done},
     boxed::boxed,
     error::{Cause, Certainty, SinkError, tried},
 };
@@ -16,7 +16,7 @@ use crate::{
 pub(crate) async fn sink_call<T: Send, F, Fut>(
     call: &'static str,
     delays: RetryDelays,
-    limit: Limit,
+    limit: RetryLimit,
     f: F,
 ) -> Result<T, RuntimeError>
 where
@@ -31,7 +31,7 @@ where
 pub(crate) async fn until_sink_settles<T: Send, F, Fut>(
     call: &'static str,
     delays: RetryDelays,
-    limit: Limit,
+    limit: RetryLimit,
     f: F,
 ) -> Result<T, SinkError>
 where
@@ -45,7 +45,7 @@ where
 async fn repeat<'a, T>(
     call: &'static str,
     delays: RetryDelays,
-    limit: Limit,
+    limit: RetryLimit,
     f: &(dyn Fn() -> BoxFuture<'a, Result<T, SinkError>> + Sync),
 ) -> Result<T, SinkError> {
     // If the limit cuts an attempt short, the error before it names the server.
@@ -56,30 +56,30 @@ async fn repeat<'a, T>(
         let result = limited_call(limit, f()).await;
         let mut last_cause = last_cause.lock().unwrap_or_else(PoisonError::into_inner);
         match result {
-            None => Attempt::Again { after: None, cause: last_cause.take().unwrap_or_else(silence) },
+            None => AttemptResult::Retry { after: None, cause: last_cause.take().unwrap_or_else(silence) },
             Some(Err(SinkError::Retry { after, cause, .. })) => {
                 *last_cause = Some(cause.clone());
-                Attempt::Again { after, cause }
+                AttemptResult::Retry { after, cause }
             }
-            Some(Err(error @ SinkError::Rejected(_))) => Attempt::Settled(Err(error)),
-            Some(Ok(value)) => Attempt::Settled(Ok(value)),
+            Some(Err(error @ SinkError::Rejected(_))) => AttemptResult::Done(Err(error)),
+            Some(Ok(value)) => AttemptResult::Done(Ok(value)),
         }
     };
-    until_settled(call, delays, limit, attempt).await.map_err(Ended::into_sink_error)
+    retry_until_done(call, delays, limit, attempt).await.map_err(RetryError::into_sink_error)
 }
 
-async fn limited_call<T>(limit: Limit, call: impl Future<Output = T>) -> Option<T> {
+async fn limited_call<T>(limit: RetryLimit, call: impl Future<Output = T>) -> Option<T> {
     match limit {
-        Limit::Never => Some(call.await),
-        Limit::Until(end) => tokio::time::timeout_at(end, call).await.ok(),
+        RetryLimit::Unlimited => Some(call.await),
+        RetryLimit::Until(end) => tokio::time::timeout_at(end, call).await.ok(),
     }
 }
 
-impl Ended<SinkError> {
+impl RetryError<SinkError> {
     pub(crate) fn into_sink_error(self) -> SinkError {
         match self {
             Self::Failed(error) => error,
-            Self::GaveUp { attempts, cause } => SinkError::Retry {
+            Self::DeadlineExceeded { attempts, cause } => SinkError::Retry {
                 after: None,
                 certainty: Certainty::Indeterminate,
                 cause: Cause::new(format!("{cause}{}", tried(attempts))),

@@ -14,7 +14,7 @@ use super::{
     decide::Course, error::RuntimeError, policy::Point, queue::QueuedCommit, session::Session,
     transaction::Transactions,
 };
-use crate::{backoff::Limit, connector::TxnContext, pending::PendingLog};
+use crate::{backoff::RetryLimit, connector::TxnContext, pending::PendingLog};
 
 /// Steps 3 and 4, which each authority performs in its own way.
 pub(super) async fn commit(
@@ -40,17 +40,18 @@ pub(super) async fn publish(
     loop {
         course = match course {
             Course::Decide => {
-                let decided = session.authority.commit_prepared(Limit::Never, &txn.client, txn.txn_id, None).await?;
+                let decided =
+                    session.authority.commit_prepared(RetryLimit::Unlimited, &txn.client, txn.txn_id, None).await?;
                 Course::decided(&decided.state)
             }
             Course::Apply(_) => {
                 session.observer.pass(Point::Decided);
-                let _ = session.publish(Limit::Never, txn, handle).await?;
+                let _ = session.publish(RetryLimit::Unlimited, txn, handle).await?;
                 session.observer.pass(Point::Applied);
                 course.applied()
             }
             Course::Acknowledge => {
-                session.authority.ack(Limit::Never, txn, Outcome::Committed).await?;
+                session.authority.ack(RetryLimit::Unlimited, txn, Outcome::Committed).await?;
                 Course::Done
             }
             Course::Done => {

@@ -78,7 +78,9 @@ impl DynSinkBuilder {
 
     async fn stored(&self, client: &ClientName) -> Result<Inspection, RuntimeError> {
         match self.authority.coordinator() {
-            Some(api) => Inspection::of(&api.with_own_store().within(self.settings.open_limit()), client).await,
+            Some(api) => {
+                Inspection::of(&api.with_own_store_tracker().with_retry_limit(self.settings.open_limit()), client).await
+            }
             None => Inspector::new(self).await?.glance(client).await,
         }
     }

@@ -177,7 +177,7 @@ impl<S: TwoPhaseSink> HalfMessagesBuilder<S> {
         let settings = self.settings()?;
         let (group, instance) = (self.group.to_string(), self.instance);
         let client = format!("{group}~{instance}").parse().map_err(|why| HalfError::Name { group, instance, why })?;
-        let coordinator = self.coordinator.with_own_store();
+        let coordinator = self.coordinator.with_own_store_tracker();
         let mut opening = OpenRequest::new(Incarnation::new(Uuid::new_v4()));
         (opening.owner, opening.create) = (this_process().try_into().ok(), true);
         let opened = coordinator.open(&client, &opening).await?;

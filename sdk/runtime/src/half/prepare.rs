@@ -67,7 +67,7 @@ impl<S: TwoPhaseSink> Instance<S> {
 
     async fn stage(&self, id: &HalfId, records: Vec<S::Record>) -> Result<Payload, HalfError> {
         let txn = TxnContext::new(id.client.clone(), id.txn_id, self.epoch);
-        let until = (self.coordinator.delays(), Instant::now() + PATIENCE);
+        let until = (self.coordinator.retry_delays(), Instant::now() + PATIENCE);
         let handle = self.writers.stage(&self.sink, &txn, records, until).await?;
         self.observer.pass(Point::PreCommitted);
         let payload =
@@ -115,7 +115,7 @@ impl<S: TwoPhaseSink> Drop for Unsent<S> {
         let (Some(half), Ok(runtime)) = (self.0.take(), Handle::try_current()) else { return };
         runtime.spawn(async move {
             // If it does not come through, the transaction runs into its timeout, or the group is asked.
-            let coordinator = half.instance.coordinator.until(Instant::now() + PATIENCE);
+            let coordinator = half.instance.coordinator.with_deadline(Instant::now() + PATIENCE);
             if let Err(error) = half.abort(&coordinator).await {
                 tracing::debug!(id = %half.id, %error, "cannot abort a message whose send failed");
             }

@@ -6,7 +6,7 @@ use tokio::{sync::Semaphore, time::Instant};
 
 use super::HalfError;
 use crate::{
-    backoff::{Limit, Retrier, RetryDelays},
+    backoff::{Retrier, RetryDelays, RetryLimit},
     commit::metrics,
     connector::{SinkWriter, TwoPhaseSink, TxnContext},
     error::{Certainty, SinkError},
@@ -34,19 +34,19 @@ impl<S: TwoPhaseSink> WriterPool<S> {
     ) -> Result<S::Handle, HalfError> {
         // Never closed.
         let _place = self.places.acquire().await;
-        let mut retrier = Retrier::new("sink.begin", delays, Limit::Until(end));
+        let mut retrier = Retrier::new("sink.begin", delays, RetryLimit::Until(end));
         let (mut writer, mut handle) = loop {
             match self.begin(sink, txn).await {
                 Ok(begun) => break begun,
                 // A connection that had died since the last message, for example.
                 Err(SinkError::Retry { after, certainty: Certainty::Determinate, cause }) => {
-                    let paused = retrier.pause::<SinkError>(after, cause).await;
+                    let paused = retrier.back_off::<SinkError>(after, cause).await;
                     paused.map_err(|ended| failed("sink.begin", ended.into_sink_error()))?;
                 }
                 Err(error) => return Err(failed("sink.begin", error)),
             }
         };
-        retrier.recovered();
+        retrier.log_recovery();
         let (count, before) = (records.len() as u64, writer.staged_bytes());
         writer.write(txn, &mut handle, records).await.map_err(|error| failed("sink.write", error))?;
         writer.pre_commit(txn, &mut handle).await.map_err(|error| failed("sink.pre_commit", error))?;

@@ -43,6 +43,6 @@ impl RetryPolicy {
 
     /// The delay before the next restart, given those since the last progress. `None`: the job must stop.
     pub(super) fn delay(self, restarts: u32) -> Option<Duration> {
-        (restarts < self.max_restarts).then(|| self.delays.after(restarts))
+        (restarts < self.max_restarts).then(|| self.delays.delay_after(restarts))
     }
 }

@@ -129,7 +129,7 @@ impl<S: TwoPhaseSink> ParticipantBuilder<S> {
     async fn recover(self) -> Result<Participant<S>, ParticipantError> {
         let undecodable = |e: ratified_protocol::IdError| ParticipantError::Undecodable { why: e.to_string() };
         let log = self.pending.open(&self.name.as_str().parse().map_err(undecodable)?).await?;
-        let coordinator = self.coordinator.with_own_store();
+        let coordinator = self.coordinator.with_own_store_tracker();
         if let Some(store) = log.contents().store {
             coordinator.expect_store(&store)?;
         }

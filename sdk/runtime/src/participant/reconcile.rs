@@ -12,7 +12,7 @@ use super::{
     pending_entry::PendingEntry,
 };
 use crate::{
-    backoff::Limit,
+    backoff::RetryLimit,
     commit::LostPolicy,
     connector::{SinkCommitter, TwoPhaseSink},
     error::SinkError,
@@ -31,7 +31,7 @@ impl<S: TwoPhaseSink> Shared<S> {
             };
             self.insert_joined(&Arc::new(JoinedTxn::from_entry(txn_id, PendingEntry::decode(&entry)?)))?;
         }
-        let limit = Limit::Until(Instant::now() + patience);
+        let limit = RetryLimit::Until(Instant::now() + patience);
         let by_client = self.joined_by_client().into_values();
         let reconciled = join_all(by_client.map(|live| self.reconcile_all(live, limit))).await;
         for one in reconciled {
@@ -45,7 +45,7 @@ impl<S: TwoPhaseSink> Shared<S> {
     pub(super) async fn reconcile_all(
         &self,
         all: Vec<Arc<JoinedTxn<S>>>,
-        limit: Limit,
+        limit: RetryLimit,
     ) -> Result<ParticipantReport, ParticipantError> {
         let (mut report, mut first_error) = (ParticipantReport::default(), None);
         for live in all {
@@ -69,7 +69,7 @@ impl<S: TwoPhaseSink> Shared<S> {
         &self,
         live: &JoinedTxn<S>,
         report: &mut ParticipantReport,
-        limit: Limit,
+        limit: RetryLimit,
     ) -> Result<(), ParticipantError> {
         let (stage, is_restored) = {
             let state = live.state.lock().await;
@@ -99,7 +99,7 @@ impl<S: TwoPhaseSink> Shared<S> {
         (stage, is_restored): (&Phase, bool),
         told: &Txn,
         report: &mut ParticipantReport,
-        limit: Limit,
+        limit: RetryLimit,
     ) -> Result<(), ParticipantError> {
         let (client, txn_id) = (&live.txn.client, live.txn.txn_id);
         let is_listed = told.participants.iter().flatten().any(|p| p.name == self.name);

@@ -27,7 +27,7 @@ const MAX_BODY_BYTES: usize = 64 * 1024 + 64;
 
 /// Why bytes are not a pending file.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Refusal {
+pub(super) enum DecodeError {
     /// Damage at this offset.
     Damaged(usize, &'static str),
     /// An unknown version.
@@ -38,12 +38,12 @@ pub(super) enum Refusal {
 
 /// What was read from a pending file.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Read {
+pub(super) struct DecodedFile {
     pub(super) changes: Vec<Change>,
     /// Where the good part ends; what follows is a torn tail.
-    pub(super) end: usize,
+    pub(super) valid_length: usize,
     /// Whether an older version wrote it: it must be written anew before anything is added.
-    pub(super) is_old: bool,
+    pub(super) is_old_version: bool,
 }
 
 /// A whole file that makes these changes, all of it durable before it is put in place.
@@ -108,32 +108,37 @@ fn checksum(length: u32, body: &[u8]) -> u32 {
 }
 
 /// Reads a file that must be this client's.
-pub(super) fn decode_file(bytes: &[u8], client: &ClientName) -> Result<Read, Refusal> {
+pub(super) fn decode_file(bytes: &[u8], client: &ClientName) -> Result<DecodedFile, DecodeError> {
     let (version, durable, mut offset) = decode_header(bytes, client)?;
     let is_old = version < VERSION;
     let mut changes = Vec::new();
     while offset < bytes.len() {
         let Some((body, end)) = record_at(bytes, offset) else {
-            return torn_tail_or_damage(bytes, durable, offset, Read { changes, end: offset, is_old });
+            return torn_tail_or_damage(
+                bytes,
+                durable,
+                offset,
+                DecodedFile { changes, valid_length: offset, is_old_version: is_old },
+            );
         };
-        changes.push(decode_body(body).ok_or(Refusal::Damaged(offset, "unknown record type"))?);
+        changes.push(decode_body(body).ok_or(DecodeError::Damaged(offset, "unknown record type"))?);
         offset = end;
     }
     if (offset as u64) < durable {
-        return Err(Refusal::Damaged(offset, "the file is truncated"));
+        return Err(DecodeError::Damaged(offset, "the file is truncated"));
     }
-    Ok(Read { changes, end: offset, is_old })
+    Ok(DecodedFile { changes, valid_length: offset, is_old_version: is_old })
 }
 
-fn decode_header(bytes: &[u8], client: &ClientName) -> Result<(u8, u64, usize), Refusal> {
-    let damaged = Refusal::Damaged(0, "invalid pending file header");
+fn decode_header(bytes: &[u8], client: &ClientName) -> Result<(u8, u64, usize), DecodeError> {
+    let damaged = DecodeError::Damaged(0, "invalid pending file header");
     let version_at = MAGIC.len();
     let version = match (bytes.get(..version_at), bytes.get(version_at)) {
         (Some(magic), Some(version)) if magic == MAGIC => *version,
         _ => return Err(damaged),
     };
     if !(OLDEST_VERSION..=VERSION).contains(&version) {
-        return Err(Refusal::Version(version));
+        return Err(DecodeError::Version(version));
     }
     let durable = number(bytes, version_at + 1);
     let expected = header(version, client, durable.unwrap_or_default());
@@ -146,8 +151,8 @@ fn decode_header(bytes: &[u8], client: &ClientName) -> Result<(u8, u64, usize), 
         bytes.get(..theirs.len()) == Some(&theirs)
     };
     match owner.filter(is_sound) {
-        Some(owner) => Err(Refusal::OtherClient(owner)),
-        None => Err(Refusal::Damaged(version_at + 1, "the header is corrupt")),
+        Some(owner) => Err(DecodeError::OtherClient(owner)),
+        None => Err(DecodeError::Damaged(version_at + 1, "the header is corrupt")),
     }
 }
 
@@ -192,11 +197,16 @@ fn decode_body(body: &[u8]) -> Option<Change> {
 }
 
 /// A bad record is a torn tail only if nothing says that it had been durable.
-fn torn_tail_or_damage(bytes: &[u8], durable: u64, offset: usize, good: Read) -> Result<Read, Refusal> {
+fn torn_tail_or_damage(
+    bytes: &[u8],
+    durable: u64,
+    offset: usize,
+    good: DecodedFile,
+) -> Result<DecodedFile, DecodeError> {
     let was_durable = |claimed: u64| claimed > offset as u64;
     let later = || (offset + 1..bytes.len()).filter_map(|at| number(record_at(bytes, at)?.0, 0));
     if was_durable(durable) || later().any(was_durable) {
-        return Err(Refusal::Damaged(offset, "a synced record is corrupt"));
+        return Err(DecodeError::Damaged(offset, "a synced record is corrupt"));
     }
     Ok(good)
 }
@@ -259,7 +269,10 @@ mod tests {
             (0..OLD.len()).step_by(2).map(|at| u8::from_str_radix(&OLD[at..at + 2], 16).unwrap()).collect();
         let store: MetStore = "09090909-0909-0909-0909-090909090909.3".parse().unwrap();
         let changes = vec![Change::Store(store), Change::Begin(id(1))];
-        assert_eq!(decode_file(&file, &client()), Ok(Read { changes, end: file.len(), is_old: true }));
+        assert_eq!(
+            decode_file(&file, &client()),
+            Ok(DecodedFile { changes, valid_length: file.len(), is_old_version: true })
+        );
     }
 
     const GOLDEN_HANDLE: &str = "1d000000e2ffffff473177cc0700000000000000030102030405067008900a0b0c0d0e0f0168657265";
@@ -268,7 +281,10 @@ mod tests {
     #[test]
     fn what_was_written_is_read() {
         let file = encode_file(&client(), changes().into_iter());
-        assert_eq!(decode_file(&file, &client()), Ok(Read { changes: changes(), end: file.len(), is_old: false }));
+        assert_eq!(
+            decode_file(&file, &client()),
+            Ok(DecodedFile { changes: changes(), valid_length: file.len(), is_old_version: false })
+        );
     }
 
     #[test]
@@ -279,9 +295,9 @@ mod tests {
             damaged[at / 8] ^= 1 << (at % 8);
             let refused = decode_file(&damaged, &client()).unwrap_err();
             match refused {
-                Refusal::Damaged(offset, _) => assert!(offset <= at / 8, "{offset} {at}"),
-                Refusal::Version(_) => assert_eq!(at / 8, 8),
-                Refusal::OtherClient(owner) => panic!("{owner}"),
+                DecodeError::Damaged(offset, _) => assert!(offset <= at / 8, "{offset} {at}"),
+                DecodeError::Version(_) => assert_eq!(at / 8, 8),
+                DecodeError::OtherClient(owner) => panic!("{owner}"),
             }
         }
     }
@@ -294,9 +310,13 @@ mod tests {
         for length in 0..file.len() {
             let read = decode_file(&file[..length], &client());
             if length < durable {
-                assert!(matches!(read, Err(Refusal::Damaged(..))), "{length}");
+                assert!(matches!(read, Err(DecodeError::Damaged(..))), "{length}");
             } else {
-                assert_eq!(read, Ok(Read { changes: changes(), end: durable, is_old: false }), "{length}");
+                assert_eq!(
+                    read,
+                    Ok(DecodedFile { changes: changes(), valid_length: durable, is_old_version: false }),
+                    "{length}"
+                );
             }
         }
     }
@@ -313,13 +333,16 @@ mod tests {
 
         let mut torn = file.clone();
         torn[unsynced + 20] ^= 1;
-        assert_eq!(decode_file(&torn, &client()), Ok(Read { changes: changes(), end: unsynced, is_old: false }));
+        assert_eq!(
+            decode_file(&torn, &client()),
+            Ok(DecodedFile { changes: changes(), valid_length: unsynced, is_old_version: false })
+        );
 
         file.extend(encode_record(synced, &Change::Begin(id(4))));
         for at in [unsynced + 20, begun + 20] {
             let mut damaged = file.clone();
             damaged[at] ^= 1;
-            assert!(matches!(decode_file(&damaged, &client()), Err(Refusal::Damaged(..))), "{at}");
+            assert!(matches!(decode_file(&damaged, &client()), Err(DecodeError::Damaged(..))), "{at}");
         }
     }
 
@@ -327,8 +350,8 @@ mod tests {
     fn an_unknown_version_and_another_client_are_refused() {
         let mut file = encode_file(&client(), changes().into_iter());
         let other = "job.1".parse().unwrap();
-        assert_eq!(decode_file(&file, &other), Err(Refusal::OtherClient(client())));
+        assert_eq!(decode_file(&file, &other), Err(DecodeError::OtherClient(client())));
         file[8] = 3;
-        assert_eq!(decode_file(&file, &client()), Err(Refusal::Version(3)));
+        assert_eq!(decode_file(&file, &client()), Err(DecodeError::Version(3)));
     }
 }

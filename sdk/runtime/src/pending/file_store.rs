@@ -13,7 +13,7 @@ use ratified_protocol::{ClientName, TxnId};
 
 use super::{
     Change, PendingContents, PendingError, PendingLog, PendingStore,
-    synced_file::{State, at},
+    synced_file::{SyncedFile, io_error_at},
 };
 use crate::{error::Cause, ids::this_process, span::traced_blocking, store_identity::MetStore};
 
@@ -64,7 +64,7 @@ static CLOSED: Condvar = Condvar::new();
 
 struct FileLog {
     path: PathBuf,
-    state: Arc<Mutex<State>>,
+    state: Arc<Mutex<SyncedFile>>,
     lock_file: Option<File>,
 }
 
@@ -84,8 +84,8 @@ impl Drop for FileLog {
 
 impl FileLog {
     fn open_shared(dir: &Path, client: &ClientName) -> Result<Arc<Self>, PendingError> {
-        crate::disk::check_local(dir).and_then(|()| fs::create_dir_all(dir)).map_err(at(dir))?;
-        let dir = dir.canonicalize().map_err(at(dir))?;
+        crate::disk::check_local(dir).and_then(|()| fs::create_dir_all(dir)).map_err(io_error_at(dir))?;
+        let dir = dir.canonicalize().map_err(io_error_at(dir))?;
         let path = dir.join(format!("{client}.pending"));
         let mut open = OPEN.lock().unwrap_or_else(PoisonError::into_inner);
         while let Some(known) = open.get(&path) {
@@ -93,8 +93,8 @@ impl FileLog {
                 // Dropping a log takes the registry: it must not be held while the last use of one may end.
                 drop(open);
                 let mut state = log.lock();
-                if state.failed.is_some() {
-                    *state = State::load(client, &path)?;
+                if state.failure.is_some() {
+                    *state = SyncedFile::load(client, &path)?;
                 }
                 drop(state);
                 return Ok(log);
@@ -102,13 +102,13 @@ impl FileLog {
             open = CLOSED.wait(open).unwrap_or_else(PoisonError::into_inner);
         }
         let lock = lock(&dir.join(format!("{client}.lock")))?;
-        let state = Arc::new(Mutex::new(State::load(client, &path)?));
+        let state = Arc::new(Mutex::new(SyncedFile::load(client, &path)?));
         let log = Arc::new(Self { path: path.clone(), state, lock_file: Some(lock) });
         open.insert(path, Arc::downgrade(&log));
         Ok(log)
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, SyncedFile> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -116,7 +116,7 @@ impl FileLog {
         let state = self.state.clone();
         blocking(self.path.clone(), move || {
             let mut state = state.lock().unwrap_or_else(PoisonError::into_inner);
-            state.change(change)
+            state.append(change)
         })
         .await
     }
@@ -151,7 +151,7 @@ impl PendingLog for FileLog {
 
 fn lock(path: &Path) -> Result<File, PendingError> {
     let options = OpenOptions::new().create(true).truncate(false).read(true).write(true).to_owned();
-    let mut file = options.open(path).map_err(at(path))?;
+    let mut file = options.open(path).map_err(io_error_at(path))?;
     let this = this_process();
     match file.try_lock() {
         Ok(()) => {
@@ -167,7 +167,7 @@ fn lock(path: &Path) -> Result<File, PendingError> {
             let holder = if holder.is_empty() { "unknown".to_owned() } else { holder };
             Err(PendingError::Locked { path: path.to_owned(), holder, this })
         }
-        Err(TryLockError::Error(error)) => Err(at(path)(error)),
+        Err(TryLockError::Error(error)) => Err(io_error_at(path)(error)),
     }
 }
 

@@ -27,10 +27,10 @@ pub fn read(bytes: &[u8], client: &ClientName) -> Result<Reading, String> {
     let rewritten = encode_file(client, read.changes.iter().cloned());
     let mut contents = PendingContents::default();
     read.changes.into_iter().for_each(|change| contents.apply(change));
-    Ok(Reading { contents, end: read.end, rewritten })
+    Ok(Reading { contents, end: read.valid_length, rewritten })
 }
 
 /// A file with these contents.
 pub fn write(client: &ClientName, contents: &PendingContents) -> Vec<u8> {
-    encode_file(client, contents.as_changes())
+    encode_file(client, contents.to_changes())
 }

@@ -44,7 +44,7 @@ impl MemoryLog {
 
     fn change(&self, change: Change) -> Result<(), PendingError> {
         let mut contents = self.lock();
-        contents.check_bounds(&change)?;
+        contents.check_limits(&change)?;
         contents.apply(change);
         Ok(())
     }

@@ -172,7 +172,7 @@ pub enum PendingError {
 
 impl PendingContents {
     /// Refuses a change that goes beyond a bound.
-    fn check_bounds(&self, change: &Change) -> Result<(), PendingError> {
+    fn check_limits(&self, change: &Change) -> Result<(), PendingError> {
         match change {
             Change::Begin(_) | Change::BeginAtLeastOnce(_)
                 if self.entries.len() + self.at_least_once.len() >= MAX_PENDING_ENTRIES =>
@@ -208,7 +208,7 @@ impl PendingContents {
     }
 
     /// The changes that make these contents out of nothing.
-    fn as_changes(&self) -> impl Iterator<Item = Change> {
+    fn to_changes(&self) -> impl Iterator<Item = Change> {
         let begun = self.entries.iter().flat_map(|(id, handle)| {
             let handle = handle.as_ref().map(|handle| Change::Handle(*id, handle.clone()));
             std::iter::once(Change::Begin(*id)).chain(handle)

@@ -13,69 +13,69 @@ use ratified_protocol::ClientName;
 
 use super::{
     Change, PendingContents, PendingError,
-    file_format::{Refusal, decode_file, encode_file, encode_record},
+    file_format::{DecodeError, decode_file, encode_file, encode_record},
 };
 use crate::{disk::remedy, error::Cause};
 
 /// A file is not rewritten before it has reached twice this many bytes.
 const LEAST_BASELINE_BYTES: u64 = 4096;
 
-pub(super) struct State {
+pub(super) struct SyncedFile {
     client: ClientName,
     path: PathBuf,
     pub(super) file: File,
     length: u64,
-    durable: u64,
+    synced_length: u64,
     baseline: u64,
     pub(super) contents: PendingContents,
-    pub(super) failed: Option<PendingError>,
+    pub(super) failure: Option<PendingError>,
 }
 
-impl State {
+impl SyncedFile {
     pub(super) fn load(client: &ClientName, path: &Path) -> Result<Self, PendingError> {
         let mut bytes = Vec::new();
         match File::open(path) {
-            Ok(mut file) => file.read_to_end(&mut bytes).map(|_| ()).map_err(at(path))?,
+            Ok(mut file) => file.read_to_end(&mut bytes).map(|_| ()).map_err(io_error_at(path))?,
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 bytes = encode_file(client, std::iter::empty());
-                replace(path, &bytes).map_err(at(path))?;
+                replace(path, &bytes).map_err(io_error_at(path))?;
             }
-            Err(error) => return Err(at(path)(error)),
+            Err(error) => return Err(io_error_at(path)(error)),
         }
         let mut read = decode_file(&bytes, client).map_err(|refusal| refused(path, client, refusal))?;
         let mut contents = PendingContents::default();
         std::mem::take(&mut read.changes).into_iter().for_each(|change| contents.apply(change));
-        if read.is_old {
-            bytes = encode_file(client, contents.as_changes());
-            replace(path, &bytes).map_err(at(path))?;
-            read.end = bytes.len();
+        if read.is_old_version {
+            bytes = encode_file(client, contents.to_changes());
+            replace(path, &bytes).map_err(io_error_at(path))?;
+            read.valid_length = bytes.len();
         }
-        let file = OpenOptions::new().write(true).open(path).map_err(at(path))?;
-        let length = read.end as u64;
-        if read.end < bytes.len() {
-            tracing::warn!(path = %path.display(), from = read.end, to = bytes.len(), "discarding a torn tail of the pending file");
-            file.set_len(length).map_err(at(path))?;
+        let file = OpenOptions::new().write(true).open(path).map_err(io_error_at(path))?;
+        let length = read.valid_length as u64;
+        if read.valid_length < bytes.len() {
+            tracing::warn!(path = %path.display(), from = read.valid_length, to = bytes.len(), "discarding a torn tail of the pending file");
+            file.set_len(length).map_err(io_error_at(path))?;
         }
         // What was read may be in the page cache only; it must not be acted on before it is on disk.
-        file.sync_all().map_err(at(path))?;
+        file.sync_all().map_err(io_error_at(path))?;
         let baseline = length.max(LEAST_BASELINE_BYTES);
         let (client, path) = (client.clone(), path.to_owned());
-        Ok(Self { client, path, file, length, durable: length, baseline, contents, failed: None })
+        Ok(Self { client, path, file, length, synced_length: length, baseline, contents, failure: None })
     }
 
-    pub(super) fn change(&mut self, change: Change) -> Result<(), PendingError> {
-        if let Some(error) = &self.failed {
+    pub(super) fn append(&mut self, change: Change) -> Result<(), PendingError> {
+        if let Some(error) = &self.failure {
             return Err(error.clone());
         }
-        self.contents.check_bounds(&change)?;
-        let written = self.write(change).map_err(at(&self.path));
+        self.contents.check_limits(&change)?;
+        let written = self.write(change).map_err(io_error_at(&self.path));
         // After a failed write or sync nobody knows what is on disk: only reading it anew tells.
-        self.failed = written.as_ref().err().cloned();
+        self.failure = written.as_ref().err().cloned();
         written
     }
 
     fn write(&mut self, change: Change) -> io::Result<()> {
-        let record = encode_record(self.durable, &change);
+        let record = encode_record(self.synced_length, &change);
         self.file.seek(SeekFrom::Start(self.length))?;
         self.file.write_all(&record)?;
         self.length += record.len() as u64;
@@ -83,7 +83,7 @@ impl State {
         self.contents.apply(change);
         if self.length >= self.baseline * 2 {
             match Replacement::prepare(&self.path) {
-                Ok(replacement) => return self.rewrite(replacement),
+                Ok(replacement) => return self.compact(replacement),
                 // Nothing was written: the file is as good as it was, and only longer than it would have to be.
                 Err(error) => {
                     tracing::warn!(path = %self.path.display(), %error, "cannot compact the pending file; it grows until compaction succeeds");
@@ -94,16 +94,16 @@ impl State {
         if must_be_durable {
             self.file.sync_data()?;
             still_there(&self.file)?;
-            self.durable = self.length;
+            self.synced_length = self.length;
         }
         Ok(())
     }
 
-    fn rewrite(&mut self, replacement: Replacement) -> io::Result<()> {
-        let bytes = encode_file(&self.client, self.contents.as_changes());
+    fn compact(&mut self, replacement: Replacement) -> io::Result<()> {
+        let bytes = encode_file(&self.client, self.contents.to_changes());
         self.file = replacement.put(&self.path, &bytes)?;
         self.length = bytes.len() as u64;
-        self.durable = self.length;
+        self.synced_length = self.length;
         self.baseline = self.length.max(LEAST_BASELINE_BYTES);
         Ok(())
     }
@@ -155,16 +155,16 @@ impl Replacement {
     }
 }
 
-pub(super) fn at(path: &Path) -> impl Fn(io::Error) -> PendingError + use<> {
+pub(super) fn io_error_at(path: &Path) -> impl Fn(io::Error) -> PendingError + use<> {
     let path = path.to_owned();
     move |error| PendingError::Io { path: path.clone(), cause: Cause::new(format!("{error}{}", remedy(&error))) }
 }
 
-fn refused(path: &Path, client: &ClientName, refusal: Refusal) -> PendingError {
+fn refused(path: &Path, client: &ClientName, refusal: DecodeError) -> PendingError {
     let path = path.to_owned();
     match refusal {
-        Refusal::OtherClient(owner) => PendingError::OtherClient { path, owner, client: client.clone() },
-        Refusal::Damaged(offset, what) => PendingError::Damaged { path, offset: offset as u64, what },
-        Refusal::Version(version) => PendingError::UnknownVersion { path, version },
+        DecodeError::OtherClient(owner) => PendingError::OtherClient { path, owner, client: client.clone() },
+        DecodeError::Damaged(offset, what) => PendingError::Damaged { path, offset: offset as u64, what },
+        DecodeError::Version(version) => PendingError::UnknownVersion { path, version },
     }
 }

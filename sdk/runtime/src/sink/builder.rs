@@ -70,7 +70,7 @@ impl<S: TwoPhaseSink, D: Default> SinkBuilder<S, D> {
     pub fn new(sink: S, coordinator: CoordinatorApi) -> Self {
         Self {
             sink: Arc::new(sink),
-            settings: Settings { delays: coordinator.delays(), ..Settings::default() },
+            settings: Settings { delays: coordinator.retry_delays(), ..Settings::default() },
             authority: Arc::new(Coordinator::new(coordinator, false)),
             pending: Arc::new(MemoryStore::new()),
             driver: D::default(),

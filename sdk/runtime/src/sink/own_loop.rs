@@ -209,7 +209,7 @@ async fn reopen(sink: &mut DynJobSink, mut builder: DynSinkBuilder) -> Result<()
             Err(cause) if cause.is_temporary() => tracing::warn!(%client, %cause, "cannot reopen the sink; retrying"),
             Err(error) => return Err(error),
         }
-        tokio::time::sleep(builder.settings.delays.after(retries)).await;
+        tokio::time::sleep(builder.settings.delays.delay_after(retries)).await;
         retries = retries.saturating_add(1);
     }
 }

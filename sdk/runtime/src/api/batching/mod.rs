@@ -17,78 +17,78 @@ use std::{
     },
 };
 
-use batch::Load;
-pub(super) use batch::{Operation, Parcel};
-use queue::{HELD_UP, Lane, Mark};
+use batch::Batch;
+pub(super) use batch::{EncodedOperation, Operation};
+use queue::{CallQueue, ClientHash, STALL_TIMEOUT};
 use ratified_protocol::ClientName;
 use tokio::{runtime::Handle, sync::oneshot, time::Instant};
 
 use super::connection::{
-    response::Reply,
-    send::{self, Says},
+    response::RawResponse,
+    send::{self, CallerHeaders},
     transport::HttpTransport,
 };
 use crate::error::Cause;
 
 /// A call that waits for the next request.
-struct Waiting {
-    client: Mark,
-    parcel: Parcel,
-    answer: oneshot::Sender<Given>,
+struct QueuedCall {
+    client: ClientHash,
+    operation: EncodedOperation,
+    result_sender: oneshot::Sender<CallResult>,
 }
 
 /// What a call that has waited is told.
-enum Given {
+enum CallResult {
     /// Its answer, as if it had been asked alone.
-    Reply(Result<Reply, Cause>),
+    Response(Result<RawResponse, Cause>),
     /// To ask by itself; in the place of the request before, if that has ended.
-    Alone(Option<Slot>),
+    SendAlone(Option<SlotGuard>),
 }
 
 /// A caller's way into the requests of its process.
 #[derive(Clone)]
-pub(super) struct Gathering {
-    lanes: Arc<Lanes>,
-    way: Arc<Way>,
+pub(super) struct Batcher {
+    queues: Arc<CallQueues>,
+    target: Arc<BatchTarget>,
 }
 
 /// How a caller reaches the call over many clients.
-struct Way {
+struct BatchTarget {
     url: reqwest::Url,
     transport: Arc<dyn HttpTransport>,
 }
 
 /// What is in flight to one coordinator, and what waits. Only calls that say the same of their callers can share a request.
 #[derive(Default)]
-struct Lanes {
-    open: Mutex<BTreeMap<Arc<Says>, Lane>>,
+struct CallQueues {
+    by_headers: Mutex<BTreeMap<Arc<CallerHeaders>, CallQueue>>,
     /// Set once the coordinator turned out not to have the call.
-    is_unknown: AtomicBool,
+    is_batching_unsupported: AtomicBool,
 }
 
-impl Gathering {
+impl Batcher {
     /// Joins the calls of all callers of this process that go this way to the coordinator below `url`.
-    pub(super) fn of_this_process(way: &str, url: reqwest::Url, transport: Arc<dyn HttpTransport>) -> Self {
-        Self { lanes: registry::lanes(way), way: Arc::new(Way { url, transport }) }
+    pub(super) fn shared_by_process(way: &str, url: reqwest::Url, transport: Arc<dyn HttpTransport>) -> Self {
+        Self { queues: registry::shared_queues(way), target: Arc::new(BatchTarget { url, transport }) }
     }
 
     /// Joins the calls of the clones of one [`super::CoordinatorApi`].
     #[cfg(any(test, feature = "simulation"))]
-    pub(super) fn of_clones(url: reqwest::Url, transport: Arc<dyn HttpTransport>) -> Self {
-        Self { lanes: Arc::default(), way: Arc::new(Way { url, transport }) }
+    pub(super) fn shared_by_clones(url: reqwest::Url, transport: Arc<dyn HttpTransport>) -> Self {
+        Self { queues: Arc::default(), target: Arc::new(BatchTarget { url, transport }) }
     }
 
     /// The answer to one call of this client, if it comes by the `end`: `alone` asks it by itself, `parcel` says how it is asked
     /// together with others.
-    pub(super) async fn ask<F: Future<Output = Result<Reply, Cause>>>(
+    pub(super) async fn send<F: Future<Output = Result<RawResponse, Cause>>>(
         &self,
         client: &ClientName,
-        says: &Arc<Says>,
+        says: &Arc<CallerHeaders>,
         end: Instant,
-        parcel: impl FnOnce() -> Option<Parcel>,
+        parcel: impl FnOnce() -> Option<EncodedOperation>,
         alone: impl FnOnce() -> F,
-    ) -> Result<Reply, Cause> {
-        if self.lanes.is_unknown.load(Ordering::Relaxed) {
+    ) -> Result<RawResponse, Cause> {
+        if self.queues.is_batching_unsupported.load(Ordering::Relaxed) {
             return alone().await;
         }
         let mut given = match self.enter(client, says, parcel) {
@@ -97,56 +97,64 @@ impl Gathering {
             Entered::Waits(given) => given,
         };
         let told = loop {
-            match tokio::time::timeout_at(end.min(Instant::now() + HELD_UP), &mut given).await {
+            match tokio::time::timeout_at(end.min(Instant::now() + STALL_TIMEOUT), &mut given).await {
                 Ok(told) => break told,
-                Err(_) if Instant::now() >= end => return Err(send::late()),
-                Err(_) => self.overtake(says),
+                Err(_) if Instant::now() >= end => return Err(send::timeout_error()),
+                Err(_) => self.bypass_stalled(says),
             }
         };
         match told {
-            Ok(Given::Reply(reply)) => reply,
-            Ok(Given::Alone(slot)) => alone_in(slot.map(|slot| slot.by(&self.way)), alone()).await,
+            Ok(CallResult::Response(reply)) => reply,
+            Ok(CallResult::SendAlone(slot)) => alone_in(slot.map(|slot| slot.with_target(&self.target)), alone()).await,
             // Whatever carried it is gone, with the runtime it ran in: it may have been carried out. Asking again tells.
             Err(_) => alone().await,
         }
     }
 
-    fn enter(&self, client: &ClientName, says: &Arc<Says>, parcel: impl FnOnce() -> Option<Parcel>) -> Entered {
-        let client = Mark::of(client);
-        if let Some(place) = self.lanes.lock().entry(says.clone()).or_default().enter(client) {
+    fn enter(
+        &self,
+        client: &ClientName,
+        says: &Arc<CallerHeaders>,
+        parcel: impl FnOnce() -> Option<EncodedOperation>,
+    ) -> Entered {
+        let client = ClientHash::of(client);
+        if let Some(place) = self.queues.lock().entry(says.clone()).or_default().try_acquire_slot(client) {
             return Entered::Free(self.slot(says, place));
         }
         // Made without the lock, which all callers need.
         let Some(parcel) = parcel() else { return Entered::Unfit };
         let (answer, given) = oneshot::channel();
-        let mut open = self.lanes.lock();
+        let mut open = self.queues.lock();
         let lane = open.entry(says.clone()).or_default();
         // What was in flight may have ended meanwhile.
-        if let Some(place) = lane.enter(client) {
+        if let Some(place) = lane.try_acquire_slot(client) {
             return Entered::Free(self.slot(says, place));
         }
-        let may_leave = lane.wait(Waiting { client, parcel, answer });
+        let may_leave = lane.enqueue(QueuedCall { client, operation: parcel, result_sender: answer });
         drop(open);
         if may_leave {
-            self.lanes.depart(&self.way, says, None);
+            self.queues.dispatch(&self.target, says, None);
         }
         Entered::Waits(given)
     }
 
     /// Lets those that wait leave beside a request that does not come back.
-    fn overtake(&self, says: &Arc<Says>) {
-        if let Some(lane) = self.lanes.lock().get_mut(says) {
-            lane.give_up();
+    fn bypass_stalled(&self, says: &Arc<CallerHeaders>) {
+        if let Some(lane) = self.queues.lock().get_mut(says) {
+            lane.mark_stalled();
         }
-        self.lanes.depart(&self.way, says, None);
+        self.queues.dispatch(&self.target, says, None);
     }
 
-    fn slot(&self, says: &Arc<Says>, place: usize) -> Slot {
-        Slot { lanes: self.lanes.clone(), way: self.way.clone(), says: says.clone(), place }
+    fn slot(&self, says: &Arc<CallerHeaders>, place: usize) -> SlotGuard {
+        SlotGuard { queues: self.queues.clone(), target: self.target.clone(), headers: says.clone(), index: place }
     }
 }
 
-async fn alone_in(slot: Option<Slot>, alone: impl Future<Output = Result<Reply, Cause>>) -> Result<Reply, Cause> {
+async fn alone_in(
+    slot: Option<SlotGuard>,
+    alone: impl Future<Output = Result<RawResponse, Cause>>,
+) -> Result<RawResponse, Cause> {
     let reply = alone.await;
     drop(slot);
     reply
@@ -154,25 +162,25 @@ async fn alone_in(slot: Option<Slot>, alone: impl Future<Output = Result<Reply, 
 
 enum Entered {
     /// Nothing is in flight: it leaves at once.
-    Free(Slot),
+    Free(SlotGuard),
     /// It is too large to share a request.
     Unfit,
-    Waits(oneshot::Receiver<Given>),
+    Waits(oneshot::Receiver<CallResult>),
 }
 
-impl Lanes {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<Arc<Says>, Lane>> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+impl CallQueues {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<Arc<CallerHeaders>, CallQueue>> {
+        self.by_headers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// What leaves next in this lane, and its place. A place that has `ended` is given to nobody who comes meanwhile.
-    fn next(&self, says: &Says, ended: Option<usize>) -> Option<(usize, Load)> {
+    fn next_batch(&self, says: &CallerHeaders, ended: Option<usize>) -> Option<(usize, Batch)> {
         let mut open = self.lock();
         let lane = open.get_mut(says)?;
         if let Some(place) = ended {
-            lane.leave(place);
+            lane.release_slot(place);
         }
-        let next = lane.next();
+        let next = lane.next_batch();
         if lane.is_idle() {
             open.remove(says);
         }
@@ -180,42 +188,43 @@ impl Lanes {
     }
 
     /// Lets what waits leave this way, as far as there are places for it.
-    fn depart(self: &Arc<Self>, way: &Arc<Way>, says: &Arc<Says>, mut ended: Option<usize>) {
-        while let Some((place, load)) = self.next(says, ended.take()) {
-            let slot = Slot { lanes: self.clone(), way: way.clone(), says: says.clone(), place };
-            match (load.single(), Handle::try_current()) {
+    fn dispatch(self: &Arc<Self>, way: &Arc<BatchTarget>, says: &Arc<CallerHeaders>, mut ended: Option<usize>) {
+        while let Some((place, load)) = self.next_batch(says, ended.take()) {
+            let slot = SlotGuard { queues: self.clone(), target: way.clone(), headers: says.clone(), index: place };
+            match (load.into_single_call(), Handle::try_current()) {
                 // A call that is no longer waited for gives the place back by dropping it.
-                (Ok(only), _) => drop(only.answer.send(Given::Alone(Some(slot)))),
+                (Ok(only), _) => drop(only.result_sender.send(CallResult::SendAlone(Some(slot)))),
                 (Err(load), Ok(runtime)) => drop(runtime.spawn(slot.send(load))),
-                (Err(load), Err(_)) => load.dismiss(),
+                (Err(load), Err(_)) => load.send_individually(),
             }
         }
     }
 }
 
 /// A place in flight. When its request has ended, however it ended, the place goes to those that wait.
-struct Slot {
-    lanes: Arc<Lanes>,
-    way: Arc<Way>,
-    says: Arc<Says>,
-    place: usize,
+struct SlotGuard {
+    queues: Arc<CallQueues>,
+    target: Arc<BatchTarget>,
+    headers: Arc<CallerHeaders>,
+    index: usize,
 }
 
-impl Slot {
+impl SlotGuard {
     /// The same place for the caller that goes this way: connections belong to the runtime of who made them.
-    fn by(mut self, way: &Arc<Way>) -> Self {
-        self.way = way.clone();
+    fn with_target(mut self, way: &Arc<BatchTarget>) -> Self {
+        self.target = way.clone();
         self
     }
 
-    async fn send(self, load: Load) {
-        let request = send::post(self.way.url.clone(), &self.says, load.body());
-        metrics::counter!("ratified_sdk_gathered_calls_total").increment(load.calls());
-        let reply = send::fetch(&*self.way.transport, request, load.end()).await;
-        if let Some(lane) = self.lanes.lock().get_mut(&self.says) {
-            lane.answered(self.place);
+    async fn send(self, load: Batch) {
+        let request = send::build_post(self.target.url.clone(), &self.headers, load.body());
+        metrics::counter!("ratified_sdk_gathered_calls_total").increment(load.call_count());
+        let reply = send::fetch(&*self.target.transport, request, load.deadline()).await;
+        if let Some(lane) = self.queues.lock().get_mut(&self.headers) {
+            lane.record_response(self.index);
         }
-        if load.answer(reply) == batch::Answered::CallIsUnknown && !self.lanes.is_unknown.swap(true, Ordering::Relaxed)
+        if load.distribute_response(reply) == batch::BatchStatus::Unsupported
+            && !self.queues.is_batching_unsupported.swap(true, Ordering::Relaxed)
         {
             tracing::info!("the coordinator does not support /v1/batch; sending requests individually");
         }
@@ -225,8 +234,8 @@ impl Slot {
     }
 }
 
-impl Drop for Slot {
+impl Drop for SlotGuard {
     fn drop(&mut self) {
-        self.lanes.depart(&self.way, &self.says, Some(self.place));
+        self.queues.dispatch(&self.target, &self.headers, Some(self.index));
     }
 }

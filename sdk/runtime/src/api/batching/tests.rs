@@ -14,7 +14,7 @@ use tokio::{
 
 use crate::{
     api::{ApiOptions, CoordinatorApi, StoreTracker, connection::transport::HttpTransport},
-    backoff::{Limit, RetryDelays},
+    backoff::{RetryDelays, RetryLimit},
     error::{ApiError, Cause},
 };
 
@@ -434,7 +434,7 @@ async fn calls_that_know_different_stores_do_not_share() {
     let mut scene = Scene::new(options());
     let nonce = "0190f2c47a614c3e9d0a000000000001";
     let (held, _calls) = scene.behind_one(&["a"]).await;
-    let other = CoordinatorApi { store: StoreTracker::default(), ..scene.api.clone() };
+    let other = CoordinatorApi { store_tracker: StoreTracker::default(), ..scene.api.clone() };
     other.expect_store(&format!("{STORE}.1.{nonce}").parse().unwrap()).unwrap();
     let name: ClientName = "b".parse().unwrap();
     tokio::spawn(async move { other.commit(&name, id(), &CommitRequest::default(), None).await });
@@ -461,7 +461,7 @@ async fn a_limit_holds_while_it_waits() {
     let mut scene = Scene::new(options());
     let (_held, _calls) = scene.behind_one(&[]).await;
     let end = tokio::time::Instant::now() + Duration::from_millis(100);
-    let api = CoordinatorApi { limit: Limit::Until(end), ..scene.api.clone() };
+    let api = CoordinatorApi { retry_limit: RetryLimit::Until(end), ..scene.api.clone() };
     let name: ClientName = "a".parse().unwrap();
     let ended = api.begin(&name, id(), &BeginRequest::default()).await;
     assert!(matches!(ended, Err(ApiError::Unanswered { .. })), "{ended:?}");

@@ -18,7 +18,7 @@ use crate::{
         connection::{
             credential::Authorization,
             response,
-            send::{self, Says},
+            send::{self, CallerHeaders},
         },
     },
     disk::{FileError, at, sync_dir},
@@ -90,12 +90,12 @@ impl CoordinatorApi {
     /// See [`ApiError`]. `OVERLOADED` means that another backup is running.
     pub async fn backup(&self) -> Result<Backup, ApiError> {
         let unanswered = |cause| ApiError::Unanswered { call: CALL, attempts: 1, cause };
-        let round = self.endpoints.round(None);
+        let round = self.endpoints.candidates(None);
         let endpoint =
             round.endpoints.first().ok_or_else(|| unanswered(Cause::new("no coordinator URL is configured")))?;
         let authorization = self.authorization.as_ref().map(Authorization::header);
-        let says = Says { known: None, authorization, trace: self.trace() };
-        let request = send::post(endpoint.url("/v1/backup", &[]), &says, b"{}".to_vec());
+        let says = CallerHeaders { known_store: None, authorization, trace: self.current_trace() };
+        let request = send::build_post(endpoint.url("/v1/backup", &[]), &says, b"{}".to_vec());
         let asked = tokio::time::timeout(self.options.call_deadline, self.endpoints.transport().execute(request)).await;
         let response = asked.map_err(|_| unanswered(Cause::new("the request timed out")))?.map_err(unanswered)?;
         if response.status().as_u16() == 200 {

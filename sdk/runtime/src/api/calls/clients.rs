@@ -5,7 +5,7 @@ use ratified_protocol::{ClientName, Code, Epoch, Incarnation, OpenAnswer, OpenRe
 use crate::{
     api::{
         CoordinatorApi,
-        request::{Question, encode},
+        request::{Request, encode_body},
     },
     error::ApiError,
 };
@@ -18,9 +18,10 @@ impl CoordinatorApi {
     /// See [`ApiError`].
     pub async fn open(&self, client: &ClientName, request: &OpenRequest) -> Result<OpenAnswer, ApiError> {
         let is_answer = |answer: &OpenAnswer| answer.unfinished.iter().all(|txn| txn.client_name == *client);
-        let question = self.post_to("open", format!("/v1/clients/{client}/open"), encode(request)?, &is_answer);
+        let question =
+            self.post_request("open", format!("/v1/clients/{client}/open"), encode_body(request)?, &is_answer);
         let query = request.incarnation.required_epoch().iter().map(|epoch| ("ifEpoch", epoch.to_string())).collect();
-        self.ask(Question { client: Some(client), query, ..question }).await
+        self.send(Request { client: Some(client), query, ..question }).await
     }
 
     /// Creates a client, and returns `false` if it exists. The owner of an existing client is not fenced.

@@ -11,7 +11,7 @@ use serde::de::DeserializeOwned;
 use crate::{
     api::{
         CoordinatorApi,
-        request::{Question, push, wait_query},
+        request::{Request, push_query_param, wait_query},
     },
     error::ApiError,
 };
@@ -75,11 +75,11 @@ impl CoordinatorApi {
     /// See [`ApiError`].
     pub async fn stuck(&self, query: &StuckQuery) -> Result<List<StuckItem>, ApiError> {
         let mut pairs = Vec::new();
-        push(&mut pairs, "olderThanMs", query.older_than.map(|age| age.as_millis()).as_ref());
-        push(&mut pairs, "clientPrefix", query.client_prefix.as_ref());
-        push(&mut pairs, "pageSize", query.page_size.as_ref());
-        push(&mut pairs, "pageToken", query.page_token.as_ref());
-        self.fetch_plain("stuck", "/v1/stuck".to_owned(), pairs, Duration::ZERO, &|_| true).await
+        push_query_param(&mut pairs, "olderThanMs", query.older_than.map(|age| age.as_millis()).as_ref());
+        push_query_param(&mut pairs, "clientPrefix", query.client_prefix.as_ref());
+        push_query_param(&mut pairs, "pageSize", query.page_size.as_ref());
+        push_query_param(&mut pairs, "pageToken", query.page_token.as_ref());
+        self.send_get("stuck", "/v1/stuck".to_owned(), pairs, Duration::ZERO, &|_| true).await
     }
 
     /// One page of participants, by name.
@@ -88,10 +88,10 @@ impl CoordinatorApi {
     /// See [`ApiError`].
     pub async fn participants(&self, query: &ParticipantQuery) -> Result<List<ParticipantItem>, ApiError> {
         let mut pairs = Vec::new();
-        push(&mut pairs, "prefix", query.prefix.as_ref());
-        push(&mut pairs, "pageSize", query.page_size.as_ref());
-        push(&mut pairs, "pageToken", query.page_token.as_ref());
-        self.fetch_plain("participants", "/v1/participants".to_owned(), pairs, Duration::ZERO, &|_| true).await
+        push_query_param(&mut pairs, "prefix", query.prefix.as_ref());
+        push_query_param(&mut pairs, "pageSize", query.page_size.as_ref());
+        push_query_param(&mut pairs, "pageToken", query.page_token.as_ref());
+        self.send_get("participants", "/v1/participants".to_owned(), pairs, Duration::ZERO, &|_| true).await
     }
 
     /// Returns durable transaction state changes, oldest first.
@@ -100,11 +100,11 @@ impl CoordinatorApi {
     /// See [`ApiError`].
     pub async fn events(&self, query: &EventQuery) -> Result<Feed<EventItem>, ApiError> {
         let mut pairs = wait_query(query.wait);
-        push(&mut pairs, "after", query.after.as_ref());
-        push(&mut pairs, "clientPrefix", query.client_prefix.as_ref());
-        push(&mut pairs, "pageSize", query.page_size.as_ref());
+        push_query_param(&mut pairs, "after", query.after.as_ref());
+        push_query_param(&mut pairs, "clientPrefix", query.client_prefix.as_ref());
+        push_query_param(&mut pairs, "pageSize", query.page_size.as_ref());
         let wait = query.wait.unwrap_or_default();
-        self.fetch_plain("events", "/v1/events".to_owned(), pairs, wait, &|_| true).await
+        self.send_get("events", "/v1/events".to_owned(), pairs, wait, &|_| true).await
     }
 
     /// Returns a page of the audit log of operator actions, oldest first.
@@ -119,8 +119,8 @@ impl CoordinatorApi {
             AuditStart::Before(token) => pairs.extend([("newest", "true".to_owned()), ("pageToken", token.clone())]),
             AuditStart::After(cursor) => pairs.push(("after", cursor.clone())),
         }
-        push(&mut pairs, "pageSize", page_size.as_ref());
-        self.fetch_plain("audit", "/v1/audit".to_owned(), pairs, Duration::ZERO, &|_| true).await
+        push_query_param(&mut pairs, "pageSize", page_size.as_ref());
+        self.send_get("audit", "/v1/audit".to_owned(), pairs, Duration::ZERO, &|_| true).await
     }
 
     /// Returns the coordinator's status and the last hour of statistics.
@@ -129,8 +129,8 @@ impl CoordinatorApi {
     /// See [`ApiError`].
     pub async fn overview(&self) -> Result<OverviewAnswer, ApiError> {
         // A coordinator that is cut off from etcd cannot name its store, and must still be able to report that.
-        let question = self.get_from("overview", "/v1/overview".to_owned(), &|_| true);
-        self.ask(Question { names_store: false, ..question }).await
+        let question = self.get_request("overview", "/v1/overview".to_owned(), &|_| true);
+        self.send(Request { requires_store_header: false, ..question }).await
     }
 
     /// The coordinator's effective configuration.
@@ -138,8 +138,8 @@ impl CoordinatorApi {
     /// # Errors
     /// See [`ApiError`].
     pub async fn config(&self) -> Result<ConfigAnswer, ApiError> {
-        let question = self.get_from("config", "/v1/config".to_owned(), &|_| true);
-        self.ask(Question { names_store: false, ..question }).await
+        let question = self.get_request("config", "/v1/config".to_owned(), &|_| true);
+        self.send(Request { requires_store_header: false, ..question }).await
     }
 
     /// Returns the coordinator's version and capabilities.
@@ -147,8 +147,8 @@ impl CoordinatorApi {
     /// # Errors
     /// See [`ApiError`].
     pub async fn version(&self) -> Result<VersionAnswer, ApiError> {
-        let question = self.get_from("version", "/v1".to_owned(), &|_| true);
-        self.ask(Question { names_store: false, ..question }).await
+        let question = self.get_request("version", "/v1".to_owned(), &|_| true);
+        self.send(Request { requires_store_header: false, ..question }).await
     }
 
     /// Returns one coordinator's view of cluster members and partition owners. It may be stale.
@@ -156,12 +156,12 @@ impl CoordinatorApi {
     /// # Errors
     /// See [`ApiError`].
     pub async fn cluster(&self) -> Result<ClusterAnswer, ApiError> {
-        let question = self.get_from("cluster", "/v1/cluster".to_owned(), &|_| true);
-        self.ask(Question { names_store: false, ..question }).await
+        let question = self.get_request("cluster", "/v1/cluster".to_owned(), &|_| true);
+        self.send(Request { requires_store_header: false, ..question }).await
     }
 
     /// Asks a call that only looks.
-    async fn fetch_plain<T: DeserializeOwned + Send + 'static>(
+    async fn send_get<T: DeserializeOwned + Send + 'static>(
         &self,
         call: &'static str,
         path: String,
@@ -169,6 +169,6 @@ impl CoordinatorApi {
         wait: Duration,
         is_answer: &(dyn Fn(&T) -> bool + Send + Sync),
     ) -> Result<T, ApiError> {
-        self.ask(Question { query, wait, ..self.get_from(call, path, is_answer) }).await
+        self.send(Request { query, wait, ..self.get_request(call, path, is_answer) }).await
     }
 }

@@ -12,7 +12,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use crate::{
     api::{
         CoordinatorApi,
-        request::{Question, encode},
+        request::{Request, encode_body},
     },
     error::ApiError,
 };
@@ -29,7 +29,7 @@ impl CoordinatorApi {
             let is_decided = txn.state.known().is_none_or(|state| state.outcome() == Some(outcome));
             is_about(txn, client, id) && is_decided && txn.dry_run.is_none()
         };
-        self.act("resolve", &txn_path(client, id), false, request, &is_answer).await
+        self.send_action("resolve", &txn_path(client, id), false, request, &is_answer).await
     }
 
     /// Permanently deletes the outcomes and last commit of a decommissioned client.
@@ -38,7 +38,7 @@ impl CoordinatorApi {
     /// See [`ApiError`].
     pub async fn forget(&self, client: &ClientName, request: &ForgetRequest) -> Result<ClientItem, ApiError> {
         let is_answer = |item: &ClientItem| item.client_name == *client && item.forgotten && item.dry_run.is_none();
-        self.act("forget", &client_path(client), false, request, &is_answer).await
+        self.send_action("forget", &client_path(client), false, request, &is_answer).await
     }
 
     /// Lets a client resume from the state in a restored backup. The coordinator has no record of later commits, so
@@ -48,7 +48,7 @@ impl CoordinatorApi {
     /// See [`ApiError`].
     pub async fn accept(&self, client: &ClientName, request: &AcceptRequest) -> Result<ClientItem, ApiError> {
         let is_answer = |item: &ClientItem| item.client_name == *client && !item.unaccepted && item.dry_run.is_none();
-        self.act("accept", &client_path(client), false, request, &is_answer).await
+        self.send_action("accept", &client_path(client), false, request, &is_answer).await
     }
 
     /// Retires a participant, so that transactions stop waiting for its acknowledgements.
@@ -61,7 +61,7 @@ impl CoordinatorApi {
         request: &RetireRequest,
     ) -> Result<ParticipantAnswer, ApiError> {
         let is_answer = |answer: &ParticipantAnswer| answer.name == *participant && answer.retired;
-        self.act("retire", &participant_path(participant), false, request, &is_answer).await
+        self.send_action("retire", &participant_path(participant), false, request, &is_answer).await
     }
 
     /// Allows a retired participant to join transactions again.
@@ -74,7 +74,7 @@ impl CoordinatorApi {
         request: &ReinstateRequest,
     ) -> Result<ParticipantAnswer, ApiError> {
         let is_answer = |answer: &ParticipantAnswer| answer.name == *participant && !answer.retired;
-        self.act("reinstate", &participant_path(participant), false, request, &is_answer).await
+        self.send_action("reinstate", &participant_path(participant), false, request, &is_answer).await
     }
 
     /// Previews operator actions. Each is validated as usual and returns the unchanged state, with its effect described
@@ -83,7 +83,7 @@ impl CoordinatorApi {
         DryRun(self)
     }
 
-    async fn act<T: DeserializeOwned + Send + 'static>(
+    async fn send_action<T: DeserializeOwned + Send + 'static>(
         &self,
         call: &'static str,
         subject: &str,
@@ -91,22 +91,22 @@ impl CoordinatorApi {
         request: &impl Serialize,
         is_answer: &(dyn Fn(&T) -> bool + Send + Sync),
     ) -> Result<T, ApiError> {
-        let question = Question {
+        let question = Request {
             call,
             method: Method::POST,
             path: format!("{subject}/{call}").into(),
             client: None,
             query: if is_dry_run { vec![("dryRun", "true".to_owned())] } else { Vec::new() },
-            body: Some(encode(request)?),
+            body: Some(encode_body(request)?),
             wait: Duration::ZERO,
-            limit: self.within_deadline(),
-            must_end: false,
-            names_store: true,
-            operation: None,
-            is_answer,
-            is_subject: &|_| true,
+            retry_limit: self.call_limit(),
+            must_complete: false,
+            requires_store_header: true,
+            batch_operation: None,
+            is_matching_response: is_answer,
+            is_matching_txn: &|_| true,
         };
-        self.ask(question).await
+        self.send(question).await
     }
 }
 
@@ -121,7 +121,7 @@ impl DryRun<'_> {
     /// The same errors as the real action.
     pub async fn resolve(&self, client: &ClientName, id: TxnId, request: &ResolveRequest) -> Result<Txn, ApiError> {
         let is_answer = |txn: &Txn| is_about(txn, client, id) && txn.dry_run.is_some();
-        self.0.act("resolve", &txn_path(client, id), true, request, &is_answer).await
+        self.0.send_action("resolve", &txn_path(client, id), true, request, &is_answer).await
     }
 
     /// Previews `forget`.
@@ -130,7 +130,7 @@ impl DryRun<'_> {
     /// The same errors as the real action.
     pub async fn forget(&self, client: &ClientName, request: &ForgetRequest) -> Result<ClientItem, ApiError> {
         let is_answer = |item: &ClientItem| item.client_name == *client && item.dry_run.is_some();
-        self.0.act("forget", &client_path(client), true, request, &is_answer).await
+        self.0.send_action("forget", &client_path(client), true, request, &is_answer).await
     }
 
     /// Previews `accept`.
@@ -139,7 +139,7 @@ impl DryRun<'_> {
     /// The same errors as the real action.
     pub async fn accept(&self, client: &ClientName, request: &AcceptRequest) -> Result<ClientItem, ApiError> {
         let is_answer = |item: &ClientItem| item.client_name == *client && item.dry_run.is_some();
-        self.0.act("accept", &client_path(client), true, request, &is_answer).await
+        self.0.send_action("accept", &client_path(client), true, request, &is_answer).await
     }
 
     /// Previews `retire`.
@@ -152,7 +152,7 @@ impl DryRun<'_> {
         request: &RetireRequest,
     ) -> Result<ParticipantAnswer, ApiError> {
         let is_answer = |told: &ParticipantAnswer| told.name == *participant && told.dry_run.is_some();
-        self.0.act("retire", &participant_path(participant), true, request, &is_answer).await
+        self.0.send_action("retire", &participant_path(participant), true, request, &is_answer).await
     }
 
     /// Previews `reinstate`.
@@ -165,7 +165,7 @@ impl DryRun<'_> {
         request: &ReinstateRequest,
     ) -> Result<ParticipantAnswer, ApiError> {
         let is_answer = |told: &ParticipantAnswer| told.name == *participant && told.dry_run.is_some();
-        self.0.act("reinstate", &participant_path(participant), true, request, &is_answer).await
+        self.0.send_action("reinstate", &participant_path(participant), true, request, &is_answer).await
     }
 }
 

@@ -7,7 +7,7 @@ use ratified_protocol::{ChecksAnswer, DecisionsAnswer, ParticipantName};
 use crate::{
     api::{
         CoordinatorApi,
-        request::{Question, wait_query},
+        request::{Request, wait_query},
     },
     error::ApiError,
 };
@@ -28,7 +28,7 @@ impl CoordinatorApi {
         query.extend(after.map(|cursor| ("after", cursor.to_owned())));
         let path = format!("/v1/participants/{participant}/decisions");
         let wait = wait.unwrap_or_default();
-        self.ask(Question { query, wait, ..self.get_from("decisions", path, &|_| true) }).await
+        self.send(Request { query, wait, ..self.get_request("decisions", path, &|_| true) }).await
     }
 
     /// Returns up to `max` (default 100) due checks for a group, most overdue first. Long-polls if `wait` is set.
@@ -45,6 +45,6 @@ impl CoordinatorApi {
         query.extend(max.map(|max| ("max", max.to_string())));
         let path = format!("/v1/groups/{group}/checks");
         let wait = wait.unwrap_or_default();
-        self.ask(Question { query, wait, ..self.get_from("checks", path, &|_| true) }).await
+        self.send(Request { query, wait, ..self.get_request("checks", path, &|_| true) }).await
     }
 }

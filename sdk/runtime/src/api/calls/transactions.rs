@@ -12,9 +12,9 @@ use crate::{
     api::{
         CoordinatorApi,
         batching::Operation,
-        request::{Path, Question, encode, wait_query},
+        request::{Request, RequestPath, encode_body, wait_query},
     },
-    backoff::Limit,
+    backoff::RetryLimit,
     error::ApiError,
 };
 
@@ -23,14 +23,14 @@ struct TxnCall<'a> {
     method: Method,
     body: Option<Vec<u8>>,
     wait: Option<Duration>,
-    limit: Limit,
-    is_state: &'a (dyn Fn(TxnState) -> bool + Send + Sync),
+    retry_limit: RetryLimit,
+    is_expected_state: &'a (dyn Fn(TxnState) -> bool + Send + Sync),
     participant: Option<&'a ParticipantName>,
 }
 
 impl<'a> TxnCall<'a> {
     /// What the call is among many. One that waits would hold up the others; one that is not among them goes alone.
-    fn operation(&self, client: &'a ClientName, id: TxnId) -> Option<Operation<'a>> {
+    fn batch_operation(&self, client: &'a ClientName, id: TxnId) -> Option<Operation<'a>> {
         let is_one = matches!(self.call, "begin" | "prepare" | "commit" | "abort" | "ack" | "get");
         let participant = self.participant;
         (is_one && self.wait.is_none()).then_some(Operation { client, id, op: self.call, participant })
@@ -38,7 +38,7 @@ impl<'a> TxnCall<'a> {
 }
 
 /// What the path of a call has below that of its transaction.
-fn below(call: &str, participant: Option<&ParticipantName>) -> String {
+fn path_suffix(call: &str, participant: Option<&ParticipantName>) -> String {
     match (call, participant) {
         ("begin" | "get", _) => String::new(),
         ("register", Some(participant)) => format!("/participants/{participant}"),
@@ -56,13 +56,13 @@ impl CoordinatorApi {
         let call = TxnCall {
             call: "begin",
             method: Method::PUT,
-            body: Some(encode(request)?),
+            body: Some(encode_body(request)?),
             wait: None,
-            limit: self.within_deadline(),
-            is_state: &|_| true,
+            retry_limit: self.call_limit(),
+            is_expected_state: &|_| true,
             participant: None,
         };
-        self.ask_txn(client, id, call).await
+        self.send_txn_call(client, id, call).await
     }
 
     /// Records that the staged data is durable. The transaction no longer times out, unless the request sets a prepared
@@ -72,8 +72,8 @@ impl CoordinatorApi {
     /// See [`ApiError`].
     pub async fn prepare(&self, client: &ClientName, id: TxnId, request: &PrepareRequest) -> Result<Txn, ApiError> {
         let is_state = |state| matches!(state, TxnState::Prepared | TxnState::Committing | TxnState::Committed);
-        let call = self.post("prepare", encode(request)?, self.within_deadline(), &is_state);
-        self.ask_txn(client, id, call).await
+        let call = self.post("prepare", encode_body(request)?, self.call_limit(), &is_state);
+        self.send_txn_call(client, id, call).await
     }
 
     /// Commits a transaction, retrying indefinitely. Returns COMMITTING or COMMITTED, also for a repeat. With `wait`,
@@ -89,8 +89,8 @@ impl CoordinatorApi {
         wait: Option<Duration>,
     ) -> Result<Txn, ApiError> {
         let is_state = |state: TxnState| state.outcome() == Some(Outcome::Committed);
-        let call = TxnCall { wait, ..self.post("commit", encode(request)?, self.limit, &is_state) };
-        self.ask_txn(client, id, call).await
+        let call = TxnCall { wait, ..self.post("commit", encode_body(request)?, self.retry_limit, &is_state) };
+        self.send_txn_call(client, id, call).await
     }
 
     /// Aborts a transaction, retrying indefinitely. Returns ABORTING or ABORTED, also for a repeat.
@@ -105,8 +105,8 @@ impl CoordinatorApi {
         wait: Option<Duration>,
     ) -> Result<Txn, ApiError> {
         let is_state = |state: TxnState| state.outcome() == Some(Outcome::Aborted);
-        let call = TxnCall { wait, ..self.post("abort", encode(request)?, self.limit, &is_state) };
-        self.ask_txn(client, id, call).await
+        let call = TxnCall { wait, ..self.post("abort", encode_body(request)?, self.retry_limit, &is_state) };
+        self.send_txn_call(client, id, call).await
     }
 
     /// Resets the timeout of an OPEN transaction.
@@ -115,9 +115,9 @@ impl CoordinatorApi {
     /// See [`ApiError`].
     pub async fn keep_alive(&self, client: &ClientName, id: TxnId, epoch: Epoch) -> Result<Txn, ApiError> {
         let is_state = |state: TxnState| state.outcome() != Some(Outcome::Aborted);
-        let body = encode(&EpochRequest { epoch: Some(epoch) })?;
-        let call = self.post("keep-alive", body, self.within_deadline(), &is_state);
-        self.ask_txn(client, id, call).await
+        let body = encode_body(&EpochRequest { epoch: Some(epoch) })?;
+        let call = self.post("keep-alive", body, self.call_limit(), &is_state);
+        self.send_txn_call(client, id, call).await
     }
 
     /// Fetches a transaction. With `wait`, the coordinator waits up to that long for a terminal state.
@@ -130,11 +130,11 @@ impl CoordinatorApi {
             method: Method::GET,
             body: None,
             wait,
-            limit: self.within_deadline(),
-            is_state: &|_| true,
+            retry_limit: self.call_limit(),
+            is_expected_state: &|_| true,
             participant: None,
         };
-        self.ask_txn(client, id, call).await
+        self.send_txn_call(client, id, call).await
     }
 
     /// Adds a participant to an OPEN transaction. The participant must acknowledge the outcome.
@@ -151,13 +151,13 @@ impl CoordinatorApi {
         let call = TxnCall {
             call: "register",
             method: Method::PUT,
-            body: Some(encode(&EpochRequest { epoch: Some(epoch) })?),
+            body: Some(encode_body(&EpochRequest { epoch: Some(epoch) })?),
             wait: None,
-            limit: self.within_deadline(),
-            is_state: &|_| true,
+            retry_limit: self.call_limit(),
+            is_expected_state: &|_| true,
             participant: Some(participant),
         };
-        self.ask_txn(client, id, call).await
+        self.send_txn_call(client, id, call).await
     }
 
     /// Acknowledges that a participant has applied the outcome, retrying indefinitely.
@@ -172,9 +172,9 @@ impl CoordinatorApi {
         outcome: Outcome,
     ) -> Result<Txn, ApiError> {
         let is_state = move |state: TxnState| state.outcome() == Some(outcome);
-        let call = self.post("ack", encode(&AckRequest { outcome })?, self.limit, &is_state);
+        let call = self.post("ack", encode_body(&AckRequest { outcome })?, self.retry_limit, &is_state);
         let call = TxnCall { participant: Some(participant), ..call };
-        self.ask_txn(client, id, call).await
+        self.send_txn_call(client, id, call).await
     }
 
     /// Reports a local transaction's outcome in response to a check. If this call fails, the check is redelivered.
@@ -188,8 +188,8 @@ impl CoordinatorApi {
             Verdict::Abort => state.outcome() == Some(Outcome::Aborted),
             Verdict::Unknown => state != TxnState::Open,
         };
-        let call = self.post("check", encode(request)?, self.within_deadline(), &is_state);
-        self.ask_txn(client, id, call).await
+        let call = self.post("check", encode_body(request)?, self.call_limit(), &is_state);
+        self.send_txn_call(client, id, call).await
     }
 
     /// Runs several operations of one client in one durable write. Items can fail individually, so check every result.
@@ -207,54 +207,62 @@ impl CoordinatorApi {
                 _ => false,
             })
         };
-        let question = Question {
+        let question = Request {
             call: "batch",
             method: Method::POST,
             path: format!("/v1/clients/{client}/batch").into(),
             client: Some(client),
             query: Vec::new(),
-            body: Some(encode(request)?),
+            body: Some(encode_body(request)?),
             wait: Duration::ZERO,
-            limit: self.within_deadline(),
-            must_end: false,
-            names_store: true,
-            operation: None,
-            is_answer: &is_answer,
-            is_subject: &|txn| txn.client_name == *client,
+            retry_limit: self.call_limit(),
+            must_complete: false,
+            requires_store_header: true,
+            batch_operation: None,
+            is_matching_response: &is_answer,
+            is_matching_txn: &|txn| txn.client_name == *client,
         };
-        self.ask(question).await
+        self.send(question).await
     }
 
     fn post<'a>(
         &self,
         call: &'static str,
         body: Vec<u8>,
-        limit: Limit,
+        limit: RetryLimit,
         is_state: &'a (dyn Fn(TxnState) -> bool + Send + Sync),
     ) -> TxnCall<'a> {
-        TxnCall { call, method: Method::POST, body: Some(body), wait: None, limit, is_state, participant: None }
+        TxnCall {
+            call,
+            method: Method::POST,
+            body: Some(body),
+            wait: None,
+            retry_limit: limit,
+            is_expected_state: is_state,
+            participant: None,
+        }
     }
 
-    async fn ask_txn(&self, client: &ClientName, id: TxnId, call: TxnCall<'_>) -> Result<Txn, ApiError> {
+    async fn send_txn_call(&self, client: &ClientName, id: TxnId, call: TxnCall<'_>) -> Result<Txn, ApiError> {
         let is_subject = |txn: &Txn| txn.client_name == *client && txn.txn_id == id;
-        let operation = call.operation(client, id);
-        let path = || format!("/v1/clients/{client}/txns/{id}{}", below(call.call, call.participant));
-        let question = Question {
+        let operation = call.batch_operation(client, id);
+        let path = || format!("/v1/clients/{client}/txns/{id}{}", path_suffix(call.call, call.participant));
+        let question = Request {
             call: call.call,
             method: call.method,
-            path: Path::Later(&path),
+            path: RequestPath::Lazy(&path),
             client: Some(client),
             query: wait_query(call.wait),
             body: call.body,
             wait: call.wait.unwrap_or_default(),
-            limit: call.limit,
-            must_end: matches!(call.call, "commit" | "abort" | "ack"),
-            names_store: true,
-            operation,
+            retry_limit: call.retry_limit,
+            must_complete: matches!(call.call, "commit" | "abort" | "ack"),
+            requires_store_header: true,
+            batch_operation: operation,
             // A state of a later version is judged by the status that came with it.
-            is_answer: &|txn: &Txn| is_subject(txn) && txn.state.known().is_none_or(call.is_state),
-            is_subject: &is_subject,
+            is_matching_response: &|txn: &Txn| is_subject(txn) && txn.state.known().is_none_or(call.is_expected_state),
+            is_matching_txn: &is_subject,
         };
-        self.ask(question).await
+        self.send(question).await
     }
 }

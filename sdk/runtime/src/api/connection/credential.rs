@@ -73,12 +73,12 @@ struct Kept {
 }
 
 impl Authorization {
-    pub(crate) fn note_success(&self) {
+    pub(crate) fn record_success(&self) {
         self.kept.lock().unwrap_or_else(PoisonError::into_inner).has_worked = true;
     }
 
     /// Whether the coordinator has accepted a token of this credential. A rejection is then an outage, as during a rotation.
-    pub(crate) fn has_worked(&self) -> bool {
+    pub(crate) fn has_been_accepted(&self) -> bool {
         self.kept.lock().unwrap_or_else(PoisonError::into_inner).has_worked
     }
 
@@ -88,7 +88,7 @@ impl Authorization {
     /// [`ApiError::Setup`]: there is no token, or it could be overheard; the caller must mend that.
     pub(crate) fn new(credential: &Credential, urls: &[&reqwest::Url]) -> Result<Self, ApiError> {
         let setup = |problem: String| ApiError::Setup(Cause::new(problem));
-        if let Some(url) = urls.iter().find(|url| !is_private(url)) {
+        if let Some(url) = urls.iter().find(|url| !is_https_or_loopback(url)) {
             return Err(setup(format!("{url}: cannot send a token unencrypted; use https or a loopback address")));
         }
         let (header, file) = match &credential.0 {
@@ -112,7 +112,7 @@ impl Authorization {
     }
 
     /// Whether there is another token than the one that was refused.
-    pub(crate) fn is_other_than(&self, refused: &HeaderValue) -> bool {
+    pub(crate) fn has_changed_from(&self, refused: &HeaderValue) -> bool {
         let mut kept = self.lock();
         if kept.header == *refused {
             self.read_again(&mut kept);
@@ -140,7 +140,7 @@ impl Authorization {
 }
 
 /// Whether nobody on the way can read what is sent.
-pub(crate) fn is_private(url: &reqwest::Url) -> bool {
+pub(crate) fn is_https_or_loopback(url: &reqwest::Url) -> bool {
     let host = url.host_str().unwrap_or_default();
     let address = host.trim_start_matches('[').trim_end_matches(']').parse::<std::net::IpAddr>();
     url.scheme() == "https" || address.map_or(host == "localhost", |address| address.is_loopback())
@@ -232,9 +232,9 @@ mod tests {
         let second = authorization.header();
         assert_eq!(second, "Bearer second");
 
-        assert!(!authorization.is_other_than(&second));
+        assert!(!authorization.has_changed_from(&second));
         fs::write(&file, "third").unwrap();
-        assert!(authorization.is_other_than(&second) && authorization.is_other_than(&first));
+        assert!(authorization.has_changed_from(&second) && authorization.has_changed_from(&first));
         assert_eq!(authorization.header(), "Bearer third");
         fs::remove_file(&file).unwrap();
         tokio::time::advance(EVERY).await;

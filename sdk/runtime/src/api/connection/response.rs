@@ -9,13 +9,13 @@ use serde::de::DeserializeOwned;
 use crate::{error::Cause, store_identity::MetStore};
 
 /// Largest answer that is read, in bytes. The longest legitimate one is a listing of preserved outcomes.
-pub(in crate::api) const MAX_ANSWER_BYTES: usize = 32 * 1024 * 1024;
+pub(in crate::api) const MAX_RESPONSE_BYTES: usize = 32 * 1024 * 1024;
 /// Most bytes of a stranger's body that an error shows.
 const SHOWN_BYTES: usize = 100;
 
 /// See the module.
 #[derive(Clone)]
-pub(in crate::api) struct Reply {
+pub(in crate::api) struct RawResponse {
     pub(in crate::api) status: u16,
     pub(in crate::api) store: Option<Arc<MetStore>>,
     /// Who owns the partition of the client that it is about.
@@ -28,7 +28,7 @@ pub(in crate::api) struct Reply {
 #[derive(Clone)]
 pub(in crate::api) enum Body {
     /// As it came.
-    Text(Vec<u8>),
+    Bytes(Vec<u8>),
     /// To one call of many, which were read together.
     Txn(Box<Txn>),
     /// The same, of one that was refused.
@@ -37,11 +37,11 @@ pub(in crate::api) enum Body {
 
 impl Body {
     /// What a 2xx says. One that was read before is given out once.
-    pub(in crate::api) fn take<T: DeserializeOwned + 'static>(&mut self) -> Result<T, Cause> {
-        match std::mem::replace(self, Self::Text(Vec::new())) {
-            Self::Text(text) => {
+    pub(in crate::api) fn decode<T: DeserializeOwned + 'static>(&mut self) -> Result<T, Cause> {
+        match std::mem::replace(self, Self::Bytes(Vec::new())) {
+            Self::Bytes(text) => {
                 let read = serde_json::from_slice(&text).map_err(Cause::new);
-                *self = Self::Text(text);
+                *self = Self::Bytes(text);
                 read
             }
             Self::Txn(txn) => (txn as Box<dyn Any>)
@@ -55,24 +55,24 @@ impl Body {
     /// What anything else says, if it says it as the protocol has it.
     pub(in crate::api) fn problem(&self) -> Option<Problem> {
         match self {
-            Self::Text(text) => serde_json::from_slice(text).ok(),
+            Self::Bytes(text) => serde_json::from_slice(text).ok(),
             Self::Txn(_) => None,
             Self::Problem(problem) => Some(Problem::clone(problem)),
         }
     }
 
     /// The body as it came; nothing if it was read with others.
-    pub(in crate::api) fn text(&self) -> &[u8] {
+    pub(in crate::api) fn bytes(&self) -> &[u8] {
         match self {
-            Self::Text(text) => text,
+            Self::Bytes(text) => text,
             Self::Txn(_) | Self::Problem(_) => &[],
         }
     }
 
     /// How it begins, for people.
-    pub(in crate::api) fn begins(&self) -> String {
+    pub(in crate::api) fn excerpt(&self) -> String {
         match self {
-            Self::Text(text) => text.get(..SHOWN_BYTES).unwrap_or(text).escape_ascii().to_string(),
+            Self::Bytes(text) => text.get(..SHOWN_BYTES).unwrap_or(text).escape_ascii().to_string(),
             Self::Txn(txn) => txn.state.to_string(),
             Self::Problem(problem) => problem.to_string(),
         }
@@ -80,21 +80,21 @@ impl Body {
 }
 
 /// Reads an answer, within bounds.
-pub(in crate::api) async fn read(mut response: reqwest::Response) -> Result<Reply, Cause> {
+pub(in crate::api) async fn read(mut response: reqwest::Response) -> Result<RawResponse, Cause> {
     let status = response.status().as_u16();
     let nonce = parse_header::<LoadNonce>(response.headers(), LOAD_HEADER);
     let store = parse_header::<StoreId>(response.headers(), STORE_HEADER);
-    let store = store.map(|id| Arc::new(MetStore::named(&id, nonce)));
+    let store = store.map(|id| Arc::new(MetStore::from_headers(&id, nonce)));
     let owner = parse_header::<reqwest::Url>(response.headers(), OWNER_HEADER).map(Arc::new);
     let retry_after = parse_header::<u64>(response.headers(), RETRY_AFTER.as_str()).map(Duration::from_secs);
     let mut body = Vec::new();
     while let Some(chunk) = response.chunk().await.map_err(Cause::new)? {
-        if body.len() + chunk.len() > MAX_ANSWER_BYTES {
-            return Err(Cause::new(format!("the response exceeds the limit of {MAX_ANSWER_BYTES} bytes")));
+        if body.len() + chunk.len() > MAX_RESPONSE_BYTES {
+            return Err(Cause::new(format!("the response exceeds the limit of {MAX_RESPONSE_BYTES} bytes")));
         }
         body.extend_from_slice(&chunk);
     }
-    Ok(Reply { status, store, owner, retry_after, body: Body::Text(body) })
+    Ok(RawResponse { status, store, owner, retry_after, body: Body::Bytes(body) })
 }
 
 fn parse_header<T: std::str::FromStr>(headers: &HeaderMap, name: &str) -> Option<T> {

@@ -9,14 +9,14 @@ use http::{
 use ratified_protocol::{KNOWN_HEADER, TRACE_HEADER, TraceParent};
 use tokio::time::Instant;
 
-use super::{response, response::Reply, transport::HttpTransport};
+use super::{response, response::RawResponse, transport::HttpTransport};
 use crate::error::Cause;
 
 /// What a request says of its caller.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::api) struct Says {
+pub(in crate::api) struct CallerHeaders {
     /// The store that it knows.
-    pub(in crate::api) known: Option<Arc<str>>,
+    pub(in crate::api) known_store: Option<Arc<str>>,
     /// Who it is.
     pub(in crate::api) authorization: Option<HeaderValue>,
     /// In which span it calls.
@@ -24,21 +24,21 @@ pub(in crate::api) struct Says {
 }
 
 /// A request with this body that says so.
-pub(in crate::api) fn post(url: reqwest::Url, says: &Says, body: Vec<u8>) -> reqwest::Request {
-    request(Method::POST, url, says, Some(body))
+pub(in crate::api) fn build_post(url: reqwest::Url, says: &CallerHeaders, body: Vec<u8>) -> reqwest::Request {
+    build_request(Method::POST, url, says, Some(body))
 }
 
-pub(in crate::api) fn request(
+pub(in crate::api) fn build_request(
     method: Method,
     url: reqwest::Url,
-    says: &Says,
+    says: &CallerHeaders,
     body: Option<Vec<u8>>,
 ) -> reqwest::Request {
     let mut request = reqwest::Request::new(method, url);
     let headers = request.headers_mut();
     headers.insert(ACCEPT, HeaderValue::from_static("application/json, application/problem+json"));
     headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
-    if let Some(known) = says.known.as_ref().and_then(|known| HeaderValue::from_str(known).ok()) {
+    if let Some(known) = says.known_store.as_ref().and_then(|known| HeaderValue::from_str(known).ok()) {
         headers.insert(KNOWN_HEADER, known);
     }
     if let Some(authorization) = &says.authorization {
@@ -59,14 +59,14 @@ pub(in crate::api) async fn fetch(
     transport: &dyn HttpTransport,
     request: reqwest::Request,
     end: Instant,
-) -> Result<Reply, Cause> {
+) -> Result<RawResponse, Cause> {
     let fetched = async { response::read(transport.execute(request).await?).await };
-    tokio::time::timeout_at(end, fetched).await.unwrap_or_else(|_| Err(late()))
+    tokio::time::timeout_at(end, fetched).await.unwrap_or_else(|_| Err(timeout_error()))
 }
 
 /// Why there is no answer when it did not come by the end.
-pub(in crate::api) fn late() -> Cause {
-    Cause::new("the request timed out").attach(Late)
+pub(in crate::api) fn timeout_error() -> Cause {
+    Cause::new("the request timed out").attach(TimedOut)
 }
 
-pub(in crate::api) struct Late;
+pub(in crate::api) struct TimedOut;

@@ -23,7 +23,7 @@ use crate::error::Cause;
 /// rustls 0.23.48 deprecates its ring provider for lacking post-quantum key exchange. The replacement, aws-lc-rs, is not a
 /// drop-in: with both features enabled, `ClientConfig::builder()` panics in programs that rely on ring being the only one.
 #[allow(deprecated, reason = "rustls offers no other constructor for ring")]
-pub(crate) fn provider() -> CryptoProvider {
+pub(crate) fn crypto_provider() -> CryptoProvider {
     ring::default_provider()
 }
 
@@ -33,7 +33,7 @@ pub(crate) fn provider() -> CryptoProvider {
 /// crate's `ClientConfig::builder()` or `reqwest::Client::new()` then panics for lack of a provider.
 pub fn install_tls_provider() {
     // An error means that the program has chosen another provider.
-    let _ = provider().install_default();
+    let _ = crypto_provider().install_default();
 }
 
 /// TLS settings for coordinator connections. The default trusts the system's certificate authorities. All files are PEM
@@ -71,11 +71,11 @@ impl Tls {
     ///
     /// # Errors
     /// One cannot be read; it is named.
-    pub(crate) fn read(&self) -> io::Result<Files> {
+    pub(crate) fn read_files(&self) -> io::Result<PemFiles> {
         let read =
             |file: &PathBuf| fs::read(file).map_err(|e| io::Error::new(e.kind(), format!("{}: {e}", file.display())));
         let identity = self.identity.as_ref();
-        Ok(Files {
+        Ok(PemFiles {
             only: self.only.as_ref().map(read).transpose()?,
             added: self.added.as_ref().map(read).transpose()?,
             identity: identity
@@ -87,19 +87,19 @@ impl Tls {
 
 /// What the files of [`Tls`] say. There is no way to show it.
 #[derive(Default, PartialEq, Eq)]
-pub(crate) struct Files {
+pub(crate) struct PemFiles {
     only: Option<Vec<u8>>,
     added: Option<Vec<u8>>,
     identity: Option<(Vec<u8>, Vec<u8>)>,
 }
 
-impl Files {
+impl PemFiles {
     /// The configuration that follows.
     ///
     /// # Errors
     /// What a file says cannot be used.
-    pub(crate) fn configure(&self) -> Result<ClientConfig, Cause> {
-        let provider = Arc::new(provider());
+    pub(crate) fn client_config(&self) -> Result<ClientConfig, Cause> {
+        let provider = Arc::new(crypto_provider());
         let builder = ClientConfig::builder_with_provider(provider.clone());
         let builder = builder.with_safe_default_protocol_versions().map_err(Cause::new)?;
         let builder = self.trusting(builder, provider)?;
@@ -200,7 +200,7 @@ mod tests {
 
     #[test]
     fn whom_the_system_trusts_is_read_when_tls_is_first_spoken() {
-        let provider = Arc::new(provider());
+        let provider = Arc::new(crypto_provider());
         let trusted = TrustedBySystem { added: Vec::new(), provider, verifier: OnceLock::new() };
         assert!(!trusted.supported_verify_schemes().is_empty());
         assert!(trusted.verifier.get().is_none(), "a call without TLS needs nobody's trust");

@@ -8,7 +8,7 @@ use std::{
 use async_trait::async_trait;
 use tokio::time::Instant;
 
-use super::tls::{Files, Tls};
+use super::tls::{PemFiles, Tls};
 use crate::error::{ApiError, Cause};
 
 /// How often the files of TLS are read again.
@@ -32,10 +32,10 @@ impl HttpTransport for reqwest::Client {
 }
 
 /// Sends nothing.
-pub(crate) struct Absent;
+pub(crate) struct DisabledTransport;
 
 #[async_trait]
-impl HttpTransport for Absent {
+impl HttpTransport for DisabledTransport {
     async fn execute(&self, _: reqwest::Request) -> Result<reqwest::Response, Cause> {
         Err(Cause::new("the job keeps its state in its destination, and has no coordinator"))
     }
@@ -43,9 +43,9 @@ impl HttpTransport for Absent {
 
 /// The transport of production. Redirects are not followed, and no proxy of the environment is asked: only the coordinator
 /// itself may answer, and be told who calls.
-pub(crate) fn production(tls: &Tls) -> Result<Arc<dyn HttpTransport>, ApiError> {
-    let files = tls.read().map_err(|e| ApiError::Setup(Cause::new(e)))?;
-    let client = client(&files).map_err(ApiError::Setup)?;
+pub(crate) fn default_transport(tls: &Tls) -> Result<Arc<dyn HttpTransport>, ApiError> {
+    let files = tls.read_files().map_err(|e| ApiError::Setup(Cause::new(e)))?;
+    let client = build_http_client(&files).map_err(ApiError::Setup)?;
     if *tls == Tls::default() {
         return Ok(Arc::new(client));
     }
@@ -53,13 +53,13 @@ pub(crate) fn production(tls: &Tls) -> Result<Arc<dyn HttpTransport>, ApiError> 
     Ok(Arc::new(Renewing { tls: tls.clone(), kept }))
 }
 
-pub(crate) fn client(files: &Files) -> Result<reqwest::Client, Cause> {
+pub(crate) fn build_http_client(files: &PemFiles) -> Result<reqwest::Client, Cause> {
     reqwest::Client::builder()
         .redirect(reqwest::redirect::Policy::none())
         .no_proxy()
         .tcp_nodelay(true)
         .pool_idle_timeout(Duration::from_secs(30))
-        .tls_backend_preconfigured(files.configure()?)
+        .tls_backend_preconfigured(files.client_config()?)
         .user_agent(concat!("ratified/", env!("CARGO_PKG_VERSION")))
         .build()
         .map_err(Cause::new)
@@ -73,7 +73,7 @@ struct Renewing {
 
 struct Kept {
     client: reqwest::Client,
-    files: Files,
+    files: PemFiles,
     read_at: Instant,
 }
 
@@ -83,9 +83,9 @@ impl Renewing {
         let mut kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
         if kept.read_at.elapsed() >= EVERY {
             kept.read_at = Instant::now();
-            match self.tls.read().map_err(Cause::new) {
+            match self.tls.read_files().map_err(Cause::new) {
                 Ok(files) if files == kept.files => {}
-                read => match read.and_then(|files| Ok((client(&files)?, files))) {
+                read => match read.and_then(|files| Ok((build_http_client(&files)?, files))) {
                     Ok((client, files)) => (kept.client, kept.files) = (client, files),
                     Err(error) => tracing::warn!(%error, "cannot reload certificates; keeping the previous ones"),
                 },

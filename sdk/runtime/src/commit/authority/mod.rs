@@ -29,7 +29,7 @@ use super::{
 };
 use crate::{
     api::CoordinatorApi,
-    backoff::Limit,
+    backoff::RetryLimit,
     connector::{Slot, TxnContext},
     error::ApiError,
     pending::PendingLog,
@@ -108,29 +108,29 @@ pub(crate) trait Authority: Fencing {
     /// snapshot of a completed checkpoint may commit.
     async fn commit_prepared(
         &self,
-        limit: Limit,
+        limit: RetryLimit,
         client: &ClientName,
         id: TxnId,
         epoch: Option<Epoch>,
     ) -> Result<Txn, RuntimeError>;
 
     /// Aborts a transaction. Returns `false` if it is already committed.
-    async fn abort(&self, limit: Limit, txn: &TxnContext) -> Result<bool, RuntimeError>;
+    async fn abort(&self, limit: RetryLimit, txn: &TxnContext) -> Result<bool, RuntimeError>;
 
     /// Reports that the sink has applied the outcome, so that the payload is no longer needed.
-    async fn ack(&self, limit: Limit, txn: &TxnContext, outcome: Outcome) -> Result<(), RuntimeError>;
+    async fn ack(&self, limit: RetryLimit, txn: &TxnContext, outcome: Outcome) -> Result<(), RuntimeError>;
 
     /// Finds a transaction by its id. `None` if no state is kept for it.
-    async fn look_up(&self, limit: Limit, client: &ClientName, id: TxnId) -> Result<Option<Txn>, RuntimeError>;
+    async fn look_up(&self, limit: RetryLimit, client: &ClientName, id: TxnId) -> Result<Option<Txn>, RuntimeError>;
 
     /// Fetches the payload that a listing has left out.
-    async fn omitted_payload(&self, limit: Limit, txn: &Txn) -> Result<Option<Payload>, RuntimeError>;
+    async fn omitted_payload(&self, limit: RetryLimit, txn: &Txn) -> Result<Option<Payload>, RuntimeError>;
 
     /// Reads a client's state and its unfinished transactions without opening it.
     async fn read(
         &self,
         session: &Session,
-        limit: Limit,
+        limit: RetryLimit,
         client: &ClientName,
     ) -> Result<(Inspection, Vec<Txn>), RuntimeError>;
 
@@ -174,7 +174,7 @@ pub(crate) trait Fencing: Debug + Send + Sync {
     async fn staged_leftovers(&self, context: &OpenContext, owner: &Owner) -> Result<Vec<TxnId>, RuntimeError>;
 
     /// Whether a transaction in the destination was begun under this authority.
-    async fn has_begun(&self, limit: Limit, records: &RecordStore, id: TxnId) -> Result<bool, RuntimeError>;
+    async fn has_begun(&self, limit: RetryLimit, records: &RecordStore, id: TxnId) -> Result<bool, RuntimeError>;
 
     /// The order of a commit, if its record in the destination must state that.
     fn sequence(&self, epoch: Epoch, next_checkpoint: u64) -> Option<(u64, u64)>;

@@ -14,7 +14,7 @@ use super::{
     store::RecordStore,
 };
 use crate::{
-    backoff::Limit,
+    backoff::RetryLimit,
     boxed::boxed,
     commit::{error::RuntimeError, loss::Loss, payload::Envelope, session::Session},
     connector::{CommitOrder, Committed, TxnContext, erased::Handle},
@@ -29,11 +29,11 @@ pub(crate) struct Chain<'a> {
     session: &'a Session,
     claim: &'a WriterClaim,
     records: &'a RecordStore,
-    limit: Limit,
+    limit: RetryLimit,
 }
 
 impl<'a> Chain<'a> {
-    pub(crate) fn new(session: &'a Session, claim: &'a WriterClaim, limit: Limit) -> Self {
+    pub(crate) fn new(session: &'a Session, claim: &'a WriterClaim, limit: RetryLimit) -> Self {
         Self { session, claim, records: &claim.records, limit }
     }
 
@@ -272,7 +272,7 @@ impl<'a> Chain<'a> {
 /// The check of an idle job. An outage is left for the next commit to report.
 pub(crate) async fn watch(session: &Session, claim: &WriterClaim) -> Result<(), RuntimeError> {
     let end = Instant::now() + WATCH_PERIOD;
-    match timeout_at(end, boxed(Chain::new(session, claim, Limit::Until(end)).check())).await {
+    match timeout_at(end, boxed(Chain::new(session, claim, RetryLimit::Until(end)).check())).await {
         Ok(Err(error @ (RuntimeError::Fenced { .. } | RuntimeError::Sink { error: SinkError::Rejected(_), .. }))) => {
             Err(error)
         }

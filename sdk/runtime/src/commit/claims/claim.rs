@@ -23,7 +23,7 @@ use super::{
     store::{RecordStore, store_error},
 };
 use crate::{
-    backoff::{Limit, jittered},
+    backoff::{RetryLimit, jittered},
     commit::{authority::Authority, error::RuntimeError, session::Session},
     connector::{TxnContext, author::Version},
 };
@@ -100,7 +100,7 @@ impl WriterClaim {
     }
 
     /// Takes the claim, unless there is foreign data, which it returns.
-    pub(crate) async fn take(&self, session: &Session, limit: Limit) -> Result<Foreign, RuntimeError> {
+    pub(crate) async fn take(&self, session: &Session, limit: RetryLimit) -> Result<Foreign, RuntimeError> {
         let own = Key::Claim(self.id);
         if self.records.is_empty() {
             self.mark_held();
@@ -161,7 +161,12 @@ impl WriterClaim {
     }
 
     /// Checks the claim in a fresh listing, and takes it back from a newcomer that has withdrawn.
-    pub(crate) async fn hold(&self, session: &Session, limit: Limit, lists: &[Records]) -> Result<(), RuntimeError> {
+    pub(crate) async fn hold(
+        &self,
+        session: &Session,
+        limit: RetryLimit,
+        lists: &[Records],
+    ) -> Result<(), RuntimeError> {
         if !self.is_required || self.is_intact(lists) {
             return Ok(());
         }

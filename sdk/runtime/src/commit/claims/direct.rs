@@ -26,7 +26,7 @@ use super::{
     store::RecordStore,
 };
 use crate::{
-    backoff::Limit,
+    backoff::RetryLimit,
     commit::{error::RuntimeError, session::Session},
     connector::{CommitRecord, Place},
 };
@@ -68,7 +68,7 @@ pub(crate) async fn record_for(
 pub(crate) async fn announce(
     session: &Session,
     claim: &WriterClaim,
-    limit: Limit,
+    limit: RetryLimit,
     txn: TxnId,
     payload: &Payload,
 ) -> Result<(), RuntimeError> {

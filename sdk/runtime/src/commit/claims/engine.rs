@@ -30,7 +30,7 @@ use super::{
     store::RecordStore,
 };
 use crate::{
-    backoff::Limit,
+    backoff::RetryLimit,
     commit::{error::RuntimeError, loss::Loss, payload::Envelope, session::Session},
     connector::{Committed, TxnContext, erased::Handle},
     error::SinkError,
@@ -49,7 +49,7 @@ pub(crate) fn finisher(session: &Session, client: &ClientName, epoch: Epoch) -> 
 }
 
 /// Learns which of the commits that other workers may publish the destination must have by now.
-pub(crate) async fn catch_up(session: &Session, claim: &WriterClaim, limit: Limit) -> Result<(), RuntimeError> {
+pub(crate) async fn catch_up(session: &Session, claim: &WriterClaim, limit: RetryLimit) -> Result<(), RuntimeError> {
     let Some(awaited) = claim.ledger().awaited.clone() else { return Ok(()) };
     let Some(found) = newest_acknowledged(session, claim.client(), limit, awaited).await? else { return Ok(()) };
     let acknowledged = found.txn;
@@ -66,7 +66,7 @@ pub(crate) async fn catch_up(session: &Session, claim: &WriterClaim, limit: Limi
 async fn sufficient_after_rewind(
     session: &Session,
     store: &RecordStore,
-    limit: Limit,
+    limit: RetryLimit,
     expected: TxnId,
 ) -> Result<Option<Write>, RuntimeError> {
     let Some(restored) = session.accepted_losses.after else { return Ok(None) };
@@ -88,7 +88,7 @@ async fn sufficient_after_rewind(
 async fn newest_acknowledged(
     session: &Session,
     client: &ClientName,
-    limit: Limit,
+    limit: RetryLimit,
     write: Write,
 ) -> Result<Option<Write>, RuntimeError> {
     let mut next = Some(write);
@@ -104,7 +104,7 @@ async fn newest_acknowledged(
 /// acknowledged.
 pub(crate) async fn replay(
     session: &Session,
-    limit: Limit,
+    limit: RetryLimit,
     txn: &TxnContext,
     handle: &Handle,
     payload: Option<Payload>,

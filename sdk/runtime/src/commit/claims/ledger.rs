@@ -9,7 +9,7 @@ use super::{
     records::{Key, Records},
 };
 use crate::{
-    backoff::Limit,
+    backoff::RetryLimit,
     commit::{direct::direct_payload, error::RuntimeError, payload::Envelope, session::Session},
     connector::TxnContext,
 };
@@ -50,7 +50,7 @@ impl Ledger {
     /// The ledger of a job, from its last commit and its unfinished transactions.
     pub(crate) async fn load(
         session: &Session,
-        limit: Limit,
+        limit: RetryLimit,
         last: &Lineage,
         unfinished: &[Txn],
     ) -> Result<Self, RuntimeError> {

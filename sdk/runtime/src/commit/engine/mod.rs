@@ -132,7 +132,7 @@ impl DynEngineSink {
         recovery.takes_claim = driver.mode == Mode::ExactlyOnce;
         recovery.finisher.on_lost = driver.lost.clone();
         let session = recovery.context.session.clone();
-        let coordinator = session.authority.require_coordinator()?.within(recovery.context.limit);
+        let coordinator = session.authority.require_coordinator()?.with_retry_limit(recovery.context.limit);
         let open =
             WorkerOpen { recovery: &mut recovery, coordinator, name: &name, worker: driver.worker, named: &named };
         let own = open.run().await?;

@@ -54,7 +54,7 @@ impl WorkerOpen<'_> {
             self.coordinator.expect_store(store)?;
         }
         // A separate view of the store, so that `reopen_known_store` does not take this request for an earlier contact.
-        let coordinator = self.coordinator.with_own_store();
+        let coordinator = self.coordinator.with_own_store_tracker();
         if let Some(store) = self.coordinator.known_store() {
             coordinator.expect_store(&store)?;
         }

@@ -7,7 +7,7 @@ use ratified_protocol::{CheckpointId, Outcome};
 use tokio::sync::Notify;
 
 use crate::{
-    backoff::Limit,
+    backoff::RetryLimit,
     commit::{
         claims::replay,
         decide::{Course, Unclaimed, of_txn, unclaimed},
@@ -94,10 +94,10 @@ async fn settle(
         let lost = || RuntimeError::HandleLost { client: txn.client.clone(), txn_id: txn.txn_id };
         let payload = found.and_then(|found| found.payload).ok_or_else(lost)?;
         let handle = session.decode_handle(&Envelope::from_payload(&payload)?.handle.ok_or_else(lost)?)?;
-        let decided = session.authority.commit_prepared(Limit::Never, &txn.client, txn.txn_id, None).await?;
+        let decided = session.authority.commit_prepared(RetryLimit::Unlimited, &txn.client, txn.txn_id, None).await?;
         if Course::decided(&decided.state).applied() == Course::Acknowledge {
-            let _ = replay(session, Limit::Never, &txn, &handle, Some(payload)).await?;
-            session.authority.ack(Limit::Never, &txn, Outcome::Committed).await?;
+            let _ = replay(session, RetryLimit::Unlimited, &txn, &handle, Some(payload)).await?;
+            session.authority.ack(RetryLimit::Unlimited, &txn, Outcome::Committed).await?;
         }
     }
     if unnamed.is_empty() { Ok(()) } else { Err(RuntimeError::Unnamed { restored, txns: unnamed }) }

@@ -6,7 +6,7 @@ use ratified_protocol::{ClientName, Epoch, Incarnation, TxnId};
 use uuid::Uuid;
 
 use crate::{
-    backoff::Limit,
+    backoff::RetryLimit,
     commit::{
         claims::{Foreign, WriterClaim, rivals},
         error::RuntimeError,
@@ -25,7 +25,7 @@ pub(crate) struct OpenContext {
     pub(crate) sink: Arc<dyn DynSink>,
     pub(crate) pending: Arc<dyn PendingStore>,
     /// The deadline of the whole `open`, once the sink is connected.
-    pub(crate) limit: Limit,
+    pub(crate) limit: RetryLimit,
     /// Lets the coordinator recognize a repeated `open` request.
     pub(crate) incarnation: Incarnation,
 }

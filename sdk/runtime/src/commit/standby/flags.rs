@@ -180,7 +180,9 @@ impl FlagStore {
             owner,
             generation: None,
         };
-        if let Err(error) = coordinator.until(Instant::now() + DASHBOARD_TIMEOUT).open(&self.client, &request).await {
+        if let Err(error) =
+            coordinator.with_deadline(Instant::now() + DASHBOARD_TIMEOUT).open(&self.client, &request).await
+        {
             tracing::debug!(%error, "cannot show the job's state on the dashboard");
         }
     }

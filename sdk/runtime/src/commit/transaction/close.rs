@@ -3,13 +3,13 @@
 use tokio::time::{Instant, timeout_at};
 
 use super::Transactions;
-use crate::{backoff::Limit, commit::error::RuntimeError};
+use crate::{backoff::RetryLimit, commit::error::RuntimeError};
 
 impl Transactions {
     /// Aborts the OPEN transaction, never a prepared one, and waits for the decided commits. Later calls fail.
     pub(crate) async fn close(&mut self) -> Result<(), RuntimeError> {
         let end = Instant::now() + self.settings.close_deadline;
-        self.abort_open(Limit::Until(end)).await;
+        self.abort_open(RetryLimit::Until(end)).await;
         let _ = timeout_at(end, self.session.status.until_fewer_than(1)).await;
         let progress = self.session.status.now();
         self.queue.stop();
@@ -26,7 +26,7 @@ impl Transactions {
         }
     }
 
-    async fn abort_open(&mut self, limit: Limit) {
+    async fn abort_open(&mut self, limit: RetryLimit) {
         self.keep_alive.set(None);
         // Whatever the writer holds open must not be in the way of removing what it staged.
         self.writer = None;

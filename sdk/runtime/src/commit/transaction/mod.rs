@@ -20,7 +20,7 @@ use super::{
     queue::CommitQueue, session::Session, settings::Settings,
 };
 use crate::{
-    backoff::{Limit, Retrier},
+    backoff::{Retrier, RetryLimit},
     boxed::boxed,
     connector::{
         CommitOrder, Decider, TxnContext,
@@ -265,7 +265,7 @@ impl Transactions {
         loop {
             match writer_of(&mut self.writer)?.begin(txn).await {
                 Ok(handle) => {
-                    retrier.recovered();
+                    retrier.log_recovery();
                     return Ok(handle);
                 }
                 Err(error) => self.prepare_retry(WriterCall::Begin, &mut retrier, txn, error).await?,
@@ -316,7 +316,7 @@ impl Transactions {
                 Err(error) => self.prepare_retry(WriterCall::PreCommit, &mut retrier, &mut txn, error).await?,
             }
         };
-        retrier.recovered();
+        retrier.log_recovery();
         self.session.observer.pass(Point::PreCommitted);
         let encoded = encode_handle(handle.as_dyn())?;
         let sealed = Sealed { txn, handle, encoded };
@@ -343,7 +343,7 @@ impl Transactions {
         &self,
         txn: &TxnContext,
         handle: &Handle,
-        limit: Limit,
+        limit: RetryLimit,
     ) -> Result<bool, RuntimeError> {
         if self.drive.deciding != Deciding::Never && !self.session.authority.abort(limit, txn).await? {
             return Ok(false);

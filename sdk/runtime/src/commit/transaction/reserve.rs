@@ -3,7 +3,7 @@
 use ratified_protocol::Outcome;
 
 use super::Transactions;
-use crate::{backoff::Limit, commit::error::RuntimeError};
+use crate::{backoff::RetryLimit, commit::error::RuntimeError};
 
 impl Transactions {
     /// Does the part of the next `begin` that does not involve the sink.
@@ -15,7 +15,7 @@ impl Transactions {
     }
 
     /// Aborts a reserved transaction that has received no records.
-    pub(crate) async fn cancel_reserved(&mut self, limit: Limit) -> Result<(), RuntimeError> {
+    pub(crate) async fn cancel_reserved(&mut self, limit: RetryLimit) -> Result<(), RuntimeError> {
         let Some(txn) = self.reserved.take() else { return Ok(()) };
         self.keep_alive.set(None);
         if self.session.authority.abort(limit, &txn).await? {

@@ -33,7 +33,7 @@ impl Transactions {
                 Err(error) => self.prepare_rewrite(&mut retrier, records.len() == count, error).await?,
             }
         }
-        retrier.recovered();
+        retrier.log_recovery();
         Ok(())
     }
 
@@ -81,7 +81,7 @@ impl Transactions {
                 Err(error) => self.prepare_rewrite(&mut retrier, records.len() as u64 == count, error).await?,
             }
         };
-        retrier.recovered();
+        retrier.log_recovery();
         if let Err(error) = tried {
             return Ok(Err(WriterCall::Write.error(error)));
         }

@@ -6,7 +6,7 @@ use sync_wrapper::SyncWrapper;
 
 use super::{Sealed, Transactions};
 use crate::{
-    backoff::{Limit, Retrier},
+    backoff::{Retrier, RetryLimit},
     beginning::beginning,
     boxed::boxed,
     commit::{
@@ -66,7 +66,7 @@ impl Writer {
         session: &Session,
         sink: &dyn DynSink,
         settings: &Settings,
-        limit: Limit,
+        limit: RetryLimit,
     ) -> Result<Self, RuntimeError> {
         if settings.commits_directly
             && let Some(Decider { writer, name, record }) =
@@ -124,7 +124,7 @@ impl Transactions {
         if is_not_begun {
             self.attach_record(txn).await?;
         }
-        retrier.pause::<SinkError>(after, cause).await.map_err(|ended| call.failed(ended.into_sink_error()))?;
+        retrier.back_off::<SinkError>(after, cause).await.map_err(|ended| call.failed(ended.into_sink_error()))?;
         self.session.status.check()
     }
 

@@ -261,7 +261,7 @@ pub use crate::{
 /// A certificate or key cannot be read.
 #[doc(hidden)]
 pub fn http_client(tls: &crate::api::Tls) -> Result<reqwest::Client, crate::error::Cause> {
-    crate::api::connection::transport::client(&tls.read().map_err(crate::error::Cause::new)?)
+    crate::api::connection::transport::build_http_client(&tls.read_files().map_err(crate::error::Cause::new)?)
 }
 
 /// The same settings, for a protocol other than HTTP.
@@ -270,7 +270,7 @@ pub fn http_client(tls: &crate::api::Tls) -> Result<reqwest::Client, crate::erro
 /// A certificate or key cannot be read.
 #[doc(hidden)]
 pub fn tls_config(tls: &crate::api::Tls) -> Result<rustls::ClientConfig, crate::error::Cause> {
-    tls.read().map_err(crate::error::Cause::new)?.configure()
+    tls.read_files().map_err(crate::error::Cause::new)?.client_config()
 }
 
 /// The credential's current token.

@@ -18,7 +18,7 @@ use tokio::task::JoinSet;
 pub(super) use self::queue::{ApplyQueue, QueuePosition};
 use super::{HalfError, HalfId, Instance, MAX_CONCURRENT_TASKS};
 use crate::{
-    backoff::Limit,
+    backoff::RetryLimit,
     commit::{Envelope, Point, decode_handle, metrics, until_sink_settles},
     connector::{CommitOrder, Committed, SinkCommitter, TwoPhaseSink, TxnContext},
     error::{ApiError, SinkError},
@@ -118,11 +118,12 @@ impl<S: TwoPhaseSink> Instance<S> {
         let DecidedMessage { id, outcome, epoch, payload } = decided;
         let txn = TxnContext::new(id.client.clone(), id.txn_id, *epoch).with_commit_order(CommitOrder::Concurrent);
         let handle = payload.as_ref().map(handle_of::<S>).transpose()?.flatten();
-        let (delays, committer) = (self.coordinator.delays(), &self.committer);
+        let (delays, committer) = (self.coordinator.retry_delays(), &self.committer);
         match (outcome, &handle) {
             (Outcome::Committed, Some(handle)) => {
                 let call = "sink.commit";
-                let applied = until_sink_settles(call, delays, Limit::Never, || committer.commit(&txn, handle)).await;
+                let applied =
+                    until_sink_settles(call, delays, RetryLimit::Unlimited, || committer.commit(&txn, handle)).await;
                 let found = applied.map_err(|error| HalfError::Sink { call, error })?;
                 metrics::committed(found);
                 Ok(Some(found))
@@ -132,7 +133,8 @@ impl<S: TwoPhaseSink> Instance<S> {
             }
             (Outcome::Aborted, handle) => {
                 let (call, handle) = ("sink.abort", handle.as_ref());
-                let applied = until_sink_settles(call, delays, Limit::Never, || committer.abort(&txn, handle)).await;
+                let applied =
+                    until_sink_settles(call, delays, RetryLimit::Unlimited, || committer.abort(&txn, handle)).await;
                 applied.map_err(|error| HalfError::Sink { call, error })?;
                 metrics::aborted();
                 Ok(None)

@@ -47,7 +47,7 @@ pub(in crate::job) async fn other_name(
     let is_searched = builder.authority.is_exclusive() && !builder.settings.first_start;
     let Some(coordinator) = builder.authority.coordinator().filter(|_| is_searched) else { return Ok(None) };
     // `open` explains a restored store.
-    let Ok((own, others)) = boxed(later_clients(coordinator.with_own_store(), &job.name)).await else {
+    let Ok((own, others)) = boxed(later_clients(coordinator.with_own_store_tracker(), &job.name)).await else {
         return Ok(None);
     };
     for other in others {

@@ -49,7 +49,7 @@ pub(in crate::job) async fn check_required_position(job: &Definition) -> Result<
 
 async fn partitions(job: &Definition, builder: &DynSinkBuilder) -> Result<Vec<ClientName>, RuntimeError> {
     let Some(api) = builder.authority.coordinator() else { return Ok(Vec::new()) };
-    let api = api.within(builder.settings.open_limit());
+    let api = api.with_retry_limit(builder.settings.open_limit());
     let mut query = ClientQuery { prefix: Some(format!("{}.", job.name)), ..ClientQuery::default() };
     let mut partitions = Vec::new();
     loop {

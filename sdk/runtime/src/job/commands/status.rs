@@ -37,7 +37,7 @@ impl Operator {
             part.found = match (inspected, builder.authority.coordinator()) {
                 (Err(error @ RuntimeError::Sink { .. }), Some(coordinator)) => {
                     inspector = Err(error);
-                    let coordinator = coordinator.until(tokio::time::Instant::now() + STATUS_TIMEOUT);
+                    let coordinator = coordinator.with_deadline(tokio::time::Instant::now() + STATUS_TIMEOUT);
                     boxed(Inspection::of(&coordinator, &part.client)).await?
                 }
                 (inspected, _) => inspected?,

@@ -107,7 +107,7 @@ impl Process {
             None if self.is_in_destination && self.state_dir.is_none() => (None, None),
             None => self.launch().await.map(|(api, embedded)| (Some(api), Some(embedded)))?,
         };
-        let delays = api.as_ref().map(CoordinatorApi::delays).unwrap_or_default();
+        let delays = api.as_ref().map(CoordinatorApi::retry_delays).unwrap_or_default();
         let mut settings = Settings { delays, commits_directly: true, ..Settings::default() };
         let coordinator = api.map(|api| -> Arc<dyn Authority> { Arc::new(Coordinator::new(api, embedded.is_some())) });
         let authority = match coordinator {

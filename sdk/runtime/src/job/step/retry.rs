@@ -85,7 +85,7 @@ impl Backoff {
         if self.total.is_power_of_two() {
             tracing::warn!(retries = self.total, cause = %failure.cause, "a transform failed temporarily; retrying the failed calls");
         }
-        tokio::time::sleep(DELAYS.after(retries).max(rate_limit)).await;
+        tokio::time::sleep(DELAYS.delay_after(retries).max(rate_limit)).await;
         Ok(())
     }
 }

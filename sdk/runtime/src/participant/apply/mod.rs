@@ -9,7 +9,7 @@ use ratified_protocol::{ClientName, Code, Decision, Outcome, TxnId};
 pub(super) use self::poll::poll_decisions;
 use super::{ParticipantError, ParticipantPoint, Shared, error::to_participant_error, joined_txn::Phase};
 use crate::{
-    backoff::Limit,
+    backoff::RetryLimit,
     commit::{metrics, until_sink_settles},
     connector::{SinkCommitter, TwoPhaseSink, TxnContext},
 };
@@ -19,7 +19,7 @@ impl<S: TwoPhaseSink> Shared<S> {
     async fn apply_all(&self, decisions: Vec<Decision>) -> Result<(), ParticipantError> {
         for Decision { client_name, txn_id, outcome, .. } in decisions {
             let applied = match outcome.known() {
-                Some(outcome) => self.apply_and_acknowledge(&client_name, txn_id, outcome, Limit::Never).await,
+                Some(outcome) => self.apply_and_acknowledge(&client_name, txn_id, outcome, RetryLimit::Unlimited).await,
                 None => Err(ParticipantError::OutcomeUnknown { client: client_name.clone(), txn_id, outcome }),
             };
             if let Err(error) = applied {
@@ -37,7 +37,7 @@ impl<S: TwoPhaseSink> Shared<S> {
         client: &ClientName,
         txn_id: TxnId,
         outcome: Outcome,
-        limit: Limit,
+        limit: RetryLimit,
     ) -> Result<(), ParticipantError> {
         let Some(txn) = self.apply(client, txn_id, outcome, limit).await? else { return Ok(()) };
         self.acknowledge(&txn, outcome).await?;
@@ -51,7 +51,7 @@ impl<S: TwoPhaseSink> Shared<S> {
         client: &ClientName,
         txn_id: TxnId,
         outcome: Outcome,
-        limit: Limit,
+        limit: RetryLimit,
     ) -> Result<Option<TxnContext>, ParticipantError> {
         let Some(live) = self.find_joined(txn_id).filter(|live| live.txn.client == *client) else {
             let Some(txn) = self.unknown(client, txn_id).await? else { return Ok(None) };
@@ -78,9 +78,9 @@ impl<S: TwoPhaseSink> Shared<S> {
         txn: &TxnContext,
         outcome: Outcome,
         handle: Option<S::Handle>,
-        limit: Limit,
+        limit: RetryLimit,
     ) -> Result<(), ParticipantError> {
-        let (delays, committer) = (self.coordinator.delays(), &self.committer);
+        let (delays, committer) = (self.coordinator.retry_delays(), &self.committer);
         match (outcome, &handle) {
             (Outcome::Committed, Some(handle)) => {
                 let call = "sink.commit";

@@ -12,7 +12,7 @@ use futures_util::{FutureExt as _, StreamExt as _, stream::FuturesUnordered};
 use ratified_protocol::{ClientName, Decision};
 
 use crate::{
-    backoff::Limit,
+    backoff::RetryLimit,
     connector::TwoPhaseSink,
     error::ApiError,
     participant::{ParticipantError, Shared},
@@ -120,7 +120,7 @@ impl<S: TwoPhaseSink> Shared<S> {
     fn reconcile_idle<'a>(&'a self, runs: &mut Runs<'a>) {
         for (client, live) in self.joined_by_client() {
             if !runs.busy.contains(&client) {
-                runs.start(client, async { self.reconcile_all(live, Limit::Never).await.map(drop) });
+                runs.start(client, async { self.reconcile_all(live, RetryLimit::Unlimited).await.map(drop) });
             }
         }
     }

@@ -13,7 +13,7 @@ use super::{
     requests::{LOOKUP_TIMEOUT, client_item, find_owner},
 };
 use crate::{
-    backoff::Limit,
+    backoff::RetryLimit,
     boxed::boxed,
     commit::{
         authority::{Fencing, Owner},
@@ -44,7 +44,7 @@ impl Fencing for Coordinator {
     }
 
     async fn may_have_owner(&self, builder: &DynSinkBuilder, client: &ClientName) -> Result<bool, RuntimeError> {
-        let api = self.api.with_own_store().within(builder.settings.open_limit());
+        let api = self.api.with_own_store_tracker().with_retry_limit(builder.settings.open_limit());
         Ok(client_item(&api, client).await?.is_some())
     }
 
@@ -82,8 +82,8 @@ impl Fencing for Coordinator {
         context.session.list_staged(context.limit, &owner.client).await
     }
 
-    async fn has_begun(&self, limit: Limit, records: &RecordStore, id: TxnId) -> Result<bool, RuntimeError> {
-        match self.api.within(limit).get(&records.client, id, None).await {
+    async fn has_begun(&self, limit: RetryLimit, records: &RecordStore, id: TxnId) -> Result<bool, RuntimeError> {
+        match self.api.with_retry_limit(limit).get(&records.client, id, None).await {
             Err(error) if matches!(error.code(), Some(Code::TxnNotFound | Code::ClientNotFound)) => Ok(false),
             Err(error) if error.code() != Some(Code::OutcomeExpired) => Err(error.into()),
             _ => Ok(true),
@@ -113,7 +113,7 @@ impl Fencing for Coordinator {
     }
 
     async fn ended_by_successor(&self, _: &Session, txn: &TxnContext) -> Option<RuntimeError> {
-        let api = self.api.until(Instant::now() + LOOKUP_TIMEOUT);
+        let api = self.api.with_deadline(Instant::now() + LOOKUP_TIMEOUT);
         let end_reason = api.get(&txn.client, txn.txn_id, None).await.ok()?.end_reason;
         let is_fenced = end_reason == Some(EndReason::Fenced.into());
         is_fenced.then(|| RuntimeError::TxnAborted { client: txn.client.clone(), txn_id: txn.txn_id, end_reason })

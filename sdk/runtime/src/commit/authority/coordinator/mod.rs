@@ -25,7 +25,7 @@ pub(crate) use self::requests::{
 use super::{Authority, Opened, Owner};
 use crate::{
     api::{CoordinatorApi, TxnQuery},
-    backoff::Limit,
+    backoff::RetryLimit,
     boxed::boxed,
     commit::{
         claims::Chain,
@@ -79,7 +79,7 @@ fn commit_request(txn: &TxnContext, payload: &Payload) -> CommitRequest {
 impl Authority for Coordinator {
     /// What one job has seen of the coordinator's store must not affect another that shares the HTTP client.
     fn for_session(self: Arc<Self>) -> Arc<dyn Authority> {
-        Arc::new(Self::new(self.api.with_own_store(), self.is_embedded))
+        Arc::new(Self::new(self.api.with_own_store_tracker(), self.is_embedded))
     }
 
     fn coordinator(&self) -> Option<&CoordinatorApi> {
@@ -101,7 +101,7 @@ impl Authority for Coordinator {
             create: may_create,
             generation: settings.generation,
         };
-        let api = self.api.within(context.limit);
+        let api = self.api.with_retry_limit(context.limit);
         let mut response = match &settings.opener {
             Some(opener) => {
                 let proof = boxed(prove_first_start(context, &client, &contents));
@@ -134,7 +134,7 @@ impl Authority for Coordinator {
     }
 
     async fn keep_alive(&self, end: Instant, client: &ClientName, id: TxnId, epoch: Epoch) -> Result<(), ApiError> {
-        self.api.until(end).keep_alive(client, id, epoch).await.map(drop)
+        self.api.with_deadline(end).keep_alive(client, id, epoch).await.map(drop)
     }
 
     /// The request has no deadline: it is repeated until the coordinator returns the outcome.
@@ -147,7 +147,7 @@ impl Authority for Coordinator {
         keep_staged: &mut (dyn FnMut() + Send),
     ) -> Result<(), RuntimeError> {
         let claim = session.required_claim()?;
-        boxed(Chain::new(session, &claim, Limit::Until(Instant::now() + timeout)).confirm()).await?;
+        boxed(Chain::new(session, &claim, RetryLimit::Until(Instant::now() + timeout)).confirm()).await?;
         let response = self.api.commit(&txn.client, txn.txn_id, &commit_request(txn, payload), None).await;
         of_txn(&txn.client, txn.txn_id, response)?;
         // Until here an abort is safe, because the coordinator rejects it if the commit has won.
@@ -177,41 +177,41 @@ impl Authority for Coordinator {
 
     async fn commit_prepared(
         &self,
-        limit: Limit,
+        limit: RetryLimit,
         client: &ClientName,
         id: TxnId,
         epoch: Option<Epoch>,
     ) -> Result<Txn, RuntimeError> {
         let request = CommitRequest { epoch, ..CommitRequest::default() };
-        of_txn(client, id, self.api.within(limit).commit(client, id, &request, None).await)
+        of_txn(client, id, self.api.with_retry_limit(limit).commit(client, id, &request, None).await)
     }
 
-    async fn abort(&self, limit: Limit, txn: &TxnContext) -> Result<bool, RuntimeError> {
+    async fn abort(&self, limit: RetryLimit, txn: &TxnContext) -> Result<bool, RuntimeError> {
         let request = EpochRequest { epoch: Some(txn.epoch) };
-        let response = self.api.within(limit).abort(&txn.client, txn.txn_id, &request, None).await;
+        let response = self.api.with_retry_limit(limit).abort(&txn.client, txn.txn_id, &request, None).await;
         Ok(of_abort(&txn.client, txn.txn_id, response)?.is_some())
     }
 
-    async fn ack(&self, limit: Limit, txn: &TxnContext, outcome: Outcome) -> Result<(), RuntimeError> {
+    async fn ack(&self, limit: RetryLimit, txn: &TxnContext, outcome: Outcome) -> Result<(), RuntimeError> {
         let participant = (&txn.client).into();
-        of_ack(self.api.within(limit).ack(&txn.client, txn.txn_id, &participant, outcome).await)
+        of_ack(self.api.with_retry_limit(limit).ack(&txn.client, txn.txn_id, &participant, outcome).await)
     }
 
-    async fn look_up(&self, limit: Limit, client: &ClientName, id: TxnId) -> Result<Option<Txn>, RuntimeError> {
-        of_look_up(client, self.api.within(limit).get(client, id, None).await)
+    async fn look_up(&self, limit: RetryLimit, client: &ClientName, id: TxnId) -> Result<Option<Txn>, RuntimeError> {
+        of_look_up(client, self.api.with_retry_limit(limit).get(client, id, None).await)
     }
 
-    async fn omitted_payload(&self, limit: Limit, txn: &Txn) -> Result<Option<Payload>, RuntimeError> {
-        Ok(self.api.within(limit).get(&txn.client_name, txn.txn_id, None).await?.payload)
+    async fn omitted_payload(&self, limit: RetryLimit, txn: &Txn) -> Result<Option<Payload>, RuntimeError> {
+        Ok(self.api.with_retry_limit(limit).get(&txn.client_name, txn.txn_id, None).await?.payload)
     }
 
     async fn read(
         &self,
         session: &Session,
-        limit: Limit,
+        limit: RetryLimit,
         client: &ClientName,
     ) -> Result<(Inspection, Vec<Txn>), RuntimeError> {
-        let api = self.api.within(limit);
+        let api = self.api.with_retry_limit(limit);
         let found = Inspection::read(&api, client, session.inspects_engine).await?;
         let query = TxnQuery { client: Some(client.clone()), ..TxnQuery::default() };
         let unfinished = if found.item.is_some() { list_transactions(&api, query).await? } else { Vec::new() };
@@ -220,7 +220,7 @@ impl Authority for Coordinator {
 
     async fn was_replaced(&self, builder: &DynSinkBuilder, client: &ClientName) -> Result<bool, RuntimeError> {
         let Some(store) = builder.pending.open(client).await?.contents().store else { return Ok(false) };
-        let api = self.api.with_own_store();
+        let api = self.api.with_own_store_tracker();
         api.expect_store(&store)?;
         Ok(matches!(client_item(&api, client).await, Err(ApiError::StoreChanged { .. } | ApiError::Refused(_))))
     }

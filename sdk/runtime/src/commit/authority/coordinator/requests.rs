@@ -27,7 +27,7 @@ pub(crate) async fn client_item(api: &CoordinatorApi, client: &ClientName) -> Re
 
 /// Like [`client_item`], with a short timeout.
 pub(crate) async fn find_owner(api: &CoordinatorApi, client: &ClientName) -> Result<Option<ClientItem>, ApiError> {
-    client_item(&api.until(Instant::now() + LOOKUP_TIMEOUT), client).await
+    client_item(&api.with_deadline(Instant::now() + LOOKUP_TIMEOUT), client).await
 }
 
 /// Rejects a page from which the credential hides items, because they would be taken for absent.

@@ -14,7 +14,7 @@ use super::{
     rules::NO_STORE,
 };
 use crate::{
-    backoff::Limit,
+    backoff::RetryLimit,
     boxed::boxed,
     commit::{
         authority::{Fencing, Owner},
@@ -81,7 +81,7 @@ impl Fencing for HeadRecords {
     }
 
     /// Only a commit record can show that a coordinator has begun a transaction.
-    async fn has_begun(&self, _: Limit, records: &RecordStore, id: TxnId) -> Result<bool, RuntimeError> {
+    async fn has_begun(&self, _: RetryLimit, records: &RecordStore, id: TxnId) -> Result<bool, RuntimeError> {
         Ok(records.commit(id).await?.is_none_or(|value| value.store == NO_STORE))
     }
 

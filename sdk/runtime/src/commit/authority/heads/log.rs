@@ -5,7 +5,7 @@ use serde_json::error::Category;
 
 use super::rules::{HeadCommit, HeadValue, Heads};
 use crate::{
-    backoff::Limit,
+    backoff::RetryLimit,
     commit::{
         claims::{CommitValue, Key, Records, WriterClaim, rivals, store_error},
         direct::settle,
@@ -39,7 +39,7 @@ pub(crate) enum Outcomes {
     /// Leaves its writer alone.
     Observe,
     /// Ends the transaction. Only the owner of the newest epoch may.
-    Settle(Limit),
+    Settle(RetryLimit),
 }
 
 pub(crate) fn heads_in(lists: &[Records]) -> Heads {

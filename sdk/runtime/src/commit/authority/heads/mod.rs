@@ -35,7 +35,7 @@ pub(crate) use self::{
 use super::{Authority, Opened, Owner};
 use crate::{
     api::CoordinatorApi,
-    backoff::Limit,
+    backoff::RetryLimit,
     commit::{
         claims::{Chain, WriterClaim},
         decide::ToRaise,
@@ -75,7 +75,7 @@ impl HeadRecords {
     async fn decide(
         &self,
         session: &Session,
-        limit: Limit,
+        limit: RetryLimit,
         txn: &TxnContext,
         payload: &Payload,
     ) -> Result<(), RuntimeError> {
@@ -127,7 +127,7 @@ impl Authority for HeadRecords {
         session.status.until_fewer_than(1).await?;
         // The next owner may adopt the head even if writing it fails here.
         keep_staged();
-        self.decide(session, Limit::Until(Instant::now() + timeout), txn, payload).await
+        self.decide(session, RetryLimit::Until(Instant::now() + timeout), txn, payload).await
     }
 
     async fn commit_position(
@@ -147,7 +147,7 @@ impl Authority for HeadRecords {
     /// A direct commit has written its own record.
     async fn commit_prepared(
         &self,
-        _: Limit,
+        _: RetryLimit,
         client: &ClientName,
         id: TxnId,
         _: Option<Epoch>,
@@ -157,27 +157,27 @@ impl Authority for HeadRecords {
     }
 
     /// Nobody else can decide a transaction for which its owner has written no head.
-    async fn abort(&self, _: Limit, _: &TxnContext) -> Result<bool, RuntimeError> {
+    async fn abort(&self, _: RetryLimit, _: &TxnContext) -> Result<bool, RuntimeError> {
         Ok(true)
     }
 
-    async fn ack(&self, _: Limit, _: &TxnContext, _: Outcome) -> Result<(), RuntimeError> {
+    async fn ack(&self, _: RetryLimit, _: &TxnContext, _: Outcome) -> Result<(), RuntimeError> {
         Ok(())
     }
 
     /// Only the last commit is kept, and `open` returns that.
-    async fn look_up(&self, _: Limit, _: &ClientName, _: TxnId) -> Result<Option<Txn>, RuntimeError> {
+    async fn look_up(&self, _: RetryLimit, _: &ClientName, _: TxnId) -> Result<Option<Txn>, RuntimeError> {
         Ok(None)
     }
 
-    async fn omitted_payload(&self, _: Limit, txn: &Txn) -> Result<Option<Payload>, RuntimeError> {
+    async fn omitted_payload(&self, _: RetryLimit, txn: &Txn) -> Result<Option<Payload>, RuntimeError> {
         Ok(txn.payload.clone())
     }
 
     async fn read(
         &self,
         session: &Session,
-        _: Limit,
+        _: RetryLimit,
         client: &ClientName,
     ) -> Result<(Inspection, Vec<Txn>), RuntimeError> {
         let reader = WriterClaim::reader(session, client);

@@ -11,7 +11,7 @@ use super::{
     rules::{Condition, HeadCommit, NO_STORE, Obstacle, are_disjoint},
 };
 use crate::{
-    backoff::{Limit, jittered},
+    backoff::{RetryLimit, jittered},
     boxed::boxed,
     commit::{
         authority::{Opened, Owner},
@@ -57,7 +57,7 @@ pub(super) struct Takeover<'a> {
     context: &'a OpenContext,
     session: &'a Session,
     settings: &'a Settings,
-    limit: Limit,
+    limit: RetryLimit,
 }
 
 impl<'a> Takeover<'a> {

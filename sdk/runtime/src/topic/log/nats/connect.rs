@@ -173,11 +173,11 @@ impl NatsLogBuilder {
         // The client builds its TLS configuration from the process-wide provider, and panics if two are linked and none is
         // installed. Letting it build one keeps certificate files reloading on each reconnect.
         if self.certificates.is_some() || self.identity.is_some() || servers.iter().any(ServerAddr::tls_required) {
-            let _already_installed = crate::api::connection::tls::provider().install_default();
+            let _already_installed = crate::api::connection::tls::crypto_provider().install_default();
             return Ok(options);
         }
         // A server may still demand TLS.
-        let system = crate::api::Tls::default().read()?.configure().map_err(SinkError::Rejected)?;
+        let system = crate::api::Tls::default().read_files()?.client_config().map_err(SinkError::Rejected)?;
         Ok(options.tls_client_config(system).tls_optional())
     }
 }
