@@ -1,4 +1,6 @@
-//! Generates load: each caller is a client that begins, prepares and commits one transaction after another.
+//! Generates load: each caller is a coordinator client that begins, prepares and commits one transaction after another.
+//!
+//! The reports call a committed transaction a "decision".
 
 use std::{
     sync::Arc,
@@ -8,24 +10,27 @@ use std::{
 use ratified::{ApiOptions, ClientName, CoordinatorApi, Epoch, TxnId, protocol};
 use uuid::Uuid;
 
+/// The number of callers that [`open_callers`] creates.
 pub(crate) const CALLERS: u64 = 64;
 
-/// A client that was opened, and what it is called.
+/// A client that is registered with the coordinator.
 pub(crate) struct Caller {
     api: CoordinatorApi,
     name: ClientName,
+    /// The fencing token that each of its requests carries.
     epoch: Epoch,
 }
 
 impl Caller {
-    pub(crate) async fn new(client: &CoordinatorApi, name: String) -> Self {
+    /// Registers a new client with this name.
+    pub(crate) async fn new(api: &CoordinatorApi, name: String) -> Self {
         let name: ClientName = name.parse().expect("a name");
         let request = protocol::OpenRequest {
             create: true,
             ..protocol::OpenRequest::new(protocol::Incarnation::new(Uuid::new_v4()))
         };
-        let opened = client.open(&name, &request).await.expect("the client can be opened");
-        Self { api: client.clone(), name, epoch: opened.epoch }
+        let opened = api.open(&name, &request).await.expect("the client can be opened");
+        Self { api: api.clone(), name, epoch: opened.epoch }
     }
 
     pub(crate) async fn begin(&self, id: TxnId, request: protocol::BeginRequest) {
@@ -44,7 +49,7 @@ impl Caller {
         self.api.commit(&self.name, id, &request, None).await.expect("commit");
     }
 
-    /// begin, prepare and commit: one decision.
+    /// Begins, prepares and commits one transaction.
     async fn run_transaction(&self) {
         let id = new_id();
         self.begin(id, protocol::BeginRequest::default()).await;
@@ -53,44 +58,44 @@ impl Caller {
     }
 }
 
-/// A client whose concurrent calls share requests, or have one each.
-pub(crate) fn connect(url: &str, gather: bool) -> CoordinatorApi {
-    CoordinatorApi::with_options(url, ApiOptions::default().gather(gather)).expect("a client")
+/// Creates an API client. With `batching`, concurrent calls share HTTP requests. Without it, each call sends its own.
+pub(crate) fn connect(url: &str, batching: bool) -> CoordinatorApi {
+    CoordinatorApi::with_options(url, ApiOptions::default().gather(batching)).expect("a client")
 }
 
 pub(crate) fn new_id() -> TxnId {
     TxnId::try_from(Uuid::now_v7()).expect("a UUIDv7")
 }
 
-/// Callers that share a client, each with a name of its own.
-pub(crate) async fn open_callers(client: &CoordinatorApi, prefix: &str) -> Vec<Arc<Caller>> {
+/// Opens [`CALLERS`] callers that share one API client. Their names are `prefix.0`, `prefix.1` and so on.
+pub(crate) async fn open_callers(api: &CoordinatorApi, prefix: &str) -> Vec<Arc<Caller>> {
     let mut callers = Vec::new();
-    for at in 0..CALLERS {
-        callers.push(Arc::new(Caller::new(client, format!("{prefix}.{at}")).await));
+    for index in 0..CALLERS {
+        callers.push(Arc::new(Caller::new(api, format!("{prefix}.{index}")).await));
     }
     callers
 }
 
-/// Decisions per second of all callers, each one after the other, for this long.
-pub(crate) async fn measure_throughput(callers: &[Arc<Caller>], time: Duration) -> f64 {
-    let began = Instant::now();
+/// Runs all callers concurrently for `duration`, and returns their total number of transactions per second.
+pub(crate) async fn measure_throughput(callers: &[Arc<Caller>], duration: Duration) -> f64 {
+    let started = Instant::now();
     let tasks: Vec<_> = callers
         .iter()
         .cloned()
         .map(|caller| {
             tokio::spawn(async move {
-                let mut decisions = 0_u32;
-                while began.elapsed() < time {
+                let mut transactions = 0_u32;
+                while started.elapsed() < duration {
                     caller.run_transaction().await;
-                    decisions += 1;
+                    transactions += 1;
                 }
-                decisions
+                transactions
             })
         })
         .collect();
-    let mut decisions = 0;
+    let mut transactions = 0;
     for task in tasks {
-        decisions += task.await.expect("a caller ends");
+        transactions += task.await.expect("a caller panicked");
     }
-    f64::from(decisions) / began.elapsed().as_secs_f64()
+    f64::from(transactions) / started.elapsed().as_secs_f64()
 }

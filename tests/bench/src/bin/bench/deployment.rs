@@ -1,4 +1,4 @@
-//! A coordinator on one of the stores, with the callers that load it.
+//! One side of the comparison in `stores.rs`: a coordinator on PostgreSQL or etcd, and the clients that load it.
 
 use std::{sync::Arc, time::Duration};
 
@@ -8,15 +8,17 @@ use ratified_tests::{config::Config, process::Ratifyd};
 
 use super::callers::{Caller, connect};
 
-/// So many that each write has decisions of several to carry. They share requests, as the jobs of a process do.
+/// Enough clients that each write to the store carries several transactions. Their calls are batched into shared
+/// requests, like those of the jobs in one process.
 const CALLERS: usize = 512;
-/// How many of them begin at once: each has a connection of its own for that.
+/// The number of clients that are opened concurrently. Each open request needs its own connection.
 const OPENERS: usize = 32;
 const PARTITIONS: usize = 6;
-/// Of etcd, as where a machine may be lost.
+/// Three members, as in a deployment that must survive the loss of a machine.
 pub(crate) const ETCD_MEMBERS: usize = 3;
-/// How often is looked what a coordinator serves, and how long a load of many clients may take.
+/// The pause between two polls of the partitions' state.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// How long the coordinator may take to load its partitions.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A running coordinator and its callers.
@@ -36,38 +38,39 @@ fn etcd_config(etcd: &Etcd) -> Config {
 
 /// Waits until a coordinator serves all partitions.
 async fn until_serving(node: &Ratifyd) {
-    let raw = node.raw();
-    let served = async {
+    let http = node.raw();
+    let all_serving = async {
         loop {
-            let told = raw.get("/v1/cluster").await;
-            let owners = told.json["owners"].as_array().cloned().unwrap_or_default();
+            let response = http.get("/v1/cluster").await;
+            let owners = response.json["owners"].as_array().cloned().unwrap_or_default();
             if owners.iter().filter(|owner| owner["state"] == "SERVING").count() == PARTITIONS {
                 return;
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     };
-    tokio::time::timeout(LOAD_TIMEOUT, served).await.expect("a coordinator has its share of the partitions");
+    tokio::time::timeout(LOAD_TIMEOUT, all_serving).await.expect("the coordinator did not load all partitions");
 }
 
 impl Deployment {
+    /// Opens the callers on a running coordinator.
     pub(crate) async fn new(node: Ratifyd) -> Self {
         let api: CoordinatorApi = connect(&node.url(), true);
-        let open = |first| {
+        let spawn_opener = |first| {
             let api = api.clone();
             tokio::spawn(async move {
                 let mut opened = Vec::new();
-                for at in (first..CALLERS).step_by(OPENERS) {
-                    // With a dot they would be slots of one sink, and lie in one partition.
-                    opened.push(Arc::new(Caller::new(&api, format!("bench-{at}")).await));
+                for index in (first..CALLERS).step_by(OPENERS) {
+                    // No dot in the name: `bench.0` and `bench.1` would be slots of one sink, in the same partition.
+                    opened.push(Arc::new(Caller::new(&api, format!("bench-{index}")).await));
                 }
                 opened
             })
         };
-        let opening: Vec<_> = (0..OPENERS).map(open).collect();
+        let tasks: Vec<_> = (0..OPENERS).map(spawn_opener).collect();
         let mut callers = Vec::new();
-        for opened in opening {
-            callers.extend(opened.await.expect("callers are there"));
+        for task in tasks {
+            callers.extend(task.await.expect("opening a caller panicked"));
         }
         Self { node, callers }
     }

@@ -1,5 +1,5 @@
-//! How long one caller waits for a commit, next to what one write and fdatasync takes on the same disk, and to a call that does
-//! nothing.
+//! Measures the commit latency of a single client, against two baselines: a write and fdatasync on the same disk, and
+//! an HTTP call to a server that does no work.
 
 use std::{
     fs::File,
@@ -18,33 +18,37 @@ use super::{
 };
 
 const SAMPLES: usize = 400;
-/// About what one commit writes to the log.
+/// Roughly as many bytes as one commit appends to the coordinator's log.
 const BYTES: [u8; 512] = [7; 512];
 
-/// Median latencies, one sample of each after the other.
+/// Prints the median latencies, and returns their ratios. The samples are interleaved, so noise affects all alike.
 pub(crate) async fn measure(ratifyd: &Ratifyd) -> Vec<Figure> {
     let api = CoordinatorApi::new(&ratifyd.url()).expect("a client");
     let caller = Caller::new(&api, "bench-latency".to_owned()).await;
     let echo = EchoServer::start();
-    let echoing = Caller::new(&connect(&echo.url().await, false), "bench-latency".to_owned()).await;
-    // Beside the store, not in it.
+    let echo_caller = Caller::new(&connect(&echo.url().await, false), "bench-latency".to_owned()).await;
+    // The file is on the same disk as the store, but outside its directory.
     let mut file = File::create(ratifyd.data_dir().with_extension("fdatasync")).expect("a file beside the store");
-    let (mut commits, mut syncs, mut calls) = (Vec::new(), Vec::new(), Vec::new());
+    let mut commits = Vec::new();
+    let mut syncs = Vec::new();
+    let mut calls = Vec::new();
     for _ in 0..SAMPLES {
         let id = new_id();
         caller.begin(id, BeginRequest::default()).await;
         caller.prepare(id).await;
-        let began = Instant::now();
+        let started = Instant::now();
         caller.commit(id).await;
-        commits.push(milliseconds(began.elapsed()));
-        let began = Instant::now();
+        commits.push(milliseconds(started.elapsed()));
+        let started = Instant::now();
         file.write_all(&BYTES).and_then(|()| file.sync_data()).expect("fdatasync");
-        syncs.push(milliseconds(began.elapsed()));
-        let began = Instant::now();
-        echoing.commit(id).await;
-        calls.push(milliseconds(began.elapsed()));
+        syncs.push(milliseconds(started.elapsed()));
+        let started = Instant::now();
+        echo_caller.commit(id).await;
+        calls.push(milliseconds(started.elapsed()));
     }
-    let (commit, sync, call) = (median(commits), median(syncs), median(calls));
+    let commit = median(commits);
+    let sync = median(syncs);
+    let call = median(calls);
     println!("latency of one caller, {SAMPLES} samples, medians:");
     println!("  commit                 {commit:>9.3} ms");
     println!("  write + fdatasync      {sync:>9.3} ms");

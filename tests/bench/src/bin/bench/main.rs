@@ -33,38 +33,46 @@ const PARTS: [&str; 3] = ["gathering", "latency", "stores"];
 
 #[tokio::main(flavor = "multi_thread")]
 async fn main() {
-    // reqwest has no provider of its own when this package is built alone.
+    // When this package is built alone, reqwest has no default crypto provider.
     #[allow(deprecated, reason = "the workspace uses ring")]
     let _already_installed = rustls::crypto::ring::default_provider().install_default();
     let arguments: Vec<_> = std::env::args().skip(1).collect();
-    if arguments.first().is_some_and(|word| word == "echo") {
+    // `EchoServer` starts this executable again as `bench echo URL_FILE`.
+    if arguments.first().is_some_and(|argument| argument == "echo") {
         return echo::serve(&arguments[1]).await;
     }
-    // In a task, as a job is: the main thread is none of the runtime's, and each answer would have to wake it.
-    tokio::spawn(measure(arguments)).await.expect("it is measured");
+    // Run in a task, as a job does. The main thread is not a runtime worker, so each response would have to wake it.
+    tokio::spawn(measure(arguments)).await.expect("the benchmark panicked");
 }
 
+/// Runs the parts that the command line selects, and prints all their figures.
 async fn measure(arguments: Vec<String>) {
-    let number = |at: usize, default: u64| arguments.get(at).and_then(|word| word.parse().ok()).unwrap_or(default);
-    let (round, rounds) = (Duration::from_secs(number(0, 4)), number(1, 5));
+    let numeric_argument =
+        |index: usize, default: u64| arguments.get(index).and_then(|argument| argument.parse().ok()).unwrap_or(default);
+    let round_time = Duration::from_secs(numeric_argument(0, 4));
+    let rounds = numeric_argument(1, 5);
     if cfg!(debug_assertions) {
         println!("not a release build: the numbers mean little");
     }
     let config = Config::new().with("max_open_per_client", 100_000);
     let ratifyd = Ratifyd::start(config).await;
     let mut figures = Vec::new();
-    let parts = arguments.get(2..).filter(|parts| !parts.is_empty());
-    for part in PARTS.into_iter().filter(|part| parts.is_none_or(|parts| parts.iter().any(|named| named == part))) {
+    let requested = arguments.get(2..).unwrap_or_default();
+    for part in PARTS {
+        let is_selected = requested.is_empty() || requested.iter().any(|name| name == part);
+        if !is_selected {
+            continue;
+        }
         figures.extend(match part {
-            "gathering" => throughput::measure(&ratifyd, round, rounds).await,
+            "gathering" => throughput::measure(&ratifyd, round_time, rounds).await,
             "latency" => latency::measure(&ratifyd).await,
-            _ => stores::measure(round, rounds).await,
+            _ => stores::measure(round_time, rounds).await,
         });
     }
     report::print(&figures);
 }
 
-/// The middle of the values.
+/// Returns the median. For an even number of values, that is the upper of the two in the middle.
 fn median(mut values: Vec<f64>) -> f64 {
     values.sort_by(f64::total_cmp);
     values[values.len() / 2]

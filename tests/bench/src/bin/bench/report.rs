@@ -1,15 +1,15 @@
-//! What came out, beside what is aimed at.
+//! Prints each measured figure beside its target.
 
-/// What a figure is to be.
+/// The bound that a figure should meet.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Target {
     AtLeast(f64),
     AtMost(f64),
-    /// Nothing in particular: it is shown.
+    /// The figure is only informational.
     None,
 }
 
-/// A figure.
+/// One result of a benchmark, usually a ratio to its baseline.
 pub(crate) struct Figure {
     label: String,
     value: f64,
@@ -17,28 +17,33 @@ pub(crate) struct Figure {
 }
 
 impl Figure {
-    pub(crate) fn new(what: impl Into<String>, value: f64, aim: Target) -> Self {
-        Self { label: what.into(), value, target: aim }
+    pub(crate) fn new(label: impl Into<String>, value: f64, target: Target) -> Self {
+        Self { label: label.into(), value, target }
     }
 
+    /// Formats the figure as a table row, marked if it misses its target.
     fn row(&self) -> String {
-        let (aim, is_met) = match self.target {
-            Target::AtLeast(least) => (format!(">= {least}"), self.value >= least),
-            Target::AtMost(most) => (format!("<= {most}"), self.value <= most),
+        let (bound, is_met) = match self.target {
+            Target::AtLeast(min) => (format!(">= {min}"), self.value >= min),
+            Target::AtMost(max) => (format!("<= {max}"), self.value <= max),
             Target::None => (String::new(), true),
         };
-        format!("{:<76} {:>8.2}   {aim:<8} {}", self.label, self.value, if is_met { "" } else { "missed" })
+        format!("{:<76} {:>8.2}   {bound:<8} {}", self.label, self.value, if is_met { "" } else { "missed" })
     }
 }
 
-/// Prints all of them.
+/// Prints the figures as a table.
 pub(crate) fn print(figures: &[Figure]) {
     println!("\n{:<76} {:>8}   aim", "all figures, ratios unless said otherwise", "is");
-    figures.iter().for_each(|figure| println!("{}", figure.row().trim_end()));
+    for figure in figures {
+        println!("{}", figure.row().trim_end());
+    }
 }
 
-/// Prints rows as they stand in docs/performance.md: what was measured, against what, and what came out.
+/// Prints Markdown rows for docs/performance.md. Each row is `(label, baseline, value)`.
 pub(crate) fn print_for_docs(rows: &[(String, String, String)]) {
     println!("\nfor docs/performance.md:");
-    rows.iter().for_each(|(what, against, value)| println!("| {what} | {against} | {value} |"));
+    for (label, baseline, value) in rows {
+        println!("| {label} | {baseline} | {value} |");
+    }
 }
