@@ -1,5 +1,7 @@
-//! Makes the calls of a [`ClaimStore`] points: `out.put.commit` and `out.delete.claim` before a write, and `out.listed`
-//! after a listing, when its result can become stale.
+//! Adds kill points to the calls of a [`ClaimStore`], the records in a destination that identify the job writing to it.
+//!
+//! Points such as `out.put.commit` and `out.delete.claim` come before a write. `out.listed` comes after a listing, when
+//! its result can become stale.
 
 use std::sync::Arc;
 

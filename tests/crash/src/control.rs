@@ -1,7 +1,8 @@
-//! The kill points inside a job's process.
+//! The kill points inside a job's process. A point is a named step of the job, at which the parent can hold it.
 //!
-//! Parent and child exchange lines. After `arm <point> <n>`, the child blocks at the n-th pass of that point and reports
-//! `at <point>`. The parent then kills it or sends `go`. The child exits when its stdin closes, so none outlives a test.
+//! Parent and child exchange lines. After `arm <point> <n>`, the child blocks at the n-th pass of that point and
+//! reports `at <point>`. The parent then kills it or sends `go`. The child exits when its stdin closes, so it never
+//! outlives a test.
 
 use std::{
     fmt,
@@ -31,12 +32,13 @@ type Observer = Box<dyn Fn(&str) + Send + Sync>;
 #[derive(Default)]
 pub struct Control {
     state: Mutex<State>,
-    go: Condvar,
+    released: Condvar,
     observer: Option<Observer>,
 }
 
 #[derive(Debug, Default)]
 struct State {
+    /// The point at which to block, and the number of passes until then.
     armed: Option<(String, u32)>,
     is_held: bool,
     is_recovering: bool,
@@ -49,10 +51,7 @@ impl fmt::Debug for Control {
 }
 
 impl Control {
-    /// Obeys the parent at the other end of stdin.
-    ///
-    /// # Errors
-    /// No thread can be started.
+    /// Starts a thread that applies the parent's commands from stdin.
     pub fn start() -> io::Result<Arc<Self>> {
         Self::default().listen()
     }
@@ -60,7 +59,7 @@ impl Control {
     /// Like [`start`](Self::start), but armed from the beginning, and reporting every point to the parent.
     pub(crate) fn start_traced(armed: Option<(String, u32)>) -> io::Result<Arc<Self>> {
         let state = Mutex::new(State { armed, is_held: false, is_recovering: true });
-        Self { state, ..Self::observed(|point| tell(&Event::Passed(point.to_owned()))) }.listen()
+        Self { state, ..Self::observed(|point| send_to_parent(&Event::Passed(point.to_owned()))) }.listen()
     }
 
     /// A control without a parent that calls `observer` at each point.
@@ -70,11 +69,11 @@ impl Control {
 
     fn listen(self) -> io::Result<Arc<Self>> {
         let control = Arc::new(self);
-        let obeying = control.clone();
+        let listener = control.clone();
         thread::Builder::new().name("crash-control".to_owned()).spawn(move || {
             for line in io::stdin().lock().lines().map_while(Result::ok) {
                 if let Ok(command) = line.parse() {
-                    obeying.obey(command);
+                    listener.apply(command);
                 }
             }
             process::exit(ORPHANED);
@@ -94,8 +93,8 @@ impl Control {
         self.pass_named(passed.word);
     }
 
-    /// Passes a connector's step. The point's name is `<part>.<variant>`, followed by the variant's `index` if it has one:
-    /// `out.Prepare` or `out.Rename.1`.
+    /// Passes a connector's step. The point's name is `<part>.<variant>`, followed by the variant's `index` if it has
+    /// one: `out.Prepare` or `out.Rename.1`.
     pub fn step(&self, part: &str, step: impl fmt::Debug) {
         let text = format!("{step:?}");
         let word = |text: &str| text.chars().take_while(char::is_ascii_alphanumeric).collect::<String>();
@@ -111,12 +110,15 @@ impl Control {
             state = self.until_released(state);
         }
         let name = format!("{}{name}", if state.is_recovering { RECOVERY } else { "" });
-        self.observer.iter().for_each(|observer| observer(&name));
+        if let Some(observer) = &self.observer {
+            observer(&name);
+        }
         match &mut state.armed {
             Some((point, left)) if *point == name && *left > 1 => *left -= 1,
             Some((point, _)) if *point == name || point == ANY_POINT => {
-                (state.armed, state.is_held) = (None, true);
-                tell(&Event::At(name));
+                state.armed = None;
+                state.is_held = true;
+                send_to_parent(&Event::At(name));
                 drop(self.until_released(state));
             }
             _ => {}
@@ -124,13 +126,13 @@ impl Control {
     }
 
     /// Reports that the job has reached its end, with one line for the parent.
-    pub fn done(&self, words: &str) {
-        tell(&Event::Done(words.to_owned()));
+    pub fn done(&self, summary: &str) {
+        send_to_parent(&Event::Done(summary.to_owned()));
     }
 
     /// Reports that a commit of an earlier process was applied.
-    pub(crate) fn replayed(&self, how: Committed) {
-        tell(&Event::Replayed(how));
+    pub(crate) fn replayed(&self, result: Committed) {
+        send_to_parent(&Event::Replayed(result));
     }
 
     pub(crate) fn end_recovery(&self) {
@@ -142,20 +144,20 @@ impl Control {
     }
 
     fn until_released<'a>(&self, state: MutexGuard<'a, State>) -> MutexGuard<'a, State> {
-        self.go.wait_while(state, |state| state.is_held).unwrap_or_else(PoisonError::into_inner)
+        self.released.wait_while(state, |state| state.is_held).unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn obey(&self, command: Command) {
+    fn apply(&self, command: Command) {
         match command {
             Command::Arm(point, nth) => self.lock().armed = Some((point, nth)),
             Command::Go => self.lock().is_held = false,
         }
-        self.go.notify_all();
+        self.released.notify_all();
     }
 }
 
 /// Writes a line to the parent. If the parent is gone, the end of stdin ends this process.
-pub(crate) fn tell(event: &Event) {
+pub(crate) fn send_to_parent(event: &Event) {
     let mut out = io::stdout().lock();
     let _ = writeln!(out, "{event}").and_then(|()| out.flush());
 }

@@ -17,7 +17,7 @@ use ratified_servers::{
 use crate::{
     control::Control,
     error::{DrillError, of_subject},
-    process::PATIENCE,
+    process::CHILD_TIMEOUT,
 };
 
 const NAME: &str = "coordinator";
@@ -60,12 +60,12 @@ impl CoordinatorProcess {
         // The child exits when its stdin closes, so it never outlives this process.
         command.args(["--listen", &self.address.to_string()]).stdin(Stdio::piped()).stdout(Stdio::null());
         self.launcher.prepare(&mut command).and_then(|()| self.launcher.spawn(&mut command)).map_err(failed)?;
-        let Err(error) = self.launcher.until_ready(PATIENCE) else { return Ok(()) };
+        let Err(error) = self.launcher.until_ready(CHILD_TIMEOUT) else { return Ok(()) };
         let log = self.launcher.log_tail(LOG_LINES);
         Err(match error {
             LaunchError::Io(source) => failed(source),
             LaunchError::Exited(status) => DrillError::Died { name: NAME, status, log },
-            LaunchError::TimedOut => DrillError::Silent { name: NAME, what: "to start", log },
+            LaunchError::TimedOut => DrillError::TimedOut { name: NAME, what: "to start", log },
         })
     }
 }

@@ -1,3 +1,5 @@
+//! The errors that prevent a crash test from finishing.
+
 use std::{
     error::Error,
     io,
@@ -7,90 +9,90 @@ use std::{
 
 use thiserror::Error;
 
-use super::process::PATIENCE;
+use super::process::CHILD_TIMEOUT;
 
-/// Why a drill could not be carried out. It says nothing about lost or doubled rows: those are in the report.
+/// A crash test could not finish. Lost or duplicated rows are not errors: the test's report has them.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum DrillError {
-    /// A file of the drill cannot be read or written.
+    /// A file of the test cannot be read or written.
     #[error("{}: {source}", path.display())]
     Io {
-        /// Which file or directory.
+        /// The file or directory.
         path: PathBuf,
-        /// What the system said.
+        /// The cause.
         source: io::Error,
     },
-    /// A child cannot be started, spoken to or ended.
+    /// Starting, killing or waiting for a child process failed.
     #[error("the {name} process failed: {source}")]
     Process {
-        /// Which child.
+        /// The child's role, such as "job".
         name: &'static str,
-        /// What the system said.
+        /// The cause.
         source: io::Error,
     },
-    /// A child ended by itself.
+    /// A child process exited unexpectedly.
     #[error("the {name} ended with {status}; the end of its log:\n{log}")]
     Died {
-        /// Which child.
+        /// The child's role, such as "job".
         name: &'static str,
-        /// How.
+        /// Its exit status.
         status: ExitStatus,
         /// The last lines of its log.
         log: String,
     },
-    /// A child did not do in time what takes it a fraction of it.
-    #[error("timed out after {} s waiting for the {name} {what}; the end of its log:\n{log}", PATIENCE.as_secs())]
-    Silent {
-        /// Which child.
+    /// A child process did not reach the expected state within [`CHILD_TIMEOUT`].
+    #[error("timed out after {} s waiting for the {name} {what}; the end of its log:\n{log}", CHILD_TIMEOUT.as_secs())]
+    TimedOut {
+        /// The child's role, such as "job".
         name: &'static str,
-        /// For what.
+        /// The awaited event, such as "to start".
         what: &'static str,
         /// The last lines of its log.
         log: String,
     },
-    /// A child said something that is no word of the drill's.
+    /// A child process printed a line that is not an [`Event`](crate::message::Event).
     #[error("unexpected output from the {name}: {line:?}")]
-    Garbled {
-        /// Which child.
+    UnexpectedOutput {
+        /// The child's role, such as "job".
         name: &'static str,
-        /// What it said.
+        /// The line.
         line: String,
     },
-    /// The passes end before all kills could be made.
+    /// The job keeps reaching the end of its input before the next kill.
     #[error(
         "{left} kills are left after {passes} passes: use a smaller {flag}, so that there are more commits to kill"
     )]
     TooShort {
-        /// How many kills are left.
+        /// The number of kills that were not injected.
         left: usize,
-        /// How many passes were made.
+        /// The number of runs through the input.
         passes: usize,
-        /// What says how much a commit holds.
+        /// The setting that limits the size of a transaction.
         flag: &'static str,
     },
-    /// The directory for the drill holds something else. The caller must name another one.
+    /// The working directory has files that no crash test created. The user must choose another one.
     #[error("{} was not created by a crash test and will not be deleted; choose another --dir", path.display())]
-    NotADrill {
-        /// Which directory.
+    ForeignDirectory {
+        /// The directory.
         path: PathBuf,
     },
     /// No port is free for the coordinator.
     #[error("no free port was found on 127.0.0.1")]
     NoPort,
-    /// What is drilled says that it cannot be.
+    /// Any other error, usually from the job, its servers or the reader of its output.
     #[error(transparent)]
     Subject(Box<dyn Error + Send + Sync>),
 }
 
 impl DrillError {
-    /// Adds the path to an I/O error.
-    pub fn of_file(path: &Path) -> impl FnOnce(io::Error) -> Self + '_ {
+    /// Returns a function that adds the path to an I/O error.
+    pub fn for_file(path: &Path) -> impl FnOnce(io::Error) -> Self + '_ {
         move |source| Self::Io { path: path.to_owned(), source }
     }
 }
 
-/// An error of what is drilled.
+/// Wraps any error or message in [`DrillError::Subject`].
 pub fn of_subject(error: impl Into<Box<dyn Error + Send + Sync>>) -> DrillError {
     DrillError::Subject(error.into())
 }

@@ -1,4 +1,7 @@
 //! One process of a job, as its parent sees it.
+//!
+//! The parent can hold the job at a point, which is a named step such as `decided`, and then kill, suspend or release
+//! it. `control.rs` is the child's side.
 #![allow(clippy::unwrap_used, clippy::panic, reason = "test harness: a failure here is a failed test")]
 
 use std::{
@@ -20,7 +23,7 @@ use crate::{
     DrillError,
     job::JobSpec,
     message::{Command, Event},
-    process::{Heard, PATIENCE, Process},
+    process::{CHILD_TIMEOUT, Process, Received},
 };
 
 /// The exit code of a job that a signal has stopped before the end of its input.
@@ -59,7 +62,7 @@ pub struct Life {
     pub trace: Vec<String>,
     /// The results of the commits that it applied for earlier processes.
     pub replays: Vec<Committed>,
-    /// The line that it [reported](crate::Control::done) at the end of its input.
+    /// The line that the job [reported](crate::Control::done) at the end of its input.
     pub summary: Option<String>,
 }
 
@@ -86,9 +89,9 @@ impl JobSpec {
             Some(dir) => dir.with_extension("log"),
             None => self.dir.join(format!("job{suffix}.log")),
         };
-        let mut life = Life::start(&mut command, &log).unwrap();
-        life.has_command_line = self.arguments.is_some();
-        life
+        let mut job = Life::start(&mut command, &log).unwrap();
+        job.has_command_line = self.arguments.is_some();
+        job
     }
 
     /// Runs the job until it exits.
@@ -104,9 +107,9 @@ impl JobSpec {
 
     /// Starts the job and waits until it blocks at the `nth` pass of a point.
     pub fn run_to(&self, point: &str, nth: u32) -> Life {
-        let mut life = self.held_at(point, nth).start();
-        assert_eq!(life.until_held(), Ok(()), "{} exited before pass {nth} of {point}", self.name);
-        life
+        let mut job = self.held_at(point, nth).start();
+        assert_eq!(job.until_held(), Ok(()), "{} exited before pass {nth} of {point}", self.name);
+        job
     }
 }
 
@@ -133,18 +136,18 @@ impl Life {
         loop {
             // After its summary, the job has no work left that a fault could interrupt.
             let deadline = deadline.filter(|_| self.summary.is_none());
-            let timeout = deadline.map_or(PATIENCE, |deadline| deadline.saturating_duration_since(Instant::now()));
-            let heard = match self.process.hear(timeout) {
-                // A command line prints its report.
-                Err(DrillError::Garbled { .. }) if self.has_command_line => continue,
-                heard => heard?,
+            let timeout = deadline.map_or(CHILD_TIMEOUT, |deadline| deadline.saturating_duration_since(Instant::now()));
+            let received = match self.process.receive(timeout) {
+                // A job with a command line also prints its report to stdout.
+                Err(DrillError::UnexpectedOutput { .. }) if self.has_command_line => continue,
+                received => received?,
             };
-            match heard {
-                Heard::Said(Event::At(_)) => return Ok(Progress::Held),
-                Heard::Said(event) => self.note(event),
-                Heard::Nothing if deadline.is_some() => return Ok(Progress::Running),
-                Heard::Nothing => return Err(self.process.silent("to pass a point or to end")),
-                Heard::Ended => return self.process.outcome().map(Progress::Exited),
+            match received {
+                Received::Event(Event::At(_)) => return Ok(Progress::Held),
+                Received::Event(event) => self.record(event),
+                Received::TimedOut if deadline.is_some() => return Ok(Progress::Running),
+                Received::TimedOut => return Err(self.process.timeout_error("to pass a point or to end")),
+                Received::Closed => return self.process.wait_for_exit().map(Progress::Exited),
             }
         }
     }
@@ -198,8 +201,10 @@ impl Life {
 
     /// Sends SIGKILL. Returns `false` if the job had already exited.
     pub fn kill(&mut self) -> bool {
-        let Some(unheard) = self.process.kill().unwrap() else { return false };
-        unheard.into_iter().for_each(|event| self.note(event));
+        let Some(unread) = self.process.kill().unwrap() else { return false };
+        for event in unread {
+            self.record(event);
+        }
         tally::fault("SIGKILL job");
         self.is_killed = true;
         true
@@ -232,12 +237,12 @@ impl Life {
 
     /// Makes the job block at the `nth` pass of a point from now on.
     pub fn arm(&mut self, point: &str, nth: u32) {
-        self.process.say(&Command::Arm(point.to_owned(), nth));
+        self.process.send(&Command::Arm(point.to_owned(), nth));
     }
 
     /// Lets the job continue if it is held.
     pub(crate) fn release(&mut self) {
-        self.process.say(&Command::Go);
+        self.process.send(&Command::Go);
     }
 
     /// Lets a held or suspended job continue.
@@ -266,10 +271,11 @@ impl Life {
         self.log().split_off(self.earlier_bytes)
     }
 
-    fn note(&mut self, event: Event) {
+    /// Stores the information of an event that does not block the job.
+    fn record(&mut self, event: Event) {
         match event {
             Event::Passed(point) => self.trace.push(point),
-            Event::Replayed(how) => self.replays.push(how),
+            Event::Replayed(result) => self.replays.push(result),
             Event::Done(summary) => self.summary = Some(summary),
             _ => {}
         }

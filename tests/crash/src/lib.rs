@@ -1,11 +1,12 @@
 //! The crash harness: runs jobs in child processes, kills them at named points and checks their output.
 //!
-//! * [`scenario`] kills any job at the moments of a [`plan`], and [`RowCounts`] compares its output. The matrix and the
-//!   `ratified-drill` programs both run these.
-//! * [`Life`] is one process of a job. [`Control`] and [`DrilledSink`] are the kill points inside it.
+//! * [`plan`] derives a schedule of faults from a seed, [`scenario`] injects them into any job, and [`RowCounts`]
+//!   compares the job's output. The kill matrix and the `ratified-drill` programs both use these.
+//! * [`Life`] is one process of a job, as its parent sees it. Inside that process, [`Control`] and [`DrilledSink`]
+//!   provide the kill points: named steps at which the parent can hold the job.
 //! * [`job`] is a job whose output is known exactly. It runs with any sink and any API, and [`check`] reads its files.
 //!
-//! The matrix of connectors, APIs and kill points is in `tests/matrix`. See `tests/README.md`.
+//! The kill matrix, in `tests/matrix`, tests each connector with each API at each kill point. See `tests/README.md`.
 
 pub mod check;
 mod claims;
@@ -14,7 +15,7 @@ pub mod coordinator;
 mod difference;
 mod error;
 pub mod job;
-mod life;
+mod job_process;
 pub mod message;
 pub mod plan;
 mod point;
@@ -28,14 +29,14 @@ pub use self::{
     control::{ANY_POINT, Control, RECOVERY},
     difference::{Difference, RowCounts},
     error::{DrillError, of_subject},
-    life::{Ended, Life},
+    job_process::{Ended, Life},
     plan::Draw,
     point::KillPoint,
     sabotage::{DrilledCommitter, DrilledSink, DrilledWriter, Hooks, Lost, Sabotage},
     settings::Settings,
 };
 
-/// A number from the environment, such as `TEST_SEED`, or the default.
+/// Returns the number in an environment variable, such as `TEST_SEED`, or the default.
 pub fn from_environment(name: &str, default: u64) -> u64 {
     std::env::var(name).ok().and_then(|text| text.parse().ok()).unwrap_or(default)
 }

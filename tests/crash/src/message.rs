@@ -1,36 +1,37 @@
-//! What parent and child say to each other, one line each.
+//! The line protocol between a test and its child process. Commands go to the child's stdin, and events come from its
+//! stdout. A point is a named step of the job, at which the parent can hold it: see [`Control`](crate::Control).
 
 use std::{fmt, net::SocketAddr, str::FromStr};
 
 use ratified::Committed;
 
-/// What the parent asks for.
+/// A message from the parent to the child.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Command {
-    /// Stand still when the point of this name is passed for the n-th time from now on.
+    /// Block at the n-th pass of the named point, counted from this command.
     Arm(String, u32),
-    /// Go on.
+    /// Continue after blocking.
     Go,
 }
 
-/// What a child tells.
+/// A message from the child to the parent.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
-    /// The coordinator listens.
+    /// The coordinator is listening at this address.
     Listening(SocketAddr),
-    /// The job stands still at the point of this name.
+    /// The job is blocked at the point of this name.
     At(String),
     /// The job has passed the point of this name. Only a traced job reports this.
     Passed(String),
-    /// The job has carried out a commit that an earlier life left behind.
+    /// The job has applied a commit that an earlier process left unfinished.
     Replayed(Committed),
-    /// The job has reached the end; these are its own words about it.
+    /// The job has reached the end of its input. The text is its summary.
     Done(String),
 }
 
-/// A line that neither side says.
+/// A line that is not a valid message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Unheard;
+pub struct InvalidMessage;
 
 impl fmt::Display for Command {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -42,13 +43,13 @@ impl fmt::Display for Command {
 }
 
 impl FromStr for Command {
-    type Err = Unheard;
-    fn from_str(line: &str) -> Result<Self, Unheard> {
+    type Err = InvalidMessage;
+    fn from_str(line: &str) -> Result<Self, InvalidMessage> {
         let words: Vec<_> = line.split_whitespace().collect();
         match *words.as_slice() {
-            ["arm", point, nth] => Ok(Self::Arm(point.to_owned(), nth.parse().map_err(|_| Unheard)?)),
+            ["arm", point, nth] => Ok(Self::Arm(point.to_owned(), nth.parse().map_err(|_| InvalidMessage)?)),
             ["go"] => Ok(Self::Go),
-            _ => Err(Unheard),
+            _ => Err(InvalidMessage),
         }
     }
 }
@@ -61,25 +62,25 @@ impl fmt::Display for Event {
             Self::Passed(point) => write!(f, "passed {point}"),
             Self::Replayed(Committed::Now) => f.write_str("replayed now"),
             Self::Replayed(Committed::Already) => f.write_str("replayed already"),
-            Self::Done(words) => write!(f, "done {words}"),
+            Self::Done(summary) => write!(f, "done {summary}"),
         }
     }
 }
 
 impl FromStr for Event {
-    type Err = Unheard;
-    fn from_str(line: &str) -> Result<Self, Unheard> {
-        if let Some(words) = line.strip_prefix("done ") {
-            return Ok(Self::Done(words.to_owned()));
+    type Err = InvalidMessage;
+    fn from_str(line: &str) -> Result<Self, InvalidMessage> {
+        if let Some(summary) = line.strip_prefix("done ") {
+            return Ok(Self::Done(summary.to_owned()));
         }
         let words: Vec<_> = line.split_whitespace().collect();
         match *words.as_slice() {
-            ["listening", address] => Ok(Self::Listening(address.parse().map_err(|_| Unheard)?)),
+            ["listening", address] => Ok(Self::Listening(address.parse().map_err(|_| InvalidMessage)?)),
             ["at", point] => Ok(Self::At(point.to_owned())),
             ["passed", point] => Ok(Self::Passed(point.to_owned())),
             ["replayed", "now"] => Ok(Self::Replayed(Committed::Now)),
             ["replayed", "already"] => Ok(Self::Replayed(Committed::Already)),
-            _ => Err(Unheard),
+            _ => Err(InvalidMessage),
         }
     }
 }
@@ -89,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_one_side_says_the_other_hears() {
+    fn messages_round_trip_and_invalid_lines_are_rejected() {
         for command in [Command::Arm("between-renames".to_owned(), 3), Command::Go] {
             assert_eq!(command.to_string().parse(), Ok(command));
         }
@@ -104,7 +105,7 @@ mod tests {
         for event in events {
             assert_eq!(event.to_string().parse(), Ok(event));
         }
-        assert_eq!("at home alone".parse::<Event>(), Err(Unheard));
-        assert_eq!("arm begun".parse::<Command>(), Err(Unheard));
+        assert_eq!("at home alone".parse::<Event>(), Err(InvalidMessage));
+        assert_eq!("arm begun".parse::<Command>(), Err(InvalidMessage));
     }
 }

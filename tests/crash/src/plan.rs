@@ -1,20 +1,20 @@
-//! What is killed when: drawn from a seed, the same on every machine and in every version.
+//! Derives a schedule of faults from a seed. The schedule is the same on every machine and in every version.
 
 use std::time::Duration;
 
 use super::point::KillPoint;
 
-/// A small generator (SplitMix64), here because the plan of a seed must never change.
+/// A seeded random number generator (SplitMix64). It is implemented here because a seed's schedule must never change.
 #[derive(Debug, Clone)]
 pub struct Draw(u64);
 
 impl Draw {
-    /// The draws of this seed.
+    /// Creates a generator from a seed.
     pub fn new(seed: u64) -> Self {
         Self(seed)
     }
 
-    /// A number below `bound`, which must not be 0 to be of use.
+    /// Returns a number below `bound`, or 0 if `bound` is 0.
     pub fn below(&mut self, bound: u64) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.0;
@@ -23,16 +23,16 @@ impl Draw {
         (z ^ (z >> 31)) % bound.max(1)
     }
 
-    /// An index into a list of this length, 0 for an empty one.
+    /// Returns an index into a list of this length, or 0 for an empty list.
     pub fn index(&mut self, length: usize) -> usize {
         usize::try_from(self.below(length as u64)).unwrap_or(0)
     }
 
-    /// The same things in another order.
-    pub fn shuffled<T>(&mut self, mut rest: Vec<T>) -> Vec<T> {
-        let mut shuffled = Vec::with_capacity(rest.len());
-        while !rest.is_empty() {
-            shuffled.push(rest.swap_remove(self.index(rest.len())));
+    /// Returns the items in random order.
+    pub fn shuffled<T>(&mut self, mut items: Vec<T>) -> Vec<T> {
+        let mut shuffled = Vec::with_capacity(items.len());
+        while !items.is_empty() {
+            shuffled.push(items.swap_remove(self.index(items.len())));
         }
         shuffled
     }
@@ -81,7 +81,8 @@ pub enum Fault {
     KillServer(usize),
     /// The job is killed together with a server.
     KillJobAndServer(usize),
-    /// The job is suspended. The caller takes it from the [`Trial`](crate::scenario::Trial), runs a successor, and resumes it.
+    /// The job is suspended. The caller takes it from the [`Trial`](crate::scenario::Trial), runs a successor, and
+    /// resumes it.
     Zombie,
 }
 
@@ -100,14 +101,14 @@ impl Fault {
 
 /// One fault at one moment.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Order {
+pub struct PlannedFault {
     /// The moment.
     pub moment: Moment,
     /// The fault.
     pub fault: Fault,
 }
 
-/// What a plan is drawn from.
+/// The options from which [`plan`] draws.
 #[derive(Debug, Clone, Copy)]
 pub struct Choices<'a> {
     /// The points at which to kill.
@@ -120,31 +121,31 @@ pub struct Choices<'a> {
     pub longest: Duration,
 }
 
-/// The kills of a seed. Every round of them holds each point once and four random moments, in any order.
-pub fn plan(seed: u64, kills: usize, choices: Choices<'_>) -> Vec<Order> {
-    let mut draw = Draw::new(seed);
+/// Returns the schedule of a seed. It consists of shuffled rounds, each with every point once and four random times.
+pub fn plan(seed: u64, kills: usize, choices: Choices<'_>) -> Vec<PlannedFault> {
+    let mut rng = Draw::new(seed);
     let longest_ms = u64::try_from(choices.longest.as_millis()).unwrap_or(u64::MAX);
-    let mut orders = Vec::with_capacity(kills.saturating_add(choices.points.len() + 4));
-    while orders.len() < kills {
+    let mut schedule = Vec::with_capacity(kills.saturating_add(choices.points.len() + 4));
+    while schedule.len() < kills {
         let mut moments: Vec<_> = choices.points.iter().copied().map(Some).collect();
         moments.extend([None; 4]);
-        for point in draw.shuffled(moments) {
+        for point in rng.shuffled(moments) {
             let moment = match point {
                 Some(point) => {
-                    Moment::At { point: point.to_string(), nth: 1 + u32::try_from(draw.below(3)).unwrap_or(0) }
+                    Moment::At { point: point.to_string(), nth: 1 + u32::try_from(rng.below(3)).unwrap_or(0) }
                 }
                 None => Moment::After {
                     origin: choices.origin.map(|point| point.to_string()),
-                    delay: Duration::from_millis(draw.below(longest_ms)),
+                    delay: Duration::from_millis(rng.below(longest_ms)),
                 },
             };
-            let drawn = draw.index(choices.faults.len());
-            let fault = choices.faults.get(drawn).copied().unwrap_or_default();
-            orders.push(Order { moment, fault });
+            let index = rng.index(choices.faults.len());
+            let fault = choices.faults.get(index).copied().unwrap_or_default();
+            schedule.push(PlannedFault { moment, fault });
         }
     }
-    orders.truncate(kills);
-    orders
+    schedule.truncate(kills);
+    schedule
 }
 
 #[cfg(test)]
@@ -162,7 +163,7 @@ mod tests {
     const FAULTS: [Fault; 5] =
         [Fault::KillCoordinator, Fault::KillJobAndCoordinator, Fault::KillJob, Fault::KillJob, Fault::KillServer(0)];
 
-    fn plan(seed: u64, kills: usize) -> Vec<Order> {
+    fn plan(seed: u64, kills: usize) -> Vec<PlannedFault> {
         let longest = Duration::from_millis(150);
         super::plan(seed, kills, Choices { points: &POINTS, faults: &FAULTS, origin: None, longest })
     }
@@ -191,7 +192,7 @@ mod tests {
     #[test]
     fn every_fault_is_drawn() {
         for fault in FAULTS {
-            assert!(plan(1, 50).iter().any(|order| order.fault == fault));
+            assert!(plan(1, 50).iter().any(|planned| planned.fault == fault));
         }
     }
 }

@@ -1,40 +1,40 @@
-//! The named moments at which a drill kills.
+//! The kill points: the named steps of a transaction at which a crash test can hold a job and kill it.
 
 use std::fmt;
 
 use ratified::Point;
 
-/// A place in the life of a transaction.
+/// A step of a transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct KillPoint {
-    /// What parent and child call it: one word, unlike all others of the drill.
+    /// The point's name in messages between parent and child. It has no white space, and is unique within a test.
     pub word: &'static str,
-    /// The point in words, for the table.
+    /// The label of the point's row in the report.
     pub description: &'static str,
 }
 
 impl KillPoint {
-    /// Coordinator and sink have begun it.
+    /// The coordinator and the sink have begun the transaction.
     pub const BEGUN: Self = Self::new("begun", "after begin");
-    /// The sink has flushed; nothing is decided.
+    /// The sink has flushed its data. The outcome is not decided yet.
     pub const PRE_COMMITTED: Self = Self::new("pre-committed", "after pre_commit");
-    /// The coordinator holds it; the checkpoint is not complete.
+    /// The transaction is prepared at the coordinator, and the checkpoint is not complete yet.
     pub const PREPARED: Self = Self::new("prepared", "prepared");
-    /// A half message's local transaction or a direct commit is committed; the coordinator has not heard of it.
+    /// A half message's local transaction or a direct commit has committed. The coordinator has not recorded that yet.
     pub const LOCALLY_COMMITTED: Self = Self::new("local", "committed locally, message undecided");
-    /// The commit is decided; the sink has not heard of it.
+    /// The coordinator has recorded the commit, and the sink has not applied it yet.
     pub const DECIDED: Self = Self::new("decided", "decided, before sink.commit");
-    /// Everything is visible; the coordinator has not heard of it.
+    /// The sink has published the data, and has not acknowledged that to the coordinator yet.
     pub const APPLIED: Self = Self::new("applied", "visible, before the ack");
-    /// The coordinator knows; the pending store still lists it.
+    /// The coordinator has the acknowledgement, and the job's pending store still lists the transaction.
     pub const ACKED: Self = Self::new("acked", "acked, before the pending entry is dropped");
 
-    /// A point of a drill's own.
+    /// Defines a point that is specific to one test.
     pub const fn new(word: &'static str, description: &'static str) -> Self {
         Self { word, description }
     }
 
-    /// The point that the runtime passes, if it is one of these.
+    /// Returns the kill point for a point of the runtime, or `None` if the tests do not kill there.
     pub fn from_point(point: Point) -> Option<Self> {
         match point {
             Point::Begun => Some(Self::BEGUN),

@@ -1,4 +1,5 @@
-//! A child process: spoken to in lines, waited for with a bound, never left behind.
+//! A child process that exchanges [line messages](crate::message) with the test. Each wait for a message has a timeout,
+//! and dropping the handle kills the process.
 
 use std::{
     fs::{self, OpenOptions},
@@ -16,21 +17,21 @@ use super::{
     message::{self, Event},
 };
 
-/// The longest wait for anything a child must do. Everything it does takes a fraction of it.
-pub const PATIENCE: Duration = Duration::from_secs(180);
+/// The longest wait for a child process. Every step of a healthy child takes a small fraction of it.
+pub const CHILD_TIMEOUT: Duration = Duration::from_secs(180);
 const SIGKILL: i32 = 9;
-/// How much of a child's log an error shows.
+/// The number of lines from the end of a child's log that an error includes.
 const LOG_LINES: usize = 12;
 
-/// What was heard of a child.
+/// The result of waiting for a child's next event.
 #[derive(Debug)]
-pub enum Heard {
-    /// It said something.
-    Said(Event),
-    /// Nothing, in the given time.
-    Nothing,
-    /// It has ended.
-    Ended,
+pub enum Received {
+    /// The child sent an event.
+    Event(Event),
+    /// The timeout passed first.
+    TimedOut,
+    /// The child has closed its stdout, so it has exited or is exiting.
+    Closed,
 }
 
 /// A running child. Dropping it kills it.
@@ -39,6 +40,7 @@ pub struct Process {
     name: &'static str,
     child: Child,
     stdin: ChildStdin,
+    /// The lines of the child's stdout. An `Err` holds a line that is not an event.
     events: Receiver<Result<Event, String>>,
     log: PathBuf,
 }
@@ -46,11 +48,12 @@ pub struct Process {
 impl Process {
     /// Starts a command, and appends its stderr to the log.
     pub fn start(name: &'static str, command: &mut Command, log: &Path) -> Result<Self, DrillError> {
-        let failed = |source| DrillError::Process { name, source };
-        let stderr = OpenOptions::new().create(true).append(true).open(log).map_err(failed)?;
-        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(stderr).spawn().map_err(failed)?;
+        let process_error = |source| DrillError::Process { name, source };
+        let stderr = OpenOptions::new().create(true).append(true).open(log).map_err(process_error)?;
+        let mut child =
+            command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(stderr).spawn().map_err(process_error)?;
         let (Some(stdin), Some(stdout)) = (child.stdin.take(), child.stdout.take()) else {
-            return Err(failed(io::Error::other("it has no stdin or stdout")));
+            return Err(process_error(io::Error::other("it has no stdin or stdout")));
         };
         let (sender, events) = channel();
         thread::Builder::new()
@@ -62,7 +65,7 @@ impl Process {
                     }
                 }
             })
-            .map_err(failed)?;
+            .map_err(process_error)?;
         Ok(Self { name, child, stdin, events, log: log.to_owned() })
     }
 
@@ -71,67 +74,68 @@ impl Process {
         self.child.id()
     }
 
-    /// Whether the child has exited.
+    /// Returns whether the child has exited.
     pub fn is_over(&mut self) -> bool {
         !matches!(self.child.try_wait(), Ok(None))
     }
 
-    /// The whole log, including the output of earlier children that shared it.
+    /// Returns the whole log, including the output of earlier children that shared it.
     pub fn log(&self) -> String {
         fs::read_to_string(&self.log).unwrap_or_default()
     }
 
-    /// Says something to the child. A child that has just ended does not hear it, and is noticed by whoever listens.
-    pub fn say(&mut self, command: &message::Command) {
+    /// Sends a command. A write to an exited child is ignored: the next [`receive`](Self::receive) reports the exit.
+    pub fn send(&mut self, command: &message::Command) {
         let _ = writeln!(self.stdin, "{command}").and_then(|()| self.stdin.flush());
     }
 
-    /// What the child says next.
-    pub fn hear(&self, within: Duration) -> Result<Heard, DrillError> {
-        match self.events.recv_timeout(within) {
-            Ok(Ok(event)) => Ok(Heard::Said(event)),
-            Ok(Err(line)) => Err(DrillError::Garbled { name: self.name, line }),
-            Err(RecvTimeoutError::Timeout) => Ok(Heard::Nothing),
-            Err(RecvTimeoutError::Disconnected) => Ok(Heard::Ended),
+    /// Waits for the child's next event.
+    pub fn receive(&self, timeout: Duration) -> Result<Received, DrillError> {
+        match self.events.recv_timeout(timeout) {
+            Ok(Ok(event)) => Ok(Received::Event(event)),
+            Ok(Err(line)) => Err(DrillError::UnexpectedOutput { name: self.name, line }),
+            Err(RecvTimeoutError::Timeout) => Ok(Received::TimedOut),
+            Err(RecvTimeoutError::Disconnected) => Ok(Received::Closed),
         }
     }
 
-    /// Kills the child; `None` if it had ended before. Tells what it had said and nobody had heard.
+    /// Sends SIGKILL, and returns the unread events. Returns `None` if the child had already exited.
     pub fn kill(&mut self) -> Result<Option<Vec<Event>>, DrillError> {
-        let is_killed = self.end()?.signal() == Some(SIGKILL);
+        let is_killed = self.kill_and_wait()?.signal() == Some(SIGKILL);
         Ok(is_killed.then(|| self.events.iter().filter_map(Result::ok).collect()))
     }
 
-    /// How a child that has closed its output has ended.
-    pub fn outcome(&mut self) -> Result<ExitStatus, DrillError> {
+    /// Waits for the exit of a child that has closed its stdout.
+    pub fn wait_for_exit(&mut self) -> Result<ExitStatus, DrillError> {
         self.child.wait().map_err(|source| DrillError::Process { name: self.name, source })
     }
 
-    /// The error of a child that ended too early.
-    pub fn ended(&mut self) -> DrillError {
-        match self.end() {
+    /// Kills the child if it still runs, and returns the error for an unexpected exit.
+    pub fn kill_with_error(&mut self) -> DrillError {
+        match self.kill_and_wait() {
             Ok(status) => self.died(status),
             Err(error) => error,
         }
     }
 
-    /// The error of a child that did not do what it had to in time.
-    pub fn silent(&self, what: &'static str) -> DrillError {
-        DrillError::Silent { name: self.name, what, log: self.log_end() }
+    /// Returns the error for a child that missed its deadline. `what` describes the awaited event.
+    pub fn timeout_error(&self, what: &'static str) -> DrillError {
+        DrillError::TimedOut { name: self.name, what, log: self.log_tail() }
     }
 
+    /// Returns the error for a child that exited unexpectedly with this status.
     pub(crate) fn died(&self, status: ExitStatus) -> DrillError {
-        DrillError::Died { name: self.name, status, log: self.log_end() }
+        DrillError::Died { name: self.name, status, log: self.log_tail() }
     }
 
-    /// Nothing outlives SIGKILL, so the wait is bounded by the kernel.
-    fn end(&mut self) -> Result<ExitStatus, DrillError> {
-        let failed = |source| DrillError::Process { name: self.name, source };
-        self.child.kill().map_err(failed)?;
-        self.child.wait().map_err(failed)
+    /// Kills the child and waits for its exit. The wait needs no timeout, because a process cannot ignore SIGKILL.
+    fn kill_and_wait(&mut self) -> Result<ExitStatus, DrillError> {
+        let process_error = |source| DrillError::Process { name: self.name, source };
+        self.child.kill().map_err(process_error)?;
+        self.child.wait().map_err(process_error)
     }
 
-    fn log_end(&self) -> String {
+    fn log_tail(&self) -> String {
         let log = self.log();
         let lines: Vec<_> = log.lines().collect();
         lines.get(lines.len().saturating_sub(LOG_LINES)..).unwrap_or_default().join("\n")
@@ -140,6 +144,6 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        let _ = self.end();
+        let _ = self.kill_and_wait();
     }
 }

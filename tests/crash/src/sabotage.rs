@@ -68,6 +68,7 @@ impl<S: TwoPhaseSink> DrilledSink<S> {
         Self::of_part(OUT, inner, control, sabotage, None)
     }
 
+    /// Wraps one of a job's sinks. `part`, such as `out`, is the prefix of its kill points.
     pub(crate) fn of_part(
         part: &'static str,
         inner: S,
@@ -75,11 +76,16 @@ impl<S: TwoPhaseSink> DrilledSink<S> {
         sabotage: Option<Sabotage>,
         loses: Option<Lost>,
     ) -> Self {
-        let (decisions, begun, committer) = Default::default();
-        Self {
-            inner: Wrapped::new(inner, Hooks { part, control, sabotage, loses, decisions, begun, committer }),
-            tracer: None,
-        }
+        let hooks = Hooks {
+            part,
+            control,
+            sabotage,
+            loses,
+            decisions: AtomicU32::default(),
+            begun: Mutex::default(),
+            committer: Mutex::default(),
+        };
+        Self { inner: Wrapped::new(inner, hooks), tracer: None }
     }
 
     pub(crate) fn tracing_claims(self, tracer: Option<Arc<Control>>) -> Self {
@@ -121,8 +127,9 @@ pub struct Hooks<S: TwoPhaseSink> {
     control: Arc<Control>,
     sabotage: Option<Sabotage>,
     loses: Option<Lost>,
+    /// The number of direct commits so far. Counted only if `loses` is set.
     decisions: AtomicU32,
-    /// A commit of any other transaction was left behind by an earlier process.
+    /// The transactions that this process has begun. A commit of any other one is a replay for an earlier process.
     begun: Mutex<BTreeSet<TxnId>>,
     /// Set only in an eager sink.
     committer: Mutex<Option<S::Committer>>,
@@ -202,12 +209,12 @@ impl<S: TwoPhaseSink> Wrapper<S> for Hooks<S> {
         if is_replay && self.is(Sabotage::Forgetful) {
             return Ok(Committed::Already);
         }
-        let how = inner.commit(txn, handle).await?;
-        let how = if self.is(Sabotage::Unaware) { Committed::Now } else { how };
+        let result = inner.commit(txn, handle).await?;
+        let result = if self.is(Sabotage::Unaware) { Committed::Now } else { result };
         if is_replay && self.part == OUT {
-            self.control.replayed(how);
+            self.control.replayed(result);
         }
-        Ok(how)
+        Ok(result)
     }
 
     async fn abort(&self, inner: &S::Committer, txn: &TxnContext, handle: Option<&S::Handle>) -> Result<(), SinkError> {

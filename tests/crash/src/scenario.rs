@@ -1,5 +1,10 @@
-//! The scenarios that the kill matrix and the `drill-*` programs run: bring a job to a moment, inject a fault, restart what
-//! died, and let the job reach the end of its input.
+//! The kill loop that the kill matrix and the `drill-*` programs share. For each planned fault, it runs these steps:
+//!
+//! 1. Start the job unless it is running, and wait for the fault's moment: a named point or a delay.
+//! 2. Inject the fault.
+//! 3. Restart a killed coordinator or server. A killed job restarts in step 1.
+//!
+//! After the last fault of a round, the job runs to the end of its input.
 
 use std::{process::ExitStatus, time::Instant};
 
@@ -9,9 +14,9 @@ use ratified_servers::tally;
 use crate::{
     DrillError, Life,
     coordinator::CoordinatorProcess,
-    life::Progress,
+    job_process::Progress,
     of_subject,
-    plan::{Fault, Moment, Order},
+    plan::{Fault, Moment, PlannedFault},
 };
 
 /// A schedule is abandoned after this many rounds in a row that end before their first fault.
@@ -19,15 +24,15 @@ const MAX_IDLE_ROUNDS: usize = 8;
 /// The exit code of a Rust program that panicked.
 const PANICKED: i32 = 101;
 
-/// A job with its coordinator and its servers.
+/// The system under test: a job with its coordinator and its servers.
 pub trait Subject {
-    /// The scenario's state.
+    /// Returns the kill loop's state.
     fn trial(&mut self) -> &mut Trial;
 
     /// Starts a process of the job. It blocks at the given pass of the given point.
     fn start_job(&mut self, hold: Option<(&str, u32)>) -> Result<Life, DrillError>;
 
-    /// The coordinator, unless it is embedded in the job.
+    /// Returns the coordinator, unless it is embedded in the job.
     fn coordinator(&mut self) -> Option<&mut CoordinatorProcess>;
 
     /// Kills a server and restarts it. Calls `release` once after the kill, which resumes or kills the job.
@@ -42,11 +47,11 @@ pub trait Subject {
     /// Provides the input of a round of [`run`]. Rounds are counted from 1.
     fn begin_round(&mut self, round: usize) -> Result<(), DrillError>;
 
-    /// Follows each round of [`run`]. The job has finished its input.
+    /// Called after each round of [`run`], when the job has finished its input.
     fn end_round(&mut self) -> Result<(), DrillError>;
 
-    /// Follows each fault that has taken effect.
-    fn injected(&mut self, order: &Order);
+    /// Called after each fault that has taken effect.
+    fn injected(&mut self, planned: &PlannedFault);
 }
 
 /// The job's current process, and the results of its earlier ones.
@@ -60,6 +65,7 @@ pub struct Trial {
     pub replays: Vec<Committed>,
     /// The number of processes that exited because a server was killed.
     pub exits: u64,
+    /// Whether the running process may exit with an error, because a server was killed.
     may_exit: bool,
 }
 
@@ -76,44 +82,48 @@ impl Trial {
 ///
 /// # Errors
 /// The job fails or hangs, or its input keeps ending before the next fault.
-pub fn run(subject: &mut dyn Subject, orders: &[Order], rounds: usize) -> Result<(), DrillError> {
-    let mut left = orders;
+pub fn run(subject: &mut dyn Subject, schedule: &[PlannedFault], rounds: usize) -> Result<(), DrillError> {
+    let mut remaining = schedule;
     let mut round = 0;
     let mut idle_rounds = 0;
-    while round < rounds || !left.is_empty() {
+    while round < rounds || !remaining.is_empty() {
         if idle_rounds == MAX_IDLE_ROUNDS {
-            return Err(DrillError::TooShort { left: left.len(), passes: round, flag: subject.checkpoint_setting() });
+            return Err(DrillError::TooShort {
+                left: remaining.len(),
+                passes: round,
+                flag: subject.checkpoint_setting(),
+            });
         }
-        let share = left.len().div_ceil(rounds.saturating_sub(round).max(1));
+        let share = remaining.len().div_ceil(rounds.saturating_sub(round).max(1));
         round += 1;
         subject.begin_round(round)?;
-        let injected = run_round(subject, left.split_at(share).0)?;
+        let injected = run_round(subject, remaining.split_at(share).0)?;
         subject.end_round()?;
-        left = left.split_at(injected).1;
+        remaining = remaining.split_at(injected).1;
         idle_rounds = if injected == 0 && share > 0 { idle_rounds + 1 } else { 0 };
     }
     Ok(())
 }
 
 /// Returns the number of faults before the end of the input.
-fn run_round(subject: &mut dyn Subject, orders: &[Order]) -> Result<usize, DrillError> {
-    for (injected, order) in orders.iter().enumerate() {
-        if !inject(subject, order)? {
+fn run_round(subject: &mut dyn Subject, schedule: &[PlannedFault]) -> Result<usize, DrillError> {
+    for (injected, planned) in schedule.iter().enumerate() {
+        if !inject(subject, planned)? {
             return Ok(injected);
         }
     }
     finish(subject)?;
-    Ok(orders.len())
+    Ok(schedule.len())
 }
 
 /// Injects one fault. Returns `false` if the job finishes its input first.
 ///
 /// # Errors
 /// The job fails or hangs, or a server does not restart.
-pub fn inject(subject: &mut dyn Subject, order: &Order) -> Result<bool, DrillError> {
-    while let Some(job) = advance(subject, Some(&order.moment))? {
-        if strike(subject, job, order.fault)? {
-            subject.injected(order);
+pub fn inject(subject: &mut dyn Subject, planned: &PlannedFault) -> Result<bool, DrillError> {
+    while let Some(job) = advance(subject, Some(&planned.moment))? {
+        if apply_fault(subject, job, planned.fault)? {
+            subject.injected(planned);
             return Ok(true);
         }
     }
@@ -131,7 +141,7 @@ pub fn finish(subject: &mut dyn Subject) -> Result<(), DrillError> {
     }
 }
 
-/// Returns the job's process at the moment, or `None` at the end of the input.
+/// Runs the job until the moment and returns its process, or `None` if the input ends first.
 fn advance(subject: &mut dyn Subject, moment: Option<&Moment>) -> Result<Option<Life>, DrillError> {
     let hold = moment.and_then(Moment::hold);
     loop {
@@ -159,6 +169,7 @@ fn advance(subject: &mut dyn Subject, moment: Option<&Moment>) -> Result<Option<
     }
 }
 
+/// Waits until the job reaches the moment or exits.
 fn wait(job: &mut Life, moment: Option<&Moment>) -> Result<Progress, DrillError> {
     let Some(Moment::After { origin, delay }) = moment else { return job.watch(None) };
     if origin.is_some() {
@@ -175,8 +186,8 @@ pub fn is_error_exit(status: ExitStatus) -> bool {
     status.code().is_some_and(|code| code != 0 && code != PANICKED)
 }
 
-/// Returns `false` if the job exited just before its kill, which therefore does not count.
-fn strike(subject: &mut dyn Subject, mut job: Life, fault: Fault) -> Result<bool, DrillError> {
+/// Applies a fault. Returns `false` if the job exited just before its kill, which therefore does not count.
+fn apply_fault(subject: &mut dyn Subject, mut job: Life, fault: Fault) -> Result<bool, DrillError> {
     let fault = if subject.coordinator().is_some() { fault } else { fault.with_embedded_coordinator() };
     let mut release = || if fault.kills_job() { _ = job.kill() } else { job.release() };
     match fault {

@@ -37,7 +37,7 @@ impl Settings {
     /// The start of that line if no wrong row was found, but a job exited or paused for too long.
     pub const NOT_AVAILABLE: &str = "NOT available";
 
-    /// The file that the scenario writes once it has a verdict.
+    /// Returns the file to which the scenario writes its result.
     pub fn summary(&self) -> PathBuf {
         self.dir.join("summary.txt")
     }

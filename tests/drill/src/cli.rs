@@ -1,4 +1,7 @@
-//! The command lines of drills and of the processes that they start, and how they end.
+//! The command line and the exit codes that the crash tests share.
+//!
+//! One executable has three roles. Without a subcommand, it runs the crash test. The test then starts the same
+//! executable with the hidden subcommands `job` and `serve`, to get a job and a coordinator that it can kill.
 
 use std::{
     fmt::Display,
@@ -16,9 +19,9 @@ use tracing_subscriber::filter::LevelFilter;
 
 use crate::{DrillError, Plan, Sabotage, recreate_work_dir};
 
-/// Rows were looked at, and some are lost, doubled or wrong.
+/// The test finished, and found lost, duplicated or wrong rows.
 const EXIT_NOT_EXACT: u8 = 1;
-/// Something could not be done; nothing is said about rows.
+/// The test could not finish, so it has no result.
 const EXIT_FAILED: u8 = 3;
 
 /// Options shared by all crash tests.
@@ -39,91 +42,99 @@ pub(crate) struct PlanArgs {
 }
 
 impl PlanArgs {
+    /// Fills in the defaults: a random 32-bit seed, and a working directory named after the test.
     pub(crate) fn into_plan(self, name: &str) -> Plan {
         let Self { kills, seed, dir, sabotage } = self;
         let seed = seed.unwrap_or_else(|| RandomState::new().hash_one(()) >> 32);
-        Plan { dir: dir.unwrap_or_else(|| Path::new("target/drill").join(name)), kills, seed, sabotage }
+        let dir = dir.unwrap_or_else(|| Path::new("target/drill").join(name));
+        Plan { dir, kills, seed, sabotage }
     }
 }
 
-// What `D` says of itself is the help of the program: so it is last, and nothing is said here.
+// The doc comment of `T`, the test's own options, is the program's help text. clap uses the last doc comment that it
+// finds, so `T` must be the last field, and this struct must have no doc comment.
 #[derive(Parser)]
 #[command(max_term_width = 100, args_conflicts_with_subcommands = true)]
-struct CommandLine<D: Args, J: Args> {
+struct CommandLine<T: Args, J: Args> {
     #[command(subcommand)]
     child: Option<ChildProcess<J>>,
     #[command(flatten)]
     plan: PlanArgs,
     #[command(flatten)]
-    own: D,
+    test_args: T,
 }
 
-/// The processes that a drill starts.
+/// The child processes that a crash test starts.
 #[derive(Subcommand)]
 enum ChildProcess<J: Args> {
-    /// The job, under the drill's control.
+    /// Run the job under the control of the parent process.
     #[command(hide = true)]
     Job(J),
-    /// A coordinator, until it is killed.
+    /// Run a coordinator until it is killed.
     #[command(hide = true)]
     Serve {
-        /// Where its store is.
+        /// Directory of the coordinator's store.
         #[arg(long)]
         data_dir: PathBuf,
-        /// Where it listens.
+        /// Address to listen on.
         #[arg(long)]
         listen: SocketAddr,
     },
 }
 
-/// The whole program of a drill: parses the command line, then carries out the drill, in an empty directory and on a thread that
-/// may block, or is one of the processes that the drill starts. The runtime is for looking at the output.
-pub async fn start<D, J, E, R>(
+/// Implements `main` for a crash test: parses the command line, and runs the test or one of its child processes.
+///
+/// `run_test` gets an empty working directory and a thread that may block. It can use the runtime handle to read the
+/// job's output. `run_job` is called in the job's process.
+pub async fn start<T, J, E, R>(
     name: &str,
-    run: impl FnOnce(D, Plan, Handle) -> Result<R, DrillError> + Send + 'static,
-    job: impl AsyncFnOnce(J) -> Result<(), E>,
+    run_test: impl FnOnce(T, Plan, Handle) -> Result<R, DrillError> + Send + 'static,
+    run_job: impl AsyncFnOnce(J) -> Result<(), E>,
 ) -> ExitCode
 where
-    D: Args + Send + 'static,
+    T: Args + Send + 'static,
     J: Args,
     E: Display,
     R: CheckResult,
 {
     log_to_stderr();
-    let CommandLine { child, plan, own } = CommandLine::<D, J>::parse();
+    let CommandLine { child, plan, test_args } = CommandLine::<T, J>::parse();
     match child {
-        Some(ChildProcess::Job(args)) => exit_code(job(args).await),
+        Some(ChildProcess::Job(args)) => exit_code(run_job(args).await),
         Some(ChildProcess::Serve { data_dir, listen }) => exit_code(serve(&data_dir, listen).await),
         None => {
-            let (plan, runtime) = (plan.into_plan(name), Handle::current());
+            let plan = plan.into_plan(name);
+            let runtime = Handle::current();
             run_and_report(plan.kills, plan.seed, move || {
                 recreate_work_dir(&plan.dir)?;
-                run(own, plan, runtime)
+                run_test(test_args, plan, runtime)
             })
             .await
         }
     }
 }
 
-/// What a drill has found, as a table.
+/// The result of a crash test. `Display` prints it as a table.
 pub trait CheckResult: Display + Send + 'static {
-    /// Whether nothing is lost, doubled or wrong.
+    /// Returns whether no row is lost, duplicated or wrong.
     fn is_exact(&self) -> bool;
 }
 
-/// Logs warnings and worse to stderr.
+/// Logs warnings and errors to stderr.
 pub fn log_to_stderr() {
     tracing_subscriber::fmt().with_ansi(false).with_max_level(LevelFilter::WARN).with_writer(io::stderr).init();
 }
 
-/// Carries out a drill of so many kills, prints what it has found, and ends well only if that is exact.
+/// Runs `test` on a thread that may block, and prints its report. The exit code is 0 only if the output is exact.
+///
+/// `kills` and `seed` are only used for the first line of the output.
 pub async fn run_and_report<R: CheckResult>(
     kills: impl Display,
     seed: u64,
-    drill: impl FnOnce() -> Result<R, DrillError> + Send + 'static,
+    test: impl FnOnce() -> Result<R, DrillError> + Send + 'static,
 ) -> ExitCode {
     print_line(&format!("crash test: {kills} kills, seed {seed} (--seed {seed} repeats the plan)"));
-    match tokio::task::spawn_blocking(drill).await {
+    match tokio::task::spawn_blocking(test).await {
         Ok(Ok(report)) => {
             print_line(&report.to_string());
             if report.is_exact() { ExitCode::SUCCESS } else { ExitCode::from(EXIT_NOT_EXACT) }
@@ -133,7 +144,7 @@ pub async fn run_and_report<R: CheckResult>(
     }
 }
 
-/// How a process ends that was carried out, or not.
+/// Converts a result to an exit code, and prints its error to stderr.
 pub fn exit_code<E: Display>(result: Result<(), E>) -> ExitCode {
     match result {
         Ok(()) => ExitCode::SUCCESS,
@@ -144,7 +155,7 @@ pub fn exit_code<E: Display>(result: Result<(), E>) -> ExitCode {
     }
 }
 
-/// Prints a line. A reader that has seen enough, as `head` has, is no reason to fail.
+/// Prints a line. Unlike `println!`, this does not panic if stdout is closed, for example by `head`.
 fn print_line(line: &str) {
     let _ = writeln!(io::stdout(), "{line}");
 }

@@ -41,34 +41,34 @@ pub use self::{
     model::{CommonArgs, CrashTest, InstrumentedJob, JobOptions, Pass},
 };
 
-/// Advice for [`require`].
+/// The message for [`require`] when PostgreSQL is not installed.
 pub const NO_POSTGRES: &str = "the PostgreSQL server was not found: apt-get install postgresql, or set \
                                PGBIN to the directory that has initdb";
-/// Made first: a directory that has it is one of a drill.
+/// Marks a directory as created by a crash test, so that the next run may delete it.
 const MARKER_FILE: &str = "of-a-drill";
 
-/// Empties the directory of an earlier drill, or makes one. One that has something else is left alone.
+/// Creates an empty working directory, and deletes the files of an earlier run in it.
 ///
 /// # Errors
-/// [`DrillError::NotADrill`], or what the system says.
+/// [`DrillError::ForeignDirectory`] if the directory has files that no crash test created, or an I/O error.
 pub fn recreate_work_dir(dir: &Path) -> Result<(), DrillError> {
-    let failed = |source| DrillError::Io { path: dir.to_owned(), source };
-    let mark = dir.join(MARKER_FILE);
+    let io_error = |source| DrillError::Io { path: dir.to_owned(), source };
+    let marker = dir.join(MARKER_FILE);
     if dir.exists() {
-        let is_empty = fs::read_dir(dir).map_err(failed)?.next().is_none();
-        if !is_empty && !mark.exists() {
-            return Err(DrillError::NotADrill { path: dir.to_owned() });
+        let is_empty = fs::read_dir(dir).map_err(io_error)?.next().is_none();
+        if !is_empty && !marker.exists() {
+            return Err(DrillError::ForeignDirectory { path: dir.to_owned() });
         }
-        fs::remove_dir_all(dir).map_err(failed)?;
+        fs::remove_dir_all(dir).map_err(io_error)?;
     }
-    fs::create_dir_all(dir).map_err(failed)?;
-    fs::write(mark, "").map_err(failed)
+    fs::create_dir_all(dir).map_err(io_error)?;
+    fs::write(marker, "").map_err(io_error)
 }
 
-/// Fails with this advice unless what the drill needs is there.
+/// Checks a prerequisite of a crash test, such as an installed server.
 ///
 /// # Errors
-/// [`DrillError::Subject`] with the advice.
-pub fn require(is_there: bool, advice: &'static str) -> Result<(), DrillError> {
-    if is_there { Ok(()) } else { Err(of_subject(advice)) }
+/// The prerequisite is not met. The error's message is `advice`.
+pub fn require(is_met: bool, advice: &'static str) -> Result<(), DrillError> {
+    if is_met { Ok(()) } else { Err(of_subject(advice)) }
 }

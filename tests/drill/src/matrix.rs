@@ -1,4 +1,12 @@
-//! Programs that are names for scenarios of the kill matrix. Each runs a test of `tests/crash/tests/matrix/drills` with Cargo.
+//! The shared code of the `drill-*` programs that only launch a scenario of the kill matrix, such as `drill-kafka`.
+//!
+//! The kill matrix is the test suite of `ratified-crash`, and its long scenarios are the tests in
+//! `tests/crash/tests/matrix/drills`. A program runs these steps:
+//!
+//! 1. Convert the command line to [`Settings`], and select a [`Scenario`].
+//! 2. Run each of its tests with `cargo test`. An environment variable carries the settings.
+//! 3. Read the summary file that the test wrote. Its last line must agree with Cargo's exit status.
+//! 4. Print the summaries, and exit like any other crash test.
 
 use std::{
     env, fmt, fs, io,
@@ -26,18 +34,19 @@ pub struct Scenario {
 }
 
 impl Scenario {
-    /// The test of a relay, which always writes to PostgreSQL too.
+    /// Returns the scenario of a relay: a job that copies a topic to another topic and to PostgreSQL.
     pub fn relay(feature: &str, test: &str) -> Self {
         Self { features: format!("postgres,{feature}"), tests: vec![test.to_owned()] }
     }
 
+    /// Runs the tests until one fails, and leaves their joined summaries in the summary file.
     fn run(self, settings: &Settings) -> Result<Summary, DrillError> {
         let file = settings.summary();
         let mut texts = Vec::new();
         let mut is_exact = true;
         for test in &self.tests {
-            // A test that does not finish must not inherit the previous verdict.
-            fs::write(&file, "").map_err(DrillError::of_file(&file))?;
+            // A test that does not finish must not inherit the previous test's result.
+            fs::write(&file, "").map_err(DrillError::for_file(&file))?;
             let summary = self.run_test(test, settings)?;
             texts.push(summary.text);
             if !summary.is_exact {
@@ -46,16 +55,18 @@ impl Scenario {
             }
         }
         let text = texts.join("\n\n");
-        fs::write(&file, &text).map_err(DrillError::of_file(&file))?;
+        fs::write(&file, &text).map_err(DrillError::for_file(&file))?;
         Ok(Summary { text, is_exact })
     }
 
+    /// Runs one test with Cargo. A test that ends without a result, for example with a build error, is an error.
     fn run_test(&self, test: &str, settings: &Settings) -> Result<Summary, DrillError> {
         let mut cargo = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
         cargo.args(["test", "--locked", "--manifest-path", WORKSPACE, "--package=ratified-crash", "--test=matrix"]);
-        cargo
-            .arg(format!("--features=drills,{}", self.features))
-            .args((!cfg!(debug_assertions)).then_some("--release"));
+        cargo.arg(format!("--features=drills,{}", self.features));
+        if !cfg!(debug_assertions) {
+            cargo.arg("--release");
+        }
         cargo.args(["--", "--include-ignored", "--nocapture", "--exact", &format!("drills::{test}")]);
         cargo.env(Settings::VARIABLE, serde_json::to_string(settings).map_err(of_subject)?);
         // `cargo run` sets these, and build scripts that watch them would run again.
@@ -67,15 +78,17 @@ impl Scenario {
         let status =
             cargo.stdout(io::stderr()).status().map_err(|source| DrillError::Process { name: "cargo", source })?;
         let text = fs::read_to_string(settings.summary()).unwrap_or_default();
-        let verdicts: &[&str] =
+        let expected_results: &[&str] =
             if status.success() { &[Settings::EXACT] } else { &[Settings::NOT_EXACT, Settings::NOT_AVAILABLE] };
-        if !text.lines().last().is_some_and(|line| verdicts.iter().any(|verdict| line.starts_with(verdict))) {
+        let last_line = text.lines().last().unwrap_or_default();
+        if !expected_results.iter().any(|result| last_line.starts_with(result)) {
             return Err(of_subject(format!("the scenario {test} did not finish; see the output above")));
         }
         Ok(Summary { text, is_exact: status.success() })
     }
 }
 
+/// The text that the tests wrote to the summary file, and whether they all passed.
 struct Summary {
     text: String,
     is_exact: bool,
@@ -93,28 +106,28 @@ impl cli::CheckResult for Summary {
     }
 }
 
-// The comment of `D` is the program's help, so this has none.
+// The doc comment of `T`, the program's own options, is its help text. This struct must therefore have none.
 #[derive(Parser)]
 #[command(max_term_width = 100)]
-struct CommandLine<D: Args> {
+struct CommandLine<T: Args> {
     #[command(flatten)]
     plan: PlanArgs,
     #[command(flatten)]
-    own: D,
+    test_args: T,
 }
 
-/// The whole program. `choose` applies the program's own options to the settings, and selects the scenario.
-pub async fn start<D: Args + Send + 'static>(
+/// Implements `main`. `choose` applies the program's own options to the settings, and selects the scenario.
+pub async fn start<T: Args + Send + 'static>(
     name: &str,
-    choose: impl FnOnce(D, &mut Settings) -> Result<Scenario, DrillError> + Send + 'static,
+    choose: impl FnOnce(T, &mut Settings) -> Result<Scenario, DrillError> + Send + 'static,
 ) -> ExitCode {
-    let CommandLine { plan, own } = CommandLine::<D>::parse();
+    let CommandLine { plan, test_args } = CommandLine::<T>::parse();
     let Plan { dir, kills, seed, sabotage } = plan.into_plan(name);
     cli::run_and_report(kills, seed, move || {
         recreate_work_dir(&dir)?;
-        let dir = std::path::absolute(&dir).map_err(DrillError::of_file(&dir))?;
+        let dir = std::path::absolute(&dir).map_err(DrillError::for_file(&dir))?;
         let mut settings = Settings { dir, kills, seed, sabotage, ..Settings::default() };
-        choose(own, &mut settings)?.run(&settings)
+        choose(test_args, &mut settings)?.run(&settings)
     })
     .await
 }
@@ -126,7 +139,8 @@ pub fn warn_of_ignored_input(input: Option<&Path>) {
     }
 }
 
-/// Crash test: repeatedly kills a job that appends to a lakehouse table, then checks every row with independent readers.
+/// Crash test: repeatedly kills a job that appends to a lakehouse table, then checks every row with independent
+/// readers.
 #[derive(Args)]
 struct LakeArgs {
     /// Deprecated and ignored.
@@ -146,7 +160,7 @@ struct LakeArgs {
     spark: bool,
 }
 
-/// The whole program for `delta` or `iceberg`.
+/// Implements `main` for a lake table. `format` is `delta` or `iceberg`.
 pub async fn start_lake(format: &'static str) -> ExitCode {
     start(format, move |cli: LakeArgs, settings| {
         warn_of_ignored_input(cli.input.as_deref());

@@ -1,38 +1,39 @@
-//! The drill of a cluster: real coordinators over a real etcd, under jobs and more than 200 faults.
+//! Runs `drill-cluster`: real coordinators on a real etcd must keep jobs exactly-once through more than 200 faults.
 #![allow(clippy::unwrap_used, reason = "test code")]
 
 use std::thread;
 
 use ratified_servers::program::{numbers, run, text};
 
-const DRILL: &str = env!("CARGO_BIN_EXE_drill-cluster");
+const PROGRAM: &str = env!("CARGO_BIN_EXE_drill-cluster");
 
-/// Those that end soon, of each family: processes, leases, clocks, members of etcd, and links.
-const SHORT: &str = "node-killed,node-ended,leader-killed,leader-stopped,lease-revoked,clock-jumped,answers-lost,\
+/// The faults that end quickly. They cover processes, leases, clocks, etcd members and network links.
+const SHORT_FAULTS: &str = "node-killed,node-ended,leader-killed,leader-stopped,lease-revoked,clock-jumped,answers-lost,\
                      unheard-by-others,deaf-to-others,cut-off-from-others";
-/// The others.
-const LONG: &str = "node-stopped,all-restarted,disk-lost,etcd-full,etcd-compacted,deaf-to-etcd,unheard-by-etcd,cut-off-from-etcd,\
+/// The faults that take longer.
+const LONG_FAULTS: &str = "node-stopped,all-restarted,disk-lost,etcd-full,etcd-compacted,deaf-to-etcd,unheard-by-etcd,cut-off-from-etcd,\
                     token-expired,token-revoked";
-/// So many clusters side by side: most of a fault is waiting.
+/// The number of clusters that run in parallel, since most of a fault's time is spent waiting.
 const CLUSTERS: u64 = 5;
-const FAULTS: u64 = 40;
+const FAULTS_PER_CLUSTER: u64 = 40;
 
-/// A cluster under so many faults of these kinds, each as often as the others.
-fn survives(seed: u64, faults: u64, kinds: &str, security: &[&str]) {
+/// Injects `faults` faults into one cluster, each of `kinds` equally often, and checks the report.
+fn assert_survives(seed: u64, faults: u64, kinds: &str, security: &[&str]) {
     let dir = tempfile::tempdir().unwrap();
-    let (faults_text, seed) = (faults.to_string(), seed.to_string());
-    let patient = ["--jobs", "1", "--pace", "1000", "--seed", &seed];
+    let faults_text = faults.to_string();
+    let seed = seed.to_string();
+    let light_load = ["--jobs", "1", "--pace", "1000", "--seed", &seed];
     let output =
-        run(DRILL, dir.path(), &[&["--faults", &faults_text, "--kinds", kinds], &patient[..], security].concat());
-    let told = text(&output);
-    assert_eq!(output.status.code(), Some(0), "{told}");
-    assert_eq!(numbers(&told, "faults survived"), [faults], "{told}");
-    assert_eq!((numbers(&told, "lost"), numbers(&told, "duplicated")), (vec![0], vec![0]), "{told}");
-    assert!(numbers(&told, "dead letters").iter().any(|count| *count > 0), "{told}");
-    assert_eq!(numbers(&told, "reopens of the jobs"), [0], "a failover must not interrupt a job: {told}");
-    assert!(told.contains("exactly once; "), "{told}");
-    let failover = told.lines().find(|line| line.starts_with("failover p50 ")).unwrap();
-    assert_eq!(failover.contains("with authentication and TLS"), !security.is_empty(), "{told}");
+        run(PROGRAM, dir.path(), &[&["--faults", &faults_text, "--kinds", kinds], &light_load[..], security].concat());
+    let report = text(&output);
+    assert_eq!(output.status.code(), Some(0), "{report}");
+    assert_eq!(numbers(&report, "faults survived"), [faults], "{report}");
+    assert_eq!((numbers(&report, "lost"), numbers(&report, "duplicated")), (vec![0], vec![0]), "{report}");
+    assert!(numbers(&report, "dead letters").iter().any(|count| *count > 0), "{report}");
+    assert_eq!(numbers(&report, "reopens of the jobs"), [0], "a failover must not interrupt a job: {report}");
+    assert!(report.contains("exactly once; "), "{report}");
+    let failover = report.lines().find(|line| line.starts_with("failover p50 ")).unwrap();
+    assert_eq!(failover.contains("with authentication and TLS"), !security.is_empty(), "{report}");
     println!("{failover}");
 }
 
@@ -42,12 +43,12 @@ fn slow_jobs_write_each_record_once_while_processes_links_and_clocks_fail() {
         for seed in 1..=CLUSTERS {
             // TLS and logins double the CPU time, and hide from the proxy which responses belong to writes.
             let security: &[_] = if seed == 1 { &["--secure"] } else { &[] };
-            scope.spawn(move || survives(seed, FAULTS, SHORT, security));
+            scope.spawn(move || assert_survives(seed, FAULTS_PER_CLUSTER, SHORT_FAULTS, security));
         }
     });
 }
 
 #[test]
 fn slow_jobs_write_each_record_once_while_etcd_is_lost_full_or_cut_off_and_tokens_expire() {
-    survives(6, 10, LONG, &["--secure"]);
+    assert_survives(6, 10, LONG_FAULTS, &["--secure"]);
 }

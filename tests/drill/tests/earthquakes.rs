@@ -1,4 +1,4 @@
-//! The drill of `earthquakes`: exact, and failing with sinks that are broken on purpose.
+//! Runs `drill-earthquakes`. It must pass with the real sink, and fail with sinks that are broken on purpose.
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "test code")]
 
 use std::{fs, path::Path, process::Output};
@@ -8,21 +8,21 @@ use ratified_servers::{
     tally,
 };
 
-const DRILL: &str = env!("CARGO_BIN_EXE_drill-earthquakes");
+const PROGRAM: &str = env!("CARGO_BIN_EXE_drill-earthquakes");
 
 #[test]
-fn a_drill_of_twelve_kills_loses_and_doubles_nothing() {
+fn twelve_kills_lose_and_duplicate_nothing() {
     let dir = tempfile::tempdir().unwrap();
-    let output = run(DRILL, dir.path(), &["--dir", "drill", "--kills", "12", "--seed", "7"]);
-    let told = text(&output);
-    assert_eq!(output.status.code(), Some(0), "{told}");
-    assert!(told.contains("exactly once; seed 7"), "{told}");
+    let output = run(PROGRAM, dir.path(), &["--dir", "drill", "--kills", "12", "--seed", "7"]);
+    let report = text(&output);
+    assert_eq!(output.status.code(), Some(0), "{report}");
+    assert!(report.contains("exactly once; seed 7"), "{report}");
     for name in ["lost", "duplicated", "corrupt or unexpected"] {
-        assert_eq!(numbers(&told, name), [0], "{told}");
+        assert_eq!(numbers(&report, name), [0], "{report}");
     }
     for name in ["records in", "out", "filtered", "rejected"] {
-        let [one, all] = numbers(&told, name)[..] else { panic!("{told}") };
-        assert!(one > 0 && all.is_multiple_of(one) && all > one, "{name}: {told}");
+        let [one_pass, all_passes] = numbers(&report, name)[..] else { panic!("{report}") };
+        assert!(one_pass > 0 && all_passes.is_multiple_of(one_pass) && all_passes > one_pass, "{name}: {report}");
     }
     for point in [
         "after begin",
@@ -33,65 +33,68 @@ fn a_drill_of_twelve_kills_loses_and_doubles_nothing() {
         "acked, before the pending entry is dropped",
         "at a random moment",
     ] {
-        assert!(numbers(&told, point).last().is_some_and(|kills| *kills > 0), "{point}: {told}");
+        assert!(numbers(&report, point).last().is_some_and(|kills| *kills > 0), "{point}: {report}");
     }
-    assert_eq!(numbers(&told, "all").last(), Some(&12), "{told}");
+    assert_eq!(numbers(&report, "all").last(), Some(&12), "{report}");
     tally::seed("drill", 7);
 }
 
 #[test]
-fn slow_a_drill_finds_a_sink_that_shows_its_data_too_early() {
+fn slow_detects_a_sink_that_publishes_before_the_decision() {
     let dir = tempfile::tempdir().unwrap();
-    let output = drill_with(dir.path(), "eager");
-    let told = text(&output);
-    // The job's next start may meet it before the drill counts: then nothing is written twice, and the drill cannot go on.
+    let output = run_with_sabotage(dir.path(), "eager");
+    let report = text(&output);
+    // The restarted job may detect the undecided files itself, and stop before it duplicates anything. The crash test
+    // then cannot finish, and exits with 3.
     match output.status.code() {
-        Some(1) => assert!(numbers(&told, "duplicated")[0] > 0, "{told}"),
+        Some(1) => assert!(numbers(&report, "duplicated")[0] > 0, "{report}"),
         code => {
-            assert_eq!(code, Some(3), "{told}");
-            assert!(told.contains("the sink has unknown transactions"), "{told}");
+            assert_eq!(code, Some(3), "{report}");
+            assert!(report.contains("the sink has unknown transactions"), "{report}");
         }
     }
 }
 
 #[test]
-fn slow_a_drill_finds_a_sink_that_takes_a_repeated_commit_for_done() {
-    let told = failed_drill("forgetful");
-    assert!(numbers(&told, "lost")[0] > 0, "{told}");
+fn slow_detects_a_sink_that_skips_replayed_commits() {
+    let report = expect_not_exact("forgetful");
+    assert!(numbers(&report, "lost")[0] > 0, "{report}");
 }
 
 #[test]
-fn slow_a_drill_removes_nothing_but_an_earlier_drill() {
+fn slow_a_directory_with_foreign_files_is_not_deleted() {
     let dir = tempfile::tempdir().unwrap();
-    let precious = dir.path().join("drill/precious");
-    fs::create_dir_all(precious.parent().unwrap()).unwrap();
-    fs::write(&precious, "x").unwrap();
-    let output = run(DRILL, dir.path(), &["--dir", "drill", "--kills", "1"]);
+    let user_file = dir.path().join("drill/precious");
+    fs::create_dir_all(user_file.parent().unwrap()).unwrap();
+    fs::write(&user_file, "x").unwrap();
+    let output = run(PROGRAM, dir.path(), &["--dir", "drill", "--kills", "1"]);
     assert_eq!(output.status.code(), Some(3));
     assert!(text(&output).contains("was not created by a crash test"), "{}", text(&output));
-    assert_eq!(fs::read(&precious).unwrap(), b"x");
+    assert_eq!(fs::read(&user_file).unwrap(), b"x");
 }
 
 #[test]
-fn slow_a_drill_that_cannot_make_its_kills_says_so() {
+fn slow_an_unusable_checkpoint_size_is_reported() {
     let dir = tempfile::tempdir().unwrap();
-    for (records, why) in [("1", "at least 2"), ("100000", "use a smaller --checkpoint-records")] {
+    for (records, message) in [("1", "at least 2"), ("100000", "use a smaller --checkpoint-records")] {
         let args = ["--dir", "drill", "--kills", "6", "--seed", "7", "--checkpoint-records", records];
-        let output = run(DRILL, dir.path(), &args);
+        let output = run(PROGRAM, dir.path(), &args);
         assert_eq!(output.status.code(), Some(3));
-        assert!(text(&output).contains(why), "{}", text(&output));
+        assert!(text(&output).contains(message), "{}", text(&output));
     }
 }
 
-fn drill_with(dir: &Path, sabotage: &str) -> Output {
-    run(DRILL, dir, &["--dir", "drill", "--kills", "12", "--seed", "7", "--sabotage", sabotage])
+/// Runs the crash test with a sink that has this defect.
+fn run_with_sabotage(dir: &Path, sabotage: &str) -> Output {
+    run(PROGRAM, dir, &["--dir", "drill", "--kills", "12", "--seed", "7", "--sabotage", sabotage])
 }
 
-fn failed_drill(sabotage: &str) -> String {
+/// Runs the crash test with a defect that it must detect, and returns its report.
+fn expect_not_exact(sabotage: &str) -> String {
     let dir = tempfile::tempdir().unwrap();
-    let output = drill_with(dir.path(), sabotage);
-    let told = text(&output);
-    assert_eq!(output.status.code(), Some(1), "{told}");
-    assert!(told.contains("NOT exactly once; seed 7"), "{told}");
-    told
+    let output = run_with_sabotage(dir.path(), sabotage);
+    let report = text(&output);
+    assert_eq!(output.status.code(), Some(1), "{report}");
+    assert!(report.contains("NOT exactly once; seed 7"), "{report}");
+    report
 }

@@ -1,5 +1,6 @@
-//! The drills of `orders` and `outbox`: exact, and failing with what is broken on purpose. The literal sums are those of
-//! `awk` over examples/data/transactions.csv.
+//! Runs `drill-orders` and `drill-outbox`. Each must pass with the real job, and fail with a deliberate bug.
+//!
+//! The expected sums were computed with `awk` from examples/data/transactions.csv.
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "test code")]
 
 mod common;
@@ -8,31 +9,32 @@ use ratified_servers::{program::numbers, tally};
 
 use crate::common::run_crash_test;
 
-const DRILL: &str = env!("CARGO_BIN_EXE_drill-orders");
+const ORDERS: &str = env!("CARGO_BIN_EXE_drill-orders");
 const OUTBOX: &str = env!("CARGO_BIN_EXE_drill-outbox");
 
-/// The amounts of the table, in the columns for what was read, for PostgreSQL and for the store.
-fn amounts<'a>(told: &'a str, name: &str) -> Vec<&'a str> {
-    let line = told.lines().find(|line| line.starts_with(name)).unwrap_or_else(|| panic!("no {name} in\n{told}"));
+/// Returns the columns of the report's row `name`: one pass, all passes, PostgreSQL and the object store.
+fn amounts<'a>(report: &'a str, name: &str) -> Vec<&'a str> {
+    let line = report.lines().find(|line| line.starts_with(name)).unwrap_or_else(|| panic!("no {name} in\n{report}"));
     line[name.len()..].split_whitespace().collect()
 }
 
 #[test]
-fn slow_a_drill_that_kills_the_servers_too_loses_and_doubles_nothing_in_either_place() {
-    let told = run_crash_test(DRILL, &["--kills", "11", "--seed", "5", "--seaweedfs", "--checkpoint-baskets", "6"], 0);
-    assert!(told.contains("exactly once, to the cent; seed 5"), "{told}");
+fn slow_both_destinations_stay_exact_when_the_servers_are_killed_too() {
+    let report =
+        run_crash_test(ORDERS, &["--kills", "11", "--seed", "5", "--seaweedfs", "--checkpoint-baskets", "6"], 0);
+    assert!(report.contains("exactly once, to the cent; seed 5"), "{report}");
     for name in ["lost", "duplicated", "wrong"] {
-        assert_eq!(numbers(&told, name), [0], "{told}");
+        assert_eq!(numbers(&report, name), [0], "{report}");
     }
-    assert!(told.contains("servers: postgres (PostgreSQL) ") && told.contains(", SeaweedFS 4."), "{told}");
-    assert_eq!(numbers(&told, "baskets"), [202, 404, 404]);
-    assert_eq!(numbers(&told, "items"), [2000, 4000, 4000, 4000]);
-    assert_eq!(amounts(&told, "sales"), ["5766.73", "11533.46", "11533.46", "11533.46"]);
-    assert_eq!(amounts(&told, "discounts of the shop"), ["1095.67", "2191.34", "2191.34", "2191.34"]);
-    assert_eq!(amounts(&told, "discounts of coupons"), ["15.05", "30.10", "30.10", "30.10"]);
-    assert_eq!(amounts(&told, "matched coupons"), ["1.65", "3.30", "3.30", "3.30"]);
-    let refused = numbers(&told, "rejected rows");
-    assert!(refused[0] > 100 && refused[1] == 2 * refused[0] && refused[2] == refused[1], "{told}");
+    assert!(report.contains("servers: postgres (PostgreSQL) ") && report.contains(", SeaweedFS 4."), "{report}");
+    assert_eq!(numbers(&report, "baskets"), [202, 404, 404]);
+    assert_eq!(numbers(&report, "items"), [2000, 4000, 4000, 4000]);
+    assert_eq!(amounts(&report, "sales"), ["5766.73", "11533.46", "11533.46", "11533.46"]);
+    assert_eq!(amounts(&report, "discounts of the shop"), ["1095.67", "2191.34", "2191.34", "2191.34"]);
+    assert_eq!(amounts(&report, "discounts of coupons"), ["15.05", "30.10", "30.10", "30.10"]);
+    assert_eq!(amounts(&report, "matched coupons"), ["1.65", "3.30", "3.30", "3.30"]);
+    let rejected = numbers(&report, "rejected rows");
+    assert!(rejected[0] > 100 && rejected[1] == 2 * rejected[0] && rejected[2] == rejected[1], "{report}");
     for point in [
         "after begin",
         "prepared in PostgreSQL, not in the store",
@@ -42,41 +44,41 @@ fn slow_a_drill_that_kills_the_servers_too_loses_and_doubles_nothing_in_either_p
         "visible, before the ack",
         "acked, before the pending entry is dropped",
     ] {
-        assert_eq!(numbers(&told, point).last(), Some(&1), "{point}: {told}");
+        assert_eq!(numbers(&report, point).last(), Some(&1), "{point}: {report}");
     }
-    let all = numbers(&told, "all");
-    assert_eq!(all.last(), Some(&11), "{told}");
-    assert!(all[4] > 0 && all[5] > 0, "a server of either kind is killed by this plan: {told}");
+    let kills = numbers(&report, "all");
+    assert_eq!(kills.last(), Some(&11), "{report}");
+    assert!(kills[4] > 0 && kills[5] > 0, "this seed must kill both servers: {report}");
     tally::seed("drill of orders", 5);
 }
 
 #[test]
-fn slow_a_drill_finds_a_sink_that_takes_a_repeated_commit_for_done() {
-    // The job dies when a commit is decided, and when it is visible in PostgreSQL only.
+fn slow_detects_a_sink_that_skips_replayed_commits() {
+    // This seed kills the job after a commit is decided, and while a commit is visible only in PostgreSQL.
     let args = ["--kills", "4", "--seed", "165", "--checkpoint-baskets", "8", "--sabotage", "forgetful"];
-    let told = run_crash_test(DRILL, &args, 1);
-    assert!(told.contains("NOT exactly once; seed 165"), "{told}");
-    assert!(numbers(&told, "lost")[0] > 0, "{told}");
+    let report = run_crash_test(ORDERS, &args, 1);
+    assert!(report.contains("NOT exactly once; seed 165"), "{report}");
+    assert!(numbers(&report, "lost")[0] > 0, "{report}");
 }
 
 #[test]
-fn slow_a_shop_without_an_outbox_table_has_a_message_for_each_order_whoever_is_killed() {
-    let told = run_crash_test(OUTBOX, &["--kills", "11", "--seed", "8", "--orders", "500"], 0);
-    assert!(told.contains("\neach order has its message; seed 8"), "{told}");
-    assert_eq!((numbers(&told, "orders"), numbers(&told, "messages")), (vec![1000], vec![1000]), "{told}");
+fn slow_each_order_has_one_message_whichever_process_is_killed() {
+    let report = run_crash_test(OUTBOX, &["--kills", "11", "--seed", "8", "--orders", "500"], 0);
+    assert!(report.contains("\neach order has its message; seed 8"), "{report}");
+    assert_eq!((numbers(&report, "orders"), numbers(&report, "messages")), (vec![1000], vec![1000]), "{report}");
     for name in ["lost", "duplicated", "phantom"] {
-        assert_eq!(numbers(&told, name), [0], "{told}");
+        assert_eq!(numbers(&report, name), [0], "{report}");
     }
     let undecided = "committed locally, message undecided";
     for point in ["after begin", "prepared", undecided, "decided, before sink.commit", "visible, before the ack"] {
-        assert_eq!(numbers(&told, point).last(), Some(&1), "{point}: {told}");
+        assert_eq!(numbers(&report, point).last(), Some(&1), "{point}: {report}");
     }
     tally::seed("drill of outbox", 8);
 }
 
 #[test]
-fn slow_a_drill_finds_a_shop_that_takes_a_missing_row_for_a_proof() {
-    let told = run_crash_test(OUTBOX, &["--kills", "2", "--seed", "8", "--orders", "500", "--abort-from-absence"], 1);
-    assert!(told.contains("NOT each order has its message; seed 8"), "{told}");
-    assert!(numbers(&told, "lost")[0] > 0, "{told}");
+fn slow_detects_a_check_back_that_treats_a_missing_row_as_an_abort() {
+    let report = run_crash_test(OUTBOX, &["--kills", "2", "--seed", "8", "--orders", "500", "--abort-from-absence"], 1);
+    assert!(report.contains("NOT each order has its message; seed 8"), "{report}");
+    assert!(numbers(&report, "lost")[0] > 0, "{report}");
 }

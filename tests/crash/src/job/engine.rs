@@ -58,7 +58,9 @@ async fn attempt<S: RowSink>(job: &Workload, home: &Path, sink: S) -> Result<(),
         for n in position..end {
             sink.write(Row::new(n).into()).await?;
         }
-        (id, position, is_last) = (id + 1, end, end == spec.records);
+        id += 1;
+        position = end;
+        is_last = end == spec.records;
         let checkpoint = CheckpointId::new(id);
         let barrier = if is_last { Barrier::last(checkpoint) } else { Barrier::checkpoint(checkpoint) };
         let snapshot = Some(sink.pre_commit(barrier).await?.to_bytes().to_vec());

@@ -1,4 +1,6 @@
-//! The job as half messages. Its local database is a directory with one symbolic link per decided message.
+//! The job as half messages, which are prepared first and published only if a local transaction commits.
+//!
+//! The job's local database is a directory with one symbolic link per decided message.
 
 use std::{fs, future, io, os::unix::fs::symlink, path::Path, process, time::Duration};
 
@@ -16,7 +18,8 @@ const SOON: Duration = Duration::from_millis(500);
 const COMMIT: &str = "commit";
 
 pub(super) async fn run<S: RowSink>(job: &Workload, sink: S) -> Result<(), BoxError> {
-    let (spec, control) = (&job.spec, job.control.clone());
+    let spec = &job.spec;
+    let control = job.control.clone();
     let database = spec.dir.join("local");
     fs::create_dir_all(&database)?;
     let (instance, first_check) = if spec.api == Api::HalfTakeover { (process::id(), SOON) } else { (0, NEVER) };

@@ -90,7 +90,8 @@ pub fn exit(result: Result<(), BoxError>) -> ExitCode {
 /// # Errors
 /// Never: the names are valid.
 pub fn by_parity() -> Result<(TargetName, impl Fn(&Row) -> TargetName + Send + Sync), BoxError> {
-    let (even, odd): (TargetName, TargetName) = ("even".parse()?, "odd".parse()?);
+    let even: TargetName = "even".parse()?;
+    let odd: TargetName = "odd".parse()?;
     Ok((even.clone(), move |row: &Row| if row.n.is_multiple_of(2) { even.clone() } else { odd.clone() }))
 }
 
@@ -111,7 +112,7 @@ impl JobSpec {
     pub async fn unfinished(&self) -> Result<usize, BoxError> {
         let query = TxnQuery { client_prefix: Some(self.sink_name()), ..TxnQuery::default() };
         let mut txns = self.coordinator()?.txns(&query).await?.items;
-        // Nobody takes over a message that was never prepared. It stays open until its timeout.
+        // No instance takes over a message that was never prepared. It stays open until its timeout.
         txns.retain(|txn| self.api != Api::HalfTakeover || txn.state.known() != Some(TxnState::Open));
         Ok(txns.len())
     }
@@ -136,7 +137,8 @@ impl Workload {
 
     /// The file sink of a part.
     pub fn files(&self, part: &'static str) -> Result<FileSink<Row>, BoxError> {
-        let ((target, route), pass) = (by_parity()?, self.steps(part));
+        let (target, route) = by_parity()?;
+        let pass = self.steps(part);
         let sink = FileSink::json_lines(self.spec.dir.join(part), target).route(route).buffer_bytes(BUFFER_BYTES);
         let sink = sink.on_step(move |step| {
             pass(&step);
@@ -155,7 +157,8 @@ impl Workload {
         &self,
         sink: impl AsyncFn(&Self, &'static str) -> Result<S, BoxError>,
     ) -> Result<(), BoxError> {
-        let (out, letters) = (sink(self, OUT).await?, sink(self, LETTERS).await?);
+        let out = sink(self, OUT).await?;
+        let letters = sink(self, LETTERS).await?;
         if !self.spec.is_composite {
             return self.drive(out, letters).await;
         }
@@ -183,7 +186,8 @@ impl Workload {
 
     /// Runs a `Job::named` that reads the numbers.
     pub async fn run_named<S: RowSink>(&self, out: S, letters: impl RowSink) -> Result<(), BoxError> {
-        let (parser, spec) = (self.spec.clone(), self.spec.clone());
+        let parser = self.spec.clone();
+        let spec = self.spec.clone();
         let source = CustomSource::new(Numbers::of(&spec));
         let inputs = Job::named(&spec.name).source(source).parse(move |n| Ok(parser.parse(*n)?));
         let rows = if spec.api == Api::Stateful {
@@ -206,7 +210,8 @@ impl Workload {
         job: JobBuilder<J, S>,
         letters: L,
     ) -> Result<(), BoxError> {
-        let (this, control) = (self.clone(), self.control.clone());
+        let this = self.clone();
+        let control = self.control.clone();
         let job = job
             .dead_letters_with(self.drilled(LETTERS, letters), |letter| L::Record::from(Row::of_letter(letter)))
             .checkpoint_records(self.spec.per_txn)

@@ -1,13 +1,15 @@
 //! A program with its own consumer loop.
 
-use ratified::{BoxError, JobSink, RuntimeError, job::NamedSink, prelude::JobSinkExt as _};
+use ratified::{BoxError, JobSink, RuntimeError, prelude::JobSinkExt as _};
 
 use super::{JobSpec, Row, RowSink, Workload};
 
 pub(super) async fn run<S: RowSink>(job: &Workload, sink: S) -> Result<(), BoxError> {
     let Workload { spec, control } = job.clone();
-    let named = JobSink::named(spec.sink_name(), sink);
-    let named = spec.durable_dir().into_iter().fold(named, NamedSink::durable_dir);
+    let mut named = JobSink::named(spec.sink_name(), sink);
+    if let Some(dir) = spec.durable_dir() {
+        named = named.durable_dir(dir);
+    }
     let named = if spec.has_no_disk { named.state_in_destination() } else { named };
     let named = if let Some(dir) = &spec.state_dir {
         let is_first = spec.needs_first_start();

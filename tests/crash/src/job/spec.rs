@@ -66,8 +66,8 @@ pub enum Connector {
     },
     /// The SQLite example, a one-trait sink with a write-ahead spool.
     Sqlite,
-    /// `SqlxSink` at a URL, in which the job's name replaces `SCHEMA`. Each row is also a [`Transfer`](super::Transfer).
-    /// The last field names the driver.
+    /// `SqlxSink` at a URL, in which the job's name replaces `SCHEMA`. Each row is also a
+    /// [`Transfer`](super::Transfer). The last field names the driver.
     Sqlx(String, SqlDialect, String),
     /// A local Delta table.
     Delta,

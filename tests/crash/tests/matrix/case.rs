@@ -1,7 +1,7 @@
-//! One job that is struck again and again, and then checked.
+//! A case is one job that suffers a series of faults, and whose output is then checked.
 //!
-//! The job's processes share one output, and the input grows whenever the job runs out of it. A kill therefore costs one
-//! process start, and slow readers run once per case.
+//! The job's processes share one output, and the input grows whenever the job runs out of it. A kill therefore costs
+//! one process start, and slow readers run once per case. A point is a named step at which a job can be held.
 
 use std::{
     fmt,
@@ -16,7 +16,7 @@ use ratified_crash::{
     check::{compare, read_files, staged_files},
     coordinator::CoordinatorProcess,
     job::{Api, COPY, Connector, JobSpec, LETTERS, OUT, Row},
-    plan::{Fault, Moment, Order},
+    plan::{Fault, Moment, PlannedFault},
     scenario::{self, Subject, Trial, is_error_exit},
 };
 use serde_json::Value;
@@ -89,7 +89,7 @@ pub(crate) trait Destination {
         [OUT, LETTERS].iter().for_each(|part| copy_dir(&backup(job).join(part), &job.dir.join(part)));
     }
 
-    /// Removes what a name that is given up has staged, before the output is recreated.
+    /// Removes the staged data of an abandoned sink name, before the output is recreated.
     fn discard_staged(&self, job: &JobSpec) {
         ["staged", OUT].iter().for_each(|spool| remove_dir(&job.dir.join(spool)));
     }
@@ -115,7 +115,7 @@ pub(crate) fn backup(job: &JobSpec) -> PathBuf {
     job.dir.with_file_name("backup")
 }
 
-/// A broken guarantee. Canaries expect one; other tests return it.
+/// A broken guarantee. A canary, which tests a deliberately broken sink, expects one. Other tests return it.
 pub(crate) struct Failure(pub(crate) String);
 
 impl fmt::Debug for Failure {
@@ -155,7 +155,8 @@ impl<D: Destination> Harness<D> {
         static CASES: AtomicU32 = AtomicU32::new(0);
         let name = format!("job{}n{:04}", process::id(), CASES.fetch_add(1, Ordering::Relaxed));
         let job = JobSpec::new(PROGRAM, api, format!("http://{}", self.coordinator.address()), self.dir.path(), &name);
-        let (connector, bad_every) = (self.destination.connector(), api.has_dead_letters().then_some(10));
+        let connector = self.destination.connector();
+        let bad_every = api.has_dead_letters().then_some(10);
         let traces_claims = connector == Connector::Files || Steps::affordable() == Steps::Every;
         let job = JobSpec { connector, bad_every, traces_claims, has_no_disk: self.has_no_disk, records: 0, ..job };
         self.destination.create(&job);
@@ -174,7 +175,7 @@ impl<D: Destination> Harness<D> {
 
 pub(crate) struct Case<'a, D> {
     pub(crate) harness: &'a mut Harness<D>,
-    /// The next process runs this job, so a test may change it between two strikes.
+    /// The next process runs this job, so a test may change it between two faults.
     pub(crate) job: JobSpec,
     pub(crate) trial: Trial,
     pub(crate) history: Vec<String>,
@@ -225,8 +226,8 @@ impl<D: Destination> Subject for Case<'_, D> {
         Ok(())
     }
 
-    fn injected(&mut self, order: &Order) {
-        self.history.push(format!("{:?} {:?}", order.fault, order.moment));
+    fn injected(&mut self, planned: &PlannedFault) {
+        self.history.push(format!("{:?} {:?}", planned.fault, planned.moment));
     }
 }
 
@@ -250,21 +251,21 @@ impl<D: Destination> Case<'_, D> {
 
     /// Kills the job at the `nth` pass of a point, and returns the points that it passed.
     pub(crate) fn kill_at(&mut self, point: &str, nth: u32) -> Checked<Vec<String>> {
-        self.strike(point, nth, Fault::KillJob)?;
+        self.inject_at(point, nth, Fault::KillJob)?;
         Ok(self.last_trace())
     }
 
     /// Injects the fault at the `nth` pass of a point. A job that survives the fault finishes its input.
-    pub(crate) fn strike(&mut self, point: &str, nth: u32, fault: Fault) -> Checked {
+    pub(crate) fn inject_at(&mut self, point: &str, nth: u32, fault: Fault) -> Checked {
         if !self.has_input {
             self.extend(if fault.kills_job() { ROUND_TXNS } else { self.enough_txns() });
         }
-        let order = Order { moment: Moment::At { point: point.to_owned(), nth }, fault };
-        if !self.run(|case| scenario::inject(case, &order))? {
+        let planned = PlannedFault { moment: Moment::At { point: point.to_owned(), nth }, fault };
+        if !self.run(|case| scenario::inject(case, &planned))? {
             // More input would not repeat the recovery.
             self.require(!point.starts_with(RECOVERY), || format!("no {point} in {:?}", self.last_trace()))?;
             self.extend(ROUND_TXNS);
-            let is_injected = self.run(|case| scenario::inject(case, &order))?;
+            let is_injected = self.run(|case| scenario::inject(case, &planned))?;
             self.require(is_injected, || format!("the job does not pass {point} {nth} times"))?;
         }
         match fault {
@@ -282,7 +283,8 @@ impl<D: Destination> Case<'_, D> {
         self.require(is_killed && is_at_point, || format!("the job was not killed at {point} #{nth}: {trace:?}"))
     }
 
-    /// Runs a scenario. Only an error of the job is a [`Failure`], so a canary cannot pass because of a hang or a panic.
+    /// Runs a scenario. Only an error of the job is a [`Failure`], so a canary cannot pass because of a hang or a
+    /// panic.
     pub(crate) fn run<T>(&mut self, scenario: impl FnOnce(&mut Self) -> Result<T, DrillError>) -> Checked<T> {
         scenario(self).map_err(|error| match (&error, &self.trial.ended) {
             (DrillError::Died { status, .. }, Some(job)) if is_error_exit(*status) => {
@@ -297,9 +299,12 @@ impl<D: Destination> Case<'_, D> {
         let mut zombie = self.trial.running.take().unwrap();
         self.job = self.job.on_another_host();
         self.finish()?;
-        let (outcomes, passed, logged) = (self.outcomes(), zombie.trace.len(), zombie.log().len());
+        let outcomes = self.outcomes();
+        let passed = zombie.trace.len();
+        let logged = zombie.log().len();
         zombie.resume();
-        let (ended, log) = (zombie.wait(), zombie.log().split_off(logged));
+        let ended = zombie.wait();
+        let log = zombie.log().split_off(logged);
         let fences_writers = self.harness.destination.fences_writers();
         // An engine may first notice that the server closed its session.
         let is_fenced = FENCED.iter().any(|why| log.contains(why)) || (fences_writers && self.job.api == Api::Engine);
@@ -368,13 +373,16 @@ impl<D: Destination> Case<'_, D> {
         expected.extend(self.redriven.iter().filter(|_| part == OUT).map(|n| Row::new(*n)));
         for row in expected.iter().filter(|row| self.repeated.contains(&row.n)) {
             // Without its first copy, a row that was not repeated counts as lost.
-            found.iter().position(|other| other == row).map(|first| found.remove(first));
+            if let Some(first) = found.iter().position(|other| other == row) {
+                found.remove(first);
+            }
         }
         compare(&expected, &found).map_err(|why| self.failure(&format!("{part}: {why}")))
     }
 
     fn check_leftovers(&self) -> Checked {
-        let (files, others) = (staged_files(&self.job.dir), self.harness.destination.leftovers(&self.job));
+        let files = staged_files(&self.job.dir);
+        let others = self.harness.destination.leftovers(&self.job);
         self.require(files.is_empty() && others.is_empty(), || format!("still staged: {files:?} {others:?}"))
     }
 

@@ -1,6 +1,7 @@
 //! Changes around a job: a second copy, a restored or recreated destination, and expired input.
 //!
-//! A job, a program's own loop or an engine may stop, but then the first remedy that its error prints must lead to the right rows.
+//! A job, a program's own loop or an engine may stop, but then the first remedy that its error prints must lead to the
+//! right rows.
 
 use std::{fs, path::Path, process::Command};
 
@@ -156,15 +157,16 @@ impl<D: Destination> Case<'_, D> {
 
     pub(crate) fn hold(&mut self, point: &str, nth: u32, change: &str) -> Checked<Life> {
         self.history.push(format!("{change} at {point} #{nth}"));
-        let mut life = self.job.held_at(point, nth).start();
-        let held = life.until_held();
-        self.require(held.is_ok(), || format!("the job only passed {:?}\n{}", life.trace, life.stderr()))?;
-        Ok(life)
+        let mut process = self.job.held_at(point, nth).start();
+        let held = process.until_held();
+        self.require(held.is_ok(), || format!("the job only passed {:?}\n{}", process.trace, process.stderr()))?;
+        Ok(process)
     }
 
     /// Copies with a new and with an outdated state directory stop and name the job, which runs to its end.
     pub(crate) fn start_mistaken_copies(&mut self, steps: Steps) -> Checked<&mut Self> {
-        let (new, outdated) = (self.job.in_state_dir("new"), self.job.in_state_dir("outdated"));
+        let new = self.job.in_state_dir("new");
+        let outdated = self.job.in_state_dir("outdated");
         self.commit(1)?;
         copy_dir(self.job.state(), outdated.state());
         self.commit(1)?;
@@ -174,7 +176,8 @@ impl<D: Destination> Case<'_, D> {
             Steps::Every => Some(ANY_POINT),
         };
         self.extend(if steps == Steps::Main { 2 } else { 1 });
-        let (mut first, mut round) = (self.hold(point(0).unwrap(), 1, "mistaken copies")?, 0);
+        let mut first = self.hold(point(0).unwrap(), 1, "mistaken copies")?;
+        let mut round = 0;
         let ended = loop {
             if steps == Steps::Main || steps_of(&first.trace).last().is_some_and(is_new) {
                 self.history.push(format!("mistaken copies at {:?}", first.trace.last()));
@@ -185,7 +188,9 @@ impl<D: Destination> Case<'_, D> {
                 [&new, &outdated].into_iter().try_for_each(|copy| self.require_rejection(copy))?;
             }
             round += 1;
-            point(round).into_iter().for_each(|point| first.hold_at(point));
+            if let Some(next) = point(round) {
+                first.hold_at(next);
+            }
             first.resume();
             if let Err(ended) = first.until_held() {
                 break ended;
@@ -197,10 +202,10 @@ impl<D: Destination> Case<'_, D> {
     }
 
     fn require_rejection(&self, copy: &JobSpec) -> Checked {
-        let mut life = JobSpec { records: self.job.records, ..copy.clone() }.start();
+        let mut process = JobSpec { records: self.job.records, ..copy.clone() }.start();
         // While the job has no claim, the error names the process that made its last commit.
-        let is_rejected = life.wait() != Ended::Finished && life.stderr().contains("written by");
-        self.require(is_rejected, || format!("the copy did not stop and name the job\n{}", life.stderr()))
+        let is_rejected = process.wait() != Ended::Finished && process.stderr().contains("written by");
+        self.require(is_rejected, || format!("the copy did not stop and name the job\n{}", process.stderr()))
     }
 
     /// A copy of the running job's state directory starts. It may take over.
@@ -216,7 +221,8 @@ impl<D: Destination> Case<'_, D> {
         Ok(self)
     }
 
-    /// Runs `second` while the first copy is held, and then lets that one continue. The survivor becomes the case's job.
+    /// Runs `second` while the first copy is held, and then lets that one continue. The survivor becomes the case's
+    /// job.
     fn race(&mut self, mut first: Life, second: JobSpec) -> Checked {
         let mut rival = second.start();
         let has_won = rival.wait() == Ended::Finished;
@@ -261,7 +267,8 @@ impl<D: Destination> Case<'_, D> {
         Ok(())
     }
 
-    /// The destination fails over at each step to a replica that lacks a whole commit, or that stopped at the same step.
+    /// The destination fails over at each step to a replica that lacks a whole commit, or that stopped at the same
+    /// step.
     fn restore_while_running(&mut self, steps: Steps) -> Checked<&mut Self> {
         let is_complete = steps == Steps::Every && self.harness.destination.backs_up_staged_data();
         let points = if steps == Steps::Every {
@@ -272,19 +279,19 @@ impl<D: Destination> Case<'_, D> {
         for (point, nth) in points {
             if is_complete {
                 self.extend(2);
-                let mut life = self.hold(&point, nth, "a backup")?;
+                let mut process = self.hold(&point, nth, "a backup")?;
                 self.harness.destination.back_up(&self.job);
-                life.resume();
-                self.require(life.wait() == Ended::Finished, || format!("the job failed\n{}", life.stderr()))?;
+                process.resume();
+                self.require(process.wait() == Ended::Finished, || format!("the job failed\n{}", process.stderr()))?;
             } else {
                 self.harness.destination.back_up(&self.job);
                 self.commit(1)?;
             }
             self.extend(2);
-            let mut life = self.hold(&point, nth, "a failover")?;
+            let mut process = self.hold(&point, nth, "a failover")?;
             self.harness.destination.restore(&self.job);
-            life.resume();
-            if self.resolve(life)?.is_empty() {
+            process.resume();
+            if self.resolve(process)?.is_empty() {
                 // Only a job that has finished its last commit may leave the loss to its next start.
                 self.require(point == "out.delete.claim", || "the job did not notice the failover".to_owned())?;
                 self.resolve_stop("seek --to destination")?;
@@ -331,20 +338,22 @@ impl<D: Destination> Case<'_, D> {
     }
 
     /// Follows the errors of a process and of its successors until the job finishes. Returns the commands.
-    fn resolve(&mut self, mut life: Life) -> Checked<Vec<String>> {
+    fn resolve(&mut self, mut process: Life) -> Checked<Vec<String>> {
         if self.job.api != Api::Named {
-            return self.change_program(life);
+            return self.change_program(process);
         }
-        let (mut commands, mut is_command) = (Vec::new(), false);
+        let mut commands = Vec::new();
+        let mut is_command = false;
         loop {
-            if life.wait() == Ended::Finished {
+            if process.wait() == Ended::Finished {
                 if !is_command {
                     return Ok(commands);
                 }
-                (life, is_command) = (self.job.start(), false);
+                process = self.job.start();
+                is_command = false;
                 continue;
             }
-            let log = life.stderr();
+            let log = process.stderr();
             let error = log.rsplit_once("error: ").map_or("", |(_, error)| error);
             self.history.push(format!("stopped: {error}"));
             let Some((before, command)) = first_command(error).filter(|_| commands.len() < 2) else {
@@ -354,15 +363,16 @@ impl<D: Destination> Case<'_, D> {
                 self.harness.destination.recreate(&self.job);
             }
             commands.push(command.to_owned());
-            (life, is_command) = (self.job.command(command).start(), true);
+            process = self.job.command(command).start();
+            is_command = true;
         }
     }
 
     /// Like `resolve`, for the APIs whose remedies are changes to the program.
-    fn change_program(&mut self, mut life: Life) -> Checked<Vec<String>> {
+    fn change_program(&mut self, mut process: Life) -> Checked<Vec<String>> {
         let mut remedies: Vec<String> = Vec::new();
-        while life.wait() != Ended::Finished {
-            let log = life.stderr();
+        while process.wait() != Ended::Finished {
+            let log = process.stderr();
             let error = log.rsplit_once("job: ").map_or("", |(_, error)| error);
             self.history.push(format!("stopped: {error}"));
             let offered = [FROM_DESTINATION, NEW_NAME].into_iter().skip(usize::from(self.job.api == Api::Engine));
@@ -376,7 +386,7 @@ impl<D: Destination> Case<'_, D> {
                 self.job.renames += 1;
             }
             remedies.push(remedy.to_owned());
-            life = JobSpec { opens_from_destination: remedy == FROM_DESTINATION, ..self.job.clone() }.start();
+            process = JobSpec { opens_from_destination: remedy == FROM_DESTINATION, ..self.job.clone() }.start();
         }
         Ok(remedies)
     }

@@ -97,7 +97,8 @@ impl<D: Destination> Case<'_, D> {
         } else {
             self.commit(1)?;
         }
-        let (position, per_txn) = (self.job.records, self.job.per_txn);
+        let position = self.job.records;
+        let per_txn = self.job.per_txn;
         Ok(match task {
             Task::SeekForward => {
                 self.omitted = position..position + per_txn;
@@ -134,8 +135,8 @@ impl<D: Destination> Case<'_, D> {
 
     /// Runs a command, and returns the points that it passed.
     fn apply(&mut self, command: &str) -> Checked<Vec<String>> {
-        let mut life = self.job.command(command).start();
-        self.require(life.wait() == Ended::Finished, || format!("`{command}` failed\n{}", life.stderr()))?;
-        Ok(std::mem::take(&mut life.trace))
+        let mut process = self.job.command(command).start();
+        self.require(process.wait() == Ended::Finished, || format!("`{command}` failed\n{}", process.stderr()))?;
+        Ok(std::mem::take(&mut process.trace))
     }
 }

@@ -16,7 +16,7 @@ impl<D: Destination> Harness<D> {
     pub(crate) fn strike_direct_steps(&mut self, faults: &[Fault]) -> Checked {
         let mut case = self.case(Api::Named);
         for (fault, step) in faults.iter().flat_map(|fault| STEPS.map(|step| (*fault, step))) {
-            case.strike(step, 2, fault)?;
+            case.inject_at(step, 2, fault)?;
         }
         case.verify()
     }

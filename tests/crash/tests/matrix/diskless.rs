@@ -64,11 +64,11 @@ impl<D: Destination> Harness<D> {
         case.verify()?;
         case.harness.destination.back_up(&case.job);
         case.extend(3);
-        let mut life = case.hold("begun", 3, "a failover")?;
+        let mut process = case.hold("begun", 3, "a failover")?;
         case.harness.destination.restore(&case.job);
-        life.resume();
-        let has_stopped = life.wait() == Ended::Failed;
-        case.require(has_stopped, || format!("the job did not notice the failover\n{}", life.stderr()))?;
+        process.resume();
+        let has_stopped = process.wait() == Ended::Failed;
+        case.require(has_stopped, || format!("the job did not notice the failover\n{}", process.stderr()))?;
         case.verify()
     }
 
@@ -135,9 +135,9 @@ impl<D: Destination> Case<'_, D> {
     }
 }
 
-fn finish_held(life: &mut Life) -> Ended {
-    life.resume();
-    life.wait()
+fn finish_held(process: &mut Life) -> Ended {
+    process.resume();
+    process.wait()
 }
 
 mod files {

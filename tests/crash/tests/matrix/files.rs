@@ -55,7 +55,7 @@ fn a_composite_survives_kills_everywhere() -> Checked {
     let mut harness = Harness::new(Files);
     let mut case = harness.case(Api::Named);
     case.job.is_composite = true;
-    case.strike("copy.Rename.0", 1, Fault::KillJobAndCoordinator)?;
+    case.inject_at("copy.Rename.0", 1, Fault::KillJobAndCoordinator)?;
     assert!(!case.read(OUT).is_empty() && case.read(COPY).is_empty(), "the kill fell between the members' commits");
     case.kill_in_recovery()?.kill_while_running()?.verify()
 }

@@ -1,4 +1,5 @@
-//! The kill matrix: connector x API x kill point, and changes around the job. Each connector's module has its independent reader and its tests.
+//! The kill matrix: connector x API x kill point, and changes around the job. Each connector's module has its
+//! independent reader and its tests.
 //!
 //! Each connector but the file sink needs its feature, and `connectors` enables them all.
 //!

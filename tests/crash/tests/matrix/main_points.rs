@@ -1,13 +1,14 @@
 //! Every CI run kills every connector at its main points.
 //!
-//! One list generates both the tests and an exhaustive match. A new `Connector` variant or staging mode therefore does not
-//! compile until it has a test here.
+//! One list generates both the tests and an exhaustive match. A new `Connector` variant or staging mode therefore does
+//! not compile until it has a test here.
 
 use ratified_crash::job::{Api, Connector, KafkaMode, PostgresMode, SqlDialect};
 
 use crate::case::{Checked, Destination, Harness};
 
-/// Each entry is `test if "feature": pattern => harness`. The modules are named after the servers, which test filters select.
+/// Each entry is `test if "feature": pattern => harness`. The modules are named after the servers, which test filters
+/// select.
 macro_rules! main_points {
     ($($module:ident { $($test:ident $(if $feature:literal)?: $connector:pat => $harness:expr,)* })*) => {
         fn test_of(connector: &Connector) -> &'static str {

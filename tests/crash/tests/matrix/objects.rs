@@ -101,7 +101,8 @@ pub(crate) mod s3 {
 
         /// Makes the objects under one prefix copies of those under another. Like a replica, the copy has no uploads.
         fn copy(&self, from: &str, to: &str) {
-            let (client, url) = (reqwest::Client::new(), |key: &str| format!("http://{}/lake/{key}", self.0.address()));
+            let client = reqwest::Client::new();
+            let url = |key: &str| format!("http://{}/lake/{key}", self.0.address());
             let deletions = self.list(to).into_iter().chain(self.uploads(to)).map(|key| client.delete(url(&key)));
             let copies = self.list(from).into_iter().map(|key| {
                 client.put(url(&key.replacen(from, to, 1))).header("x-amz-copy-source", format!("/lake/{key}"))
@@ -132,7 +133,8 @@ pub(crate) mod s3 {
             keys.iter().flat_map(|key| parse_rows(self.get(&format!("/{key}")).as_bytes())).collect()
         }
 
-        /// A kill between an upload and its marker leaves an upload that only a lifecycle rule removes. It must be empty.
+        /// A kill between an upload and its marker leaves an upload that only a lifecycle rule removes. It must be
+        /// empty.
         fn leftovers(&self, job: &JobSpec) -> Vec<String> {
             let mut left = Vec::new();
             for prefix in [OUT, LETTERS].map(|part| job.location(part)) {
@@ -251,7 +253,7 @@ pub(crate) mod s3 {
         for api in [Api::Named].into_iter().chain(is_campaign().then_some(Api::Engine)) {
             let mut case = harness.case(api);
             for point in ["out.PutPart", "decided", "out.Reveal.1"] {
-                case.strike(point, 2, Fault::KillServer(0))?;
+                case.inject_at(point, 2, Fault::KillServer(0))?;
             }
             case.verify()?;
         }

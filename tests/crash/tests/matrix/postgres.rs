@@ -218,7 +218,7 @@ fn kill_the_server(mode: PostgresMode) -> Checked {
     let faults = [Fault::KillJob, Fault::KillServer(0), Fault::KillJobAndServer(0)];
     for (api, seed) in apis(mode).iter().zip([500, 600]) {
         let mut case = harness.case(*api);
-        case.strike("recovery:out.Fence", 1, Fault::KillServer(0))?;
+        case.inject_at("recovery:out.Fence", 1, Fault::KillServer(0))?;
         case.strike_at_steps(Fault::KillServer(0))?.verify()?;
         harness.case(*api).strike_at_random(&faults, 5, seed)?.verify()?;
     }

@@ -1,4 +1,5 @@
-//! The Pulsar sink. Its output commits directly, and its dead letters are written ahead. Apache's Java client reads both.
+//! The Pulsar sink. Its output commits directly, and its dead letters are written ahead. Apache's Java client reads
+//! both.
 
 use ratified_crash::{
     check::parse_rows,
@@ -66,7 +67,9 @@ impl Destination for Topics {
     }
 
     fn wrong_copies(&mut self, job: &JobSpec) -> Vec<WrongCopy> {
-        let (url, admin_url, namespace) = (self.server.url(), self.server.admin_url(), "public/missing".to_owned());
+        let url = self.server.url();
+        let admin_url = self.server.admin_url();
+        let namespace = "public/missing".to_owned();
         vec![("a missing namespace", connected(job, "missing", Connector::Pulsar { url, admin_url, namespace }))]
     }
 
@@ -118,7 +121,7 @@ fn slow_kills_of_the_broker() -> Checked {
         ("prepared", Fault::KillJobAndServer(0)),
         ("local", Fault::KillJobAndServer(0)),
     ] {
-        case.strike(step, 2, fault)?;
+        case.inject_at(step, 2, fault)?;
     }
     case.verify()
 }

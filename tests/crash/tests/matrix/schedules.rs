@@ -1,4 +1,5 @@
-//! The schedules of kills. Most take their points from a trace of the job, so a connector's new step is covered at once.
+//! The schedules of kills. Most take their points from a trace of the job, so a connector's new step is covered at
+//! once.
 
 use std::time::Duration;
 
@@ -70,7 +71,7 @@ impl<D: Destination> Case<'_, D> {
     /// Injects the fault once at each commit step and each step of the connector.
     pub(crate) fn strike_at_steps(&mut self, fault: Fault) -> Checked<&mut Self> {
         for point in self.known_points().iter().map(String::as_str).chain(["acked"]) {
-            self.strike(point, 2, fault)?;
+            self.inject_at(point, 2, fault)?;
         }
         Ok(self)
     }
@@ -91,8 +92,8 @@ impl<D: Destination> Case<'_, D> {
         Ok(self)
     }
 
-    /// Kills the job at every point of its recovery, first from an undecided transaction and then from a decided one. In
-    /// a new case, these are the job's first transactions.
+    /// Kills the job at every point of its recovery, first from an undecided transaction and then from a decided one.
+    /// In a new case, these are the job's first transactions.
     pub(crate) fn kill_in_recovery(&mut self) -> Checked<&mut Self> {
         let mut covered = Vec::new();
         let staged = [("pre-committed", "out.abort"), ("decided", "out.commit")];
@@ -116,7 +117,8 @@ impl<D: Destination> Case<'_, D> {
 
     /// Injects faults at seeded points, and at random times after a transaction has begun.
     pub(crate) fn strike_at_random(&mut self, faults: &[Fault], kills: u64, seed: u64) -> Checked<&mut Self> {
-        let (kills, seed) = (from_environment("TEST_KILLS", kills), from_environment("TEST_SEED", seed));
+        let kills = from_environment("TEST_KILLS", kills);
+        let seed = from_environment("TEST_SEED", seed);
         tally::seed(&format!("{kills} random kills of a job with {:?}", self.job.api), seed);
         // Transactions with and without dead letters.
         self.job.bad_every = self.job.bad_every.map(|_| 25);
@@ -127,7 +129,8 @@ impl<D: Destination> Case<'_, D> {
         Ok(self)
     }
 
-    /// Checks that the sink told repeated commits from new ones. Only its own process makes a direct commit.
+    /// Checks that the sink distinguished repeated commits from new ones. A direct commit is never replayed by a
+    /// later process.
     fn check_replays(&mut self) -> Checked {
         let has = [Committed::Now, Committed::Already].map(|how| self.trial.replays.contains(&how));
         self.require(has == [!self.is_direct(), true], || {

@@ -1,7 +1,7 @@
 //! `SqlxSink` on PostgreSQL and MariaDB, read with their command-line clients.
 //!
-//! Each row is a transfer between two accounts, and another session keeps depositing into the same accounts. The harness
-//! checks the rows, and each read checks that the balances are exactly those of the rows and the deposits.
+//! Each row is a transfer between two accounts, and another session keeps depositing into the same accounts. The
+//! harness checks the rows, and each read checks that the balances are exactly those of the rows and the deposits.
 
 use std::{
     sync::{Arc, Mutex, Weak},
@@ -46,16 +46,17 @@ const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(45);
 struct Deposits {
     /// The schema of the newest job.
     schema: Option<String>,
-    /// Whether a transaction updates two accounts, and so can deadlock with the job. The job's retries then vary its trace.
+    /// Whether a transaction updates two accounts, and so can deadlock with the job. The job's retries then vary its
+    /// trace.
     can_deadlock: bool,
 }
 
 impl Deposits {
     /// A deposit adds 1 to the balance, and counts itself.
-    fn next_transaction(&self, draw: &mut Draw) -> Option<String> {
+    fn next_transaction(&self, rng: &mut Draw) -> Option<String> {
         let schema = self.schema.as_ref()?;
         let mut deposit = || {
-            let id = draw.below(ACCOUNTS);
+            let id = rng.below(ACCOUNTS);
             format!("UPDATE {schema}.accounts SET balance = balance + 1, deposits = deposits + 1 WHERE id = {id}")
         };
         Some(if self.can_deadlock { format!("BEGIN; {}; {}; COMMIT", deposit(), deposit()) } else { deposit() })
@@ -67,12 +68,12 @@ fn keep_depositing<DB: Database>(url: &str, deposits: &Weak<Mutex<Deposits>>)
 where
     for<'c> &'c mut DB::Connection: Executor<'c, Database = DB>,
 {
-    let mut draw = Draw::new(1);
+    let mut rng = Draw::new(1);
     let mut session: Option<DB::Connection> = None;
     block_on(async {
         while let Some(deposits) = deposits.upgrade() {
             tokio::time::sleep(DEPOSIT_INTERVAL).await;
-            let Some(sql) = deposits.lock().unwrap().next_transaction(&mut draw) else { continue };
+            let Some(sql) = deposits.lock().unwrap().next_transaction(&mut rng) else { continue };
             if let Some(connection) = &mut session {
                 if connection.execute(AssertSqlSafe(sql)).await.is_err() {
                     session = None;
@@ -263,7 +264,7 @@ fn a_frozen_job_neither_blocks_its_successor_nor_commits(mut harness: Harness<Ba
     let mut case = harness.case(Api::Named);
     for point in ["out.Debited", "prepared"] {
         let start = Instant::now();
-        case.strike(point, 2, Fault::Zombie)?;
+        case.inject_at(point, 2, Fault::Zombie)?;
         case.require(start.elapsed() < TAKEOVER_TIMEOUT, || format!("the takeover took {:?}", start.elapsed()))?;
     }
     case.verify()

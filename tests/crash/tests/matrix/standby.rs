@@ -11,7 +11,7 @@ use std::{
 use ratified_crash::{
     Life, from_environment,
     job::{Api, JobSpec, LETTERS, Replica},
-    process::PATIENCE,
+    process::CHILD_TIMEOUT,
 };
 
 use crate::{
@@ -20,7 +20,8 @@ use crate::{
 };
 
 const REPLICAS: usize = 3;
-/// The standby timeout, unless `TEST_STANDBY_SECONDS` is set. Each request of a standby must finish within a third of it.
+/// The standby timeout, unless `TEST_STANDBY_SECONDS` is set. Each request of a standby must finish within a third of
+/// it.
 const STANDBY_SECONDS: u64 = 3;
 const CHECKPOINT_INTERVAL: Duration = Duration::from_millis(200);
 /// More input arrives once no replica has passed a point for this long. The time doubles with each arrival during a
@@ -59,10 +60,10 @@ impl<D: Destination> Harness<D> {
         let mut replicas = Replicas::start(case)?;
         for point in points {
             for signal in signals {
-                replicas.strike(*signal, point)?;
+                replicas.signal_owner(*signal, point)?;
             }
         }
-        replicas.strike(Signal::Terminate, "begun")?;
+        replicas.signal_owner(Signal::Terminate, "begun")?;
         replicas.verify()
     }
 }
@@ -75,19 +76,19 @@ struct Replicas<'a, D> {
 
 struct Running {
     number: usize,
-    life: Life,
+    process: Life,
     is_held: bool,
 }
 
 impl Running {
     /// Whether the replica has reported that it waits, after this many bytes of its log.
     fn waits(&self, logged: usize) -> bool {
-        self.life.stderr().get(logged..).is_some_and(|log| log.contains(WAITS))
+        self.process.stderr().get(logged..).is_some_and(|log| log.contains(WAITS))
     }
 
     /// Whether the replica has published a transaction of its own, after this many points of its trace.
     fn has_committed(&self, passed: usize) -> bool {
-        let points = self.life.trace.iter().skip(passed);
+        let points = self.process.trace.iter().skip(passed);
         points.skip_while(|point| *point != "pre-committed").any(|point| point == "applied")
     }
 }
@@ -116,7 +117,7 @@ impl<'a, D: Destination> Replicas<'a, D> {
             arguments: Some("run".to_owned()),
             ..self.case.job.clone()
         };
-        self.running.push(Running { number, life: job.start(), is_held: false });
+        self.running.push(Running { number, process: job.start(), is_held: false });
     }
 
     fn add_input(&mut self) {
@@ -128,25 +129,25 @@ impl<'a, D: Destination> Replicas<'a, D> {
     }
 
     /// Sends the signal to the owner at a point. Another replica must take over, and the old owner must then wait.
-    fn strike(&mut self, signal: Signal, point: &str) -> Checked {
-        let Running { number, mut life, .. } = self.hold_owner(point)?;
+    fn signal_owner(&mut self, signal: Signal, point: &str) -> Checked {
+        let Running { number, mut process, .. } = self.hold_owner(point)?;
         self.case.history.push(format!("{signal:?} replica {number} at {point}"));
         match signal {
-            Signal::Kill => assert!(life.kill(), "the owner exited before it was killed"),
-            Signal::Freeze => life = life.suspended(),
-            Signal::Terminate => life.terminate().map_err(|error| self.failure(&error.to_string()))?,
+            Signal::Kill => assert!(process.kill(), "the owner exited before it was killed"),
+            Signal::Freeze => process = process.suspended(),
+            Signal::Terminate => process.terminate().map_err(|error| self.failure(&error.to_string()))?,
         }
 
-        let passed: Vec<_> = self.running.iter().map(|replica| replica.life.trace.len()).collect();
+        let passed: Vec<_> = self.running.iter().map(|replica| replica.process.trace.len()).collect();
         self.wait_until("a standby commits", |running| {
             running.iter().zip(&passed).any(|(replica, passed)| replica.has_committed(*passed))
         })?;
 
         let mut logged = 0;
         if signal == Signal::Freeze {
-            logged = life.stderr().len();
-            life.resume();
-            self.running.push(Running { number, life, is_held: false });
+            logged = process.stderr().len();
+            process.resume();
+            self.running.push(Running { number, process, is_held: false });
         } else {
             self.start_replica(number);
         }
@@ -157,15 +158,15 @@ impl<'a, D: Destination> Replicas<'a, D> {
     fn hold_owner(&mut self, point: &str) -> Checked<Running> {
         for replica in &mut self.running {
             replica.is_held = false;
-            replica.life.hold_at(point);
+            replica.process.hold_at(point);
         }
         self.add_input();
         self.wait_until(&format!("the owner reaches {point}"), |running| running.iter().any(|one| one.is_held))?;
         let owner = self.running.iter().position(|replica| replica.is_held).unwrap();
         let owner = self.running.remove(owner);
         for replica in &mut self.running {
-            replica.life.hold_at(NOWHERE);
-            replica.life.resume();
+            replica.process.hold_at(NOWHERE);
+            replica.process.resume();
         }
         Ok(owner)
     }
@@ -190,19 +191,19 @@ impl<'a, D: Destination> Replicas<'a, D> {
     }
 
     fn points_passed(&self) -> usize {
-        self.running.iter().map(|replica| replica.life.trace.len()).sum()
+        self.running.iter().map(|replica| replica.process.trace.len()).sum()
     }
 
     /// One step of a wait that began at `start`.
     fn poll(&mut self, what: &str, start: Instant) -> Checked {
-        if start.elapsed() > PATIENCE {
+        if start.elapsed() > CHILD_TIMEOUT {
             return Err(self.failure(&format!("timed out waiting until {what}")));
         }
         thread::sleep(POLL_INTERVAL);
         let polled = self
             .running
             .iter_mut()
-            .try_for_each(|replica| replica.life.poll().map(|is_held| replica.is_held |= is_held));
+            .try_for_each(|replica| replica.process.poll().map(|is_held| replica.is_held |= is_held));
         polled.map_err(|error| self.failure(&format!("while waiting until {what}: {error}")))
     }
 
@@ -216,7 +217,7 @@ impl<'a, D: Destination> Replicas<'a, D> {
         }
         // The newest replicas wait, so they stop before the owner.
         while let Some(mut replica) = self.running.pop() {
-            replica.life.terminate().map_err(|error| self.failure(&error.to_string()))?;
+            replica.process.terminate().map_err(|error| self.failure(&error.to_string()))?;
         }
         self.case.verify()
     }

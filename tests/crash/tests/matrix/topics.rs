@@ -70,7 +70,8 @@ impl Destination for Logs {
 
     fn read(&self, job: &JobSpec, part: &str) -> Vec<Row> {
         block_on(async {
-            let (mut reader, mut rows) = (self.open(job, part).await.reader().until_end(), Vec::new());
+            let mut reader = self.open(job, part).await.reader().until_end();
+            let mut rows = Vec::new();
             reader.seek(None).await.unwrap();
             loop {
                 match reader.read(1000).await.unwrap() {

@@ -1,4 +1,5 @@
-//! A copy that cannot run starts beside a healthy job, with the same coordinator. It must fail, and fence nobody.
+//! A misconfigured copy of a job starts beside the healthy job, with the same coordinator. The copy must fail without
+//! fencing the healthy job.
 
 use std::fs;
 
@@ -61,9 +62,9 @@ impl<D: Destination> Case<'_, D> {
         healthy.resume();
         self.require(healthy.until_held().is_ok(), || format!("the job has ended\n{}", healthy.stderr()))?;
         for (mistake, copy) in copies {
-            let mut life = copy.start();
-            let has_failed = life.wait() == Ended::Failed;
-            self.history.push(format!("{mistake}: {}", life.stderr()));
+            let mut process = copy.start();
+            let has_failed = process.wait() == Ended::Failed;
+            self.history.push(format!("{mistake}: {}", process.stderr()));
             self.require(has_failed, || format!("the copy with {mistake} has run"))?;
         }
         healthy.resume();

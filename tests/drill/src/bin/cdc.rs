@@ -1,9 +1,15 @@
-//! The crash test of change capture.
+//! The crash test of change data capture from PostgreSQL.
+//!
+//! 1. Start a source and a target database, and run pgbench against the source.
+//! 2. Mirror its tables, while the job, the coordinator and both databases are killed.
+//! 3. Check the balances in the target throughout, and compare the tables after each pass.
+//!
+//! This program only passes its options to the test in `tests/crash/tests/matrix/drills/capture.rs`.
 
 use ratified_drill::matrix::{self, Scenario};
 
-/// Crash test: mirrors pgbench's tables under load while killing the job, the coordinator and both databases. A third of
-/// the kills target the snapshot. Starts its own PostgreSQL servers (Debian: apt-get install postgresql).
+/// Crash test: mirrors pgbench's tables under load while killing the job, the coordinator and both databases. A third
+/// of the kills target the snapshot. Starts its own PostgreSQL servers (Debian: apt-get install postgresql).
 #[derive(clap::Args)]
 struct Cli {
     /// Source transactions per second.

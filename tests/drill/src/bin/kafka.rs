@@ -1,4 +1,11 @@
-//! The crash test of a relay between Kafka topics.
+//! The crash test of a relay: a job that copies a Kafka topic to another topic and to PostgreSQL.
+//!
+//! 1. Start the servers, and fill the input topic.
+//! 2. Run the job, while it, its coordinator and the servers are killed.
+//! 3. Check that both outputs have each message exactly once.
+//! 4. With `--three-brokers`, also measure how long jobs pause while the brokers are restarted and fail.
+//!
+//! This program only passes its options to `kafka.rs` and `maintenance/` in `tests/crash/tests/matrix/drills`.
 
 use ratified_drill::{
     matrix::{self, Scenario},

@@ -1,4 +1,10 @@
-//! The crash test of a relay between Pulsar topics.
+//! The crash test of a relay: a job that copies a Pulsar topic to another topic and to PostgreSQL.
+//!
+//! 1. Start the servers, and fill the input topic.
+//! 2. Run the job, while it, its coordinator and the servers are killed.
+//! 3. Check that both outputs have each message exactly once.
+//!
+//! This program only passes its options to the test in `tests/crash/tests/matrix/drills/relay.rs`.
 
 use ratified_drill::matrix::{self, Scenario};
 

@@ -1,4 +1,6 @@
-//! Injects the kills into a [`CrashTest`], with the kill loop of `ratified-crash`. Each round of it is one [`Pass`].
+//! Injects the kills into a [`CrashTest`], with the kill loop of `ratified-crash`.
+//!
+//! The loop works in rounds. Here each round is one [`Pass`]: a run of the job through its whole input.
 //!
 //! * `targets.rs`: the kill points and processes from which the schedule is drawn.
 //! * `stats.rs`: counts the kills for the report.
@@ -18,7 +20,7 @@ use std::{
 use ratified_crash::{
     Life,
     coordinator::CoordinatorProcess,
-    plan::{Choices, Order, plan},
+    plan::{Choices, PlannedFault, plan},
     scenario::{self, Subject, Trial},
 };
 
@@ -26,9 +28,9 @@ use self::progress::Progress;
 pub use self::{stats::KillStats, targets::KillTargets};
 use crate::{CommonArgs, CrashTest, DrillError, Pass, Sabotage, of_subject};
 
-/// Few enough that the commits of one pass suffice for them.
+/// The number of kills planned for one pass. It is low enough that a pass has a commit for each kill.
 pub const KILLS_PER_PASS: usize = 25;
-/// One with a coordinator process, and one with an embedded coordinator.
+/// One pass has a coordinator process, and one has a coordinator that is embedded in the job.
 const MIN_PASSES: usize = 2;
 
 /// The options that all crash tests share.
@@ -49,48 +51,52 @@ impl Plan {
     ///
     /// # Errors
     /// See [`DrillError`].
-    pub fn run(&self, drill: &mut dyn CrashTest) -> Result<KillStats, DrillError> {
+    pub fn run(&self, test: &mut dyn CrashTest) -> Result<KillStats, DrillError> {
         let start = Instant::now();
-        let targets = drill.kill_targets();
+        let targets = test.kill_targets();
         let faults = targets.possible_faults();
         let choices = Choices { points: targets.points, faults: &faults, origin: None, longest: targets.longest_delay };
-        let orders = plan(self.seed, self.kills, choices);
-        let mut passes = PassRunner::new(self, drill, self.kills)?;
-        scenario::run(&mut passes, &orders, self.kills.div_ceil(KILLS_PER_PASS).max(MIN_PASSES))?;
-        passes.progress.finish();
-        passes.stats.finish(&passes.trial, start.elapsed());
-        Ok(passes.stats)
+        let schedule = plan(self.seed, self.kills, choices);
+        let mut runner = PassRunner::new(self, test, self.kills)?;
+        let min_passes = self.kills.div_ceil(KILLS_PER_PASS).max(MIN_PASSES);
+        scenario::run(&mut runner, &schedule, min_passes)?;
+        runner.progress.finish();
+        runner.stats.finish(&runner.trial, start.elapsed());
+        Ok(runner.stats)
     }
 
     /// Runs the job once in this directory, without a kill.
     ///
     /// # Errors
     /// See [`DrillError`].
-    pub fn run_uninterrupted(&self, drill: &mut dyn CrashTest, dir: &Path) -> Result<(), DrillError> {
-        let mut passes = PassRunner::new(self, drill, 0)?;
-        passes.begin(Pass { number: 0, dir: dir.to_owned() })?;
-        scenario::finish(&mut passes)
+    pub fn run_uninterrupted(&self, test: &mut dyn CrashTest, dir: &Path) -> Result<(), DrillError> {
+        let mut runner = PassRunner::new(self, test, 0)?;
+        runner.begin(Pass { number: 0, dir: dir.to_owned() })?;
+        scenario::finish(&mut runner)
     }
 }
 
+/// Adapts a [`CrashTest`] to the kill loop: starts the processes of each pass, and counts the kills.
 struct PassRunner<'a> {
     plan: &'a Plan,
     test: &'a mut dyn CrashTest,
     /// This executable, which is also the job and the coordinator.
     program: PathBuf,
     pass: Pass,
+    /// The kill loop's state, which includes the job's current process.
     trial: Trial,
+    /// `None` while the coordinator is embedded in the job.
     coordinator: Option<CoordinatorProcess>,
     stats: KillStats,
     progress: Progress,
 }
 
 impl<'a> PassRunner<'a> {
-    fn new(plan: &'a Plan, drill: &'a mut dyn CrashTest, kills: usize) -> Result<Self, DrillError> {
+    fn new(plan: &'a Plan, test: &'a mut dyn CrashTest, kills: usize) -> Result<Self, DrillError> {
         Ok(Self {
             plan,
-            stats: KillStats::new(&drill.kill_targets()),
-            test: drill,
+            stats: KillStats::new(&test.kill_targets()),
+            test,
             program: env::current_exe().map_err(of_subject)?,
             pass: Pass::default(),
             trial: Trial::default(),
@@ -99,8 +105,9 @@ impl<'a> PassRunner<'a> {
         })
     }
 
+    /// Creates the pass's directory, starts its coordinator process if it has one, and lets the test create the output.
     fn begin(&mut self, pass: Pass) -> Result<(), DrillError> {
-        fs::create_dir_all(&pass.dir).map_err(DrillError::of_file(&pass.dir))?;
+        fs::create_dir_all(&pass.dir).map_err(DrillError::for_file(&pass.dir))?;
         if !pass.has_embedded_coordinator() {
             self.coordinator = Some(CoordinatorProcess::start(&self.program, &pass.dir)?);
         }
@@ -164,8 +171,8 @@ impl Subject for PassRunner<'_> {
         self.test.check_pass(&self.pass, &summary)
     }
 
-    fn injected(&mut self, order: &Order) {
-        self.stats.record_kill(order, &self.pass);
+    fn injected(&mut self, planned: &PlannedFault) {
+        self.stats.record_kill(planned, &self.pass);
         self.progress.record_kill();
     }
 }

@@ -1,4 +1,4 @@
-//! How far the drill is: a bar on a terminal, plain lines elsewhere.
+//! Shows the progress of a crash test on stderr: a bar on a terminal, and plain lines elsewhere.
 
 use std::{
     cell::Cell,
@@ -9,11 +9,12 @@ use indicatif::{ProgressBar, ProgressStyle};
 
 use crate::Pass;
 
-/// Shows the kills as they are survived.
+/// Shows the current pass, and how many of the planned kills have been injected.
 pub(crate) struct Progress {
+    /// `None` if stderr is not a terminal, or if no kills are planned.
     bar: Option<ProgressBar>,
     kills: usize,
-    done: Cell<usize>,
+    injected: Cell<usize>,
 }
 
 impl Progress {
@@ -25,30 +26,30 @@ impl Progress {
                 Err(_) => bar,
             }
         });
-        Self { bar, kills, done: Cell::new(0) }
+        Self { bar, kills, injected: Cell::new(0) }
     }
 
     pub(crate) fn begin_pass(&self, pass: &Pass) {
         let number = pass.number;
-        let home = if pass.has_embedded_coordinator() {
+        let mode = if pass.has_embedded_coordinator() {
             "coordinator inside the job"
         } else {
             "coordinator as its own process"
         };
         match &self.bar {
-            Some(bar) => bar.set_message(format!("pass {number}: {home}")),
-            None => eprintln!("pass {number}: {home}"),
+            Some(bar) => bar.set_message(format!("pass {number}: {mode}")),
+            None => eprintln!("pass {number}: {mode}"),
         }
     }
 
     pub(crate) fn record_kill(&self) {
-        self.done.set(self.done.get() + 1);
+        let injected = self.injected.get() + 1;
+        self.injected.set(injected);
+        // Without a bar, a whole run prints about ten lines.
+        let kills_per_line = self.kills.div_ceil(10).max(1);
         match &self.bar {
             Some(bar) => bar.inc(1),
-            // About ten lines in all.
-            None if self.done.get().is_multiple_of(self.kills.div_ceil(10).max(1)) => {
-                eprintln!("{} of {} kills survived", self.done.get(), self.kills);
-            }
+            None if injected.is_multiple_of(kills_per_line) => eprintln!("{injected} of {} kills survived", self.kills),
             None => {}
         }
     }

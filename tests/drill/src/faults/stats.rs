@@ -1,37 +1,40 @@
-//! The kills that were survived, as a table.
+//! Counts the kills of a crash test, and prints them as a table.
+//!
+//! The table has a row for each kill point, which is a named step of a commit, and a column for each kind of victim.
 
 use std::{fmt, time::Duration};
 
 use ratified::Committed;
 use ratified_crash::{
-    plan::{Moment, Order},
+    plan::{Moment, PlannedFault},
     scenario::Trial,
 };
 
 use crate::{Fault, KillPoint, KillTargets, Pass};
 
-/// A column of the table.
+/// The processes that one kill hit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Victim {
-    Of(Fault),
+    /// The processes that this fault kills.
+    KilledBy(Fault),
     /// The job with its embedded coordinator.
     Embedded,
 }
 
-/// What was killed when, and what it took.
+/// The kills of a crash test, and the recovery work that they caused.
 #[derive(Debug, Clone, Default)]
 pub struct KillStats {
     points: Vec<KillPoint>,
     servers: Vec<&'static str>,
-    /// A kill at a random moment has no point.
+    /// The point and the victim of each kill. A kill at a random time has no point.
     kills: Vec<(Option<KillPoint>, Victim)>,
-    /// The results of the commits that a process applied for its predecessor.
+    /// The results of the commits that a restarted job finished for the killed one.
     replays: Vec<Committed>,
-    /// Jobs that ended with an error when a server was killed under them.
+    /// The number of times that the job exited with an error because a server was killed.
     exits: u64,
-    /// How often the input was gone through.
+    /// The number of passes, each of which is one run of the job through its whole input.
     pub passes: u64,
-    /// How long all of it took.
+    /// The duration of all passes.
     pub elapsed: Duration,
 }
 
@@ -40,34 +43,40 @@ impl KillStats {
         Self { points: targets.points.to_vec(), servers: targets.servers.clone(), ..Self::default() }
     }
 
-    pub(crate) fn record_kill(&mut self, order: &Order, pass: &Pass) {
-        let point = match &order.moment {
+    pub(crate) fn record_kill(&mut self, planned: &PlannedFault, pass: &Pass) {
+        let point = match &planned.moment {
             Moment::At { point, .. } => self.points.iter().copied().find(|known| known.word == point),
             Moment::After { .. } => None,
         };
-        let is_embedded = pass.has_embedded_coordinator() && order.fault.with_embedded_coordinator() == Fault::KillJob;
-        self.kills.push((point, if is_embedded { Victim::Embedded } else { Victim::Of(order.fault) }));
+        let is_embedded =
+            pass.has_embedded_coordinator() && planned.fault.with_embedded_coordinator() == Fault::KillJob;
+        let victim = if is_embedded { Victim::Embedded } else { Victim::KilledBy(planned.fault) };
+        self.kills.push((point, victim));
     }
 
-    pub(crate) fn finish(&mut self, trial: &Trial, took: Duration) {
+    /// Adds the totals that the kill loop has collected.
+    pub(crate) fn finish(&mut self, trial: &Trial, elapsed: Duration) {
         self.replays.clone_from(&trial.replays);
         self.exits = trial.exits;
-        self.elapsed = took;
+        self.elapsed = elapsed;
     }
 
+    /// Returns the number of kills whose point and victim match.
     fn count(&self, is_counted: impl Fn(Option<KillPoint>, Victim) -> bool) -> usize {
-        self.kills.iter().filter(|(point, dead)| is_counted(*point, *dead)).count()
+        self.kills.iter().filter(|(point, victim)| is_counted(*point, *victim)).count()
     }
 
+    /// Returns the victim and the heading of each column.
     fn columns(&self) -> Vec<(Victim, &'static str)> {
         let mut columns = vec![
-            (Victim::Of(Fault::KillJob), "job"),
-            (Victim::Of(Fault::KillCoordinator), "coord."),
-            (Victim::Of(Fault::KillJobAndCoordinator), "both"),
+            (Victim::KilledBy(Fault::KillJob), "job"),
+            (Victim::KilledBy(Fault::KillCoordinator), "coord."),
+            (Victim::KilledBy(Fault::KillJobAndCoordinator), "both"),
             (Victim::Embedded, "embedded"),
         ];
-        columns
-            .extend(self.servers.iter().enumerate().map(|(index, name)| (Victim::Of(Fault::KillServer(index)), *name)));
+        for (index, name) in self.servers.iter().enumerate() {
+            columns.push((Victim::KilledBy(Fault::KillServer(index)), *name));
+        }
         columns
     }
 }
@@ -77,26 +86,27 @@ impl fmt::Display for KillStats {
         let columns = self.columns();
         write!(f, "{:<44}", "kills survived")?;
         for (_, name) in &columns {
-            write!(f, "{name:>width$}", width = width(name))?;
+            write!(f, "{name:>width$}", width = column_width(name))?;
         }
         writeln!(f, "{:>7}", "all")?;
         for point in self.points.iter().copied().map(Some).chain([None]) {
             write!(f, "  {:<42}", point.map_or("at a random moment", |point| point.description))?;
-            for (dead, name) in &columns {
-                let count = self.count(|p, d| p == point && d == *dead);
-                write!(f, "{count:>width$}", width = width(name))?;
+            for (victim, name) in &columns {
+                let count = self.count(|kill_point, kill_victim| kill_point == point && kill_victim == *victim);
+                write!(f, "{count:>width$}", width = column_width(name))?;
             }
-            writeln!(f, "{:>7}", self.count(|p, _| p == point))?;
+            writeln!(f, "{:>7}", self.count(|kill_point, _| kill_point == point))?;
         }
         write!(f, "  {:<42}", "all")?;
-        for (dead, name) in &columns {
-            write!(f, "{:>width$}", self.count(|_, d| d == *dead), width = width(name))?;
+        for (victim, name) in &columns {
+            let count = self.count(|_, kill_victim| kill_victim == *victim);
+            write!(f, "{count:>width$}", width = column_width(name))?;
         }
         writeln!(f, "{:>7}", self.count(|_, _| true))?;
-        let all = self.replays.len();
-        let already = self.replays.iter().filter(|how| **how == Committed::Already).count();
+        let replayed = self.replays.len();
+        let already = self.replays.iter().filter(|result| **result == Committed::Already).count();
         writeln!(f)?;
-        writeln!(f, "{:<44}{all:>14}", "commits replayed after a restart")?;
+        writeln!(f, "{:<44}{replayed:>14}", "commits replayed after a restart")?;
         writeln!(f, "{:<44}{already:>14}", "  of which already published")?;
         if !self.servers.is_empty() {
             writeln!(f, "{:<44}{:>14}", "job exits caused by a server kill", self.exits)?;
@@ -105,6 +115,6 @@ impl fmt::Display for KillStats {
     }
 }
 
-fn width(name: &str) -> usize {
+fn column_width(name: &str) -> usize {
     name.len().max(7) + 2
 }

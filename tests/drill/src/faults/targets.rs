@@ -4,18 +4,19 @@ use std::time::Duration;
 
 use crate::{Fault, KillPoint};
 
-/// The choices for a kill schedule.
+/// Describes what a crash test may kill, and when.
 #[derive(Debug, Clone)]
 pub struct KillTargets {
-    /// The points at which the job is held for a kill. Other kills come at random times.
+    /// The steps of a commit at which the job is held for a kill. Other kills come at random times.
     pub points: &'static [KillPoint],
-    /// A fault that is listed twice is drawn twice as often. Kills of servers beyond `servers` are left out.
+    /// The kinds of kill. One that is listed twice is drawn twice as often. A kill of a server that `servers` does not
+    /// list is ignored.
     pub faults: &'static [Fault],
     /// The names of the servers that are killed.
     pub servers: Vec<&'static str>,
     /// The longest random delay: about the time from the job's start to its first commits.
     pub longest_delay: Duration,
-    /// The flag that limits the size of a transaction.
+    /// The flag that an error suggests lowering if a pass has too few commits for its kills.
     pub checkpoint_flag: &'static str,
 }
 
@@ -34,6 +35,7 @@ impl KillTargets {
         Fault::KillServer(1),
     ];
 
+    /// Returns `faults` without the kills of servers that this run does not have.
     pub(crate) fn possible_faults(&self) -> Vec<Fault> {
         let is_possible = |fault: &Fault| !matches!(fault, Fault::KillServer(server) if *server >= self.servers.len());
         self.faults.iter().copied().filter(is_possible).collect()

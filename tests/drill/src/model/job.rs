@@ -1,4 +1,7 @@
-//! The job's side of a crash test: its kill points, its coordinator and its pending store.
+//! The code that runs inside the job's process: its kill points, its coordinator client and its pending store.
+//!
+//! A kill point is a named step of a commit, at which the parent process can hold the job and kill it. The pending
+//! store is the directory in which the SDK records the ids of unfinished transactions, for recovery.
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
@@ -30,6 +33,7 @@ pub struct CommonArgs {
 }
 
 impl CommonArgs {
+    /// Converts the options to the command line from which the job's process parses them again.
     pub(crate) fn into_job_options(self) -> JobOptions {
         let sabotage = self.sabotage.and_then(|sabotage| sabotage.to_possible_value());
         let mut options = vec![("data-dir", self.data_dir.display().to_string())];
@@ -53,23 +57,30 @@ impl CommonArgs {
             }
         };
         let api = CoordinatorApi::with_options(&url, ApiOptions::default().delays(RETRY_DELAYS)).map_err(of_subject)?;
-        Ok(InstrumentedJob { control, api, embedded, pending: self.data_dir.join("pending"), sabotage: self.sabotage })
+        Ok(InstrumentedJob {
+            control,
+            api,
+            embedded,
+            pending_dir: self.data_dir.join("pending"),
+            sabotage: self.sabotage,
+        })
     }
 }
 
 /// Puts an unmodified example job under the control of its crash test.
 pub struct InstrumentedJob {
-    /// Receives the points that the job passes.
+    /// Holds the job at the kill point that the parent has chosen.
     pub control: Arc<Control>,
     /// The coordinator's client.
     pub api: CoordinatorApi,
+    /// The coordinator, if it runs inside this process.
     embedded: Option<Handle>,
-    pending: PathBuf,
+    pending_dir: PathBuf,
     sabotage: Option<Sabotage>,
 }
 
 impl InstrumentedJob {
-    /// A function that wraps the output sink, so that it reports replayed commits and can be sabotaged.
+    /// Returns a function that wraps the output sink, so that it reports replayed commits and can be sabotaged.
     pub fn sink_wrapper<S: TwoPhaseSink>(&self) -> impl Fn(S) -> DrilledSink<S> + Send + Sync + use<S> {
         let control = self.control.clone();
         let sabotage = self.sabotage;
@@ -81,13 +92,13 @@ impl InstrumentedJob {
         self.sink_wrapper()(sink)
     }
 
-    /// A function that sets the pending store and the kill points of the runtime.
+    /// Returns a function that sets the pending store and the kill points of the runtime.
     pub fn sink_options<S, D>(&self) -> impl Fn(SinkBuilder<S, D>) -> SinkBuilder<S, D> + Send + Sync + use<S, D> {
         let control = self.control.clone();
-        let pending = self.pending.clone();
+        let pending_dir = self.pending_dir.clone();
         move |options| {
             let control = control.clone();
-            options.pending(FileStore::new(&pending)).on_point(move |point| control.point(point))
+            options.pending(FileStore::new(&pending_dir)).on_point(move |point| control.point(point))
         }
     }
 

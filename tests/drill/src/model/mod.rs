@@ -9,12 +9,12 @@ use std::path::PathBuf;
 pub use self::job::{CommonArgs, InstrumentedJob};
 use crate::{DrillError, KillTargets, of_subject};
 
-/// The job's options without their dashes, each with its value.
+/// The job's command-line options, each as a name without its dashes and a value.
 pub type JobOptions = Vec<(&'static str, String)>;
 
 /// An example job with its servers and the reader of its output. Any error ends the crash test.
 pub trait CrashTest {
-    /// What is killed, and when.
+    /// Returns the processes to kill, and the points at which to kill them.
     fn kill_targets(&self) -> KillTargets;
 
     /// Creates the output of a pass.
@@ -22,7 +22,7 @@ pub trait CrashTest {
         Ok(())
     }
 
-    /// The options for the next start of the job, in addition to [`CommonArgs`](crate::CommonArgs).
+    /// Returns the options for the next start of the job, in addition to [`CommonArgs`](crate::CommonArgs).
     fn job_options(&mut self, pass: &Pass) -> Result<JobOptions, DrillError>;
 
     /// Kills one of [`KillTargets::servers`] with SIGKILL, and restarts it.
@@ -45,17 +45,17 @@ pub struct Pass {
 }
 
 impl Pass {
-    /// A name for the pass's topic or key prefix.
+    /// Returns a name for the pass's topic or key prefix.
     pub fn name(&self) -> String {
         format!("pass-{}", self.number)
     }
 
-    /// The same as an SQL identifier.
+    /// Returns a name for the pass's SQL schema.
     pub fn schema(&self) -> String {
         format!("pass_{}", self.number)
     }
 
-    /// Odd passes have a coordinator process. In the others, the coordinator is embedded in the job.
+    /// Returns whether the coordinator runs inside the job. It does in even passes, and is a process in odd ones.
     pub(crate) fn has_embedded_coordinator(&self) -> bool {
         self.number.is_multiple_of(2)
     }

@@ -1,5 +1,5 @@
-//! The processes that the kill matrix starts: `crash-job job SPEC` and `crash-job serve --data-dir DIR --listen ADDRESS`.
-//! `scripts/takeover-times` starts `crash-job service ARGUMENTS`.
+//! The processes that the kill matrix starts: `crash-job job SPEC` and `crash-job serve --data-dir DIR --listen
+//! ADDRESS`. `scripts/takeover-times` starts `crash-job service ARGUMENTS`.
 
 #[cfg(feature = "postgres")]
 mod service;

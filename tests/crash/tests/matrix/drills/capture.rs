@@ -5,7 +5,7 @@ use std::{process::Command, time::Duration};
 
 use ratified_crash::{
     job::{Connector, JobSpec, PostgresMode, Row, Variant},
-    plan::{Fault, Order},
+    plan::{Fault, PlannedFault},
 };
 use ratified_servers::{Postgres, process::wait_for};
 
@@ -76,7 +76,7 @@ impl Destination for Pgbench {
 }
 
 impl Drill for Pgbench {
-    fn schedules(&self, seed: u64, kills: usize) -> Vec<Vec<Order>> {
+    fn schedules(&self, seed: u64, kills: usize) -> Vec<Vec<PlannedFault>> {
         let stream = ["begun", "pre-committed", "decided", "applied", "acked"];
         vec![
             schedule(seed, kills / 3, &["read", "mirrored", "logged"], &FAULTS, 700),
@@ -89,7 +89,8 @@ impl Drill for Pgbench {
         job.interval = Some(Duration::from_millis(100));
         job.per_txn = 10_000;
         self.target.create(job);
-        let (mut pgbench, mut psql) = (Postgres::program("pgbench"), Postgres::program("psql"));
+        let mut pgbench = Postgres::program("pgbench");
+        let mut psql = Postgres::program("psql");
         pgbench.args(["--no-vacuum", "--client=2", "--time=1", "--rate", &job.records.to_string(), &self.source.url()]);
         psql.args(["-XAtc", BALANCES, &self.target.server.url()]);
         // Both programs fail while their server is down.
@@ -117,7 +118,8 @@ impl Drill for Pgbench {
         })?;
         events.add("reads with equal balances", reads.len());
 
-        let (source, target) = (&case.harness.destination.source, &case.harness.destination.target.server);
+        let source = &case.harness.destination.source;
+        let target = &case.harness.destination.target.server;
         for (original, copy) in TABLES.map(|table| (table, table)).into_iter().chain([(HISTORY, LOGGED_HISTORY)]) {
             case.require(source.checksum(original) == target.checksum(copy), || {
                 format!("{copy} differs from the source")

@@ -41,36 +41,36 @@ struct Cluster {
     server: Option<Kafka>,
     brokers: String,
     nodes: usize,
-    strikes: usize,
+    faults_injected: usize,
 }
 
 impl Cluster {
     fn start(nodes: usize, existing: Option<String>) -> Relay<Self> {
         let server = existing.is_none().then(|| Kafka::cluster(nodes));
         let brokers = server.as_ref().map(Kafka::brokers).or(existing).unwrap();
-        Relay::new(Self { server, brokers, nodes, strikes: 0 })
+        Relay::new(Self { server, brokers, nodes, faults_injected: 0 })
     }
 
     fn config(&self) -> ClientConfig {
         ClientConfig::new().set("bootstrap.servers", &self.brokers).clone()
     }
 
-    /// Twelve strikes hit each of the four leaders in each of the three ways.
+    /// Twelve faults hit each of the four leaders in each of the three ways.
     fn strike_leader(&mut self, job: &JobSpec) -> String {
         let sink = KafkaSink::builder(Brokers::new(&self.brokers).unwrap(), [OUT]).build().unwrap();
         let own = sink.partition_of(&job.name.parse().unwrap());
-        let (led, partition) = match self.strikes % 4 {
-            0 => ("output", (job.location(OUT), (self.strikes / 4) as i32 % PARTITIONS)),
+        let (led, partition) = match self.faults_injected % 4 {
+            0 => ("output", (job.location(OUT), (self.faults_injected / 4) as i32 % PARTITIONS)),
             1 => ("staging", (format!("{DEFAULT_PREFIX}.staging"), own)),
             2 => ("markers", (format!("{DEFAULT_PREFIX}.markers"), own)),
             _ => ("transactions", ("__transaction_state".to_owned(), 0)),
         };
-        let (how, stop, resume): (_, Action, Action) = match self.strikes % 3 {
+        let (how, stop, resume): (_, Action, Action) = match self.faults_injected % 3 {
             0 => ("killed", Kafka::kill, Kafka::start_again),
             1 => ("restarted", Kafka::stop, Kafka::start_again),
             _ => ("frozen", |kafka, node| kafka.pause(node), |kafka, node| kafka.resume(node)),
         };
-        self.strikes += 1;
+        self.faults_injected += 1;
         let client = self.config().set("socket.timeout.ms", METADATA_TIMEOUT.as_millis().to_string()).create().unwrap();
         // With two brokers behind, nothing could be written.
         let node = wait_for("all replicas to be in sync", || leaders(&client, self.nodes)?.get(&partition).copied());
@@ -142,7 +142,7 @@ impl Broker for Cluster {
         producer.flush(PATIENCE).unwrap();
     }
 
-    fn strike(&mut self, job: &JobSpec) -> String {
+    fn inject_fault(&mut self, job: &JobSpec) -> String {
         if self.nodes > 1 {
             return self.strike_leader(job);
         }

@@ -1,5 +1,5 @@
-//! A lake table that a foreign writer appends to throughout. Before every other start of the job, the table is compacted,
-//! expired and vacuumed. The job also loses responses, sends requests late and races a second committer.
+//! A lake table that a foreign writer appends to throughout. Before every other start of the job, the table is
+//! compacted, expired and vacuumed. The job also loses responses, sends requests late and races a second committer.
 
 use std::{
     sync::{
@@ -14,7 +14,7 @@ use ratified_crash::{
     Ended, Settings,
     check::{compare, read_files},
     job::{Connector, JobSpec, OUT, Row, Variant},
-    plan::{Fault, Order},
+    plan::{Fault, PlannedFault},
 };
 use ratified_servers::{
     IcebergCatalog, SeaweedFs,
@@ -113,7 +113,7 @@ fn split(lines: Vec<String>) -> (Vec<u64>, Vec<Row>) {
 }
 
 impl Drill for Table {
-    fn schedules(&self, seed: u64, kills: usize) -> Vec<Vec<Order>> {
+    fn schedules(&self, seed: u64, kills: usize) -> Vec<Vec<PlannedFault>> {
         vec![schedule(seed, kills, &POINTS, &FAULTS, 400)]
     }
 

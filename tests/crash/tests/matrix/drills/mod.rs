@@ -1,7 +1,7 @@
-//! Long scenarios with several servers and further faults. The `drill-*` programs run these tests with their own settings.
+//! Long scenarios with several servers and further faults. The `drill-*` programs run these tests with their settings.
 //!
-//! A [`Drill`] has at least two passes, each with a new job. Every other job embeds its coordinator. A test that is ignored
-//! has its own campaign in `scripts/campaign`.
+//! A [`Drill`] is one such scenario. It has at least two passes, and each pass runs a new job through its whole input.
+//! Every other job embeds its coordinator. A test that is ignored has its own campaign in `scripts/campaign`.
 #![cfg_attr(not(feature = "connectors"), allow(unused, reason = "the other connectors use the rest"))]
 
 #[cfg(feature = "postgres")]
@@ -29,7 +29,7 @@ use ratified_crash::{
     from_environment,
     job::{Api, JobSpec, OUT},
     of_subject,
-    plan::{Choices, Fault, Moment, Order, plan},
+    plan::{Choices, Fault, Moment, PlannedFault, plan},
     scenario::{self, Subject, Trial},
 };
 use ratified_servers::tally;
@@ -68,7 +68,7 @@ impl<T: Send + 'static> Repeated<T> {
 /// A destination with its own schedule, faults and checks.
 trait Drill: Destination + Sized {
     /// The kills. Each list gets its own passes.
-    fn schedules(&self, seed: u64, kills: usize) -> Vec<Vec<Order>>;
+    fn schedules(&self, seed: u64, kills: usize) -> Vec<Vec<PlannedFault>>;
 
     /// Adapts the job of a new pass, and creates its input and output.
     fn begin(&mut self, job: &mut JobSpec);
@@ -86,7 +86,7 @@ trait Drill: Destination + Sized {
 }
 
 /// Kills at the points, and at random times that include the job's start and its recovery.
-fn schedule(seed: u64, kills: usize, points: &[&'static str], faults: &[Fault], longest_ms: u64) -> Vec<Order> {
+fn schedule(seed: u64, kills: usize, points: &[&'static str], faults: &[Fault], longest_ms: u64) -> Vec<PlannedFault> {
     let points: Vec<_> = points.iter().map(|point| KillPoint::new(point, "")).collect();
     plan(seed, kills, Choices { points: &points, faults, origin: None, longest: Duration::from_millis(longest_ms) })
 }
@@ -151,19 +151,19 @@ impl<D: Drill> Subject for Passes<'_, D> {
         if self.failure.is_some() { Err(of_subject("the output is not exact")) } else { Ok(()) }
     }
 
-    fn injected(&mut self, order: &Order) {
+    fn injected(&mut self, planned: &PlannedFault) {
         self.events.add("kills", 1);
-        self.case.injected(order);
+        self.case.injected(planned);
     }
 }
 
 /// Injects the kills, and writes the summary. Only a failed check is a [`Failure`]; any other problem panics.
-fn run_passes(drill: impl Drill, settings: &Settings, schedules: &[Vec<Order>]) -> Checked<Events> {
+fn run_passes(drill: impl Drill, settings: &Settings, schedules: &[Vec<PlannedFault>]) -> Checked<Events> {
     let mut harness = Harness::new(drill);
     let mut passes = Passes { case: harness.case(Api::Named), settings, events: Events::default(), failure: None };
     let ran = schedules
         .iter()
-        .try_for_each(|orders| scenario::run(&mut passes, orders, orders.len().div_ceil(KILLS_PER_PASS).max(2)));
+        .try_for_each(|schedule| scenario::run(&mut passes, schedule, schedule.len().div_ceil(KILLS_PER_PASS).max(2)));
     let verdict = match (&passes.failure, ran) {
         (Some(failure), _) => format!("{:.200}\n{}", failure.0.lines().next().unwrap(), Settings::NOT_EXACT),
         (None, Ok(())) => Settings::EXACT.to_owned(),
@@ -208,7 +208,7 @@ fn run<D: Drill>(defaults: Settings, start: impl FnOnce(&Settings) -> D, require
 fn catches_a_lost_commit(drill: impl Drill, symptom: &str) {
     let dir = TempDir::new().unwrap();
     let settings = Settings { dir: dir.path().to_owned(), sabotage: Some(Sabotage::Forgetful), ..sized(1, 0, 120, 20) };
-    let kill = Order { moment: Moment::At { point: "decided".to_owned(), nth: 2 }, fault: Fault::KillJob };
+    let kill = PlannedFault { moment: Moment::At { point: "decided".to_owned(), nth: 2 }, fault: Fault::KillJob };
     let failure = run_passes(drill, &settings, &[vec![kill]]).unwrap_err();
     assert!(failure.0.contains(symptom), "{failure:?}");
 }

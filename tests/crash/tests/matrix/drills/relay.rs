@@ -2,7 +2,7 @@
 
 use ratified_crash::{
     job::{Connector, INPUT, JobSpec, OUT, PostgresMode, Row, TABLE, Variant},
-    plan::{Fault, Order},
+    plan::{Fault, PlannedFault},
 };
 
 use super::{Drill, Events, catches_a_lost_commit, run, schedule, sized};
@@ -22,14 +22,15 @@ pub(super) const POSTGRES_KILLED: &str = "PostgreSQL killed";
 
 /// The server of a relay's topics.
 pub(super) trait Broker: Destination {
-    /// How often the broker is the target, in relation to the four kills of job and coordinator and the one of PostgreSQL.
+    /// How often the broker is the target, in relation to the four kills of job and coordinator and the one of
+    /// PostgreSQL.
     fn weight(&self) -> usize;
 
     /// Creates the job's topics, and fills the input. Even and odd messages keep their order.
     fn fill(&mut self, job: &JobSpec, messages: Vec<String>);
 
     /// Returns the name of the fault.
-    fn strike(&mut self, job: &JobSpec) -> String;
+    fn inject_fault(&mut self, job: &JobSpec) -> String;
 }
 
 pub(super) struct Relay<B> {
@@ -66,7 +67,7 @@ impl<B: Broker> Destination for Relay<B> {
 }
 
 impl<B: Broker> Drill for Relay<B> {
-    fn schedules(&self, seed: u64, kills: usize) -> Vec<Vec<Order>> {
+    fn schedules(&self, seed: u64, kills: usize) -> Vec<Vec<PlannedFault>> {
         let mut faults = vec![Fault::KillCoordinator, Fault::KillJobAndCoordinator, Fault::KillJob, Fault::KillJob];
         faults.push(Fault::KillServer(POSTGRES));
         faults.extend(vec![Fault::KillServer(BROKER); self.broker.weight()]);
@@ -88,7 +89,7 @@ impl<B: Broker> Drill for Relay<B> {
 
     fn crash_server(&mut self, server: usize, job: &JobSpec) -> String {
         if server == BROKER {
-            return self.broker.strike(job);
+            return self.broker.inject_fault(job);
         }
         self.tables.crash(&mut || {});
         POSTGRES_KILLED.to_owned()
@@ -114,11 +115,12 @@ mod topics {
         }
 
         fn fill(&mut self, job: &JobSpec, messages: Vec<String>) {
-            let (producer, messages) = ("producer".parse().unwrap(), messages.into_iter().map(Message::new));
+            let producer = "producer".parse().unwrap();
+            let messages = messages.into_iter().map(Message::new);
             block_on(async { self.open(job, INPUT).await.publish(&producer, messages).await }).unwrap();
         }
 
-        fn strike(&mut self, _: &JobSpec) -> String {
+        fn inject_fault(&mut self, _: &JobSpec) -> String {
             let server = self.0.as_mut().unwrap();
             server.kill(0);
             server.start_again(0);
@@ -169,8 +171,9 @@ mod pulsar {
             );
         }
 
-        /// Of two brokers only the second can be killed, so it first takes over the topics and the transaction coordinator.
-        fn strike(&mut self, job: &JobSpec) -> String {
+        /// Of two brokers only the second can be killed, so it first takes over the topics and the transaction
+        /// coordinator.
+        fn inject_fault(&mut self, job: &JobSpec) -> String {
             let last = self.server.brokers() - 1;
             if last > 0 {
                 let coordinator = "pulsar/system/transaction_coordinator_assign".to_owned();

@@ -1,5 +1,5 @@
-//! Ctrl-C, or SIGTERM: the drill ends after the fault that is under way, and says what it has found. Whoever sends another one
-//! does not wait for that.
+//! Handles Ctrl-C and SIGTERM. After the first signal, the test finishes the current fault and prints its report.
+//! A second signal kills all child processes and exits at once.
 
 use std::{
     process::exit,
@@ -12,17 +12,18 @@ use std::{
 use ratified_servers::process::{children_of, kill_family};
 use tokio::signal::unix::{SignalKind, signal};
 
-/// As a shell reports a program that Ctrl-C has ended.
+/// The exit code that a shell reports after Ctrl-C: 128 + SIGINT.
 const EXIT_INTERRUPTED: i32 = 130;
 
+/// A flag that the first signal sets.
 pub(crate) struct Interrupt(Arc<AtomicBool>);
 
 impl Interrupt {
-    /// Heeds the signals from now on.
+    /// Starts a task that handles the signals.
     pub(crate) fn listen() -> Self {
-        let is_heard = Arc::<AtomicBool>::default();
-        tokio::spawn(handle_signals(is_heard.clone()));
-        Self(is_heard)
+        let is_requested = Arc::<AtomicBool>::default();
+        tokio::spawn(handle_signals(is_requested.clone()));
+        Self(is_requested)
     }
 
     pub(crate) fn is_requested(&self) -> bool {
@@ -30,17 +31,19 @@ impl Interrupt {
     }
 }
 
-async fn handle_signals(is_heard: Arc<AtomicBool>) {
-    // Without a handler a signal ends the drill at once, as it does any program.
-    let signals = (signal(SignalKind::interrupt()), signal(SignalKind::terminate()));
-    let (Ok(mut interrupt), Ok(mut terminate)) = signals else { return };
+async fn handle_signals(is_requested: Arc<AtomicBool>) {
+    // If a handler cannot be installed, the signal keeps its default action and ends the process.
+    let interrupt = signal(SignalKind::interrupt());
+    let terminate = signal(SignalKind::terminate());
+    let (Ok(mut interrupt), Ok(mut terminate)) = (interrupt, terminate) else { return };
     loop {
         tokio::select! {
             _ = interrupt.recv() => {}
             _ = terminate.recv() => {}
         }
-        if is_heard.swap(true, Ordering::SeqCst) {
-            // They do not hear of the terminal's signals, and nobody else would end them.
+        let is_second_signal = is_requested.swap(true, Ordering::SeqCst);
+        if is_second_signal {
+            // The children do not get the terminal's signals, and `exit` runs no destructors that would stop them.
             children_of(std::process::id()).into_iter().for_each(kill_family);
             exit(EXIT_INTERRUPTED);
         }

@@ -32,18 +32,18 @@ use self::{
     model::{Cluster, CountingJob, NodeArgs, Prober, RECOVERY_TIMEOUT},
 };
 
-/// How long a job may take to end; on a slow machine it does much at once then.
+/// How long a job may take to stop. On a slow machine, it has a large backlog to commit at that time.
 const JOB_STOP_TIMEOUT: Duration = Duration::from_secs(180);
-/// How many faults there are, unless it is said how many or for how long.
+/// The number of faults if neither `--faults` nor `--minutes` is given.
 const DEFAULT_FAULTS: u64 = 30;
 
-/// Runs jobs on three coordinators and three etcd members, injects process, network, clock and disk faults one at a time,
-/// then checks every record and reports commit delays.
+/// Runs jobs on three coordinators and three etcd members, injects process, network, clock and disk faults one at a
+/// time, then checks every record and reports commit delays.
 #[derive(Debug, Parser)]
 #[command(max_term_width = 100, args_conflicts_with_subcommands = true)]
 struct Cli {
     #[command(subcommand)]
-    child: Option<Child>,
+    child: Option<ChildProcess>,
     /// Number of faults; 30 unless --minutes is given.
     #[arg(long, value_name = "N")]
     faults: Option<u64>,
@@ -74,8 +74,8 @@ struct Cli {
 }
 
 #[derive(Debug, Subcommand)]
-enum Child {
-    /// A coordinator of the cluster, until it is killed.
+enum ChildProcess {
+    /// Run one coordinator of the cluster until it is stopped.
     #[command(hide = true)]
     Node(NodeArgs),
 }
@@ -86,84 +86,102 @@ async fn main() -> ExitCode {
     let mut cli = Cli::parse();
     cli.secure |= cli.kinds.iter().any(|fault| fault.needs_auth());
     match cli.child.take() {
-        Some(Child::Node(node)) => cli::exit_code(node.run().await),
+        Some(ChildProcess::Node(node)) => cli::exit_code(node.run().await),
         None => {
             let kills = match (cli.max_faults(), cli.minutes) {
                 (Some(faults), _) => faults.to_string(),
                 (None, minutes) => format!("{} minutes of", minutes.unwrap_or_default()),
             };
-            let (seed, runtime, interrupt) = (cli.seed, Handle::current(), Interrupt::listen());
+            let seed = cli.seed;
+            let runtime = Handle::current();
+            let interrupt = Interrupt::listen();
             cli::run_and_report(kills, seed, move || cli.run(&runtime, &interrupt)).await
         }
     }
 }
 
 impl Cli {
-    /// How many faults, if it does not end by the time alone.
+    /// Returns the number of faults to inject, or `None` if only `--minutes` limits the run.
     fn max_faults(&self) -> Option<u64> {
         self.faults.or_else(|| self.minutes.is_none().then_some(DEFAULT_FAULTS))
     }
 
+    /// Runs the four steps that the top of this file lists. Blocks the thread.
     fn run(self, runtime: &Handle, interrupt: &Interrupt) -> Result<ClusterReport, DrillError> {
         recreate_work_dir(&self.dir)?;
-        // The processes of the drill work there.
+        // The coordinators run in this directory, so the paths below it must be absolute.
         let dir = self.dir.canonicalize().map_err(|source| DrillError::Io { path: self.dir.clone(), source })?;
-        let mut cluster = Cluster::start(runtime, self.lease_ttl, self.secure, &dir, Draw::new(!self.seed))?;
-        let (urls, pause) = (cluster.nodes.urls(), Duration::from_millis(self.pace));
-        let api = || CoordinatorApi::new(&urls.join(",")).map_err(of_subject);
-        let begun = Instant::now();
+        // The order of the faults uses the seed itself. The inverted seed gives the victims an independent sequence.
+        let victim_rng = Draw::new(!self.seed);
+        let mut cluster = Cluster::start(runtime, self.lease_ttl, self.secure, &dir, victim_rng)?;
+        let urls = cluster.nodes.urls();
+        let pause = Duration::from_millis(self.pace);
+        let new_api = || CoordinatorApi::new(&urls.join(",")).map_err(of_subject);
+        let started = Instant::now();
         let mut jobs = Vec::new();
         for number in 0..self.jobs.max(1) {
-            jobs.push(CountingJob::start(runtime, number, &dir, api()?, pause * 2)?);
+            jobs.push(CountingJob::start(runtime, number, &dir, new_api()?, pause * 2)?);
         }
-        let prober = Prober::start(runtime, api()?, OutcomeChecker::new(urls.clone()), pause);
+        let prober = Prober::start(runtime, new_api()?, OutcomeChecker::new(urls.clone()), pause);
         prober.wait_for_commits()?;
-        let mut survived = FaultLatencies::default();
-        let struck = self.inject_faults(&mut cluster, &prober, interrupt, &mut survived);
-        let ended = struck.and_then(|()| Ok((prober.stop(runtime, RECOVERY_TIMEOUT)?, stop_jobs(runtime, jobs)?)));
-        let (calls, written) = ended.inspect_err(|_| eprintln!("until then:\n{survived}"))?;
+        let mut latencies = FaultLatencies::default();
+        let injected = self.inject_faults(&mut cluster, &prober, interrupt, &mut latencies);
+        let stopped = injected.and_then(|()| {
+            let probes = prober.stop(runtime, RECOVERY_TIMEOUT)?;
+            let output = stop_jobs(runtime, jobs)?;
+            Ok((probes, output))
+        });
+        // A run that fails has no report, so print the latencies that it has measured.
+        let (probes, output) = stopped.inspect_err(|_| eprintln!("until then:\n{latencies}"))?;
         Ok(ClusterReport {
-            latencies: survived,
+            latencies,
             lease_ttl_seconds: self.lease_ttl,
             is_secure: self.secure,
-            probes: calls,
-            output: written,
+            probes,
+            output,
             unexpected_exits: cluster.nodes.unexpected_exits,
-            elapsed: begun.elapsed(),
+            elapsed: started.elapsed(),
             dir: self.dir,
         })
     }
 
-    /// One fault after the other, each when all callers go on after the one before.
+    /// Injects one fault at a time, until a limit is reached or the user interrupts the run.
     fn inject_faults(
         &self,
         cluster: &mut Cluster,
         prober: &Prober,
         interrupt: &Interrupt,
-        survived: &mut FaultLatencies,
+        latencies: &mut FaultLatencies,
     ) -> Result<(), DrillError> {
-        let (mut progress, begun) = (Progress::new(self.max_faults()), Instant::now());
-        let is_over = |struck: u64| {
-            let is_late = self.minutes.is_some_and(|minutes| begun.elapsed().as_secs() >= minutes.saturating_mul(60));
-            is_late || interrupt.is_requested() || self.max_faults().is_some_and(|most| struck >= most)
+        let mut progress = Progress::new(self.max_faults());
+        let started = Instant::now();
+        let should_stop = |injected: u64| {
+            let is_time_up =
+                self.minutes.is_some_and(|minutes| started.elapsed().as_secs() >= minutes.saturating_mul(60));
+            is_time_up || interrupt.is_requested() || self.max_faults().is_some_and(|max| injected >= max)
         };
         for fault in FaultSchedule::new(self.seed, &self.kinds).filter(|fault| self.secure || !fault.needs_auth()) {
-            if is_over(survived.count()) {
+            if should_stop(latencies.count()) {
                 break;
             }
             progress.begin_fault(fault);
+            // Discard the latencies from before this fault.
             prober.take_max_latency();
             cluster.inject(fault, prober)?;
-            let gap = prober.take_max_latency();
-            survived.record(fault, gap);
-            progress.end_fault(fault, gap);
+            let max_latency = prober.take_max_latency();
+            latencies.record(fault, max_latency);
+            progress.end_fault(fault, max_latency);
         }
         progress.finish();
         Ok(())
     }
 }
 
-/// What all jobs have left.
+/// Stops the jobs, checks their output and returns the totals.
 fn stop_jobs(runtime: &Handle, jobs: Vec<CountingJob>) -> Result<OutputCounts, DrillError> {
-    jobs.into_iter().try_fold(OutputCounts::default(), |all, job| Ok(all.plus(job.stop(runtime, JOB_STOP_TIMEOUT)?)))
+    let mut totals = OutputCounts::default();
+    for job in jobs {
+        totals = totals.plus(job.stop(runtime, JOB_STOP_TIMEOUT)?);
+    }
+    Ok(totals)
 }

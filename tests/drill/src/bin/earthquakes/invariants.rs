@@ -1,22 +1,28 @@
-//! The table at the end of a drill.
+//! Compares the output of each pass with the expected bytes, and prints the totals.
+//!
+//! A pass is one run of the job through its whole input. Each input line must be written, filtered out or rejected as a
+//! dead letter, exactly once.
 
 use std::fmt;
 
 use earthquakes::{Tally, Written};
 use ratified_drill::{Findings, KillStats, RowCounts};
 
-/// What a drill found.
+/// The results of all passes so far.
 #[derive(Debug, Default)]
 pub(crate) struct EarthquakesFindings {
-    /// The counts of one pass.
+    /// The expected counts of one pass.
     expected: Tally,
-    /// The lines that the passes report as read and as filtered.
+    /// The lines that the job reports as read.
     lines: u64,
+    /// The lines that the job reports as filtered out.
     filtered: u64,
+    /// The comparison of the output.
     events: RowCounts,
+    /// The comparison of the dead letters.
     rejects: RowCounts,
-    /// The passes whose output is the expected one, byte for byte.
-    equal: u64,
+    /// The number of passes whose output equals the expected one, byte for byte.
+    equal_passes: u64,
     /// Whether the run without kills wrote those bytes too.
     pub(crate) is_uninterrupted_exact: bool,
 }
@@ -26,16 +32,18 @@ impl EarthquakesFindings {
         Self { expected, ..Self::default() }
     }
 
-    /// Adds one pass.
+    /// Adds the result of one pass. `reported` has the job's own counts.
     pub(crate) fn add_pass(&mut self, reported: Tally, expected: &Written, written: &Written) {
         self.lines += reported.lines;
         self.filtered += reported.filtered;
         self.events.compare_lines(&expected.events, &written.events);
         self.rejects.compare_lines(&expected.rejects, &written.rejects);
-        self.equal += u64::from(written == expected);
+        if written == expected {
+            self.equal_passes += 1;
+        }
     }
 
-    /// Whether records in = out + filtered + rejected.
+    /// Returns whether records in = out + filtered + rejected.
     fn is_balanced(&self) -> bool {
         self.lines == self.events.found + self.filtered + self.rejects.found
     }
@@ -43,12 +51,12 @@ impl EarthquakesFindings {
 
 impl Findings for EarthquakesFindings {
     fn is_exact(&self, passes: u64) -> bool {
-        self.equal == passes && self.is_uninterrupted_exact && self.is_balanced()
+        self.equal_passes == passes && self.is_uninterrupted_exact && self.is_balanced()
     }
 
-    fn write_table(&self, f: &mut fmt::Formatter<'_>, survived: &KillStats) -> fmt::Result {
+    fn write_table(&self, f: &mut fmt::Formatter<'_>, stats: &KillStats) -> fmt::Result {
         let Self { expected, events, rejects, .. } = self;
-        let passes = survived.passes;
+        let passes = stats.passes;
         writeln!(f, "{:<44}{:>14}{:>14}", "", "one pass", format!("{passes} passes"))?;
         let rows = [
             ("records in", Some(expected.lines), self.lines),
@@ -59,13 +67,13 @@ impl Findings for EarthquakesFindings {
             ("duplicated", None, events.duplicated + rejects.duplicated),
             ("corrupt or unexpected", None, events.unexpected + rejects.unexpected),
         ];
-        for (name, one, all) in rows {
-            let one = one.map(|count| count.to_string()).unwrap_or_default();
-            writeln!(f, "{name:<44}{one:>14}{all:>14}")?;
+        for (name, one_pass, all_passes) in rows {
+            let one_pass = one_pass.map(|count| count.to_string()).unwrap_or_default();
+            writeln!(f, "{name:<44}{one_pass:>14}{all_passes:>14}")?;
         }
-        let sum = if self.is_balanced() { "yes" } else { "NO" };
-        writeln!(f, "{:<44}{:>28}", "in = out + filtered + rejected", sum)?;
-        let equal = format!("{} of {passes} passes", self.equal);
-        writeln!(f, "{:<44}{equal:>28}", "equal to an uninterrupted run, byte for byte")
+        let balanced = if self.is_balanced() { "yes" } else { "NO" };
+        writeln!(f, "{:<44}{:>28}", "in = out + filtered + rejected", balanced)?;
+        let equal_passes = format!("{} of {passes} passes", self.equal_passes);
+        writeln!(f, "{:<44}{equal_passes:>28}", "equal to an uninterrupted run, byte for byte")
     }
 }

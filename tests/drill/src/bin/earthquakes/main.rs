@@ -1,8 +1,10 @@
 //! Crash test of the example `earthquakes`, which writes a CSV catalogue of earthquakes to files.
 //!
-//! * `model/`: the job, with a second file sink for its dead letters.
-//! * `faults/`: kills of the job and its coordinator, and malformed lines in the input.
-//! * `invariants.rs`: the output and the dead letters equal those of an uninterrupted run, byte for byte.
+//! 1. Copy the catalogue, and add malformed lines that must become dead letters (`faults/malformed_input.rs`).
+//! 2. Compute the expected output without a sink. Check that a run without kills writes exactly that.
+//! 3. Run the job (`model/`) through the whole input several times, while it and its coordinator are killed
+//!    (`faults/`). Each such run is a pass, and has its own output.
+//! 4. After each pass, compare the output and the dead letters with the expected bytes (`invariants.rs`).
 
 mod faults;
 mod invariants;
@@ -21,7 +23,7 @@ use tokio::runtime::Handle;
 
 use self::{faults::malformed_input::insert_malformed_lines, invariants::EarthquakesFindings, model::dead_letters};
 
-/// The damaged copy of the catalogue.
+/// The file name of the catalogue's copy with the malformed lines.
 const INPUT: &str = "damaged.csv";
 
 /// Crash test: repeatedly kills the `earthquakes` job and its coordinator, then compares the output with an
@@ -42,29 +44,30 @@ async fn main() -> ExitCode {
 }
 
 impl Cli {
-    /// Kills as planned, and compares.
+    /// Runs the steps that the top of this file lists. Blocks the thread.
     fn run(self, plan: Plan, _: Handle) -> Result<Report<EarthquakesFindings>, DrillError> {
         if self.checkpoint_records < 2 {
-            let why = "--checkpoint-records must be at least 2, so that the test can kill a commit between two renames";
-            return Err(of_subject(why));
+            let message =
+                "--checkpoint-records must be at least 2, so that the test can kill a commit between two renames";
+            return Err(of_subject(message));
         }
         let input = plan.dir.join(INPUT);
-        let catalogue = fs::read(&self.input).map_err(DrillError::of_file(&self.input))?;
-        fs::write(&input, insert_malformed_lines(&catalogue, plan.seed)).map_err(DrillError::of_file(&input))?;
-        let (mut expected, of_one_pass) = Written::without_sink(&input).map_err(of_subject)?;
+        let catalogue = fs::read(&self.input).map_err(DrillError::for_file(&self.input))?;
+        fs::write(&input, insert_malformed_lines(&catalogue, plan.seed)).map_err(DrillError::for_file(&input))?;
+        let (mut expected, expected_tally) = Written::without_sink(&input).map_err(of_subject)?;
         expected.rejects = dead_letters::expected_lines(&input).map_err(of_subject)?;
-        let mut quakes =
-            EarthquakesTest { cli: self, input, expected, findings: EarthquakesFindings::new(of_one_pass) };
+        let findings = EarthquakesFindings::new(expected_tally);
+        let mut test = EarthquakesTest { cli: self, input, expected, findings };
 
         let uninterrupted = plan.dir.join("uninterrupted");
-        plan.run_uninterrupted(&mut quakes, &uninterrupted)?;
-        quakes.findings.is_uninterrupted_exact = read_output(&uninterrupted)? == quakes.expected;
-        let survived = plan.run(&mut quakes)?;
-        Ok(Report { plan, stats: survived, servers: Vec::new(), findings: quakes.findings })
+        plan.run_uninterrupted(&mut test, &uninterrupted)?;
+        test.findings.is_uninterrupted_exact = read_output(&uninterrupted)? == test.expected;
+        let stats = plan.run(&mut test)?;
+        Ok(Report { plan, stats, servers: Vec::new(), findings: test.findings })
     }
 }
 
-/// The job while it is drilled, and what was found so far.
+/// The state of the test: its input, the expected output of a pass, and the results so far.
 struct EarthquakesTest {
     cli: Cli,
     input: PathBuf,
@@ -86,22 +89,23 @@ impl CrashTest for EarthquakesTest {
     }
 
     fn check_pass(&mut self, pass: &Pass, summary: &str) -> Result<(), DrillError> {
-        let tally =
-            model::parse_tally(summary).ok_or_else(|| DrillError::Garbled { name: "job", line: summary.to_owned() })?;
+        let tally = model::parse_tally(summary)
+            .ok_or_else(|| DrillError::UnexpectedOutput { name: "job", line: summary.to_owned() })?;
         self.findings.add_pass(tally, &self.expected, &read_output(&pass.dir)?);
         Ok(())
     }
 }
 
-/// Everything visible in the output and dead-letter directories.
-fn read_output(pass: &Path) -> Result<Written, DrillError> {
-    let output = output_dir(pass);
+/// Reads the published files in the output and dead-letter directories of a pass.
+fn read_output(pass_dir: &Path) -> Result<Written, DrillError> {
+    let output = output_dir(pass_dir);
     let mut written = Written::read(&output).map_err(of_subject)?;
-    written.rejects.extend(Written::read(&model::dead_letters_dir(&output)).map_err(of_subject)?.rejects);
+    let dead_letters = Written::read(&model::dead_letters_dir(&output)).map_err(of_subject)?;
+    written.rejects.extend(dead_letters.rejects);
     Ok(written)
 }
 
-/// Where the visible files of a pass are.
-fn output_dir(pass: &Path) -> PathBuf {
-    pass.join("output")
+/// Returns the directory in which the job publishes its output during a pass.
+fn output_dir(pass_dir: &Path) -> PathBuf {
+    pass_dir.join("output")
 }

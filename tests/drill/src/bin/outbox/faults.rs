@@ -14,13 +14,14 @@ const POINTS: [KillPoint; 7] = [
     KillPoint::ACKED,
 ];
 
-/// The kill points and the processes to kill.
+/// Returns the processes to kill, and the steps of a half message at which to kill them.
 pub(crate) fn kill_targets() -> KillTargets {
     KillTargets {
         points: &POINTS,
         faults: KillTargets::WITH_SERVERS,
         servers: vec!["PostgreSQL"],
         longest_delay: Duration::from_millis(300),
+        // Each order is one transaction, so there is no checkpoint size to lower.
         checkpoint_flag: "--kills",
     }
 }

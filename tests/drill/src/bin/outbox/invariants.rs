@@ -1,15 +1,16 @@
-//! The table at the end of a drill.
+//! Checks that each order has exactly one message, and prints the totals. A pass is one run through all orders.
 
 use std::fmt;
 
 use outbox::Found;
 use ratified_drill::{Findings, KillStats};
 
-/// What a drill found.
+/// The results of all passes.
 #[derive(Debug, Clone)]
 pub(crate) struct OutboxFindings {
-    /// Orders of one pass.
+    /// The number of orders in one pass.
     pub(crate) orders: u32,
+    /// The example's own comparison of orders and messages, summed over the passes.
     pub(crate) found: Found,
 }
 
@@ -17,13 +18,15 @@ impl Findings for OutboxFindings {
     const EXACT: &str = "each order has its message";
     const NOT_EXACT: &str = "NOT each order has its message";
 
-    /// Whether each order of each pass is there, and has its message.
+    /// Returns whether each pass stored all of its orders, and each order has its message.
     fn is_exact(&self, passes: u64) -> bool {
-        self.found.is_exact() && u64::from(self.orders).checked_mul(passes) == u64::try_from(self.found.orders).ok()
+        let expected_orders = u64::from(self.orders).checked_mul(passes);
+        let stored_orders = u64::try_from(self.found.orders).ok();
+        self.found.is_exact() && expected_orders == stored_orders
     }
 
-    fn write_table(&self, f: &mut fmt::Formatter<'_>, survived: &KillStats) -> fmt::Result {
-        writeln!(f, "{:<26}{:>14}", "", format!("{} passes", survived.passes))?;
+    fn write_table(&self, f: &mut fmt::Formatter<'_>, stats: &KillStats) -> fmt::Result {
+        writeln!(f, "{:<26}{:>14}", "", format!("{} passes", stats.passes))?;
         write!(f, "{}", self.found)
     }
 }

@@ -1,9 +1,11 @@
 //! Crash test of half messages, with the example `outbox`. A half message is prepared before a local database
 //! transaction, and is published only if that transaction commits.
 //!
-//! * `model.rs`: a shop that stores each order in PostgreSQL and publishes a message about it.
-//! * `faults.rs`: kills of the shop, its coordinator and PostgreSQL.
-//! * `invariants.rs`: each order has exactly one message, and each message has an order.
+//! 1. Start PostgreSQL.
+//! 2. Run a shop that stores each order in PostgreSQL and publishes a message about it (`model.rs`). A pass is one run
+//!    through all orders, with its own schema and topic.
+//! 3. Meanwhile, kill and restart the shop, its coordinator and PostgreSQL (`faults.rs`).
+//! 4. After each pass, check that each order has exactly one message, and each message an order (`invariants.rs`).
 
 mod faults;
 mod invariants;
@@ -21,7 +23,8 @@ use tokio::runtime::Handle;
 
 use self::invariants::OutboxFindings;
 
-/// Instances of the shop, one after the other: each life finds what others have left.
+/// The number of instance names that the shop's processes use in turn. Each process must therefore take over the
+/// messages that another instance has left unfinished.
 const INSTANCES: u64 = 3;
 
 /// Crash test: runs `outbox` while killing the service, coordinator and PostgreSQL, then compares orders with messages.
@@ -42,23 +45,24 @@ async fn main() -> ExitCode {
 }
 
 impl Cli {
-    /// Starts PostgreSQL, kills as planned, and compares. Blocks; the runtime is for looking at the tables.
+    /// Runs the steps that the top of this file lists. Blocks the thread, and uses the runtime to query the tables.
     fn run(self, plan: Plan, runtime: Handle) -> Result<Report<OutboxFindings>, DrillError> {
         require(Postgres::is_installed(), NO_POSTGRES)?;
         let postgres = Postgres::start();
-        let mut subject = OutboxTest { cli: self, runtime, postgres, starts: 0, found: Found::default() };
-        let survived = plan.run(&mut subject)?;
-        let OutboxTest { cli, postgres, found, .. } = subject;
+        let mut test = OutboxTest { cli: self, runtime, postgres, starts: 0, found: Found::default() };
+        let stats = plan.run(&mut test)?;
+        let OutboxTest { cli, postgres, found, .. } = test;
         let findings = OutboxFindings { orders: cli.orders, found };
-        Ok(Report { plan, stats: survived, servers: vec![postgres.version()], findings })
+        Ok(Report { plan, stats, servers: vec![postgres.version()], findings })
     }
 }
 
-/// The shop while it is drilled, its database, and what was found so far.
+/// The state of the test: the shop's database, and the results so far.
 struct OutboxTest {
     cli: Cli,
     runtime: Handle,
     postgres: Postgres,
+    /// The number of times that the shop was started.
     starts: u64,
     found: Found,
 }

@@ -1,4 +1,7 @@
-//! The shop as a process of a drill: decorated from outside, it knows nothing of it.
+//! The `outbox` shop in a child process. The example is unmodified: the test wraps its sink and shortens its timers.
+//!
+//! The shop prepares a half message, commits the order in a local PostgreSQL transaction, and then commits the message.
+//! If a message stays undecided, the coordinator sends a check-back, and the shop looks up the local outcome.
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
@@ -10,34 +13,36 @@ use ratified::{
 };
 use ratified_drill::CommonArgs;
 
-/// Longer than a local transaction takes, also on a busy machine: one whose message is asked for before it has begun can never commit,
-/// and its order is taken again.
+/// The delay before the first check-back. It exceeds a local transaction's duration, even on a busy machine. A local
+/// transaction that begins after its message's check-back can never commit, so its order has to be retried.
 const FIRST_CHECK: Duration = Duration::from_secs(1);
-/// So soon that checks meet transactions that run, for the mistake that only then does harm.
-const HASTY_CHECK: Duration = Duration::from_millis(5);
+/// The same delay for the self-test. Its bug only loses a message if a check-back meets a running local transaction.
+const EARLY_FIRST_CHECK: Duration = Duration::from_millis(5);
+/// The interval between later check-backs.
 const NEXT_CHECK: Duration = Duration::from_millis(20);
-/// A life of the shop is short, and the next one has another name.
+/// How long an instance waits before it applies another instance's decided messages. It is short, because each process
+/// is killed soon, and its successor has another instance name.
 const TAKEOVER: Duration = Duration::from_millis(50);
 
-/// How the shop is run.
+/// The command line of the shop's process.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct JobArgs {
-    /// The database.
+    /// PostgreSQL URL.
     #[arg(long)]
     postgres: String,
-    /// The schema of its tables.
+    /// Schema of the shop's tables.
     #[arg(long)]
     schema: String,
-    /// Where the topic of the messages is.
+    /// Directory of the topic that receives the messages.
     #[arg(long)]
     topic: PathBuf,
-    /// How many orders there are.
+    /// Number of orders to take.
     #[arg(long)]
     orders: i64,
-    /// The name of this instance.
+    /// Name of this instance of the shop.
     #[arg(long)]
     instance: String,
-    /// Whether it takes a row that is not there for a proof, when it is asked for a message.
+    /// Self-test: respond to a check-back with ABORT if the decision row is missing.
     #[arg(long, action = ArgAction::Set)]
     abort_from_absence: bool,
     #[command(flatten)]
@@ -45,31 +50,34 @@ pub(crate) struct JobArgs {
 }
 
 impl JobArgs {
+    /// Runs the shop until it has taken all orders, and reports the end to the parent process.
     pub(crate) async fn run(self) -> Result<(), Error> {
-        let drilled = self.common.start().await?;
+        let instrumented = self.common.start().await?;
         let schema = Schema::new(&self.postgres, &self.schema)?;
         schema.make().await?;
         let messages = Topic::new(LocalLog::open(&self.topic).await?)?;
-        let sink = drilled.wrap_sink(messages.sink());
-        let points = drilled.control.clone();
-        let mut half = half_messages(&schema, &self.instance, sink, drilled.api.clone())?
-            .checks(if self.abort_from_absence { HASTY_CHECK } else { FIRST_CHECK }, NEXT_CHECK)
+        let sink = instrumented.wrap_sink(messages.sink());
+        let control = instrumented.control.clone();
+        let first_check = if self.abort_from_absence { EARLY_FIRST_CHECK } else { FIRST_CHECK };
+        let mut builder = half_messages(&schema, &self.instance, sink, instrumented.api.clone())?
+            .checks(first_check, NEXT_CHECK)
             .takeover(TAKEOVER)
-            .on_point(move |point| points.point(point));
+            .on_point(move |point| control.point(point));
         if self.abort_from_absence {
             let schema = schema.clone();
-            half = half.serve_checks(move |check| absent_is_aborted(schema.clone(), check.txn_id.to_string()));
+            builder = builder.serve_checks(move |check| absent_is_aborted(schema.clone(), check.txn_id.to_string()));
         }
-        let shop = Arc::new(Shop::new(schema, half.open().await?)?);
-        shop.run(self.orders, &drilled.api, &messages).await?;
+        let shop = Arc::new(Shop::new(schema, builder.open().await?)?);
+        shop.run(self.orders, &instrumented.api, &messages).await?;
         drop(shop);
-        Ok(drilled.finish(&self.orders.to_string()).await?)
+        Ok(instrumented.finish(&self.orders.to_string()).await?)
     }
 }
 
-/// The mistake that `DecisionRow` is there against: the local transaction may be running.
+/// A deliberately wrong check-back handler, with the bug that `DecisionRow` prevents. A missing row does not prove an
+/// abort, because the local transaction may still be running.
 async fn absent_is_aborted(schema: Schema, txn_id: String) -> Result<Verdict, Error> {
-    let look = "SELECT FROM half_decision WHERE txn_id = $1::text::uuid";
-    let row = schema.connect().await?.query_opt(look, &[&txn_id]).await?;
+    let query = "SELECT FROM half_decision WHERE txn_id = $1::text::uuid";
+    let row = schema.connect().await?.query_opt(query, &[&txn_id]).await?;
     Ok(if row.is_some() { Verdict::Commit } else { Verdict::Abort })
 }

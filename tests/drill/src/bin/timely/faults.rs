@@ -13,7 +13,7 @@ const POINTS: [KillPoint; 6] = [
     KillPoint::ACKED,
 ];
 
-/// The kill points and the processes to kill.
+/// Returns the processes to kill, and the steps of a commit at which to kill them.
 pub(crate) fn kill_targets() -> KillTargets {
     KillTargets {
         points: &POINTS,

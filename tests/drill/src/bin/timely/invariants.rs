@@ -1,17 +1,17 @@
-//! The table at the end of a drill.
+//! Checks that the dataflow's output equals rows that were computed without it, and prints the totals.
 
 use std::fmt;
 
 use ratified_drill::{Findings, KillStats, RowCounts};
 
-/// What a drill found.
+/// The results of all passes. A pass is one run of the dataflow through its whole input.
 #[derive(Debug, Clone)]
 pub(crate) struct TimelyFindings {
-    /// Epochs of one pass.
+    /// The number of Timely epochs in one pass.
     pub(crate) epochs: u64,
-    /// Rows that one pass must leave.
+    /// The number of rows that one pass must write.
     pub(crate) expected_rows: u64,
-    /// The visible rows, compared byte for byte with a computation without sink and workers.
+    /// The byte-for-byte comparison of the published rows with the expected ones.
     pub(crate) rows: RowCounts,
 }
 
@@ -20,8 +20,8 @@ impl Findings for TimelyFindings {
         self.rows.is_exact()
     }
 
-    fn write_table(&self, f: &mut fmt::Formatter<'_>, survived: &KillStats) -> fmt::Result {
-        let passes = survived.passes;
+    fn write_table(&self, f: &mut fmt::Formatter<'_>, stats: &KillStats) -> fmt::Result {
+        let passes = stats.passes;
         writeln!(f, "{:<44}{:>14}{:>14}", "", "one pass", format!("{passes} passes"))?;
         writeln!(f, "{:<44}{:>14}{:>14}", "epochs", self.epochs, self.epochs * passes)?;
         writeln!(f, "{:<44}{:>14}{:>14}", "rows", self.expected_rows, self.rows.found)?;

@@ -1,8 +1,10 @@
-//! Crash test of the example `timely_sink`, a Timely dataflow. Each restart draws a new number of workers.
+//! Crash test of the example `timely_sink`, a Timely dataflow that commits once per epoch. Here an epoch is Timely's
+//! logical timestamp: a batch of input events.
 //!
-//! * `model.rs`: the dataflow.
-//! * `faults.rs`: kills of the dataflow and its coordinator.
-//! * `invariants.rs`: the output equals totals that are computed without the dataflow.
+//! 1. Repeat the input file until it has enough epochs for the kills. Compute the expected rows without the dataflow.
+//! 2. Run the dataflow (`model.rs`) through that input several times. Each such run is a pass, and has its own output.
+//! 3. Meanwhile, kill the dataflow and its coordinator (`faults.rs`). Each restart has a random number of workers.
+//! 4. After each pass, compare the output with the expected rows (`invariants.rs`).
 
 mod faults;
 mod invariants;
@@ -21,7 +23,7 @@ use tokio::runtime::Handle;
 use self::invariants::TimelyFindings;
 
 const MAX_WORKERS: u64 = 4;
-/// Epochs per kill: a life gets a few of them far, and the last kill must still meet work.
+/// Each process commits a few epochs before it is killed, and the last kill must still find work in progress.
 const EPOCHS_PER_KILL: u64 = 8;
 
 /// Crash test: repeatedly kills and rescales the `timely_sink` dataflow, kills its coordinator, then compares the
@@ -42,29 +44,31 @@ async fn main() -> ExitCode {
 }
 
 impl Cli {
-    /// Kills as planned, and compares.
+    /// Runs the steps that the top of this file lists. Blocks the thread.
     fn run(self, plan: Plan, _: Handle) -> Result<Report<TimelyFindings>, DrillError> {
         let epoch_events = usize::try_from(self.epoch_events).map_err(of_subject)?;
-        let once = events_of(&self.input, 1, epoch_events).map_err(of_subject)?;
-        let kills = KILLS_PER_PASS.min(plan.kills) as u64;
-        let passes = 1 + kills * EPOCHS_PER_KILL / once.last().map_or(1, |event| event.epoch);
-        let events = events_of(&self.input, passes, epoch_events).map_err(of_subject)?;
+        let file_events = events_of(&self.input, 1, epoch_events).map_err(of_subject)?;
+        let epochs_in_file = file_events.last().map_or(1, |event| event.epoch);
+        let kills_per_pass = KILLS_PER_PASS.min(plan.kills) as u64;
+        let input_repeats = 1 + kills_per_pass * EPOCHS_PER_KILL / epochs_in_file;
+        let events = events_of(&self.input, input_repeats, epoch_events).map_err(of_subject)?;
         let expected = expected_rows(&events).map_err(of_subject)?;
         let epochs = events.last().map_or(0, |event| event.epoch);
         let expected_rows = expected.iter().filter(|byte| **byte == b'\n').count() as u64;
         let findings = TimelyFindings { epochs, expected_rows, rows: RowCounts::default() };
-        let mut dataflow = TimelyTest { draw: Draw::new(plan.seed), passes, expected, findings, cli: self };
-        let survived = plan.run(&mut dataflow)?;
-        Ok(Report { plan, stats: survived, servers: Vec::new(), findings: dataflow.findings })
+        let mut test = TimelyTest { rng: Draw::new(plan.seed), input_repeats, expected, findings, cli: self };
+        let stats = plan.run(&mut test)?;
+        Ok(Report { plan, stats, servers: Vec::new(), findings: test.findings })
     }
 }
 
-/// The dataflow while it is drilled, and what was found so far.
+/// The state of the test: the expected output of a pass, and the results so far.
 struct TimelyTest {
     cli: Cli,
-    draw: Draw,
-    /// How often the catalogue is read.
-    passes: u64,
+    /// Chooses the number of workers for each start.
+    rng: Draw,
+    /// How many times the dataflow reads the input file in one pass. The example calls this option `passes`.
+    input_repeats: u64,
     expected: Vec<u8>,
     findings: TimelyFindings,
 }
@@ -78,9 +82,9 @@ impl CrashTest for TimelyTest {
         Ok(vec![
             ("input", self.cli.input.display().to_string()),
             ("dir", pass.dir.display().to_string()),
-            ("passes", self.passes.to_string()),
+            ("passes", self.input_repeats.to_string()),
             ("epoch-events", self.cli.epoch_events.to_string()),
-            ("workers", (1 + self.draw.below(MAX_WORKERS)).to_string()),
+            ("workers", (1 + self.rng.below(MAX_WORKERS)).to_string()),
         ])
     }
 

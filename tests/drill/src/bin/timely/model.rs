@@ -1,4 +1,4 @@
-//! The dataflow as a process of a drill: its sinks are decorated from outside, it knows nothing of it.
+//! The Timely dataflow in a child process. The example is unmodified: the test only wraps each worker's sink.
 
 use std::{error::Error, path::PathBuf};
 
@@ -7,22 +7,22 @@ use ratified::EngineSinkBuilder;
 use ratified_drill::CommonArgs;
 use timely_sink::{Flow, sink};
 
-/// How the dataflow is run.
+/// The command line of the dataflow's process.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct JobArgs {
-    /// The catalogue.
+    /// Earthquake CSV file.
     #[arg(long)]
     input: PathBuf,
-    /// Where output and checkpoints are.
+    /// Directory of the output and the checkpoints.
     #[arg(long)]
     dir: PathBuf,
-    /// How often the catalogue is read.
+    /// Number of times to read the input file.
     #[arg(long)]
     passes: u64,
-    /// How many events make an epoch.
+    /// Events per epoch.
     #[arg(long)]
     epoch_events: usize,
-    /// How many workers there are.
+    /// Number of workers.
     #[arg(long)]
     workers: u32,
     #[command(flatten)]
@@ -30,21 +30,22 @@ pub(crate) struct JobArgs {
 }
 
 impl JobArgs {
+    /// Runs the dataflow to the end of its input, and reports the end to the parent process.
     pub(crate) async fn run(self) -> Result<(), Box<dyn Error>> {
         let Self { input, dir, passes, epoch_events, workers, common } = self;
-        let drilled = common.start().await?;
+        let instrumented = common.start().await?;
         let flow = Flow { input, passes, epoch_events, workers, dir: dir.clone() };
-        let api = drilled.api.clone();
-        let wrap = drilled.sink_wrapper();
-        let options = drilled.sink_options();
-        let sinks = move |worker| {
-            Ok(options(EngineSinkBuilder::new(wrap(sink(&dir)?), api.clone()))
-                .worker(worker)
-                // The drill keeps what the coordinator knows, but may kill the dataflow before it is known.
-                .first_start(true))
+        let api = instrumented.api.clone();
+        let wrap = instrumented.sink_wrapper();
+        let apply_options = instrumented.sink_options();
+        let sink_for_worker = move |worker| {
+            let builder = EngineSinkBuilder::new(wrap(sink(&dir)?), api.clone());
+            // A kill may come before the dataflow has registered with the coordinator, so any start may be the first.
+            // Declaring that is safe here, because the test never loses the coordinator's store.
+            Ok(apply_options(builder).worker(worker).first_start(true))
         };
         let tokio = tokio::runtime::Handle::current();
-        tokio::task::spawn_blocking(move || flow.run(&tokio, sinks)).await??;
-        Ok(drilled.finish("all").await?)
+        tokio::task::spawn_blocking(move || flow.run(&tokio, sink_for_worker)).await??;
+        Ok(instrumented.finish("all").await?)
     }
 }

@@ -20,7 +20,8 @@ pub(super) async fn run(job: &Workload) -> Result<(), BoxError> {
             Field::new("value", DataType::Float64, is_nullable),
         ]))
     };
-    let (source, pass) = (CsvSource::new(job.spec.dir.join("in.csv")).batches(schema(true)), job.steps(OUT));
+    let source = CsvSource::new(job.spec.dir.join("in.csv")).batches(schema(true));
+    let pass = job.steps(OUT);
     let sink = ObjectStoreSink::local(&job.spec.dir, "rows".parse()?, Parquet::batches(schema(false))).prefix(OUT);
     let sink = sink.on_step(move |step| {
         pass(&step);

@@ -19,7 +19,8 @@ pub(super) fn sink(
         KafkaMode::Topic => Some(Topic),
         KafkaMode::Files => Some(Directory(job.spec.dir.join("staged").join(part))),
     };
-    let (brokers, pass) = (Brokers::new(brokers)?.set("reconnect.backoff.max.ms", "200")?, job.steps(part));
+    let brokers = Brokers::new(brokers)?.set("reconnect.backoff.max.ms", "200")?;
+    let pass = job.steps(part);
     let sink = KafkaSink::json(brokers, &job.spec.location(part))
         .key(|row: &Row| vec![0; if row.n % 10 == 1 { KAFKA_PIECE_BYTES } else { 1 }])
         .options(|options| options.name(part).on_step(move |step| pass(&step)))

@@ -1,5 +1,5 @@
-//! Each connector's sink, set up to report its steps and to reject a row whose value is NaN. Every connector but the file
-//! sink has a feature, so that its tests build no other.
+//! Each connector's sink, set up to report its steps and to reject a row whose value is NaN. Every connector but the
+//! file sink has a feature, so that its tests build no other.
 
 #[cfg(feature = "parquet")]
 mod columnar;

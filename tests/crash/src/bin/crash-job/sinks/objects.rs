@@ -16,7 +16,8 @@ use ratified_object_store::{
 };
 
 fn bucket(endpoint: &str) -> Result<AmazonS3, BoxError> {
-    let (init_backoff, max_backoff) = (Duration::from_millis(20), Duration::from_millis(500));
+    let init_backoff = Duration::from_millis(20);
+    let max_backoff = Duration::from_millis(500);
     let backoff = BackoffConfig { init_backoff, max_backoff, base: 2.0 };
     let store = AmazonS3Builder::new().with_endpoint(endpoint).with_allow_http(true).with_bucket_name("lake");
     let store = store.with_region("us-east-1").with_access_key_id("tester").with_secret_access_key("secret");
@@ -24,7 +25,8 @@ fn bucket(endpoint: &str) -> Result<AmazonS3, BoxError> {
 }
 
 pub(super) async fn from_bucket(job: &Workload, endpoint: &str) -> Result<(), BoxError> {
-    let (parser, spec) = (job.spec.clone(), job.spec.clone());
+    let parser = job.spec.clone();
+    let spec = job.spec.clone();
     let lines = JsonLinesSource::<u64>::new(format!("s3://lake/{}/in/*.jsonl", spec.name));
     let source = DirectorySource::new(lines).store(bucket(endpoint)?);
     let inputs = Job::named(&spec.name).source(source).parse(move |n| Ok(parser.parse(*n)?));
@@ -37,7 +39,8 @@ pub(super) fn sink(
     part: &'static str,
     endpoint: Option<&str>,
 ) -> Result<ObjectStoreSink<Row>, BoxError> {
-    let ((target, route), pass) = (by_parity()?, job.steps(part));
+    let (target, route) = by_parity()?;
+    let pass = job.steps(part);
     let sink = if let Some(endpoint) = endpoint {
         ObjectStoreSink::multipart(bucket(endpoint)?, target, JsonLines::new()).prefix(&job.spec.location(part))
     } else {

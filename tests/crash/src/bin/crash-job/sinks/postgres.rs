@@ -39,7 +39,8 @@ pub(super) fn sink(
 ) -> Result<PostgresSink<TableRow>, BoxError> {
     let schema = job.spec.alias.as_ref().unwrap_or(&job.spec.name);
     let table = |name| Table::new(format!("{part}_{name}"), ["key", "n", "value"])?.in_schema(schema);
-    let (database, pass) = (Database::new(url)?.timeout(Duration::from_secs(20))?, job.steps(part));
+    let database = Database::new(url)?.timeout(Duration::from_secs(20))?;
+    let pass = job.steps(part);
     let sink = PostgresSink::builder(database, [table("even")?, table("odd")?]).name(part).buffer_bytes(16);
     let sink = match mode {
         PostgresMode::Keyed if part == OUT => sink.upsert(["key"]).staging(Staging::Prepared),

@@ -7,7 +7,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use ratified_crash::{Draw, process::PATIENCE};
+use ratified_crash::{Draw, process::CHILD_TIMEOUT};
 use ratified_servers::Kafka;
 use rdkafka::{
     ClientConfig,
@@ -54,10 +54,10 @@ impl Event {
     ];
 
     /// Each kind once, and then by weight.
-    pub(super) fn schedule(draw: &mut Draw, count: usize) -> Vec<Self> {
-        let mut events = draw.shuffled(Self::WEIGHTS.map(|(event, _)| event).to_vec());
+    pub(super) fn schedule(rng: &mut Draw, count: usize) -> Vec<Self> {
+        let mut events = rng.shuffled(Self::WEIGHTS.map(|(event, _)| event).to_vec());
         while events.len() < count {
-            events.extend(draw.shuffled(Self::WEIGHTS.map(|(event, weight)| vec![event; weight]).concat()));
+            events.extend(rng.shuffled(Self::WEIGHTS.map(|(event, weight)| vec![event; weight]).concat()));
         }
         events.truncate(count);
         events
@@ -96,19 +96,19 @@ impl Cluster {
         Self { client, kafka, first: 0, rolling_restarts: 0, saved_logs: 0, dir: dir.to_owned(), log }
     }
 
-    /// Calls `meanwhile` once the broker of an outage is down. Returns words that name that broker.
+    /// Calls `meanwhile` once the broker of an outage is down. Returns text that identifies that broker.
     /// The event is complete after [`heal`](Self::heal), which holds its last election.
-    pub(super) fn inject(&mut self, event: Event, draw: &mut Draw, meanwhile: impl FnOnce()) -> String {
+    pub(super) fn inject(&mut self, event: Event, rng: &mut Draw, meanwhile: impl FnOnce()) -> String {
         match event {
-            Event::Election => self.first = other_than(self.first, draw),
+            Event::Election => self.first = other_than(self.first, rng),
             Event::TwoElections => {
-                self.first = other_than(self.first, draw);
+                self.first = other_than(self.first, rng);
                 self.heal();
-                self.first = other_than(self.first, draw);
+                self.first = other_than(self.first, rng);
             }
-            Event::ElectionsInFreeze => self.elect_in_freeze(other_than(self.first, draw)),
+            Event::ElectionsInFreeze => self.elect_in_freeze(other_than(self.first, rng)),
             Event::Reassignment => {
-                self.first = other_than(self.first, draw);
+                self.first = other_than(self.first, rng);
                 self.assign(NODES - 1);
             }
             Event::RollingRestart => {
@@ -116,7 +116,7 @@ impl Cluster {
                 return self.outage(event, self.rolling_restarts % NODES, meanwhile);
             }
             Event::Kill | Event::Freeze | Event::LongFreeze => {
-                let node = if draw.below(2) == 0 { self.first } else { other_than(self.first, draw) };
+                let node = if rng.below(2) == 0 { self.first } else { other_than(self.first, rng) };
                 return self.outage(event, node, meanwhile);
             }
         }
@@ -231,11 +231,11 @@ impl Drop for Cluster {
 fn wait_for(what: &str, mut check: impl FnMut() -> Option<()>) {
     let began = Instant::now();
     while check().is_none() {
-        assert!(began.elapsed() < PATIENCE, "timed out after {PATIENCE:?} waiting for {what}");
+        assert!(began.elapsed() < CHILD_TIMEOUT, "timed out after {CHILD_TIMEOUT:?} waiting for {what}");
         sleep(POLL_INTERVAL);
     }
 }
 
-fn other_than(node: usize, draw: &mut Draw) -> usize {
-    (node + 1 + draw.index(NODES - 1)) % NODES
+fn other_than(node: usize, rng: &mut Draw) -> usize {
+    (node + 1 + rng.index(NODES - 1)) % NODES
 }

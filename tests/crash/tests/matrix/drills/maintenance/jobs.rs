@@ -5,7 +5,7 @@ use std::{fs, path::Path, process::Command};
 use ratified_crash::{
     coordinator::CoordinatorProcess,
     job::{Api, Connector, JobSpec, KafkaMode, LETTERS, OUT, Variant},
-    process::{Heard, PATIENCE, Process},
+    process::{CHILD_TIMEOUT, Process, Received},
 };
 use ratified_servers::process::terminate;
 
@@ -67,8 +67,8 @@ impl LiveJob {
             return self.count_exit(process, "exited by itself");
         }
         terminate(process.id());
-        let has_ended = matches!(process.hear(PATIENCE).unwrap(), Heard::Ended);
-        if !has_ended || !process.outcome().unwrap().success() {
+        let has_ended = matches!(process.receive(CHILD_TIMEOUT).unwrap(), Received::Closed);
+        if !has_ended || !process.wait_for_exit().unwrap().success() {
             self.count_exit(process, "did not stop cleanly on SIGTERM");
         }
     }
@@ -83,6 +83,6 @@ impl LiveJob {
 
     fn count_exit(&mut self, mut process: Process, how: &str) {
         self.exits += 1;
-        self.log.print(&format!("{} {how}: {}", self.spec.name, process.ended()));
+        self.log.print(&format!("{} {how}: {}", self.spec.name, process.kill_with_error()));
     }
 }

@@ -10,7 +10,7 @@ mod verdict;
 use std::{fs, thread::sleep, time::Instant};
 
 use ratified_crash::{
-    Draw, Settings, coordinator::CoordinatorProcess, from_environment, job::INPUT, process::PATIENCE,
+    Draw, Settings, coordinator::CoordinatorProcess, from_environment, job::INPUT, process::CHILD_TIMEOUT,
 };
 use ratified_servers::tally;
 use tempfile::TempDir;
@@ -51,14 +51,14 @@ impl Run {
         self.cluster.heal();
         self.wait_for_new_rows()?;
         self.pauses.reset();
-        let mut draw = Draw::new(settings.seed);
-        for (number, event) in (1..).zip(Event::schedule(&mut draw, settings.kills)) {
+        let mut rng = Draw::new(settings.seed);
+        for (number, event) in (1..).zip(Event::schedule(&mut rng, settings.kills)) {
             let began = Instant::now();
             let title = format!("{number}/{} {event:?}", settings.kills);
             feed.burst();
-            sleep(TICK * (50 + draw.below(100) as u32) / 100);
+            sleep(TICK * (50 + rng.below(100) as u32) / 100);
             self.log.write(&title);
-            let details = self.inject(event, &mut draw);
+            let details = self.inject(event, &mut rng);
             self.cluster.heal();
             feed.hurry();
             self.wait_for_new_rows()?;
@@ -74,14 +74,14 @@ impl Run {
     }
 
     /// Returns the affected broker and job, for the progress line.
-    fn inject(&mut self, event: Event, draw: &mut Draw) -> String {
-        if !event.is_outage() || draw.below(2) == 0 {
-            return self.cluster.inject(event, draw, || {});
+    fn inject(&mut self, event: Event, rng: &mut Draw) -> String {
+        if !event.is_outage() || rng.below(2) == 0 {
+            return self.cluster.inject(event, rng, || {});
         }
-        let index = draw.index(self.jobs.len());
+        let index = rng.index(self.jobs.len());
         let job = &mut self.jobs[index];
         job.stop();
-        let details = self.cluster.inject(event, draw, || {
+        let details = self.cluster.inject(event, rng, || {
             self.pauses.restart(&job.output());
             job.start();
         });
@@ -108,8 +108,8 @@ impl Run {
             if topics.is_empty() {
                 return Ok(());
             }
-            if began.elapsed() > PATIENCE {
-                return Err(format!("{topics:?} lack new committed rows after {PATIENCE:?}"));
+            if began.elapsed() > CHILD_TIMEOUT {
+                return Err(format!("{topics:?} lack new committed rows after {CHILD_TIMEOUT:?}"));
             }
         }
     }

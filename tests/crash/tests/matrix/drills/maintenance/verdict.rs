@@ -89,8 +89,8 @@ fn check_outputs(run: &Run, lines: &mut Vec<String>) -> bool {
     is_exact
 }
 
-/// Adds a line for each job that commits directly, and returns whether rejected inputs made each one abort rows in Kafka.
-/// A staged job rejects a record before its Kafka transaction begins.
+/// Adds a line for each job that commits directly, and returns whether rejected inputs made each one abort rows in
+/// Kafka. A staged job rejects a record before its Kafka transaction begins.
 fn check_aborts(run: &Run, lines: &mut Vec<String>) -> bool {
     let brokers = run.cluster.kafka.brokers();
     let input = read(&brokers, INPUT, PARTITIONS, false);

@@ -1,4 +1,7 @@
-//! What happens to coordinators as processes.
+//! Faults of a coordinator: kills, pauses, restarts, a revoked lease and clock jumps.
+//!
+//! A coordinator owns its partitions under an etcd lease. When the lease ends, the other coordinators take them over.
+//! Most faults here last until the prober, which has a client in each partition, has committed in all of them.
 
 use std::time::{Duration, Instant};
 
@@ -7,11 +10,12 @@ use ratified_servers::process::wait_for;
 
 use crate::model::{CLUSTER_SIZE, Cluster, Prober};
 
-/// How much later than a lease ends etcd may notice.
+/// How long etcd may take to notice that a lease has expired.
 pub(super) const EXPIRY_MARGIN: Duration = Duration::from_secs(1);
-/// By how many seconds a clock is set off: an hour, a month.
-const OFFSETS: [i64; 4] = [3_600, -3_600, 2_592_000, -2_592_000];
+/// The clock jumps in seconds: an hour and 30 days, in both directions.
+const CLOCK_OFFSETS: [i64; 4] = [3_600, -3_600, 2_592_000, -2_592_000];
 
+/// Kills a partition owner with SIGKILL, waits for the failover, and restarts it.
 pub(super) fn kill(cluster: &mut Cluster, prober: &Prober) -> Result<(), DrillError> {
     let node = cluster.random_owner()?;
     node.kill()?;
@@ -19,18 +23,19 @@ pub(super) fn kill(cluster: &mut Cluster, prober: &Prober) -> Result<(), DrillEr
     node.restart()
 }
 
-/// It goes on when others have what was its.
+/// Pauses a partition owner, and resumes it after its lease has expired and others have taken over its partitions.
 pub(super) fn pause_past_lease(cluster: &mut Cluster, prober: &Prober) -> Result<(), DrillError> {
     let past_lease = cluster.lease_ttl + EXPIRY_MARGIN;
     let node = cluster.random_owner()?;
     node.pause();
-    let since = Instant::now();
+    let paused_at = Instant::now();
     prober.wait_for_commits()?;
-    std::thread::sleep(past_lease.saturating_sub(since.elapsed()));
+    std::thread::sleep(past_lease.saturating_sub(paused_at.elapsed()));
     node.resume();
     Ok(())
 }
 
+/// Stops a partition owner with SIGTERM, waits for the handover, and restarts it.
 pub(super) fn shut_down(cluster: &mut Cluster, prober: &Prober) -> Result<(), DrillError> {
     let node = cluster.random_owner()?;
     node.shut_down()?;
@@ -38,10 +43,10 @@ pub(super) fn shut_down(cluster: &mut Cluster, prober: &Prober) -> Result<(), Dr
     node.restart()
 }
 
-/// As at an upgrade.
+/// Restarts one coordinator after another, as an upgrade does.
 pub(super) fn rolling_restart(cluster: &mut Cluster, prober: &Prober) -> Result<(), DrillError> {
-    for at in 0..CLUSTER_SIZE {
-        if let Some(node) = cluster.nodes.get_mut(at) {
+    for number in 0..CLUSTER_SIZE {
+        if let Some(node) = cluster.nodes.get_mut(number) {
             node.shut_down()?;
             node.restart()?;
         }
@@ -51,30 +56,31 @@ pub(super) fn rolling_restart(cluster: &mut Cluster, prober: &Prober) -> Result<
     Ok(())
 }
 
-/// By hand, while its coordinator goes on: the others take over from somebody who lives.
+/// Revokes a coordinator's lease with `etcdctl`. The others then take over from a coordinator that is still running.
 pub(super) fn revoke_lease(cluster: &mut Cluster) -> Result<(), DrillError> {
-    let Cluster { etcd, rng: draw, .. } = cluster;
-    // There are others as well, of which a coordinator did not hear that it had got them.
-    let is_of_member = |lease: &str| {
-        let told = etcd.try_ctl(&["lease", "timetolive", lease, "--keys"]);
-        told.is_ok_and(|told| told.contains("/members/"))
+    let Cluster { etcd, rng, .. } = cluster;
+    // A lease can have no member key: a coordinator does not use a lease if the response to its grant was lost.
+    let is_member_lease = |lease: &str| {
+        let output = etcd.try_ctl(&["lease", "timetolive", lease, "--keys"]);
+        output.is_ok_and(|output| output.contains("/members/"))
     };
     let leases = wait_for("the leases", || {
-        // Below a line that says how many there are.
-        let told = etcd.try_ctl(&["lease", "list"]).ok()?;
-        let leases: Vec<_> = told.lines().skip(1).filter(|lease| is_of_member(lease)).map(str::to_owned).collect();
+        // The first line has the number of leases.
+        let output = etcd.try_ctl(&["lease", "list"]).ok()?;
+        let leases: Vec<_> = output.lines().skip(1).filter(|lease| is_member_lease(lease)).map(str::to_owned).collect();
         (!leases.is_empty()).then_some(leases)
     });
-    let lease = leases.get(draw.index(leases.len())).ok_or_else(|| of_subject("no coordinator has a lease"))?;
+    let lease = leases.get(rng.index(leases.len())).ok_or_else(|| of_subject("no coordinator has a lease"))?;
     wait_for("the end of a lease", || {
         let _ = etcd.try_ctl(&["lease", "revoke", lease]);
-        (!is_of_member(lease)).then_some(())
+        (!is_member_lease(lease)).then_some(())
     });
     Ok(())
 }
 
+/// Shifts a partition owner's clock, waits for a commit in each partition, and resets the clock.
 pub(super) fn jump_clock(cluster: &mut Cluster, prober: &Prober) -> Result<(), DrillError> {
-    let offset = OFFSETS.get(cluster.rng.index(OFFSETS.len())).copied().unwrap_or_default();
+    let offset = CLOCK_OFFSETS.get(cluster.rng.index(CLOCK_OFFSETS.len())).copied().unwrap_or_default();
     let node = cluster.random_owner()?;
     node.clock.set(offset);
     prober.wait_for_commits()?;

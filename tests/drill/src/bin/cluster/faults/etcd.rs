@@ -1,12 +1,15 @@
-//! What happens to etcd.
+//! Faults of etcd, which stores the coordinators' state: a failed leader, a lost disk, a full database and compaction.
+//!
+//! Most faults here last until the prober, which has a client in each partition, has committed in all of them.
 
 use ratified_drill::DrillError;
 
 use crate::model::{CLUSTER_SIZE, Cluster, Prober};
 
-/// How often the history is cut while partitions are read. Without an end nobody could ever read one to its end.
+/// The number of compactions while partitions are loaded. Without a limit, a load might restart forever.
 const COMPACTIONS: u32 = 8;
 
+/// Kills etcd's leader, waits for commits under the new leader, and restarts the old one.
 pub(super) fn kill_leader(cluster: &mut Cluster, prober: &Prober) -> Result<(), DrillError> {
     let leader = cluster.etcd_leader()?;
     cluster.etcd.kill(leader);
@@ -15,6 +18,7 @@ pub(super) fn kill_leader(cluster: &mut Cluster, prober: &Prober) -> Result<(), 
     Ok(())
 }
 
+/// Pauses etcd's leader, waits for commits under the new leader, and resumes the old one.
 pub(super) fn pause_leader(cluster: &mut Cluster, prober: &Prober) -> Result<(), DrillError> {
     let leader = cluster.etcd_leader()?;
     cluster.etcd.pause(leader);
@@ -23,7 +27,7 @@ pub(super) fn pause_leader(cluster: &mut Cluster, prober: &Prober) -> Result<(),
     Ok(())
 }
 
-/// Any member's: it is taken out, and joins with nothing.
+/// Kills a random member, removes it from the cluster, and adds it again with an empty disk.
 pub(super) fn lose_disk(cluster: &mut Cluster, prober: &Prober) -> Result<(), DrillError> {
     let member = cluster.rng.index(CLUSTER_SIZE);
     cluster.etcd.kill(member);
@@ -32,7 +36,7 @@ pub(super) fn lose_disk(cluster: &mut Cluster, prober: &Prober) -> Result<(), Dr
     Ok(())
 }
 
-/// Callers wait for an operator.
+/// Fills etcd up to its quota, and then frees the space as an operator would. Commits wait in between.
 pub(super) fn exhaust_quota(cluster: &mut Cluster, prober: &Prober) -> Result<(), DrillError> {
     cluster.etcd.fill();
     prober.wake_callers();
@@ -40,10 +44,12 @@ pub(super) fn exhaust_quota(cluster: &mut Cluster, prober: &Prober) -> Result<()
     Ok(())
 }
 
-/// Some times, while others read back what a coordinator has handed over: what they read is forgotten meanwhile, and they begin anew.
+/// Shuts down a partition owner, and compacts etcd's history while the others load its partitions.
+///
+/// A compaction removes the revision that a load is reading, so the load must restart.
 pub(super) fn compact_during_handover(cluster: &mut Cluster, prober: &Prober) -> Result<(), DrillError> {
-    let Cluster { etcd, nodes, rng: draw, .. } = cluster;
-    let node = nodes.random_owner(draw)?;
+    let Cluster { etcd, nodes, rng, .. } = cluster;
+    let node = nodes.random_owner(rng)?;
     node.shut_down_while(|| etcd.compact())?;
     prober.wake_callers();
     for _ in 0..COMPACTIONS {

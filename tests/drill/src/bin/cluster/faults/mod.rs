@@ -18,7 +18,9 @@ use ratified_drill::{Draw, DrillError};
 pub(crate) use self::progress::Progress;
 use crate::model::{Cluster, Prober};
 
-/// What is done to the cluster. Afterwards everything is there again, and whole by itself.
+/// A kind of fault. Each one is undone afterwards, and the cluster must then recover without help.
+///
+/// See [`description`](Self::description) for each variant. A doc comment on a variant would appear in `--help`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub(crate) enum Fault {
     NodeKilled,
@@ -53,17 +55,17 @@ pub(crate) enum Fault {
 }
 
 impl Fault {
-    /// Whether it needs an etcd with authentication.
+    /// Returns whether the fault needs an etcd with authentication.
     pub(crate) const fn needs_auth(self) -> bool {
         matches!(self, Self::TokenExpired | Self::TokenRevoked)
     }
 
-    /// Whether the measured wait is the failover from a killed coordinator.
+    /// Returns whether the fault's commit latency measures the failover from a killed coordinator.
     pub(crate) const fn is_failover(self) -> bool {
         matches!(self, Self::NodeKilled | Self::TokenExpired | Self::TokenRevoked)
     }
 
-    /// As the table has it, in less than 46 characters.
+    /// Returns the label of the fault's row in the report. It must be shorter than 46 characters.
     pub(crate) const fn description(self) -> &'static str {
         match self {
             Self::NodeKilled => "coordinator killed (SIGKILL)",
@@ -89,7 +91,7 @@ impl Fault {
         }
     }
 
-    /// How often it comes in a round: once what takes long, or a lot of work.
+    /// Returns how often the fault occurs in one round of the schedule. Slow or expensive faults occur once.
     const fn weight(self) -> usize {
         match self {
             Self::NodeKilled | Self::LeaderKilled | Self::LeaderPaused => 3,
@@ -105,19 +107,21 @@ impl Fault {
     }
 }
 
-/// The faults of a seed, without an end. Each round of them has every kind, in any order.
+/// The endless sequence of faults for a seed. It repeats one round of faults, shuffled each time.
 pub(crate) struct FaultSchedule {
     round: Vec<Fault>,
-    left: Vec<Fault>,
-    draw: Draw,
+    /// The faults of the current round that have not been returned yet.
+    remaining: Vec<Fault>,
+    rng: Draw,
 }
 
 impl FaultSchedule {
-    /// Of these kinds, each once in a round; of all kinds, each with its share, if none is named.
+    /// Creates a schedule whose round has each of `kinds` once. Without `kinds`, a round has all faults by weight.
     pub(crate) fn new(seed: u64, kinds: &[Fault]) -> Self {
-        let all = || Fault::value_variants().iter().flat_map(|fault| std::iter::repeat_n(*fault, fault.weight()));
-        let round = if kinds.is_empty() { all().collect() } else { kinds.to_vec() };
-        Self { round, left: Vec::new(), draw: Draw::new(seed) }
+        let all_by_weight =
+            || Fault::value_variants().iter().flat_map(|fault| std::iter::repeat_n(*fault, fault.weight()));
+        let round = if kinds.is_empty() { all_by_weight().collect() } else { kinds.to_vec() };
+        Self { round, remaining: Vec::new(), rng: Draw::new(seed) }
     }
 }
 
@@ -125,15 +129,15 @@ impl Iterator for FaultSchedule {
     type Item = Fault;
 
     fn next(&mut self) -> Option<Fault> {
-        if self.left.is_empty() {
-            self.left = self.draw.shuffled(self.round.clone());
+        if self.remaining.is_empty() {
+            self.remaining = self.rng.shuffled(self.round.clone());
         }
-        self.left.pop()
+        self.remaining.pop()
     }
 }
 
 impl Cluster {
-    /// Does it, and returns when every caller has gone on meanwhile, and goes on afterwards, and the cluster is whole.
+    /// Injects a fault and undoes it. Returns when the coordinators agree on the owners, and each partition commits.
     pub(crate) fn inject(&mut self, fault: Fault, prober: &Prober) -> Result<(), DrillError> {
         match fault {
             Fault::NodeKilled => coordinators::kill(self, prober),
@@ -170,33 +174,35 @@ mod tests {
 
     fn counts(faults: &[Fault]) -> BTreeMap<Fault, usize> {
         let mut counts = BTreeMap::new();
-        faults.iter().for_each(|fault| *counts.entry(*fault).or_default() += 1);
+        for fault in faults {
+            *counts.entry(*fault).or_default() += 1;
+        }
         counts
     }
 
     #[test]
-    fn each_round_has_every_kind_and_those_that_take_long_less_often() {
+    fn each_round_has_every_kind_with_slow_faults_less_often() {
         let drawn: Vec<_> = FaultSchedule::new(7, &[]).take(80).collect();
         let round = counts(&drawn[..40]);
         assert_eq!(round, counts(&drawn[40..]));
         assert_eq!(round.len(), 20);
         assert_eq!((round[&Fault::NodeKilled], round[&Fault::DiskLost]), (3, 1));
-        assert_ne!(drawn[..40], drawn[40..], "in another order");
+        assert_ne!(drawn[..40], drawn[40..], "each round is shuffled again");
         assert_eq!(drawn, FaultSchedule::new(7, &[]).take(80).collect::<Vec<_>>());
         assert_ne!(drawn, FaultSchedule::new(8, &[]).take(80).collect::<Vec<_>>());
     }
 
     #[test]
-    fn kinds_that_are_named_come_once_in_a_round_and_no_others() {
-        let named = [Fault::NodeKilled, Fault::EtcdFull];
+    fn a_round_has_only_the_selected_kinds_once_each() {
+        let selected = [Fault::NodeKilled, Fault::EtcdFull];
         assert_eq!(
-            counts(&FaultSchedule::new(1, &named).take(6).collect::<Vec<_>>()),
-            named.map(|fault| (fault, 3)).into()
+            counts(&FaultSchedule::new(1, &selected).take(6).collect::<Vec<_>>()),
+            selected.map(|fault| (fault, 3)).into()
         );
     }
 
     #[test]
-    fn each_name_fits_into_the_table() {
+    fn each_description_fits_into_the_table() {
         let names: Vec<_> = Fault::value_variants().iter().map(|fault| fault.description()).collect();
         assert!(names.iter().all(|name| name.len() < 46), "{names:?}");
     }

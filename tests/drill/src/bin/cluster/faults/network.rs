@@ -1,4 +1,7 @@
-//! What happens between coordinators, and between them and etcd.
+//! Network faults between coordinators, and between a coordinator and etcd.
+//!
+//! Each connection passes through a [`Cutter`], a TCP proxy that can hold back or drop traffic. The prober has a client
+//! in each partition, which commits in a loop and so provides the traffic.
 
 use ratified::protocol::HOPS_HEADER;
 use ratified_drill::DrillError;
@@ -6,62 +9,68 @@ use ratified_servers::{Cutter, cutter::Side};
 
 use crate::model::{Cluster, Node, Prober};
 
-/// What of a link is cut.
+/// The directions of a link in which traffic is held back.
 pub(super) const REQUESTS: &[Side] = &[Side::Caller];
 pub(super) const RESPONSES: &[Side] = &[Side::Server];
 pub(super) const BOTH: &[Side] = &[Side::Caller, Side::Server];
-/// What only a request to etcd has that writes.
-const WRITE: &str = "request_put";
-/// How many answers are lost, at least: each write is sent again until one comes.
-const LOST: u64 = 6;
+/// Text that occurs only in the etcd requests that write.
+const WRITE_MARKER: &str = "request_put";
+/// The minimum number of responses to drop. The coordinator retries each write until it gets a response.
+const LOST_RESPONSES: u64 = 6;
 
-/// Until others have what was its: what was under way arrives late.
+/// Holds back a partition owner's etcd traffic until all partitions commit again, which needs a failover. The held
+/// messages then arrive late.
 pub(super) fn delay_etcd_traffic(
     cluster: &mut Cluster,
     sides: &'static [Side],
     prober: &Prober,
 ) -> Result<(), DrillError> {
     let node = cluster.random_owner()?;
+    // The empty text selects all connections.
     node.etcd_links.iter().for_each(|link| link.hold(sides, ""));
     prober.wait_for_commits()?;
     node.etcd_links.iter().for_each(Cutter::deliver);
     Ok(())
 }
 
-/// Callers still reach it.
+/// Holds back the requests that other coordinators forward to a partition owner, or its responses to them. Clients
+/// still reach it directly.
 pub(super) fn delay_peer_traffic(
     cluster: &mut Cluster,
     sides: &'static [Side],
     prober: &Prober,
 ) -> Result<(), DrillError> {
-    let front = &cluster.random_owner()?.proxy;
-    let before = front.stopped();
-    front.hold(sides, HOPS_HEADER);
-    prober.drive_until("call between coordinators", || front.stopped() > before)?;
+    let proxy = &cluster.random_owner()?.proxy;
+    let before = proxy.stopped();
+    // Only a forwarded request has this header.
+    proxy.hold(sides, HOPS_HEADER);
+    prober.drive_until("call between coordinators", || proxy.stopped() > before)?;
     prober.wait_for_commits()?;
-    front.deliver();
+    proxy.deliver();
     Ok(())
 }
 
+/// Lets a partition owner's writes reach etcd, but closes the connection instead of delivering each response.
 pub(super) fn drop_etcd_responses(cluster: &mut Cluster, prober: &Prober) -> Result<(), DrillError> {
     if cluster.etcd.scheme() == "https" {
         return drop_encrypted_responses(cluster.random_owner()?, prober);
     }
-    let lost = |node: &Node| node.etcd_links.iter().map(Cutter::stopped).sum::<u64>();
+    let lost_responses = |node: &Node| node.etcd_links.iter().map(Cutter::stopped).sum::<u64>();
     let node = cluster.random_owner()?;
-    let before = lost(node);
-    node.etcd_links.iter().for_each(|link| link.lose_answers(WRITE));
-    prober.drive_until("write of a coordinator", || lost(node) >= before + LOST)?;
+    let before = lost_responses(node);
+    node.etcd_links.iter().for_each(|link| link.lose_answers(WRITE_MARKER));
+    prober.drive_until("write of a coordinator", || lost_responses(node) >= before + LOST_RESPONSES)?;
     node.etcd_links.iter().for_each(Cutter::deliver);
     Ok(())
 }
 
 /// TLS hides which requests write, so the next response is dropped whatever it is, while all callers commit.
 fn drop_encrypted_responses(node: &Node, prober: &Prober) -> Result<(), DrillError> {
-    for _ in 0..LOST {
+    for _ in 0..LOST_RESPONSES {
         node.etcd_links.iter().for_each(|link| link.cut_after(Side::Server, 1));
         prober.wait_for_commits()?;
     }
+    // Cancel the cut on the links that had no traffic.
     node.etcd_links.iter().for_each(|link| link.cut_after(Side::Server, u64::MAX));
     Ok(())
 }

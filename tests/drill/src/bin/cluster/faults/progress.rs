@@ -1,4 +1,4 @@
-//! How far the drill is: a bar on a terminal, a line for each fault elsewhere.
+//! Shows the progress of the cluster test on stderr: a bar on a terminal, and a line for each fault elsewhere.
 
 use std::{
     io::{IsTerminal, stderr},
@@ -10,13 +10,14 @@ use indicatif::{ProgressBar, ProgressStyle};
 use super::Fault;
 
 pub(crate) struct Progress {
+    /// `None` if stderr is not a terminal.
     bar: Option<ProgressBar>,
-    begun: Instant,
+    started: Instant,
     survived: u64,
 }
 
 impl Progress {
-    /// Of so many faults, if that is known.
+    /// Starts the display. `faults` is the total number of faults, or `None` if only time limits the run.
     pub(crate) fn new(faults: Option<u64>) -> Self {
         let bar = stderr().is_terminal().then(|| {
             let (bar, template) = match faults {
@@ -28,23 +29,26 @@ impl Progress {
                 Err(_) => bar,
             }
         });
-        Self { bar, begun: Instant::now(), survived: 0 }
+        Self { bar, started: Instant::now(), survived: 0 }
     }
 
-    /// This fault comes next.
+    /// Shows the fault that is about to be injected.
     pub(crate) fn begin_fault(&self, fault: Fault) {
-        self.bar.iter().for_each(|bar| bar.set_message(fault.description()));
+        if let Some(bar) = &self.bar {
+            bar.set_message(fault.description());
+        }
     }
 
-    /// It is over; somebody had to wait for so long.
-    pub(crate) fn end_fault(&mut self, fault: Fault, gap: Duration) {
+    /// Counts a finished fault. `max_latency` is the duration of the slowest commit during it.
+    pub(crate) fn end_fault(&mut self, fault: Fault, max_latency: Duration) {
         self.survived += 1;
         match &self.bar {
             Some(bar) => bar.inc(1),
             None => {
-                let (at, gap) = (self.begun.elapsed().as_secs(), gap.as_secs_f64());
+                let elapsed = self.started.elapsed().as_secs();
+                let seconds = max_latency.as_secs_f64();
                 eprintln!(
-                    "{at:>6} s: {} survived, {}, {gap:.1} s without a commit",
+                    "{elapsed:>6} s: {} survived, {}, {seconds:.1} s without a commit",
                     self.survived,
                     fault.description()
                 );
@@ -53,6 +57,8 @@ impl Progress {
     }
 
     pub(crate) fn finish(&self) {
-        self.bar.iter().for_each(ProgressBar::finish_and_clear);
+        if let Some(bar) = &self.bar {
+            bar.finish_and_clear();
+        }
     }
 }

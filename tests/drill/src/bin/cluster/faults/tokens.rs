@@ -1,4 +1,4 @@
-//! Failover after the coordinators' etcd tokens have become invalid.
+//! Faults that invalidate the coordinators' etcd authentication tokens, and then force a failover.
 
 use ratified_drill::DrillError;
 use ratified_servers::{Cutter, Etcd};
@@ -6,7 +6,7 @@ use ratified_servers::{Cutter, Etcd};
 use super::coordinators;
 use crate::model::{Cluster, Prober};
 
-/// Keeps all coordinators away from etcd until their tokens and leases have expired, then kills one of them.
+/// Disconnects all coordinators from etcd until their tokens and leases have expired, then kills one of them.
 pub(super) fn expire(cluster: &mut Cluster, prober: &Prober) -> Result<(), DrillError> {
     cluster.nodes.etcd_links().for_each(Cutter::close);
     // A JWT's expiry is in whole seconds.
@@ -19,7 +19,7 @@ pub(super) fn expire(cluster: &mut Cluster, prober: &Prober) -> Result<(), Drill
     coordinators::kill(cluster, prober)
 }
 
-/// The survivors must log in again during the failover.
+/// Revokes all tokens and kills a coordinator, so that the others must log in again during the failover.
 pub(super) fn revoke(cluster: &mut Cluster, prober: &Prober) -> Result<(), DrillError> {
     cluster.etcd.revoke_tokens();
     coordinators::kill(cluster, prober)

@@ -1,5 +1,7 @@
-//! Who asks any coordinator, whoever the owner is: most answers come by way of another one, unlike those to the SDK, which goes to
-//! the owner.
+//! Checks that no coordinator contradicts a successful commit.
+//!
+//! The SDK sends a request to the partition's owner. This check uses plain HTTP and takes the coordinators in turn, so
+//! most of its requests are forwarded to the owner by another coordinator.
 
 use std::{
     io,
@@ -17,57 +19,67 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-/// How long one of them may take before the next one is asked.
+/// How long to wait for one coordinator before trying the next.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
-/// Before the next one is asked.
-const PAUSE: Duration = Duration::from_millis(20);
+/// The pause before trying the next coordinator.
+const RETRY_DELAY: Duration = Duration::from_millis(20);
 
+/// Reads the state of transactions from all coordinators, round-robin.
 #[derive(Clone)]
 pub(crate) struct OutcomeChecker {
     urls: Vec<String>,
-    /// Whom is asked next.
-    turn: Arc<AtomicUsize>,
+    /// Counts the requests of all clones, and so selects the next coordinator.
+    requests: Arc<AtomicUsize>,
 }
 
 impl OutcomeChecker {
-    /// One who asks at these URLs, in turn.
     pub(crate) fn new(urls: Vec<String>) -> Self {
-        Self { urls, turn: Arc::default() }
+        Self { urls, requests: Arc::default() }
     }
 
-    /// Whether a transaction is told to be committed by the first coordinator that says anything about it.
+    /// Returns whether the transaction is committed, according to the first coordinator that gives a definite response.
+    /// Retries until one does.
     pub(crate) async fn is_committed(&self, client: &ClientName, id: TxnId) -> bool {
         loop {
-            let turn = self.turn.fetch_add(1, Ordering::Relaxed) % self.urls.len().max(1);
-            let Some(address) = self.urls.get(turn).and_then(|url| url.strip_prefix("http://")) else { return false };
-            let asked = http_get(address, format!("/v1/clients/{client}/txns/{id}"));
-            if let Ok(Ok(answer)) = timeout(REQUEST_TIMEOUT, asked).await
-                && let Some(is_committed) = parse_is_committed(&answer)
+            let index = self.requests.fetch_add(1, Ordering::Relaxed) % self.urls.len().max(1);
+            let Some(address) = self.urls.get(index).and_then(|url| url.strip_prefix("http://")) else { return false };
+            let request = http_get(address, format!("/v1/clients/{client}/txns/{id}"));
+            if let Ok(Ok(response)) = timeout(REQUEST_TIMEOUT, request).await
+                && let Some(is_committed) = parse_is_committed(&response)
             {
                 if !is_committed {
-                    eprintln!("{client} was told that {id} is committed, and then by {address}: {answer}");
+                    eprintln!("{client} was told that {id} is committed, and then by {address}: {response}");
                 }
                 return is_committed;
             }
-            sleep(PAUSE).await;
+            sleep(RETRY_DELAY).await;
         }
     }
 }
 
+/// Sends one request on a new connection, and returns the raw response with its headers.
 async fn http_get(address: &str, path: String) -> io::Result<String> {
     let mut stream = TcpStream::connect(address).await?;
-    let question = format!("GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
-    stream.write_all(question.as_bytes()).await?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).await?;
-    Ok(answer)
+    let request = format!("GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
+    stream.write_all(request.as_bytes()).await?;
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await?;
+    Ok(response)
 }
 
-/// Whether an answer tells of a commit; nothing if it was cut short, or only says that somebody cannot answer now.
-fn parse_is_committed(answer: &str) -> Option<bool> {
-    let status = answer.strip_prefix("HTTP/1.1 ").filter(|rest| rest.ends_with('}'))?.get(..3)?;
-    let is_later = status.starts_with('5') || status == "429";
-    (!is_later).then(|| status == "200" && answer.contains(r#""state":"COMMITTED""#))
+/// Returns whether a raw HTTP response reports a committed transaction. `None` means that the request must be retried:
+/// the response is truncated, or is a temporary error.
+fn parse_is_committed(response: &str) -> Option<bool> {
+    // Every body is a JSON object, so a complete response ends with a brace.
+    if !response.ends_with('}') {
+        return None;
+    }
+    let status = response.strip_prefix("HTTP/1.1 ")?.get(..3)?;
+    let is_temporary = status.starts_with('5') || status == "429";
+    if is_temporary {
+        return None;
+    }
+    Some(status == "200" && response.contains(r#""state":"COMMITTED""#))
 }
 
 #[cfg(test)]
@@ -75,16 +87,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whatever_is_told_but_the_commit_is_stale_unless_nothing_is_told() {
-        let judge = |status: &str, body: &str| {
+    fn any_definite_response_other_than_committed_is_a_contradiction() {
+        let parse = |status: &str, body: &str| {
             parse_is_committed(&format!("HTTP/1.1 {status}\r\ncontent-length: 9\r\n\r\n{body}"))
         };
-        assert_eq!(judge("200 OK", r#"{"id":"1","state":"COMMITTED"}"#), Some(true));
-        assert_eq!(judge("200 OK", r#"{"id":"1","state":"OPEN"}"#), Some(false));
-        assert_eq!(judge("404 Not Found", r#"{"code":"TXN_NOT_FOUND"}"#), Some(false));
-        assert_eq!(judge("200 OK", r#"{"id":"1","st"#), None);
-        assert_eq!(judge("503 Service Unavailable", r#"{"code":"COORDINATOR_LOADING"}"#), None);
-        assert_eq!(judge("429 Too Many Requests", "{}"), None);
+        assert_eq!(parse("200 OK", r#"{"id":"1","state":"COMMITTED"}"#), Some(true));
+        assert_eq!(parse("200 OK", r#"{"id":"1","state":"OPEN"}"#), Some(false));
+        assert_eq!(parse("404 Not Found", r#"{"code":"TXN_NOT_FOUND"}"#), Some(false));
+        assert_eq!(parse("200 OK", r#"{"id":"1","st"#), None);
+        assert_eq!(parse("503 Service Unavailable", r#"{"code":"COORDINATOR_LOADING"}"#), None);
+        assert_eq!(parse("429 Too Many Requests", "{}"), None);
         assert_eq!(super::parse_is_committed(""), None);
     }
 }

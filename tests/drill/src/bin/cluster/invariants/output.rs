@@ -2,10 +2,10 @@
 
 use ratified_drill::RowCounts;
 
-/// What a job has left.
+/// The result of checking the output of one job, or of several.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct OutputCounts {
-    /// Including dead letters.
+    /// The published records, including dead letters.
     pub(crate) records: u64,
     pub(crate) dead_letters: u64,
     pub(crate) lost: u64,
@@ -26,11 +26,12 @@ impl OutputCounts {
     }
 }
 
-/// Every expected number has to be there once. Any other line counts as a duplicate.
-pub(crate) fn compare_output(expected: impl Iterator<Item = u64>, visible: &str) -> OutputCounts {
+/// Compares published lines with the expected numbers, each of which must occur once. Any other line counts as a
+/// duplicate.
+pub(crate) fn compare_output(expected: impl Iterator<Item = u64>, published: &str) -> OutputCounts {
     let expected: String = expected.map(|number| format!("{number}\n")).collect();
     let mut rows = RowCounts::default();
-    rows.compare_lines(expected.as_bytes(), visible.as_bytes());
+    rows.compare_lines(expected.as_bytes(), published.as_bytes());
     OutputCounts {
         records: rows.found,
         lost: rows.lost,
@@ -44,13 +45,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_number_that_is_missing_is_lost_and_one_that_comes_again_is_doubled() {
-        let found = |end, visible| {
-            let OutputCounts { records, lost, duplicated: doubled, .. } = compare_output(0..end, visible);
-            (records, lost, doubled)
+    fn missing_numbers_count_as_lost_and_extra_ones_as_duplicated() {
+        let found = |end, published| {
+            let OutputCounts { records, lost, duplicated, .. } = compare_output(0..end, published);
+            (records, lost, duplicated)
         };
         assert_eq!(found(3, "0\n1\n2\n"), (3, 0, 0));
         assert_eq!(found(4, "0\n1\n1\n3\n"), (4, 1, 1));
-        assert_eq!(found(2, "0\n1\n2\n"), (3, 0, 1), "it was not committed");
+        assert_eq!(found(2, "0\n1\n2\n"), (3, 0, 1), "the job never committed the last number");
     }
 }

@@ -1,4 +1,7 @@
-//! Three members of etcd and three coordinators, all of which are there before and after each fault.
+//! The cluster under test: three etcd members and three coordinators. All six run before and after each fault.
+//!
+//! The coordinators divide the partitions among them, and each partition has one owner. The cluster has converged when
+//! all coordinators are members, each partition has an owner, and all coordinators report the same state.
 
 use std::{
     collections::BTreeSet,
@@ -13,14 +16,14 @@ use tokio::runtime::Handle;
 
 use super::node::Node;
 
-/// Of etcd, and of coordinators.
+/// The number of etcd members, and also the number of coordinators.
 pub(crate) const CLUSTER_SIZE: usize = 3;
-/// How long a fault may keep anybody from going on.
+/// How long the cluster may take to recover from a fault before the test fails.
 pub(crate) const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
-/// How often is looked whether all are there.
+/// The pause between two polls of the cluster's state.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// What keeps the members of etcd from filling a disk in an hour: by default each keeps 5 logs of 64 MiB, and tells of each slow
-/// write. The quota is some times what the drill needs, and soon filled on purpose.
+/// Flags that keep etcd from filling the disk within an hour. By default, each member keeps five WAL files of 64 MiB,
+/// and logs each slow write. The quota is a few times what the test needs, so that a fault can exhaust it quickly.
 const ETCD_DISK_LIMITS: [&str; 5] = [
     "--snapshot-count=10000",
     "--max-wals=2",
@@ -29,11 +32,11 @@ const ETCD_DISK_LIMITS: [&str; 5] = [
     "--quota-backend-bytes=16777216",
 ];
 
-/// All that runs.
+/// All server processes of the test.
 pub(crate) struct Cluster {
     pub(crate) etcd: Etcd,
     pub(crate) nodes: Nodes,
-    /// Whom a fault hits, and how.
+    /// Chooses the victim and the parameters of each fault.
     pub(crate) rng: Draw,
     pub(crate) lease_ttl: Duration,
 }
@@ -42,18 +45,18 @@ pub(crate) struct Cluster {
 pub(crate) struct Nodes {
     all: Vec<Node>,
     runtime: Handle,
-    /// How often one had ended by itself.
+    /// The number of times that a coordinator exited by itself.
     pub(crate) unexpected_exits: u64,
 }
 
 impl Cluster {
-    /// A new one, whose files lie in this directory, an absolute path.
+    /// Starts all servers, and waits until the cluster has converged. `dir` must be an absolute path.
     pub(crate) fn start(
         runtime: &Handle,
         lease_ttl: u64,
         is_secure: bool,
         dir: &Path,
-        draw: Draw,
+        rng: Draw,
     ) -> Result<Self, DrillError> {
         let etcd = if is_secure {
             Etcd::start_secured_apart(CLUSTER_SIZE, &ETCD_DISK_LIMITS)
@@ -64,27 +67,27 @@ impl Cluster {
             (0..CLUSTER_SIZE).map(|number| Node::start(number, &etcd, lease_ttl, dir)).collect::<Result<_, _>>()?;
         let mut nodes = Nodes { all, runtime: runtime.clone(), unexpected_exits: 0 };
         nodes.wait_until_converged()?;
-        Ok(Self { etcd, nodes, rng: draw, lease_ttl: Duration::from_secs(lease_ttl) })
+        Ok(Self { etcd, nodes, rng, lease_ttl: Duration::from_secs(lease_ttl) })
     }
 
-    /// The member of etcd that leads. There may be none for a moment after the fault before.
+    /// Returns the index of etcd's leader. Waits if the previous fault has left etcd without one.
     pub(crate) fn etcd_leader(&self) -> Result<usize, DrillError> {
         poll_until_some("etcd has had no leader", || Ok(self.etcd.leader()))
     }
 
-    /// A coordinator that has partitions: callers notice what is done to it.
+    /// Returns a random coordinator that owns partitions, so that a fault in it affects clients.
     pub(crate) fn random_owner(&mut self) -> Result<&mut Node, DrillError> {
         self.nodes.random_owner(&mut self.rng)
     }
 }
 
 impl Nodes {
-    /// Where callers reach them.
+    /// Returns the URLs at which clients reach the coordinators.
     pub(crate) fn urls(&self) -> Vec<String> {
         self.all.iter().map(Node::url).collect()
     }
 
-    /// Every link from a coordinator to an etcd member.
+    /// Returns the proxy of every link from a coordinator to an etcd member.
     pub(crate) fn etcd_links(&self) -> impl Iterator<Item = &Cutter> {
         self.all.iter().flat_map(|node| &node.etcd_links)
     }
@@ -93,30 +96,32 @@ impl Nodes {
         self.all.get_mut(number)
     }
 
-    /// One that has partitions. There may be none for a moment after the fault before.
-    pub(crate) fn random_owner(&mut self, draw: &mut Draw) -> Result<&mut Node, DrillError> {
+    /// Returns a random coordinator that owns partitions. Waits if the previous fault has left none.
+    pub(crate) fn random_owner(&mut self, rng: &mut Draw) -> Result<&mut Node, DrillError> {
         let owners = poll_until_some("no coordinator has had a partition", || {
             let owners = self.owners();
-            Ok(self.all.iter().any(|node| owners.contains(&node.url())).then_some(owners))
+            let has_owner = self.all.iter().any(|node| owners.contains(&node.url()));
+            Ok(has_owner.then_some(owners))
         })?;
-        let mut busy: Vec<_> = self.all.iter_mut().filter(|node| owners.contains(&node.url())).collect();
-        let drawn = draw.index(busy.len());
-        Ok(busy.swap_remove(drawn))
+        let mut candidates: Vec<_> = self.all.iter_mut().filter(|node| owners.contains(&node.url())).collect();
+        let index = rng.index(candidates.len());
+        Ok(candidates.swap_remove(index))
     }
 
-    /// Who has partitions, as the first says that answers.
+    /// Returns the URLs of the partition owners, as reported by the first coordinator that responds.
     fn owners(&self) -> BTreeSet<String> {
         let view = self.all.iter().find_map(|node| node.cluster_view(&self.runtime));
         view.into_iter().flat_map(|view| view.owners).filter_map(|owner| owner.url).collect()
     }
 
-    /// Waits until the coordinators agree that all are there, and who has which partition. One that has ended by itself is started
-    /// again.
+    /// Waits until the cluster has converged. Meanwhile, restarts and counts any coordinator that has exited by itself.
     pub(crate) fn wait_until_converged(&mut self) -> Result<(), DrillError> {
         let urls = self.urls();
         poll_until_some("a coordinator has not rejoined (see the logs)", || {
             for node in &mut self.all {
-                self.unexpected_exits += u64::from(node.restart_if_exited()?);
+                if node.restart_if_exited()? {
+                    self.unexpected_exits += 1;
+                }
             }
             let views: Option<Vec<_>> = self.all.iter().map(|node| node.cluster_view(&self.runtime)).collect();
             Ok(views.is_some_and(|views| is_converged(&views, &urls)).then_some(()))
@@ -124,29 +129,31 @@ impl Nodes {
     }
 }
 
-/// Looks again and again until there is something; what there `is_not` ends the drill when it has kept everybody from going on for too long.
-fn poll_until_some<T>(is_not: &str, mut look: impl FnMut() -> Result<Option<T>, DrillError>) -> Result<T, DrillError> {
-    let since = Instant::now();
+/// Calls `poll` until it returns a value. After [`RECOVERY_TIMEOUT`], fails with a message that starts with `problem`.
+fn poll_until_some<T>(problem: &str, mut poll: impl FnMut() -> Result<Option<T>, DrillError>) -> Result<T, DrillError> {
+    let started = Instant::now();
     loop {
-        if let Some(found) = look()? {
-            return Ok(found);
+        if let Some(value) = poll()? {
+            return Ok(value);
         }
-        if since.elapsed() > RECOVERY_TIMEOUT {
-            return Err(of_subject(format!("{is_not} for {} s", RECOVERY_TIMEOUT.as_secs())));
+        if started.elapsed() > RECOVERY_TIMEOUT {
+            return Err(of_subject(format!("{problem} for {} s", RECOVERY_TIMEOUT.as_secs())));
         }
         std::thread::sleep(POLL_INTERVAL);
     }
 }
 
-/// Whether all see the same: those who are reached there are the members, and have all partitions.
+/// Returns whether the cluster has converged. `views` has each coordinator's response to `GET /v1/cluster`.
 fn is_converged(views: &[ClusterAnswer], urls: &[String]) -> bool {
-    let loads = |view: &ClusterAnswer| view.owners.iter().map(|owner| owner.loads).collect::<Vec<_>>();
-    let is_of_all = |view: &ClusterAnswer| {
-        let is_there = |url: &String| view.members.iter().any(|member| member.url == *url && !member.leaving);
-        let has_owner = view.owners.iter().all(|owner| owner.url.as_ref().is_some_and(|url| urls.contains(url)));
-        view.members.len() == urls.len() && urls.iter().all(is_there) && has_owner
+    let is_complete = |view: &ClusterAnswer| {
+        let is_member = |url: &String| view.members.iter().any(|member| member.url == *url && !member.leaving);
+        let all_owned = view.owners.iter().all(|owner| owner.url.as_ref().is_some_and(|url| urls.contains(url)));
+        view.members.len() == urls.len() && urls.iter().all(is_member) && all_owned
     };
-    views.iter().all(is_of_all) && views.windows(2).all(|two| two.iter().map(loads).collect::<BTreeSet<_>>().len() == 1)
+    // Each takeover increments a partition's load count, so a coordinator with a stale view reports other counts.
+    let load_counts = |view: &ClusterAnswer| view.owners.iter().map(|owner| owner.loads).collect::<Vec<_>>();
+    let distinct_counts: BTreeSet<_> = views.iter().map(load_counts).collect();
+    views.iter().all(is_complete) && distinct_counts.len() <= 1
 }
 
 #[cfg(test)]
@@ -155,7 +162,7 @@ mod tests {
 
     use super::*;
 
-    /// Of coordinators that are reached there, and owners with the number of their load.
+    /// Builds a view from the members' URLs, and each partition's owner URL and load count. An empty URL is no owner.
     fn view(members: &[&str], owners: &[(&str, u64)]) -> ClusterAnswer {
         let member = |url: &&str| Member::new(uuid::Uuid::nil(), (*url).to_owned(), String::new());
         let owner = |(url, loads): &(&str, u64)| {
@@ -167,24 +174,25 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_is_whole_when_all_are_there_and_have_everything() {
-        let is_whole = |members: &[&str], owners: &[(&str, u64)]| {
+    fn convergence_needs_all_members_and_an_owner_for_each_partition() {
+        let converges = |members: &[&str], owners: &[(&str, u64)]| {
             is_converged(&[view(members, owners)], &["a".to_owned(), "b".to_owned()])
         };
-        assert!(is_whole(&["a", "b"], &[("a", 1), ("b", 1)]));
-        assert!(is_whole(&["b", "a"], &[("a", 1), ("a", 1)]), "shares may differ");
-        assert!(!is_whole(&["a"], &[("a", 1), ("a", 1)]));
-        assert!(!is_whole(&["a", "a"], &[("a", 1), ("a", 1)]));
-        assert!(!is_whole(&["a", "b", "c"], &[("a", 1), ("b", 1)]));
-        assert!(!is_whole(&["a", "b"], &[("a", 1), ("", 1)]), "nobody has the second one");
-        assert!(!is_whole(&["a", "b"], &[("a", 1), ("c", 1)]));
+        assert!(converges(&["a", "b"], &[("a", 1), ("b", 1)]));
+        assert!(converges(&["b", "a"], &[("a", 1), ("a", 1)]), "the partitions need not be balanced");
+        assert!(!converges(&["a"], &[("a", 1), ("a", 1)]));
+        assert!(!converges(&["a", "a"], &[("a", 1), ("a", 1)]));
+        assert!(!converges(&["a", "b", "c"], &[("a", 1), ("b", 1)]));
+        assert!(!converges(&["a", "b"], &[("a", 1), ("", 1)]), "the second partition has no owner");
+        assert!(!converges(&["a", "b"], &[("a", 1), ("c", 1)]));
     }
 
     #[test]
-    fn whoever_sees_the_past_is_waited_for() {
-        let (past, present) = (view(&["a"], &[("a", 1)]), view(&["a"], &[("a", 2)]));
+    fn a_stale_view_prevents_convergence() {
+        let stale = view(&["a"], &[("a", 1)]);
+        let current = view(&["a"], &[("a", 2)]);
         let urls = ["a".to_owned()];
-        assert!(is_converged(&[present.clone(), present.clone()], &urls));
-        assert!(!is_converged(&[past, present], &urls));
+        assert!(is_converged(&[current.clone(), current.clone()], &urls));
+        assert!(!is_converged(&[stale, current], &urls));
     }
 }

@@ -1,4 +1,7 @@
-//! A job that counts: every number must be in its output or its dead letters, once.
+//! The workload that checks exactly-once output: a job that writes the numbers 0, 1, 2 and so on to files.
+//!
+//! The job runs inside the test's process and is never killed. It rejects one number in a hundred, which becomes a dead
+//! letter. At the end, each number that it has read must be in its output or in its dead letters, exactly once.
 
 use std::{
     path::{Path, PathBuf},
@@ -17,18 +20,18 @@ use tokio::{runtime::Handle, task::JoinHandle};
 
 use crate::invariants::{OutputCounts, compare_output};
 
-/// Numbers of a read, and the pause before it: some hundred in a second.
-const NUMBERS: u64 = 20;
-const PAUSE: Duration = Duration::from_millis(50);
+/// Each read waits for `READ_DELAY` and returns this many numbers, which gives a few hundred numbers a second.
+const NUMBERS_PER_READ: u64 = 20;
+const READ_DELAY: Duration = Duration::from_millis(50);
 const OUTPUT: &str = "output";
 const DEAD_LETTERS: &str = "dead-letters";
 
-/// Whether the job makes this number a dead letter.
-fn is_unlucky(number: u64) -> bool {
+/// Returns whether the job rejects this number, which makes it a dead letter.
+fn is_rejected(number: u64) -> bool {
     number % 100 == 13
 }
 
-/// Counts for ever.
+/// An endless source of consecutive numbers. The field is the next number.
 struct NumberSource(u64);
 
 #[async_trait]
@@ -42,8 +45,8 @@ impl Source for NumberSource {
     }
 
     async fn read(&mut self, _max_records: usize) -> Result<Read<u64>, Cause> {
-        tokio::time::sleep(PAUSE).await;
-        let numbers = self.0..self.0 + NUMBERS;
+        tokio::time::sleep(READ_DELAY).await;
+        let numbers = self.0..self.0 + NUMBERS_PER_READ;
         self.0 = numbers.end;
         Ok(Read::Records(numbers.collect()))
     }
@@ -53,16 +56,16 @@ impl Source for NumberSource {
     }
 }
 
-/// A job that runs.
+/// A running job.
 pub(crate) struct CountingJob {
     root: PathBuf,
     target: TargetName,
     stop: StopHandle,
-    run: JoinHandle<Result<Summary, RunError>>,
+    task: JoinHandle<Result<Summary, RunError>>,
 }
 
 impl CountingJob {
-    /// Commits as often.
+    /// Starts job `number` in its own directory below `dir`. It commits once per `interval`.
     pub(crate) fn start(
         runtime: &Handle,
         number: usize,
@@ -75,7 +78,7 @@ impl CountingJob {
         let pending = FileStore::new(dir.join("pending"));
         let job = Job::named(format!("drill-{number}"))
             .source(CustomSource::new(NumberSource(0)))
-            .parse(|&number| if is_unlucky(number) { Err("unlucky".into()) } else { Ok(format!("{number}\n")) })
+            .parse(|&number| if is_rejected(number) { Err("unlucky".into()) } else { Ok(format!("{number}\n")) })
             .sink(FileSink::raw(root.join(OUTPUT), target.clone()))
             .dead_letters_with(FileSink::raw(root.join(DEAD_LETTERS), target.clone()), |letter| {
                 format!("{}\n", letter.content)
@@ -85,15 +88,17 @@ impl CountingJob {
             .checkpoint_interval(interval)
             .stop_on_signals(false);
         let stop = job.stop_handle();
-        Ok(Self { root, target, stop, run: runtime.spawn(job.run()) })
+        Ok(Self { root, target, stop, task: runtime.spawn(job.run()) })
     }
 
-    /// Lets it end well, within this time, and compares what is visible.
-    pub(crate) fn stop(self, runtime: &Handle, within: Duration) -> Result<OutputCounts, DrillError> {
+    /// Stops the job gracefully, and compares its published files with the numbers that it has read.
+    pub(crate) fn stop(self, runtime: &Handle, timeout: Duration) -> Result<OutputCounts, DrillError> {
         self.stop.stop();
-        let ended = runtime.block_on(async { tokio::time::timeout(within, self.run).await });
-        let late = |_| of_subject(format!("a job did not end within {} s", within.as_secs()));
-        let summary = ended.map_err(late)?.map_err(of_subject)?.map_err(of_subject)?;
+        let joined = runtime
+            .block_on(async { tokio::time::timeout(timeout, self.task).await })
+            .map_err(|_| of_subject(format!("a job did not end within {} s", timeout.as_secs())))?;
+        let job_result = joined.map_err(of_subject)?;
+        let summary = job_result.map_err(of_subject)?;
         let end =
             summary.last_attempt::<u64>().ok_or_else(|| of_subject("a job was stopped while it opened"))?.position;
         let read = |name| {
@@ -101,8 +106,8 @@ impl CountingJob {
             let bytes = read_target(&path, &self.target).map_err(|source| DrillError::Io { path, source })?;
             Ok::<_, DrillError>(String::from_utf8_lossy(&bytes).into_owned())
         };
-        let output = compare_output((0..end).filter(|number| !is_unlucky(*number)), &read(OUTPUT)?);
-        let letters = compare_output((0..end).filter(|number| is_unlucky(*number)), &read(DEAD_LETTERS)?);
+        let output = compare_output((0..end).filter(|number| !is_rejected(*number)), &read(OUTPUT)?);
+        let letters = compare_output((0..end).filter(|number| is_rejected(*number)), &read(DEAD_LETTERS)?);
         Ok(OutputCounts { dead_letters: letters.records, restarts: summary.restarts, ..output.plus(letters) })
     }
 }

@@ -1,4 +1,7 @@
-//! A coordinator of the cluster, as a process of its own, and everything that it is reached by and reaches.
+//! One coordinator of the cluster, in a child process.
+//!
+//! [`NodeArgs`] runs inside that process. [`Node`] is the parent's side: it sends signals to the process, sets its
+//! clock, and owns the TCP proxies ([`Cutter`]) through which all of its connections pass.
 
 use std::{
     error::Error,
@@ -27,48 +30,49 @@ use tokio::{
 
 use super::cluster::{CLUSTER_SIZE, RECOVERY_TIMEOUT};
 
-/// How many partitions the coordinators share. Each has a caller: see [`super::prober`].
+/// The number of partitions in the cluster. [`super::prober`] has a client in each.
 const PARTITIONS: u16 = 8;
-/// How often is looked whether one has ended.
+/// The pause between two checks for the exit of the process.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// How long one may take to say what it sees of the cluster.
+/// How long a coordinator may take to report its view of the cluster.
 const VIEW_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What a coordinator is told.
+/// The command line of a coordinator's process.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct NodeArgs {
-    /// Keys of its configuration.
+    /// Set a configuration key.
     #[arg(long = "set", value_name = "KEY=VALUE")]
     set: Vec<String>,
 }
 
 impl NodeArgs {
-    /// Serves until it is told to end, or can no more.
+    /// Runs a coordinator until it gets SIGTERM or fails.
     pub(crate) async fn run(self) -> Result<(), Box<dyn Error>> {
-        let pair = |text: &String| text.split_once('=').map(|(key, value)| (key.to_owned(), OsString::from(value)));
-        let flags = self.set.iter().filter_map(pair).collect();
-        let mut ended = signal(SignalKind::terminate())?;
+        let parse_setting =
+            |text: &String| text.split_once('=').map(|(key, value)| (key.to_owned(), OsString::from(value)));
+        let flags = self.set.iter().filter_map(parse_setting).collect();
+        let mut sigterm = signal(SignalKind::terminate())?;
         let config = Sources { flags, ..Sources::default() }.resolve()?;
         let coordinator = tokio::select! {
             started = Coordinator::start(config) => started?,
-            _ = ended.recv() => return Ok(()),
+            _ = sigterm.recv() => return Ok(()),
         };
         tokio::select! {
             _ = coordinator.wait() => {}
-            _ = ended.recv() => {}
+            _ = sigterm.recv() => {}
         }
         Ok(coordinator.shutdown().await?)
     }
 }
 
-/// One that runs, or can be started again where it was.
+/// A coordinator that can be stopped, and restarted at the same address.
 pub(crate) struct Node {
-    /// Where callers, and the other coordinators, reach it.
+    /// The proxy through which clients and the other coordinators reach this one.
     pub(crate) proxy: Cutter,
-    /// How it reaches each member of etcd.
+    /// The proxies through which this coordinator reaches etcd, one for each member.
     pub(crate) etcd_links: Vec<Cutter>,
     pub(crate) clock: FakeClock,
-    /// Asks nobody else.
+    /// A client that is configured with only this coordinator's URL.
     api: CoordinatorApi,
     dir: PathBuf,
     log: PathBuf,
@@ -76,79 +80,83 @@ pub(crate) struct Node {
     launcher: Launcher,
 }
 
-fn failed(source: std::io::Error) -> DrillError {
+fn process_error(source: std::io::Error) -> DrillError {
     DrillError::Process { name: "coordinator", source }
 }
 
-fn local(port: u16) -> SocketAddr {
+fn localhost(port: u16) -> SocketAddr {
     SocketAddr::from((Ipv4Addr::LOCALHOST, port))
 }
 
 impl Node {
-    /// One of this number, whose files lie in this directory, an absolute path.
+    /// Starts coordinator `number` and its proxies. Its files are in `dir`, which must be an absolute path.
     pub(crate) fn start(number: usize, etcd: &Etcd, lease_ttl: u64, dir: &Path) -> Result<Self, DrillError> {
-        let listen = local(lasting_port());
-        let front = Cutter::start_at(local(lasting_port()), listen);
-        let links: Vec<_> = (0..CLUSTER_SIZE).map(|member| Cutter::start(etcd.address(member))).collect();
-        let endpoints: Vec<_> = links.iter().map(|link| format!("{}://{}", etcd.scheme(), link.address())).collect();
-        let set = [
+        let listen = localhost(lasting_port());
+        let proxy = Cutter::start_at(localhost(lasting_port()), listen);
+        let etcd_links: Vec<_> = (0..CLUSTER_SIZE).map(|member| Cutter::start(etcd.address(member))).collect();
+        let endpoints: Vec<_> =
+            etcd_links.iter().map(|link| format!("{}://{}", etcd.scheme(), link.address())).collect();
+        let settings = [
             format!("listen={listen}"),
-            format!("advertise_url=http://{}", front.address()),
+            format!("advertise_url=http://{}", proxy.address()),
             "store=etcd".to_owned(),
             format!("etcd_endpoints={}", endpoints.join(",")),
             format!("lease_ttl_seconds={lease_ttl}"),
             format!("partitions={PARTITIONS}"),
-            // One that comes back gets its share before the next fault.
+            // A restarted coordinator must get its share of the partitions before the next fault.
             "rebalance_delay_seconds=0".to_owned(),
             "etcd_request_timeout_ms=1000".to_owned(),
-            // The coordinator that does it seldom lives for a minute; etcd would grow.
+            // The coordinator that compacts etcd rarely survives for a minute here. With a longer interval, etcd would
+            // keep growing.
             "etcd_compact_interval_seconds=5".to_owned(),
-            // Some folds are under way when a fault comes.
+            // Compact the partitions' logs often, so that some faults interrupt a compaction.
             "fold_log_bytes=65536".to_owned(),
         ];
         let args =
-            set.into_iter().chain(etcd.settings().to_vec()).flat_map(|pair| ["--set".to_owned(), pair]).collect();
-        let patient = ApiOptions::default().request_timeout(VIEW_TIMEOUT).call_deadline(VIEW_TIMEOUT);
-        let patient = patient.delays(RetryDelays { first: POLL_INTERVAL, longest: POLL_INTERVAL * 10 });
-        let api = CoordinatorApi::with_options(&format!("http://{}", front.address()), patient).map_err(of_subject)?;
+            settings.into_iter().chain(etcd.settings().to_vec()).flat_map(|pair| ["--set".to_owned(), pair]).collect();
+        let delays = RetryDelays { first: POLL_INTERVAL, longest: POLL_INTERVAL * 10 };
+        let options = ApiOptions::default().request_timeout(VIEW_TIMEOUT).call_deadline(VIEW_TIMEOUT).delays(delays);
+        let api = CoordinatorApi::with_options(&format!("http://{}", proxy.address()), options).map_err(of_subject)?;
         let clock = FakeClock::new(&dir.join(format!("clock-{number}")));
-        let (dir, log) = (dir.to_owned(), dir.join(format!("node-{number}.log")));
+        let log = dir.join(format!("node-{number}.log"));
         let launcher = Launcher::at(listen, log.clone());
-        let mut node = Self { proxy: front, etcd_links: links, clock, api, dir, log, args, launcher };
+        let mut node = Self { proxy, etcd_links, clock, api, dir: dir.to_owned(), log, args, launcher };
         node.restart()?;
         Ok(node)
     }
 
+    /// Starts the process, which must not be running, and lets its proxy accept connections.
     pub(crate) fn restart(&mut self) -> Result<(), DrillError> {
-        let mut command = self.clock.around().command(&std::env::current_exe().map_err(failed)?);
+        let mut command = self.clock.around().command(&std::env::current_exe().map_err(process_error)?);
         command.arg("node").args(&self.args).current_dir(&self.dir);
         command.stdin(Stdio::null()).stdout(Stdio::null());
-        self.launcher.prepare(&mut command).map_err(failed)?;
-        // Who interrupts the drill wants it to end well.
-        self.launcher.spawn(command.process_group(0)).map_err(failed)?;
+        self.launcher.prepare(&mut command).map_err(process_error)?;
+        // In its own process group, the coordinator does not get Ctrl-C. The test needs it to finish cleanly.
+        self.launcher.spawn(command.process_group(0)).map_err(process_error)?;
         self.proxy.reopen();
         Ok(())
     }
 
-    /// Starts it again if it has ended by itself, as a supervisor does; whether it had.
+    /// Restarts the coordinator if it has exited by itself, as a supervisor would. Returns whether it had exited.
     pub(crate) fn restart_if_exited(&mut self) -> Result<bool, DrillError> {
-        let has_ended = self.launcher.id().is_some() && self.has_exited()?;
-        if has_ended {
+        let has_exited = self.launcher.id().is_some() && self.has_exited()?;
+        if has_exited {
             self.restart()?;
         }
-        Ok(has_ended)
+        Ok(has_exited)
     }
 
+    /// Returns whether the process is gone, and cleans up after an exit that was not noticed before.
     fn has_exited(&mut self) -> Result<bool, DrillError> {
         let Some(id) = self.launcher.id() else { return Ok(true) };
-        let has_ended = self.launcher.try_wait().map_err(failed)?.is_some();
-        if has_ended {
+        let has_exited = self.launcher.try_wait().map_err(process_error)?.is_some();
+        if has_exited {
             self.clean_up_after_exit(id);
         }
-        Ok(has_ended)
+        Ok(has_exited)
     }
 
-    /// Nobody listens where it did.
+    /// Closes the proxy, so that connections fail as they would at a dead process, and removes the fake clock's files.
     fn clean_up_after_exit(&self, id: u32) {
         self.proxy.close();
         FakeClock::forget(id);
@@ -158,30 +166,30 @@ impl Node {
         format!("http://{}", self.proxy.address())
     }
 
-    /// The cluster as this one sees it; nothing if it does not say.
+    /// Returns the members and partition owners that this coordinator reports, or `None` if the request fails.
     pub(crate) fn cluster_view(&self, runtime: &Handle) -> Option<ClusterAnswer> {
         runtime.block_on(self.api.cluster()).ok()
     }
 
-    /// SIGKILL.
+    /// Sends SIGKILL, unless the process is already gone.
     pub(crate) fn kill(&mut self) -> Result<(), DrillError> {
         let Some(id) = self.launcher.id() else { return Ok(()) };
-        self.launcher.kill().map_err(failed)?;
+        self.launcher.kill().map_err(process_error)?;
         self.clean_up_after_exit(id);
         Ok(())
     }
 
-    /// SIGTERM, and waits until it has ended.
+    /// Sends SIGTERM, and waits until the process has exited.
     pub(crate) fn shut_down(&mut self) -> Result<(), DrillError> {
         self.shut_down_while(|| std::thread::sleep(POLL_INTERVAL))
     }
 
-    /// The same, and does this again and again meanwhile.
+    /// Sends SIGTERM, and calls `meanwhile` repeatedly until the process has exited.
     pub(crate) fn shut_down_while(&mut self, meanwhile: impl Fn()) -> Result<(), DrillError> {
         self.launcher.signal(Signal::TERM);
-        let since = Instant::now();
+        let started = Instant::now();
         while !self.has_exited()? {
-            if since.elapsed() > RECOVERY_TIMEOUT {
+            if started.elapsed() > RECOVERY_TIMEOUT {
                 let log = self.log.display();
                 return Err(of_subject(format!("a coordinator did not stop after SIGTERM; see {log}")));
             }
@@ -190,12 +198,12 @@ impl Node {
         Ok(())
     }
 
-    /// SIGSTOP.
+    /// Sends SIGSTOP.
     pub(crate) fn pause(&self) {
         self.launcher.signal(Signal::STOP);
     }
 
-    /// SIGCONT.
+    /// Sends SIGCONT.
     pub(crate) fn resume(&self) {
         self.launcher.signal(Signal::CONT);
     }

@@ -1,5 +1,11 @@
-//! Callers who commit one transaction after the other, one in each partition, and ask any coordinator about each: what takes long
-//! is a gap.
+//! Measures availability. The prober has one client in each partition, called a caller. Each caller loops:
+//!
+//! 1. Begin and commit an empty transaction, and record how long that took.
+//! 2. Read the transaction's state from any coordinator, and count a response other than "committed".
+//! 3. Pause, until the interval has passed or the test wakes the callers.
+//!
+//! Wake-ups are numbered. A caller publishes the number that it saw before its last committed transaction began, so
+//! the test can wait for a commit that began after a fault.
 
 use std::{
     sync::{
@@ -20,82 +26,84 @@ use uuid::Uuid;
 use super::cluster::RECOVERY_TIMEOUT;
 use crate::invariants::OutcomeChecker;
 
-/// How often is looked what the callers have done.
+/// The pause between two checks of the callers' progress.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// Who commits: one in each partition.
+/// The callers' client names. Each belongs to a different partition.
 const CALLERS: [&str; 8] =
     ["prober-a", "prober-b", "prober-c", "prober-d", "prober-e", "prober-f", "prober-g", "prober-h"];
 
-/// What was found.
+/// The totals of one caller, or of all.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct ProbeCounts {
     pub(crate) commits: u64,
-    /// Commits that somebody else was told to be something else.
+    /// Successful commits for which a coordinator later reported another state.
     pub(crate) contradicted: u64,
 }
 
-/// What a caller has done so far.
+/// The counters that a running caller shares with the test's thread.
 #[derive(Default)]
 struct CallerProgress {
     commits: AtomicU64,
-    /// How often all were hurried before the last of these began.
+    /// The number of the newest wake-up before the last committed transaction began.
     last_wake_up: AtomicU64,
-    /// The longest that one of them took since it was asked last, in milliseconds.
+    /// The duration of the slowest transaction since the last [`Prober::take_max_latency`].
     max_latency_ms: AtomicU64,
 }
 
 struct Caller {
     name: &'static str,
-    done: Arc<CallerProgress>,
-    run: JoinHandle<Result<ProbeCounts, ApiError>>,
+    progress: Arc<CallerProgress>,
+    task: JoinHandle<Result<ProbeCounts, ApiError>>,
 }
 
+/// The test's handle to the running callers.
 pub(crate) struct Prober {
     callers: Vec<Caller>,
-    /// How often all were hurried: whoever pauses goes on at once then.
+    /// The number of wake-ups so far. A change ends each caller's pause.
     wake_ups: watch::Sender<u64>,
-    stops: Arc<AtomicBool>,
+    should_stop: Arc<AtomicBool>,
 }
 
-/// What a caller works with.
+/// The clients and signals that each caller's task needs.
 #[derive(Clone)]
 struct CallerContext {
-    commits: CoordinatorApi,
+    api: CoordinatorApi,
     checker: OutcomeChecker,
-    /// Between two commits.
+    /// The pause between two transactions.
     pause: Duration,
     wake_ups: watch::Receiver<u64>,
-    stops: Arc<AtomicBool>,
+    should_stop: Arc<AtomicBool>,
 }
 
 impl Prober {
-    /// Commits with this pause in between, and asks about each.
-    pub(crate) fn start(runtime: &Handle, commits: CoordinatorApi, asker: OutcomeChecker, pause: Duration) -> Self {
-        let (sender, hurried) = watch::channel(0);
-        let stops = Arc::<AtomicBool>::default();
-        let work = CallerContext { commits, checker: asker, pause, wake_ups: hurried, stops: stops.clone() };
-        let caller = |name| {
-            let done = Arc::<CallerProgress>::default();
-            let calls = probe(name, work.clone(), done.clone());
-            let run =
-                runtime.spawn(async move { calls.await.inspect_err(|error| eprintln!("{name} has ended: {error}")) });
-            Caller { name, done, run }
+    /// Starts the callers. They commit through `api`, and check each outcome with `checker`.
+    pub(crate) fn start(runtime: &Handle, api: CoordinatorApi, checker: OutcomeChecker, pause: Duration) -> Self {
+        let (sender, receiver) = watch::channel(0);
+        let should_stop = Arc::<AtomicBool>::default();
+        let context = CallerContext { api, checker, pause, wake_ups: receiver, should_stop: should_stop.clone() };
+        let start_caller = |name| {
+            let progress = Arc::<CallerProgress>::default();
+            let probing = probe(name, context.clone(), progress.clone());
+            let task =
+                runtime.spawn(async move { probing.await.inspect_err(|error| eprintln!("{name} has ended: {error}")) });
+            Caller { name, progress, task }
         };
-        Self { callers: CALLERS.into_iter().map(caller).collect(), wake_ups: sender, stops }
+        Self { callers: CALLERS.into_iter().map(start_caller).collect(), wake_ups: sender, should_stop }
     }
 
-    /// Lets nobody pause who has not begun a transaction after this.
+    /// Makes each caller begin its next transaction without a pause. Returns the number of this wake-up.
     pub(crate) fn wake_callers(&self) -> u64 {
-        self.wake_ups.send_modify(|hurried| *hurried += 1);
+        self.wake_ups.send_modify(|count| *count += 1);
         *self.wake_ups.borrow()
     }
 
-    /// Lets nobody pause until this has happened to one of their calls: a fault has to meet somebody.
-    pub(crate) fn drive_until(&self, what: &str, has_happened: impl Fn() -> bool) -> Result<(), DrillError> {
-        let since = Instant::now();
+    /// Keeps the callers busy until `has_happened` returns true, for a fault that needs traffic to take effect.
+    /// `event` describes the condition in the timeout error.
+    pub(crate) fn drive_until(&self, event: &str, has_happened: impl Fn() -> bool) -> Result<(), DrillError> {
+        let started = Instant::now();
         while !has_happened() {
-            if since.elapsed() > RECOVERY_TIMEOUT {
-                return Err(of_subject(format!("saw no {what} within {} s", RECOVERY_TIMEOUT.as_secs())));
+            if started.elapsed() > RECOVERY_TIMEOUT {
+                return Err(of_subject(format!("saw no {event} within {} s", RECOVERY_TIMEOUT.as_secs())));
             }
             self.wake_callers();
             std::thread::sleep(POLL_INTERVAL);
@@ -103,21 +111,26 @@ impl Prober {
         Ok(())
     }
 
-    /// Waits until each of them has committed a transaction that it began after this. None may be without an answer for
-    /// longer than [`RECOVERY_TIMEOUT`].
+    /// Waits until each caller has committed a transaction that began after this call.
+    ///
+    /// Fails if a caller has ended, or commits nothing for [`RECOVERY_TIMEOUT`].
     pub(crate) fn wait_for_commits(&self) -> Result<(), DrillError> {
-        let (since, wanted) = (Instant::now(), self.wake_callers());
-        for Caller { name, done, run } in &self.callers {
-            let mut last = (done.commits.load(Ordering::SeqCst), since);
-            while done.last_wake_up.load(Ordering::SeqCst) < wanted {
-                let commits = done.commits.load(Ordering::SeqCst);
-                if last.0 != commits {
-                    last = (commits, Instant::now());
+        let started = Instant::now();
+        let wake_up = self.wake_callers();
+        for Caller { name, progress, task } in &self.callers {
+            let mut seen_commits = progress.commits.load(Ordering::SeqCst);
+            let mut last_progress = started;
+            while progress.last_wake_up.load(Ordering::SeqCst) < wake_up {
+                // The commit of an older transaction does not end the wait, but it restarts the timeout.
+                let commits = progress.commits.load(Ordering::SeqCst);
+                if seen_commits != commits {
+                    seen_commits = commits;
+                    last_progress = Instant::now();
                 }
-                if run.is_finished() {
+                if task.is_finished() {
                     return Err(of_subject(format!("{name} has ended: see above, and the coordinators' logs")));
                 }
-                if last.1.elapsed() > RECOVERY_TIMEOUT {
+                if last_progress.elapsed() > RECOVERY_TIMEOUT {
                     return Err(of_subject(format!(
                         "{name} has committed nothing for {} s",
                         RECOVERY_TIMEOUT.as_secs()
@@ -129,50 +142,58 @@ impl Prober {
         Ok(())
     }
 
-    /// The longest that a commit took since this was asked last.
+    /// Returns the duration of the slowest transaction since the last call, and resets it.
     pub(crate) fn take_max_latency(&self) -> Duration {
-        let longest = self.callers.iter().map(|caller| caller.done.max_latency_ms.swap(0, Ordering::SeqCst));
-        Duration::from_millis(longest.max().unwrap_or_default())
+        let latencies = self.callers.iter().map(|caller| caller.progress.max_latency_ms.swap(0, Ordering::SeqCst));
+        Duration::from_millis(latencies.max().unwrap_or_default())
     }
 
-    /// Ends them, within this time.
-    pub(crate) fn stop(self, runtime: &Handle, within: Duration) -> Result<ProbeCounts, DrillError> {
-        self.stops.store(true, Ordering::SeqCst);
+    /// Stops the callers, waits up to `timeout` for each, and returns their totals.
+    pub(crate) fn stop(self, runtime: &Handle, timeout: Duration) -> Result<ProbeCounts, DrillError> {
+        self.should_stop.store(true, Ordering::SeqCst);
         self.wake_callers();
-        let mut all = ProbeCounts::default();
+        let mut totals = ProbeCounts::default();
         for caller in self.callers {
-            let ended = runtime.block_on(async { tokio::time::timeout(within, caller.run).await });
-            let late = |_| of_subject(format!("{} did not end within {} s", caller.name, within.as_secs()));
-            let calls = ended.map_err(late)?.map_err(of_subject)?.map_err(of_subject)?;
-            (all.commits, all.contradicted) = (all.commits + calls.commits, all.contradicted + calls.contradicted);
+            let joined = runtime
+                .block_on(async { tokio::time::timeout(timeout, caller.task).await })
+                .map_err(|_| of_subject(format!("{} did not end within {} s", caller.name, timeout.as_secs())))?;
+            let caller_result = joined.map_err(of_subject)?;
+            let counts = caller_result.map_err(of_subject)?;
+            totals.commits += counts.commits;
+            totals.contradicted += counts.contradicted;
         }
-        Ok(all)
+        Ok(totals)
     }
 }
 
-async fn probe(name: &str, mut work: CallerContext, done: Arc<CallerProgress>) -> Result<ProbeCounts, ApiError> {
+/// Runs one caller's loop until the prober is stopped.
+async fn probe(name: &str, mut context: CallerContext, progress: Arc<CallerProgress>) -> Result<ProbeCounts, ApiError> {
     let client: ClientName = name.parse().map_err(|error| ApiError::Setup(Cause::new(error)))?;
-    let epoch = Some(open(&work.commits, &client).await?);
-    let mut calls = ProbeCounts::default();
-    while !work.stops.load(Ordering::SeqCst) {
-        let hurried = *work.wake_ups.borrow_and_update();
+    let epoch = Some(open(&context.api, &client).await?);
+    let mut counts = ProbeCounts::default();
+    while !context.should_stop.load(Ordering::SeqCst) {
+        let wake_up = *context.wake_ups.borrow_and_update();
         let id = TxnId::try_from(Uuid::now_v7()).map_err(|error| ApiError::Setup(Cause::new(error)))?;
-        let since = Instant::now();
-        work.commits.begin(&client, id, &BeginRequest { epoch, ..BeginRequest::default() }).await?;
-        work.commits.commit(&client, id, &CommitRequest { epoch, ..CommitRequest::default() }, None).await?;
-        let took = u64::try_from(since.elapsed().as_millis()).unwrap_or(u64::MAX);
-        done.max_latency_ms.fetch_max(took, Ordering::SeqCst);
-        done.commits.fetch_add(1, Ordering::SeqCst);
-        done.last_wake_up.store(hurried, Ordering::SeqCst);
-        calls.commits += 1;
-        calls.contradicted += u64::from(!work.checker.is_committed(&client, id).await);
-        let _ = tokio::time::timeout(work.pause, work.wake_ups.changed()).await;
+        let started = Instant::now();
+        context.api.begin(&client, id, &BeginRequest { epoch, ..BeginRequest::default() }).await?;
+        context.api.commit(&client, id, &CommitRequest { epoch, ..CommitRequest::default() }, None).await?;
+        let latency_ms = u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);
+        progress.max_latency_ms.fetch_max(latency_ms, Ordering::SeqCst);
+        progress.commits.fetch_add(1, Ordering::SeqCst);
+        progress.last_wake_up.store(wake_up, Ordering::SeqCst);
+        counts.commits += 1;
+        if !context.checker.is_committed(&client, id).await {
+            counts.contradicted += 1;
+        }
+        // Pause, unless a wake-up comes first.
+        let _ = tokio::time::timeout(context.pause, context.wake_ups.changed()).await;
     }
-    Ok(calls)
+    Ok(counts)
 }
 
+/// Registers the client with the coordinator. Returns its epoch, the fencing token that its requests carry.
 async fn open(api: &CoordinatorApi, client: &ClientName) -> Result<Epoch, ApiError> {
     let incarnation = Incarnation::new(Uuid::new_v4());
-    let opening = OpenRequest { incarnation, owner: None, create: true, generation: None };
-    Ok(api.open(client, &opening).await?.epoch)
+    let request = OpenRequest { incarnation, owner: None, create: true, generation: None };
+    Ok(api.open(client, &request).await?.epoch)
 }

@@ -1,30 +1,31 @@
-//! Damaged lines mixed into a catalogue, so that a drill has rejects to lose.
+//! Adds malformed lines to an earthquake catalogue, so that the test also covers the job's dead letters.
 
 use ratified_drill::Draw;
 
-/// One damaged line follows after at most so many lines.
-const EVERY: u64 = 20;
+/// The maximum number of original lines between two malformed ones.
+const MAX_GAP: u64 = 20;
 
-/// The catalogue with damaged lines in between. The header stays first, and every line of the original stays as it is.
+/// Returns the catalogue with malformed lines inserted at random. The header stays first, and no original line changes.
 pub(crate) fn insert_malformed_lines(catalogue: &[u8], seed: u64) -> Vec<u8> {
-    let mut draw = Draw::new(seed);
-    let mut damaged = Vec::with_capacity(catalogue.len() * 2);
-    let mut until_next = 1 + draw.below(EVERY);
+    let mut rng = Draw::new(seed);
+    let mut output = Vec::with_capacity(catalogue.len() * 2);
+    let mut until_next = 1 + rng.below(MAX_GAP);
     for (index, line) in catalogue.split_inclusive(|byte| *byte == b'\n').enumerate() {
-        damaged.extend_from_slice(line);
+        output.extend_from_slice(line);
         until_next -= 1;
+        // A malformed line is derived from a complete data line, so the header and an unterminated line get none.
         if index > 0 && until_next == 0 && line.ends_with(b"\n") {
-            damaged.extend(corrupt_line(line, draw.below(7)));
+            output.extend(corrupt_line(line, rng.below(7)));
         }
         if until_next == 0 {
-            until_next = 1 + draw.below(EVERY);
+            until_next = 1 + rng.below(MAX_GAP);
         }
     }
-    damaged
+    output
 }
 
-/// A line made from the one before it, spoiled in one of the ways in which real files are.
-fn corrupt_line(line: &[u8], way: u64) -> Vec<u8> {
+/// Derives a malformed line from a valid one. `kind` selects one of seven defects that real files have.
+fn corrupt_line(line: &[u8], kind: u64) -> Vec<u8> {
     let text = String::from_utf8_lossy(line);
     let mut fields: Vec<&str> = text.splitn(7, ',').collect();
     let mut set = |index: usize, value: &'static str| {
@@ -32,16 +33,21 @@ fn corrupt_line(line: &[u8], way: u64) -> Vec<u8> {
             *field = value;
         }
     };
-    match way {
+    match kind {
         // The same line again: a duplicate id.
         0 => return line.to_vec(),
+        // An empty line.
         1 => return b"\r\n".to_vec(),
+        // Invalid UTF-8.
         2 => return [b"\xff\xfe", line].concat(),
+        // An unbalanced quote.
         3 => return text.replacen('"', "", 1).into_bytes(),
+        // A magnitude that is not a number.
         4 => set(2, "strong"),
+        // A latitude that is out of range.
         5 => set(5, "91.5"),
         _ => {
-            // An event of its own, but long ago.
+            // An event with a new id, but with a time before that of the previous event.
             set(0, "1000000000000");
             set(1, "late0001");
         }
@@ -58,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_damaged_line_is_refused_and_every_other_one_is_as_before() {
+    fn damaged_lines_are_rejected_and_original_lines_are_unaffected() {
         let original = include_bytes!("../../../../../../examples/data/earthquakes.csv");
         let mut kinds = BTreeSet::new();
         for seed in 0..2 {

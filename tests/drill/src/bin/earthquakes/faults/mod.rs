@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use ratified_drill::{KillPoint, KillTargets};
 
-/// A transaction's events are visible, and its dead letters are not.
+/// The step of a commit at which the transaction's events are published, but its dead letters are not yet.
 pub(crate) const BETWEEN_RENAMES: KillPoint = KillPoint::new("between-renames", "between two renames of one commit");
 
 const POINTS: [KillPoint; 6] = [
@@ -18,7 +18,7 @@ const POINTS: [KillPoint; 6] = [
     KillPoint::ACKED,
 ];
 
-/// The kill points and the processes to kill.
+/// Returns the processes to kill, and the steps of a commit at which to kill them.
 pub(crate) fn kill_targets() -> KillTargets {
     KillTargets {
         points: &POINTS,

@@ -1,4 +1,4 @@
-//! The catalogue's rejected lines as dead letters.
+//! Turns the catalogue's malformed lines into dead letters, which the job commits to a second sink.
 
 use std::path::Path;
 
@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use earthquakes::{Catalogue, CatalogueError, Reject, Row, job::CatalogueSource};
 use ratified::job::{DeadLetter, JobError, JobSource, Runner};
 
-/// A catalogue whose rejected lines are unreadable records.
+/// The example's source, adapted so that a rejected line becomes a dead letter instead of an output row.
 pub(crate) struct EventSource(pub(crate) CatalogueSource);
 
 #[async_trait]
@@ -16,7 +16,7 @@ impl JobSource for EventSource {
 
     fn value(row: Row) -> Result<Row, DeadLetter> {
         match row {
-            Row::Rejected(reject) => Err(letter(&reject)),
+            Row::Rejected(reject) => Err(to_dead_letter(&reject)),
             row => Ok(row),
         }
     }
@@ -34,21 +34,22 @@ impl JobSource for EventSource {
     }
 }
 
-fn letter(reject: &Reject) -> DeadLetter {
+fn to_dead_letter(reject: &Reject) -> DeadLetter {
     DeadLetter::new(format!("line {}", reject.line), &reject.text, reject.fault.to_string())
 }
 
-/// A dead letter as one line of its file.
+/// Formats a dead letter as one line of the dead-letter file.
 pub(crate) fn to_line(letter: &DeadLetter) -> String {
     format!("{}\t{:?}\t{:?}\n", letter.position, letter.reason, letter.content)
 }
 
-/// The dead letters that a job must write for this catalogue.
+/// Returns the dead letters that the job must write for this catalogue.
 pub(crate) fn expected_lines(input: &Path) -> Result<Vec<u8>, CatalogueError> {
-    let (mut catalogue, mut lines) = (Catalogue::open(input)?, String::new());
+    let mut catalogue = Catalogue::open(input)?;
+    let mut lines = String::new();
     while let Some(row) = catalogue.next_row()? {
         if let Row::Rejected(reject) = row {
-            lines.push_str(&to_line(&letter(&reject)));
+            lines.push_str(&to_line(&to_dead_letter(&reject)));
         }
     }
     Ok(lines.into_bytes())

@@ -20,19 +20,19 @@ use crate::faults::BETWEEN_RENAMES;
 
 /// The job's name at the coordinator.
 const CLIENT: &str = "earthquakes";
-/// Lines that are read and written at a time.
+/// The maximum number of lines in one batch.
 const BATCH_RECORDS: usize = 256;
 
-/// How the job is run.
+/// The command line of the job's process.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct JobArgs {
-    /// The catalogue.
+    /// Earthquake CSV file.
     #[arg(long)]
     input: PathBuf,
-    /// Where the visible files are.
+    /// Directory in which the output is published.
     #[arg(long)]
     output: PathBuf,
-    /// A checkpoint is taken after so many lines.
+    /// Lines per checkpoint.
     #[arg(long)]
     checkpoint_records: u64,
     #[command(flatten)]
@@ -40,41 +40,44 @@ pub(crate) struct JobArgs {
 }
 
 impl JobArgs {
+    /// Runs the job to the end of its input, and reports its counts to the parent process.
     pub(crate) async fn run(self) -> Result<(), Box<dyn Error>> {
-        let drilled = self.common.start().await?;
-        let renames = drilled.control.clone();
-        let rejects = FileSink::raw(dead_letters_dir(&self.output), job::REJECTS.parse()?).on_step(move |step| {
-            if matches!(step, FileStep::Rename { .. }) {
-                renames.pass(BETWEEN_RENAMES);
-            }
-            Ok(())
-        });
-        let batch =
+        let instrumented = self.common.start().await?;
+        // The dead letters are published after the events, so their rename is a kill point in the middle of a commit.
+        let control = instrumented.control.clone();
+        let dead_letter_sink =
+            FileSink::raw(dead_letters_dir(&self.output), job::REJECTS.parse()?).on_step(move |step| {
+                if matches!(step, FileStep::Rename { .. }) {
+                    control.pass(BETWEEN_RENAMES);
+                }
+                Ok(())
+            });
+        let batch_size =
             usize::try_from(self.checkpoint_records).map_or(BATCH_RECORDS, |records| records.min(BATCH_RECORDS));
         let job = Job::named(CLIENT)
             .source(EventSource(job::CatalogueSource::new(&self.input)))
             .flat_map(job::transform)
-            .sink(drilled.wrap_sink(job::sink(&self.output)?.build()?))
-            .dead_letters_with(rejects, dead_letters::to_line)
+            .sink(instrumented.wrap_sink(job::sink(&self.output)?.build()?))
+            .dead_letters_with(dead_letter_sink, dead_letters::to_line)
             .checkpoint_records(self.checkpoint_records)
-            .batch_records(batch);
-        let summary = drilled.run(job).await?;
+            .batch_records(batch_size);
+        let summary = instrumented.run(job).await?;
         let report = summary.last_attempt::<Position>().ok_or("the job was stopped before it opened")?;
         let Tally { lines, kept, filtered, rejected } = report.position.tally;
-        Ok(drilled.finish(&format!("{lines} {kept} {filtered} {rejected}")).await?)
+        Ok(instrumented.finish(&format!("{lines} {kept} {filtered} {rejected}")).await?)
     }
 }
 
-/// What the job has said of its end, if it has.
-pub(crate) fn parse_tally(words: &str) -> Option<Tally> {
-    let numbers: Vec<u64> = words.split_whitespace().map_while(|word| word.parse().ok()).collect();
+/// Parses the summary that [`JobArgs::run`] reports: the numbers of lines read, kept, filtered and rejected.
+pub(crate) fn parse_tally(line: &str) -> Option<Tally> {
+    let numbers: Vec<u64> = line.split_whitespace().map_while(|word| word.parse().ok()).collect();
     match *numbers.as_slice() {
         [lines, kept, filtered, rejected] => Some(Tally { lines, kept, filtered, rejected }),
         _ => None,
     }
 }
 
-/// The directory of the dead letters, beside that of the output.
+/// Returns the directory of the dead letters, which is beside that of the output.
 pub(crate) fn dead_letters_dir(output: &Path) -> PathBuf {
     output.with_file_name("dead-letters")
 }
@@ -84,11 +87,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn four_numbers_are_a_tally() {
+    fn a_summary_must_have_exactly_four_numbers() {
         let tally = Tally { lines: 10, kept: 5, filtered: 3, rejected: 2 };
         assert_eq!(parse_tally("10 5 3 2"), Some(tally));
-        for wrong in ["", "10 5 3", "10 5 3 2 1", "10 5 x 2"] {
-            assert_eq!(parse_tally(wrong), None);
+        for invalid in ["", "10 5 3", "10 5 3 2 1", "10 5 x 2"] {
+            assert_eq!(parse_tally(invalid), None);
         }
     }
 }

@@ -9,6 +9,7 @@ use std::time::Duration;
 use ratified_drill::{Fault, InstrumentedJob, KillPoint, KillTargets};
 use ratified_postgres::PostgresStep;
 
+// The names of the two kill points at which PostgreSQL has finished a step, and the object store has not.
 const HALF_STAGED: &str = "half-staged";
 const HALF_VISIBLE: &str = "half-visible";
 
@@ -22,6 +23,7 @@ const POINTS: [KillPoint; 7] = [
     KillPoint::ACKED,
 ];
 
+/// A fault that is listed twice is drawn twice as often. Server 0 is PostgreSQL, and server 1 is SeaweedFS.
 const FAULTS: [Fault; 7] = [
     Fault::KillCoordinator,
     Fault::KillJobAndCoordinator,
@@ -32,7 +34,7 @@ const FAULTS: [Fault; 7] = [
     Fault::KillServer(1),
 ];
 
-/// The kill points and the processes to kill.
+/// Returns the processes to kill, and the steps of a commit at which to kill them.
 pub(crate) fn kill_targets(has_seaweedfs: bool) -> KillTargets {
     KillTargets {
         points: &POINTS,
@@ -43,10 +45,8 @@ pub(crate) fn kill_targets(has_seaweedfs: bool) -> KillTargets {
     }
 }
 
-/// The PostgreSQL sink's `on_step` hook, which passes the points between the two sinks.
-pub(crate) fn postgres_step_hook(
-    job: &InstrumentedJob,
-) -> impl Fn(ratified_postgres::PostgresStep) + Send + Sync + use<> {
+/// Returns the PostgreSQL sink's `on_step` hook, which adds the two kill points between the sinks.
+pub(crate) fn postgres_step_hook(job: &InstrumentedJob) -> impl Fn(PostgresStep) + Send + Sync + use<> {
     let control = job.control.clone();
     move |step| match step {
         PostgresStep::Prepared => control.pass_named(HALF_STAGED),

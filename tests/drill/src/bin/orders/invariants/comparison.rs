@@ -1,4 +1,7 @@
-//! What was lost, what was doubled: every basket, every item and every refused row, in both places.
+//! Reads both destinations after a pass, and counts the rows that are lost, duplicated or wrong.
+//!
+//! PostgreSQL must have each shopping basket and each rejected row exactly once. The object store must have each item
+//! exactly once. In both, each basket's amounts must equal the expected sums.
 
 use std::{collections::HashMap, hash::Hash};
 
@@ -7,75 +10,88 @@ use ratified_drill::Difference;
 
 use super::expected::{Expected, Totals};
 
-/// How the output of a drill differs from what it must be.
+/// The totals of the stored output, and its differences from the expected output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Comparison {
+    /// The number of baskets in PostgreSQL.
     pub(crate) baskets: u64,
+    /// The number of rejected rows in PostgreSQL.
     pub(crate) rejects: u64,
     /// Sums over the baskets in PostgreSQL.
     pub(crate) postgres_totals: Totals,
     /// Sums over the items in the store.
     pub(crate) store_totals: Totals,
-    /// Baskets, items and refused rows that are missing.
+    /// Baskets, items and rejected rows that are missing.
     pub(crate) lost: u64,
-    /// Those that are there once too often, each time counted.
+    /// Their surplus copies.
     pub(crate) duplicated: u64,
-    /// Those that nobody wrote, and baskets whose items or cents are not theirs.
+    /// Rows that are not in the input, and baskets with a wrong item count or amount.
     pub(crate) wrong: u64,
 }
 
 impl Comparison {
-    /// Looks at both places, and compares.
+    /// Reads both destinations, and compares them with the expected output of one pass.
     pub(crate) async fn read_and_compare(
         tables: &Tables,
         lake: &Lake,
         expected: &Expected,
     ) -> Result<Self, VisibleError> {
-        let mut verdict = Self::default();
+        let mut comparison = Self::default();
         let mut found = StoredRows::default();
         tables
             .each_basket(|sums| {
-                verdict.baskets += 1;
+                comparison.baskets += 1;
                 let cents = sums.amounts.to_cents();
-                verdict.postgres_totals.items += sums.items;
-                for (sum, cents) in verdict.postgres_totals.cents.iter_mut().zip(cents) {
+                comparison.postgres_totals.items += sums.items;
+                for (sum, cents) in comparison.postgres_totals.cents.iter_mut().zip(cents) {
                     *sum += cents;
                 }
-                found.basket(sums.basket, Totals { items: sums.items, cents });
+                found.add_basket(sums.basket, Totals { items: sums.items, cents });
             })
             .await
             .map_err(VisibleError::Tables)?;
         tables
             .each_reject(|(line, _)| {
-                verdict.rejects += 1;
+                comparison.rejects += 1;
                 found.rejects.push(u64::try_from(line).unwrap_or(0));
             })
             .await
             .map_err(VisibleError::Tables)?;
         lake.each_item(|item| {
             let cents = item.amounts.to_cents();
-            verdict.store_totals.add_item(cents);
-            found.item(item.line, item.basket_id, cents);
+            comparison.store_totals.add_item(cents);
+            found.add_item(item.line, item.basket_id, cents);
         })
         .await?;
-        verdict.count_differences(&found, expected);
-        Ok(verdict)
+        comparison.count_differences(&found, expected);
+        Ok(comparison)
     }
 
     fn count_differences(&mut self, found: &StoredRows, expected: &Expected) {
-        self.compare(&expected.rejected_lines.iter().copied().collect::<Vec<_>>(), &found.rejects);
-        self.compare(&expected.baskets.keys().copied().collect::<Vec<_>>(), &found.baskets);
-        let lines: Vec<_> = expected.basket_of_line.iter().map(|(line, basket)| (*line, *basket)).collect();
-        self.compare(&lines, &found.items);
-        for (basket, known) in &expected.baskets {
-            // The sums of a basket that is there exactly once, told by PostgreSQL and by its items in the store.
-            let in_tables =
-                found.sums.get(basket).is_some_and(|copies| matches!(copies.as_slice(), [sums] if sums != known));
-            let has_all = found.stored.get(basket).is_some_and(|stored| stored.items == known.items && stored != known);
-            self.wrong += u64::from(in_tables) + u64::from(has_all);
+        let rejected_lines: Vec<_> = expected.rejected_lines.iter().copied().collect();
+        self.compare(&rejected_lines, &found.rejects);
+        let baskets: Vec<_> = expected.baskets.keys().copied().collect();
+        self.compare(&baskets, &found.baskets);
+        let items: Vec<_> = expected.basket_of_line.iter().map(|(line, basket)| (*line, *basket)).collect();
+        self.compare(&items, &found.items);
+        // Lost and duplicated rows are counted above. To avoid counting them again, check a basket's sums only if
+        // PostgreSQL has one copy of it, or if the store has the right number of its items.
+        for (basket, correct) in &expected.baskets {
+            if let Some([sums]) = found.postgres_sums.get(basket).map(Vec::as_slice)
+                && sums != correct
+            {
+                self.wrong += 1;
+            }
+            if let Some(sums) = found.store_sums.get(basket)
+                && sums.items == correct.items
+                && sums != correct
+            {
+                self.wrong += 1;
+            }
         }
     }
 
+    /// Adds the differences between two lists of keys, in any order.
     fn compare<K: Hash + Eq>(&mut self, expected: &[K], found: &[K]) {
         let Difference { lost, duplicated, unexpected } = Difference::between(expected, found);
         self.lost += lost.len() as u64;
@@ -83,12 +99,12 @@ impl Comparison {
         self.wrong += unexpected.len() as u64;
     }
 
-    /// Both together.
+    /// Returns the sum of two results.
     #[must_use]
     pub(crate) fn plus(self, other: Self) -> Self {
         let sum = |a: Totals, b: Totals| Totals {
             items: a.items + b.items,
-            cents: std::array::from_fn(|at| a.cents.get(at).zip(b.cents.get(at)).map_or(0, |(a, b)| a + b)),
+            cents: std::array::from_fn(|index| a.cents.get(index).zip(b.cents.get(index)).map_or(0, |(a, b)| a + b)),
         };
         Self {
             baskets: self.baskets + other.baskets,
@@ -102,25 +118,30 @@ impl Comparison {
     }
 }
 
-/// What is there, and how often.
+/// The rows that were read from both destinations, including duplicates.
 #[derive(Debug, Default)]
 struct StoredRows {
+    /// The id of each basket in PostgreSQL.
     baskets: Vec<i64>,
-    sums: HashMap<i64, Vec<Totals>>,
+    /// The sums of each copy of a basket in PostgreSQL, by basket id.
+    postgres_sums: HashMap<i64, Vec<Totals>>,
+    /// The input line and the basket id of each item in the store.
     items: Vec<(u64, i64)>,
-    stored: HashMap<i64, Totals>,
+    /// The sums over the items in the store, by basket id.
+    store_sums: HashMap<i64, Totals>,
+    /// The input line of each rejected row in PostgreSQL.
     rejects: Vec<u64>,
 }
 
 impl StoredRows {
-    fn basket(&mut self, basket: i64, sums: Totals) {
+    fn add_basket(&mut self, basket: i64, sums: Totals) {
         self.baskets.push(basket);
-        self.sums.entry(basket).or_default().push(sums);
+        self.postgres_sums.entry(basket).or_default().push(sums);
     }
 
-    fn item(&mut self, line: u64, basket: i64, cents: [i64; 4]) {
+    fn add_item(&mut self, line: u64, basket: i64, cents: [i64; 4]) {
         self.items.push((line, basket));
-        self.stored.entry(basket).or_default().add_item(cents);
+        self.store_sums.entry(basket).or_default().add_item(cents);
     }
 }
 
@@ -138,42 +159,51 @@ mod tests {
         expected
     }
 
-    /// A verdict over these items, with the baskets that PostgreSQL has, by number, items and cents.
-    fn judged(items: &[(u64, i64, i64)], baskets: &[(i64, i64, i64)], rejects: &[u64]) -> (u64, u64, u64) {
+    /// Returns `(lost, duplicated, wrong)` for this output. An item is `(line, basket id, cents)`, a basket is
+    /// `(id, item count, cents)`, and a rejected row is its line.
+    fn differences(items: &[(u64, i64, i64)], baskets: &[(i64, i64, i64)], rejects: &[u64]) -> (u64, u64, u64) {
         let mut found = StoredRows::default();
         for (line, basket, cents) in items {
-            found.item(*line, *basket, [*cents, 0, 0, 0]);
+            found.add_item(*line, *basket, [*cents, 0, 0, 0]);
         }
         for (basket, items, cents) in baskets {
-            found.basket(*basket, Totals { items: *items, cents: [*cents, 0, 0, 0] });
+            found.add_basket(*basket, Totals { items: *items, cents: [*cents, 0, 0, 0] });
         }
         for line in rejects {
             found.rejects.push(*line);
         }
-        let mut verdict = Comparison::default();
-        verdict.count_differences(&found, &expected());
-        (verdict.lost, verdict.duplicated, verdict.wrong)
+        let mut comparison = Comparison::default();
+        comparison.count_differences(&found, &expected());
+        (comparison.lost, comparison.duplicated, comparison.wrong)
     }
 
     const ITEMS: [(u64, i64, i64); 3] = [(2, 1, 50), (3, 1, 25), (5, 2, 99)];
     const BASKETS: [(i64, i64, i64); 2] = [(1, 2, 75), (2, 1, 99)];
 
     #[test]
-    fn what_is_all_there_once_is_exact() {
-        assert_eq!(judged(&ITEMS, &BASKETS, &[4]), (0, 0, 0));
+    fn a_complete_output_has_no_differences() {
+        assert_eq!(differences(&ITEMS, &BASKETS, &[4]), (0, 0, 0));
     }
 
     #[test]
-    fn what_is_lost_doubled_or_wrong_is_told_apart() {
-        assert_eq!(judged(&ITEMS[..2], &BASKETS, &[4]), (1, 0, 0), "an item is missing");
-        assert_eq!(judged(&ITEMS, &BASKETS[..1], &[4]), (1, 0, 0), "a basket is missing");
-        assert_eq!(judged(&ITEMS, &BASKETS, &[]), (1, 0, 0), "a refused row is missing");
-        assert_eq!(judged(&[&ITEMS[..], &ITEMS[..1]].concat(), &BASKETS, &[4]), (0, 1, 0), "an item twice");
-        assert_eq!(judged(&ITEMS, &[&BASKETS[..], &BASKETS[..]].concat(), &[4, 4]), (0, 3, 0), "baskets and row twice");
-        assert_eq!(judged(&ITEMS, &[(1, 2, 74), (2, 1, 99)], &[4]), (0, 0, 1), "a cent is missing in PostgreSQL");
-        assert_eq!(judged(&ITEMS, &[(1, 1, 75), (2, 1, 99)], &[4]), (0, 0, 1), "a basket of fewer items");
+    fn lost_duplicated_and_wrong_rows_are_counted_separately() {
+        assert_eq!(differences(&ITEMS[..2], &BASKETS, &[4]), (1, 0, 0), "an item is missing");
+        assert_eq!(differences(&ITEMS, &BASKETS[..1], &[4]), (1, 0, 0), "a basket is missing");
+        assert_eq!(differences(&ITEMS, &BASKETS, &[]), (1, 0, 0), "a rejected row is missing");
+        assert_eq!(differences(&[&ITEMS[..], &ITEMS[..1]].concat(), &BASKETS, &[4]), (0, 1, 0), "an item twice");
+        assert_eq!(
+            differences(&ITEMS, &[&BASKETS[..], &BASKETS[..]].concat(), &[4, 4]),
+            (0, 3, 0),
+            "baskets and row twice"
+        );
+        assert_eq!(differences(&ITEMS, &[(1, 2, 74), (2, 1, 99)], &[4]), (0, 0, 1), "a cent is missing in PostgreSQL");
+        assert_eq!(differences(&ITEMS, &[(1, 1, 75), (2, 1, 99)], &[4]), (0, 0, 1), "a basket of fewer items");
         let store = [(2, 1, 51), ITEMS[1], ITEMS[2]];
-        assert_eq!(judged(&store, &BASKETS, &[4]), (0, 0, 1), "a cent too much in the store");
-        assert_eq!(judged(&ITEMS, &[BASKETS[0], BASKETS[1], (9, 1, 1)], &[4, 9]), (0, 0, 2), "nobody's");
+        assert_eq!(differences(&store, &BASKETS, &[4]), (0, 0, 1), "an extra cent in the store");
+        assert_eq!(
+            differences(&ITEMS, &[BASKETS[0], BASKETS[1], (9, 1, 1)], &[4, 9]),
+            (0, 0, 2),
+            "rows that are not in the input"
+        );
     }
 }

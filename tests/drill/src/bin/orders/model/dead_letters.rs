@@ -1,12 +1,13 @@
-//! Baskets that PostgreSQL rejects, as dead letters.
+//! Turns the shopping baskets that PostgreSQL rejects into dead letters.
 //!
-//! A malformed row belongs to the same input as its basket, so the job writes it as ordinary output.
+//! Malformed rows are not dead letters. The source delivers them in one `Unit` with their basket, and the job writes
+//! them to the table of rejects as ordinary output.
 
 use async_trait::async_trait;
 use orders::{Basket, OrderSource, Reject, SchemaName, TableRow, Unit};
 use ratified::job::{DeadLetter, JobError, JobSource, Runner};
 
-/// Baskets whose dead letters carry the number of their first line.
+/// The example's source, adapted so that a basket's dead letter has the number of its first line.
 pub(crate) struct BasketSource(pub(crate) OrderSource);
 
 #[async_trait]
@@ -32,13 +33,13 @@ impl JobSource for BasketSource {
     }
 }
 
-/// A dead letter as a row of the table of rejects.
+/// Converts a dead letter to a row of the table of rejects.
 pub(crate) fn to_row(letter: &DeadLetter) -> TableRow {
     let line = letter.line.unwrap_or_default();
     TableRow::Reject(Reject { line, why: letter.reason.clone(), text: letter.content.clone() })
 }
 
-/// SQL that makes the table of baskets reject an impossible week. It takes no lock if the constraint exists.
+/// Returns SQL that makes the table of baskets reject an impossible week. It takes no lock if the constraint exists.
 pub(crate) fn week_constraint_sql(schema: &SchemaName) -> String {
     format!(
         "DO $$ BEGIN IF NOT EXISTS (SELECT FROM pg_constraint WHERE conrelid = '{schema}.basket'::regclass AND conname = 'week') \

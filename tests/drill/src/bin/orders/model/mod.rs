@@ -15,25 +15,25 @@ use crate::faults::postgres_step_hook;
 
 /// The job's name at the coordinator.
 const CLIENT: &str = "orders";
-/// Baskets that are read and written at a time.
+/// The maximum number of shopping baskets in one batch.
 const BATCH_BASKETS: u64 = 256;
 
-/// How the job is run.
+/// The command line of the job's process.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct JobArgs {
-    /// The file of transactions.
+    /// Purchases CSV file.
     #[arg(long)]
     input: PathBuf,
-    /// The database.
+    /// PostgreSQL URL.
     #[arg(long)]
     postgres: String,
-    /// The schema of its tables.
+    /// Schema of the job's tables.
     #[arg(long)]
     schema: SchemaName,
-    /// Where items go.
+    /// Directory or S3 location of the Parquet files.
     #[arg(long)]
     store: Place,
-    /// A checkpoint is taken after so many baskets.
+    /// Baskets per checkpoint.
     #[arg(long)]
     checkpoint_baskets: u64,
     #[command(flatten)]
@@ -41,8 +41,9 @@ pub(crate) struct JobArgs {
 }
 
 impl JobArgs {
+    /// Runs the job to the end of its input, and reports the number of rows read to the parent process.
     pub(crate) async fn run(self) -> Result<(), Box<dyn Error>> {
-        let drilled = self.common.start().await?;
+        let instrumented = self.common.start().await?;
         let database = Database::new(&self.postgres)?;
         let tables = Tables::new(database.clone(), self.schema.clone());
         let lake = Lake::new(self.store)?;
@@ -51,17 +52,17 @@ impl JobArgs {
             .run(&dead_letters::week_constraint_sql(&self.schema))
             .await
             .map_err(|error| format!("PostgreSQL: {error}"))?;
-        let of_tables = tables.sink()?.on_step(postgres_step_hook(&drilled));
-        let sink = job::sink(of_tables.build()?, lake.sink()?.build()?)?;
+        let postgres_sink = tables.sink()?.on_step(postgres_step_hook(&instrumented));
+        let sink = job::sink(postgres_sink.build()?, lake.sink()?.build()?)?;
         let job = Job::named(CLIENT)
             .source(BasketSource(OrderSource::new(&self.input, Arc::new(|_| {}))))
             .flat_map(job::transform)
-            .sink(drilled.wrap_sink(sink))
+            .sink(instrumented.wrap_sink(sink))
             .dead_letters_with(tables.sink()?.name(&format!("{}_letters", self.schema)), dead_letters::to_row)
             .checkpoint_records(self.checkpoint_baskets)
             .batch_records(usize::try_from(self.checkpoint_baskets.min(BATCH_BASKETS))?);
-        let summary = drilled.run(job).await?;
+        let summary = instrumented.run(job).await?;
         let report = summary.last_attempt::<OrderPosition>().ok_or("the job was stopped before it opened")?;
-        Ok(drilled.finish(&report.position.tally.rows.to_string()).await?)
+        Ok(instrumented.finish(&report.position.tally.rows.to_string()).await?)
     }
 }

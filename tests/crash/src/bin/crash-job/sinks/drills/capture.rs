@@ -18,7 +18,8 @@ struct Entry(Change);
 
 impl PgRecord for Entry {
     fn fill(&self, row: &mut CopyRow<'_>) -> Result<(), Cause> {
-        let (change, table) = (&self.0, &self.0.table().name);
+        let change = &self.0;
+        let table = &self.0.table().name;
         let history = change.after().filter(|_| table == "pgbench_history").map(|row| {
             let texts = row.values().filter_map(|value| if let Value::Text(text) = value { Some(text) } else { None });
             texts.collect::<Vec<_>>().join(" ")

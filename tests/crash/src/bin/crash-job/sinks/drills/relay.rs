@@ -26,7 +26,8 @@ fn to_table<R: From<Row>>(row: &Row, emit: &mut Vec<R>) {
 }
 
 pub(super) async fn run(job: &Workload, database: &str) -> Result<(), BoxError> {
-    let (named, spec) = (Job::named(&job.spec.name), job.spec.clone());
+    let named = Job::named(&job.spec.name);
+    let spec = job.spec.clone();
     let row = move |n| spec.row(n, 1.0);
     let letters = postgres::sink(job, LETTERS, database, PostgresMode::Direct)?;
     match &job.spec.connector {
