@@ -1,10 +1,10 @@
-//! One seed from beginning to end, and many of them.
+//! Runs the simulation for one seed, or a campaign of many seeds in parallel. The crate's docs list the steps of a run.
 
 use std::{
     panic::{AssertUnwindSafe, catch_unwind},
     sync::{
         Mutex, PoisonError,
-        atomic::{AtomicBool, AtomicU64, Ordering},
+        atomic::{AtomicBool, Ordering},
     },
     time::{Duration, Instant},
 };
@@ -16,126 +16,140 @@ use crate::{
     model::{rng::Rng, world::World},
 };
 
-/// How long everything has to converge after the healing, in simulated milliseconds.
-const CONVERGENCE_MS: u64 = 40_000;
+/// How long the jobs and transactions may take to end after the faults stop, in simulated milliseconds.
+const CONVERGENCE_TIMEOUT_MS: u64 = 40_000;
+/// How long after the faults stop a run first checks whether it can end early.
+const FIRST_CONVERGENCE_CHECK_MS: u64 = 300;
+const CONVERGENCE_CHECK_INTERVAL_MS: u64 = 100;
 
-/// What came of a seed.
+/// The result of one seed.
 #[derive(Debug, Clone, Default)]
 pub struct RunResult {
-    /// The invariant that did not hold.
+    /// The first violated invariant, or the message of a panic. `None` if the run passed.
     pub violation: Option<String>,
-    /// The hash of the trace.
+    /// The hash of the trace. The same seed must always give the same hash.
     pub hash: u64,
-    /// Paths taken.
+    /// How often the run took each rare path.
     pub probes: Probes,
-    /// Events carried out.
+    /// The number of executed events.
     pub events: u64,
 }
 
-/// Runs one seed.
-pub fn run(seed: u64, faults: SeededDefect, verbose: bool) -> RunResult {
-    faults.activate();
-    match catch_unwind(AssertUnwindSafe(|| run_seed(seed, faults, verbose))) {
-        Ok(outcome) => outcome,
+/// Runs one seed with `defect` active. With `print_trace`, prints the trace to standard output.
+pub fn run(seed: u64, defect: SeededDefect, print_trace: bool) -> RunResult {
+    defect.activate();
+    match catch_unwind(AssertUnwindSafe(|| simulate(seed, defect, print_trace))) {
+        Ok(result) => result,
         Err(panic) => {
-            let what = panic.downcast_ref::<String>().cloned();
-            let what = what.or_else(|| panic.downcast_ref::<&str>().map(|s| (*s).to_owned()));
-            let violation = Some(format!("panic: {}", what.unwrap_or_default()));
-            RunResult { violation, ..RunResult::default() }
+            let formatted = panic.downcast_ref::<String>().map(String::as_str);
+            let message = formatted.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or_default();
+            RunResult { violation: Some(format!("panic: {message}")), ..RunResult::default() }
         }
     }
 }
 
-fn run_seed(seed: u64, faults: SeededDefect, verbose: bool) -> RunResult {
+fn simulate(seed: u64, defect: SeededDefect, print_trace: bool) -> RunResult {
     let mut rng = Rng::new(seed);
-    let mix = Mix::draw(&mut rng, faults);
-    let world = World::new(mix, rng, verbose);
+    let mix = Mix::draw(&mut rng, defect);
+    let world = World::new(mix, rng, print_trace);
     world.trace(|| format!("{:?}", world.mix));
     world.start_actors();
-    let end = world.mix.heal_at + CONVERGENCE_MS;
-    let mut look_at = world.mix.heal_at + 300;
-    let (mut events, mut backup_at) = (0, world.mix.backup_at);
-    while world.violation().is_none() && world.now() < end && world.run_next_event() {
+
+    let deadline = world.mix.heal_at + CONVERGENCE_TIMEOUT_MS;
+    let mut next_convergence_check = world.mix.heal_at + FIRST_CONVERGENCE_CHECK_MS;
+    let mut backup_at = world.mix.backup_at;
+    let mut events = 0;
+    while world.violation().is_none() && world.now() < deadline && world.run_next_event() {
         events += 1;
-        if backup_at.take_if(|at| world.now() >= *at).is_some() {
+        if backup_at.is_some_and(|at| world.now() >= at) {
+            backup_at = None;
             world.oracle.borrow_mut().take_backup();
         }
-        if world.now() >= look_at {
-            look_at = world.now() + 100;
+        if world.now() >= next_convergence_check {
+            next_convergence_check = world.now() + CONVERGENCE_CHECK_INTERVAL_MS;
             if world.has_converged() {
                 break;
             }
         }
     }
+
     if world.violation().is_none() {
         world.check(world.check_final_state());
-        let put_back = world.oracle.borrow().check_restore(&mut world.probes.borrow_mut());
-        world.check(put_back);
+        let restore_result = world.oracle.borrow().check_restore(&mut world.probes.borrow_mut());
+        world.check(restore_result);
     }
     world.drop_tasks();
     let probes = world.probes.borrow().clone();
     RunResult { violation: world.violation(), hash: world.trace_hash(), probes, events }
 }
 
-/// What came of many seeds.
+/// The combined result of many seeds.
 #[derive(Debug, Default)]
 pub struct CampaignResult {
-    /// How many were run.
+    /// The number of seeds that ran.
     pub runs: u64,
-    /// Events in all of them.
+    /// The number of events in all runs.
     pub events: u64,
-    /// The smallest seed that failed, and why.
+    /// The first failing seed in the order given, and its violation.
     pub failure: Option<(u64, String)>,
-    /// Paths taken.
+    /// How often the runs took each rare path.
     pub probes: Probes,
-    /// How long it took.
+    /// The real time that the campaign took.
     pub elapsed: Duration,
 }
 
 impl CampaignResult {
-    /// Runs per minute.
+    /// Returns the campaign's speed.
     pub fn runs_per_minute(&self) -> f64 {
         self.runs as f64 * 60.0 / self.elapsed.as_secs_f64().max(1e-9)
     }
 }
 
-/// Runs these seeds on as many threads, until one fails. Seeds are handed out in order, so that the failure told is
-/// the same however many threads there are.
-pub fn run_campaign(seeds: impl Iterator<Item = u64> + Send, faults: SeededDefect, threads: usize) -> CampaignResult {
-    let began = Instant::now();
+/// The results that the threads of a campaign have collected so far.
+#[derive(Default)]
+struct CampaignTotals {
+    result: CampaignResult,
+    /// The position of the seed in `result.failure` among the campaign's seeds.
+    failure_index: Option<usize>,
+}
+
+impl CampaignTotals {
+    fn add(&mut self, index: usize, seed: u64, run: RunResult) {
+        self.result.runs += 1;
+        self.result.events += run.events;
+        self.result.probes.merge(&run.probes);
+        if let Some(violation) = run.violation
+            && self.failure_index.is_none_or(|first| index < first)
+        {
+            self.failure_index = Some(index);
+            self.result.failure = Some((seed, violation));
+        }
+    }
+}
+
+/// Runs `seeds` on `threads` threads, until one fails. The threads take the seeds in order and finish each run that
+/// they start, so the reported failure does not depend on the number of threads.
+pub fn run_campaign(seeds: impl Iterator<Item = u64> + Send, defect: SeededDefect, threads: usize) -> CampaignResult {
+    let started_at = Instant::now();
     let seeds = Mutex::new(seeds.enumerate());
-    let stop = AtomicBool::new(false);
-    let first_failed = AtomicU64::new(u64::MAX);
-    let total = Mutex::new((CampaignResult::default(), u64::MAX));
-    let next = || seeds.lock().unwrap_or_else(PoisonError::into_inner).next();
+    let next_seed = || seeds.lock().unwrap_or_else(PoisonError::into_inner).next();
+    let has_failed = AtomicBool::new(false);
+    let totals = Mutex::new(CampaignTotals::default());
     std::thread::scope(|scope| {
         for _ in 0..threads.max(1) {
             scope.spawn(|| {
-                let mut own = CampaignResult::default();
-                while !stop.load(Ordering::Relaxed) {
-                    let Some((index, seed)) = next() else { break };
-                    let outcome = run(seed, faults, false);
-                    own.runs += 1;
-                    own.events += outcome.events;
-                    own.probes.merge(&outcome.probes);
-                    if let Some(violation) = outcome.violation {
-                        stop.store(true, Ordering::Relaxed);
-                        first_failed.fetch_min(index as u64, Ordering::Relaxed);
-                        let mut all = total.lock().unwrap_or_else(PoisonError::into_inner);
-                        if (index as u64) < all.1 {
-                            all.1 = index as u64;
-                            all.0.failure = Some((seed, violation));
-                        }
+                while !has_failed.load(Ordering::Relaxed) {
+                    let Some((index, seed)) = next_seed() else { break };
+                    let result = run(seed, defect, false);
+                    if result.violation.is_some() {
+                        has_failed.store(true, Ordering::Relaxed);
                     }
+                    totals.lock().unwrap_or_else(PoisonError::into_inner).add(index, seed, result);
                 }
-                let mut all = total.lock().unwrap_or_else(PoisonError::into_inner);
-                all.0.runs += own.runs;
-                all.0.events += own.events;
-                all.0.probes.merge(&own.probes);
             });
         }
     });
-    let (mut all, _) = total.into_inner().unwrap_or_else(PoisonError::into_inner);
-    all.elapsed = began.elapsed();
-    all
+    let mut result = totals.into_inner().unwrap_or_else(PoisonError::into_inner).result;
+    result.elapsed = started_at.elapsed();
+    result
 }

@@ -1,4 +1,7 @@
-//! Counters of rare paths. A path that no standard seed reaches is a path that is not tested, so it fails the run.
+//! The rare paths that the seeds must reach. A probe counts how often one of them was taken.
+//!
+//! A path that no seed reaches is untested, so `tests/seeded_simulation.rs` fails. The ids C0 to C18 are the
+//! coordinator's crash points in the repository's `tests/failure-cases.md`.
 
 use std::collections::BTreeMap;
 
@@ -15,226 +18,226 @@ macro_rules! probes {
 }
 
 probes! {
-    /// C0: a crash with a decision stepped and not written.
+    /// C0: the coordinator crashed with a decision in memory that was not written.
     C00DecisionNotWritten,
-    /// C1: a crash with a decision written and not synced; it was lost.
+    /// C1: it crashed with a decision written but not synced, and the decision was lost.
     C01DecisionLost,
-    /// C1: the same; it survived.
+    /// C1: it crashed with a decision written but not synced, and the decision survived.
     C01DecisionSurvived,
-    /// C2: a crash after the sync, before memory heard of it.
+    /// C2: it crashed after syncing a decision, but before releasing the response.
     C02SyncedNotReleased,
-    /// C3, C4: a crash with decisions noted and participants not yet told.
+    /// C3, C4: it crashed with a decision that no participant had acknowledged.
     C03NoneAcked,
-    /// C5, C6: a crash with some acknowledgements there and some missing.
+    /// C5, C6: it crashed with a decision that only some participants had acknowledged.
     C05SomeAcked,
-    /// C7 to C9: a crash with outcomes of terminal transactions in a batch that is not synced.
+    /// C7 to C9: it crashed with preserved outcomes in an unsynced batch.
     C07OutcomesNotFlushed,
-    /// C10 to C12: a crash with the removal of headers written, not synced.
+    /// C10 to C12: it crashed with the end of a transaction written but not synced.
     C10TerminalUnsynced,
-    /// C13: a crash between two answers of one batch.
+    /// C13: it crashed between two responses of one batch.
     C13RepliesLost,
-    /// C14, C15: a crash while evictions or expiries are not synced.
+    /// C14, C15: it crashed before the eviction or expiry of an outcome was synced.
     C14EvictionUnsynced,
-    /// C17: a crash while reading back.
+    /// C17: it crashed while loading, after reading the store.
     C17LoadRead,
-    /// C17: a crash after the rewrite, before the load record.
+    /// C17: it crashed while loading, after rewriting the store but before writing the load record.
     C17LoadRewritten,
-    /// C17: a crash with the load record written, not synced.
+    /// C17: it crashed while loading, with the load record written but not synced.
     C17LoadWritten,
-    /// C17: a crash with the load record synced.
+    /// C17: it crashed while loading, with the load record synced.
     C17LoadSynced,
     /// C18: a write failed.
     C18WriteFailed,
     /// C18: a sync failed.
     C18SyncFailed,
-    /// C18: the store still failed at the next load.
+    /// C18: the store was still failing at the next load.
     C18LoadFailed,
-    /// Somebody was told that the decision is durable although the store failed.
+    /// A response reported that its decision is durable although the store failed.
     PreserverClosedReported,
-    /// A batch that was never synced was there at a load.
+    /// A load found a batch that was never synced.
     LoadedUnsyncedTail,
-    /// Such a batch vanished at a second crash.
+    /// Such a batch was lost in a second crash, during the load.
     UnsyncedTailVanished,
-    /// Several steps shared a batch.
+    /// Several steps of the state machine shared one write batch.
     BatchShared,
-    /// A step joined the batch after the one in flight.
+    /// A step ran while a batch was being synced, and joined the next batch.
     SteppedWhileSyncing,
-    /// An answer left at once while a sync was in flight.
+    /// A response was sent while a batch was being synced.
     RepliedWhileSyncing,
-    /// A batch was full.
+    /// A write batch was full, so requests stayed in the queue.
     BatchFull,
-    /// A batch ended a round of rewriting: what came before the round was given up.
+    /// A batch completed a compaction, so the store could drop the older log.
     CompactionFinished,
-    /// A sweep was judged at the arrival of a request that waited.
+    /// A sweep used the arrival time of a queued request instead of the current time.
     SweepAtArrivalTime,
-    /// An outcome was evicted by count.
+    /// An outcome beyond `persist_count` was evicted.
     EvictedByCount,
-    /// An outcome was evicted by the limit.
+    /// An outcome beyond `max_outcomes_per_client` was evicted.
     EvictedByLimit,
-    /// An outcome expired.
+    /// An outcome expired by age.
     Expired,
-    /// An outcome expired in the batch that wrote it.
+    /// An outcome was removed before it was ever written.
     DroppedUnflushed,
-    /// Several transactions of one client were flushed at once.
+    /// One batch wrote several outcomes of one client.
     FlushCoalesced,
-    /// A call was fenced.
+    /// A call on a transaction was rejected because its epoch was superseded.
     FencedCall,
-    /// A superseded open came late.
+    /// A delayed `open` arrived after a newer owner's, and was rejected.
     FencedOpen,
-    /// `open` aborted an OPEN transaction.
+    /// `open` aborted an `OPEN` transaction of the previous epoch.
     OpenAborted,
-    /// `open` left a PREPARED transaction alone.
+    /// `open` left a `PREPARED` transaction unchanged.
     OpenKeptPrepared,
-    /// `open` was asked again by the same incarnation.
+    /// A process retried its `open`.
     OpenRepeated,
-    /// A deadline aborted, met by a sweep.
+    /// The timeout sweep aborted a timed-out transaction.
     SweepAborted,
-    /// A deadline aborted, met by a call.
+    /// A call found a timed-out transaction, and aborted it before the sweep did.
     CallAborted,
-    /// A prepared timeout aborted.
+    /// A `PREPARED` transaction timed out.
     PreparedTimeout,
-    /// A request that came before the deadline was carried out after it.
+    /// A request arrived before its transaction's deadline, but was applied after it.
     ArrivedBeforeDeadline,
-    /// A deadline was given anew after a load.
+    /// A load restarted a transaction's timeout.
     DeadlineRenewed,
-    /// A commit was told the abort.
+    /// A commit was rejected because the transaction had aborted.
     CommitFoundAborted,
-    /// An abort was told the commit.
+    /// An abort was rejected because the transaction had committed.
     AbortFoundCommitted,
-    /// A commit came without epoch.
+    /// A `PREPARED` transaction got a commit without an epoch.
     CommitWithoutEpoch,
-    /// A commit of a PREPARED transaction by an epoch that was not its own.
+    /// A newer epoch committed a `PREPARED` transaction of an older one.
     LateCommit,
-    /// A commit straight from OPEN.
+    /// An `OPEN` transaction got a commit without a prepare.
     CommitFromOpen,
-    /// A commit was replayed.
+    /// A retried commit got the earlier decision.
     CommitReplayed,
-    /// A begin of an id at or below the watermark was refused.
+    /// A begin was rejected because its id was at or below the greatest evicted id.
     TooOldRejected,
-    /// A begin of a decided id told its outcome.
+    /// A begin of a decided transaction returned its outcome.
     BeginReturnedOutcome,
-    /// An outcome was no longer kept.
+    /// A call was rejected because the outcome was no longer kept.
     OutcomeExpired,
-    /// An id had never begun.
+    /// A call addressed a transaction that never began.
     NotFound,
-    /// lastCommitted did not move, since an older id was committed after a newer one.
+    /// An older id committed after a newer one, so `lastCommitted` did not change.
     CommitOutOfOrder,
-    /// lastCommitted outlived its outcome.
+    /// A commit was known only from `lastCommitted`, because its preserved outcome was gone.
     LastCommittedAlone,
-    /// A client became a tombstone by `forget`.
+    /// An operator's `forget` reduced a client to a tombstone.
     Forgotten,
-    /// A client became a tombstone by idleness.
+    /// The idle sweep reduced a client to a tombstone.
     IdleClientForgotten,
-    /// A tombstone was opened again.
+    /// A forgotten client was opened again.
     TombstoneOpened,
-    /// A participant was retired with acknowledgements missing.
+    /// An operator retired a participant that had acknowledgements outstanding.
     RetiredPending,
-    /// A retired participant was taken back.
+    /// An operator reinstated a retired participant.
     Reinstated,
-    /// A participant joined an OPEN transaction.
+    /// A participant joined an `OPEN` transaction.
     Registered,
-    /// A participant was refused once the transaction was not OPEN.
+    /// A participant was rejected because the transaction was no longer `OPEN`.
     RegisterRejected,
-    /// An acknowledgement came before the decision.
+    /// An acknowledgement arrived before the decision.
     AckTooEarly,
-    /// An acknowledgement came again.
+    /// An acknowledgement arrived twice.
     AckRepeated,
-    /// An operator resolved a transaction.
+    /// An operator forced a transaction's outcome.
     Resolved,
-    /// A group was asked for an outcome.
+    /// The coordinator sent a check-back: a request to a producer group for a prepared transaction's outcome.
     CheckBackSent,
-    /// One of the group has decided.
+    /// The response to a check-back decided a transaction.
     CheckDecided,
-    /// An UNKNOWN answer came again.
+    /// An `UNKNOWN` response to a check-back arrived twice.
     CheckRepeated,
-    /// As many answers were UNKNOWN as are allowed.
+    /// A transaction aborted after the maximum number of `UNKNOWN` responses.
     ChecksExhausted,
-    /// A request waited until its transaction was terminal.
+    /// A long poll returned a terminal transaction.
     WaitedTerminal,
-    /// A request waited until a participant had something to apply.
+    /// A participant's long poll returned a decision.
     WaitedDecision,
-    /// A wait ran out.
+    /// A long poll returned before its transaction had ended.
     WaitTimedOut,
-    /// A batch call stopped at a failed item.
+    /// A batch request stopped at a failed item.
     BatchStopped,
-    /// A keep-alive renewed a deadline.
+    /// A keep-alive extended a deadline.
     KeptAlive,
-    /// The same id with other parameters.
+    /// A call reused a transaction id with different parameters.
     IdReused,
-    /// Too many OPEN transactions.
+    /// A begin was rejected because the client had too many `OPEN` transactions.
     TooManyOpen,
-    /// An epoch from a future that this store never saw.
+    /// A call carried an epoch that this store never issued.
     EpochUnknown,
-    /// The coordinator stopped in good order.
+    /// The coordinator shut down gracefully.
     GracefulStop,
-    /// The clock of the coordinator jumped ahead.
+    /// The coordinator's clocks jumped.
     ClockJumped,
     /// A job was restarted.
     JobRestarted,
-    /// A job was restored with another number of workers.
+    /// A job was restored with a different number of workers.
     JobRescaled,
     /// Two attempts of a job ran at once.
     ZombieAttempt,
     /// A worker was fenced by another attempt.
     WorkerFenced,
-    /// A worker finished a transaction that an earlier one had left committing.
+    /// A worker finished a transaction that its predecessor had left `COMMITTING`.
     FinishedCommitting,
-    /// A worker rolled back what an earlier one had left aborting.
+    /// A worker rolled back a transaction that its predecessor had left `ABORTING`.
     FinishedAborting,
-    /// A worker aborted what was prepared for a checkpoint that never completed.
+    /// A worker aborted a transaction that was prepared for a checkpoint that never completed.
     AbortedUncheckpointed,
-    /// A worker left a prepared transaction to whoever restored its handle.
+    /// A worker left a prepared transaction alone, because another worker may have restored it from a snapshot.
     LeftPrepared,
-    /// A worker committed a transaction of another client's snapshot.
+    /// A worker committed another client's transaction, which it had restored from a snapshot.
     CommittedForOther,
-    /// The sink had already committed.
+    /// The sink got a commit for a transaction that it had already published.
     SinkAlreadyCommitted,
-    /// One notification committed several checkpoints' transactions.
+    /// One checkpoint notification committed the transactions of several checkpoints.
     CommittedSeveral,
-    /// A restore from an older checkpoint was refused.
+    /// A restore from an older checkpoint was rejected.
     RewindRejected,
-    /// A restore from an older checkpoint went through.
+    /// A restore from an older checkpoint succeeded.
     RewindAccepted,
-    /// A checkpointed transaction could not be committed, and the job said so.
+    /// A job stopped with a permanent error, such as a checkpointed transaction that it could not commit.
     JobHalted,
-    /// A self-checkpointing job resumed at lastCommitted.
+    /// A self-checkpointing job resumed from the position in `lastCommitted`.
     ResumedFromLastCommitted,
-    /// A direct commit reported an error, and settling found it committed.
+    /// A direct commit, which the destination decides, returned an error but had committed.
     DirectErrorCommitted,
-    /// A direct commit reported an error, and settling found it aborted.
+    /// A direct commit returned an error and had aborted.
     DirectErrorAborted,
-    /// `open` recorded a direct commit of an earlier owner.
+    /// A starting job recorded its predecessor's direct commit at the coordinator.
     DirectRecordedAtOpen,
-    /// `open` found that a prepared direct commit had aborted.
+    /// A starting job found that its predecessor's prepared direct commit had aborted.
     DirectAbortedAtOpen,
-    /// A job stopped because a forced commit is missing from the destination.
+    /// A job stopped because an operator forced a commit that the destination does not have.
     DirectMissing,
-    /// A job stopped because the destination has a commit that was forced to abort.
+    /// A job stopped because an operator aborted a transaction that the destination has committed.
     DirectUnrecorded,
-    /// Staged data of an aborted transaction was found at open.
+    /// A starting worker removed the staged data of an aborted transaction.
     StagedCleaned,
-    /// A decision that somebody was told of was not in the backup that was put back.
+    /// A restored backup lacked a decision that a response had reported.
     DecisionLostInRestore,
 }
 
-/// How often each path was taken.
+/// The number of times that each rare path was taken.
 #[derive(Debug, Clone, Default)]
 pub struct Probes(BTreeMap<Probe, u64>);
 
 impl Probes {
-    /// A path was taken.
+    /// Counts a path once.
     pub fn hit(&mut self, probe: Probe) {
         *self.0.entry(probe).or_default() += 1;
     }
 
-    /// A path was taken this often.
+    /// Counts a path `times` times, which may be zero.
     pub fn add(&mut self, probe: Probe, times: u64) {
         if times > 0 {
             *self.0.entry(probe).or_default() += times;
         }
     }
 
-    /// How often a path was taken.
+    /// Returns how often a path was taken.
     pub fn count(&self, probe: Probe) -> u64 {
         self.0.get(&probe).copied().unwrap_or_default()
     }
@@ -246,7 +249,7 @@ impl Probes {
         }
     }
 
-    /// Paths that were never taken.
+    /// Returns the paths that were never taken.
     pub fn never_hit(&self) -> Vec<Probe> {
         Probe::ALL.iter().copied().filter(|probe| self.count(*probe) == 0).collect()
     }

@@ -1,4 +1,6 @@
-//! What an input asks for, transaction by transaction.
+//! Splits a request into its calls, one per transaction.
+//!
+//! The same call can arrive alone, as an item of a batch, or as an operator action. The invariants treat these alike.
 
 use ratified_core::{Act, Input, Request, TxnCall};
 use ratified_protocol::{
@@ -6,33 +8,33 @@ use ratified_protocol::{
     TxnId,
 };
 
-/// A call about one transaction, single or in a batch.
+/// A call on one transaction.
 #[derive(Debug, Clone, Copy)]
 pub enum Call<'a> {
-    /// `begin`
+    /// Begins the transaction.
     Begin(&'a BeginRequest),
-    /// `prepare`
+    /// Prepares it.
     Prepare(&'a PrepareRequest),
-    /// `commit`
+    /// Commits it.
     Commit(&'a CommitRequest),
-    /// `abort`
+    /// Aborts it, with the caller's epoch.
     Abort(Option<Epoch>),
-    /// `keep-alive`
+    /// Extends its timeout, with the caller's epoch.
     KeepAlive(Option<Epoch>),
-    /// `get`
+    /// Reads it. A preserver lookup and a dry run of `resolve` are also reads.
     Get,
-    /// Participant registration.
+    /// Adds a participant to it, with the caller's epoch.
     Register(&'a ParticipantName, Option<Epoch>),
-    /// `ack`
+    /// A participant acknowledges that it has applied this outcome.
     Ack(&'a ParticipantName, Outcome),
-    /// `check`
+    /// A producer group responds to a check-back, which is the coordinator's request for the outcome.
     Check(&'a CheckRequest),
-    /// `resolve`
+    /// An operator forces this outcome.
     Resolve(Outcome),
 }
 
 impl Call<'_> {
-    /// The epoch it was made under; `None` for calls that need none.
+    /// Returns the caller's epoch, or `None` if the call carries none.
     pub fn epoch(&self) -> Option<Epoch> {
         match self {
             Self::Begin(request) => request.epoch,
@@ -44,7 +46,7 @@ impl Call<'_> {
     }
 }
 
-/// Every call about a transaction that an input makes.
+/// Returns the calls in an input of the state machine. A sweep has none.
 pub fn of_input(input: &Input) -> Vec<(&ClientName, TxnId, Call<'_>)> {
     match input {
         Input::Request { request, .. } => of_request(request),
@@ -52,7 +54,7 @@ pub fn of_input(input: &Input) -> Vec<(&ClientName, TxnId, Call<'_>)> {
     }
 }
 
-/// Every call about a transaction that a request makes.
+/// Returns the calls in a request, in order, each with the transaction that it addresses.
 pub fn of_request(request: &Request) -> Vec<(&ClientName, TxnId, Call<'_>)> {
     match request {
         Request::Txn { client, txn_id, call, .. } => {
@@ -70,7 +72,7 @@ pub fn of_request(request: &Request) -> Vec<(&ClientName, TxnId, Call<'_>)> {
             vec![(client, *txn_id, call)]
         }
         Request::Batch { client, items, .. } => {
-            items.iter().flatten().map(|item| (client, item.txn_id, of_item(&item.op))).collect()
+            items.iter().flatten().map(|item| (client, item.txn_id, of_batch_item(&item.op))).collect()
         }
         Request::PreserverLookup { client, txn_id } => vec![(client, *txn_id, Call::Get)],
         Request::Operate(operate) => match &operate.act {
@@ -82,7 +84,7 @@ pub fn of_request(request: &Request) -> Vec<(&ClientName, TxnId, Call<'_>)> {
     }
 }
 
-fn of_item(op: &BatchOp) -> Call<'_> {
+fn of_batch_item(op: &BatchOp) -> Call<'_> {
     match op {
         BatchOp::Begin(request) => Call::Begin(request),
         BatchOp::Prepare(request) => Call::Prepare(request),
@@ -93,7 +95,7 @@ fn of_item(op: &BatchOp) -> Call<'_> {
     }
 }
 
-/// What an operator does by an input; nothing if it is only tried.
+/// Returns the operator action in an input, unless it is a dry run.
 pub fn operator_action(input: &Input) -> Option<&Act> {
     match input {
         Input::Request { request: Request::Operate(operate), .. } if !operate.is_dry_run => Some(&operate.act),
@@ -101,7 +103,10 @@ pub fn operator_action(input: &Input) -> Option<&Act> {
     }
 }
 
-/// The calls of an input about this transaction.
+/// Returns the calls in an input that address one transaction.
 pub fn of_txn<'a>(input: &'a Input, client: &ClientName, id: TxnId) -> impl Iterator<Item = Call<'a>> {
-    of_input(input).into_iter().filter(move |(c, i, _)| *c == client && *i == id).map(|(_, _, call)| call)
+    of_input(input)
+        .into_iter()
+        .filter(move |(call_client, call_id, _)| *call_client == client && *call_id == id)
+        .map(|(_, _, call)| call)
 }

@@ -1,125 +1,123 @@
-//! What a step may change of a client.
+//! The invariants of a client's record, checked each time a step of the state machine changes it.
+//!
+//! A client is a named writer, like a Kafka transactional id. Each `open` carries an incarnation, which is a unique id
+//! of the opening process. A new incarnation raises the epoch, which fences the previous owner. A forgotten client
+//! keeps only a tombstone.
 
-use ratified_core::{ClientRecord, Input, Record, Request, Sweep};
+use ratified_core::{ClientRecord, Input, Key, Request, Sweep};
 use ratified_protocol::{ClientName, Epoch, OpenRequest};
 
-use super::{CheckResult, ensure, state_changes::RecordChange};
+use super::{CheckResult, as_client, ensure, state_changes::RecordChange};
 
-type Check = fn(&RecordChange<'_>, &ClientName, Option<&ClientRecord>, &ClientRecord) -> CheckResult;
+/// A change of a client's record.
+struct ClientChange<'a> {
+    step: &'a RecordChange<'a>,
+    name: &'a ClientName,
+    /// `None` if the step created the client.
+    before: Option<&'a ClientRecord>,
+    after: &'a ClientRecord,
+}
 
-const CHECKS: &[(&str, Check)] = &[
-    ("an epoch grows by one, by an open", epoch_grows_by_open),
-    ("a superseded or repeated open disturbs nobody", old_opens_disturb_nobody),
-    ("watermarks never fall", watermarks_never_fall),
-    ("lastCommitted is the greatest id committed", last_committed_is_greatest),
-    ("a client is forgotten only when idle, by who may", forgotten_only_when_idle),
+type ClientCheck = fn(&ClientChange<'_>) -> CheckResult;
+
+const CHECKS: &[(&str, ClientCheck)] = &[
+    ("only open raises the epoch, and by one", only_open_raises_epoch),
+    ("a repeated or superseded open keeps the epoch", repeated_open_keeps_epoch),
+    ("watermarks never decrease", watermarks_never_decrease),
+    ("lastCommitted is the greatest committed id", last_committed_is_greatest),
+    ("only an operator or the idle sweep forgets a client, and only an idle one", forgotten_only_when_idle),
 ];
 
-/// Checks a changed client.
+/// Checks a change of the record of client `name`.
 ///
 /// # Errors
-/// The property that does not hold, and where.
-pub fn check(change: &RecordChange<'_>, name: &ClientName) -> CheckResult {
-    let Some(after) = as_client(change.after) else { return Err(format!("a client never vanishes: {name}")) };
+/// Describes the first violated property.
+pub fn check(step: &RecordChange<'_>, name: &ClientName) -> CheckResult {
+    let Some(after) = as_client(step.after) else { return Err(format!("a client record is never deleted: {name}")) };
+    let change = ClientChange { step, name, before: as_client(step.before), after };
     for (property, check) in CHECKS {
-        check(change, name, as_client(change.before), after).map_err(|place| format!("{property}: {name} {place}"))?;
+        check(&change).map_err(|details| format!("{property}: {name} {details}"))?;
     }
     Ok(())
 }
 
-fn as_client(record: Option<&Record>) -> Option<&ClientRecord> {
-    match record {
-        Some(Record::Client(_, client)) => Some(client),
-        _ => None,
+impl ClientChange<'_> {
+    /// Returns the step's request, if it opens this client.
+    fn open_request(&self) -> Option<&OpenRequest> {
+        match self.step.input {
+            Input::Request { request: Request::Open { client, body, .. }, .. } if client == self.name => Some(body),
+            _ => None,
+        }
     }
 }
 
-fn open_of<'a>(change: &'a RecordChange<'_>, name: &ClientName) -> Option<&'a OpenRequest> {
-    match change.input {
-        Input::Request { request: Request::Open { client, body, .. }, .. } if client == name => Some(body),
-        _ => None,
-    }
-}
-
-fn epoch_grows_by_open(
-    change: &RecordChange<'_>,
-    name: &ClientName,
-    before: Option<&ClientRecord>,
-    after: &ClientRecord,
-) -> CheckResult {
-    let was = before.map_or(Epoch::new(0), |b| b.epoch);
-    if was == after.epoch {
+fn only_open_raises_epoch(change: &ClientChange<'_>) -> CheckResult {
+    let old_epoch = change.before.map_or(Epoch::new(0), |before| before.epoch);
+    let new_epoch = change.after.epoch;
+    if old_epoch == new_epoch {
         return Ok(());
     }
-    let open = open_of(change, name);
-    let by_open = open.is_some_and(|body| after.incarnations.last() == Some(&body.incarnation));
-    let created = before.is_some_and(|b| !b.forgotten) || open.is_some_and(|body| body.create);
-    let next = was.next() == Some(after.epoch);
-    ensure(by_open && created && next, || format!("{was} became {}", after.epoch))
+    let open = change.open_request();
+    let opener_is_owner = open.is_some_and(|open| change.after.incarnations.last() == Some(&open.incarnation));
+    let exists_or_is_created =
+        change.before.is_some_and(|before| !before.forgotten) || open.is_some_and(|open| open.create);
+    let is_next_epoch = old_epoch.next() == Some(new_epoch);
+    ensure(opener_is_owner && exists_or_is_created && is_next_epoch, || format!("{old_epoch} became {new_epoch}"))
 }
 
-fn old_opens_disturb_nobody(
-    change: &RecordChange<'_>,
-    name: &ClientName,
-    before: Option<&ClientRecord>,
-    after: &ClientRecord,
-) -> CheckResult {
-    let (Some(before), Some(open)) = (before, open_of(change, name)) else { return Ok(()) };
-    let known = before.incarnations.contains(&open.incarnation);
-    ensure(!known || before.epoch == after.epoch, || format!("{} changed it again", open.incarnation))
-}
-
-fn watermarks_never_fall(
-    _: &RecordChange<'_>,
-    _: &ClientName,
-    before: Option<&ClientRecord>,
-    after: &ClientRecord,
-) -> CheckResult {
-    let Some(before) = before else { return Ok(()) };
-    let evicted = before.evicted_through <= after.evicted_through;
-    ensure(evicted && before.newest_txn_id <= after.newest_txn_id, || {
-        format!("{:?} became {:?}", before.evicted_through, after.evicted_through)
+fn repeated_open_keeps_epoch(change: &ClientChange<'_>) -> CheckResult {
+    let (Some(before), Some(open)) = (change.before, change.open_request()) else { return Ok(()) };
+    let is_repeated = before.incarnations.contains(&open.incarnation);
+    ensure(!is_repeated || before.epoch == change.after.epoch, || {
+        format!("incarnation {} raised the epoch a second time", open.incarnation)
     })
 }
 
-fn last_committed_is_greatest(
-    change: &RecordChange<'_>,
-    name: &ClientName,
-    before: Option<&ClientRecord>,
-    after: &ClientRecord,
-) -> CheckResult {
-    let was = before.and_then(|b| b.last_committed).map(|l| l.txn_id);
-    let is = after.last_committed.map(|l| l.txn_id);
-    ensure(after.forgotten || was <= is, || format!("{was:?} became {is:?}"))?;
-    let newest = change.oracle.newest_commit(name, change.machine);
-    ensure(after.forgotten || newest <= is, || format!("{is:?}, but {newest:?} is committed"))
+/// The two watermarks are the greatest evicted id and the greatest begun id.
+fn watermarks_never_decrease(change: &ClientChange<'_>) -> CheckResult {
+    let Some(before) = change.before else { return Ok(()) };
+    let after = change.after;
+    ensure(before.evicted_through <= after.evicted_through, || {
+        format!("evicted_through {:?} became {:?}", before.evicted_through, after.evicted_through)
+    })?;
+    ensure(before.newest_txn_id <= after.newest_txn_id, || {
+        format!("newest_txn_id {:?} became {:?}", before.newest_txn_id, after.newest_txn_id)
+    })
 }
 
-fn forgotten_only_when_idle(
-    change: &RecordChange<'_>,
-    name: &ClientName,
-    before: Option<&ClientRecord>,
-    after: &ClientRecord,
-) -> CheckResult {
-    let was = before.is_some_and(|b| b.forgotten);
-    if was && !after.forgotten {
-        let revived = open_of(change, name).is_some_and(|body| body.create);
-        return ensure(revived, || "revived without create".to_owned());
-    }
-    if was || !after.forgotten {
+fn last_committed_is_greatest(change: &ClientChange<'_>) -> CheckResult {
+    if change.after.forgotten {
         return Ok(());
     }
-    let by = match change.input {
+    let old_id = change.before.and_then(|before| before.last_committed).map(|last| last.txn_id);
+    let new_id = change.after.last_committed.map(|last| last.txn_id);
+    ensure(old_id <= new_id, || format!("{old_id:?} became {new_id:?}"))?;
+    let greatest = change.step.oracle.newest_commit(change.name, change.step.machine);
+    ensure(greatest <= new_id, || format!("has {new_id:?}, but {greatest:?} is committed"))
+}
+
+fn forgotten_only_when_idle(change: &ClientChange<'_>) -> CheckResult {
+    let ClientChange { step, name, before, after } = *change;
+    let was_forgotten = before.is_some_and(|before| before.forgotten);
+    if was_forgotten == after.forgotten {
+        return Ok(());
+    }
+    if was_forgotten {
+        let is_recreated = change.open_request().is_some_and(|open| open.create);
+        return ensure(is_recreated, || "was recreated without an open that sets `create`".to_owned());
+    }
+    let is_permitted = match step.input {
         Input::Sweep(Sweep::IdleClients) => {
-            let kept = change.oracle.outcomes(name).next().is_some();
-            !kept && before.is_some_and(|b| b.last_committed.is_none())
+            let has_outcomes = step.oracle.outcomes(name).next().is_some();
+            !has_outcomes && before.is_some_and(|before| before.last_committed.is_none())
         }
-        input => change.oracle.may_forget(input, name),
+        input => step.oracle.may_forget(input, name),
     };
-    let busy = change.oracle.unfinished_txns().any(|(client, id, _)| {
-        let key = ratified_core::Key::Transaction(client.clone(), id);
-        client == name && change.machine.record_at(&key).is_some()
+    ensure(is_permitted, || "was forgotten by a step that may not forget it".to_owned())?;
+    let has_unfinished = step.oracle.unfinished_txns().any(|(client, id, _)| {
+        client == name && step.machine.record_at(&Key::Transaction(client.clone(), id)).is_some()
     });
-    ensure(by && !busy, || format!("busy {busy}"))?;
-    ensure(after.evicted_through == after.newest_txn_id, || "its ids may begin again".to_owned())
+    ensure(!has_unfinished, || "was forgotten with an unfinished transaction".to_owned())?;
+    // The tombstone has to reject every id that the client has used.
+    ensure(after.evicted_through == after.newest_txn_id, || "left a tombstone that lets its ids begin again".to_owned())
 }

@@ -1,125 +1,182 @@
-//! What holds once faults have stopped and everything had its time.
+//! Liveness and memory bounds, checked after the faults have stopped.
+//!
+//! Every job and transaction must end, and every request must get a response. The periodic sweeps must also have
+//! removed the outcomes and idle clients that exceed the retention limits.
+
+use std::cmp::Reverse;
 
 use ratified_coordinator::Periods;
-use ratified_core::{Key, Record, Uptime};
-use ratified_protocol::{Outcome, ParticipantName, TxnState};
+use ratified_core::{ClientRecord, Key, OutcomeRecord, Record, Uptime};
+use ratified_protocol::{ClientName, Outcome, ParticipantName, TxnId, TxnState};
 
 use super::{CheckResult, Oracle, ensure, exactly_once};
 use crate::{actors::participant_name, model::world::World};
 
+/// No actor long-polls for this long, so an older pending request is stuck.
+const MAX_REQUEST_WAIT_MS: u64 = 1000;
+/// How late a periodic sweep may run.
+const SWEEP_SLACK_MS: u64 = 100;
+
 impl World {
-    /// Whether everything has ended that can.
+    /// Returns whether the run can stop early: no request is stuck, and all jobs and transactions have ended.
     pub fn has_converged(&self) -> bool {
-        let stuck = self.mix.stuck_participant.then(|| participant_name("p1"));
-        let node = self.coordinator.borrow();
-        let drained = node.process.as_ref().is_some_and(|up| up.overdue_request(1000).is_none());
-        drained && self.have_jobs_ended() && self.oracle.borrow().has_converged(stuck.as_ref())
+        let stuck = self.stuck_participant_name();
+        let host = self.coordinator.borrow();
+        let is_responsive =
+            host.process.as_ref().is_some_and(|process| process.overdue_request(MAX_REQUEST_WAIT_MS).is_none());
+        is_responsive && self.have_jobs_ended() && self.oracle.borrow().has_converged(stuck.as_ref())
     }
 
-    /// Nothing is left by the jobs that are done.
+    /// Checks that the sink of each finished engine job has applied all its outcomes.
     ///
     /// # Errors
-    /// What is.
+    /// Names a transaction whose outcome is not applied.
     pub fn check_outcomes_applied(&self) -> CheckResult {
         self.actors.borrow().engine_jobs.iter().try_for_each(|job| exactly_once::check_outcomes_applied(self, job))
     }
 
-    /// What must hold once everything had the time to converge.
+    /// Checks the jobs' output and the coordinator's state at the end of the run.
     ///
     /// # Errors
-    /// What does not.
+    /// Describes the first violation.
     pub fn check_final_state(&self) -> CheckResult {
-        let cast = self.actors.borrow();
-        cast.engine_jobs.iter().try_for_each(|job| exactly_once::check_engine_job(self, job))?;
-        cast.self_checkpointing_jobs
-            .iter()
-            .try_for_each(|job| exactly_once::check_self_checkpointing_job(self, job))?;
-        let node = self.coordinator.borrow();
-        let up = node.process.as_ref().ok_or("the coordinator is not up")?;
-        if let Some(request) = up.overdue_request(1000) {
-            return Err(format!("queues drain: {request:?} was never answered"));
+        let actors = self.actors.borrow();
+        for job in &actors.engine_jobs {
+            exactly_once::check_engine_job(self, job)?;
         }
-        let stuck = self.mix.stuck_participant.then(|| participant_name("p1"));
-        self.oracle.borrow().check_final_state(up.uptime(), &self.mix.periods, stuck.as_ref())
+        for job in &actors.self_checkpointing_jobs {
+            exactly_once::check_self_checkpointing_job(self, job)?;
+        }
+        let host = self.coordinator.borrow();
+        let process = host.process.as_ref().ok_or("the coordinator is not running at the end of the run")?;
+        if let Some(request) = process.overdue_request(MAX_REQUEST_WAIT_MS) {
+            return Err(format!("every request gets a response: {request:?} is still pending"));
+        }
+        let stuck = self.stuck_participant_name();
+        self.oracle.borrow().check_final_state(process.uptime(), &self.mix.periods, stuck.as_ref())
+    }
+
+    /// Returns the participant that never acknowledges, if this run has one.
+    fn stuck_participant_name(&self) -> Option<ParticipantName> {
+        self.mix.stuck_participant.then(|| participant_name("p1"))
     }
 }
 
 impl Oracle {
-    /// Whether every transaction has ended that can.
+    /// Returns whether every transaction has ended, except those that wait for the `stuck` participant.
     pub fn has_converged(&self, stuck: Option<&ParticipantName>) -> bool {
-        self.everything_ends(stuck).is_ok()
+        self.check_all_txns_ended(stuck).is_ok()
     }
 
-    /// Liveness and bounds.
+    /// Checks that the transactions have ended, and that the coordinator respects its retention limits.
     ///
     /// # Errors
-    /// What did not converge, or is kept too long.
+    /// Names an unfinished transaction, or a record that is kept too long.
     pub fn check_final_state(&self, now: Uptime, periods: &Periods, stuck: Option<&ParticipantName>) -> CheckResult {
-        self.everything_ends(stuck)?;
-        // Sweeps run first one period after the load.
-        self.bounds_hold(now, self.loaded_at, periods)
-    }
-
-    /// Expired and ending transactions terminate without a client; a stuck participant delays only its own.
-    fn everything_ends(&self, stuck: Option<&ParticipantName>) -> CheckResult {
-        for (client, id, header) in self.unfinished_txns() {
-            let waits_for = header.participants.iter().filter(|p| !p.retired).map(|p| &p.name).find(|name| {
-                let acked = self.memory.contains_key(&Key::Ack(client.clone(), id, (*name).clone()));
-                Some(*name) == stuck && !acked
-            });
-            let held = header.state.outcome().is_some() && waits_for.is_some();
-            ensure(held, || format!("every transaction ends: {client}/{id} is {} {header:?}", header.state))?;
-        }
-        Ok(())
-    }
-
-    /// At most N outcomes per client and outcome, but for the young; none older than the persist time.
-    fn bounds_hold(&self, now: Uptime, loaded_at: Uptime, periods: &Periods) -> CheckResult {
-        let slack = 100;
-        let limits = self.limits;
-        let clients: Vec<_> = self
-            .memory
-            .values()
-            .filter_map(|record| match record {
-                Record::Client(name, client) => Some((name, client)),
-                _ => None,
-            })
-            .collect();
-        for (name, record) in clients {
-            for outcome in Outcome::ALL {
-                let mut kept: Vec<_> = self.outcomes(name).filter(|(_, o)| o.outcome == outcome).collect();
-                kept.sort_by_key(|(_, o)| std::cmp::Reverse(o.termination));
-                // It is surplus from the end of the N-th newer one on.
-                let surplus = kept.iter().enumerate().skip(limits.persist_count).find(|(i, (_, o))| {
-                    let crowded = kept.get(i - limits.persist_count).map_or(o.ended, |(_, newer)| newer.ended);
-                    let since = crowded.max(o.ended.plus_millis(limits.gc_retention_ms)).max(loaded_at);
-                    now.millis_since(since) > periods.gc_ms + slack
-                });
-                ensure(surplus.is_none(), || format!("at most N outcomes are kept: {name} {surplus:?}"))?;
-                let never = if outcome == Outcome::Committed { limits.min_committed_per_client } else { 0 };
-                // It may expire from the end of that newer one on which leaves it out of the newest.
-                let expired = kept.iter().enumerate().skip(never).find(|(i, (_, o))| {
-                    let left_out = kept.get(i - never).map_or(o.ended, |(_, newer)| newer.ended);
-                    let since = left_out.max(o.ended.plus_millis(limits.persist_time_ms)).max(loaded_at);
-                    now.millis_since(since) > periods.expiry_ms + slack
-                });
-                ensure(expired.is_none(), || format!("outcomes expire: {name} {expired:?}"))?;
+        self.check_all_txns_ended(stuck)?;
+        for record in self.memory.values() {
+            if let Record::Client(name, client) = record {
+                self.check_outcome_retention(name, now, periods)?;
+                self.check_client_retention(name, client, now, periods)?;
             }
-            let busy =
-                self.unfinished_txns().any(|(client, ..)| client == name) || self.outcomes(name).next().is_some();
-            let idle = !busy && record.last_committed.is_none() && !record.forgotten;
-            let active = self.last_active_at.get(name).copied().unwrap_or_default();
-            let overdue = limits.client_retention_ms.is_some_and(|retention| {
-                let since = active.plus_millis(retention).max(loaded_at);
-                now.millis_since(since) > periods.gc_ms + slack
-            });
-            ensure(!(idle && overdue), || format!("idle clients shrink: {name} {record:?} at {now:?}"))?;
         }
         Ok(())
     }
 
-    /// Transactions that are OPEN or PREPARED in memory.
-    pub fn undecided_count(&self) -> usize {
-        self.unfinished_txns().filter(|(_, _, h)| matches!(h.state, TxnState::Open | TxnState::Prepared)).count()
+    /// Timed-out and decided transactions must end without their client. A stuck participant may block only the
+    /// decided transactions that it has not acknowledged.
+    fn check_all_txns_ended(&self, stuck: Option<&ParticipantName>) -> CheckResult {
+        for (client, id, txn) in self.unfinished_txns() {
+            let waits_for_stuck = txn.participants.iter().any(|participant| {
+                let has_acked = self.memory.contains_key(&Key::Ack(client.clone(), id, participant.name.clone()));
+                Some(&participant.name) == stuck && !participant.retired && !has_acked
+            });
+            let is_blocked = txn.state.outcome().is_some() && waits_for_stuck;
+            ensure(is_blocked, || format!("every transaction ends: {client}/{id} is still {} {txn:?}", txn.state))?;
+        }
+        Ok(())
     }
+
+    /// Checks eviction by count and expiry by age. Commits and aborts have separate quotas.
+    fn check_outcome_retention(&self, client: &ClientName, now: Uptime, periods: &Periods) -> CheckResult {
+        let limits = self.limits;
+        for outcome in Outcome::ALL {
+            let mut newest_first: Vec<_> = self.outcomes(client).filter(|(_, kept)| kept.outcome == outcome).collect();
+            newest_first.sort_by_key(|(_, kept)| Reverse(kept.termination));
+
+            let by_count = RetentionRule {
+                keep_newest: limits.persist_count,
+                min_age_ms: limits.gc_retention_ms,
+                sweep_period_ms: periods.gc_ms,
+            };
+            if let Some(overdue) = self.find_overdue_outcome(&newest_first, &by_count, now) {
+                return Err(format!("outcomes beyond persist_count are evicted: {client} still has {overdue:?}"));
+            }
+
+            let by_age = RetentionRule {
+                keep_newest: if outcome == Outcome::Committed { limits.min_committed_per_client } else { 0 },
+                min_age_ms: limits.persist_time_ms,
+                sweep_period_ms: periods.expiry_ms,
+            };
+            if let Some(overdue) = self.find_overdue_outcome(&newest_first, &by_age, now) {
+                return Err(format!("old outcomes expire: {client} still has {overdue:?}"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns an outcome that a sweep should already have removed under `rule`.
+    fn find_overdue_outcome<'a>(
+        &self,
+        newest_first: &[(TxnId, &'a OutcomeRecord)],
+        rule: &RetentionRule,
+        now: Uptime,
+    ) -> Option<(TxnId, &'a OutcomeRecord)> {
+        for (index, &(id, outcome)) in newest_first.iter().enumerate().skip(rule.keep_newest) {
+            // The outcome stopped being one of the newest when the one `keep_newest` places ahead of it ended.
+            let (_, displacing) = newest_first[index - rule.keep_newest];
+            let removable_at = displacing.ended.max(outcome.ended.plus_millis(rule.min_age_ms));
+            if self.is_sweep_overdue(removable_at, rule.sweep_period_ms, now) {
+                return Some((id, outcome));
+            }
+        }
+        None
+    }
+
+    /// An idle client must be forgotten, which leaves only a tombstone. A client that has committed is never idle.
+    fn check_client_retention(
+        &self,
+        name: &ClientName,
+        client: &ClientRecord,
+        now: Uptime,
+        periods: &Periods,
+    ) -> CheckResult {
+        let has_txns = self.unfinished_txns().any(|(owner, ..)| owner == name) || self.outcomes(name).next().is_some();
+        let is_idle = !has_txns && client.last_committed.is_none() && !client.forgotten;
+        let last_active_at = self.last_active_at.get(name).copied().unwrap_or_default();
+        let is_overdue = self.limits.client_retention_ms.is_some_and(|retention_ms| {
+            self.is_sweep_overdue(last_active_at.plus_millis(retention_ms), periods.gc_ms, now)
+        });
+        ensure(!(is_idle && is_overdue), || format!("idle clients are forgotten: {name} is {client:?} at {now:?}"))
+    }
+
+    /// Returns whether a periodic sweep must have run since `removable_at`. After a load, the first sweep runs one
+    /// full period later.
+    fn is_sweep_overdue(&self, removable_at: Uptime, period_ms: u64, now: Uptime) -> bool {
+        now.millis_since(removable_at.max(self.loaded_at)) > period_ms + SWEEP_SLACK_MS
+    }
+
+    /// Returns the number of `OPEN` and `PREPARED` transactions in memory.
+    pub fn undecided_count(&self) -> usize {
+        self.unfinished_txns().filter(|(_, _, txn)| matches!(txn.state, TxnState::Open | TxnState::Prepared)).count()
+    }
+}
+
+/// When a sweep has to remove a preserved outcome.
+struct RetentionRule {
+    /// This many of the newest outcomes stay, whatever their age.
+    keep_newest: usize,
+    /// Younger outcomes stay, whatever their number.
+    min_age_ms: u64,
+    sweep_period_ms: u64,
 }

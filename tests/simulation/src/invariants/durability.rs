@@ -1,4 +1,8 @@
-//! What a batch must hold, what a crash may take, and what a recovered coordinator must know.
+//! Durability invariants, checked when the coordinator writes a batch and when it recovers from a crash.
+//!
+//! 1. A batch contains every change that the state machine has made since the previous batch.
+//! 2. A crash loses at most the unsynced batch, and loses it completely or not at all.
+//! 3. The recovered coordinator still has every transaction, outcome and epoch that a response has reported.
 
 use std::collections::BTreeMap;
 
@@ -9,104 +13,69 @@ use ratified_coordinator::store::{
 use ratified_core::{Key, Now, Record, Recovery, StateMachine, Uptime};
 use ratified_protocol::{Outcome, TxnState};
 
-use super::{CheckResult, Oracle, TxnKey, ensure};
+use super::{CheckResult, Oracle, ReportedTxn, TxnKey, as_outcome, ensure};
 use crate::{
     coverage::probes::{Probe, Probes},
     model::disk::Disk,
 };
 
 type Records = BTreeMap<Key, Record>;
+/// The changes of one batch. A record of `None` is a deletion.
 type Writes = Vec<(Key, Option<Record>)>;
 
-fn same(left: &Records, right: &Records) -> bool {
-    left.len() == right.len() && left.iter().zip(right).all(|((k, a), (l, b))| k == l && equal(a, b))
-}
-
-/// The newest id is written with the client's other changes only; ids with a trace say the rest.
-fn equal(left: &Record, right: &Record) -> bool {
-    let (Record::Client(name, a), Record::Client(other, b)) = (left, right) else { return left == right };
-    name == other
-        && (a.epoch, a.evicted_through, a.last_committed) == (b.epoch, b.evicted_through, b.last_committed)
-        && (&a.incarnations, &a.owner, &a.previous_owner) == (&b.incarnations, &b.owner, &b.previous_owner)
-        && (a.forgotten, a.written) == (b.forgotten, b.written)
-}
-
-fn difference(left: &Records, right: &Records) -> String {
-    let keys = left.keys().chain(right.keys());
-    let agree = |key: &Key| match (left.get(key), right.get(key)) {
-        (Some(left), Some(right)) => equal(left, right),
-        (left, right) => left.is_none() && right.is_none(),
-    };
-    keys.filter(|key| !agree(key))
-        .map(|key| format!("{:?} is {:?}", left.get(key), right.get(key)))
-        .next()
-        .unwrap_or_default()
-}
-
-fn of_machine(machine: &StateMachine) -> Records {
-    machine.records().into_iter().map(|record| (record.key(), record)).collect()
-}
-
-fn decode(map: &BTreeMap<Vec<u8>, Vec<u8>>) -> Result<(Records, u64, Uptime), String> {
-    let (mut records, mut loads, mut uptime) = (Records::new(), 0, Uptime::default());
-    for (key, value) in map {
-        match codec::decode(key, value).map_err(|e| e.to_string())? {
-            Entry::Record(record) => {
-                records.insert(record.key(), record);
-            }
-            Entry::Meta(Meta::Loads(n)) => loads = n,
-            Entry::Meta(Meta::Uptime(at)) => uptime = at,
-            Entry::Meta(_) => {}
-        }
-    }
-    Ok((records, loads, uptime))
-}
-
 impl Oracle {
-    /// A batch is about to be written: with it, the disk holds exactly what the state machine holds, and what ended in it
-    /// is preserved in it.
+    /// Checks a batch that is about to be written. With this batch, the disk must hold exactly the state machine's
+    /// records, including the outcome of each transaction that ends in it.
     ///
     /// # Errors
-    /// The invariant that does not hold.
+    /// Describes the first violated invariant.
     pub fn check_batch(&mut self, batch: &Batch, machine: &StateMachine) -> CheckResult {
-        // Every batch is compared with the memory here, and one in four is read back and compared with the state machine's.
-        let thorough = batch.number.is_multiple_of(4);
-        let (writes, uptime) = self.writes_of(batch, machine, thorough)?;
-        apply(&mut self.after_sync, &writes);
-        ensure(same(&self.after_sync, &self.memory), || {
-            format!("a batch writes all that its steps changed: {}", difference(&self.after_sync, &self.memory))
+        // Every batch is compared with the oracle's records. Only one in four is also fully decoded and compared with
+        // all of the state machine's records, because that is slow.
+        let is_full_check = batch.number.is_multiple_of(4);
+        let (writes, stored_uptime) = self.decode_batch(batch, machine, is_full_check)?;
+        apply_writes(&mut self.after_sync, &writes);
+        ensure(are_equal(&self.after_sync, &self.memory), || {
+            format!("a batch contains every change of its steps: {}", first_difference(&self.after_sync, &self.memory))
         })?;
-        if thorough {
-            let held = of_machine(machine);
-            ensure(same(&self.memory, &held), || {
-                format!("every change is seen at its step: {}", difference(&self.memory, &held))
+        if is_full_check {
+            let actual = records_of(machine);
+            ensure(are_equal(&self.memory, &actual), || {
+                format!("a step marks every record that it changes: {}", first_difference(&self.memory, &actual))
             })?;
         }
-        self.flushed_with_terminal(&writes)?;
-        ensure(uptime >= machine.uptime(), || "no stored stamp exceeds the stored uptime".to_owned())?;
+        self.check_outcomes_written(&writes)?;
+        ensure(stored_uptime >= machine.uptime(), || "no stored timestamp exceeds the stored uptime".to_owned())?;
         self.in_flight_writes = Some(writes);
         Ok(())
     }
 
-    fn writes_of(&mut self, batch: &Batch, machine: &StateMachine, thorough: bool) -> Result<(Writes, Uptime), String> {
+    /// Returns a batch's changes and the uptime that it stores. Without `decode_all`, the value of a key that was
+    /// written before is taken from `machine` instead of being decoded.
+    fn decode_batch(
+        &mut self,
+        batch: &Batch,
+        machine: &StateMachine,
+        decode_all: bool,
+    ) -> Result<(Writes, Uptime), String> {
         let mut writes = Vec::new();
         let mut uptime = Uptime::default();
         for change in &batch.changes {
-            let known = self.decoded_keys.get(&change.key).cloned();
-            match (&change.value, known) {
+            let known_key = self.decoded_keys.get(&change.key).cloned();
+            match (&change.value, known_key) {
                 (None, Some(key)) => writes.push((key, None)),
-                // Removed before it was ever written.
+                // The record was deleted before it was ever written.
                 (None, None) => {}
-                (Some(_), Some(key)) if !thorough => {
+                (Some(_), Some(key)) if !decode_all => {
                     let record = machine.record_at(&key);
                     writes.push((key, record));
                 }
-                (Some(value), _) => match codec::decode(&change.key, value).map_err(|e| e.to_string())? {
+                (Some(value), _) => match codec::decode(&change.key, value).map_err(|error| error.to_string())? {
                     Entry::Record(record) => {
                         let key = self.decoded_keys.entry(change.key.clone()).or_insert_with(|| record.key()).clone();
                         writes.push((key, Some(record)));
                     }
-                    Entry::Meta(Meta::Uptime(at)) => uptime = at,
+                    Entry::Meta(Meta::Uptime(stored)) => uptime = stored,
                     Entry::Meta(_) => {}
                 },
             }
@@ -114,51 +83,48 @@ impl Oracle {
         Ok((writes, uptime))
     }
 
-    /// Order: decision durable <= told <= preserver flushed <= terminal. The last two share a batch.
-    fn flushed_with_terminal(&self, writes: &[(Key, Option<Record>)]) -> CheckResult {
+    /// The required order is: sync the decision, report it, preserve the outcome, delete the transaction's record. The
+    /// last two share a batch. Otherwise a crash between them would leave a retried commit without its outcome.
+    fn check_outcomes_written(&self, writes: &[(Key, Option<Record>)]) -> CheckResult {
         for (key, record) in writes {
             let (Key::Transaction(client, id), None) = (key, record) else { continue };
             if !self.durable.contains_key(key) {
                 continue;
             }
-            let evicted = self.was_evicted(&(client.clone(), *id));
-            let last = self.client(client).and_then(|c| c.last_committed).is_some_and(|l| l.txn_id == *id);
-            let outcome = Key::Outcome(client.clone(), *id);
-            let kept = writes.iter().any(|(k, r)| r.is_some() && *k == outcome);
-            ensure(kept || evicted || last, || format!("terminal without its outcome flushed: {client}/{id}"))?;
+            let outcome_key = Key::Outcome(client.clone(), *id);
+            let is_written = writes.iter().any(|(key, record)| record.is_some() && *key == outcome_key);
+            // The outcome may have been removed again within the batch. The client's record then accounts for the id.
+            let is_accounted_for =
+                self.was_evicted(&(client.clone(), *id)) || self.last_committed_id(client) == Some(*id);
+            ensure(is_written || is_accounted_for, || {
+                format!("the batch that ends a transaction also writes its outcome: {client}/{id}")
+            })?;
         }
         Ok(())
     }
 
-    /// The batch in flight is durable.
+    /// Records that the batch in flight has been synced.
     pub fn record_sync(&mut self) {
         let writes = self.in_flight_writes.take().unwrap_or_default();
-        apply(&mut self.durable, &writes);
+        apply_writes(&mut self.durable, &writes);
     }
 
-    /// The coordinator died.
+    /// Records that the coordinator has crashed, and counts the decided transactions that the crash interrupted.
     pub fn record_crash(&mut self, probes: &mut Probes) {
         self.forget_requested.clear();
-        for record in self.memory.values() {
-            let Record::Transaction(client, id, header) = record else { continue };
-            if header.decision.is_none() {
-                continue;
-            }
-            let acked = header
+        for (client, id, txn) in self.unfinished_txns().filter(|(_, _, txn)| txn.decision.is_some()) {
+            let has_acks = txn
                 .participants
                 .iter()
-                .filter(|p| self.memory.contains_key(&Key::Ack(client.clone(), *id, p.name.clone())));
-            match acked.count() {
-                0 => probes.hit(Probe::C03NoneAcked),
-                _ => probes.hit(Probe::C05SomeAcked),
-            }
+                .any(|participant| self.memory.contains_key(&Key::Ack(client.clone(), id, participant.name.clone())));
+            probes.hit(if has_acks { Probe::C05SomeAcked } else { Probe::C03NoneAcked });
         }
     }
 
-    /// A coordinator was loaded and is about to serve.
+    /// Checks a state machine that has just been loaded from `disk`, and resets the model's records to it.
     ///
     /// # Errors
-    /// The invariant that does not hold.
+    /// Describes the first violated invariant.
     pub fn check_recovery(
         &mut self,
         machine: &StateMachine,
@@ -166,106 +132,180 @@ impl Oracle {
         now: Now,
         probes: &mut Probes,
     ) -> CheckResult {
-        let (on_disk, loads, uptime) = decode(&disk.readable_entries())?;
-        let held = of_machine(machine);
-        ensure(same(&on_disk, &held), || format!("recovered as on disk: {}", difference(&on_disk, &held)))?;
-        self.nothing_synced_is_lost(&held)?;
-        ensure(now.uptime >= uptime || uptime == machine.uptime(), || "uptime went back".to_owned())?;
-        self.recovering_twice_is_recovering_once(&on_disk, &held, loads, now)?;
-        self.memory = held;
+        let on_disk = DiskContents::decode(&disk.readable_entries())?;
+        let recovered = records_of(machine);
+        ensure(are_equal(&on_disk.records, &recovered), || {
+            format!("the recovered state matches the disk: {}", first_difference(&on_disk.records, &recovered))
+        })?;
+        self.check_synced_records_survive(&recovered)?;
+        ensure(now.uptime >= on_disk.uptime || on_disk.uptime == machine.uptime(), || {
+            "uptime never decreases across a restart".to_owned()
+        })?;
+        self.check_recovery_is_idempotent(&on_disk, &recovered, now)?;
+        self.memory = recovered;
         self.durable = self.memory.clone();
         self.after_sync = self.memory.clone();
         self.in_flight_writes = None;
         self.loaded_at = now.uptime;
-        self.facts_survive()?;
-        self.renew_deadlines(now, probes);
+        self.check_reported_state_survives()?;
+        self.restart_timeouts(now, probes);
         Ok(())
     }
 
-    fn nothing_synced_is_lost(&self, held: &Records) -> CheckResult {
-        if same(&self.durable, held) {
+    /// The recovered records must be the synced ones, either with or without the whole batch in flight.
+    fn check_synced_records_survive(&self, recovered: &Records) -> CheckResult {
+        if are_equal(&self.durable, recovered) {
             return Ok(());
         }
-        let mut with_tail = self.durable.clone();
-        apply(&mut with_tail, self.in_flight_writes.as_deref().unwrap_or_default());
-        ensure(same(&with_tail, held), || {
-            let (plain, tail) = (difference(&self.durable, held), difference(&with_tail, held));
-            format!("what was synced survives, and a batch survives whole or not at all: {plain} / {tail}")
+        let mut with_unsynced = self.durable.clone();
+        apply_writes(&mut with_unsynced, self.in_flight_writes.as_deref().unwrap_or_default());
+        ensure(are_equal(&with_unsynced, recovered), || {
+            format!(
+                "synced data survives a crash, and a batch is atomic: {} (without the unsynced batch); {} (with it)",
+                first_difference(&self.durable, recovered),
+                first_difference(&with_unsynced, recovered)
+            )
         })
     }
 
-    fn recovering_twice_is_recovering_once(
-        &self,
-        on_disk: &Records,
-        held: &Records,
-        loads: u64,
-        now: Now,
-    ) -> CheckResult {
-        let mut recovery = Recovery::new(self.limits, loads + 1);
-        for record in on_disk.values() {
-            recovery.add(record.clone()).map_err(|e| e.to_string())?;
+    fn check_recovery_is_idempotent(&self, on_disk: &DiskContents, recovered: &Records, now: Now) -> CheckResult {
+        let mut recovery = Recovery::new(self.limits, on_disk.loads + 1);
+        for record in on_disk.records.values() {
+            recovery.add(record.clone()).map_err(|error| error.to_string())?;
         }
-        let (again, _) = recovery.finish(now).map_err(|e| e.to_string())?;
-        let again = of_machine(&again);
-        ensure(same(&again, held), || format!("recovering twice is recovering once: {}", difference(&again, held)))
+        let (machine, _) = recovery.finish(now).map_err(|error| error.to_string())?;
+        let recovered_again = records_of(&machine);
+        ensure(are_equal(&recovered_again, recovered), || {
+            format!("recovery is idempotent: {}", first_difference(&recovered_again, recovered))
+        })
     }
 
-    fn facts_survive(&self) -> CheckResult {
-        for (key, fact) in &self.reported_txns {
-            if fact.exists || fact.expired {
-                self.fact_survives(key)?;
+    fn check_reported_state_survives(&self) -> CheckResult {
+        for (key, reported) in &self.reported_txns {
+            if reported.exists || reported.expired {
+                self.check_reported_txn_survives(key, reported)?;
             }
         }
-        for (name, fact) in &self.reported_clients {
-            let record = self.client(name);
-            let newest = fact.epochs.keys().max().copied();
-            let kept = record.is_some_and(|r| Some(r.epoch) >= newest && r.evicted_through >= fact.evicted_through);
-            ensure(kept, || format!("an acknowledged open survives any crash: {name} {newest:?} is {record:?}"))?;
+        for (name, reported) in &self.reported_clients {
+            let client = self.client(name);
+            let newest_epoch = reported.epochs.keys().max().copied();
+            let is_kept = client.is_some_and(|client| {
+                Some(client.epoch) >= newest_epoch && client.evicted_through >= reported.evicted_through
+            });
+            ensure(is_kept, || {
+                format!("a successful open survives a crash: {name} had {newest_epoch:?}, is {client:?}")
+            })?;
         }
         Ok(())
     }
 
-    fn fact_survives(&self, key: &TxnKey) -> CheckResult {
-        let Some(fact) = self.reported_txns.get(key) else { return Ok(()) };
-        let place = |now: &str| format!("what was acknowledged survives any crash: {key:?} {fact:?} is {now}");
+    fn check_reported_txn_survives(&self, key: &TxnKey, reported: &ReportedTxn) -> CheckResult {
+        let describe = |found: &str| format!("reported state survives a crash: {key:?} was {reported:?}, is {found}");
         let (client, id) = key;
-        if self.was_evicted(key) && self.unfinished_txn(client, *id).is_none() {
+        let unfinished = self.unfinished_txn(client, *id);
+        if self.was_evicted(key) && unfinished.is_none() {
             return Ok(());
         }
-        ensure(!fact.expired, || place("below no watermark"))?;
-        if let Some(header) = self.unfinished_txn(client, *id) {
-            let decided = fact.outcome.is_none() || fact.outcome == header.state.outcome();
-            let prepared = !fact.prepared || header.state != TxnState::Open;
-            return ensure(decided && prepared && !fact.terminal, || place(header.state.as_str()));
+        ensure(!reported.expired, || describe("not evicted"))?;
+        if let Some(txn) = unfinished {
+            let keeps_outcome = reported.outcome.is_none() || reported.outcome == txn.state.outcome();
+            let keeps_prepare = !reported.prepared || txn.state != TxnState::Open;
+            return ensure(keeps_outcome && keeps_prepare && !reported.terminal, || describe(txn.state.as_str()));
         }
-        let outcome = match self.memory.get(&Key::Outcome(client.clone(), *id)) {
-            Some(Record::Outcome(_, _, record)) => Some(record.outcome),
-            _ => {
-                let last = self.client(client).and_then(|c| c.last_committed).filter(|l| l.txn_id == *id);
-                last.map(|_| Outcome::Committed)
-            }
+        let outcome = match as_outcome(self.memory.get(&Key::Outcome(client.clone(), *id))) {
+            Some(preserved) => Some(preserved.outcome),
+            None => (self.last_committed_id(client) == Some(*id)).then_some(Outcome::Committed),
         };
-        ensure(outcome.is_some() && (fact.outcome.is_none() || fact.outcome == outcome), || {
-            place(&format!("{outcome:?}"))
-        })
+        let keeps_outcome = reported.outcome.is_none() || reported.outcome == outcome;
+        ensure(outcome.is_some() && keeps_outcome, || describe(&format!("{outcome:?}")))
     }
 
-    fn renew_deadlines(&mut self, now: Now, probes: &mut Probes) {
+    /// After a load, every undecided transaction gets its full timeout again.
+    fn restart_timeouts(&mut self, now: Now, probes: &mut Probes) {
         self.deadlines.clear();
-        let live: Vec<_> =
-            self.unfinished_txns().map(|(client, id, header)| ((client.clone(), id), header.clone())).collect();
-        for (key, header) in live {
-            self.set_deadline(&key, &header, now.uptime);
-            probes.add(Probe::DeadlineRenewed, u64::from(self.deadlines.contains_key(&key)));
+        let unfinished: Vec<_> =
+            self.unfinished_txns().map(|(client, id, txn)| ((client.clone(), id), txn.clone())).collect();
+        for (key, txn) in unfinished {
+            self.set_deadline(&key, &txn, now.uptime);
+            if self.deadlines.contains_key(&key) {
+                probes.hit(Probe::DeadlineRenewed);
+            }
         }
     }
 }
 
-fn apply(records: &mut Records, writes: &[(Key, Option<Record>)]) {
+/// The decoded entries of the disk.
+#[derive(Default)]
+struct DiskContents {
+    records: Records,
+    /// How often the store has been loaded.
+    loads: u64,
+    uptime: Uptime,
+}
+
+impl DiskContents {
+    fn decode(entries: &BTreeMap<Vec<u8>, Vec<u8>>) -> Result<Self, String> {
+        let mut contents = Self::default();
+        for (key, value) in entries {
+            match codec::decode(key, value).map_err(|error| error.to_string())? {
+                Entry::Record(record) => {
+                    contents.records.insert(record.key(), record);
+                }
+                Entry::Meta(Meta::Loads(loads)) => contents.loads = loads,
+                Entry::Meta(Meta::Uptime(uptime)) => contents.uptime = uptime,
+                Entry::Meta(_) => {}
+            }
+        }
+        Ok(contents)
+    }
+}
+
+fn records_of(machine: &StateMachine) -> Records {
+    machine.records().into_iter().map(|record| (record.key(), record)).collect()
+}
+
+fn apply_writes(records: &mut Records, writes: &[(Key, Option<Record>)]) {
     for (key, record) in writes {
         match record {
             Some(record) => records.insert(key.clone(), record.clone()),
             None => records.remove(key),
         };
+    }
+}
+
+fn are_equal(left: &Records, right: &Records) -> bool {
+    left.len() == right.len()
+        && left.iter().zip(right).all(|((left_key, left_record), (right_key, right_record))| {
+            left_key == right_key && is_same_record(left_record, right_record)
+        })
+}
+
+/// Ignores a client's `newest_txn_id`, which may lag on disk. It is written only with the client's other changes, and
+/// recovery raises it to the greatest id among the client's stored transactions and outcomes.
+fn is_same_record(left: &Record, right: &Record) -> bool {
+    match (left, right) {
+        (Record::Client(left_name, left), Record::Client(right_name, right)) => {
+            left_name == right_name
+                && left.epoch == right.epoch
+                && left.evicted_through == right.evicted_through
+                && left.last_committed == right.last_committed
+                && left.incarnations == right.incarnations
+                && left.owner == right.owner
+                && left.previous_owner == right.previous_owner
+                && left.forgotten == right.forgotten
+                && left.written == right.written
+        }
+        _ => left == right,
+    }
+}
+
+fn first_difference(left: &Records, right: &Records) -> String {
+    let differs = |key: &&Key| match (left.get(key), right.get(key)) {
+        (Some(left), Some(right)) => !is_same_record(left, right),
+        _ => true,
+    };
+    match left.keys().chain(right.keys()).find(differs) {
+        Some(key) => format!("{:?} differs from {:?}", left.get(key), right.get(key)),
+        None => String::new(),
     }
 }

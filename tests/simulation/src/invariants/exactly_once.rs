@@ -1,5 +1,8 @@
-//! End-to-end checks of a job that has finished: the sink shows each source record once, and has applied every outcome.
+//! End-to-end checks of a finished job: each source record is visible once, and the sink has applied every outcome.
+//!
+//! A job that has halted on a permanent error is exempt. The job's actor checks whether that error was justified.
 
+use super::{CheckResult, ensure};
 use crate::{
     actors::{
         engine_job::{EngineJob, PARTITIONS, Status},
@@ -8,61 +11,57 @@ use crate::{
     model::{sink::Row, world::World},
 };
 
-/// Every left-over of a larger past has one owner: a job that is done leaves nothing that its sink has not applied.
+/// Checks that a finished job leaves no prepared or decided transaction that its sink has not applied. This covers
+/// the transactions of workers that disappeared in a scale-down, which another worker has to take over.
 ///
 /// # Errors
-/// What it left.
-pub fn check_outcomes_applied(world: &World, job: &EngineJob) -> Result<(), String> {
+/// Names such a transaction.
+pub fn check_outcomes_applied(world: &World, job: &EngineJob) -> CheckResult {
     let state = job.state.borrow();
+    // A zombie, which is a replaced attempt that still runs, may prepare a transaction that no snapshot lists.
     if state.status != Status::Done || state.had_zombies {
         return Ok(());
     }
     match world.oracle.borrow().find_unapplied(&job.sink_name) {
-        Some((client, id)) => Err(format!("every left-over has an owner: {client}/{id}")),
+        Some((client, id)) => Err(format!("a finished job leaves no unapplied transaction: {client}/{id}")),
         None => Ok(()),
     }
 }
 
-/// End to end: every source record of a finished job is visible exactly once.
+/// Checks that an engine job has ended, and that each of its source records is visible exactly once.
 ///
 /// # Errors
-/// The job is not finished although it had the time, or a record is missing.
-pub fn check_engine_job(world: &World, job: &EngineJob) -> Result<(), String> {
+/// The job still runs, or a record is missing or duplicated.
+pub fn check_engine_job(world: &World, job: &EngineJob) -> CheckResult {
     match &job.state.borrow().status {
         Status::Running => Err(format!("job {} is not finished", job.sink_name)),
         Status::Halted(_) => Ok(()),
-        Status::Done => {
-            for partition in 0..PARTITIONS {
-                for index in 0..world.mix.records {
-                    let row = Row { job: job.number, partition, index };
-                    let times = world.sink.borrow().visible_count(row);
-                    if times != 1 {
-                        return Err(format!("every record is visible exactly once: {row:?} is {times} times"));
-                    }
-                }
-            }
-            Ok(())
+        Status::Done => (0..PARTITIONS).try_for_each(|partition| check_visible_once(world, job.number, partition)),
+    }
+}
+
+/// Checks that a self-checkpointing job has ended, and that each of its source records is visible exactly once.
+///
+/// # Errors
+/// The job still runs, or a record is missing or duplicated.
+pub fn check_self_checkpointing_job(world: &World, job: &SelfCheckpointingJob) -> CheckResult {
+    match &*job.ended.borrow() {
+        None => Err(format!("{} is not finished", job.client)),
+        Some(Some(_halt_reason)) => Ok(()),
+        Some(None) => {
+            // These jobs number their rows from job 100 on, to keep them apart from the engine jobs' rows.
+            check_visible_once(world, 100 + job.number, 0)?;
+            // A job that commits directly also writes each record to its own destination.
+            job.destination.as_ref().map_or(Ok(()), |destination| destination.check_has_all_records(world.mix.records))
         }
     }
 }
 
-/// End to end: every source record of a finished job is visible exactly once.
-///
-/// # Errors
-/// The job is not finished although it had the time, or a record is missing.
-pub fn check_self_checkpointing_job(world: &World, job: &SelfCheckpointingJob) -> Result<(), String> {
-    match &*job.ended.borrow() {
-        None => Err(format!("{} is not finished", job.client)),
-        Some(Some(_)) => Ok(()),
-        Some(None) => {
-            for index in 0..world.mix.records {
-                let row = Row { job: 100 + job.number, partition: 0, index };
-                let times = world.sink.borrow().visible_count(row);
-                if times != 1 {
-                    return Err(format!("every record is visible exactly once: {row:?} is {times} times"));
-                }
-            }
-            job.destination.as_ref().map_or(Ok(()), |destination| destination.check_has_all_records(world.mix.records))
-        }
+fn check_visible_once(world: &World, job: u64, partition: u64) -> CheckResult {
+    for index in 0..world.mix.records {
+        let row = Row { job, partition, index };
+        let count = world.sink.borrow().visible_count(row);
+        ensure(count == 1, || format!("every record is visible exactly once: {row:?} is visible {count} times"))?;
     }
+    Ok(())
 }

@@ -1,121 +1,135 @@
 //! The oracle: a reference model of the coordinator, kept outside the state machine.
 //!
 //! It tracks the records in memory, the records that are durable, and everything that a response has reported. The
-//! other files of this folder check the coordinator against it.
+//! other files of this folder check the coordinator against it. This file updates it after each step, which is one
+//! request or sweep that the state machine applies.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use ratified_core::{
-    Act, Input, Key, Limits, Now, OutcomeRecord, Record, Request, StateMachine, Sweep, TransactionRecord, Uptime,
+    Act, ClientRecord, Input, Key, Limits, Now, OutcomeRecord, Record, Request, StateMachine, Sweep, TransactionRecord,
+    Uptime,
 };
 use ratified_protocol::{ClientName, EndReason, Epoch, Incarnation, Outcome, ParticipantName, TxnId, TxnState};
 
-use super::{TxnKey, calls, state_changes};
+use super::{
+    TxnKey, as_client, as_txn,
+    calls::{self, Call},
+    state_changes::{self, RecordChange},
+};
 use crate::coverage::{
     probes::{Probe, Probes},
     rare_paths,
 };
 
-/// A request that was stepped and waits for its answer.
+/// A request that the state machine has applied, and whose response has not been sent.
 #[derive(Debug, Clone)]
 pub struct PendingRequest {
-    /// What was asked.
+    /// The request.
     pub request: Request,
-    /// When it came.
+    /// When it reached the coordinator.
     pub arrived_at: Now,
-    /// Whether its step changed anything durable.
+    /// Whether applying it changed a stored record.
     pub has_changed_state: bool,
 }
 
-/// What the steps of a batch did.
+/// Counts the changes in one write batch, so that a crash can report which kinds of change it interrupted.
 #[derive(Debug, Clone, Default)]
 pub struct BatchStats {
-    /// Steps.
+    /// Steps of the state machine.
     pub steps: u64,
-    /// Decisions made.
+    /// Transactions that were decided.
     pub decisions: u64,
-    /// Headers removed.
+    /// Transactions that reached a terminal state.
     pub terminated: u64,
-    /// Outcomes dropped.
+    /// Preserved outcomes that were removed.
     pub evicted: u64,
-    flushed: BTreeMap<ClientName, u64>,
+    outcomes_added: BTreeMap<ClientName, u64>,
 }
 
 impl BatchStats {
-    /// What one more step did.
+    /// Adds the counts of another step.
     pub fn add(&mut self, other: Self) {
         self.steps += other.steps;
         self.decisions += other.decisions;
         self.terminated += other.terminated;
         self.evicted += other.evicted;
-        for (client, count) in other.flushed {
-            *self.flushed.entry(client).or_default() += count;
+        for (client, count) in other.outcomes_added {
+            *self.outcomes_added.entry(client).or_default() += count;
         }
     }
 
-    /// How many outcomes of one client the batch brings, at most.
+    /// Returns the largest number of outcomes that the batch adds for a single client.
     pub fn max_outcomes_per_client(&self) -> u64 {
-        self.flushed.values().max().copied().unwrap_or_default()
+        self.outcomes_added.values().max().copied().unwrap_or_default()
     }
 }
 
-/// What was told about a transaction, to anybody, ever.
+/// Everything that responses have reported about a transaction during the run, to any caller.
 #[derive(Debug, Clone, Default)]
 pub struct ReportedTxn {
-    /// It was said to exist.
+    /// A response reported that it exists.
     pub exists: bool,
-    /// It was said to be prepared, or further.
+    /// A response reported a state after `OPEN`.
     pub prepared: bool,
-    /// The payload of an acknowledged prepare or commit.
+    /// The payload that a successful prepare or commit stored.
     pub payload: Option<Bytes>,
-    /// The outcome told.
+    /// The reported outcome.
     pub outcome: Option<Outcome>,
-    /// The reason told with it.
+    /// The reported reason for that outcome.
     pub reason: Option<EndReason>,
-    /// It was said to be terminal.
+    /// A response reported a terminal state.
     pub terminal: bool,
-    /// It was said to be no longer known.
+    /// A response reported that its outcome is no longer kept.
     pub expired: bool,
 }
 
-/// What was told about a client, to anybody, ever.
+/// Everything that responses to `open` have reported about a client during the run.
 #[derive(Debug, Clone, Default)]
 pub struct ReportedClient {
-    /// Who was given which epoch.
+    /// The incarnation (the opening process's unique id) that received each epoch.
     pub epochs: BTreeMap<Epoch, Incarnation>,
-    /// The greatest watermark told.
+    /// The greatest reported eviction watermark. Outcomes of ids up to it may have been removed.
     pub evicted_through: Option<TxnId>,
 }
 
-/// See the module.
+/// The reference model. It survives the coordinator's crashes.
 #[derive(Debug)]
 pub struct Oracle {
     pub(super) limits: Limits,
+    /// The state machine's records after the last checked step.
     pub(super) memory: BTreeMap<Key, Record>,
+    /// The records that are synced to disk.
     pub(super) durable: BTreeMap<Key, Record>,
+    /// The batch that is written but not synced. A record of `None` is a deletion.
     pub(super) in_flight_writes: Option<Vec<(Key, Option<Record>)>>,
-    /// What the disk holds once the batch in flight is durable.
+    /// The records on disk once the batch in flight is synced.
     pub(super) after_sync: BTreeMap<Key, Record>,
+    /// Maps the bytes of each key ever written to that key. A deletion has no value from which to decode it.
     pub(super) decoded_keys: BTreeMap<Vec<u8>, Key>,
     pub(super) reported_txns: BTreeMap<TxnKey, ReportedTxn>,
     pub(super) reported_clients: BTreeMap<ClientName, ReportedClient>,
+    /// When each undecided transaction times out, computed independently of the state machine.
     pub(super) deadlines: BTreeMap<TxnKey, Uptime>,
+    /// The acknowledgements that the coordinator may have accepted.
     pub(super) acks: BTreeSet<(TxnKey, ParticipantName)>,
-    /// Transactions that a step has decided by an operator, a prepared timeout or a zombie: see [`Oracle::mark_overridden`].
+    /// See [`Oracle::mark_overridden`].
     overridden: BTreeSet<TxnKey>,
+    /// When the coordinator last loaded its store.
     pub(super) loaded_at: Uptime,
-    /// When anything of a client last changed.
+    /// When any record of each client last changed.
     pub(super) last_active_at: BTreeMap<ClientName, Uptime>,
+    /// The clients that have been reduced to a tombstone at any time.
     forgotten: BTreeSet<ClientName>,
-    /// Clients that an operator wants to be forgotten, since the coordinator started.
+    /// The clients for which an operator has requested `forget` since the coordinator started.
     pub(super) forget_requested: BTreeSet<ClientName>,
-    /// What was durable when a backup was taken.
+    /// The durable records at the time of the backup, if one was taken.
     pub(super) backup: Option<BTreeMap<Key, Record>>,
 }
 
 impl Oracle {
-    /// Knows nothing yet.
+    /// Creates the model of an empty coordinator.
     pub fn new(limits: Limits) -> Self {
         Self {
             limits,
@@ -137,10 +151,10 @@ impl Oracle {
         }
     }
 
-    /// Checks what a step changed, and takes it in.
+    /// Checks the records that `input` has just changed in `machine`, and then copies them into the model.
     ///
     /// # Errors
-    /// The invariant that does not hold.
+    /// Describes the first violated invariant.
     pub fn check_step(
         &mut self,
         now: Now,
@@ -148,108 +162,106 @@ impl Oracle {
         machine: &StateMachine,
         probes: &mut Probes,
     ) -> Result<BatchStats, String> {
-        self.note_acks(now, input);
+        self.record_acks(now, input);
         if let Some(Act::Forget(client)) = calls::operator_action(input) {
             self.forget_requested.insert(client.clone());
         }
-        let mut marks = BatchStats { steps: 1, ..BatchStats::default() };
-        let changed = self.changed(machine);
+        let mut stats = BatchStats { steps: 1, ..BatchStats::default() };
+        let changed = self.changed_records(machine);
+        // Check every change before applying any, so that all checks see the model as it was before the step.
         for (key, after) in &changed {
-            let (before, after) = (self.memory.get(key), after.as_ref());
-            state_changes::check(&state_changes::RecordChange {
-                now,
-                input,
-                key,
-                before,
-                after,
-                machine,
-                oracle: self,
-            })?;
-            self.mark(key, after, &mut marks);
-            self.probe(key, after, probes);
-            rare_paths::count_change(probes, &rare_paths::summarize_change(key, before, after, input));
+            let before = self.memory.get(key);
+            let after = after.as_ref();
+            state_changes::check(&RecordChange { now, input, key, before, after, machine, oracle: self })?;
+            self.count_in_stats(key, after, &mut stats);
+            self.count_rare_paths(key, after, probes);
+            rare_paths::count_change(probes, input, key, before, after);
         }
         for (key, after) in changed {
-            self.take_in(now, key, after);
+            self.apply_change(now, key, after);
         }
-        self.renew(now, input, probes);
+        self.apply_keep_alives(now, input, probes);
         state_changes::check_after_step(self, now, input, machine)?;
-        Ok(marks)
+        Ok(stats)
     }
 
-    /// What the state machine holds that the memory here does not, and the other way round.
-    fn changed(&self, machine: &StateMachine) -> Vec<(Key, Option<Record>)> {
+    /// Returns the records in which `machine` differs from the model. A record of `None` was deleted.
+    fn changed_records(&self, machine: &StateMachine) -> Vec<(Key, Option<Record>)> {
         let mut changed = Vec::new();
-        let mut look = |key: Key| {
+        let mut compare = |key: Key| {
             let after = machine.record_at(&key);
             if after.as_ref() != self.memory.get(&key) {
                 changed.push((key, after));
             }
         };
+        // A touched transaction may have ended, so compare its outcome even if that key is not listed as touched.
         for key in machine.touched() {
             if let Key::Transaction(client, id) = key {
-                look(Key::Outcome(client.clone(), *id));
+                compare(Key::Outcome(client.clone(), *id));
             }
         }
         for key in machine.touched() {
-            look(key.clone());
+            compare(key.clone());
         }
-        changed.dedup_by(|a, b| a.0 == b.0);
+        changed.dedup_by(|(key, _), (previous_key, _)| key == previous_key);
         changed
     }
 
-    fn mark(&self, key: &Key, after: Option<&Record>, marks: &mut BatchStats) {
+    fn count_in_stats(&self, key: &Key, after: Option<&Record>, stats: &mut BatchStats) {
         match key {
             Key::Transaction(client, id) => {
-                let was = self.unfinished_txn(client, *id).and_then(|h| h.decision).is_some();
-                let is = matches!(after, Some(Record::Transaction(_, _, h)) if h.decision.is_some());
-                marks.decisions += u64::from(!was && (is || after.is_none()));
-                marks.terminated += u64::from(after.is_none());
+                let has_ended = after.is_none();
+                let is_decided = has_ended || as_txn(after).is_some_and(|txn| txn.decision.is_some());
+                if is_decided && !self.is_awaiting_acks(client, *id) {
+                    stats.decisions += 1;
+                }
+                if has_ended {
+                    stats.terminated += 1;
+                }
             }
-            Key::Outcome(client, _) if after.is_some() => *marks.flushed.entry(client.clone()).or_default() += 1,
-            Key::Outcome(..) => marks.evicted += 1,
+            Key::Outcome(client, _) if after.is_some() => *stats.outcomes_added.entry(client.clone()).or_default() += 1,
+            Key::Outcome(..) => stats.evicted += 1,
             _ => {}
         }
     }
 
-    fn probe(&self, key: &Key, after: Option<&Record>, probes: &mut Probes) {
+    /// Counts the rare paths that can be recognized only with the model. [`rare_paths`] counts the others.
+    fn count_rare_paths(&self, key: &Key, after: Option<&Record>, probes: &mut Probes) {
         match (key, after) {
             (Key::Outcome(..), None) => {
-                let in_flight = self.in_flight_writes.iter().flatten().any(|(k, _)| k == key);
-                let unflushed = !in_flight && !self.durable.contains_key(key);
-                probes.add(Probe::DroppedUnflushed, u64::from(unflushed));
+                let is_in_flight = self.in_flight_writes.iter().flatten().any(|(written, _)| written == key);
+                if !is_in_flight && !self.durable.contains_key(key) {
+                    probes.hit(Probe::DroppedUnflushed);
+                }
             }
-            (Key::Transaction(client, id), Some(Record::Transaction(_, _, header))) => {
-                let last = self.client(client).and_then(|c| c.last_committed).map(|l| l.txn_id);
-                let late = header.state == TxnState::Committing && last > Some(*id);
-                let was = self.unfinished_txn(client, *id).and_then(|h| h.decision).is_some();
-                probes.add(Probe::CommitOutOfOrder, u64::from(late && !was));
+            (Key::Transaction(client, id), Some(Record::Transaction(_, _, txn))) => {
+                let is_new_commit = txn.state == TxnState::Committing && !self.is_awaiting_acks(client, *id);
+                if is_new_commit && self.last_committed_id(client) > Some(*id) {
+                    probes.hit(Probe::CommitOutOfOrder);
+                }
             }
             _ => {}
         }
     }
 
-    /// Whether a deadline of a transaction this request is about has passed between its arrival and its step.
-    pub fn has_deadline_passed_in_queue(&self, arrived: Uptime, stepped: Uptime, input: &Input) -> bool {
+    /// Returns whether a transaction that `input` addresses reached its deadline while the request was queued.
+    pub fn has_deadline_passed_in_queue(&self, arrived_at: Uptime, applied_at: Uptime, input: &Input) -> bool {
         calls::of_input(input).into_iter().any(|(client, id, _)| {
             let deadline = self.deadlines.get(&(client.clone(), id));
-            deadline.is_some_and(|d| arrived < *d && *d <= stepped)
+            deadline.is_some_and(|deadline| arrived_at < *deadline && *deadline <= applied_at)
         })
     }
 
-    fn take_in(&mut self, now: Now, key: Key, after: Option<Record>) {
+    fn apply_change(&mut self, now: Now, key: Key, after: Option<Record>) {
         if let Key::Transaction(client, id) = &key {
-            let key = (client.clone(), *id);
-            match &after {
-                Some(Record::Transaction(_, _, header)) => {
-                    let before = self.unfinished_txn(client, *id).map(|h| h.state);
-                    if before != Some(header.state) {
-                        self.set_deadline(&key, header, now.uptime);
-                    }
+            let txn_key = (client.clone(), *id);
+            if let Some(txn) = as_txn(after.as_ref()) {
+                let old_state = self.unfinished_txn(client, *id).map(|before| before.state);
+                if old_state != Some(txn.state) {
+                    self.set_deadline(&txn_key, txn, now.uptime);
                 }
-                _ => {
-                    self.deadlines.remove(&key);
-                }
+            } else {
+                self.deadlines.remove(&txn_key);
             }
         }
         if let Some(client) = client_of(&key) {
@@ -266,145 +278,165 @@ impl Oracle {
         };
     }
 
-    pub(super) fn set_deadline(&mut self, key: &TxnKey, header: &TransactionRecord, from: Uptime) {
-        let period = match header.state {
-            TxnState::Open => Some(header.timeout_ms),
-            TxnState::Prepared => header.prepared_timeout_ms,
+    /// Starts the timeout of the transaction's current state at `start`, or clears it if that state has none.
+    pub(super) fn set_deadline(&mut self, key: &TxnKey, txn: &TransactionRecord, start: Uptime) {
+        let timeout = match txn.state {
+            TxnState::Open => Some(txn.timeout_ms),
+            TxnState::Prepared => txn.prepared_timeout_ms,
             _ => None,
         };
-        match period {
-            Some(period) => self.deadlines.insert(key.clone(), from.plus_millis(period.as_millis())),
+        match timeout {
+            Some(timeout) => self.deadlines.insert(key.clone(), start.plus_millis(timeout.as_millis())),
             None => self.deadlines.remove(key),
         };
     }
 
-    fn note_acks(&mut self, now: Now, input: &Input) {
+    /// Remembers each acknowledgement in `input` that the coordinator may have accepted.
+    fn record_acks(&mut self, now: Now, input: &Input) {
+        let is_batch = matches!(input, Input::Request { request: Request::Batch { .. }, .. });
         for (client, id, call) in calls::of_input(input) {
-            if let calls::Call::Ack(participant, outcome) = call {
-                let header = self.unfinished_txn(client, id);
-                let decided = header.and_then(|h| h.state.outcome());
-                // An earlier item of the same batch may have decided, or the deadline that this call meets, or a newer owner.
-                let batch = matches!(input, Input::Request { request: Request::Batch { .. }, .. });
-                let due = self.deadlines.get(&(client.clone(), id)).is_some_and(|d| *d <= now.uptime);
-                let is_overtaken = header.is_some_and(|h| self.client(client).is_some_and(|c| c.epoch > h.epoch));
-                let is_over = (due || is_overtaken) && outcome == Outcome::Aborted;
-                let perhaps = decided.is_none() && (batch || is_over);
-                if decided == Some(outcome) || perhaps {
-                    self.acks.insert(((client.clone(), id), participant.clone()));
+            let Call::Ack(participant, acked_outcome) = call else { continue };
+            let key = (client.clone(), id);
+            let txn = self.unfinished_txn(client, id);
+            let may_be_accepted = match txn.and_then(|txn| txn.state.outcome()) {
+                Some(decided_outcome) => decided_outcome == acked_outcome,
+                // The same step may still decide the transaction. An earlier item of a batch can do so. Any call also
+                // aborts a transaction that has timed out, or that a newer epoch has fenced.
+                None => {
+                    let is_fenced =
+                        txn.is_some_and(|txn| self.client(client).is_some_and(|owner| owner.epoch > txn.epoch));
+                    let must_abort = self.has_timed_out(&key, now) || is_fenced;
+                    is_batch || (must_abort && acked_outcome == Outcome::Aborted)
                 }
+            };
+            if may_be_accepted {
+                self.acks.insert((key, participant.clone()));
             }
         }
     }
 
-    fn renew(&mut self, now: Now, input: &Input, probes: &mut Probes) {
+    /// Extends the deadline of each `OPEN` transaction that gets a keep-alive with the client's current epoch.
+    fn apply_keep_alives(&mut self, now: Now, input: &Input, probes: &mut Probes) {
         for (client, id, call) in calls::of_input(input) {
-            let calls::Call::KeepAlive(epoch) = call else { continue };
-            let current = self.client(client).map(|c| c.epoch);
-            let Some(header) =
-                self.unfinished_txn(client, id).filter(|h| h.state == TxnState::Open && epoch == current)
-            else {
+            let Call::KeepAlive(epoch) = call else { continue };
+            let Some(txn) = self.unfinished_txn(client, id) else { continue };
+            let current_epoch = self.client(client).map(|owner| owner.epoch);
+            if txn.state != TxnState::Open || epoch != current_epoch {
                 continue;
-            };
-            let renewed = now.uptime.plus_millis(header.timeout_ms.as_millis());
+            }
+            let extended = now.uptime.plus_millis(txn.timeout_ms.as_millis());
             let deadline = self.deadlines.entry((client.clone(), id)).or_default();
-            probes.add(Probe::KeptAlive, u64::from(renewed > *deadline));
-            *deadline = renewed.max(*deadline);
+            if extended > *deadline {
+                *deadline = extended;
+                probes.hit(Probe::KeptAlive);
+            }
         }
+    }
+
+    pub(super) fn has_timed_out(&self, key: &TxnKey, now: Now) -> bool {
+        self.deadlines.get(key).is_some_and(|deadline| *deadline <= now.uptime)
+    }
+
+    /// Returns whether a transaction is decided but has not ended.
+    fn is_awaiting_acks(&self, client: &ClientName, id: TxnId) -> bool {
+        self.unfinished_txn(client, id).is_some_and(|txn| txn.decision.is_some())
     }
 
     pub(crate) fn unfinished_txn(&self, client: &ClientName, id: TxnId) -> Option<&TransactionRecord> {
-        match self.memory.get(&Key::Transaction(client.clone(), id)) {
-            Some(Record::Transaction(_, _, header)) => Some(header),
-            _ => None,
-        }
+        as_txn(self.memory.get(&Key::Transaction(client.clone(), id)))
     }
 
-    pub(crate) fn client(&self, client: &ClientName) -> Option<&ratified_core::ClientRecord> {
-        match self.memory.get(&Key::Client(client.clone())) {
-            Some(Record::Client(_, record)) => Some(record),
-            _ => None,
-        }
+    pub(crate) fn client(&self, client: &ClientName) -> Option<&ClientRecord> {
+        as_client(self.memory.get(&Key::Client(client.clone())))
     }
 
-    /// Outcomes that memory keeps for a client.
+    /// Returns the client's `lastCommitted`, which outlives that transaction's preserved outcome.
+    pub(super) fn last_committed_id(&self, client: &ClientName) -> Option<TxnId> {
+        Some(self.client(client)?.last_committed?.txn_id)
+    }
+
+    /// Returns the preserved outcomes of a client's ended transactions, in order of id.
     pub(crate) fn outcomes<'a>(&'a self, client: &'a ClientName) -> impl Iterator<Item = (TxnId, &'a OutcomeRecord)> {
-        let from = Key::Outcome(client.clone(), least_id());
-        self.memory.range(from..).map_while(move |(_, record)| match record {
+        let first_key = Key::Outcome(client.clone(), smallest_txn_id());
+        self.memory.range(first_key..).map_while(move |(_, record)| match record {
             Record::Outcome(name, id, outcome) if name == client => Some((*id, outcome)),
             _ => None,
         })
     }
 
-    /// The greatest id of a client that memory, or the state machine by now, has committed.
+    /// Returns the client's greatest id that has a committed outcome in the model, or is `COMMITTING` in `machine`.
     pub(crate) fn newest_commit(&self, client: &ClientName, machine: &StateMachine) -> Option<TxnId> {
-        let ended = self.outcomes(client).filter(|(_, o)| o.outcome == Outcome::Committed).map(|(id, _)| id);
-        let ending = self.unfinished_txns().filter(|(name, ..)| *name == client).filter_map(|(_, id, _)| {
+        let committed = self.outcomes(client).filter(|(_, kept)| kept.outcome == Outcome::Committed).map(|(id, _)| id);
+        let committing = self.unfinished_txns().filter(|(name, ..)| *name == client).filter_map(|(_, id, _)| {
             let record = machine.record_at(&Key::Transaction(client.clone(), id))?;
-            matches!(record, Record::Transaction(_, _, h) if h.state == TxnState::Committing).then_some(id)
+            matches!(record, Record::Transaction(_, _, txn) if txn.state == TxnState::Committing).then_some(id)
         });
-        ended.chain(ending).max()
+        committed.chain(committing).max()
     }
 
-    /// Headers that are live in memory.
+    /// Returns all transactions that have not reached a terminal state.
     pub fn unfinished_txns(&self) -> impl Iterator<Item = (&ClientName, TxnId, &TransactionRecord)> {
         self.memory.values().filter_map(|record| match record {
-            Record::Transaction(client, id, header) => Some((client, *id, header)),
+            Record::Transaction(client, id, txn) => Some((client, *id, txn)),
             _ => None,
         })
     }
 
-    /// A transaction of a sink that the sink has not applied to the end.
+    /// Returns a prepared or decided transaction of `sink` that the sink has not acknowledged.
     pub fn find_unapplied(&self, sink: &str) -> Option<TxnKey> {
-        let unapplied =
-            self.unfinished_txns().filter(|(client, ..)| belongs_to_sink(client, sink)).find(|(client, id, header)| {
-                let own = Key::Ack((*client).clone(), *id, ParticipantName::from(*client));
-                header.state != TxnState::Open && !self.memory.contains_key(&own)
-            });
-        unapplied.map(|(client, id, _)| (client.clone(), id))
+        for (client, id, txn) in self.unfinished_txns().filter(|(client, ..)| belongs_to_sink(client, sink)) {
+            // A sink takes part in its transactions under its client's name.
+            let own_ack = Key::Ack(client.clone(), id, ParticipantName::from(client));
+            if txn.state != TxnState::Open && !self.memory.contains_key(&own_ack) {
+                return Some((client.clone(), id));
+            }
+        }
+        None
     }
 
-    /// What was told about a transaction.
+    /// Returns everything that responses have reported about a transaction.
     pub fn reported_txn(&self, key: &TxnKey) -> Option<&ReportedTxn> {
         self.reported_txns.get(key)
     }
 
-    /// Somebody who may decide against the job has had his hand in this transaction.
+    /// Records that an operator or a stale attempt of the job is about to decide a transaction. The outcome may then
+    /// differ from the one that the job needs, and the job may halt without violating an invariant.
     pub fn mark_overridden(&mut self, key: TxnKey) {
         self.overridden.insert(key);
     }
 
-    /// Whether this step may forget a client because an operator wants it: it is asked to, or it goes on with calls that were
-    /// not done.
+    /// Returns whether `input` may forget a client on an operator's behalf. It is either the `forget` request, or the
+    /// sweep that continues such a request over several steps.
     pub(crate) fn may_forget(&self, input: &Input, client: &ClientName) -> bool {
         match input {
             Input::Sweep(Sweep::Calls) => self.forget_requested.contains(client),
-            input => matches!(calls::operator_action(input), Some(Act::Forget(asked)) if asked == client),
+            input => matches!(calls::operator_action(input), Some(Act::Forget(target)) if target == client),
         }
     }
 
-    /// Whether somebody has, see [`Oracle::mark_overridden`].
+    /// Returns whether [`Oracle::mark_overridden`] was called for a transaction.
     pub fn was_overridden(&self, key: &TxnKey) -> bool {
         self.overridden.contains(key)
     }
 
-    /// Whether somebody has, in any transaction of a sink.
+    /// Returns whether [`Oracle::mark_overridden`] was called for any transaction of a sink.
     pub fn has_overridden_txn(&self, sink: &str) -> bool {
         self.overridden.iter().any(|(client, _)| belongs_to_sink(client, sink))
     }
 
-    /// Whether any client of a sink became a tombstone at some time.
+    /// Returns whether any client of a sink was reduced to a tombstone at any time.
     pub fn has_forgotten_client(&self, sink: &str) -> bool {
         self.forgotten.iter().any(|client| belongs_to_sink(client, sink))
     }
 
-    /// Whether the client became a tombstone at some time.
+    /// Returns whether a client was reduced to a tombstone at any time.
     pub fn was_forgotten(&self, client: &ClientName) -> bool {
         self.forgotten.contains(client)
     }
 
-    /// Whether the last trace of an id was removed.
+    /// Returns whether an id is at or below its client's eviction watermark, so that its outcome may be gone.
     pub fn was_evicted(&self, (client, id): &TxnKey) -> bool {
-        self.client(client).is_some_and(|c| c.evicted_through.is_some_and(|through| *id <= through))
+        self.client(client).is_some_and(|record| record.evicted_through.is_some_and(|watermark| *id <= watermark))
     }
 }
 
@@ -419,12 +451,13 @@ fn client_of(key: &Key) -> Option<&ClientName> {
     }
 }
 
-/// Whether a client is one of a sink's: `<sink>.<slot>`.
+/// A sink has one client per worker, named `<sink>.<slot>`.
 fn belongs_to_sink(client: &ClientName, sink: &str) -> bool {
     client.as_str().strip_prefix(sink).is_some_and(|rest| rest.starts_with('.'))
 }
 
-fn least_id() -> TxnId {
+/// Returns the smallest valid UUIDv7: only the version and variant bits are set.
+fn smallest_txn_id() -> TxnId {
     let mut bytes = [0; 16];
     bytes[6] = 0x70;
     bytes[8] = 0x80;

@@ -1,81 +1,96 @@
-//! What an answer may say, one function per property. An answer is judged when it leaves, whether or not it arrives.
+//! The invariants of a response, with one function per property.
+//!
+//! A response is checked when it leaves the coordinator, even if the network then loses it:
+//!
+//! 1. It is split into statements, such as "this transaction is committed".
+//! 2. Each statement must be backed by the durable records, and must agree with all earlier responses.
+//! 3. The oracle remembers the statements, so that no later response or crash can contradict them.
+//!
+//! A client's eviction watermark is the greatest transaction id whose outcome the coordinator has removed.
 
-use ratified_core::{Act, Answer, Key, Record, Request, Success, TxnCall};
+use ratified_core::{Act, Answer, ClientRecord, Key, Request, Success, TxnCall};
 use ratified_protocol::{
-    ClientName, Code, EndReason, Epoch, Incarnation, OpenAnswer, Outcome, Payload, Problem, Told, Txn, TxnId, TxnState,
-    Verdict as Known,
+    ClientName, Code, EndReason, Epoch, Incarnation, OpenAnswer, Outcome, Payload, Problem, Txn, TxnId, TxnState,
+    Verdict,
 };
 
-use super::{CheckResult, Oracle, PendingRequest, TxnKey, calls, calls::Call, ensure};
-use crate::coverage::probes::Probes;
+use super::{
+    CheckResult, Oracle, PendingRequest, TxnKey, as_client, as_outcome, as_txn,
+    calls::{self, Call},
+    ensure,
+};
+use crate::coverage::{probes::Probes, rare_paths};
 
-/// One thing that an answer says.
+/// One fact that a response reports.
 #[derive(Debug)]
 enum Statement<'a> {
+    /// The state of a transaction.
     Txn(&'a Txn),
+    /// The outcome of a transaction, with the reason if the response includes it.
     Outcome(TxnKey, Outcome, Option<EndReason>),
+    /// The transaction never began.
     NotFound(TxnKey),
+    /// The id is too old for the coordinator to know its outcome.
     Expired(TxnKey),
+    /// This incarnation (the opening process's unique id) received an epoch.
     Opened(&'a ClientName, &'a OpenAnswer, Incarnation),
+    /// The caller is fenced. The epoch is the one in its transaction call, if any.
     Fenced(&'a ClientName, &'a Problem, Option<Epoch>),
-    /// A group was asked for it: it is PREPARED.
-    Asked(TxnKey),
+    /// The coordinator requests the transaction's outcome from a producer group, which implies that it is `PREPARED`.
+    CheckBack(TxnKey),
+    /// The coordinator never issued the caller's epoch.
     EpochUnknown(&'a ClientName, Option<Epoch>),
+    /// The client does not exist.
     ClientUnknown(&'a ClientName),
 }
 
-type Check = fn(&Oracle, &Statement<'_>) -> CheckResult;
+type StatementCheck = fn(&Oracle, &Statement<'_>) -> CheckResult;
 
-const CHECKS: &[(&str, Check)] = &[
-    ("all answers ever given about one id agree", answers_agree),
-    ("an outcome is told only when its decision is durable", outcome_is_durable),
-    ("a state is told only when it is durable", state_is_durable),
-    ("terminal is told only when it is durable", terminal_is_durable),
-    ("a payload is told as it was given", payload_is_true),
-    ("NOT_FOUND is never told of what was acknowledged", not_found_is_true),
-    ("EXPIRED is told only below a durable watermark", expired_is_true),
-    ("an epoch is given to one incarnation, durably", epoch_is_unique),
-    ("FENCED names a newer epoch", fenced_is_true),
-    ("EPOCH_UNKNOWN is never told of an epoch that was given out", epoch_unknown_is_true),
-    ("CLIENT_NOT_FOUND is never told of a client in use", client_unknown_is_true),
+const CHECKS: &[(&str, StatementCheck)] = &[
+    ("all responses about a transaction agree", agrees_with_earlier_responses),
+    ("a reported outcome is durable", outcome_is_durable),
+    ("a reported OPEN or PREPARED state is durable", undecided_state_is_durable),
+    ("a reported terminal state is durable", terminal_state_is_durable),
+    ("a payload is returned unchanged", payload_is_unchanged),
+    ("NOT_FOUND is never returned for a reported transaction", not_found_is_correct),
+    ("EXPIRED is returned only at or below the durable watermark", expired_is_correct),
+    ("an epoch is durable and belongs to one incarnation", epoch_is_durable_and_unique),
+    ("FENCED names a newer, durable epoch", fenced_is_correct),
+    ("EPOCH_UNKNOWN is never returned for an issued epoch", epoch_unknown_is_correct),
+    ("CLIENT_NOT_FOUND is never returned for a client in use", client_unknown_is_correct),
 ];
 
 impl Oracle {
-    /// Checks an answer against everything ever told and everything durable, and remembers what it says.
+    /// Checks a response against the durable records and all earlier responses, and remembers its statements.
     ///
     /// # Errors
-    /// The invariant that does not hold.
-    pub fn check_response(&mut self, asked: &PendingRequest, answer: &Answer, probes: &mut Probes) -> CheckResult {
-        let mut said = statements(asked, answer);
-        if let Request::Batch { .. } = &asked.request {
-            // An item that read what a later item changed: whoever waited for that change may have heard of it first.
-            let (begun, decided) = changed_by(&asked.request);
-            said.retain(|one| match one {
-                Statement::Txn(txn) => txn.state.outcome().is_some() || !decided.contains(&txn.txn_id),
-                Statement::NotFound((_, id)) => !begun.contains(id),
-                _ => true,
-            });
+    /// Describes the first violated invariant.
+    pub fn check_response(&mut self, pending: &PendingRequest, response: &Answer, probes: &mut Probes) -> CheckResult {
+        let mut statements = statements_of(&pending.request, response);
+        if let Request::Batch { .. } = &pending.request {
+            drop_superseded_reads(&mut statements, &pending.request);
         }
-        for one in &said {
+        for statement in &statements {
             for (property, check) in CHECKS {
-                check(self, one).map_err(|place| format!("{property}: {place}; said {one:?}"))?;
+                check(self, statement).map_err(|details| format!("{property}: {details}; response: {statement:?}"))?;
             }
         }
-        success_fits(asked, answer)?;
-        repeats_change_nothing(asked, answer)?;
-        for one in &said {
-            self.remember(asked, one);
+        status_matches_state(pending, response)?;
+        replay_changes_nothing(pending, response)?;
+        for statement in &statements {
+            self.remember(pending, statement);
         }
-        crate::coverage::rare_paths::count_response(probes, asked, answer);
+        rare_paths::count_response(probes, pending, response);
         Ok(())
     }
 
-    /// Somebody was told that his decision is durable although the store failed.
+    /// Checks a request that got `TRANSACTION_PRESERVER_CLOSED`. That error promises that the requested decision is
+    /// durable although the store has failed.
     ///
     /// # Errors
-    /// It is not.
-    pub fn check_preserver_closed(&self, asked: &PendingRequest) -> CheckResult {
-        for (client, id, call) in calls::of_request(&asked.request) {
+    /// The decision is not durable.
+    pub fn check_preserver_closed(&self, pending: &PendingRequest) -> CheckResult {
+        for (client, id, call) in calls::of_request(&pending.request) {
             let outcome = match call {
                 Call::Commit(_) => Outcome::Committed,
                 Call::Abort(_) => Outcome::Aborted,
@@ -84,174 +99,186 @@ impl Oracle {
             };
             let key = (client.clone(), id);
             ensure(self.is_decided_durably(&key, outcome), || {
-                format!("TRANSACTION_PRESERVER_CLOSED although nothing is durable: {key:?} {outcome}")
+                format!("TRANSACTION_PRESERVER_CLOSED implies a durable decision: {key:?} {outcome}")
             })?;
         }
         Ok(())
     }
 
-    fn remember(&mut self, asked: &PendingRequest, said: &Statement<'_>) {
-        match said {
+    fn remember(&mut self, pending: &PendingRequest, statement: &Statement<'_>) {
+        match statement {
             Statement::Txn(txn) => {
-                let key = (txn.client_name.clone(), txn.txn_id);
-                let fact = self.reported_txns.entry(key).or_default();
-                fact.exists = true;
-                fact.prepared |= txn.state != TxnState::Open;
-                fact.terminal |= txn.state.is_terminal();
+                let reported = self.reported_txns.entry(key_of(txn)).or_default();
+                reported.exists = true;
+                reported.prepared |= txn.state != TxnState::Open;
+                reported.terminal |= txn.state.is_terminal();
                 if let Some(outcome) = txn.state.outcome() {
-                    fact.outcome = Some(outcome);
-                    fact.reason = fact.reason.or(reason_of(txn));
+                    reported.outcome = Some(outcome);
+                    reported.reason = reported.reason.or(reason_of(txn));
                 }
-                if let Some(payload) = given_payload(asked, txn).filter(|_| fact.payload.is_none()) {
-                    fact.payload = Some(payload.to_bytes());
+                if reported.payload.is_none() {
+                    reported.payload = stored_payload(pending, txn).map(|payload| payload.to_bytes());
                 }
             }
             Statement::Outcome(key, outcome, reason) => {
-                let fact = self.reported_txns.entry(key.clone()).or_default();
-                fact.exists = true;
-                fact.prepared = true;
-                fact.outcome = Some(*outcome);
-                fact.reason = fact.reason.or(*reason);
+                let reported = self.reported_txns.entry(key.clone()).or_default();
+                reported.exists = true;
+                reported.prepared = true;
+                reported.outcome = Some(*outcome);
+                reported.reason = reported.reason.or(*reason);
             }
-            Statement::Asked(key) => {
-                let fact = self.reported_txns.entry(key.clone()).or_default();
-                (fact.exists, fact.prepared) = (true, true);
+            Statement::CheckBack(key) => {
+                let reported = self.reported_txns.entry(key.clone()).or_default();
+                reported.exists = true;
+                reported.prepared = true;
             }
             Statement::Expired(key) => self.reported_txns.entry(key.clone()).or_default().expired = true,
-            Statement::Opened(client, answer, incarnation) => {
-                let fact = self.reported_clients.entry((*client).clone()).or_default();
-                fact.epochs.insert(answer.epoch, *incarnation);
-                fact.evicted_through = fact.evicted_through.max(answer.evicted_through);
+            Statement::Opened(client, opened, incarnation) => {
+                let reported = self.reported_clients.entry((*client).clone()).or_default();
+                reported.epochs.insert(opened.epoch, *incarnation);
+                reported.evicted_through = reported.evicted_through.max(opened.evicted_through);
             }
             _ => {}
         }
     }
 
-    fn durable_client(&self, client: &ClientName) -> Option<&ratified_core::ClientRecord> {
-        match self.durable.get(&Key::Client(client.clone())) {
-            Some(Record::Client(_, record)) => Some(record),
-            _ => None,
-        }
+    fn durable_client(&self, client: &ClientName) -> Option<&ClientRecord> {
+        as_client(self.durable.get(&Key::Client(client.clone())))
     }
 
     fn is_evicted_durably(&self, (client, id): &TxnKey) -> bool {
-        let through = self.durable_client(client).and_then(|c| c.evicted_through);
-        through.is_some_and(|through| *id <= through)
+        let watermark = self.durable_client(client).and_then(|record| record.evicted_through);
+        watermark.is_some_and(|watermark| *id <= watermark)
     }
 
+    /// Returns the outcome on disk: the preserved one, the decision of an unfinished transaction, or `lastCommitted`.
     fn durable_outcome(&self, (client, id): &TxnKey) -> Option<Outcome> {
-        if let Some(Record::Outcome(_, _, record)) = self.durable.get(&Key::Outcome(client.clone(), *id)) {
-            return Some(record.outcome);
+        if let Some(preserved) = as_outcome(self.durable.get(&Key::Outcome(client.clone(), *id))) {
+            return Some(preserved.outcome);
         }
-        if let Some(Record::Transaction(_, _, header)) = self.durable.get(&Key::Transaction(client.clone(), *id)) {
-            return header.state.outcome();
+        if let Some(txn) = as_txn(self.durable.get(&Key::Transaction(client.clone(), *id))) {
+            return txn.state.outcome();
         }
-        let last = self.durable_client(client)?.last_committed?;
-        (last.txn_id == *id).then_some(Outcome::Committed)
+        let last_committed = self.durable_client(client)?.last_committed?;
+        (last_committed.txn_id == *id).then_some(Outcome::Committed)
     }
 
     fn is_decided_durably(&self, key: &TxnKey, outcome: Outcome) -> bool {
         match self.durable_outcome(key) {
             Some(durable) => durable == outcome,
+            // The outcome may have been evicted before its response left. It can then no longer be compared.
             None => self.is_evicted_durably(key),
         }
     }
 }
 
-/// What a batch begins, and what it decides.
-fn changed_by(request: &Request) -> (Vec<TxnId>, Vec<TxnId>) {
-    let (mut begun, mut decided) = (Vec::new(), Vec::new());
-    for (_, id, call) in calls::of_request(request) {
+/// Drops the statements that a later item of the same batch request may have made stale. Another caller that waited
+/// for that later change may get its response first, so the stale read would look like a contradiction.
+fn drop_superseded_reads(statements: &mut Vec<Statement<'_>>, batch: &Request) {
+    let mut begun = Vec::new();
+    let mut decided = Vec::new();
+    for (_, id, call) in calls::of_request(batch) {
         match call {
             Call::Begin(_) => begun.push(id),
             Call::Commit(_) | Call::Abort(_) => decided.push(id),
             _ => {}
         }
     }
-    (begun, decided)
+    statements.retain(|statement| match statement {
+        Statement::Txn(txn) => txn.state.outcome().is_some() || !decided.contains(&txn.txn_id),
+        Statement::NotFound((_, id)) => !begun.contains(id),
+        _ => true,
+    });
 }
 
-/// The payload that this call set, if it was the one that did.
-fn given_payload<'a>(asked: &'a PendingRequest, txn: &Txn) -> Option<&'a Payload> {
-    let Request::Txn { call, .. } = &asked.request else { return None };
-    let committed = txn.state.outcome() == Some(Outcome::Committed);
+/// Returns the request's payload if the response shows that the coordinator has stored it.
+fn stored_payload<'a>(pending: &'a PendingRequest, txn: &Txn) -> Option<&'a Payload> {
+    let Request::Txn { call, .. } = &pending.request else { return None };
+    let is_committed = txn.state.outcome() == Some(Outcome::Committed);
     match call {
         TxnCall::Prepare(request) if txn.state == TxnState::Prepared => request.payload.as_ref(),
-        TxnCall::Commit(request) if committed && asked.has_changed_state => request.payload.as_ref(),
+        TxnCall::Commit(request) if is_committed && pending.has_changed_state => request.payload.as_ref(),
         _ => None,
     }
 }
 
-fn statements<'a>(asked: &'a PendingRequest, answer: &'a Answer) -> Vec<Statement<'a>> {
-    let mut said = Vec::new();
-    let client = client_of(&asked.request);
-    match answer {
-        Answer::Txn(_, txn) => said.push(Statement::Txn(txn)),
-        Answer::Open(open) => {
-            let (Some(client), Request::Open { body, .. }) = (client, &asked.request) else { return said };
-            said.push(Statement::Opened(client, open, body.incarnation));
-            said.extend(open.unfinished.iter().map(Statement::Txn));
-            if let Some(last) = &open.last_committed {
+fn statements_of<'a>(request: &'a Request, response: &'a Answer) -> Vec<Statement<'a>> {
+    let mut statements = Vec::new();
+    let client = client_of(request);
+    match response {
+        Answer::Txn(_, txn) => statements.push(Statement::Txn(txn)),
+        Answer::Open(opened) => {
+            let (Some(client), Request::Open { body, .. }) = (client, request) else { return statements };
+            statements.push(Statement::Opened(client, opened, body.incarnation));
+            statements.extend(opened.unfinished.iter().map(Statement::Txn));
+            if let Some(last) = &opened.last_committed {
                 let key = (client.clone(), last.txn_id);
-                said.push(Statement::Outcome(key, Outcome::Committed, last.end_reason.known()));
+                statements.push(Statement::Outcome(key, Outcome::Committed, last.end_reason.known()));
             }
         }
         Answer::Batch(batch) => {
-            let calls = calls::of_request(&asked.request);
-            for (result, (client, id, call)) in batch.results.iter().zip(calls) {
-                said.extend(result.txn.as_ref().map(Statement::Txn));
+            for (result, (client, id, call)) in batch.results.iter().zip(calls::of_request(request)) {
+                if let Some(txn) = &result.txn {
+                    statements.push(Statement::Txn(txn));
+                }
                 if let Some(problem) = &result.problem {
-                    refusal(&mut said, client, Some((id, call.epoch())), problem);
+                    push_rejection(&mut statements, client, Some((id, call.epoch())), problem);
                 }
             }
         }
-        Answer::Decisions(decisions) => said.extend(
-            decisions
-                .decisions
-                .iter()
-                .filter_map(|d| Some(Statement::Outcome((d.client_name.clone(), d.txn_id), d.outcome.known()?, None))),
-        ),
-        Answer::Checks(told) => {
-            said.extend(told.checks.iter().map(|check| Statement::Asked((check.client_name.clone(), check.txn_id))));
+        Answer::Decisions(list) => {
+            for decision in &list.decisions {
+                let Some(outcome) = decision.outcome.known() else { continue };
+                statements.push(Statement::Outcome((decision.client_name.clone(), decision.txn_id), outcome, None));
+            }
         }
-        Answer::Preserver(all) => said.extend(
-            all.outcomes
-                .iter()
-                .filter_map(|o| Some((o, o.outcome.known()?)))
-                .map(|(o, out)| Statement::Outcome((all.client_name.clone(), o.txn_id), out, o.end_reason.known())),
-        ),
-        Answer::Preserved(one) => {
-            let key = client.map(|client| (client.clone(), one.txn_id));
-            said.extend(
-                key.zip(one.outcome.known()).map(|(key, out)| Statement::Outcome(key, out, one.end_reason.known())),
-            );
+        Answer::Checks(list) => {
+            for check in &list.checks {
+                statements.push(Statement::CheckBack((check.client_name.clone(), check.txn_id)));
+            }
         }
-        Answer::Txns(list) => said.extend(list.items.iter().map(Statement::Txn)),
+        Answer::Preserver(list) => {
+            for preserved in &list.outcomes {
+                let Some(outcome) = preserved.outcome.known() else { continue };
+                let key = (list.client_name.clone(), preserved.txn_id);
+                statements.push(Statement::Outcome(key, outcome, preserved.end_reason.known()));
+            }
+        }
+        Answer::Preserved(preserved) => {
+            let (Some(client), Some(outcome)) = (client, preserved.outcome.known()) else { return statements };
+            let key = (client.clone(), preserved.txn_id);
+            statements.push(Statement::Outcome(key, outcome, preserved.end_reason.known()));
+        }
+        Answer::Txns(list) => statements.extend(list.items.iter().map(Statement::Txn)),
         Answer::Problem(problem) => {
-            let Some(client) = client else { return said };
-            let call = calls::of_request(&asked.request).into_iter().next();
-            refusal(&mut said, client, call.map(|(_, id, call)| (id, call.epoch())), problem);
+            let Some(client) = client else { return statements };
+            let first_call = calls::of_request(request).into_iter().next();
+            push_rejection(&mut statements, client, first_call.map(|(_, id, call)| (id, call.epoch())), problem);
         }
         _ => {}
     }
-    said
+    statements
 }
 
-fn refusal<'a>(
-    said: &mut Vec<Statement<'a>>,
+/// Adds the statements of an error response. `call` has the transaction id and the epoch of the rejected call, or is
+/// `None` if the request addressed no transaction.
+fn push_rejection<'a>(
+    statements: &mut Vec<Statement<'a>>,
     client: &'a ClientName,
     call: Option<(TxnId, Option<Epoch>)>,
     problem: &'a Problem,
 ) {
-    said.extend(problem.txn.as_deref().map(Statement::Txn));
+    if let Some(txn) = problem.txn.as_deref() {
+        statements.push(Statement::Txn(txn));
+    }
     let epoch = call.and_then(|(_, epoch)| epoch);
     let key = call.map(|(id, _)| (client.clone(), id));
     match (problem.code.known(), key) {
-        (Some(Code::TxnNotFound), Some(key)) => said.push(Statement::NotFound(key)),
-        (Some(Code::OutcomeExpired | Code::TxnIdTooOld), Some(key)) => said.push(Statement::Expired(key)),
-        (Some(Code::Fenced), _) => said.push(Statement::Fenced(client, problem, epoch)),
-        (Some(Code::EpochUnknown), _) => said.push(Statement::EpochUnknown(client, epoch)),
-        (Some(Code::ClientNotFound), _) => said.push(Statement::ClientUnknown(client)),
+        (Some(Code::TxnNotFound), Some(key)) => statements.push(Statement::NotFound(key)),
+        (Some(Code::OutcomeExpired | Code::TxnIdTooOld), Some(key)) => statements.push(Statement::Expired(key)),
+        (Some(Code::Fenced), _) => statements.push(Statement::Fenced(client, problem, epoch)),
+        (Some(Code::EpochUnknown), _) => statements.push(Statement::EpochUnknown(client, epoch)),
+        (Some(Code::ClientNotFound), _) => statements.push(Statement::ClientUnknown(client)),
         _ => {}
     }
 }
@@ -272,130 +299,147 @@ fn client_of(request: &Request) -> Option<&ClientName> {
     }
 }
 
-fn reason_of(txn: &Txn) -> Option<EndReason> {
-    txn.end_reason.as_ref().and_then(Told::known)
+fn key_of(txn: &Txn) -> TxnKey {
+    (txn.client_name.clone(), txn.txn_id)
 }
 
-fn answers_agree(oracle: &Oracle, said: &Statement<'_>) -> CheckResult {
-    let (key, outcome, reason) = match said {
-        Statement::Txn(txn) => ((txn.client_name.clone(), txn.txn_id), txn.state.outcome(), reason_of(txn)),
+fn reason_of(txn: &Txn) -> Option<EndReason> {
+    txn.end_reason.as_ref()?.known()
+}
+
+fn agrees_with_earlier_responses(oracle: &Oracle, statement: &Statement<'_>) -> CheckResult {
+    let (key, outcome, reason) = match statement {
+        Statement::Txn(txn) => (key_of(txn), txn.state.outcome(), reason_of(txn)),
         Statement::Outcome(key, outcome, reason) => (key.clone(), Some(*outcome), *reason),
-        Statement::Asked(key) => (key.clone(), None, None),
+        Statement::CheckBack(key) => (key.clone(), None, None),
         _ => return Ok(()),
     };
-    let Some(fact) = oracle.reported_txn(&key) else { return Ok(()) };
-    let live_again = outcome.is_none() && fact.outcome.is_some();
-    let other = outcome.is_some() && fact.outcome.is_some() && outcome != fact.outcome;
-    let other_reason = reason.is_some() && fact.reason.is_some() && reason != fact.reason;
-    ensure(!live_again && !other && !other_reason, || format!("{key:?} was told as {fact:?}"))?;
-    ensure(outcome.is_some() || !fact.expired, || format!("{key:?} was told to be expired"))
+    let Some(earlier) = oracle.reported_txn(&key) else { return Ok(()) };
+    // A decided transaction neither changes its outcome nor becomes undecided again.
+    let keeps_outcome = earlier.outcome.is_none() || outcome == earlier.outcome;
+    let keeps_reason = reason.is_none() || earlier.reason.is_none() || reason == earlier.reason;
+    ensure(keeps_outcome && keeps_reason, || format!("{key:?} was reported as {earlier:?}"))?;
+    ensure(outcome.is_some() || !earlier.expired, || format!("{key:?} was reported as expired"))
 }
 
-fn outcome_is_durable(oracle: &Oracle, said: &Statement<'_>) -> CheckResult {
-    let (key, outcome) = match said {
-        Statement::Txn(txn) => ((txn.client_name.clone(), txn.txn_id), txn.state.outcome()),
+fn outcome_is_durable(oracle: &Oracle, statement: &Statement<'_>) -> CheckResult {
+    let (key, outcome) = match statement {
+        Statement::Txn(txn) => (key_of(txn), txn.state.outcome()),
         Statement::Outcome(key, outcome, _) => (key.clone(), Some(*outcome)),
         _ => return Ok(()),
     };
     let Some(outcome) = outcome else { return Ok(()) };
-    ensure(oracle.is_decided_durably(&key, outcome), || format!("{key:?} {outcome}"))
+    ensure(oracle.is_decided_durably(&key, outcome), || format!("{key:?} is not {outcome} on disk"))
 }
 
-fn state_is_durable(oracle: &Oracle, said: &Statement<'_>) -> CheckResult {
-    let (key, is_open) = match said {
-        Statement::Txn(txn) if txn.state.outcome().is_none() => {
-            ((txn.client_name.clone(), txn.txn_id), txn.state == TxnState::Open)
-        }
-        Statement::Asked(key) => (key.clone(), false),
+/// The disk may be ahead of the reported state, but never behind it.
+fn undecided_state_is_durable(oracle: &Oracle, statement: &Statement<'_>) -> CheckResult {
+    let (key, is_reported_open) = match statement {
+        Statement::Txn(txn) if txn.state.outcome().is_none() => (key_of(txn), txn.state == TxnState::Open),
+        Statement::CheckBack(key) => (key.clone(), false),
         _ => return Ok(()),
     };
-    let durable = match oracle.durable.get(&Key::Transaction(key.0.clone(), key.1)) {
-        Some(Record::Transaction(_, _, header)) => is_open || header.state != TxnState::Open,
-        _ => oracle.durable_outcome(&key).is_some() || oracle.is_evicted_durably(&key),
+    let (client, id) = &key;
+    let is_durable = match as_txn(oracle.durable.get(&Key::Transaction(client.clone(), *id))) {
+        Some(on_disk) => is_reported_open || on_disk.state != TxnState::Open,
+        None => oracle.durable_outcome(&key).is_some() || oracle.is_evicted_durably(&key),
     };
-    ensure(durable, || format!("{key:?} OPEN {is_open}"))
+    ensure(is_durable, || format!("{key:?} has not reached this state on disk"))
 }
 
-fn terminal_is_durable(oracle: &Oracle, said: &Statement<'_>) -> CheckResult {
-    let Statement::Txn(txn) = said else { return Ok(()) };
-    let live = oracle.durable.contains_key(&Key::Transaction(txn.client_name.clone(), txn.txn_id));
-    ensure(!(txn.state.is_terminal() && live), || format!("{} still has its header", txn.txn_id))
+fn terminal_state_is_durable(oracle: &Oracle, statement: &Statement<'_>) -> CheckResult {
+    let Statement::Txn(txn) = statement else { return Ok(()) };
+    let is_unfinished_on_disk = oracle.durable.contains_key(&Key::Transaction(txn.client_name.clone(), txn.txn_id));
+    ensure(!(txn.state.is_terminal() && is_unfinished_on_disk), || format!("{} is unfinished on disk", txn.txn_id))
 }
 
-fn payload_is_true(oracle: &Oracle, said: &Statement<'_>) -> CheckResult {
-    let Statement::Txn(txn) = said else { return Ok(()) };
-    let key = (txn.client_name.clone(), txn.txn_id);
-    let Some(given) = oracle.reported_txn(&key).and_then(|f| f.payload.as_ref()) else { return Ok(()) };
-    let told = txn.payload.as_ref().map(Payload::as_bytes);
-    let must = !txn.state.is_terminal() && !txn.payload_omitted;
-    let right = told.map_or(!must, |told| told == given.as_ref());
-    ensure(right, || format!("{key:?} {told:?} instead of {given:?}"))
+fn payload_is_unchanged(oracle: &Oracle, statement: &Statement<'_>) -> CheckResult {
+    let Statement::Txn(txn) = statement else { return Ok(()) };
+    let key = key_of(txn);
+    let Some(stored) = oracle.reported_txn(&key).and_then(|earlier| earlier.payload.as_ref()) else { return Ok(()) };
+    let returned = txn.payload.as_ref().map(Payload::as_bytes);
+    let is_correct = match returned {
+        Some(returned) => returned == stored.as_ref(),
+        None => txn.state.is_terminal() || txn.payload_omitted,
+    };
+    ensure(is_correct, || format!("{key:?} has {returned:?} instead of {stored:?}"))
 }
 
-fn not_found_is_true(oracle: &Oracle, said: &Statement<'_>) -> CheckResult {
-    let Statement::NotFound(key) = said else { return Ok(()) };
-    let fact = oracle.reported_txn(key);
-    ensure(fact.is_none_or(|f| !f.exists && !f.expired), || format!("{key:?} was told as {fact:?}"))
+fn not_found_is_correct(oracle: &Oracle, statement: &Statement<'_>) -> CheckResult {
+    let Statement::NotFound(key) = statement else { return Ok(()) };
+    let earlier = oracle.reported_txn(key);
+    let was_reported = earlier.is_some_and(|earlier| earlier.exists || earlier.expired);
+    ensure(!was_reported, || format!("{key:?} was reported as {earlier:?}"))
 }
 
-fn expired_is_true(oracle: &Oracle, said: &Statement<'_>) -> CheckResult {
-    let Statement::Expired(key) = said else { return Ok(()) };
-    ensure(oracle.is_evicted_durably(key), || format!("{key:?}"))
+fn expired_is_correct(oracle: &Oracle, statement: &Statement<'_>) -> CheckResult {
+    let Statement::Expired(key) = statement else { return Ok(()) };
+    ensure(oracle.is_evicted_durably(key), || format!("{key:?} is above it"))
 }
 
-fn epoch_is_unique(oracle: &Oracle, said: &Statement<'_>) -> CheckResult {
-    let Statement::Opened(client, answer, incarnation) = said else { return Ok(()) };
-    let durable = oracle.durable_client(client);
-    let is_durable = durable.is_some_and(|c| c.epoch >= answer.epoch);
-    ensure(is_durable, || format!("{client} {} is not durable", answer.epoch))?;
-    let Some(fact) = oracle.reported_clients.get(*client) else { return Ok(()) };
-    let newest = fact.epochs.keys().max();
-    let holder = fact.epochs.get(&answer.epoch);
-    ensure(holder.is_none_or(|holder| holder == incarnation), || {
-        format!("{client} {} was given to {holder:?}, now {incarnation}", answer.epoch)
-    })?;
-    let falls = newest.is_some_and(|n| *n > answer.epoch) && holder.is_none();
-    ensure(!falls, || format!("{client} {} after {newest:?}", answer.epoch))?;
-    let lower = answer.evicted_through < fact.evicted_through && holder.is_none();
-    ensure(!lower, || format!("{client} watermark {:?} fell", fact.evicted_through))
+fn epoch_is_durable_and_unique(oracle: &Oracle, statement: &Statement<'_>) -> CheckResult {
+    let Statement::Opened(client, opened, incarnation) = statement else { return Ok(()) };
+    let epoch = opened.epoch;
+    let is_durable = oracle.durable_client(client).is_some_and(|on_disk| on_disk.epoch >= epoch);
+    ensure(is_durable, || format!("epoch {epoch} of {client} is not on disk"))?;
+    let Some(earlier) = oracle.reported_clients.get(*client) else { return Ok(()) };
+    // A retried open gets its epoch again. Only a newly reported epoch has to be the greatest so far.
+    if let Some(holder) = earlier.epochs.get(&epoch) {
+        return ensure(holder == incarnation, || {
+            format!("epoch {epoch} of {client} was issued to {holder} and then to {incarnation}")
+        });
+    }
+    let newest = earlier.epochs.keys().max();
+    ensure(newest <= Some(&epoch), || format!("epoch {epoch} of {client} was issued after {newest:?}"))?;
+    ensure(opened.evicted_through >= earlier.evicted_through, || {
+        format!("the watermark of {client} fell below {:?}", earlier.evicted_through)
+    })
 }
 
-fn fenced_is_true(oracle: &Oracle, said: &Statement<'_>) -> CheckResult {
-    let Statement::Fenced(client, problem, given) = said else { return Ok(()) };
-    let durable = oracle.durable_client(client).map(|c| c.epoch);
-    let newer = given.is_none_or(|given| Some(given) < problem.current_epoch);
-    ensure(newer && problem.current_epoch <= durable, || format!("{client} {given:?} against {durable:?}"))
+fn fenced_is_correct(oracle: &Oracle, statement: &Statement<'_>) -> CheckResult {
+    let Statement::Fenced(client, problem, caller_epoch) = statement else { return Ok(()) };
+    let durable_epoch = oracle.durable_client(client).map(|on_disk| on_disk.epoch);
+    let names_newer_epoch = caller_epoch.is_none_or(|epoch| Some(epoch) < problem.current_epoch);
+    ensure(names_newer_epoch && problem.current_epoch <= durable_epoch, || {
+        format!("{client} called with {caller_epoch:?}, and the disk has {durable_epoch:?}")
+    })
 }
 
-fn epoch_unknown_is_true(oracle: &Oracle, said: &Statement<'_>) -> CheckResult {
-    let Statement::EpochUnknown(client, Some(given)) = said else { return Ok(()) };
-    let told = oracle.reported_clients.get(*client).is_some_and(|f| f.epochs.contains_key(given));
-    ensure(!told, || format!("{client} {given} was told"))
+fn epoch_unknown_is_correct(oracle: &Oracle, statement: &Statement<'_>) -> CheckResult {
+    let Statement::EpochUnknown(client, Some(epoch)) = statement else { return Ok(()) };
+    let was_issued = oracle.reported_clients.get(*client).is_some_and(|earlier| earlier.epochs.contains_key(epoch));
+    ensure(!was_issued, || format!("{client} was issued epoch {epoch}"))
 }
 
-fn client_unknown_is_true(oracle: &Oracle, said: &Statement<'_>) -> CheckResult {
-    let Statement::ClientUnknown(client) = said else { return Ok(()) };
-    let opened = oracle.reported_clients.get(*client).is_some_and(|f| !f.epochs.is_empty());
-    ensure(!opened || oracle.was_forgotten(client), || format!("{client} had been opened"))
+fn client_unknown_is_correct(oracle: &Oracle, statement: &Statement<'_>) -> CheckResult {
+    let Statement::ClientUnknown(client) = statement else { return Ok(()) };
+    let was_opened = oracle.reported_clients.get(*client).is_some_and(|earlier| !earlier.epochs.is_empty());
+    ensure(!was_opened || oracle.was_forgotten(client), || format!("{client} was opened and never forgotten"))
 }
 
-fn success_fits(asked: &PendingRequest, answer: &Answer) -> CheckResult {
-    let Answer::Txn(success, txn) = answer else { return Ok(()) };
-    let decides = calls::of_request(&asked.request).iter().any(|(_, _, call)| match call {
-        Call::Check(request) => request.answer != Known::Unknown,
+/// A call that decides a transaction gets HTTP 202 until all participants have acknowledged. No other call gets 202.
+fn status_matches_state(pending: &PendingRequest, response: &Answer) -> CheckResult {
+    let Answer::Txn(status, txn) = response else { return Ok(()) };
+    let is_decision = calls::of_request(&pending.request).iter().any(|(_, _, call)| match call {
+        Call::Check(request) => request.answer != Verdict::Unknown,
         call => matches!(call, Call::Commit(_) | Call::Abort(_) | Call::Resolve(_)),
     });
-    let accepted = *success == Success::Accepted;
-    let fits = accepted == (decides && !txn.state.is_terminal());
-    ensure(fits, || format!("202 while acknowledgements are missing, 200 when terminal: {success:?} {}", txn.state))
+    let is_accepted = *status == Success::Accepted;
+    let must_be_accepted = is_decision && !txn.state.is_terminal();
+    ensure(is_accepted == must_be_accepted, || {
+        format!(
+            "a decision gets 202 while acknowledgements are missing, and 200 when terminal: {status:?} {}",
+            txn.state
+        )
+    })
 }
 
-fn repeats_change_nothing(asked: &PendingRequest, answer: &Answer) -> CheckResult {
-    let Answer::Txn(_, txn) = answer else { return Ok(()) };
-    // What was over already, and is ended by the first call that meets it, is no work of the call.
-    let over = [EndReason::Timeout, EndReason::PreparedTimeout, EndReason::Fenced];
-    let was_over = reason_of(txn).is_some_and(|reason| over.contains(&reason));
-    ensure(!(txn.replayed && asked.has_changed_state) || was_over, || {
-        format!("a repeat changes no durable byte: {} {}", txn.txn_id, txn.state)
+fn replay_changes_nothing(pending: &PendingRequest, response: &Answer) -> CheckResult {
+    let Answer::Txn(_, txn) = response else { return Ok(()) };
+    // The first call that finds a timed-out or fenced transaction aborts it. That change is not caused by the call.
+    let was_aborted_lazily =
+        matches!(reason_of(txn), Some(EndReason::Timeout | EndReason::PreparedTimeout | EndReason::Fenced));
+    ensure(!(txn.replayed && pending.has_changed_state) || was_aborted_lazily, || {
+        format!("a replayed call changes no stored record: {} {}", txn.txn_id, txn.state)
     })
 }

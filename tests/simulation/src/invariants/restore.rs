@@ -1,7 +1,13 @@
-//! A backup that was taken during the run is put back at its end: nothing of the time between, which the restored store does
-//! not know, is contradicted or given out again.
+//! Restores a stale backup at the end of the run, and checks that it is safe.
+//!
+//! The backup was taken during the run, so it lacks all later epochs, transactions and decisions. The restored
+//! coordinator must still satisfy three rules:
+//!
+//! 1. It contradicts no response of the original coordinator.
+//! 2. A restored client is read-only until an operator accepts it.
+//! 3. After that, the client reuses no epoch or transaction id.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, fmt::Debug};
 
 use ratified_core::{
     Act, Answer, Effect, Input, Key, Limits, Lineage, Now, Operate, Record, Recovery, Request, Restoration,
@@ -16,129 +22,149 @@ use uuid::Uuid;
 use super::{CheckResult, Oracle, ReportedTxn, TxnKey, ensure};
 use crate::coverage::probes::{Probe, Probes};
 
-/// The load that the backup is of; any number would do.
-const LOADS: u64 = 1000;
-/// Long after the run: no time that passes decides anything for a client that nobody has accepted.
+/// How often the store had been loaded when the backup was taken. The value is arbitrary.
+const BACKUP_LOADS: u64 = 1000;
+/// A time long after every deadline. No timeout may decide a transaction of a client that is not accepted yet.
 const NOW: Now = Now { uptime: Uptime::from_millis(1 << 40), wall: WallTime::from_unix_millis(1_700_000_000_000) };
 
-/// A store that was made of a backup.
-struct Restored {
+/// A state machine that was recovered from a backup. It is called directly, without a disk or a network.
+struct RestoredCoordinator {
     machine: StateMachine,
-    asked: u64,
+    requests_sent: u64,
 }
 
-impl Restored {
-    fn of(backup: &BTreeMap<Key, Record>, limits: Limits) -> Result<Self, String> {
-        let (from, owner) = (StoreId::new(Uuid::nil(), LOADS), ShortText::default());
+impl RestoredCoordinator {
+    fn from_backup(backup: &BTreeMap<Key, Record>, limits: Limits) -> Result<Self, String> {
+        let source = StoreId::new(Uuid::nil(), BACKUP_LOADS);
         let incarnation = Incarnation::new(Uuid::from_u128(0xbac));
-        let restoration = Restoration::new(from, Lineage::default(), NOW.wall, incarnation, owner);
-        let restoration = restoration.map_err(|e| e.to_string())?;
-        let recovery = Recovery::new(limits, Restoration::loads(LOADS));
-        let mut recovery = recovery.restored_from(restoration.lineage().clone());
+        let restoration = Restoration::new(source, Lineage::default(), NOW.wall, incarnation, ShortText::default())
+            .map_err(|error| error.to_string())?;
+        let mut recovery =
+            Recovery::new(limits, Restoration::loads(BACKUP_LOADS)).restored_from(restoration.lineage().clone());
         for record in backup.values().filter_map(|record| restoration.restore(record.clone())) {
-            recovery.add(record).map_err(|e| format!("a backup can be restored: {e}"))?;
+            recovery.add(record).map_err(|error| format!("a backup can be restored: {error}"))?;
         }
-        let (machine, _) = recovery.finish(NOW).map_err(|e| format!("a backup can be restored: {e}"))?;
+        let (machine, _) = recovery.finish(NOW).map_err(|error| format!("a backup can be restored: {error}"))?;
         check_all(&machine)?;
-        Ok(Self { machine, asked: 0 })
+        Ok(Self { machine, requests_sent: 0 })
     }
 
-    fn ask(&mut self, request: Request) -> Answer {
-        self.asked += 1;
-        let asked = Ticket(self.asked);
-        let mut input = Input::Request { ticket: asked, request };
+    fn send(&mut self, request: Request) -> Answer {
+        self.requests_sent += 1;
+        let own_ticket = Ticket(self.requests_sent);
+        let mut input = Input::Request { ticket: own_ticket, request };
         loop {
             let mut effects = Vec::new();
             self.machine.step(NOW, input, &mut effects);
-            let answer = effects.into_iter().find_map(|effect| match effect {
-                Effect::Reply { ticket, answer, .. } if ticket == asked => Some(answer),
+            let response = effects.into_iter().find_map(|effect| match effect {
+                Effect::Reply { ticket, answer, .. } if ticket == own_ticket => Some(answer),
                 _ => None,
             });
-            if let Some(answer) = answer {
-                return answer;
+            if let Some(response) = response {
+                return response;
             }
-            // Some calls take several steps.
+            // A call that touches many records takes several steps. This sweep runs its next step.
             input = Input::Sweep(Sweep::Calls);
         }
     }
 
-    fn ask_about(&mut self, (client, id): &TxnKey, call: TxnCall) -> Answer {
-        self.ask(Request::Txn { client: client.clone(), txn_id: *id, call, wait_ms: 0 })
+    fn send_txn_call(&mut self, (client, id): &TxnKey, call: TxnCall) -> Answer {
+        self.send(Request::Txn { client: client.clone(), txn_id: *id, call, wait_ms: 0 })
     }
 }
 
 impl Oracle {
-    /// Keeps a backup of what is durable now.
+    /// Saves the durable records as the backup.
     pub fn take_backup(&mut self) {
         self.backup = Some(self.durable.clone());
     }
 
-    /// Puts the backup back, if there is one.
+    /// Restores the backup, if this run took one, and checks the module's three rules.
     ///
     /// # Errors
-    /// What the restored store says or does against what anybody was told.
+    /// Describes the first violation.
     pub fn check_restore(&self, probes: &mut Probes) -> CheckResult {
         let Some(backup) = &self.backup else { return Ok(()) };
-        let mut restored = Restored::of(backup, self.limits)?;
-        let is_known = |client: &ClientName| backup.contains_key(&Key::Client(client.clone()));
-        let facts: Vec<_> =
-            self.reported_txns.iter().filter(|((client, _), fact)| fact.exists && is_known(client)).collect();
-        for (key, fact) in &facts {
-            nothing_is_contradicted(&mut restored, key, fact, probes)?;
-            nothing_changes_unasked(&mut restored, key)?;
+        let mut restored = RestoredCoordinator::from_backup(backup, self.limits)?;
+        let is_in_backup = |client: &ClientName| backup.contains_key(&Key::Client(client.clone()));
+        let reported_txns: Vec<_> =
+            self.reported_txns.iter().filter(|((client, _), txn)| txn.exists && is_in_backup(client)).collect();
+        for (key, reported) in &reported_txns {
+            check_no_contradiction(&mut restored, key, reported, probes)?;
+            check_read_only(&mut restored, key)?;
         }
-        for (client, fact) in &self.reported_clients {
-            let newest = self.reported_txns.iter().rev().find(|((name, _), fact)| name == client && fact.exists);
-            let newest = newest.map(|((_, id), _)| *id);
-            nothing_is_given_out_again(&mut restored, client, (fact.epochs.keys().max().copied(), newest))?;
+        for (client, reported) in &self.reported_clients {
+            let newest_epoch = reported.epochs.keys().max().copied();
+            check_no_reuse(&mut restored, client, newest_epoch, self.newest_reported_id(client))?;
         }
-        facts.iter().try_for_each(|(key, fact)| nothing_is_contradicted(&mut restored, key, fact, probes))
+        // The clients are accepted and open at this point, which must not have introduced a contradiction.
+        for (key, reported) in &reported_txns {
+            check_no_contradiction(&mut restored, key, reported, probes)?;
+        }
+        Ok(())
+    }
+
+    fn newest_reported_id(&self, client: &ClientName) -> Option<TxnId> {
+        let newest = self.reported_txns.iter().rev().find(|((owner, _), txn)| owner == client && txn.exists);
+        newest.map(|((_, id), _)| *id)
     }
 }
 
-fn nothing_is_contradicted(
-    restored: &mut Restored,
+/// The restored coordinator may have lost a decision. It must not report the opposite outcome, report the transaction
+/// as `OPEN`, or claim that it never existed.
+fn check_no_contradiction(
+    restored: &mut RestoredCoordinator,
     key: &TxnKey,
-    fact: &ReportedTxn,
+    reported: &ReportedTxn,
     probes: &mut Probes,
 ) -> CheckResult {
-    let place = |said: &dyn std::fmt::Debug| format!("a restore contradicts nobody: {key:?} was {fact:?}, is {said:?}");
-    match restored.ask_about(key, TxnCall::Get) {
+    let describe = |response: &dyn Debug| {
+        format!("a restore contradicts no earlier response: {key:?} was {reported:?}, is {response:?}")
+    };
+    match restored.send_txn_call(key, TxnCall::Get) {
         Answer::Txn(_, txn) => {
             let outcome = txn.state.outcome();
-            let agrees = outcome.is_none() || fact.outcome.is_none() || outcome == fact.outcome;
-            probes.add(Probe::DecisionLostInRestore, u64::from(outcome.is_none() && fact.outcome.is_some()));
-            ensure(agrees && txn.state != TxnState::Open, || place(&txn))
+            if outcome.is_none() && reported.outcome.is_some() {
+                probes.hit(Probe::DecisionLostInRestore);
+            }
+            let agrees = outcome.is_none() || reported.outcome.is_none() || outcome == reported.outcome;
+            ensure(agrees && txn.state != TxnState::Open, || describe(&txn))
         }
-        Answer::Problem(problem) => ensure(problem.code.known() != Some(Code::TxnNotFound), || place(&problem)),
-        answer => Err(place(&answer)),
+        Answer::Problem(problem) => ensure(problem.code.known() != Some(Code::TxnNotFound), || describe(&problem)),
+        response => Err(describe(&response)),
     }
 }
 
-/// A call of a job that does not know of the restore.
-fn nothing_changes_unasked(restored: &mut Restored, key: &TxnKey) -> CheckResult {
-    let before = restored.machine.revision();
-    let answer = restored.ask_about(key, TxnCall::Commit(CommitRequest::default()));
-    let is_unchanged = restored.machine.revision() == before;
-    ensure(is_unchanged, || format!("a restored client changes once it is accepted: {key:?} {answer:?}"))
+/// Commits as a job that is unaware of the restore would. The commit must change nothing.
+fn check_read_only(restored: &mut RestoredCoordinator, key: &TxnKey) -> CheckResult {
+    let revision_before = restored.machine.revision();
+    let response = restored.send_txn_call(key, TxnCall::Commit(CommitRequest::default()));
+    let is_unchanged = restored.machine.revision() == revision_before;
+    ensure(is_unchanged, || format!("a restored client is read-only until it is accepted: {key:?} {response:?}"))
 }
 
-/// `given`: the greatest epoch that anybody was given, and the greatest id that anybody was told of.
-fn nothing_is_given_out_again(
-    restored: &mut Restored,
+/// Accepts and opens the client. Its new epoch must exceed `newest_epoch`, and `newest_id` must not begin again. Both
+/// are the greatest that the original coordinator has reported.
+fn check_no_reuse(
+    restored: &mut RestoredCoordinator,
     client: &ClientName,
-    given: (Option<Epoch>, Option<TxnId>),
+    newest_epoch: Option<Epoch>,
+    newest_id: Option<TxnId>,
 ) -> CheckResult {
-    let place = |answer: &Answer| format!("a restore gives out nothing again: {client} had {given:?}, now {answer:?}");
+    let describe = |response: &Answer| {
+        format!("a restore reuses no epoch or id: {client} had {newest_epoch:?} and {newest_id:?}, got {response:?}")
+    };
     let reason = ShortText::try_from("compared".to_owned()).ok();
-    restored.ask(Request::Operate(Box::new(Operate::new(Act::Accept(client.clone()), reason))));
+    restored.send(Request::Operate(Box::new(Operate::new(Act::Accept(client.clone()), reason))));
+
     let incarnation = Incarnation::new(Uuid::from_u128(0xbac2));
     let body = OpenRequest { create: true, ..OpenRequest::new(incarnation) };
-    let answer = restored.ask(Request::OpenRestored { client: client.clone(), body, by: None });
-    let Answer::Open(open) = &answer else { return Err(place(&answer)) };
-    ensure(given.0 < Some(open.epoch), || place(&answer))?;
-    let Some(newest) = given.1 else { return Ok(()) };
-    let begin = TxnCall::Begin(BeginRequest { epoch: Some(open.epoch), ..BeginRequest::default() });
-    let answer = restored.ask_about(&(client.clone(), newest), begin);
-    ensure(!matches!(answer, Answer::Txn(Success::Created, _)), || place(&answer))
+    let response = restored.send(Request::OpenRestored { client: client.clone(), body, by: None });
+    let Answer::Open(opened) = &response else { return Err(describe(&response)) };
+    ensure(newest_epoch < Some(opened.epoch), || describe(&response))?;
+
+    let Some(used_id) = newest_id else { return Ok(()) };
+    let begin = TxnCall::Begin(BeginRequest { epoch: Some(opened.epoch), ..BeginRequest::default() });
+    let response = restored.send_txn_call(&(client.clone(), used_id), begin);
+    ensure(!matches!(response, Answer::Txn(Success::Created, _)), || describe(&response))
 }

@@ -1,165 +1,199 @@
-//! What a step may change, one function per property.
+//! The invariants of a changed record, with one function per property. `client_changes.rs` has those of clients.
+//!
+//! A step is one request or sweep (periodic work) that the state machine applies. Each change must be a legal
+//! transition, and the step's input must justify it. A transaction's record exists only while it is unfinished. When
+//! it ends, the preserver keeps an outcome record instead, for retried commits. Removing that outcome later raises the
+//! client's eviction watermark, and no id at or below the watermark may begin again.
 
 use std::collections::BTreeMap;
 
 use ratified_core::{
-    Act, CheckBackRecord, Input, Key, Now, OutcomeRecord, Record, Request, StateMachine, Sweep, TransactionRecord,
+    Act, CheckBackRecord, ClientRecord, Input, Key, Now, OutcomeRecord, Record, Request, StateMachine, Sweep,
+    TransactionRecord,
 };
-use ratified_protocol::{ActKind, ClientName, EndReason, Outcome, TxnId, TxnState, Verdict as Known};
+use ratified_protocol::{ActKind, ClientName, EndReason, Outcome, ParticipantName, TxnId, TxnState, Verdict};
 
-use super::{CheckResult, Oracle, calls, calls::Call, ensure};
+use super::{
+    CheckResult, Oracle, as_outcome, as_txn,
+    calls::{self, Call},
+    client_changes, ensure,
+};
 
-/// A record that a step changed.
+/// An audit record is kept for at least a day, whatever the limits are.
+const MIN_AUDIT_AGE_MS: u64 = 24 * 3_600_000;
+
+/// One record that a step has changed, with the context of that step.
 #[derive(Debug, Clone, Copy)]
 pub struct RecordChange<'a> {
-    /// When the step was judged.
+    /// The time that the state machine was given for the step.
     pub now: Now,
-    /// What was carried out.
+    /// The step's request or sweep.
     pub input: &'a Input,
-    /// Which record.
+    /// The record's key.
     pub key: &'a Key,
-    /// As it was.
+    /// The record before the step, or `None` if the step created it.
     pub before: Option<&'a Record>,
-    /// As it is.
+    /// The record after the step, or `None` if the step deleted it.
     pub after: Option<&'a Record>,
     /// The state machine after the step.
     pub machine: &'a StateMachine,
-    /// What is known, before this change.
+    /// The reference model before the step.
     pub oracle: &'a Oracle,
 }
 
-/// A changed header.
+/// A change of a transaction's record.
 #[derive(Clone, Copy)]
 struct TxnChange<'a> {
-    change: &'a RecordChange<'a>,
+    step: &'a RecordChange<'a>,
     client: &'a ClientName,
     id: TxnId,
+    /// `None` if the step began the transaction.
     before: Option<&'a TransactionRecord>,
+    /// `None` if the step ended the transaction.
     after: Option<&'a TransactionRecord>,
 }
 
 type TxnCheck = fn(&TxnChange<'_>) -> CheckResult;
 
 const TXN_CHECKS: &[(&str, TxnCheck)] = &[
-    ("a transaction moves along the table of transitions", header_moves_legally),
-    ("nothing but begin creates a live transaction", only_begin_creates),
-    ("what begin and prepare said stays", header_keeps_identity),
-    ("prepare needs the current epoch", prepare_has_a_cause),
-    ("an UNKNOWN answer counts once", unknown_answers_count_once),
-    ("a decision has its cause", decision_has_its_cause),
-    ("terminal only when every participant acknowledged", terminal_when_all_acked),
-    ("participants join only while OPEN", participants_join_only_open),
+    ("a transaction makes only legal state transitions", transition_is_legal),
+    ("only begin creates a transaction, and only once", only_begin_creates),
+    ("the parameters of begin, prepare and the decision never change", parameters_never_change),
+    ("prepare needs the current epoch", prepare_needs_current_epoch),
+    ("an UNKNOWN response to a check-back counts once", unknown_responses_count_once),
+    ("every decision has a valid cause", decision_has_valid_cause),
+    ("a transaction ends only after every participant has acknowledged", ends_only_when_all_acked),
+    ("participants join only an OPEN transaction, and leave only by retirement", participants_change_legally),
 ];
 
-/// Checks a change against every property.
+/// Checks one changed record against the properties of its kind.
 ///
 /// # Errors
-/// The property that does not hold, and where.
-pub fn check(change: &RecordChange<'_>) -> CheckResult {
-    match change.key {
+/// Describes the first violated property.
+pub fn check(step: &RecordChange<'_>) -> CheckResult {
+    match step.key {
         Key::Transaction(client, id) => {
-            let header =
-                TxnChange { change, client, id: *id, before: as_header(change.before), after: as_header(change.after) };
-            for (name, check) in TXN_CHECKS {
-                check(&header).map_err(|place| format!("{name}: {client}/{id} {place}"))?;
+            let change = TxnChange { step, client, id: *id, before: as_txn(step.before), after: as_txn(step.after) };
+            for (property, check) in TXN_CHECKS {
+                check(&change).map_err(|details| format!("{property}: {client}/{id} {details}"))?;
             }
             Ok(())
         }
-        Key::Outcome(client, id) => match (as_outcome(change.before), as_outcome(change.after)) {
-            (None, Some(after)) => outcome_agrees(change, client, *id, after),
-            (Some(before), None) => outcome_is_dropped_legally(change, client, *id, before),
-            _ => Err(format!("an outcome is never rewritten: {client}/{id}")),
+        Key::Outcome(client, id) => match (as_outcome(step.before), as_outcome(step.after)) {
+            (None, Some(added)) => check_added_outcome(step, client, *id, added),
+            (Some(removed), None) => check_removed_outcome(step, client, *id, removed),
+            _ => Err(format!("a preserved outcome never changes: {client}/{id}")),
         },
         Key::Ack(client, id, participant) => {
-            let verdict = acks_follow_decisions(change, client, *id);
-            verdict.map_err(|what| format!("{what}: {client}/{id} {participant}"))
+            check_ack(step, client, *id).map_err(|property| format!("{property}: {client}/{id} {participant}"))
         }
-        Key::Payload(client, id) => payload_is_written_once(change, client, *id),
-        Key::Client(client) => super::client_changes::check(change, client),
+        Key::Payload(client, id) => check_payload(step, client, *id),
+        Key::Client(client) => client_changes::check(step, client),
         Key::Participant(name) => {
-            let asked =
-                matches!(calls::operator_action(change.input), Some(Act::Retire(p) | Act::Reinstate(p)) if p == name);
-            ensure(asked, || format!("only an operator retires and reinstates: {name}"))
+            let action = calls::operator_action(step.input);
+            let is_requested = matches!(action, Some(Act::Retire(target) | Act::Reinstate(target)) if target == name);
+            ensure(is_requested, || format!("only an operator retires or reinstates a participant: {name}"))
         }
-        Key::Audit(number) => acts_are_recorded(change, *number),
-    }
-}
-
-fn as_header(record: Option<&Record>) -> Option<&TransactionRecord> {
-    match record {
-        Some(Record::Transaction(_, _, header)) => Some(header),
-        _ => None,
-    }
-}
-
-fn as_outcome(record: Option<&Record>) -> Option<&OutcomeRecord> {
-    match record {
-        Some(Record::Outcome(_, _, outcome)) => Some(outcome),
-        _ => None,
+        Key::Audit(number) => check_audit_record(step, *number),
     }
 }
 
 impl RecordChange<'_> {
-    fn header_now(&self, client: &ClientName, id: TxnId) -> Option<TransactionRecord> {
+    fn txn_after_step(&self, client: &ClientName, id: TxnId) -> Option<TransactionRecord> {
         match self.machine.record_at(&Key::Transaction(client.clone(), id)) {
-            Some(Record::Transaction(_, _, header)) => Some(header),
+            Some(Record::Transaction(_, _, txn)) => Some(txn),
             _ => None,
         }
     }
 
-    pub(super) fn client_after_step(&self, client: &ClientName) -> Option<ratified_core::ClientRecord> {
+    fn client_after_step(&self, client: &ClientName) -> Option<ClientRecord> {
         match self.machine.record_at(&Key::Client(client.clone())) {
             Some(Record::Client(_, record)) => Some(record),
             _ => None,
         }
     }
 
-    fn outcome_now(&self, client: &ClientName, id: TxnId) -> Option<OutcomeRecord> {
+    fn outcome_after_step(&self, client: &ClientName, id: TxnId) -> Option<OutcomeRecord> {
         match self.machine.record_at(&Key::Outcome(client.clone(), id)) {
             Some(Record::Outcome(_, _, outcome)) => Some(outcome),
             _ => None,
         }
     }
-}
 
-impl RecordChange<'_> {
-    /// What the state machine keeps of a client by now: what it had and still has, and what ended in this step.
-    fn outcomes_now(&self, client: &ClientName) -> BTreeMap<TxnId, OutcomeRecord> {
-        let ended = self.machine.touched().filter_map(|key| match key {
+    /// Returns all outcomes of a client: the earlier ones that remain, and those that this step has added.
+    fn outcomes_after_step(&self, client: &ClientName) -> BTreeMap<TxnId, OutcomeRecord> {
+        let touched_ids = self.machine.touched().filter_map(|key| match key {
             Key::Transaction(name, id) if name == client => Some(*id),
             _ => None,
         });
-        let ids = self.oracle.outcomes(client).map(|(id, _)| id).chain(ended);
-        ids.filter_map(|id| Some((id, self.outcome_now(client, id)?))).collect()
+        let ids = self.oracle.outcomes(client).map(|(id, _)| id).chain(touched_ids);
+        ids.filter_map(|id| Some((id, self.outcome_after_step(client, id)?))).collect()
+    }
+
+    fn is_retired_after_step(&self, participant: &ParticipantName) -> bool {
+        let record = self.machine.record_at(&Key::Participant(participant.clone()));
+        matches!(record, Some(Record::Participant(_, record)) if record.retired)
     }
 }
 
 impl TxnChange<'_> {
+    /// Returns the step's calls on this transaction.
     fn calls(&self) -> impl Iterator<Item = Call<'_>> {
-        calls::of_txn(self.change.input, self.client, self.id)
+        calls::of_txn(self.step.input, self.client, self.id)
     }
 
-    fn is_current(&self, call: &Call<'_>) -> bool {
-        let current = self.change.oracle.client(self.client).map(|c| c.epoch);
-        call.epoch().is_some() && call.epoch() == current
+    fn has_current_epoch(&self, call: &Call<'_>) -> bool {
+        let current_epoch = self.step.oracle.client(self.client).map(|client| client.epoch);
+        call.epoch().is_some() && call.epoch() == current_epoch
     }
 
-    /// What this step decided: the outcome and why; `None` for the reason if the outcome is already dropped again.
-    fn decided(&self) -> Option<(Outcome, Option<EndReason>)> {
-        if self.before.is_some_and(|h| h.state.outcome().is_some()) {
+    /// Returns the decision that this step has made. Returns `None` if it made none, or if the step has already
+    /// evicted the outcome again.
+    fn new_decision(&self) -> Option<(Outcome, EndReason)> {
+        if self.before.is_some_and(|before| before.state.outcome().is_some()) {
             return None;
         }
         match self.after {
-            Some(after) => Some((after.state.outcome()?, after.decision.map(|d| d.reason))),
+            Some(after) => Some((after.state.outcome()?, after.decision?.reason)),
             None => {
-                let outcome = self.change.outcome_now(self.client, self.id)?;
-                Some((outcome.outcome, Some(outcome.end_reason)))
+                let preserved = self.step.outcome_after_step(self.client, self.id)?;
+                Some((preserved.outcome, preserved.end_reason))
             }
         }
     }
+
+    /// Returns the check-back that was pending before the step. In a check-back, the coordinator requests the outcome
+    /// of a prepared transaction from a producer group, as RocketMQ does for a half message.
+    fn pending_check_back(&self) -> Option<&CheckBackRecord> {
+        self.before.filter(|before| before.state == TxnState::Prepared)?.check_back.as_deref()
+    }
+
+    /// Returns whether the step carries this response to the pending check-back, from the right group. `number` is the
+    /// sequence number that the response must have, or `None` for any.
+    fn has_check_back_response(&self, response: Verdict, number: Option<u64>) -> bool {
+        let Some(check_back) = self.pending_check_back() else { return false };
+        self.calls().any(|call| {
+            let Call::Check(request) = call else { return false };
+            let has_number = number.is_none() || request.number == number;
+            request.answer == response && request.group == check_back.group && has_number
+        })
+    }
+
+    fn has_timed_out_in(&self, state: TxnState) -> bool {
+        self.before.is_some_and(|before| before.state == state)
+            && self.step.oracle.has_timed_out(&(self.client.clone(), self.id), self.step.now)
+    }
+
+    /// Returns whether the transaction was `OPEN` under an epoch that an `open` has superseded. That `open` may have
+    /// been an earlier step, because it aborts the old transactions one page per step.
+    fn is_fenced(&self) -> bool {
+        let Some(client) = self.step.client_after_step(self.client) else { return false };
+        self.before.is_some_and(|before| before.state == TxnState::Open && before.epoch < client.epoch)
+    }
 }
 
-const fn rank(state: TxnState) -> u8 {
+/// Orders the states: `OPEN`, then `PREPARED`, then decided.
+const fn phase(state: TxnState) -> u8 {
     match state {
         TxnState::Open => 0,
         TxnState::Prepared => 1,
@@ -167,294 +201,307 @@ const fn rank(state: TxnState) -> u8 {
     }
 }
 
-fn header_moves_legally(header: &TxnChange<'_>) -> CheckResult {
-    let (Some(before), Some(after)) = (header.before, header.after) else {
-        let gone = header.before.and_then(|h| h.state.outcome());
-        let outcome = header.change.outcome_now(header.client, header.id).map(|o| o.outcome);
-        return ensure(gone.is_none() || outcome.is_none() || gone == outcome, || {
-            format!("{gone:?} became {outcome:?}")
-        });
+fn transition_is_legal(change: &TxnChange<'_>) -> CheckResult {
+    let (Some(before), Some(after)) = (change.before, change.after) else {
+        // The transaction began or ended. If it was already decided, its preserved outcome must match.
+        let decided = change.before.and_then(|before| before.state.outcome());
+        let preserved = change.step.outcome_after_step(change.client, change.id).map(|record| record.outcome);
+        let agrees = decided.is_none() || preserved.is_none() || decided == preserved;
+        return ensure(agrees, || format!("{decided:?} became {preserved:?}"));
     };
-    let onward = rank(after.state) >= rank(before.state);
-    let same = before.state.outcome().is_none() || before.state == after.state;
-    ensure(onward && same, || format!("{} became {}", before.state, after.state))
+    let moves_forward = phase(after.state) >= phase(before.state);
+    let keeps_decision = before.state.outcome().is_none() || before.state == after.state;
+    ensure(moves_forward && keeps_decision, || format!("{} became {}", before.state, after.state))
 }
 
-fn only_begin_creates(header: &TxnChange<'_>) -> CheckResult {
-    if header.before.is_some() {
+fn only_begin_creates(change: &TxnChange<'_>) -> CheckResult {
+    if change.before.is_some() {
         return Ok(());
     }
-    let oracle = header.change.oracle;
-    let begun = header.calls().any(|c| matches!(c, Call::Begin(_)) && header.is_current(&c));
-    ensure(begun, || "appeared without a begin of the current epoch".to_owned())?;
-    let key = (header.client.clone(), header.id);
-    ensure(!oracle.was_evicted(&key), || "began at or below the watermark".to_owned())?;
-    let fact = oracle.reported_txn(&key);
-    let known = fact.is_some_and(|f| f.outcome.is_some() || f.expired);
-    let kept = oracle.memory.contains_key(&Key::Outcome(header.client.clone(), header.id));
-    let last = oracle.client(header.client).and_then(|c| c.last_committed).is_some_and(|l| l.txn_id == header.id);
-    ensure(!known && !kept && !last, || "was resurrected".to_owned())
+    let oracle = change.step.oracle;
+    let has_begin = change.calls().any(|call| matches!(call, Call::Begin(_)) && change.has_current_epoch(&call));
+    ensure(has_begin, || "appeared without a begin of the current epoch".to_owned())?;
+    let key = (change.client.clone(), change.id);
+    ensure(!oracle.was_evicted(&key), || "began at or below the eviction watermark".to_owned())?;
+    let has_ended = oracle.reported_txn(&key).is_some_and(|reported| reported.outcome.is_some() || reported.expired)
+        || oracle.memory.contains_key(&Key::Outcome(change.client.clone(), change.id))
+        || oracle.last_committed_id(change.client) == Some(change.id);
+    ensure(!has_ended, || "began again after it had ended".to_owned())
 }
 
-fn header_keeps_identity(header: &TxnChange<'_>) -> CheckResult {
-    let (Some(b), Some(a)) = (header.before, header.after) else { return Ok(()) };
-    let same = b.epoch == a.epoch
-        && b.timeout_ms == a.timeout_ms
-        && b.require_prepare == a.require_prepare
-        && b.labels == a.labels
-        && b.begun == a.begun;
-    ensure(same, || "was begun otherwise".to_owned())?;
-    let terms = |header: &TransactionRecord| header.check_back.as_ref().map(|asked| asked.terms());
-    let prepared =
-        b.checkpoint_id == a.checkpoint_id && b.prepared_timeout_ms == a.prepared_timeout_ms && terms(b) == terms(a);
-    ensure(prepared || b.state == TxnState::Open, || "was prepared otherwise".to_owned())?;
-    ensure(b.decision.is_none() || b.decision == a.decision, || "was decided otherwise".to_owned())
+fn parameters_never_change(change: &TxnChange<'_>) -> CheckResult {
+    let (Some(before), Some(after)) = (change.before, change.after) else { return Ok(()) };
+    let keeps_begin = before.epoch == after.epoch
+        && before.timeout_ms == after.timeout_ms
+        && before.require_prepare == after.require_prepare
+        && before.labels == after.labels
+        && before.begun == after.begun;
+    ensure(keeps_begin, || "changed a parameter of its begin".to_owned())?;
+    let check_back_terms = |txn: &TransactionRecord| txn.check_back.as_ref().map(|check_back| check_back.terms());
+    let keeps_prepare = before.checkpoint_id == after.checkpoint_id
+        && before.prepared_timeout_ms == after.prepared_timeout_ms
+        && check_back_terms(before) == check_back_terms(after);
+    ensure(keeps_prepare || before.state == TxnState::Open, || "changed a parameter of its prepare".to_owned())?;
+    ensure(before.decision.is_none() || before.decision == after.decision, || "changed its decision".to_owned())
 }
 
-fn prepare_has_a_cause(header: &TxnChange<'_>) -> CheckResult {
-    let becomes = header.after.is_some_and(|h| h.state == TxnState::Prepared);
-    let was = header.before.is_some_and(|h| h.state == TxnState::Prepared);
-    let asked = header.calls().any(|c| matches!(c, Call::Prepare(_)) && header.is_current(&c));
-    ensure(!becomes || was || asked, || "was not asked for under the current epoch".to_owned())
+fn prepare_needs_current_epoch(change: &TxnChange<'_>) -> CheckResult {
+    let was_prepared = change.before.is_some_and(|before| before.state == TxnState::Prepared);
+    let is_prepared = change.after.is_some_and(|after| after.state == TxnState::Prepared);
+    if was_prepared || !is_prepared {
+        return Ok(());
+    }
+    let has_prepare = change.calls().any(|call| matches!(call, Call::Prepare(_)) && change.has_current_epoch(&call));
+    ensure(has_prepare, || "became PREPARED without a prepare of the current epoch".to_owned())
 }
 
-/// What the group had answered before the step.
-fn asked<'a>(header: &TxnChange<'a>) -> Option<&'a CheckBackRecord> {
-    header.before.filter(|h| h.state == TxnState::Prepared)?.check_back.as_deref()
+/// A duplicated `UNKNOWN` response must not use up another of the allowed check-backs.
+fn unknown_responses_count_once(change: &TxnChange<'_>) -> CheckResult {
+    let Some(before) = change.pending_check_back() else { return Ok(()) };
+    let Some(after) = change.after.and_then(|after| after.check_back.as_ref()) else { return Ok(()) };
+    let old_count = before.unknown_answers;
+    let new_count = after.unknown_answers;
+    let counts_next = new_count == old_count + 1 && change.has_check_back_response(Verdict::Unknown, Some(new_count));
+    ensure(new_count == old_count || counts_next, || format!("count {old_count} became {new_count}"))
 }
 
-/// Whether the step brings this answer of the group that is asked.
-fn is_answered(header: &TxnChange<'_>, answer: Known, number: Option<u64>) -> bool {
-    let Some(asked) = asked(header) else { return false };
-    let fits = |call: Call<'_>| {
-        matches!(call, Call::Check(request) if request.answer == answer && request.group == asked.group
-            && (number.is_none() || request.number == number))
-    };
-    header.calls().any(fits)
-}
-
-fn unknown_answers_count_once(header: &TxnChange<'_>) -> CheckResult {
-    let now = header.after.and_then(|h| h.check_back.as_ref()).map(|asked| asked.unknown_answers);
-    let Some((before, now)) = asked(header).map(|asked| asked.unknown_answers).zip(now) else { return Ok(()) };
-    let is_next = now == before + 1 && is_answered(header, Known::Unknown, Some(now));
-    ensure(now == before || is_next, || format!("{before} became {now}"))
-}
-
-fn decision_has_its_cause(header: &TxnChange<'_>) -> CheckResult {
-    let Some((outcome, reason)) = header.decided() else { return Ok(()) };
-    let Some(reason) = reason else { return Ok(()) };
-    let held = match reason {
-        EndReason::Client if outcome == Outcome::Committed => committed_by_client(header),
-        EndReason::Client => header.calls().any(|c| matches!(c, Call::Abort(_)) && header.is_current(&c)),
-        EndReason::Operator => {
-            let was_open = header.before.is_none_or(|h| h.state == TxnState::Open);
-            let asked = header.calls().any(|c| matches!(c, Call::Resolve(o) if o == outcome));
-            asked && !(was_open && outcome == Outcome::Committed)
+/// The reason that a new decision records must really apply.
+fn decision_has_valid_cause(change: &TxnChange<'_>) -> CheckResult {
+    let Some((outcome, reason)) = change.new_decision() else { return Ok(()) };
+    let is_commit = outcome == Outcome::Committed;
+    let is_valid = match reason {
+        EndReason::Client if is_commit => has_valid_client_commit(change),
+        EndReason::Client => {
+            change.calls().any(|call| matches!(call, Call::Abort(_)) && change.has_current_epoch(&call))
         }
-        EndReason::Timeout => outcome == Outcome::Aborted && was_due(header, TxnState::Open),
-        EndReason::PreparedTimeout => outcome == Outcome::Aborted && was_due(header, TxnState::Prepared),
-        EndReason::Fenced => outcome == Outcome::Aborted && overtaken_by_open(header),
+        EndReason::Operator => {
+            let has_resolve = change.calls().any(|call| matches!(call, Call::Resolve(forced) if forced == outcome));
+            // An operator may abort an OPEN transaction, but may commit only a prepared one.
+            let was_open = change.before.is_none_or(|before| before.state == TxnState::Open);
+            has_resolve && !(was_open && is_commit)
+        }
+        EndReason::Timeout => !is_commit && change.has_timed_out_in(TxnState::Open),
+        EndReason::PreparedTimeout => !is_commit && change.has_timed_out_in(TxnState::Prepared),
+        EndReason::Fenced => !is_commit && change.is_fenced(),
         EndReason::CheckBack => {
-            is_answered(header, if outcome == Outcome::Committed { Known::Commit } else { Known::Abort }, None)
+            let response = if is_commit { Verdict::Commit } else { Verdict::Abort };
+            change.has_check_back_response(response, None)
         }
         EndReason::ChecksExhausted => {
-            let last = asked(header).and_then(|asked| asked.max_checks).map(u64::from);
-            let is_last = asked(header).map(|asked| asked.unknown_answers + 1) == last;
-            outcome == Outcome::Aborted && is_last && is_answered(header, Known::Unknown, last)
+            let check_back = change.pending_check_back();
+            let max_checks = check_back.and_then(|check_back| check_back.max_checks).map(u64::from);
+            let is_last_check = check_back.map(|check_back| check_back.unknown_answers + 1) == max_checks;
+            !is_commit && is_last_check && change.has_check_back_response(Verdict::Unknown, max_checks)
         }
     };
-    let from = header.before.map(|h| h.state);
-    ensure(held, || format!("{from:?} was {outcome} for {reason:?} without cause"))
+    let old_state = change.before.map(|before| before.state);
+    ensure(is_valid, || format!("went from {old_state:?} to {outcome}, but the reason {reason:?} does not apply"))
 }
 
-fn committed_by_client(header: &TxnChange<'_>) -> bool {
-    let from = header.before.map(|h| h.state);
-    let requires = header.before.or(header.after).is_some_and(|h| h.require_prepare);
-    let prepared_here = header.calls().any(|c| matches!(c, Call::Prepare(_)));
-    if overtaken_by_open(header) {
+/// A commit needs the current epoch, or no epoch at all once the transaction is prepared. A transaction that began
+/// with `require_prepare` must be prepared first, which an earlier item of the same batch may do.
+fn has_valid_client_commit(change: &TxnChange<'_>) -> bool {
+    if change.is_fenced() {
         return false;
     }
-    let prepared = from == Some(TxnState::Prepared) || prepared_here;
-    header.calls().any(|call| {
+    let requires_prepare = change.before.or(change.after).is_some_and(|txn| txn.require_prepare);
+    let is_prepared = change.before.is_some_and(|before| before.state == TxnState::Prepared)
+        || change.calls().any(|call| matches!(call, Call::Prepare(_)));
+    if requires_prepare && !is_prepared {
+        return false;
+    }
+    change.calls().any(|call| {
         let Call::Commit(request) = call else { return false };
-        let current = header.is_current(&call);
-        (current || (prepared && request.epoch.is_none())) && (prepared || !requires)
+        change.has_current_epoch(&call) || (is_prepared && request.epoch.is_none())
     })
 }
 
-fn was_due(header: &TxnChange<'_>, state: TxnState) -> bool {
-    let key = (header.client.clone(), header.id);
-    let deadline = header.change.oracle.deadlines.get(&key);
-    header.before.is_some_and(|h| h.state == state) && deadline.is_some_and(|d| *d <= header.change.now.uptime)
-}
-
-/// An `open` has raised the client's epoch above the transaction's, in this step or in an earlier one whose pages have not
-/// come to it yet.
-fn overtaken_by_open(header: &TxnChange<'_>) -> bool {
-    let Some(now) = header.change.client_after_step(header.client) else { return false };
-    header.before.is_some_and(|h| h.state == TxnState::Open && h.epoch < now.epoch)
-}
-
-fn terminal_when_all_acked(header: &TxnChange<'_>) -> CheckResult {
-    let (Some(before), None) = (header.before, header.after) else { return Ok(()) };
-    let key = (header.client.clone(), header.id);
-    let is_gone = |name| {
-        let record = header.change.machine.record_at(&Key::Participant(name));
-        matches!(record, Some(Record::Participant(_, record)) if record.retired)
-    };
-    let missing = before.participants.iter().find(|p| {
-        let acked = header.change.oracle.acks.contains(&(key.clone(), p.name.clone()));
-        // It met one that was over, and acknowledged that.
-        let acks = header.calls().any(|call| matches!(call, Call::Ack(name, _) if *name == p.name));
-        !acked && !acks && !p.retired && !is_gone(p.name.clone())
+/// A retired participant, which an operator has declared gone, does not have to acknowledge.
+fn ends_only_when_all_acked(change: &TxnChange<'_>) -> CheckResult {
+    let (Some(before), None) = (change.before, change.after) else { return Ok(()) };
+    let key = (change.client.clone(), change.id);
+    let missing = before.participants.iter().find(|participant| {
+        let name = &participant.name;
+        let is_ack_recorded = change.step.oracle.acks.contains(&(key.clone(), name.clone()));
+        // One step can both abort a timed-out or fenced transaction and acknowledge that abort.
+        let acks_in_this_step = change.calls().any(|call| matches!(call, Call::Ack(sender, _) if sender == name));
+        let is_retired = participant.retired || change.step.is_retired_after_step(name);
+        !is_ack_recorded && !acks_in_this_step && !is_retired
     });
-    ensure(missing.is_none(), || format!("{missing:?} has not"))
+    ensure(missing.is_none(), || format!("ended without the acknowledgement of {missing:?}"))
 }
 
-fn participants_join_only_open(header: &TxnChange<'_>) -> CheckResult {
-    let (Some(before), Some(after)) = (header.before, header.after) else { return Ok(()) };
+fn participants_change_legally(change: &TxnChange<'_>) -> CheckResult {
+    let (Some(before), Some(after)) = (change.before, change.after) else { return Ok(()) };
     if before.participants == after.participants {
         return Ok(());
     }
     for entry in &after.participants {
-        let was = before.participants.iter().find(|p| p.name == entry.name);
-        if was.is_none_or(|p| p.retired && !entry.retired) {
-            let asked =
-                header.calls().any(|c| matches!(c, Call::Register(p, _) if *p == entry.name) && header.is_current(&c));
-            ensure(asked && before.state == TxnState::Open, || format!("{} in {}", entry.name, before.state))?;
-        } else if was.is_some_and(|p| !p.retired) && entry.retired {
-            // In the step that retires it, or in one of its later pages.
-            let leaves = match header.change.input {
-                Input::Sweep(Sweep::Calls) => {
-                    let record = header.change.machine.record_at(&Key::Participant(entry.name.clone()));
-                    matches!(record, Some(Record::Participant(_, record)) if record.retired)
-                }
-                input => matches!(calls::operator_action(input), Some(Act::Retire(name)) if *name == entry.name),
+        let name = &entry.name;
+        let old_entry = before.participants.iter().find(|old| old.name == *name);
+        let has_joined = old_entry.is_none_or(|old| old.retired && !entry.retired);
+        let has_retired = old_entry.is_some_and(|old| !old.retired && entry.retired);
+        if has_joined {
+            let has_register = change.calls().any(|call| {
+                matches!(call, Call::Register(joining, _) if joining == name) && change.has_current_epoch(&call)
+            });
+            ensure(has_register && before.state == TxnState::Open, || {
+                format!("gained {name} in state {} without a valid registration", before.state)
+            })?;
+        } else if has_retired {
+            let is_requested = match change.step.input {
+                // Retirement updates one page of transactions per step. This sweep runs the later pages.
+                Input::Sweep(Sweep::Calls) => change.step.is_retired_after_step(name),
+                input => matches!(calls::operator_action(input), Some(Act::Retire(target)) if target == name),
             };
-            ensure(leaves, || format!("{} left by itself", entry.name))?;
+            ensure(is_requested, || format!("retired {name} without an operator action"))?;
         }
     }
-    ensure(before.participants.len() <= after.participants.len(), || "somebody was dropped".to_owned())
+    ensure(before.participants.len() <= after.participants.len(), || "lost a participant".to_owned())
 }
 
-fn acks_follow_decisions(change: &RecordChange<'_>, client: &ClientName, id: TxnId) -> CheckResult {
-    let header = change.header_now(client, id);
-    match change.after {
-        Some(_) => {
-            let decided = header.is_some_and(|h| h.state.outcome().is_some());
-            ensure(decided, || "acknowledged before the decision".to_owned())
-        }
-        None => ensure(header.is_none(), || "an acknowledgement was dropped".to_owned()),
-    }
-}
-
-fn payload_is_written_once(change: &RecordChange<'_>, client: &ClientName, id: TxnId) -> CheckResult {
-    let live = change.header_now(client, id).is_some();
-    let last = change.client_after_step(client).and_then(|c| c.last_committed).is_some_and(|l| l.txn_id == id);
-    ensure(change.before.is_none() || change.after.is_none(), || format!("{client}/{id} payload rewritten"))?;
-    let needed = live || last;
-    ensure(change.after.is_some() == needed, || format!("{client}/{id} payload, needed {needed}"))
-}
-
-/// An act is recorded once, by the step that takes effect, behind all others; nothing but its age removes it.
-fn acts_are_recorded(change: &RecordChange<'_>, number: u64) -> CheckResult {
-    let place = |why: &str| format!("audit {number}: {why}");
-    let numbers =
-        || change.oracle.memory.keys().filter_map(|key| if let Key::Audit(n) = key { Some(*n) } else { None });
-    match (change.before, change.after) {
-        (None, Some(Record::Audit(_, act))) => {
-            // A client is forgotten page by page, and the act takes effect with the last of them.
-            let is_ended = act.act == ActKind::Forget && matches!(change.input, Input::Sweep(Sweep::Calls));
-            ensure(is_ended || calls::operator_action(change.input).is_some(), || place("nobody acted"))?;
-            ensure(numbers().max().unwrap_or(0) + 1 == number, || place("left a gap"))
-        }
-        (Some(Record::Audit(_, act)), None) => {
-            ensure(numbers().min() == Some(number), || place("went before an older one"))?;
-            ensure(change.now.uptime.millis_since(act.at) >= 24 * 3_600_000, || place("went within a day"))
-        }
-        _ => Err(place("was rewritten")),
+fn check_ack(step: &RecordChange<'_>, client: &ClientName, id: TxnId) -> CheckResult {
+    let txn = step.txn_after_step(client, id);
+    if step.after.is_some() {
+        let is_decided = txn.is_some_and(|txn| txn.state.outcome().is_some());
+        ensure(is_decided, || "an acknowledgement follows the decision".to_owned())
+    } else {
+        ensure(txn.is_none(), || "an acknowledgement is kept until its transaction ends".to_owned())
     }
 }
 
-fn outcome_agrees(change: &RecordChange<'_>, client: &ClientName, id: TxnId, after: &OutcomeRecord) -> CheckResult {
-    let place = || format!("the preserver keeps what was decided: {client}/{id} {after:?}");
-    let header = change.oracle.unfinished_txn(client, id);
-    match header.and_then(|h| h.decision) {
-        Some(decision) => {
-            let outcome = header.and_then(|h| h.state.outcome());
-            ensure(outcome == Some(after.outcome) && decision.reason == after.end_reason, place)?;
-        }
-        None => {
-            let begun = calls::of_txn(change.input, client, id).any(|c| matches!(c, Call::Begin(_)));
-            ensure(header.is_some() || begun, place)?;
-        }
-    }
-    ensure(change.header_now(client, id).is_none(), || format!("preserved while live: {client}/{id}"))?;
-    ensure(after.ended <= change.machine.uptime(), || format!("a stamp from the future: {client}/{id}"))?;
-    let later = change.oracle.outcomes(client).find(|(i, o)| *i != id && o.termination >= after.termination);
-    // Outcomes of the same step come in order of ids, not of termination.
-    let same_step = later.is_some_and(|(i, _)| calls::of_txn(change.input, client, i).next().is_some());
-    ensure(later.is_none() || same_step || !matches!(change.input, Input::Request { .. }), || {
-        format!("terminations are in order: {client}/{id}")
+/// A payload is written once. It is kept while its transaction is unfinished or is the client's `lastCommitted`.
+fn check_payload(step: &RecordChange<'_>, client: &ClientName, id: TxnId) -> CheckResult {
+    ensure(step.before.is_none() || step.after.is_none(), || format!("a payload never changes: {client}/{id}"))?;
+    let is_unfinished = step.txn_after_step(client, id).is_some();
+    let last_committed = step.client_after_step(client).and_then(|record| record.last_committed);
+    let is_needed = is_unfinished || last_committed.is_some_and(|last| last.txn_id == id);
+    ensure(step.after.is_some() == is_needed, || {
+        format!("a payload is kept exactly as long as it is needed: {client}/{id}, needed = {is_needed}")
     })
 }
 
-fn outcome_is_dropped_legally(
-    change: &RecordChange<'_>,
+/// The step in which an operator action takes effect appends one audit record. Records are removed oldest first, and
+/// only once they are old enough.
+fn check_audit_record(step: &RecordChange<'_>, number: u64) -> CheckResult {
+    let describe = |details: &str| format!("the audit log is complete: record {number} {details}");
+    let numbers_before = step.oracle.memory.keys().filter_map(|key| match key {
+        Key::Audit(number) => Some(*number),
+        _ => None,
+    });
+    match (step.before, step.after) {
+        (None, Some(Record::Audit(_, added))) => {
+            // A client is forgotten one page per step, and the action takes effect in the last of these steps.
+            let completes_forget = added.act == ActKind::Forget && matches!(step.input, Input::Sweep(Sweep::Calls));
+            let has_action = completes_forget || calls::operator_action(step.input).is_some();
+            ensure(has_action, || describe("was added without an operator action"))?;
+            ensure(numbers_before.max().unwrap_or(0) + 1 == number, || describe("does not follow the previous one"))
+        }
+        (Some(Record::Audit(_, removed)), None) => {
+            ensure(numbers_before.min() == Some(number), || describe("was removed before an older one"))?;
+            let age_ms = step.now.uptime.millis_since(removed.at);
+            ensure(age_ms >= MIN_AUDIT_AGE_MS, || describe("was removed within a day"))
+        }
+        _ => Err(describe("was overwritten")),
+    }
+}
+
+fn check_added_outcome(step: &RecordChange<'_>, client: &ClientName, id: TxnId, added: &OutcomeRecord) -> CheckResult {
+    let txn_before = step.oracle.unfinished_txn(client, id);
+    let matches_txn = match txn_before {
+        Some(TransactionRecord { state, decision: Some(decision), .. }) => {
+            state.outcome() == Some(added.outcome) && decision.reason == added.end_reason
+        }
+        // This step decided the transaction, which `decision_has_valid_cause` checks.
+        Some(_) => true,
+        // One batch request can both begin and end a transaction.
+        None => calls::of_txn(step.input, client, id).any(|call| matches!(call, Call::Begin(_))),
+    };
+    ensure(matches_txn, || format!("a preserved outcome matches the decision: {client}/{id} {added:?}"))?;
+    ensure(step.txn_after_step(client, id).is_none(), || {
+        format!("an unfinished transaction has no preserved outcome: {client}/{id}")
+    })?;
+    ensure(added.ended <= step.machine.uptime(), || format!("an end time is not in the future: {client}/{id}"))?;
+
+    // `termination` numbers a client's outcomes in the order in which they ended. The outcomes of a single step are
+    // checked in order of id instead, so they are exempt.
+    let ended_later = step
+        .oracle
+        .outcomes(client)
+        .find(|(other_id, other)| *other_id != id && other.termination >= added.termination);
+    let is_in_order =
+        ended_later.is_none_or(|(other_id, _)| calls::of_txn(step.input, client, other_id).next().is_some());
+    let is_request = matches!(step.input, Input::Request { .. });
+    ensure(is_in_order || !is_request, || format!("outcomes are numbered in the order they ended: {client}/{id}"))
+}
+
+fn check_removed_outcome(
+    step: &RecordChange<'_>,
     client: &ClientName,
     id: TxnId,
-    before: &OutcomeRecord,
+    removed: &OutcomeRecord,
 ) -> CheckResult {
-    let place = |why: &str| format!("eviction is legal: {client}/{id} {before:?} {why}");
-    let record = change.client_after_step(client).ok_or_else(|| place("its client is gone"))?;
-    let covered = record.evicted_through.is_some_and(|through| id <= through);
-    let last = record.last_committed.is_some_and(|l| l.txn_id == id);
-    ensure(covered || last, || place("left no watermark"))?;
-    if record.forgotten && change.oracle.may_forget(change.input, client) {
+    let describe = |details: &str| format!("eviction follows the retention rules: {client}/{id} {removed:?} {details}");
+    let record = step.client_after_step(client).ok_or_else(|| describe("has no client"))?;
+    // Otherwise a retried commit would get NOT_FOUND, and the id could begin again.
+    let is_below_watermark = record.evicted_through.is_some_and(|watermark| id <= watermark);
+    let is_last_committed = record.last_committed.is_some_and(|last| last.txn_id == id);
+    ensure(is_below_watermark || is_last_committed, || describe("did not raise the watermark"))?;
+    if record.forgotten && step.oracle.may_forget(step.input, client) {
         return Ok(());
     }
-    let kept: Vec<_> = change.outcomes_now(client).into_iter().filter(|(_, o)| o.outcome == before.outcome).collect();
-    let older = kept.iter().find(|(_, o)| o.termination < before.termination);
-    ensure(older.is_none(), || place("although an older one is kept"))?;
-    let age = change.now.uptime.millis_since(before.ended);
-    let limits = change.oracle.limits;
-    match change.input {
+
+    // Commits and aborts have separate quotas.
+    let kept: Vec<_> =
+        step.outcomes_after_step(client).into_values().filter(|other| other.outcome == removed.outcome).collect();
+    let keeps_older = kept.iter().any(|other| other.termination < removed.termination);
+    ensure(!keeps_older, || describe("was removed before an older one"))?;
+    let age_ms = step.now.uptime.millis_since(removed.ended);
+    let limits = step.oracle.limits;
+    match step.input {
         Input::Sweep(Sweep::Expiry) => {
-            let listed = before.outcome == Outcome::Committed && kept.len() < limits.min_committed_per_client;
-            ensure(!listed, || place("a checkpoint may still list it"))?;
-            ensure(age >= limits.persist_time_ms, || place("too young to expire"))
+            let is_protected = removed.outcome == Outcome::Committed && kept.len() < limits.min_committed_per_client;
+            ensure(!is_protected, || describe("expired although a checkpoint may still list it"))?;
+            ensure(age_ms >= limits.persist_time_ms, || describe("expired too early"))
         }
         Input::Sweep(Sweep::Gc) => {
-            let surplus = kept.len() >= limits.persist_count;
-            ensure(surplus && age >= limits.gc_retention_ms, || place("not in surplus, or too young"))
+            let is_surplus = kept.len() >= limits.persist_count;
+            ensure(is_surplus && age_ms >= limits.gc_retention_ms, || {
+                describe("was within persist_count, or too young")
+            })
         }
+        // Any other step evicts only to enforce the hard limit.
         _ => {
-            let most = limits.max_outcomes_per_client.max(limits.persist_count);
-            ensure(kept.len() >= most, || place("below the limit"))
+            let hard_limit = limits.max_outcomes_per_client.max(limits.persist_count);
+            ensure(kept.len() >= hard_limit, || describe("was evicted below max_outcomes_per_client"))
         }
     }
 }
 
-/// What holds after a step, whatever it changed.
+/// Checks the transaction timeouts after a step, even if the step changed no record.
 ///
 /// # Errors
-/// The property that does not hold, and where.
+/// Describes the first violated property.
 pub fn check_after_step(oracle: &Oracle, now: Now, input: &Input, machine: &StateMachine) -> CheckResult {
-    let due = |key: &super::TxnKey| oracle.deadlines.get(key).is_some_and(|d| *d <= now.uptime);
-    for (client, id, _) in calls::of_input(input) {
-        let key = (client.clone(), id);
-        // A call behind the item that stopped its batch is not looked at.
-        let single = !matches!(input, Input::Request { request: Request::Batch { .. }, .. });
-        ensure(!(single && due(&key)), || format!("the step that meets a deadline aborts: {client}/{id}"))?;
+    // A batch is exempt, because it stops at its first failed item and never executes the rest.
+    if !matches!(input, Input::Request { request: Request::Batch { .. }, .. }) {
+        for (client, id, _) in calls::of_input(input) {
+            ensure(!oracle.has_timed_out(&(client.clone(), id), now), || {
+                format!("a call on a timed-out transaction aborts it: {client}/{id}")
+            })?;
+        }
     }
+    let next_wake_up = machine.next_deadline();
     if matches!(input, Input::Sweep(Sweep::Timeouts)) {
-        let left = oracle.deadlines.keys().find(|key| due(key));
-        ensure(left.is_none(), || format!("a sweep leaves nothing that is due: {left:?}"))?;
-        // Else the writer would turn without an end for what nobody can do.
-        let next = machine.next_deadline();
-        ensure(next.is_none_or(|next| next > now.uptime), || format!("it wakes for nothing: {next:?} at {now:?}"))?;
+        let missed = oracle.deadlines.keys().find(|key| oracle.has_timed_out(key, now));
+        ensure(missed.is_none(), || format!("the timeout sweep aborts every timed-out transaction: {missed:?}"))?;
+        // A deadline in the past would wake the writer in a busy loop.
+        ensure(next_wake_up.is_none_or(|next| next > now.uptime), || {
+            format!("the timeout sweep leaves no deadline in the past: {next_wake_up:?} at {now:?}")
+        })?;
     }
-    let told = machine.next_deadline();
-    let first = oracle.deadlines.values().min().copied();
-    ensure(first.is_none() || told <= first, || format!("the next deadline is {first:?}, not {told:?}"))
+    let earliest = oracle.deadlines.values().min().copied();
+    ensure(earliest.is_none() || next_wake_up <= earliest, || {
+        format!("the coordinator wakes by the earliest deadline: it is {earliest:?}, not {next_wake_up:?}")
+    })
 }
