@@ -1,8 +1,9 @@
-//! Every order of everything, for one and two transactions: model checking of the same core (stateright).
+//! Model checking of the coordinator's real state machine, with Stateright: every interleaving of a few requests, for
+//! one and two transactions.
 //!
-//! Messages stay in the network for ever: each may arrive now, later, again, or never. Between any two steps a sync may
-//! end, the coordinator may crash (and the unsynced batch survive or not), time may pass, and a sweep may run. As in
-//! the pipeline, a batch is written as soon as none is in flight, and what is stepped meanwhile joins the next one.
+//! Messages stay in the network for ever, so each may arrive now, later, again, or never. Between any two requests, a
+//! sync may complete, time may pass, a sweep (periodic timeouts or eviction) may run, and the coordinator may crash.
+//! As in the real group commit, a batch is written as soon as none is in flight, and later changes join the next one.
 
 pub mod properties;
 pub mod state;
@@ -19,29 +20,29 @@ use crate::{
     defects::model_defect::SeededDefect,
 };
 
-/// How long an OPEN transaction lives, in ticks of [`Action::Elapse`].
+/// The timeout of an `OPEN` transaction. One [`Action::Elapse`] exceeds it.
 pub const TIMEOUT_MS: u64 = 10;
 
-/// What is searched.
+/// The requests and the bounds of one search.
 #[derive(Debug, Clone)]
 pub struct StateSpace {
-    /// Messages that may arrive at any time, any number of times.
+    /// The requests that may arrive at any time, any number of times. The first must open the client.
     pub messages: Vec<Request>,
-    /// The transactions they are about.
+    /// The transactions that these requests address.
     pub ids: Vec<TxnId>,
-    /// A defect to find.
+    /// The deliberate bug that is active during the search, if any.
     pub defect: SeededDefect,
-    /// How many steps may wait for the batch in flight.
+    /// How many state changes may queue up while a batch is in flight.
     pub max_queued_steps: u8,
-    /// How often the coordinator crashes.
+    /// How often the coordinator may crash.
     pub crashes: u8,
-    /// How often time passes, with or without a sweep.
+    /// How often time may advance, with or without a timeout sweep.
     pub ticks: u8,
-    /// How often outcomes are evicted.
+    /// How often the eviction sweep may run.
     pub evictions: u8,
 }
 
-/// Whose transactions they are.
+/// Returns the only client, which owns all transactions.
 pub fn owning_client() -> ClientName {
     client_name("c")
 }
@@ -50,55 +51,60 @@ fn incarnation(number: u128) -> Incarnation {
     Incarnation::new(uuid::Uuid::from_u128(number))
 }
 
+/// Builds the `open` request of the process with this number.
 fn open(number: u128) -> Request {
     let body = OpenRequest { incarnation: incarnation(number), owner: None, create: true, generation: None };
     Request::Open { client: owning_client(), body, by: None }
 }
 
-/// What a search came to.
+/// The result of a search.
 #[derive(Debug)]
 pub struct SearchResult {
-    /// Different states.
+    /// The number of distinct states visited.
     pub states: usize,
-    /// The first `always` property that was broken, what was wrong, and the way there.
+    /// A violated `always` property: its name, the details, and the actions that lead to the violation.
     pub broken: Option<(String, String, Vec<Action>)>,
-    /// `sometimes` properties that were never reached: the search would prove nothing.
+    /// The `sometimes` properties that no state satisfied. If there are any, the search is too small to be meaningful.
     pub unreached: Vec<String>,
 }
 
 impl StateSpace {
-    /// Searches all of it, on as many threads.
+    /// Visits every state on `threads` threads, and stops early at a violation.
     pub fn search(self, threads: usize) -> SearchResult {
-        let sometimes: Vec<_> =
-            self.properties().into_iter().filter(|p| matches!(p.expectation, Expectation::Sometimes)).collect();
+        let goals: Vec<_> = self
+            .properties()
+            .into_iter()
+            .filter(|property| matches!(property.expectation, Expectation::Sometimes))
+            .map(|property| property.name)
+            .collect();
         let checker = self.checker().threads(threads).finish_when(HasDiscoveries::AnyFailures).spawn_bfs().join();
-        let mut found = SearchResult { states: checker.unique_state_count(), broken: None, unreached: Vec::new() };
+        let mut result = SearchResult { states: checker.unique_state_count(), broken: None, unreached: Vec::new() };
+        // A discovery is an example of a `sometimes` property, or a counterexample to an `always` property.
         let discoveries = checker.discoveries();
-        for property in &sometimes {
-            if !discoveries.contains_key(property.name) {
-                found.unreached.push(property.name.to_owned());
+        for goal in &goals {
+            if !discoveries.contains_key(goal) {
+                result.unreached.push((*goal).to_owned());
             }
         }
-        for (name, path) in discoveries {
-            if sometimes.iter().all(|p| p.name != name) {
-                let what = path.last_state().violation.as_ref().map_or_else(String::new, |(_, what)| what.clone());
-                found.broken.get_or_insert((name.to_owned(), what, path.into_actions()));
-            }
+        if let Some((name, path)) = discoveries.into_iter().find(|(name, _)| !goals.contains(name)) {
+            let details = path.last_state().violation.as_ref().map_or_else(String::new, |(_, details)| details.clone());
+            result.broken = Some((name.to_owned(), details, path.into_actions()));
         }
-        found
+        result
     }
 
-    /// One transaction with two participants, prepared: an owner, a second owner, a committer, an aborter, late acks.
+    /// Returns the space of one two-phase transaction with two participants. Its commit races with a second owner's
+    /// `open` and abort, and acknowledgements of either outcome may arrive at any time.
     pub fn one_prepared_txn() -> Self {
         let id = txn_id_from_number(1);
         let epoch = Epoch::FIRST;
         let txn = |txn_call| txn_request(&owning_client(), id, txn_call);
         let ack = |name: &str, outcome| txn(TxnCall::Ack(participant_name(name), AckRequest { outcome }));
-        let members = vec![participant_name("p"), participant_name("q")];
+        let participants = vec![participant_name("p"), participant_name("q")];
         let messages = vec![
             open(1),
             open(2),
-            txn(begin(epoch, TIMEOUT_MS, true, members)),
+            txn(begin(epoch, TIMEOUT_MS, true, participants)),
             txn(prepare(epoch, 5, handle_payload(id), None)),
             txn(commit(None)),
             txn(TxnCall::Abort(EpochRequest { epoch: Some(Epoch::new(2)) })),
@@ -118,7 +124,8 @@ impl StateSpace {
         }
     }
 
-    /// Two transactions of one client, committed straight from OPEN: their outcomes share batches and watermarks.
+    /// Returns the space of two transactions that commit or abort without a prepare. Their outcomes share write batches
+    /// and the client's eviction watermark.
     pub fn two_txns() -> Self {
         let ids = [txn_id_from_number(1), txn_id_from_number(2)];
         let epoch = Epoch::FIRST;
@@ -141,36 +148,36 @@ impl StateSpace {
         }
     }
 
-    /// A smaller one with this defect.
+    /// Activates a defect, and shrinks the bounds so that the search for it is fast.
     #[must_use]
-    pub fn with_defect(self, fault: SeededDefect) -> Self {
-        Self { defect: fault, max_queued_steps: 1, crashes: 1, ticks: 1, evictions: 1, ..self }
+    pub fn with_defect(self, defect: SeededDefect) -> Self {
+        Self { defect, max_queued_steps: 1, crashes: 1, ticks: 1, evictions: 1, ..self }
     }
 
-    /// N = 0 and no retention: a sweep evicts whatever has ended.
+    /// Returns limits without any retention, so that the eviction sweep removes every preserved outcome.
     pub fn limits(&self) -> Limits {
         Limits { persist_count: 0, gc_retention_ms: 0, ..Limits::default() }
     }
 }
 
-/// What may happen next.
+/// A transition of the search.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Action {
-    /// A message arrives.
+    /// The request with this index in [`StateSpace::messages`] arrives.
     Deliver(usize),
-    /// The participants pull.
+    /// A participant polls for decisions.
     PollDecisions,
-    /// The batch is synced.
+    /// The batch in flight becomes durable.
     Sync,
-    /// The coordinator dies; whether the written batch survives.
+    /// The coordinator crashes. With `true`, the batch in flight survives although it was not synced.
     Crash(bool),
-    /// The coordinator is loaded.
+    /// The coordinator restarts and recovers from the durable records.
     Load,
-    /// Time passes beyond every deadline.
+    /// Time advances past every deadline.
     Elapse,
-    /// The same, and the sweep runs.
+    /// Time advances past every deadline, and the timeout sweep runs.
     Sweep,
-    /// Outcomes are evicted.
+    /// The eviction sweep runs.
     Evict,
 }
 
@@ -213,14 +220,15 @@ impl Model for StateSpace {
         }
     }
 
-    fn next_state(&self, last: &State, action: Action) -> Option<State> {
+    fn next_state(&self, previous: &State, action: Action) -> Option<State> {
+        // A defect is active per thread, and any of the checker's threads may get here.
         self.defect.activate();
-        let mut state = last.clone();
+        let mut state = previous.clone();
         match action {
             Action::Deliver(index) => state.deliver(self, index),
             Action::PollDecisions => state.poll_decisions(self),
             Action::Sync => state.sync(self),
-            Action::Crash(survives) => state.crash(survives),
+            Action::Crash(batch_survives) => state.crash(batch_survives),
             Action::Load => state.load(self),
             Action::Elapse => state.elapse(),
             Action::Sweep => {
@@ -234,7 +242,7 @@ impl Model for StateSpace {
         }
         state.write_batch();
         state.update_fingerprint();
-        (state != *last).then_some(state)
+        (state != *previous).then_some(state)
     }
 
     fn properties(&self) -> Vec<Property<Self>> {

@@ -1,4 +1,7 @@
-//! Atomicity, durability, idempotence and fencing, as properties of the search.
+//! The properties that model checking verifies: atomicity, durability, idempotence and fencing.
+//!
+//! Stateright evaluates a property on a single state. Most properties here concern a transition or a response instead.
+//! The code that makes the transition checks those, and stores the name of a violated one in [`State::violation`].
 
 use ratified_protocol::{Outcome, TxnId, TxnState};
 use stateright::Property;
@@ -8,111 +11,98 @@ use super::{
     state::{Observation, ReportedStatus},
 };
 
-/// Properties that a step or an answer can break; each is an `always` of its own.
-const AT_STEPS: &[&str] = &[
-    "the state machine's own invariants hold",
-    "only begin creates, and never again",
-    "open and sweeps never end a PREPARED transaction",
-    "nothing of a smaller epoch takes effect",
-    "terminal only when every participant acknowledged",
-    "a durable decision is never contradicted",
-    "recovering twice is recovering once",
-    "what was written can be loaded",
-    "what is told is durable",
-    "NOT_FOUND is never told of what was acknowledged",
-    "EXPIRED is told only below a durable watermark",
-    "an epoch is given to one incarnation",
-];
+pub(super) const INTERNAL_INVARIANTS_HOLD: &str = "the state machine's own invariants hold";
+pub(super) const ONLY_BEGIN_CREATES: &str = "only begin creates a transaction, and only once";
+pub(super) const PREPARED_IS_KEPT: &str = "open and sweeps never end a PREPARED transaction";
+pub(super) const OLD_EPOCHS_ARE_FENCED: &str = "a call with a superseded epoch has no effect";
+pub(super) const ENDS_ONLY_WHEN_ALL_ACKED: &str = "a transaction ends only after every participant has acknowledged";
+pub(super) const DECISION_IS_FINAL: &str = "a durable decision never changes";
+pub(super) const RECOVERY_IS_IDEMPOTENT: &str = "recovery is idempotent";
+pub(super) const STORE_CAN_BE_LOADED: &str = "the stored records can be loaded";
+const RESPONSE_IS_DURABLE: &str = "a response reports only durable state";
+const NOT_FOUND_IS_CORRECT: &str = "NOT_FOUND is never returned for a reported transaction";
+const EXPIRED_IS_CORRECT: &str = "EXPIRED is returned only at or below the durable watermark";
+const EPOCH_IS_UNIQUE: &str = "an epoch belongs to one incarnation";
 
-/// Every property.
+/// Builds the property that fails once a transition has recorded a violation of `$name`. This is a macro because
+/// Stateright takes function pointers, which cannot capture the name.
+macro_rules! never_violated {
+    ($name:ident) => {
+        Property::<StateSpace>::always($name, |_, state: &State| {
+            state.violation.as_ref().is_none_or(|(violated, _)| *violated != $name)
+        })
+    };
+}
+
+/// Returns every property. The `sometimes` properties prove that the search reaches commits, aborts and expiry.
 pub fn all() -> Vec<Property<StateSpace>> {
-    let mut all = vec![
-        Property::<StateSpace>::always("no participant hears both outcomes", |_, state: &State| {
-            !state.received_decisions.iter().any(|(name, id, outcome)| {
-                Outcome::ALL
-                    .iter()
-                    .any(|other| other != outcome && state.received_decisions.contains(&(name.clone(), *id, *other)))
-            })
+    vec![
+        Property::<StateSpace>::always("no participant receives both outcomes", |_, state: &State| {
+            !has_participant_with_both_outcomes(state)
         }),
-        Property::<StateSpace>::always("all answers about one id agree", |space: &StateSpace, state: &State| {
-            space.ids.iter().all(|id| state.reported.get(id) != Some(&ReportedStatus::BothOutcomes))
+        Property::<StateSpace>::always("all responses about a transaction agree", |space, state| {
+            !is_any_reported_as(space, state, ReportedStatus::BothOutcomes)
         }),
-        Property::<StateSpace>::sometimes("a commit is told", |space: &StateSpace, state: &State| {
-            space.ids.iter().any(|id| state.reported.get(id) == Some(&ReportedStatus::Terminal(Outcome::Committed)))
+        Property::<StateSpace>::sometimes("a commit is reported", |space, state| {
+            is_any_reported_as(space, state, ReportedStatus::Terminal(Outcome::Committed))
         }),
-        Property::<StateSpace>::sometimes("an abort is told", |space: &StateSpace, state: &State| {
-            space.ids.iter().any(|id| state.reported.get(id) == Some(&ReportedStatus::Terminal(Outcome::Aborted)))
+        Property::<StateSpace>::sometimes("an abort is reported", |space, state| {
+            is_any_reported_as(space, state, ReportedStatus::Terminal(Outcome::Aborted))
         }),
-        Property::<StateSpace>::sometimes("an outcome expires", |space: &StateSpace, state: &State| {
-            space.ids.iter().any(|id| state.reported.get(id) == Some(&ReportedStatus::Expired))
+        Property::<StateSpace>::sometimes("an outcome expires", |space, state| {
+            is_any_reported_as(space, state, ReportedStatus::Expired)
         }),
-    ];
-    all.extend(AT_STEPS.iter().map(|name| always(name)));
-    all
+        never_violated!(INTERNAL_INVARIANTS_HOLD),
+        never_violated!(ONLY_BEGIN_CREATES),
+        never_violated!(PREPARED_IS_KEPT),
+        never_violated!(OLD_EPOCHS_ARE_FENCED),
+        never_violated!(ENDS_ONLY_WHEN_ALL_ACKED),
+        never_violated!(DECISION_IS_FINAL),
+        never_violated!(RECOVERY_IS_IDEMPOTENT),
+        never_violated!(STORE_CAN_BE_LOADED),
+        never_violated!(RESPONSE_IS_DURABLE),
+        never_violated!(NOT_FOUND_IS_CORRECT),
+        never_violated!(EXPIRED_IS_CORRECT),
+        never_violated!(EPOCH_IS_UNIQUE),
+    ]
 }
 
-/// A property that is looked after at the steps. Stateright takes plain functions, so the name cannot be captured:
-/// there is one function per name.
-fn always(name: &'static str) -> Property<StateSpace> {
-    macro_rules! by_index {
-        ($($index:literal),*) => {
-            match AT_STEPS.iter().position(|n| *n == name) {
-                $(Some($index) => Property::<StateSpace>::always(name, |_, state: &State| holds(state, $index)),)*
-                _ => Property::<StateSpace>::always(name, |_, _| false),
-            }
-        };
-    }
-    by_index!(0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11)
+fn has_participant_with_both_outcomes(state: &State) -> bool {
+    let received = &state.received_decisions;
+    received.iter().any(|(participant, id, outcome)| {
+        Outcome::ALL.iter().any(|other| other != outcome && received.contains(&(participant.clone(), *id, *other)))
+    })
 }
 
-fn holds(state: &State, index: usize) -> bool {
-    state.violation.as_ref().is_none_or(|(name, _)| *name != AT_STEPS[index])
+fn is_any_reported_as(space: &StateSpace, state: &State, status: ReportedStatus) -> bool {
+    space.ids.iter().any(|id| state.reported.get(id) == Some(&status))
 }
 
-/// Judges an answer as it leaves.
-pub fn check_observation(state: &mut State, told: Observation) {
-    match told {
-        Observation::Began(id) => {
-            let kept = state.durable_state(id).is_some() || has_ended(state, id);
-            durable(state, kept, told);
-        }
+/// Checks one fact that a response reports, at the moment the response is sent. Records a violation in `state`.
+pub fn check_observation(state: &mut State, observation: Observation) {
+    let (property, holds) = match observation {
+        Observation::Began(id) => (RESPONSE_IS_DURABLE, state.durable_state(id).is_some() || is_decided(state, id)),
         Observation::Prepared(id) => {
-            let kept = state.durable_state(id).is_some_and(|s| s != TxnState::Open) || has_ended(state, id);
-            durable(state, kept, told);
+            let is_past_open = state.durable_state(id).is_some_and(|durable| durable != TxnState::Open);
+            (RESPONSE_IS_DURABLE, is_past_open || is_decided(state, id))
         }
         Observation::Outcome(id, outcome) => {
-            let kept = state.durable_outcome(id) == Some(outcome) || state.is_evicted(id);
-            durable(state, kept, told);
+            (RESPONSE_IS_DURABLE, state.durable_outcome(id) == Some(outcome) || state.is_evicted(id))
         }
-        Observation::Terminal(id, _) => {
-            let live = state.durable_state(id).is_some();
-            durable(state, !live, told);
-        }
-        Observation::NotFound(id) => {
-            if state.reported.contains_key(&id) {
-                state.record_violation("NOT_FOUND is never told of what was acknowledged", || format!("{id}"));
-            }
-        }
-        Observation::Expired(id) => {
-            if !state.is_evicted(id) {
-                state.record_violation("EXPIRED is told only below a durable watermark", || format!("{id}"));
-            }
-        }
+        Observation::Terminal(id, _) => (RESPONSE_IS_DURABLE, state.durable_state(id).is_none()),
+        Observation::NotFound(id) => (NOT_FOUND_IS_CORRECT, !state.reported.contains_key(&id)),
+        Observation::Expired(id) => (EXPIRED_IS_CORRECT, state.is_evicted(id)),
         Observation::Opened(incarnation, epoch) => {
-            if state.epochs.get(&epoch).is_some_and(|holder| *holder != incarnation) {
-                state.record_violation("an epoch is given to one incarnation", || format!("{epoch}"));
-            }
+            (EPOCH_IS_UNIQUE, state.epochs.get(&epoch).is_none_or(|holder| *holder == incarnation))
         }
-        Observation::Fenced => {}
+        Observation::Fenced => return,
+    };
+    if !holds {
+        state.record_violation(property, || format!("{observation:?}"));
     }
 }
 
-fn has_ended(state: &State, id: TxnId) -> bool {
+/// Returns whether the disk has the transaction's outcome, or shows that the outcome was evicted.
+fn is_decided(state: &State, id: TxnId) -> bool {
     state.durable_outcome(id).is_some() || state.is_evicted(id)
-}
-
-fn durable(state: &mut State, kept: bool, told: Observation) {
-    if !kept {
-        state.record_violation("what is told is durable", || format!("{told:?}"));
-    }
 }

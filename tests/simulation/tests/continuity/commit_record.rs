@@ -1,5 +1,8 @@
-//! Three owners write two batches with the runtime's [`CommitRecord`], to a destination that fails over once. A process
-//! that stops stepping has crashed or is frozen.
+//! A model of the runtime's [`CommitRecord`], which detects a second copy of a job and a destination that lost commits.
+//!
+//! The record is a few keys in the destination that name the client's owner and its last commit. Each transaction locks
+//! and checks the record, and replaces it together with its output. Here, three processes compete to write two batches,
+//! and the destination fails over once to a stale standby. A process that takes no more steps has crashed or is frozen.
 #![allow(clippy::unwrap_used, reason = "a failure here is a failed test")]
 
 use ratified_protocol::TxnId;
@@ -9,26 +12,40 @@ use stateright::{Checker, HasDiscoveries, Model, Property};
 const PROCESSES: usize = 3;
 const BATCHES: u8 = 2;
 const IN_ORDER: &str = "no gap and no duplicate";
-const OUTCOMES_HOLD: &str = "no aborted transaction commits";
+const ABORT_IS_FINAL: &str = "no aborted transaction commits";
 
+/// A deliberate violation of one rule of the protocol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Mistake {
+    /// A transaction checks only the owner, and not the previous commit.
     PredecessorNotChecked,
-    PreparedBeforeHolding,
+    /// A transaction prepares at the coordinator before it has locked the record.
+    PreparedBeforeLocking,
+    /// A new owner neither waits for nor ends the transaction that has locked the record.
     OpenDoesNotWait,
 }
 
+/// A process's next step. The first four start the job, and the next four repeat for each batch.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 enum Step {
+    /// Opens the client at the coordinator, which fences the previous owner there.
     #[default]
-    Raise,
+    OpenClient,
+    /// Writes itself into the record as the owner.
     Claim,
+    /// Ends the destination's transaction that has locked the record, if any.
     Fence,
-    Settle,
-    Hold,
+    /// Resolves the previous owner's prepared transaction from the destination's commits, and reads the position.
+    Recover,
+    /// Locks and checks the record in a new transaction of the destination.
+    LockRecord,
+    /// Prepares the transaction at the coordinator.
     Prepare,
-    Decide,
-    Record,
+    /// Commits the batch and the new record in the destination.
+    Commit,
+    /// Reports the commit to the coordinator.
+    ReportCommit,
+    /// The process has finished or failed.
     Ended,
 }
 
@@ -52,91 +69,115 @@ impl Txn {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 struct Process {
     step: Step,
-    last: Option<Txn>,
+    /// The commit after which this process continues.
+    last_committed: Option<Txn>,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 struct Coordinator {
+    /// The process with the current epoch.
     owner: Option<usize>,
-    last: Option<Txn>,
+    last_committed: Option<Txn>,
     prepared: Option<Txn>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 struct Destination {
+    /// The process that the record names as the owner.
     claim: Option<usize>,
-    /// A bit for each of [`Records::keys`].
-    keys: u16,
+    /// The record's other keys, with one bit for each of [`CommitRecordModel::all_keys`].
+    key_bits: u16,
     commits: Vec<Txn>,
 }
 
+/// The destination's asynchronous replica.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 enum Standby {
     #[default]
     InSync,
+    /// Replication has stopped at this state.
     Behind(Destination),
+    /// The standby has replaced the destination, and all later writes are lost.
     Promoted,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 struct World {
     destination: Destination,
-    /// The process whose open transaction holds the record.
-    holder: Option<usize>,
+    /// The process whose open transaction has locked the record.
+    lock_holder: Option<usize>,
     standby: Standby,
     coordinators: [Coordinator; 2],
-    /// A bit for each transaction number.
-    aborted: u8,
+    /// The transactions that a coordinator has aborted, with one bit for each [`Txn::number`].
+    aborted_bits: u8,
     processes: [Process; PROCESSES],
 }
 
-struct Records {
-    /// The coordinator of each process.
-    coordinators: [usize; PROCESSES],
-    mistake: Option<Mistake>,
-    keys: Vec<String>,
+#[derive(Debug, Clone, Copy, PartialEq)]
+enum Event {
+    /// The process with this number takes its next step.
+    Step(usize),
+    /// The standby falls behind, or is promoted if it is already behind.
+    AdvanceStandby,
 }
 
-impl Records {
-    fn new(coordinators: [usize; PROCESSES], mistake: Option<Mistake>) -> Self {
+struct CommitRecordModel {
+    /// The coordinator that each process uses. Epochs cannot fence a process that uses a different one.
+    coordinator_of: [usize; PROCESSES],
+    mistake: Option<Mistake>,
+    /// Every `commit` and `done` key that the record can contain.
+    all_keys: Vec<String>,
+}
+
+impl CommitRecordModel {
+    fn new(coordinator_of: [usize; PROCESSES], mistake: Option<Mistake>) -> Self {
         let txns = (0..BATCHES).flat_map(|batch| (0..PROCESSES).map(move |process| Txn { batch, process }));
-        let keys = txns.flat_map(|txn| ["commit", "done"].map(|kind| format!("{kind}_{}", txn.id()))).collect();
-        Self { coordinators, mistake, keys }
+        let all_keys = txns.flat_map(|txn| ["commit", "done"].map(|kind| format!("{kind}_{}", txn.id()))).collect();
+        Self { coordinator_of, mistake, all_keys }
     }
 
-    fn passes(&self, record: &CommitRecord, destination: &Destination) -> bool {
+    /// Reads the record's keys from the destination as a sink would, and runs the real check on them.
+    fn passes_check(&self, record: &CommitRecord, destination: &Destination) -> bool {
         let mut keys: Vec<_> = destination.claim.iter().map(usize::to_string).collect();
         if self.mistake == Some(Mistake::PredecessorNotChecked) {
             return keys == [record.claim()];
         }
-        let stored = self.keys.iter().enumerate().filter(|(bit, _)| destination.keys & (1 << bit) != 0);
         let ranges = record.key_ranges();
-        keys.extend(stored.map(|(_, key)| key.clone()).filter(|key| ranges.iter().any(|range| range.contains(key))));
+        for (bit, key) in self.all_keys.iter().enumerate() {
+            let is_stored = destination.key_bits & (1 << bit) != 0;
+            if is_stored && ranges.iter().any(|range| range.contains(key)) {
+                keys.push(key.clone());
+            }
+        }
         record.check(&keys).is_ok()
     }
 
     fn commit(&self, record: CommitRecord, txn: Txn, destination: &mut Destination) {
         for (key, value) in record.prepared(Vec::new(), true).changes() {
-            let bit = 1 << self.keys.iter().position(|known| *known == key).unwrap();
-            destination.keys = if value.is_some() { destination.keys | bit } else { destination.keys & !bit };
+            let bit = 1 << self.all_keys.iter().position(|known| *known == key).unwrap();
+            if value.is_some() {
+                destination.key_bits |= bit;
+            } else {
+                destination.key_bits &= !bit;
+            }
         }
         destination.commits.push(txn);
     }
 
-    /// Returns the next step, or `None` while the process waits.
+    /// Executes the current step of process `number`. Returns its next step, or `None` if it is blocked or has ended.
     fn step(&self, world: &mut World, number: usize) -> Option<Step> {
         let process = &mut world.processes[number];
-        let coordinator = &mut world.coordinators[self.coordinators[number]];
-        let txn = Txn { batch: process.last.map_or(0, |last| last.batch + 1), process: number };
-        let record = || CommitRecord::new(number.to_string(), txn.id(), process.last.map(Txn::id));
-        let [first, second] = match self.mistake {
-            Some(Mistake::PreparedBeforeHolding) => [Step::Prepare, Step::Hold],
-            _ => [Step::Hold, Step::Prepare],
+        let coordinator = &mut world.coordinators[self.coordinator_of[number]];
+        let predecessor = process.last_committed;
+        let txn = Txn { batch: predecessor.map_or(0, |last| last.batch + 1), process: number };
+        let record = || CommitRecord::new(number.to_string(), txn.id(), predecessor.map(Txn::id));
+        let [first_step, second_step] = match self.mistake {
+            Some(Mistake::PreparedBeforeLocking) => [Step::Prepare, Step::LockRecord],
+            _ => [Step::LockRecord, Step::Prepare],
         };
-        let after = |step: Step| if step == first { second } else { Step::Decide };
-        let begin = |last: Txn| if last.batch + 1 == BATCHES { Step::Ended } else { first };
+        let step_after = |step: Step| if step == first_step { second_step } else { Step::Commit };
         Some(match process.step {
-            Step::Raise => {
+            Step::OpenClient => {
                 coordinator.owner = Some(number);
                 Step::Claim
             }
@@ -145,72 +186,88 @@ impl Records {
                 Step::Fence
             }
             Step::Fence => {
-                world.holder.take_if(|_| self.mistake != Some(Mistake::OpenDoesNotWait));
-                Step::Settle
-            }
-            Step::Settle | Step::Prepare | Step::Record if coordinator.owner != Some(number) => Step::Ended,
-            Step::Settle | Step::Record => {
-                match coordinator.prepared.take() {
-                    Some(txn) if process.step == Step::Record || world.destination.commits.contains(&txn) => {
-                        coordinator.last = Some(txn);
-                    }
-                    Some(txn) => world.aborted |= 1 << txn.number(),
-                    None => {}
+                if self.mistake != Some(Mistake::OpenDoesNotWait) {
+                    world.lock_holder = None;
                 }
-                process.last = coordinator.last;
-                process.last.map_or(first, begin)
+                Step::Recover
             }
-            Step::Hold if world.holder.is_some() => return None,
-            Step::Hold if !self.passes(&record(), &world.destination) => Step::Ended,
-            Step::Hold => {
-                world.holder = Some(number);
-                after(Step::Hold)
+            // The coordinator rejects the calls of a fenced process.
+            Step::Recover | Step::Prepare | Step::ReportCommit if coordinator.owner != Some(number) => Step::Ended,
+            Step::Recover | Step::ReportCommit => {
+                if let Some(prepared) = coordinator.prepared.take() {
+                    if process.step == Step::ReportCommit || world.destination.commits.contains(&prepared) {
+                        coordinator.last_committed = Some(prepared);
+                    } else {
+                        world.aborted_bits |= 1 << prepared.number();
+                    }
+                }
+                process.last_committed = coordinator.last_committed;
+                let is_input_exhausted = process.last_committed.is_some_and(|last| last.batch + 1 == BATCHES);
+                if is_input_exhausted { Step::Ended } else { first_step }
+            }
+            Step::LockRecord if world.lock_holder.is_some() => return None,
+            Step::LockRecord if !self.passes_check(&record(), &world.destination) => Step::Ended,
+            Step::LockRecord => {
+                world.lock_holder = Some(number);
+                step_after(Step::LockRecord)
             }
             Step::Prepare => {
                 coordinator.prepared = Some(txn);
-                after(Step::Prepare)
+                step_after(Step::Prepare)
             }
-            Step::Decide if world.holder != Some(number) => Step::Ended,
-            Step::Decide => {
+            // A new owner or a failover has ended this process's transaction in the destination.
+            Step::Commit if world.lock_holder != Some(number) => Step::Ended,
+            Step::Commit => {
                 self.commit(record(), txn, &mut world.destination);
-                world.holder = None;
-                Step::Record
+                world.lock_holder = None;
+                Step::ReportCommit
             }
             Step::Ended => return None,
         })
     }
 }
 
-impl Model for Records {
+impl Model for CommitRecordModel {
     type State = World;
-    /// A process, or else the standby.
-    type Action = Option<usize>;
+    type Action = Event;
 
     fn init_states(&self) -> Vec<World> {
         vec![World::default()]
     }
 
-    fn actions(&self, world: &World, actions: &mut Vec<Option<usize>>) {
-        // The processes are alike, so they may as well start in order.
-        let may_step = |number: &usize| *number == 0 || world.processes[number - 1].step != Step::Raise;
-        actions.extend((0..PROCESSES).filter(may_step).map(Some).chain([None]));
+    fn actions(&self, world: &World, events: &mut Vec<Event>) {
+        for number in 0..PROCESSES {
+            // The processes are interchangeable, so it is enough to let them start in order.
+            if number == 0 || world.processes[number - 1].step != Step::OpenClient {
+                events.push(Event::Step(number));
+            }
+        }
+        events.push(Event::AdvanceStandby);
     }
 
-    fn next_state(&self, world: &World, action: Option<usize>) -> Option<World> {
+    fn next_state(&self, world: &World, event: Event) -> Option<World> {
         let mut world = world.clone();
-        match (action, world.standby.clone()) {
-            (Some(number), _) => {
-                world.processes[number].step = self.step(&mut world, number)?;
-                if world.processes[number].step == Step::Ended {
-                    world.holder.take_if(|holder| *holder == number);
-                    world.processes[number].last = None;
+        match event {
+            Event::Step(number) => {
+                let next_step = self.step(&mut world, number)?;
+                world.processes[number].step = next_step;
+                if next_step == Step::Ended {
+                    if world.lock_holder == Some(number) {
+                        world.lock_holder = None;
+                    }
+                    // Clearing the position merges states that differ only in what an ended process remembers.
+                    world.processes[number].last_committed = None;
                 }
             }
-            (None, Standby::InSync) => world.standby = Standby::Behind(world.destination.clone()),
-            (None, Standby::Behind(destination)) => {
-                world = World { destination, holder: None, standby: Standby::Promoted, ..world };
-            }
-            (None, Standby::Promoted) => return None,
+            Event::AdvanceStandby => match world.standby.clone() {
+                Standby::InSync => world.standby = Standby::Behind(world.destination.clone()),
+                Standby::Behind(stale) => {
+                    world.destination = stale;
+                    world.lock_holder = None;
+                    world.standby = Standby::Promoted;
+                }
+                Standby::Promoted => return None,
+            },
         }
         Some(world)
     }
@@ -220,13 +277,13 @@ impl Model for Records {
             Property::always(IN_ORDER, |_, world: &World| {
                 world.destination.commits.iter().zip(0..).all(|(txn, batch)| txn.batch == batch)
             }),
-            Property::always(OUTCOMES_HOLD, |_, world: &World| {
-                world.destination.commits.iter().all(|txn| world.aborted & (1 << txn.number()) == 0)
+            Property::always(ABORT_IS_FINAL, |_, world: &World| {
+                world.destination.commits.iter().all(|txn| world.aborted_bits & (1 << txn.number()) == 0)
             }),
-            Property::sometimes(
-                "a successor continues",
-                |_, world: &World| matches!(world.destination.commits[..], [first, second] if first.process != second.process),
-            ),
+            Property::sometimes("a second process continues after the first one's commit", |_, world: &World| {
+                let commits = &world.destination.commits[..];
+                matches!(commits, [first, second] if first.process != second.process)
+            }),
         ]
     }
 }
@@ -234,20 +291,21 @@ impl Model for Records {
 #[test]
 fn every_batch_is_committed_once_and_in_order() {
     for coordinators in [[0, 0, 0], [0, 1, 0]] {
-        let checked = Records::new(coordinators, None).checker().spawn_bfs().join();
+        let checked = CommitRecordModel::new(coordinators, None).checker().spawn_bfs().join();
         println!("{coordinators:?}: {} states", checked.unique_state_count());
         checked.assert_properties();
     }
 }
 
 #[test]
-fn each_rule_of_the_record_is_needed() {
+fn breaking_any_rule_of_the_record_violates_a_property() {
     for (mistake, property) in [
         (Mistake::PredecessorNotChecked, IN_ORDER),
-        (Mistake::PreparedBeforeHolding, OUTCOMES_HOLD),
-        (Mistake::OpenDoesNotWait, OUTCOMES_HOLD),
+        (Mistake::PreparedBeforeLocking, ABORT_IS_FINAL),
+        (Mistake::OpenDoesNotWait, ABORT_IS_FINAL),
     ] {
-        let checker = Records::new([0, 0, 0], Some(mistake)).checker().finish_when(HasDiscoveries::AnyFailures);
-        assert!(checker.spawn_bfs().join().discovery(property).is_some(), "{mistake:?} is harmless");
+        let checker =
+            CommitRecordModel::new([0, 0, 0], Some(mistake)).checker().finish_when(HasDiscoveries::AnyFailures);
+        assert!(checker.spawn_bfs().join().discovery(property).is_some(), "{mistake:?} does not violate: {property}");
     }
 }

@@ -1,6 +1,14 @@
-//! Direct commit: three overlapping owners of one client write two batches to a destination that decides, and to a second
-//! member that stages. Commits arrive late or never, responses are lost, the destination times transactions out, and an
-//! operator forces an outcome. An owner that stops stepping has crashed, and the next owner is its restart.
+//! A model of the direct commit, in which the destination's own transaction decides the outcome:
+//!
+//! 1. The job writes a batch to the destination in an open transaction, and stages it in a second sink.
+//! 2. It prepares at the coordinator, with a payload that marks the transaction as direct.
+//! 3. It commits in the destination, together with a marker that proves the commit.
+//! 4. After an error or a restart, it first ends the destination's transaction, and then reads the marker.
+//! 5. It records the outcome at the coordinator, and publishes or removes the staged data.
+//!
+//! Three overlapping owners of one client write two batches. Commits arrive late or never, responses are lost, the
+//! destination times transactions out, and an operator forces outcomes. An owner that takes no more steps has crashed,
+//! and the next owner is its restart.
 
 use ratified_protocol::{Outcome, TxnState};
 use ratified_runtime::runtime::decide::{Settlement, settlement};
@@ -13,37 +21,43 @@ const TXNS: usize = OWNERS * BATCHES;
 
 const NO_DUPLICATE: &str = "no duplicate";
 const NO_LOSS: &str = "no loss";
-const MEMBERS_AGREE: &str = "the members agree";
+const SINKS_AGREE: &str = "both sinks have the same batches";
 const NO_NEEDLESS_STOP: &str = "only a forced outcome stops the job";
 
-/// A rule of the protocol, as its violation.
+/// A deliberate violation of one rule of the protocol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Mistake {
+    /// The job commits in the destination without preparing at the coordinator.
     DecidesUnprepared,
-    /// Recovery cannot tell the transaction from a staged one.
+    /// The payload does not name the deciding sink, so recovery treats the transaction as an ordinary staged one.
     DeciderUnnamed,
+    /// The job commits in the destination although the coordinator rejected the prepare.
     FailedPrepareIgnored,
+    /// The job reads the marker while the destination's transaction can still commit.
     MarkerReadEarly,
+    /// After a failed commit, the job assumes this outcome instead of reading the marker.
     PresumedAfterError(Outcome),
+    /// After a restart, the job assumes this outcome instead of reading the marker.
     PresumedAtOpen(Outcome),
+    /// The job resumes from the position that `open` returned, although recovery has since recorded a later commit.
     PositionFromOpen,
 }
 
-/// A transaction of the deciding destination.
+/// A transaction's state in the destination, which decides its outcome.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
-enum Local {
+enum DestinationState {
     /// Not begun, or rolled back.
     #[default]
     Absent,
     Open,
-    /// The commit is in the network.
+    /// The commit request is in the network.
     Sent,
     Committed,
 }
 
-/// A transaction of the second member.
+/// A transaction's state in the second sink, which stages its data and then follows the decision.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
-enum Second {
+enum StagingState {
     #[default]
     Absent,
     Staged,
@@ -52,33 +66,42 @@ enum Second {
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 struct Txn {
+    /// The state at the coordinator, or `None` before the transaction begins.
     state: Option<TxnState>,
     /// Whether the coordinator has a payload that names the deciding sink.
     is_direct: bool,
-    local: Local,
-    second: Second,
+    destination: DestinationState,
+    staging: StagingState,
 }
 
 /// An owner's next step.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 enum Step {
+    /// Opens the client at the coordinator, which fences earlier owners.
     #[default]
     Open,
+    /// Begins a transaction, and writes the next batch to both sinks.
     Begin,
     Prepare,
+    /// Sends the commit to the destination.
     SendCommit,
     AwaitResponse,
-    EndLocal,
+    /// Rolls back the destination's transaction unless it has committed, so that its outcome is final.
+    EndInDestination,
     ReadMarker,
+    /// Commits at the coordinator.
     RecordCommit,
+    /// Publishes the staged data.
     Publish,
+    /// Aborts at the coordinator.
     RecordAbort,
+    /// Removes the staged data.
     Remove,
     /// The input is exhausted, and the job exits with success.
     Finished,
-    /// Fenced, or ended by an error after which a restart continues.
+    /// The owner is fenced, or has failed with an error from which a restart recovers.
     Failed,
-    /// The coordinator and the destination contradict each other.
+    /// The job has stopped for good, because the coordinator and the destination contradict each other.
     Stopped,
 }
 
@@ -87,44 +110,51 @@ struct Owner {
     step: Step,
     /// The next batch to read.
     position: usize,
+    /// The index in [`World::txns`] of the transaction that the owner is working on.
     txn: usize,
-    /// While it recovers: the state of `txn` in the response to `open`.
-    listed: Option<TxnState>,
+    /// The state of `txn` in the response to `open`. `None` unless the owner is recovering that transaction.
+    state_at_open: Option<TxnState>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 struct World {
-    /// Owner `n` has epoch `n + 1`.
+    /// The client's current epoch. Owner `n` gets epoch `n + 1`.
     epoch: usize,
     txns: [Txn; TXNS],
     owners: [Owner; OWNERS],
+    /// Whether an operator has forced an outcome.
     was_forced: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Event {
+    /// The owner with this number takes its next step.
     Step(usize),
     /// The owner's commit fails or gets no response.
     CommitError(usize),
+    /// The commit of this transaction reaches the destination.
     CommitArrives(usize),
-    /// The destination rolls a transaction back.
+    /// The destination rolls this transaction back.
     Timeout(usize),
+    /// An operator forces this transaction's outcome at the coordinator.
     Force(usize, Outcome),
 }
 
 impl World {
-    fn of_batch(&self, batch: usize) -> impl Iterator<Item = &Txn> {
+    fn txns_of_batch(&self, batch: usize) -> impl Iterator<Item = &Txn> {
         self.txns.iter().skip(batch).step_by(BATCHES)
     }
 
-    /// Whether each owner's position has all earlier batches in both members.
+    /// Returns whether both sinks have every batch before the position of each owner that is between transactions.
     fn has_no_gap(&self) -> bool {
-        let is_written = |txn: &Txn| txn.local == Local::Committed && txn.second == Second::Published;
-        let running = self.owners.iter().filter(|owner| matches!(owner.step, Step::Begin | Step::Finished));
-        running.flat_map(|owner| 0..owner.position).all(|batch| self.of_batch(batch).any(is_written))
+        let is_written =
+            |txn: &Txn| txn.destination == DestinationState::Committed && txn.staging == StagingState::Published;
+        let between_txns = self.owners.iter().filter(|owner| matches!(owner.step, Step::Begin | Step::Finished));
+        between_txns.flat_map(|owner| 0..owner.position).all(|batch| self.txns_of_batch(batch).any(is_written))
     }
 
-    /// The coordinator's `open`. At most one transaction is unfinished, since each owner finishes it before the next.
+    /// Opens the client for owner `number`, and returns the owner's starting state. At most one transaction is
+    /// unfinished, because an owner finishes each transaction before it begins the next.
     fn open(&mut self, number: usize) -> Owner {
         self.epoch = number + 1;
         for txn in self.txns.iter_mut().filter(|txn| txn.state == Some(TxnState::Open)) {
@@ -136,97 +166,113 @@ impl World {
             return Owner { step: Step::Begin, position, ..Owner::default() };
         };
         let step = match self.txns[txn] {
-            Txn { is_direct: true, .. } => Step::EndLocal,
+            Txn { is_direct: true, .. } => Step::EndInDestination,
             Txn { state: Some(TxnState::Committing), .. } => Step::Publish,
             _ => Step::RecordAbort,
         };
-        Owner { step, position, txn, listed: self.txns[txn].state }
+        Owner { step, position, txn, state_at_open: self.txns[txn].state }
     }
 }
 
 impl Txn {
     fn roll_back(&mut self) {
-        if self.local != Local::Committed {
-            self.local = Local::Absent;
+        if self.destination != DestinationState::Committed {
+            self.destination = DestinationState::Absent;
         }
     }
 
+    /// Returns the outcome that the destination's marker shows at this moment.
     fn marker(self) -> Outcome {
-        if self.local == Local::Committed { Outcome::Committed } else { Outcome::Aborted }
+        if self.destination == DestinationState::Committed { Outcome::Committed } else { Outcome::Aborted }
     }
 
-    /// The coordinator's commit or abort. Returns the outcome, or `None` to a fenced owner.
-    fn record(&mut self, outcome: Outcome, is_owner: bool) -> Option<Outcome> {
-        if is_owner && self.state?.outcome().is_none() {
+    /// Commits or aborts at the coordinator, where an earlier decision wins. Returns the resulting outcome, or `None`
+    /// if the caller is fenced and the transaction is undecided.
+    fn record(&mut self, outcome: Outcome, has_current_epoch: bool) -> Option<Outcome> {
+        if has_current_epoch && self.state?.outcome().is_none() {
             self.state = Some(outcome.ending());
         }
         self.state?.outcome()
     }
 }
 
-struct Direct(Option<Mistake>);
+struct DirectCommitModel {
+    mistake: Option<Mistake>,
+}
 
-impl Direct {
+impl DirectCommitModel {
     fn has(&self, mistake: Mistake) -> bool {
-        self.0 == Some(mistake)
+        self.mistake == Some(mistake)
     }
 
+    /// Executes the current step of owner `number`. Returns its new state, or `None` if it is blocked or has ended.
     fn step(&self, world: &mut World, number: usize) -> Option<Owner> {
-        let (owner, is_owner) = (world.owners[number], world.epoch == number + 1);
+        let owner = world.owners[number];
+        let has_current_epoch = world.epoch == number + 1;
         let txn = &mut world.txns[owner.txn];
         let step = match owner.step {
-            // A first `open` waits for its turn. A repeated one is rejected once the client has a newer owner.
+            // A repeated `open` is rejected once the client has a newer owner.
             Step::Open if world.epoch > number + 1 => Step::Failed,
-            Step::Open => return (world.epoch >= number).then(|| world.open(number)),
+            // The owners start in order.
+            Step::Open if world.epoch < number => return None,
+            Step::Open => return Some(world.open(number)),
             Step::Begin if owner.position == BATCHES => Step::Finished,
-            Step::Begin if !is_owner => Step::Failed,
+            Step::Begin if !has_current_epoch => Step::Failed,
             Step::Begin => {
-                let (id, state) = (number * BATCHES + owner.position, Some(TxnState::Open));
-                world.txns[id] = Txn { state, is_direct: false, local: Local::Open, second: Second::Staged };
+                let id = number * BATCHES + owner.position;
+                world.txns[id] = Txn {
+                    state: Some(TxnState::Open),
+                    is_direct: false,
+                    destination: DestinationState::Open,
+                    staging: StagingState::Staged,
+                };
                 return Some(Owner { step: Step::Prepare, txn: id, ..owner });
             }
-            Step::Prepare => self.prepare(txn, is_owner),
+            Step::Prepare => self.prepare(txn, has_current_epoch),
             Step::SendCommit => {
-                if txn.local == Local::Open {
-                    txn.local = Local::Sent;
+                if txn.destination == DestinationState::Open {
+                    txn.destination = DestinationState::Sent;
                 }
                 Step::AwaitResponse
             }
-            Step::AwaitResponse => (txn.local == Local::Committed).then_some(Step::RecordCommit)?,
-            Step::EndLocal => {
+            Step::AwaitResponse if txn.destination == DestinationState::Committed => Step::RecordCommit,
+            Step::AwaitResponse => return None,
+            Step::EndInDestination => {
                 if !self.has(Mistake::MarkerReadEarly) {
                     txn.roll_back();
                 }
                 Step::ReadMarker
             }
-            Step::ReadMarker => self.settled(owner, txn.marker()),
-            Step::RecordCommit => self.record(owner, txn, Outcome::Committed, is_owner),
-            Step::RecordAbort => self.record(owner, txn, Outcome::Aborted, is_owner),
-            Step::Publish | Step::Remove => return Some(apply(owner, txn)),
+            Step::ReadMarker => self.step_after_marker(owner, txn.marker()),
+            Step::RecordCommit => self.record(owner, txn, Outcome::Committed, has_current_epoch),
+            Step::RecordAbort => self.record(owner, txn, Outcome::Aborted, has_current_epoch),
+            Step::Publish | Step::Remove => return Some(apply_outcome(owner, txn)),
             Step::Finished | Step::Failed | Step::Stopped => return None,
         };
         Some(Owner { step, ..owner })
     }
 
-    fn prepare(&self, txn: &mut Txn, is_owner: bool) -> Step {
-        if is_owner && !self.has(Mistake::DecidesUnprepared) {
-            (txn.state, txn.is_direct) = (Some(TxnState::Prepared), !self.has(Mistake::DeciderUnnamed));
+    fn prepare(&self, txn: &mut Txn, has_current_epoch: bool) -> Step {
+        if has_current_epoch && !self.has(Mistake::DecidesUnprepared) {
+            txn.state = Some(TxnState::Prepared);
+            txn.is_direct = !self.has(Mistake::DeciderUnnamed);
         }
-        if is_owner || self.has(Mistake::FailedPrepareIgnored) {
+        if has_current_epoch || self.has(Mistake::FailedPrepareIgnored) {
             return Step::SendCommit;
         }
         txn.roll_back();
         Step::Failed
     }
 
-    fn settled(&self, owner: Owner, marker: Outcome) -> Step {
-        let found = match (self.0, owner.listed) {
+    /// Chooses the next step from the marker and the coordinator's state, with the runtime's real [`settlement`].
+    fn step_after_marker(&self, owner: Owner, marker: Outcome) -> Step {
+        let outcome = match (self.mistake, owner.state_at_open) {
             (Some(Mistake::PresumedAfterError(outcome)), None) | (Some(Mistake::PresumedAtOpen(outcome)), Some(_)) => {
                 outcome
             }
             _ => marker,
         };
-        match settlement(owner.listed.or(Some(TxnState::Prepared)), found) {
+        match settlement(owner.state_at_open.or(Some(TxnState::Prepared)), outcome) {
             Settlement::RecordCommit => Step::RecordCommit,
             Settlement::Committed => Step::Publish,
             Settlement::Aborted => Step::RecordAbort,
@@ -234,11 +280,13 @@ impl Direct {
         }
     }
 
-    fn record(&self, owner: Owner, txn: &mut Txn, outcome: Outcome, is_owner: bool) -> Step {
-        let is_opening = owner.listed.is_some();
-        match (outcome, txn.record(outcome, is_owner)) {
+    /// Records `outcome` at the coordinator, and returns the next step.
+    fn record(&self, owner: Owner, txn: &mut Txn, outcome: Outcome, has_current_epoch: bool) -> Step {
+        let is_recovering = owner.state_at_open.is_some();
+        match (outcome, txn.record(outcome, has_current_epoch)) {
             (_, None) => Step::Failed,
-            (_, Some(Outcome::Committed)) if is_opening && !self.has(Mistake::PositionFromOpen) => Step::Open,
+            // The commit has advanced the position, so the owner opens again to read it.
+            (_, Some(Outcome::Committed)) if is_recovering && !self.has(Mistake::PositionFromOpen) => Step::Open,
             (Outcome::Committed, Some(Outcome::Committed)) => Step::Publish,
             (Outcome::Aborted, Some(Outcome::Aborted)) => Step::Remove,
             _ => Step::Stopped,
@@ -246,21 +294,21 @@ impl Direct {
     }
 }
 
-/// Applies the outcome in the second member, and acknowledges it.
-fn apply(owner: Owner, txn: &mut Txn) -> Owner {
+/// Applies the outcome in the second sink, acknowledges it, and returns the owner's new state.
+fn apply_outcome(owner: Owner, txn: &mut Txn) -> Owner {
     let outcome = if owner.step == Step::Publish { Outcome::Committed } else { Outcome::Aborted };
     txn.state = Some(outcome.terminal());
-    if txn.second == Second::Staged {
-        txn.second = if outcome == Outcome::Committed { Second::Published } else { Second::Absent };
+    if txn.staging == StagingState::Staged {
+        txn.staging = if outcome == Outcome::Committed { StagingState::Published } else { StagingState::Absent };
     }
-    match (owner.listed, outcome) {
+    match (owner.state_at_open, outcome) {
         (Some(_), _) => Owner { step: Step::Begin, position: owner.position, ..Owner::default() },
         (None, Outcome::Committed) => Owner { step: Step::Begin, position: owner.position + 1, ..Owner::default() },
         (None, Outcome::Aborted) => Owner { step: Step::Failed, ..owner },
     }
 }
 
-impl Model for Direct {
+impl Model for DirectCommitModel {
     type State = World;
     type Action = Event;
 
@@ -271,13 +319,19 @@ impl Model for Direct {
     fn actions(&self, world: &World, events: &mut Vec<Event>) {
         for (number, owner) in world.owners.iter().enumerate() {
             events.push(Event::Step(number));
-            events.extend((owner.step == Step::AwaitResponse).then_some(Event::CommitError(number)));
+            if owner.step == Step::AwaitResponse {
+                events.push(Event::CommitError(number));
+            }
         }
         for (id, txn) in world.txns.iter().enumerate() {
-            events.extend((txn.local == Local::Sent).then_some(Event::CommitArrives(id)));
-            events.extend(matches!(txn.local, Local::Open | Local::Sent).then_some(Event::Timeout(id)));
-            // A mistake must show without an operator.
-            if txn.state == Some(TxnState::Prepared) && self.0.is_none() {
+            if txn.destination == DestinationState::Sent {
+                events.push(Event::CommitArrives(id));
+            }
+            if matches!(txn.destination, DestinationState::Open | DestinationState::Sent) {
+                events.push(Event::Timeout(id));
+            }
+            // A mistake must violate a property without an operator's help.
+            if txn.state == Some(TxnState::Prepared) && self.mistake.is_none() {
                 events.extend(Outcome::ALL.map(|outcome| Event::Force(id, outcome)));
             }
         }
@@ -288,13 +342,17 @@ impl Model for Direct {
         match event {
             Event::Step(number) => {
                 let owner = self.step(&mut world, number)?;
+                // Clearing an ended owner merges states that differ only in what it remembers.
                 let has_ended = matches!(owner.step, Step::Failed | Step::Stopped);
                 world.owners[number] = if has_ended { Owner { step: owner.step, ..Owner::default() } } else { owner };
             }
-            Event::CommitError(number) => world.owners[number].step = Step::EndLocal,
-            Event::CommitArrives(id) => world.txns[id].local = Local::Committed,
+            Event::CommitError(number) => world.owners[number].step = Step::EndInDestination,
+            Event::CommitArrives(id) => world.txns[id].destination = DestinationState::Committed,
             Event::Timeout(id) => world.txns[id].roll_back(),
-            Event::Force(id, outcome) => (world.txns[id].state, world.was_forced) = (Some(outcome.ending()), true),
+            Event::Force(id, outcome) => {
+                world.txns[id].state = Some(outcome.ending());
+                world.was_forced = true;
+            }
         }
         Some(world)
     }
@@ -305,12 +363,16 @@ impl Model for Direct {
         }
         vec![
             Property::always(NO_DUPLICATE, |_, world: &World| {
-                (0..BATCHES).all(|batch| world.of_batch(batch).filter(|txn| txn.local == Local::Committed).count() <= 1)
+                (0..BATCHES).all(|batch| {
+                    world.txns_of_batch(batch).filter(|txn| txn.destination == DestinationState::Committed).count() <= 1
+                })
             }),
             Property::always(NO_LOSS, |_, world: &World| world.has_no_gap()),
-            Property::always(MEMBERS_AGREE, |_, world: &World| {
-                let agrees = |txn: &Txn| (txn.local == Local::Committed) == (txn.second == Second::Published);
-                world.txns.iter().filter(|txn| txn.second != Second::Staged).all(agrees)
+            Property::always(SINKS_AGREE, |_, world: &World| {
+                let agrees = |txn: &Txn| {
+                    (txn.destination == DestinationState::Committed) == (txn.staging == StagingState::Published)
+                };
+                world.txns.iter().filter(|txn| txn.staging != StagingState::Staged).all(agrees)
             }),
             Property::always(NO_NEEDLESS_STOP, |_, world: &World| {
                 world.was_forced || world.owners.iter().all(|owner| owner.step != Step::Stopped)
@@ -324,7 +386,8 @@ impl Model for Direct {
                 world.was_forced && all_are(world, Step::Finished)
             }),
             Property::sometimes("two owners share the input, and a third finishes", |_, world: &World| {
-                [0, BATCHES + 1].iter().all(|id| world.txns[*id].local == Local::Committed)
+                // Owner 0 commits the first batch, and owner 1 the second.
+                [0, BATCHES + 1].iter().all(|id| world.txns[*id].destination == DestinationState::Committed)
                     && world.owners.map(|owner| owner.step) == [Step::Failed, Step::Failed, Step::Finished]
             }),
         ]
@@ -332,27 +395,29 @@ impl Model for Direct {
 }
 
 #[test]
-fn every_batch_is_written_once_to_both_members() {
-    let checked = Direct(None).checker().spawn_bfs().join();
+fn every_batch_is_written_once_to_both_sinks() {
+    let checked = DirectCommitModel { mistake: None }.checker().spawn_bfs().join();
     println!("{} states", checked.unique_state_count());
     checked.assert_properties();
 }
 
 #[test]
-fn each_rule_of_a_direct_commit_is_needed() {
-    for (mistake, broken) in [
+fn breaking_any_rule_of_a_direct_commit_violates_a_property() {
+    for (mistake, property) in [
         (Mistake::DecidesUnprepared, NO_DUPLICATE),
         (Mistake::DeciderUnnamed, NO_DUPLICATE),
         (Mistake::FailedPrepareIgnored, NO_DUPLICATE),
         (Mistake::MarkerReadEarly, NO_DUPLICATE),
-        (Mistake::MarkerReadEarly, MEMBERS_AGREE),
+        (Mistake::MarkerReadEarly, SINKS_AGREE),
         (Mistake::PresumedAfterError(Outcome::Aborted), NO_DUPLICATE),
         (Mistake::PresumedAfterError(Outcome::Committed), NO_LOSS),
         (Mistake::PresumedAtOpen(Outcome::Aborted), NO_DUPLICATE),
         (Mistake::PresumedAtOpen(Outcome::Committed), NO_LOSS),
         (Mistake::PositionFromOpen, NO_DUPLICATE),
     ] {
-        let checker = Direct(Some(mistake)).checker().finish_when(HasDiscoveries::AnyOf([broken].into()));
-        assert!(checker.spawn_bfs().join().discovery(broken).is_some(), "{mistake:?} does not break: {broken}");
+        let checker = DirectCommitModel { mistake: Some(mistake) }
+            .checker()
+            .finish_when(HasDiscoveries::AnyOf([property].into()));
+        assert!(checker.spawn_bfs().join().discovery(property).is_some(), "{mistake:?} does not violate: {property}");
     }
 }

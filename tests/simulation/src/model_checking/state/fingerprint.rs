@@ -1,4 +1,7 @@
-//! When two states of the search are the same.
+//! Computes the hash by which the search recognizes a state that it has already visited.
+//!
+//! The hash covers everything that can influence later behaviour, and omits timestamps. States that differ only in
+//! timestamps are thereby merged, which keeps the state space small.
 
 use std::hash::{Hash, Hasher};
 
@@ -7,48 +10,57 @@ use ratified_core::{Record, Uptime, Write};
 
 use super::State;
 
-/// Stands for what it was made of: two hashes, since one may be another's by chance.
+/// Two independent 64-bit hashes. With only one, a collision could hide a state from the search.
 pub(super) type Fingerprint = [u64; 2];
 
-/// The form of writes that go together. It is made when they are, since most steps leave them as they are.
+/// Hashes a batch of writes, or all durable records. Callers cache the result, because most actions change neither.
 pub(super) fn fingerprint_of(writes: impl IntoIterator<Item = Write>) -> Fingerprint {
-    let mut form = Vec::with_capacity(512);
-    writes.into_iter().for_each(|write| push(&mut form, write));
-    hash_of(&form)
+    let mut bytes = Vec::with_capacity(512);
+    for write in writes {
+        append_write(&mut bytes, write);
+    }
+    hash_of(&bytes)
 }
 
 impl State {
-    /// Brings the canonical form up to date: all that can make a difference later. Stamps cannot, but for the deadline.
+    /// Recomputes the fingerprint. Time enters it only as whether the next deadline has passed.
     pub fn update_fingerprint(&mut self) {
         let machine = self.machine.as_ref().map(|machine| {
-            let mut form = Vec::with_capacity(512);
-            machine.records().into_iter().for_each(|record| push(&mut form, Write::Put(record)));
-            form.push(0xfe);
-            machine.touched().for_each(|key| form.extend(codec::encode_key(key)));
-            (form, machine.next_deadline().map(|d| d.as_millis() > self.now_ms))
+            let mut bytes = Vec::with_capacity(512);
+            for record in machine.records() {
+                append_write(&mut bytes, Write::Put(record));
+            }
+            // A separator, and then the keys that the next batch will write.
+            bytes.push(0xfe);
+            for key in machine.touched() {
+                bytes.extend(codec::encode_key(key));
+            }
+            let is_deadline_ahead = machine.next_deadline().map(|deadline| deadline.as_millis() > self.now_ms);
+            (bytes, is_deadline_ahead)
         });
-        let flight = self.in_flight.as_ref().map(|flight| (flight.fingerprint, &flight.held));
-        let left = (self.crashes_left, self.ticks_left, self.evictions_left, self.violation.is_some());
-        let told = (&self.held, &self.reported, &self.epochs, &self.received_decisions);
-        self.fingerprint = hash_of(&(machine, self.durable_fingerprint, flight, left, told));
+        let in_flight = self.in_flight.as_ref().map(|batch| (batch.fingerprint, &batch.held));
+        let budgets = (self.crashes_left, self.ticks_left, self.evictions_left, self.violation.is_some());
+        let responses = (&self.held, &self.reported, &self.epochs, &self.received_decisions);
+        self.fingerprint = hash_of(&(machine, self.durable_fingerprint, in_flight, budgets, responses));
     }
 }
 
-fn hash_of(form: &impl Hash) -> Fingerprint {
-    let mut hasher = Both([0x243f_6a88_85a3_08d3, 0x1319_8a2e_0370_7344]);
-    form.hash(&mut hasher);
+fn hash_of(value: &impl Hash) -> Fingerprint {
+    let mut hasher = DoubleHasher([0x243f_6a88_85a3_08d3, 0x1319_8a2e_0370_7344]);
+    value.hash(&mut hasher);
     hasher.0
 }
 
-/// Makes both in one go. The standard library's hasher is not optimised in a build for tests, and took a fifth of the search.
-struct Both(Fingerprint);
+/// Computes both hashes in one pass. The standard library's hasher is not optimized in a test build, where it would
+/// take a fifth of the search time.
+struct DoubleHasher(Fingerprint);
 
-fn mixed(hash: u64, word: u64, odd: u64) -> u64 {
-    let product = u128::from(hash ^ word) * u128::from(odd);
+fn mix(hash: u64, word: u64, odd_multiplier: u64) -> u64 {
+    let product = u128::from(hash ^ word) * u128::from(odd_multiplier);
     (product as u64) ^ ((product >> 64) as u64).rotate_left(17) ^ hash.rotate_left(29)
 }
 
-impl Hasher for Both {
+impl Hasher for DoubleHasher {
     fn write(&mut self, bytes: &[u8]) {
         for chunk in bytes.chunks(8) {
             let mut word = [0; 8];
@@ -58,8 +70,8 @@ impl Hasher for Both {
     }
 
     fn write_u64(&mut self, word: u64) {
-        let [one, other] = self.0;
-        self.0 = [mixed(one, word, 0x9e37_79b9_7f4a_7c15), mixed(other, word, 0xe703_7ed1_a0b4_28db)];
+        let [first, second] = self.0;
+        self.0 = [mix(first, word, 0x9e37_79b9_7f4a_7c15), mix(second, word, 0xe703_7ed1_a0b4_28db)];
     }
 
     fn finish(&self) -> u64 {
@@ -67,21 +79,22 @@ impl Hasher for Both {
     }
 }
 
-fn push(form: &mut Vec<u8>, write: Write) {
-    let write = if let Write::Put(record) = write { Write::Put(unstamped(record)) } else { write };
+/// Appends the write's stored key, a separator and its stored value.
+fn append_write(bytes: &mut Vec<u8>, write: Write) {
+    let write = if let Write::Put(record) = write { Write::Put(without_timestamps(record)) } else { write };
     let change = codec::encode_write(&write).unwrap();
-    form.extend(change.key);
-    form.push(0xfd);
-    form.extend(change.value.unwrap_or_default());
+    bytes.extend(change.key);
+    bytes.push(0xfd);
+    bytes.extend(change.value.unwrap_or_default());
 }
 
-fn unstamped(mut record: Record) -> Record {
+fn without_timestamps(mut record: Record) -> Record {
     let zero = Uptime::default();
     match &mut record {
         Record::Client(_, client) => client.written = zero,
-        Record::Transaction(_, _, header) => {
-            header.begun = zero;
-            header.prepared = header.prepared.map(|_| zero);
+        Record::Transaction(_, _, txn) => {
+            txn.begun = zero;
+            txn.prepared = txn.prepared.map(|_| zero);
         }
         Record::Outcome(_, _, outcome) => outcome.ended = zero,
         _ => {}

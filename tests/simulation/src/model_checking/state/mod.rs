@@ -1,5 +1,9 @@
-//! One state of the search: the state machine if it is up, the durable records, the batch in flight, and what the
-//! responses have reported (`observations.rs`). States are compared by a hash (`fingerprint.rs`).
+//! One state of the model checker's search, and the transitions between states.
+//!
+//! A state holds the coordinator's state machine, the durable records, the batch in flight, and the facts that
+//! responses have reported (`observations.rs`). States are compared by a hash (`fingerprint.rs`). The transitions model
+//! group commit: [`State::step`] changes memory and holds back the response, [`State::write_batch`] writes the changes,
+//! and [`State::sync`] makes them durable and sends the response.
 
 mod fingerprint;
 mod observations;
@@ -12,7 +16,8 @@ use std::{
 };
 
 use ratified_core::{
-    Effect, Input, Key, Now, Record, Recovery, Request, Revision, StateMachine, Ticket, TxnCall, Uptime, Write,
+    ClientRecord, Effect, Input, Key, Now, Record, Recovery, Request, Revision, StateMachine, Ticket, TxnCall, Uptime,
+    Write,
 };
 use ratified_protocol::{Epoch, Outcome, ParticipantName, TxnId, TxnState};
 
@@ -21,41 +26,50 @@ use self::{
     fingerprint::{Fingerprint, fingerprint_of},
     observations::{HeldResponses, observations_of},
 };
-use super::{StateSpace, TIMEOUT_MS, owning_client};
+use super::{StateSpace, TIMEOUT_MS, owning_client, properties};
+use crate::{
+    actors::participant_name,
+    invariants::{as_client, as_outcome, as_txn},
+};
 
+/// A batch that is written but not synced.
 #[derive(Debug, Clone)]
 struct InFlightBatch {
     writes: Arc<[Write]>,
     fingerprint: Fingerprint,
+    /// The responses that wait for this batch.
     held: HeldResponses,
+    /// The state machine's revision that this batch makes durable.
     revision: Revision,
 }
 
-/// See the module. Compared by a canonical form of all that can make a difference later.
+/// One state of the search. Two states are equal if their fingerprints are.
 #[derive(Debug, Clone)]
 pub struct State {
+    /// `None` between a crash and the next load.
     machine: Option<StateMachine>,
     durable: Arc<BTreeMap<Key, Record>>,
     durable_fingerprint: Fingerprint,
+    /// The responses that wait for the next batch, which is not written yet.
     held: HeldResponses,
     in_flight: Option<InFlightBatch>,
-    synced: Revision,
-    /// Steps that wait for the batch in flight.
-    queued: u8,
+    synced_revision: Revision,
+    /// The number of steps whose changes wait for the next batch.
+    queued_steps: u8,
     now_ms: u64,
-    /// The most that was told about each transaction, to anybody.
+    /// The furthest status that any response has reported for each transaction.
     pub reported: BTreeMap<TxnId, ReportedStatus>,
-    /// Who was given which epoch.
+    /// The incarnation (the opening process's unique id) that received each epoch.
     pub epochs: BTreeMap<Epoch, u128>,
-    /// Which participant heard which outcome.
+    /// The outcomes that each participant has received.
     pub received_decisions: BTreeSet<(ParticipantName, TxnId, Outcome)>,
-    /// Crashes left.
+    /// How often the coordinator may still crash.
     pub crashes_left: u8,
-    /// Ticks left.
+    /// How often time may still advance.
     pub ticks_left: u8,
-    /// Evictions left.
+    /// How often the eviction sweep may still run.
     pub evictions_left: u8,
-    /// A property that did not hold at a step.
+    /// The name of the first property that a transition violated, and the details.
     pub violation: Option<(&'static str, String)>,
     fingerprint: Fingerprint,
 }
@@ -69,13 +83,13 @@ impl PartialEq for State {
 impl Eq for State {}
 
 impl Hash for State {
-    fn hash<H: Hasher>(&self, state: &mut H) {
-        self.fingerprint.hash(state);
+    fn hash<H: Hasher>(&self, hasher: &mut H) {
+        self.fingerprint.hash(hasher);
     }
 }
 
 impl State {
-    /// A coordinator that was never used.
+    /// Creates the initial state: a new coordinator on which the first owner has opened the client.
     pub fn new(space: &StateSpace) -> Self {
         let mut state = Self {
             machine: None,
@@ -83,8 +97,8 @@ impl State {
             durable_fingerprint: fingerprint_of([]),
             held: HeldResponses::default(),
             in_flight: None,
-            synced: Revision::default(),
-            queued: 0,
+            synced_revision: Revision::default(),
+            queued_steps: 0,
             now_ms: 0,
             reported: BTreeMap::new(),
             epochs: BTreeMap::new(),
@@ -96,7 +110,7 @@ impl State {
             fingerprint: [0; 2],
         };
         state.load(space);
-        // The first owner is in place: what came before has no choices.
+        // Message 0 is the first `open`. No transaction can begin before it, so the search starts after it.
         state.deliver(space, 0);
         state.write_batch();
         state.sync(space);
@@ -104,133 +118,142 @@ impl State {
         state
     }
 
-    /// Equal for equal states.
+    /// Returns the hash that identifies this state.
     pub const fn fingerprint(&self) -> [u64; 2] {
         self.fingerprint
     }
 
-    /// Whether the coordinator serves.
+    /// Returns whether the coordinator is running.
     pub fn is_up(&self) -> bool {
         self.machine.is_some()
     }
 
-    /// Whether so many steps wait for the batch in flight that no more may.
+    /// Returns whether the next batch is full, so that no step may run until the batch in flight is synced.
     pub fn is_queue_full(&self, space: &StateSpace) -> bool {
-        self.is_in_flight() && self.queued >= space.max_queued_steps
+        self.is_in_flight() && self.queued_steps >= space.max_queued_steps
     }
 
-    /// Whether a batch is written and not synced.
+    /// Returns whether a batch is written but not synced.
     pub fn is_in_flight(&self) -> bool {
         self.in_flight.is_some()
     }
 
-    fn is_staged(&self) -> bool {
-        let touched = self.machine.as_ref().is_some_and(|machine| machine.touched().next().is_some());
-        touched || !self.held.observations.is_empty() || !self.held.decisions.is_empty()
+    /// Returns whether changes or responses wait for the next batch.
+    fn needs_batch(&self) -> bool {
+        let has_changes = self.machine.as_ref().is_some_and(|machine| machine.touched().next().is_some());
+        has_changes || !self.held.observations.is_empty() || !self.held.decisions.is_empty()
     }
 
     fn now(&self) -> Now {
         Now { uptime: Uptime::from_millis(self.now_ms), ..Now::default() }
     }
 
-    /// Something is not as it must be.
-    pub fn record_violation(&mut self, property: &'static str, what: impl FnOnce() -> String) {
+    /// Records that `property` is violated, unless an earlier violation is recorded.
+    pub fn record_violation(&mut self, property: &'static str, describe: impl FnOnce() -> String) {
         if self.violation.is_none() {
-            self.violation = Some((property, what()));
+            self.violation = Some((property, describe()));
         }
     }
 
-    /// What is durable about a header.
+    /// Returns a transaction's state on disk, or `None` if it has not begun or has ended there.
     pub fn durable_state(&self, id: TxnId) -> Option<TxnState> {
-        match self.durable.get(&Key::Transaction(owning_client(), id)) {
-            Some(Record::Transaction(_, _, header)) => Some(header.state),
-            _ => None,
-        }
+        as_txn(self.durable.get(&Key::Transaction(owning_client(), id))).map(|txn| txn.state)
     }
 
-    /// The outcome that is durable, wherever it is kept.
+    /// Returns the outcome on disk: the decision of an unfinished transaction, the preserved one, or `lastCommitted`.
     pub fn durable_outcome(&self, id: TxnId) -> Option<Outcome> {
         if let Some(state) = self.durable_state(id) {
             return state.outcome();
         }
-        if let Some(Record::Outcome(_, _, record)) = self.durable.get(&Key::Outcome(owning_client(), id)) {
-            return Some(record.outcome);
+        if let Some(preserved) = as_outcome(self.durable.get(&Key::Outcome(owning_client(), id))) {
+            return Some(preserved.outcome);
         }
-        let last = self.durable_client().and_then(|c| c.last_committed);
-        last.filter(|last| last.txn_id == id).map(|_| Outcome::Committed)
+        let last_committed = self.durable_client()?.last_committed?;
+        (last_committed.txn_id == id).then_some(Outcome::Committed)
     }
 
-    fn durable_client(&self) -> Option<&ratified_core::ClientRecord> {
-        match self.durable.get(&Key::Client(owning_client())) {
-            Some(Record::Client(_, record)) => Some(record),
-            _ => None,
-        }
+    fn durable_client(&self) -> Option<&ClientRecord> {
+        as_client(self.durable.get(&Key::Client(owning_client())))
     }
 
-    /// Whether the durable watermark covers an id.
+    /// Returns whether an id is at or below the watermark on disk, which is the greatest id whose outcome was evicted.
     pub fn is_evicted(&self, id: TxnId) -> bool {
-        self.durable_client().is_some_and(|c| c.evicted_through.is_some_and(|through| id <= through))
+        self.durable_client().is_some_and(|client| client.evicted_through.is_some_and(|watermark| id <= watermark))
     }
 
-    /// A message arrives.
+    /// Delivers the message with this index in [`StateSpace::messages`].
     pub fn deliver(&mut self, space: &StateSpace, index: usize) {
-        let request = space.messages[index].clone();
-        let input = Input::Request { ticket: Ticket(0), request: request.clone() };
-        self.step(space, Some(&request), input);
+        self.step_request(space, &space.messages[index]);
     }
 
-    /// A participant asks what to apply.
+    /// Lets participant `p` poll for the decisions that it has to apply.
     pub fn poll_decisions(&mut self, space: &StateSpace) {
-        let participant = crate::actors::participant_name("p");
-        let request = Request::Decisions { participant, after: None, wait_ms: 0 };
-        let input = Input::Request { ticket: Ticket(0), request: request.clone() };
-        self.step(space, Some(&request), input);
+        self.step_request(space, &Request::Decisions { participant: participant_name("p"), after: None, wait_ms: 0 });
     }
 
-    fn header(&self, id: TxnId) -> Option<TxnState> {
+    fn step_request(&mut self, space: &StateSpace, request: &Request) {
+        let input = Input::Request { ticket: Ticket(0), request: request.clone() };
+        self.step(space, Some(request), input);
+    }
+
+    /// Returns a transaction's state in memory, or `None` if it has not begun or has ended.
+    fn state_in_memory(&self, id: TxnId) -> Option<TxnState> {
         match self.machine.as_ref()?.record_at(&Key::Transaction(owning_client(), id)) {
-            Some(Record::Transaction(_, _, header)) => Some(header.state),
+            Some(Record::Transaction(_, _, txn)) => Some(txn.state),
             _ => None,
         }
     }
 
-    /// Steps the state machine and sorts what it says: told at once, or held until its batch is synced.
+    /// Applies one input to the state machine, and checks the transitions that it causes. `request` is the input's
+    /// request, or `None` for a sweep.
     pub fn step(&mut self, space: &StateSpace, request: Option<&Request>, input: Input) {
-        let before: Vec<_> = space.ids.iter().map(|id| self.header(*id)).collect();
-        let missing: Vec<_> = space.ids.iter().map(|id| self.missing_acks(*id)).collect();
+        let states_before: Vec<_> = space.ids.iter().map(|id| self.state_in_memory(*id)).collect();
+        let missing_acks_before: Vec<_> = space.ids.iter().map(|id| self.missing_acks(*id)).collect();
         let is_sweep = matches!(input, Input::Sweep(_));
         let now = self.now();
         let Some(machine) = &mut self.machine else { return };
         let mut effects = Vec::new();
-        let revision = machine.revision();
-        let stepped = catch_unwind(AssertUnwindSafe(|| machine.step(now, input, &mut effects)));
-        self.queued += u8::from(machine.revision() != revision);
-        if stepped.is_err() {
-            self.machine = None;
-            return self.record_violation("the state machine's own invariants hold", || "it panicked".to_owned());
+        let revision_before = machine.revision();
+        let has_panicked = catch_unwind(AssertUnwindSafe(|| machine.step(now, input, &mut effects))).is_err();
+        if machine.revision() != revision_before {
+            self.queued_steps += 1;
         }
-        if let Err(what) = ratified_core::check_all(machine) {
-            self.record_violation("the state machine's own invariants hold", || what);
+        if has_panicked {
+            self.machine = None;
+            self.record_violation(properties::INTERNAL_INVARIANTS_HOLD, || "the state machine panicked".to_owned());
+            return;
+        }
+        if let Err(details) = ratified_core::check_all(machine) {
+            self.record_violation(properties::INTERNAL_INVARIANTS_HOLD, || details);
         }
         for effect in effects {
-            let Effect::Reply { after, answer, .. } = effect else { continue };
-            let said = observations_of(request, answer);
-            match &mut self.in_flight {
-                _ if after <= self.synced => self.tell(said),
-                Some(flight) if after <= flight.revision => flight.held.extend(said),
-                _ => self.held.extend(said),
+            if let Effect::Reply { after: required_revision, answer, .. } = effect {
+                self.send_or_hold(observations_of(request, answer), required_revision);
             }
         }
-        for ((id, before), missing) in space.ids.iter().zip(before).zip(missing) {
-            let after = self.header(*id);
-            self.check_move(*id, before, after, request, is_sweep);
+        for ((id, before), missing_acks) in space.ids.iter().zip(states_before).zip(missing_acks_before) {
+            let after = self.state_in_memory(*id);
+            self.check_transition(*id, before, after, request, is_sweep);
             if before.is_some() && after.is_none() {
-                self.check_acked(*id, missing, request);
+                self.check_all_acked(*id, &missing_acks, request);
             }
         }
     }
 
-    fn check_move(
+    /// Sends a response if `required_revision` is synced. Otherwise holds it for the batch with that revision.
+    fn send_or_hold(&mut self, response: HeldResponses, required_revision: Revision) {
+        if required_revision <= self.synced_revision {
+            self.send(response);
+        } else if let Some(batch) = &mut self.in_flight
+            && required_revision <= batch.revision
+        {
+            batch.held.extend(response);
+        } else {
+            self.held.extend(response);
+        }
+    }
+
+    fn check_transition(
         &mut self,
         id: TxnId,
         before: Option<TxnState>,
@@ -241,71 +264,72 @@ impl State {
         if before == after {
             return;
         }
-        let call = match request {
-            Some(Request::Txn { txn_id, call, .. }) if *txn_id == id => Some(call),
-            _ => None,
-        };
-        let place = || format!("{id} {before:?} became {after:?} by {call:?}");
+        let call = call_on(request, id);
+        let describe = || format!("{id} went from {before:?} to {after:?} by {call:?}");
         if before.is_none() {
-            let known = self.reported.get(&id).is_some_and(|level| *level != ReportedStatus::Began);
-            if known || !matches!(call, Some(TxnCall::Begin(_))) {
-                self.record_violation("only begin creates, and never again", place);
+            let has_ended = self.reported.get(&id).is_some_and(|status| *status != ReportedStatus::Began);
+            if has_ended || !matches!(call, Some(TxnCall::Begin(_))) {
+                self.record_violation(properties::ONLY_BEGIN_CREATES, describe);
             }
         }
-        let fences = matches!(request, Some(Request::Open { .. }));
-        if before == Some(TxnState::Prepared) && (fences || is_sweep) {
-            self.record_violation("open and sweeps never end a PREPARED transaction", place);
+        let is_open = matches!(request, Some(Request::Open { .. }));
+        if before == Some(TxnState::Prepared) && (is_open || is_sweep) {
+            self.record_violation(properties::PREPARED_IS_KEPT, describe);
         }
-        let given = match call {
-            Some(TxnCall::Begin(r)) => r.epoch,
-            Some(TxnCall::Prepare(r)) => r.epoch,
-            Some(TxnCall::Abort(r)) => r.epoch,
+        let caller_epoch = match call {
+            Some(TxnCall::Begin(begin)) => begin.epoch,
+            Some(TxnCall::Prepare(prepare)) => prepare.epoch,
+            Some(TxnCall::Abort(abort)) => abort.epoch,
             _ => None,
         };
-        let newest = self.epochs.keys().max().copied();
-        // Its deadline may have ended it in the same step.
-        let by_call = after != Some(TxnState::Aborting) && after.is_some();
-        if given.is_some() && given < newest && by_call {
-            self.record_violation("nothing of a smaller epoch takes effect", place);
+        let is_superseded = caller_epoch.is_some() && caller_epoch < self.epochs.keys().max().copied();
+        // An abort is exempt, because the transaction may have timed out in the same step.
+        let is_caused_by_call = after.is_some() && after != Some(TxnState::Aborting);
+        if is_superseded && is_caused_by_call {
+            self.record_violation(properties::OLD_EPOCHS_ARE_FENCED, describe);
         }
     }
 
-    /// Who takes part and has not acknowledged.
+    /// Returns the participants of an unfinished transaction that have not acknowledged its outcome.
     fn missing_acks(&self, id: TxnId) -> Vec<ParticipantName> {
         let Some(machine) = &self.machine else { return Vec::new() };
         match machine.record_at(&Key::Transaction(owning_client(), id)) {
-            Some(Record::Transaction(_, _, header)) => {
-                let names = header.participants.into_iter().map(|p| p.name);
+            Some(Record::Transaction(_, _, txn)) => {
+                let names = txn.participants.into_iter().map(|participant| participant.name);
                 names.filter(|name| machine.record_at(&Key::Ack(owning_client(), id, name.clone())).is_none()).collect()
             }
             _ => Vec::new(),
         }
     }
 
-    fn check_acked(&mut self, id: TxnId, missing: Vec<ParticipantName>, request: Option<&Request>) {
-        let acks = |name: &ParticipantName| matches!(request, Some(Request::Txn { txn_id, call: TxnCall::Ack(by, _), .. }) if *txn_id == id && by == name);
-        if let Some(missing) = missing.iter().find(|name| !acks(name)) {
-            self.record_violation("terminal only when every participant acknowledged", || {
-                format!("{id} without {missing:?}")
-            });
+    /// Checks a transaction that has just ended. Only the acknowledgement in `request` may have been missing before.
+    fn check_all_acked(&mut self, id: TxnId, missing_before: &[ParticipantName], request: Option<&Request>) {
+        let sender = match call_on(request, id) {
+            Some(TxnCall::Ack(participant, _)) => Some(participant),
+            _ => None,
+        };
+        if let Some(missing) = missing_before.iter().find(|name| Some(*name) != sender) {
+            self.record_violation(properties::ENDS_ONLY_WHEN_ALL_ACKED, || format!("{id} ended without {missing:?}"));
         }
     }
 
-    fn tell(&mut self, held: HeldResponses) {
-        for told in &held.observations {
-            super::properties::check_observation(self, *told);
+    /// Checks the responses that leave the coordinator, and remembers what they report.
+    fn send(&mut self, responses: HeldResponses) {
+        for observation in &responses.observations {
+            properties::check_observation(self, *observation);
         }
-        held.observations.into_iter().for_each(|told| self.remember(told));
-        for heard in held.decisions {
-            let (_, id, outcome) = &heard;
-            super::properties::check_observation(self, Observation::Outcome(*id, *outcome));
-            self.remember(Observation::Outcome(*id, *outcome));
-            self.received_decisions.insert(heard);
+        for observation in responses.observations {
+            self.remember(observation);
+        }
+        for (participant, id, outcome) in responses.decisions {
+            properties::check_observation(self, Observation::Outcome(id, outcome));
+            self.remember(Observation::Outcome(id, outcome));
+            self.received_decisions.insert((participant, id, outcome));
         }
     }
 
-    fn remember(&mut self, told: Observation) {
-        let (id, level) = match told {
+    fn remember(&mut self, observation: Observation) {
+        let (id, status) = match observation {
             Observation::Began(id) | Observation::Prepared(id) => (id, ReportedStatus::Began),
             Observation::Outcome(id, outcome) => (id, ReportedStatus::Outcome(outcome)),
             Observation::Terminal(id, outcome) => (id, ReportedStatus::Terminal(outcome)),
@@ -316,63 +340,65 @@ impl State {
             }
             Observation::NotFound(_) | Observation::Fenced => return,
         };
-        let before = self.reported.entry(id).or_insert(level);
-        let torn = matches!((before.outcome(), level.outcome()), (Some(a), Some(b)) if a != b);
-        *before = if torn { ReportedStatus::BothOutcomes } else { level.max(*before) };
+        let reported = self.reported.entry(id).or_insert(status);
+        let is_contradiction = matches!((reported.outcome(), status.outcome()), (Some(old), Some(new)) if old != new);
+        *reported = if is_contradiction { ReportedStatus::BothOutcomes } else { status.max(*reported) };
     }
 
-    /// Writes what was stepped, if nothing is in flight.
+    /// Writes the pending changes as a new batch, unless a batch is in flight or nothing is pending.
     pub fn write_batch(&mut self) {
-        if self.in_flight.is_some() || !self.is_staged() {
+        if self.in_flight.is_some() || !self.needs_batch() {
             return;
         }
         let Some(machine) = &mut self.machine else { return };
         let mut effects = Vec::new();
         machine.seal(&mut effects);
-        self.queued = 0;
-        let writes =
-            effects.into_iter().filter_map(|e| if let Effect::Persist(write) = e { Some(write) } else { None });
-        let revision = machine.revision();
-        let writes: Arc<[_]> = writes.collect();
-        let form = fingerprint_of(writes.iter().cloned());
-        self.in_flight =
-            Some(InFlightBatch { writes, fingerprint: form, held: std::mem::take(&mut self.held), revision });
+        self.queued_steps = 0;
+        let writes: Arc<[_]> = effects
+            .into_iter()
+            .filter_map(|effect| match effect {
+                Effect::Persist(write) => Some(write),
+                _ => None,
+            })
+            .collect();
+        self.in_flight = Some(InFlightBatch {
+            fingerprint: fingerprint_of(writes.iter().cloned()),
+            writes,
+            held: std::mem::take(&mut self.held),
+            revision: machine.revision(),
+        });
     }
 
-    /// The batch is durable: what it held back is told.
+    /// Makes the batch in flight durable, and sends the responses that waited for it.
     pub fn sync(&mut self, space: &StateSpace) {
-        let Some(flight) = self.in_flight.take() else { return };
-        self.write(space, &flight.writes);
-        self.synced = flight.revision;
-        self.tell(flight.held);
-    }
-
-    fn write(&mut self, space: &StateSpace, writes: &[Write]) {
-        let before: Vec<_> = space.ids.iter().map(|id| (*id, self.durable_outcome(*id))).collect();
-        self.keep(writes);
-        for (id, before) in before {
+        let Some(batch) = self.in_flight.take() else { return };
+        let outcomes_before: Vec<_> = space.ids.iter().map(|id| (*id, self.durable_outcome(*id))).collect();
+        self.make_durable(&batch.writes);
+        for (id, before) in outcomes_before {
             let after = self.durable_outcome(id);
-            if before.is_some() && after != before && !(after.is_none() && self.is_evicted(id)) {
-                self.record_violation("a durable decision is never contradicted", || {
-                    format!("{id} {before:?} {after:?}")
-                });
+            let was_evicted = after.is_none() && self.is_evicted(id);
+            if before.is_some() && after != before && !was_evicted {
+                self.record_violation(properties::DECISION_IS_FINAL, || format!("{id}: {before:?} became {after:?}"));
             }
         }
+        self.synced_revision = batch.revision;
+        self.send(batch.held);
     }
 
-    /// The coordinator dies.
-    pub fn crash(&mut self, survives: bool) {
+    /// Crashes the coordinator. Its memory and all unsent responses are lost.
+    pub fn crash(&mut self, unsynced_batch_survives: bool) {
         self.crashes_left -= 1;
         self.machine = None;
-        self.queued = 0;
+        self.queued_steps = 0;
         self.held = HeldResponses::default();
-        if let Some(flight) = self.in_flight.take().filter(|_| survives) {
-            // Rewritten at the load, before anything is served.
-            self.keep(&flight.writes);
+        let unsynced = self.in_flight.take();
+        if unsynced_batch_survives && let Some(batch) = unsynced {
+            // A surviving batch counts as durable, because a load rewrites it before serving any request.
+            self.make_durable(&batch.writes);
         }
     }
 
-    fn keep(&mut self, writes: &[Write]) {
+    fn make_durable(&mut self, writes: &[Write]) {
         let durable = Arc::make_mut(&mut self.durable);
         for write in writes {
             match write {
@@ -383,31 +409,39 @@ impl State {
         self.durable_fingerprint = fingerprint_of(durable.values().cloned().map(Write::Put));
     }
 
-    /// The coordinator is loaded, twice for the comparison.
+    /// Recovers the state machine from the durable records. Recovers it twice, to check that the results are equal.
     pub fn load(&mut self, space: &StateSpace) {
-        let rebuild = |records: &BTreeMap<Key, Record>| {
+        let recover = || {
             let mut recovery = Recovery::new(space.limits(), 1);
-            records.values().cloned().try_for_each(|record| recovery.add(record))?;
+            self.durable.values().cloned().try_for_each(|record| recovery.add(record))?;
             recovery.finish(self.now())
         };
-        match (rebuild(&self.durable), rebuild(&self.durable)) {
-            (Ok((machine, effects)), Ok((again, _))) => {
-                let differs = machine.records() != again.records() || !effects.is_empty();
-                self.synced = machine.revision();
+        match (recover(), recover()) {
+            (Ok((machine, effects)), Ok((second_machine, _))) => {
+                let is_idempotent = machine.records() == second_machine.records() && effects.is_empty();
+                self.synced_revision = machine.revision();
                 self.machine = Some(machine);
-                if differs {
-                    self.record_violation("recovering twice is recovering once", || format!("{effects:?}"));
+                if !is_idempotent {
+                    self.record_violation(properties::RECOVERY_IS_IDEMPOTENT, || format!("{effects:?}"));
                 }
             }
             (Err(error), _) | (_, Err(error)) => {
-                self.record_violation("what was written can be loaded", || error.to_string());
+                self.record_violation(properties::STORE_CAN_BE_LOADED, || error.to_string());
             }
         }
     }
 
-    /// Time passes beyond every deadline.
+    /// Advances time past every deadline.
     pub fn elapse(&mut self) {
         self.ticks_left -= 1;
         self.now_ms += TIMEOUT_MS + 1;
+    }
+}
+
+/// Returns the request's call if it addresses transaction `id`.
+fn call_on(request: Option<&Request>, id: TxnId) -> Option<&TxnCall> {
+    match request {
+        Some(Request::Txn { txn_id, call, .. }) if *txn_id == id => Some(call),
+        _ => None,
     }
 }

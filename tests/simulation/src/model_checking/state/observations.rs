@@ -1,48 +1,51 @@
-//! What the search remembers of answers: the least that can make a difference.
+//! Reduces a response to the few facts that the properties check.
+//!
+//! The search stores these observations instead of whole responses. Irrelevant details would multiply the states.
 
 use ratified_core::{Answer, Request};
 use ratified_protocol::{Code, Epoch, Outcome, ParticipantName, Txn, TxnId, TxnState};
 
-/// Something that was told to somebody.
+/// One fact that a response reports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Observation {
-    /// It began.
+    /// The transaction exists.
     Began(TxnId),
-    /// It is prepared.
+    /// The transaction is prepared.
     Prepared(TxnId),
-    /// Its outcome.
+    /// The transaction is decided.
     Outcome(TxnId, Outcome),
-    /// It has ended, with this outcome.
+    /// The transaction is decided, and all its participants have acknowledged.
     Terminal(TxnId, Outcome),
-    /// It never began.
+    /// The transaction never began.
     NotFound(TxnId),
-    /// It is no longer known.
+    /// The id is too old for the coordinator to know its outcome.
     Expired(TxnId),
-    /// Who was given which epoch.
+    /// The incarnation (the opening process's unique id) with this number received this epoch.
     Opened(u128, Epoch),
-    /// Somebody was fenced.
+    /// The caller's epoch is superseded.
     Fenced,
 }
 
-/// How much was told about a transaction.
+/// The furthest status that responses have reported for a transaction. A later variant supersedes an earlier one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ReportedStatus {
-    /// That it began.
+    /// It exists.
     Began,
-    /// Its outcome.
+    /// It is decided.
     Outcome(Outcome),
-    /// That it has ended.
+    /// It is decided, and all its participants have acknowledged.
     Terminal(Outcome),
-    /// That it is no longer known, after its end or before.
+    /// Its id is too old, whether or not its outcome was reported before.
     Expired,
-    /// Both outcomes.
+    /// Responses have reported both a commit and an abort, which is a violation.
     BothOutcomes,
 }
 
+/// The contents of responses that may have to wait for a sync before they are sent.
 #[derive(Debug, Clone, Default, PartialEq, Hash)]
 pub(super) struct HeldResponses {
-    /// In order: what is told once the batch is synced.
     pub(super) observations: Vec<Observation>,
+    /// The decisions that polling participants receive.
     pub(super) decisions: Vec<(ParticipantName, TxnId, Outcome)>,
 }
 
@@ -56,8 +59,8 @@ impl ReportedStatus {
 }
 
 impl HeldResponses {
+    /// Adds `other`. The result is sorted and has no duplicates, so that order and repetition create no new states.
     pub(super) fn extend(&mut self, other: Self) {
-        // Told again is told.
         self.observations.extend(other.observations);
         self.observations.sort_unstable();
         self.observations.dedup();
@@ -67,20 +70,25 @@ impl HeldResponses {
     }
 }
 
-pub(super) fn observations_of(request: Option<&Request>, answer: Answer) -> HeldResponses {
+/// Extracts the facts from a response. `request` is `None` if a sweep produced the response.
+pub(super) fn observations_of(request: Option<&Request>, response: Answer) -> HeldResponses {
     let mut held = HeldResponses::default();
-    match (request, answer) {
-        (Some(Request::Open { body, .. }), Answer::Open(open)) => {
-            held.observations.push(Observation::Opened(body.incarnation.as_uuid().as_u128(), open.epoch));
+    match (request, response) {
+        (Some(Request::Open { body, .. }), Answer::Open(opened)) => {
+            held.observations.push(Observation::Opened(body.incarnation.as_uuid().as_u128(), opened.epoch));
         }
-        (_, Answer::Txn(_, txn)) => held.observations.extend(about(&txn)),
-        (Some(Request::Decisions { participant, .. }), Answer::Decisions(answer)) => {
-            held.decisions.extend(
-                answer.decisions.into_iter().filter_map(|d| Some((participant.clone(), d.txn_id, d.outcome.known()?))),
-            );
+        (_, Answer::Txn(_, txn)) => held.observations.extend(observations_of_txn(&txn)),
+        (Some(Request::Decisions { participant, .. }), Answer::Decisions(list)) => {
+            for decision in list.decisions {
+                if let Some(outcome) = decision.outcome.known() {
+                    held.decisions.push((participant.clone(), decision.txn_id, outcome));
+                }
+            }
         }
         (Some(Request::Txn { txn_id, .. }), Answer::Problem(problem)) => {
-            held.observations.extend(problem.txn.as_deref().into_iter().flat_map(about));
+            if let Some(txn) = problem.txn.as_deref() {
+                held.observations.extend(observations_of_txn(txn));
+            }
             match problem.code.known() {
                 Some(Code::TxnNotFound) => held.observations.push(Observation::NotFound(*txn_id)),
                 Some(Code::OutcomeExpired | Code::TxnIdTooOld) => held.observations.push(Observation::Expired(*txn_id)),
@@ -93,7 +101,7 @@ pub(super) fn observations_of(request: Option<&Request>, answer: Answer) -> Held
     held
 }
 
-fn about(txn: &Txn) -> Vec<Observation> {
+fn observations_of_txn(txn: &Txn) -> Vec<Observation> {
     let id = txn.txn_id;
     match (txn.state.known(), txn.state.outcome()) {
         (Some(TxnState::Open), _) => vec![Observation::Began(id)],
