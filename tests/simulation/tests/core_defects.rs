@@ -1,5 +1,9 @@
-//! Every defect that is seeded in the state machine is found where it is seeded:
-//! in a copy of the workspace. `cargo run -p ratified-simulation -F programs --bin seeded` makes it.
+//! Checks that the simulation and model checking find each deliberate bug that `defects.toml` seeds in the state
+//! machine. These tests pass only in the copy of the workspace that contains those bugs:
+//!
+//! ```sh
+//! cargo run -p ratified-simulation -F programs --bin seeded -- test --test core_defects
+//! ```
 #![allow(clippy::unwrap_used, reason = "a test harness: a failure here is a failed test")]
 
 use ratified_simulation::defects::{
@@ -13,32 +17,39 @@ fn threads() -> usize {
     std::thread::available_parallelism().map_or(2, std::num::NonZero::get)
 }
 
-/// The names of those of the defects that the search does not find.
-fn missed(search: impl Fn(&Defect, SeededDefect) -> bool) -> Vec<String> {
+/// Returns the names of the defects for which `is_found` returns false.
+fn missed_defects(is_found: impl Fn(&Defect, SeededDefect) -> bool) -> Vec<String> {
     let simulated: Vec<_> = listed_defects().into_iter().filter(|defect| defect.seed.is_some()).collect();
-    assert_eq!(CoreDefect::all().count(), simulated.len(), "nothing is seeded here: run this in the copy");
-    // A defect may well run into an assertion of the state machine; that is a finding, not news.
+    assert_eq!(
+        CoreDefect::all().count(),
+        simulated.len(),
+        "this workspace has no seeded defects; run the test through the `seeded` program"
+    );
+    // A defect may trip an assertion in the state machine. That counts as finding it, so do not print the panic.
     std::panic::set_hook(Box::new(|_| {}));
-    let seeded = simulated.into_iter().zip(CoreDefect::all());
-    let missed = seeded.filter(|(defect, seeded)| !search(defect, SeededDefect::Core(*seeded)));
-    let missed = missed.map(|(defect, _)| defect.name).collect();
+    let mut missed = Vec::new();
+    for (listed, defect) in simulated.into_iter().zip(CoreDefect::all()) {
+        if !is_found(&listed, SeededDefect::Core(defect)) {
+            missed.push(listed.name);
+        }
+    }
     let _ = std::panic::take_hook();
     missed
 }
 
 #[test]
 fn the_simulation_finds_every_defect() {
-    let missed = missed(|defect, fault| is_found_by_simulation(fault, defect.seed.unwrap(), threads()));
+    let missed = missed_defects(|listed, defect| is_found_by_simulation(defect, listed.seed.unwrap(), threads()));
     assert_eq!(missed, Vec::<String>::new());
 }
 
 #[test]
-fn model_checking_finds_the_defects_that_it_can_see() {
-    let missed = missed(|defect, fault| !defect.model_checking || find_by_model_checking(fault).is_some());
+fn model_checking_finds_every_defect_listed_for_it() {
+    let missed = missed_defects(|listed, defect| !listed.model_checking || find_by_model_checking(defect).is_some());
     assert_eq!(missed, Vec::<String>::new());
 }
 
 #[test]
-fn while_no_defect_is_on_nothing_is_found() {
+fn the_simulation_passes_while_no_defect_is_active() {
     assert_eq!(find_by_simulation(SeededDefect::None, 20, threads()), None);
 }

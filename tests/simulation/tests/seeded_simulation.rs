@@ -1,4 +1,6 @@
-//! The seeded simulation: kept seeds, fresh seeds, rare paths, determinism.
+//! Runs the simulation on the regression seeds in `seeds.txt`, and on fresh seeds derived from the current time.
+//!
+//! Also checks the simulation itself: it reaches every rare path, is deterministic, and notices a broken disk.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,
@@ -13,19 +15,19 @@ use ratified_simulation::{
     run::{CampaignResult, run, run_campaign},
 };
 
-/// The fresh seeds of one CI run. `RATIFIED_SIM_SEEDS` changes the number, as in `scripts/campaign`.
+/// The number of fresh seeds in one CI run. `scripts/campaign` overrides it with `RATIFIED_SIM_SEEDS`.
 const FRESH_SEEDS: u64 = 300;
-/// The rarest path is taken in about one of 3,000 seeds.
+/// How many more seeds to try for a path that the regression seeds miss. The rarest needs about 3,000.
 const MAX_COVERAGE_SEEDS: u64 = 20_000;
 
-const KEPT: &str = include_str!("../seeds.txt");
+const REGRESSION_SEEDS: &str = include_str!("../seeds.txt");
 
-fn kept_seeds() -> Vec<u64> {
-    let lines = KEPT.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
+fn regression_seeds() -> Vec<u64> {
+    let lines = REGRESSION_SEEDS.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
     lines.map(|line| line.parse().unwrap()).collect()
 }
 
-fn number(name: &str) -> Option<u64> {
+fn env_number(name: &str) -> Option<u64> {
     std::env::var(name).ok().map(|text| text.parse().unwrap_or_else(|_| panic!("{name} must be a number")))
 }
 
@@ -33,58 +35,59 @@ fn threads() -> usize {
     std::thread::available_parallelism().map_or(2, std::num::NonZero::get)
 }
 
-fn must_hold(all: &CampaignResult) {
-    if let Some((seed, what)) = &all.failure {
+fn assert_no_failure(campaign: &CampaignResult) {
+    if let Some((seed, violation)) = &campaign.failure {
         panic!(
-            "seed {seed}: {what}\nTrace: cargo run -p ratified-simulation -F programs --bin simulate -- --trace {seed}\n\
+            "seed {seed}: {violation}\nTrace: cargo run -p ratified-simulation -F programs --bin simulate -- --trace {seed}\n\
              Add the seed to tests/simulation/seeds.txt."
         );
     }
 }
 
 #[test]
-fn kept_seeds_hold_and_take_every_rare_path() {
-    let mut all = run_campaign(kept_seeds().into_iter(), SeededDefect::None, threads());
-    must_hold(&all);
-    // A change can move a path out of the kept seeds.
+fn regression_seeds_pass_and_reach_every_rare_path() {
+    let mut campaign = run_campaign(regression_seeds().into_iter(), SeededDefect::None, threads());
+    assert_no_failure(&campaign);
+    // After a code change, the regression seeds may miss a path. Search for seeds that reach it, and print them.
     for seed in 0..MAX_COVERAGE_SEEDS {
-        let cold = all.probes.never_hit();
-        if cold.is_empty() {
+        let unreached = campaign.probes.never_hit();
+        if unreached.is_empty() {
             break;
         }
-        all.probes.merge(&run(seed, SeededDefect::None, false).probes);
-        if all.probes.never_hit() != cold {
-            println!("add seed {seed} to seeds.txt, for one of {cold:?}");
+        campaign.probes.merge(&run(seed, SeededDefect::None, false).probes);
+        if campaign.probes.never_hit() != unreached {
+            println!("add seed {seed} to seeds.txt, for one of {unreached:?}");
         }
     }
-    assert_eq!(all.probes.never_hit(), [], "paths that no seed took");
+    assert_eq!(campaign.probes.never_hit(), [], "no seed reached these paths");
 }
 
 #[test]
-fn fresh_seeds_hold() {
-    let count = number("RATIFIED_SIM_SEEDS").unwrap_or(FRESH_SEEDS);
-    let base = number("RATIFIED_SIM_BASE").unwrap_or_else(|| {
+fn fresh_seeds_pass() {
+    let count = env_number("RATIFIED_SIM_SEEDS").unwrap_or(FRESH_SEEDS);
+    let base = env_number("RATIFIED_SIM_BASE").unwrap_or_else(|| {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
         now.as_secs() << 20
     });
     println!("{count} seeds from {base} (RATIFIED_SIM_SEEDS, RATIFIED_SIM_BASE)");
-    let all = run_campaign(base..base + count, SeededDefect::None, threads());
-    println!("{} runs, {} events, {:.0} runs a minute", all.runs, all.events, all.runs_per_minute());
-    must_hold(&all);
+    let campaign = run_campaign(base..base + count, SeededDefect::None, threads());
+    println!("{} runs, {} events, {:.0} runs a minute", campaign.runs, campaign.events, campaign.runs_per_minute());
+    assert_no_failure(&campaign);
 }
 
 #[test]
 fn the_same_seed_gives_the_same_trace() {
     for seed in 0..20 {
-        let (first, second) = (run(seed, SeededDefect::None, false), run(seed, SeededDefect::None, false));
+        let first = run(seed, SeededDefect::None, false);
+        let second = run(seed, SeededDefect::None, false);
         assert_eq!((first.hash, first.events), (second.hash, second.events), "seed {seed}");
     }
     assert_ne!(run(1, SeededDefect::None, false).hash, run(2, SeededDefect::None, false).hash);
 }
 
 #[test]
-fn the_canary_dies() {
-    let all = run_campaign(0..500, SeededDefect::Model(ModelDefect::SyncSkipped), threads());
-    let (_, what) = all.failure.expect("a store whose sync reaches nothing must be noticed");
-    assert!(what.contains("survives"), "{what}");
+fn a_disk_that_skips_syncs_violates_durability() {
+    let campaign = run_campaign(0..500, SeededDefect::Model(ModelDefect::SyncSkipped), threads());
+    let (_, violation) = campaign.failure.expect("the simulation must notice a disk that skips its syncs");
+    assert!(violation.contains("survives"), "{violation}");
 }

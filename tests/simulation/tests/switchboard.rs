@@ -1,5 +1,7 @@
-//! Every defect that is seeded in the store double and in the client model is found by the seeded simulation;
-//! and those of the state machine fit its sources, for the copy in which they are found.
+//! Checks the seeded defects (deliberate bugs) as far as that is possible without building the edited workspace.
+//!
+//! The simulation must find every defect of the simulated disk, writer and jobs. The edits in `defects.toml` must still
+//! match the product's sources. `core_defects.rs` checks that the state machine's defects are found.
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test harness: a failure here is a failed test")]
 
 use std::{collections::BTreeMap, fs, path::Path};
@@ -15,34 +17,34 @@ fn threads() -> usize {
 }
 
 #[test]
-fn every_defect_is_on_record() {
-    let known: Vec<_> = ModelDefect::ALL.iter().map(|fault| SeededDefect::Model(*fault).name()).collect();
-    let on_record: Vec<_> = recorded_seeds().into_iter().map(|(name, _)| name).collect();
-    assert_eq!(known, on_record);
+fn every_model_defect_has_a_recorded_seed() {
+    let known: Vec<_> = ModelDefect::ALL.iter().map(|defect| SeededDefect::Model(*defect).name()).collect();
+    let recorded: Vec<_> = recorded_seeds().into_iter().map(|(name, _)| name).collect();
+    assert_eq!(known, recorded);
 }
 
 #[test]
-fn the_texts_of_the_state_machines_defects_are_in_its_sources() {
+fn the_texts_of_all_listed_edits_match_the_sources() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let defects = listed_defects();
     let files = defects.iter().flat_map(|defect| &defect.changes).map(|change| change.file.clone());
     let mut sources: BTreeMap<_, _> =
         files.filter_map(|file| Some((file.clone(), fs::read_to_string(root.join(&file)).ok()?))).collect();
-    if let Err(misfits) = apply_defects(&defects, &mut sources) {
-        let lines: Vec<_> = misfits.iter().map(ToString::to_string).collect();
+    if let Err(errors) = apply_defects(&defects, &mut sources) {
+        let lines: Vec<_> = errors.iter().map(ToString::to_string).collect();
         panic!("{}", lines.join("\n"));
     }
 }
 
 #[test]
 fn the_simulation_finds_every_defect() {
-    // A defect may well run into an assertion of the state machine; that is a finding, not news.
+    // A defect may trip an assertion in the state machine. That counts as finding it, so do not print the panic.
     std::panic::set_hook(Box::new(|_| {}));
     let missed: Vec<_> = ModelDefect::ALL
         .iter()
         .zip(recorded_seeds())
-        .filter(|(fault, (_, seed))| !is_found_by_simulation(SeededDefect::Model(**fault), *seed, threads()))
-        .map(|(fault, _)| fault)
+        .filter(|(defect, (_, seed))| !is_found_by_simulation(SeededDefect::Model(**defect), *seed, threads()))
+        .map(|(defect, _)| defect)
         .collect();
     let _ = std::panic::take_hook();
     assert_eq!(missed, Vec::<&ModelDefect>::new());

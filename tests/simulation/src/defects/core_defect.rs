@@ -1,21 +1,23 @@
-//! Which defect of the state machine is on: none can be. The copy of the workspace in which they are seeded ([`super::workspace_copy`])
-//! has another file in this place.
+//! A stub for the state machine's seeded defects. The real workspace contains none.
+//!
+//! The edited copy of the workspace ([`super::workspace_copy`]) contains them all. There, a file from `overlay/`
+//! replaces this one.
 
-/// A defect of the state machine: there is none.
+/// A deliberate bug in the state machine. This version of the type has no values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CoreDefect {}
 
 impl CoreDefect {
-    /// Every defect of the state machine.
+    /// Returns no defects.
     pub fn all() -> impl Iterator<Item = Self> {
         std::iter::empty()
     }
 
-    /// Its name.
+    /// Returns the defect's name in `defects.toml`.
     pub fn name(self) -> String {
         match self {}
     }
 }
 
-/// Switches on a defect in every state machine of this thread, or none.
+/// Does nothing. The overlay's version activates the defect on this thread.
 pub const fn activate(_: Option<CoreDefect>) {}

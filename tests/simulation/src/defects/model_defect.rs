@@ -1,116 +1,119 @@
-//! Defects seeded on purpose: the harness has to find each of them.
+//! The seeded defects of the simulated disk, writer and jobs: deliberate bugs that the invariants must detect.
+//!
+//! Each is a branch in this crate, guarded by [`SeededDefect::is`]. `faults.txt` records a seed that finds each. In a
+//! direct commit, the destination's own transaction decides the outcome, and a marker written in it proves the commit.
 
 use super::{core_defect, core_defect::CoreDefect};
 
 macro_rules! model_defects {
     ($($(#[$doc:meta])* $name:ident),* $(,)?) => {
-        /// A defect of the store double or of the client model.
+        /// A deliberate bug in the simulated disk, writer or jobs.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
         pub enum ModelDefect { $($(#[$doc])* $name),* }
         impl ModelDefect {
-            /// Every fault of this crate.
+            /// Every such defect, in the order of `faults.txt`.
             pub const ALL: &'static [Self] = &[$(Self::$name),*];
         }
     };
 }
 
 model_defects! {
-    /// The store double: a sync that reaches nothing.
+    /// The disk reports a successful sync without syncing anything.
     SyncSkipped,
-    /// The store double: a load that does not rewrite what was never synced.
+    /// A load does not rewrite the unsynced batches that it reads, so a second crash can lose them.
     LoadNotRewritten,
-    /// The writer: tells the pipeline that a batch is synced as soon as it is written.
+    /// The writer treats a batch as synced as soon as it is written.
     ReleasedBeforeSync,
-    /// The writer: goes on after a failed sync as if it had succeeded.
+    /// The writer continues after a failed sync as if it had succeeded.
     FailedSyncIgnored,
-    /// The client: acknowledges before its sink has committed.
+    /// A job acknowledges a commit before its sink has committed.
     AckBeforeSinkCommit,
-    /// The client: a completed checkpoint commits what later ones prepared, too.
+    /// A completed checkpoint also commits the transactions of later checkpoints.
     CommitAboveCheckpoint,
-    /// The client: an abort of a checkpointed transaction is skipped.
+    /// Recovery skips a checkpointed transaction that has aborted.
     SkipOnAborted,
-    /// The client: an outcome that is no longer kept is skipped.
+    /// Recovery skips a checkpointed transaction whose outcome is no longer kept.
     SkipOnExpired,
-    /// The client: close aborts what is prepared.
+    /// A closing worker aborts its prepared transactions.
     CloseAbortsPrepared,
-    /// The client: is no participant of its own transactions, so that the header goes before the sink has committed.
+    /// A job does not join its own transactions as a participant, so they end before its sink has committed.
     NotAParticipant,
-    /// The client: after a failed pre_commit it goes on with the next checkpoint.
+    /// A worker continues with the next checkpoint after `pre_commit` has failed.
     PreCommitErrorNotSticky,
-    /// The client: an aborted checkpoint aborts what it had prepared.
+    /// A worker aborts the transactions that it prepared for a failed checkpoint.
     CheckpointAbortedAborts,
-    /// The client: a worker aborts prepared transactions that its snapshots do not name.
+    /// A worker aborts prepared transactions that its own snapshots do not list.
     AbortsUnnamed,
-    /// The client: a restore from an older checkpoint is not refused.
+    /// Recovery does not reject a restore from an older checkpoint.
     RewindNotRejected,
-    /// The client: one incarnation for all attempts on a host.
+    /// All attempts on a host open the client with the same incarnation id, so they do not fence each other.
     IncarnationPerHost,
-    /// The client: a snapshot leaves out transactions that are decided but not finished.
+    /// A snapshot omits transactions that are decided but not finished.
     SnapshotWithoutDecided,
     /// The client: a snapshot lists only the newest transaction.
     SnapshotNewestOnly,
-    /// The client: reads the source on before the commit's answer came.
+    /// A job sends its commit once, and continues reading even if no response arrives.
     CommitNotAwaited,
-    /// The client: takes a refusal of its commit for success.
+    /// A job treats a rejected commit as successful.
     RejectionIsSuccess,
-    /// The client: runs sink.commit before the decision.
+    /// A worker commits in the sink before the coordinator has decided.
     SinkCommitBeforeDecision,
-    /// The client: draws ids from its own counter, not above what `open` told.
+    /// A worker numbers its transactions from 1, instead of above the newest id that `open` returned.
     IdsRestart,
-    /// The client: open leaves what is COMMITTING to others.
+    /// Recovery does not finish `COMMITTING` transactions.
     OpenSkipsCommitting,
-    /// The client: after a rescale nobody takes over the clients of larger slots.
+    /// After a scale-down, no worker takes over the clients of the removed workers.
     NoTakeOver,
-    /// The client: commits with the epoch of the transaction's begin.
+    /// A worker commits with the first epoch instead of its current one.
     CommitWithOldEpoch,
-    /// Direct commit: commits in the destination without preparing at the coordinator.
+    /// A direct commit is not prepared at the coordinator first.
     DecidesUnprepared,
-    /// Direct commit: commits in the destination although the prepare was rejected.
+    /// A direct commit proceeds although the coordinator rejected its prepare.
     FailedPrepareIgnored,
-    /// Direct commit: reads the marker while the destination's transaction may still commit.
+    /// A job reads a direct commit's marker while the destination's transaction can still commit.
     MarkerReadEarly,
-    /// Direct commit: takes an unknown outcome for an abort.
+    /// A job assumes that a direct commit with an unknown outcome has aborted.
     AbortPresumed,
-    /// Direct commit: takes an unknown outcome for a commit.
+    /// A job assumes that a direct commit with an unknown outcome has committed.
     CommitPresumed,
-    /// Direct commit: resumes from the position that `open` returned before settling.
+    /// A job resumes from the position that `open` returned, although resolving a direct commit has advanced it.
     PositionFromOpen,
 }
 
-/// The faults of a run: none, or one.
+/// The defect that is active in a run.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum SeededDefect {
-    /// None.
+    /// The run has no defect.
     #[default]
     None,
-    /// In the store double or the client model.
+    /// A defect in this crate's simulated components.
     Model(ModelDefect),
-    /// In the state machine.
+    /// A defect in the real state machine.
     Core(CoreDefect),
 }
 
 impl SeededDefect {
-    /// Whether this fault is in.
-    pub fn is(self, fault: ModelDefect) -> bool {
-        self == Self::Model(fault)
+    /// Returns whether `defect` is the active one.
+    pub fn is(self, defect: ModelDefect) -> bool {
+        self == Self::Model(defect)
     }
 
-    /// Every fault there is.
+    /// Returns every defect that this build can activate.
     pub fn all() -> impl Iterator<Item = Self> {
         let model = ModelDefect::ALL.iter().copied().map(Self::Model);
         model.chain(CoreDefect::all().map(Self::Core))
     }
 
-    /// Its name.
+    /// Returns the name that `faults.txt` or `defects.toml` uses.
     pub fn name(self) -> String {
         match self {
             Self::None => "none".to_owned(),
-            Self::Model(fault) => format!("{fault:?}"),
+            Self::Model(defect) => format!("{defect:?}"),
             Self::Core(defect) => defect.name(),
         }
     }
 
-    /// Seeds the state machine's part in this thread.
+    /// Activates a defect of the state machine on this thread. Any other value deactivates the previous one.
     pub fn activate(self) {
         core_defect::activate(match self {
             Self::Core(defect) => Some(defect),

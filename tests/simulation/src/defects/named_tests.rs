@@ -1,7 +1,8 @@
-//! Whether each defect that the list gives a test for is caught by it.
+//! Checks that each seeded defect (a deliberate bug) fails the test that `defects.toml` names for it in `caught_by`.
 //!
-//! The copy of the workspace is built once. A test runs in a process of its own for each defect, whose environment says which
-//! one is on; what it starts has that, too.
+//! 1. Build the named tests once, in the copy of the workspace that contains all defects.
+//! 2. Run them with no defect active. They must pass.
+//! 3. Run each defect's test in its own process. `SEEDED_DEFECT` activates the defect there and in child processes.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -23,130 +24,148 @@ use super::{
     workspace_copy,
 };
 
-/// How long a test may take, in seconds: a defect that makes it wait for ever is not caught by it.
-const MAX_SECONDS: &str = "60";
+/// The timeout of one test process. A test that only hangs does not count as catching a defect.
+const TIMEOUT_SECONDS: &str = "60";
 
-/// What came of a test with a defect.
+/// The result of running a test with a defect active.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum TestResult {
-    /// It failed, at this place.
+    /// The test failed. Holds the source location of its panic.
     Caught(String),
-    /// It did not fail, or not by itself.
+    /// The test passed, timed out or was killed. Holds the explanation.
     Missed(String),
 }
 
 impl TestResult {
-    /// Reads what the test's process has said. One that was ended from outside shows nothing.
-    fn of(name: &str, code: Option<i32>, said: &str) -> Self {
-        match code {
-            Some(101) if said.contains(&format!("\ntest {name} ... FAILED\n")) => {
-                let place = said.split_once(" panicked at ").and_then(|(_, place)| place.lines().next());
-                Self::Caught(place.unwrap_or_default().trim_end_matches(':').to_owned())
+    /// Interprets the exit code and output of a test process. The code is `None` if a signal killed the process.
+    fn parse(test_name: &str, exit_code: Option<i32>, stdout: &str) -> Self {
+        match exit_code {
+            // Rust's test harness exits with 101 after a failure.
+            Some(101) if stdout.contains(&format!("\ntest {test_name} ... FAILED\n")) => {
+                let location = stdout.split_once(" panicked at ").and_then(|(_, rest)| rest.lines().next());
+                Self::Caught(location.unwrap_or_default().trim_end_matches(':').to_owned())
             }
             Some(0) => Self::Missed("the test passes".to_owned()),
-            Some(124 | 137) => Self::Missed(format!("the test does not end within {MAX_SECONDS} s")),
-            code => Self::Missed(format!("the test ends with {code:?}:\n{said}")),
+            // `timeout` exits with 124, or with 137 if it had to send SIGKILL.
+            Some(124 | 137) => Self::Missed(format!("the test does not end within {TIMEOUT_SECONDS} s")),
+            code => Self::Missed(format!("the test ends with {code:?}:\n{stdout}")),
         }
     }
 }
 
-/// Tests that were built.
-struct Target {
+/// A compiled test target.
+struct TestBinary {
     executable: PathBuf,
-    package: PathBuf,
+    package_dir: PathBuf,
 }
 
-impl Target {
-    /// As Cargo tells what it has built, a line for each; with the name of the target.
-    fn read(line: &str) -> Option<(String, Self)> {
-        let built: Value = serde_json::from_str(line).ok()?;
-        let text = |pointer| built.pointer(pointer).and_then(Value::as_str);
-        let is_test = text("/target/kind/0") == Some("test");
-        let package = Path::new(text("/manifest_path")?).parent()?.to_owned();
-        let target = Self { executable: text("/executable")?.into(), package };
-        is_test.then_some((text("/target/name")?.to_owned(), target))
+impl TestBinary {
+    /// Parses one line of Cargo's JSON output. Returns the target's name and binary if the line reports a built test.
+    fn parse(line: &str) -> Option<(String, Self)> {
+        let message: Value = serde_json::from_str(line).ok()?;
+        let field = |pointer| message.pointer(pointer).and_then(Value::as_str);
+        if field("/target/kind/0") != Some("test") {
+            return None;
+        }
+        let package_dir = Path::new(field("/manifest_path")?).parent()?.to_owned();
+        let binary = Self { executable: field("/executable")?.into(), package_dir };
+        Some((field("/target/name")?.to_owned(), binary))
     }
 
-    /// Runs these of its tests, with this defect or none.
-    fn run(&self, names: &[&str], defect: Option<usize>) -> io::Result<Output> {
-        let mut test = Command::new("timeout");
-        test.args(["--kill-after=5", MAX_SECONDS]).arg(&self.executable).arg("--exact").args(names);
-        test.envs(defect.map(|defect| ("SEEDED_DEFECT", defect.to_string())));
-        test.current_dir(&self.package).stdin(Stdio::null()).output()
+    /// Runs the named tests. `defect_index` selects the active defect in `defects.toml`, if any.
+    fn run(&self, test_names: &[&str], defect_index: Option<usize>) -> io::Result<Output> {
+        let mut command = Command::new("timeout");
+        command.args(["--kill-after=5", TIMEOUT_SECONDS]).arg(&self.executable).arg("--exact").args(test_names);
+        if let Some(index) = defect_index {
+            command.env("SEEDED_DEFECT", index.to_string());
+        }
+        command.current_dir(&self.package_dir).stdin(Stdio::null()).output()
     }
 }
 
-type Targets = BTreeMap<String, Target>;
+/// The compiled tests, by target name.
+type TestBinaries = BTreeMap<String, TestBinary>;
 
-/// Seeds each defect whose name contains `only`, and tells of each whether its test fails. Whether all do.
+/// Runs the test of each defect whose name contains `name_filter`, and prints the results. Returns whether all these
+/// defects were caught.
 ///
 /// # Errors
-/// The copy cannot be made or built, or a test fails without a defect.
-pub fn check_defects_are_caught(features: &str, threads: usize, only: &str) -> Result<bool, Box<dyn Error>> {
-    let listed: Vec<_> = listed_defects().into_iter().enumerate().collect();
-    let sought = listed.iter().filter(|(_, defect)| defect.name.contains(only));
-    let sought: Vec<_> =
-        sought.filter_map(|(place, defect)| Some((*place, defect, defect.caught_by.as_ref()?))).collect();
-    let tests: BTreeSet<&Test> = sought.iter().map(|(.., test)| *test).collect();
-    let targets = build(features, &tests)?;
-    check_sound(&targets, &tests)?;
-    let (left, caught) = (Mutex::new(sought.iter()), AtomicUsize::new(0));
-    let next = || left.lock().unwrap().next();
+/// The copy of the workspace cannot be created or built, or a test is missing or fails without a defect.
+pub fn check_defects_are_caught(features: &str, threads: usize, name_filter: &str) -> Result<bool, Box<dyn Error>> {
+    let defects = listed_defects();
+    let selected: Vec<_> = defects
+        .iter()
+        .enumerate()
+        .filter(|(_, defect)| defect.name.contains(name_filter))
+        .filter_map(|(index, defect)| Some((index, defect, defect.caught_by.as_ref()?)))
+        .collect();
+    let tests: BTreeSet<&Test> = selected.iter().map(|(.., test)| *test).collect();
+    let binaries = build(features, &tests)?;
+    check_tests_pass_without_defects(&binaries, &tests)?;
+
+    let queue = Mutex::new(selected.iter());
+    let next_defect = || queue.lock().unwrap().next();
+    let caught = AtomicUsize::new(0);
     thread::scope(|scope| {
         for _ in 0..threads.max(1) {
             scope.spawn(|| {
-                while let Some((place, defect, test)) = next() {
-                    let is_caught = try_one(&targets, *place, defect, test);
-                    caught.fetch_add(usize::from(is_caught), Ordering::Relaxed);
+                while let Some((index, defect, test)) = next_defect() {
+                    if run_with_defect(&binaries, *index, defect, test) {
+                        caught.fetch_add(1, Ordering::Relaxed);
+                    }
                 }
             });
         }
     });
     let caught = caught.into_inner();
-    println!("{caught} of {} defects are caught", sought.len());
-    Ok(caught == sought.len())
+    println!("{caught} of {} defects are caught", selected.len());
+    Ok(caught == selected.len())
 }
 
-fn build(features: &str, tests: &BTreeSet<&Test>) -> Result<Targets, Box<dyn Error>> {
+fn build(features: &str, tests: &BTreeSet<&Test>) -> Result<TestBinaries, Box<dyn Error>> {
     let mut cargo = workspace_copy::cargo_command()?;
     cargo.args(["test", "--workspace", "--features", features, "--no-run", "--message-format=json-render-diagnostics"]);
-    for target in tests.iter().map(|test| test.target_in_copy()).collect::<BTreeSet<_>>() {
+    let targets: BTreeSet<_> = tests.iter().map(|test| test.target_in_copy()).collect();
+    for target in targets {
         cargo.args(["--test", &target]);
     }
-    let built = cargo.stderr(Stdio::inherit()).output()?;
-    if !built.status.success() {
+    let output = cargo.stderr(Stdio::inherit()).output()?;
+    if !output.status.success() {
         return Err("the copy with the defects cannot be built".into());
     }
-    Ok(String::from_utf8(built.stdout)?.lines().filter_map(Target::read).collect())
+    Ok(String::from_utf8(output.stdout)?.lines().filter_map(TestBinary::parse).collect())
 }
 
-/// A test that fails anyway, or that is not there, would catch nothing.
-fn check_sound(targets: &Targets, tests: &BTreeSet<&Test>) -> Result<(), Box<dyn Error>> {
-    for (name, target) in targets {
+/// A test that always fails, or that does not exist, proves nothing about its defect.
+fn check_tests_pass_without_defects(binaries: &TestBinaries, tests: &BTreeSet<&Test>) -> Result<(), Box<dyn Error>> {
+    for (target, binary) in binaries {
         let names: Vec<_> =
-            tests.iter().filter(|test| test.target_in_copy() == *name).map(|test| test.name.as_str()).collect();
-        let output = target.run(&names, None)?;
-        let said = String::from_utf8_lossy(&output.stdout);
-        if !output.status.success() || !said.contains(&format!(" ok. {} passed;", names.len())) {
-            return Err(format!("{name}: not all of {names:#?} are there and pass without a defect:\n{said}").into());
+            tests.iter().filter(|test| test.target_in_copy() == *target).map(|test| test.name.as_str()).collect();
+        let output = binary.run(&names, None)?;
+        let stdout = String::from_utf8_lossy(&output.stdout);
+        if !output.status.success() || !stdout.contains(&format!(" ok. {} passed;", names.len())) {
+            let message = format!("{target}: not all of {names:#?} are there and pass without a defect:\n{stdout}");
+            return Err(message.into());
         }
     }
     Ok(())
 }
 
-/// Whether the test catches the defect. Says so, too.
-fn try_one(targets: &Targets, place: usize, defect: &Defect, test: &Test) -> bool {
-    let run = |target: &Target| target.run(&[&test.name], Some(place)).ok();
-    let verdict = match targets.get(&test.target_in_copy()).and_then(run) {
-        Some(output) => TestResult::of(&test.name, output.status.code(), &String::from_utf8_lossy(&output.stdout)),
+/// Runs a defect's test, prints the result, and returns whether the test caught the defect.
+fn run_with_defect(binaries: &TestBinaries, defect_index: usize, defect: &Defect, test: &Test) -> bool {
+    let binary = binaries.get(&test.target_in_copy());
+    let output = binary.and_then(|binary| binary.run(&[&test.name], Some(defect_index)).ok());
+    let result = match output {
+        Some(output) => TestResult::parse(&test.name, output.status.code(), &String::from_utf8_lossy(&output.stdout)),
         None => TestResult::Missed("the test cannot be run".to_owned()),
     };
-    let (name, Test { target, name: by }) = (&defect.name, test);
-    match &verdict {
-        TestResult::Caught(at) => println!("caught  {name} by {target} {by}, at {at}"),
-        TestResult::Missed(why) => println!("MISSED  {name} by {target} {by}: {why}"),
+    let defect_name = &defect.name;
+    let Test { target, name: test_name } = test;
+    match &result {
+        TestResult::Caught(location) => println!("caught  {defect_name} by {target} {test_name}, at {location}"),
+        TestResult::Missed(reason) => println!("MISSED  {defect_name} by {target} {test_name}: {reason}"),
     }
-    matches!(verdict, TestResult::Caught(_))
+    matches!(result, TestResult::Caught(_))
 }
 
 #[cfg(test)]
@@ -154,32 +173,32 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_test_that_fails_by_itself_catches_a_defect() {
+    fn only_a_failure_of_the_named_test_catches_a_defect() {
         let failed = "\nrunning 1 test\ntest a::b ... FAILED\n\nfailures:\n\n---- a::b stdout ----\n\
                       thread 'a::b' panicked at src/a.rs:7:9:\nassertion failed\n";
-        assert_eq!(TestResult::of("a::b", Some(101), failed), TestResult::Caught("src/a.rs:7:9".to_owned()));
-        for (name, code, said) in [
+        assert_eq!(TestResult::parse("a::b", Some(101), failed), TestResult::Caught("src/a.rs:7:9".to_owned()));
+        for (name, code, stdout) in [
             ("a::b", Some(0), "\nrunning 1 test\ntest a::b ... ok\n"),
             ("a::b", Some(0), "\nrunning 0 tests\n"),
             ("a::c", Some(101), failed),
             ("a::b", Some(124), "\nrunning 1 test\n"),
             ("a::b", None, failed),
         ] {
-            assert!(matches!(TestResult::of(name, code, said), TestResult::Missed(_)), "{name} {code:?} {said}");
+            assert!(matches!(TestResult::parse(name, code, stdout), TestResult::Missed(_)), "{name} {code:?} {stdout}");
         }
     }
 
     #[test]
-    fn what_cargo_has_built_is_taken_if_it_is_a_test() {
+    fn only_test_executables_are_taken_from_cargo_output() {
         let line = |kind: &str, executable: &str| {
             format!(
                 r#"{{"reason":"compiler-artifact","manifest_path":"/w/a/Cargo.toml","target":{{"kind":["{kind}"],"name":"edge"}},"executable":{executable}}}"#
             )
         };
-        let (name, target) = Target::read(&line("test", r#""/t/edge-1""#)).unwrap();
-        assert_eq!((name.as_str(), target.executable, target.package), ("edge", "/t/edge-1".into(), "/w/a".into()));
+        let (name, binary) = TestBinary::parse(&line("test", r#""/t/edge-1""#)).unwrap();
+        assert_eq!((name.as_str(), binary.executable, binary.package_dir), ("edge", "/t/edge-1".into(), "/w/a".into()));
         for other in [line("bin", r#""/t/edge""#), line("test", "null"), r#"{"reason":"build-finished"}"#.to_owned()] {
-            assert!(Target::read(&other).is_none(), "{other}");
+            assert!(TestBinary::parse(&other).is_none(), "{other}");
         }
     }
 }

@@ -1,4 +1,6 @@
-//! The proof that the tests are not blind: each seeded defect has to be found.
+//! Searches for a seeded defect (a deliberate bug) with the simulation and with model checking.
+//!
+//! A defect is found when it violates an invariant. A defect that is not found shows a gap in the tests.
 
 use std::collections::{HashSet, VecDeque};
 
@@ -10,20 +12,20 @@ use crate::{
     run::{run, run_campaign},
 };
 
-/// The rarest defect shows in about one of 1,000 seeds.
+/// How many seeds to try if the recorded one misses. The rarest defect shows in about one of 1,000 seeds.
 const MAX_SEEDS: u64 = 10_000;
 
-/// What found a defect.
+/// How a defect was found. A field is `None` if that method did not find it.
 #[derive(Debug, Default)]
 pub struct Detection {
-    /// The first seed with which the seeded simulation found it, and what it saw.
+    /// The first failing seed of the simulation, and its violation.
     pub simulation: Option<(u64, String)>,
-    /// Which property model checking saw broken, and after how many steps.
+    /// The number of steps to the first violation in model checking, and the violated property.
     pub model_checking: Option<(usize, String)>,
 }
 
 impl Detection {
-    /// Which tests found it.
+    /// Names the methods that found the defect.
     pub const fn found_by(&self) -> &'static str {
         match (&self.simulation, &self.model_checking) {
             (Some(_), Some(_)) => "simulation, model checking",
@@ -34,56 +36,69 @@ impl Detection {
     }
 }
 
-/// Looks for a defect with at most so many seeds, and by model checking if that is on record as finding it: where it finds
-/// nothing, it has to go through everything.
-pub fn find_defect(fault: SeededDefect, seeds: u64, threads: usize) -> Detection {
-    let is_seen = listed_defects().iter().any(|defect| defect.name == fault.name() && defect.model_checking);
+/// Simulates up to `max_seeds` seeds. Also runs model checking, but only if `defects.toml` expects it to find the
+/// defect, because an unsuccessful search has to visit every state.
+pub fn find_defect(defect: SeededDefect, max_seeds: u64, threads: usize) -> Detection {
+    let needs_model_checking =
+        listed_defects().iter().any(|listed| listed.name == defect.name() && listed.model_checking);
     Detection {
-        simulation: find_by_simulation(fault, seeds, threads),
-        model_checking: is_seen.then(|| find_by_model_checking(fault)).flatten(),
+        simulation: find_by_simulation(defect, max_seeds, threads),
+        model_checking: if needs_model_checking { find_by_model_checking(defect) } else { None },
     }
 }
 
-/// Looks for a defect with at most so many seeds.
-pub fn find_by_simulation(fault: SeededDefect, seeds: u64, threads: usize) -> Option<(u64, String)> {
-    run_campaign(0..seeds, fault, threads).failure
+/// Returns the first seed below `max_seeds` that fails with this defect, and its violation.
+pub fn find_by_simulation(defect: SeededDefect, max_seeds: u64, threads: usize) -> Option<(u64, String)> {
+    run_campaign(0..max_seeds, defect, threads).failure
 }
 
-/// Whether the simulation finds a defect. The recorded seed saves the search, until a change alters that seed's run.
-pub fn is_found_by_simulation(fault: SeededDefect, recorded: u64, threads: usize) -> bool {
-    run(recorded, fault, false).violation.is_some()
-        || find_by_simulation(fault, MAX_SEEDS, threads)
-            .inspect(|(seed, what)| println!("{}: record seed {seed} in place of {recorded} ({what})", fault.name()))
-            .is_some()
+/// Returns whether the simulation finds a defect. The recorded seed usually does. If a code change has altered that
+/// seed's run, this searches for another seed and prints it.
+pub fn is_found_by_simulation(defect: SeededDefect, recorded_seed: u64, threads: usize) -> bool {
+    if run(recorded_seed, defect, false).violation.is_some() {
+        return true;
+    }
+    let Some((seed, violation)) = find_by_simulation(defect, MAX_SEEDS, threads) else { return false };
+    println!("{}: record seed {seed} in place of {recorded_seed} ({violation})", defect.name());
+    true
 }
 
-/// Looks for a defect of the state machine in every order of everything, within small bounds.
-/// Both spaces share one breadth-first search, which ends at the first violation. Stateright would finish its block of states.
-pub fn find_by_model_checking(fault: SeededDefect) -> Option<(usize, String)> {
-    if !matches!(fault, SeededDefect::Core(_)) {
+/// Searches all interleavings, within small bounds, for a defect of the state machine. Returns the number of steps to
+/// the first violation, and the violated property.
+///
+/// Both state spaces share one breadth-first search, which stops at the first violation. Stateright's own checker
+/// would first finish its current block of states.
+pub fn find_by_model_checking(defect: SeededDefect) -> Option<(usize, String)> {
+    if !matches!(defect, SeededDefect::Core(_)) {
         return None;
     }
-    let spaces = [StateSpace::one_prepared_txn().with_defect(fault), StateSpace::two_txns().with_defect(fault)];
+    let spaces = [StateSpace::one_prepared_txn().with_defect(defect), StateSpace::two_txns().with_defect(defect)];
     let mut invariants = properties::all();
     invariants.retain(|property| property.expectation == Expectation::Always);
-    let starts = spaces.iter().enumerate().map(|(index, space)| (index, space.init_states().remove(0), 0));
-    let (mut queue, mut seen) = (starts.collect::<VecDeque<_>>(), HashSet::new());
-    while let Some((index, state, steps)) = queue.pop_front() {
-        let space = &spaces[index];
-        for next in space.next_states(&state).into_iter().filter(|next| seen.insert((index, next.fingerprint()))) {
-            if let Some(broken) = invariants.iter().find(|invariant| !(invariant.condition)(space, &next)) {
-                return Some((steps + 1, broken.name.to_owned()));
+    let mut queue = VecDeque::new();
+    for (space_index, space) in spaces.iter().enumerate() {
+        queue.push_back((space_index, space.init_states().remove(0), 0));
+    }
+    let mut visited = HashSet::new();
+    while let Some((space_index, state, steps)) = queue.pop_front() {
+        let space = &spaces[space_index];
+        for next in space.next_states(&state) {
+            if !visited.insert((space_index, next.fingerprint())) {
+                continue;
             }
-            queue.push_back((index, next, steps + 1));
+            if let Some(violated) = invariants.iter().find(|invariant| !(invariant.condition)(space, &next)) {
+                return Some((steps + 1, violated.name.to_owned()));
+            }
+            queue.push_back((space_index, next, steps + 1));
         }
     }
     None
 }
 
-/// A seed with which the seeded simulation finds each defect of the store double and of the client model, by name.
+/// Reads `faults.txt`: the name of each [`ModelDefect`](super::model_defect::ModelDefect), and a seed that finds it.
 ///
 /// # Panics
-/// A line of the record is not of the form `name seed`.
+/// A line is not of the form `name seed`.
 pub fn recorded_seeds() -> Vec<(String, u64)> {
     let lines = include_str!("../../faults.txt").lines().map(str::trim);
     let lines = lines.filter(|line| !line.is_empty() && !line.starts_with('#'));

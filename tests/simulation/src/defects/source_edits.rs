@@ -1,26 +1,29 @@
-//! The defects that tests have to find, as `defects.toml` lists them, and how they are put into the sources.
+//! Reads `defects.toml`, and applies its deliberate bugs to the product's source text.
+//!
+//! Each defect is one or more find-and-replace edits. The replacement is guarded by a runtime switch, so that a single
+//! build contains all defects and activates one at a time.
 
 use std::{collections::BTreeMap, ops::Range};
 
 use serde::Deserialize;
 use thiserror::Error;
 
-/// A defect, and what finds it.
+/// One entry of `defects.toml`: a deliberate bug, and the tests that must find it.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Defect {
-    /// What the tables call it.
+    /// The name in reports and on the command line.
     pub name: String,
-    /// What goes wrong.
+    /// A description of the incorrect behaviour.
     pub breaks: String,
-    /// A seed with which the seeded simulation finds it; `None`: it does not look for it.
+    /// A seed with which the simulation finds it, or `None` if the simulation is not expected to.
     pub seed: Option<u64>,
-    /// Whether model checking finds it.
+    /// Whether model checking must find it.
     #[serde(default)]
     pub model_checking: bool,
-    /// The test that catches it.
+    /// The test that must fail while it is active.
     pub caught_by: Option<Test>,
-    /// Where it sits.
+    /// The source edits that introduce it.
     #[serde(rename = "change")]
     pub changes: Vec<Change>,
 }
@@ -29,143 +32,159 @@ pub struct Defect {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Test {
-    /// The name of an integration test's target, or the file of a crate, from the root of the workspace, for its unit tests.
+    /// For an integration test, the name of its target. For a unit test, the path of its crate's root file, relative to
+    /// the workspace root.
     pub target: String,
-    /// Its path in there.
+    /// The test's full name within that target.
     pub name: String,
 }
 
 impl Test {
-    /// The package and the file of the crate whose unit test it is.
+    /// For a unit test, returns the package's directory and the crate's root file within it.
     pub fn unit_test_crate(&self) -> Option<(&str, &str)> {
         let (package, _) = self.target.split_once("/src/")?;
         Some((package, self.target.get(package.len() + 1..)?))
     }
 
-    /// The name of the target that has it in the copy. Unit tests are one there, too: so those of one package can be built
-    /// without those of all.
+    /// Returns the name of the test's target in the edited copy of the workspace. There, a package's unit tests have a
+    /// named target too, so that Cargo can build them without the unit tests of all other packages.
     pub fn target_in_copy(&self) -> String {
         self.unit_test_crate()
             .map_or_else(|| self.target.clone(), |(package, _)| format!("{}_units", package.replace('/', "_")))
     }
 }
 
-/// One place of a defect.
+/// One find-and-replace edit.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Change {
-    /// The file, from the root of the workspace; it must be a package's own, not one of its tests.
+    /// The file, relative to the workspace root. It must be in a package's `src/`, not in its integration tests.
     pub file: String,
-    /// What has to be there exactly once; any run of white space in it stands for any other.
+    /// The text to replace, which must occur exactly once. Any run of whitespace matches any other.
     pub find: String,
-    /// What takes its place: `FOUND` is what was found, `SEEDED` whether the defect is on.
+    /// The replacement. `FOUND` expands to the matched text, and `SEEDED` to a check of whether the defect is active.
     pub put: String,
 }
 
-/// A defect that cannot be put where the list says.
+/// An edit that no longer matches the source.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error("{defect}: {file} {problem}: `{find}`; bring its entry in tests/simulation/defects.toml up to date")]
 pub struct EditError {
-    /// The defect.
+    /// The defect's name.
     pub defect: String,
-    /// The file.
+    /// The file to edit.
     pub file: String,
-    /// The text.
+    /// The text to find.
     pub find: String,
-    /// What is wrong.
+    /// Why the edit cannot be applied.
     pub problem: String,
 }
 
-/// The list.
+/// Returns the entries of `defects.toml`, in order.
 ///
 /// # Panics
-/// It is not of its form.
+/// The file is malformed.
 pub fn listed_defects() -> Vec<Defect> {
     #[derive(Deserialize)]
     #[serde(deny_unknown_fields)]
     struct List {
         defect: Vec<Defect>,
     }
-    let list: List = toml::from_str(include_str!("../../defects.toml")).unwrap_or_else(|e| panic!("defects.toml: {e}"));
+    let list: List =
+        toml::from_str(include_str!("../../defects.toml")).unwrap_or_else(|error| panic!("defects.toml: {error}"));
     list.defect
 }
 
-/// Puts defects into sources, by their paths from the root of the workspace; each is on when `crate::seeded` says so.
+/// Applies the defects' edits to `sources`, which maps paths relative to the workspace root to file contents. A defect
+/// is active while `crate::seeded::is_on` returns true for its index in `defects`.
 ///
 /// # Errors
-/// Each place where a text is not there exactly once, or where two overlap; the sources are then as they were.
+/// Lists every edit whose text does not occur exactly once, or that overlaps another. `sources` is then unchanged.
 pub fn apply_defects(defects: &[Defect], sources: &mut BTreeMap<String, String>) -> Result<(), Vec<EditError>> {
-    let mut edits: BTreeMap<&str, Vec<Edit<'_>>> = BTreeMap::new();
-    let mut misfits = Vec::new();
-    for (number, defect) in defects.iter().enumerate() {
+    let mut edits_by_file: BTreeMap<&str, Vec<Edit<'_>>> = BTreeMap::new();
+    let mut errors = Vec::new();
+    for (defect_index, defect) in defects.iter().enumerate() {
         for change in &defect.changes {
             let source = sources.get(&change.file).map(String::as_str);
-            match place(source, change) {
-                Ok(at) => edits.entry(&change.file).or_default().push(Edit { at, number, defect, change }),
-                Err(problem) => misfits.push(misfit(defect, change, problem)),
+            match locate(source, change) {
+                Ok(range) => {
+                    edits_by_file.entry(&change.file).or_default().push(Edit { range, defect_index, defect, change });
+                }
+                Err(problem) => errors.push(edit_error(defect, change, problem)),
             }
         }
     }
-    for of_file in edits.values_mut() {
-        of_file.sort_by_key(|edit| edit.at.start);
-        for pair in of_file.windows(2).filter(|pair| pair[1].at.start < pair[0].at.end) {
-            let problem = format!("has it where {} sits", pair[0].defect.name);
-            misfits.push(misfit(pair[1].defect, pair[1].change, problem));
+    for edits in edits_by_file.values_mut() {
+        edits.sort_by_key(|edit| edit.range.start);
+        for (earlier, later) in edits.iter().zip(edits.iter().skip(1)) {
+            if later.range.start < earlier.range.end {
+                let problem = format!("has it where {} sits", earlier.defect.name);
+                errors.push(edit_error(later.defect, later.change, problem));
+            }
         }
     }
-    if !misfits.is_empty() {
-        return Err(misfits);
+    if !errors.is_empty() {
+        return Err(errors);
     }
-    for (file, of_file) in edits {
+    for (file, edits) in edits_by_file {
         let Some(source) = sources.get_mut(file) else { continue };
-        // From the end, so that what comes before stays where it is.
-        for edit in of_file.iter().rev() {
-            let text = edit.text(&source[edit.at.clone()]);
-            source.replace_range(edit.at.clone(), &text);
+        // Edit from the end, so that the earlier ranges stay valid.
+        for edit in edits.iter().rev() {
+            let replacement = edit.replacement(&source[edit.range.clone()]);
+            source.replace_range(edit.range.clone(), &replacement);
         }
     }
     Ok(())
 }
 
+/// A change whose text has been located in its file.
 struct Edit<'a> {
-    at: Range<usize>,
-    number: usize,
+    range: Range<usize>,
+    defect_index: usize,
     defect: &'a Defect,
     change: &'a Change,
 }
 
 impl Edit<'_> {
-    fn text(&self, found: &str) -> String {
-        let is_on = format!("crate::seeded::is_on({})", self.number);
-        self.change.put.replace("FOUND", found).replace("SEEDED", &is_on)
+    fn replacement(&self, found: &str) -> String {
+        let is_active = format!("crate::seeded::is_on({})", self.defect_index);
+        self.change.put.replace("FOUND", found).replace("SEEDED", &is_active)
     }
 }
 
-fn misfit(defect: &Defect, change: &Change, problem: String) -> EditError {
+fn edit_error(defect: &Defect, change: &Change, problem: String) -> EditError {
     EditError { defect: defect.name.clone(), file: change.file.clone(), find: change.find.clone(), problem }
 }
 
-fn place(source: Option<&str>, change: &Change) -> Result<Range<usize>, String> {
+/// Returns the byte range of the only match of `change.find`. `source` is `None` if the file does not exist.
+fn locate(source: Option<&str>, change: &Change) -> Result<Range<usize>, String> {
     let Some(source) = source else { return Err("is not there".to_owned()) };
-    let mut places = occurrences(source, &change.find);
-    match (places.pop(), places.len()) {
-        (None, _) => Err("does not have it".to_owned()),
-        (Some(at), 0) => Ok(at),
-        (Some(_), others) => Err(format!("has it {} times", others + 1)),
+    match find_matches(source, &change.find).as_slice() {
+        [] => Err("does not have it".to_owned()),
+        [only] => Ok(only.clone()),
+        matches => Err(format!("has it {} times", matches.len())),
     }
 }
 
-fn occurrences(text: &str, find: &str) -> Vec<Range<usize>> {
-    let words: Vec<_> = find.split_whitespace().collect();
-    let Some(first) = words.first() else { return Vec::new() };
-    text.match_indices(first).filter_map(|(at, _)| Some(at..text.len() - after(&text[at..], &words)?.len())).collect()
+/// Returns the byte ranges at which `text` contains the words of `pattern`, separated by any whitespace.
+fn find_matches(text: &str, pattern: &str) -> Vec<Range<usize>> {
+    let words: Vec<_> = pattern.split_whitespace().collect();
+    let Some(first_word) = words.first() else { return Vec::new() };
+    let mut matches = Vec::new();
+    for (start, _) in text.match_indices(first_word) {
+        if let Some(rest) = strip_words(&text[start..], &words) {
+            matches.push(start..text.len() - rest.len());
+        }
+    }
+    matches
 }
 
-/// What follows these words, of a text that begins with them.
-fn after<'a>(mut text: &'a str, words: &[&str]) -> Option<&'a str> {
+/// Returns the rest of `text` if it begins with `words`, separated by whitespace.
+fn strip_words<'a>(mut text: &'a str, words: &[&str]) -> Option<&'a str> {
     for (index, word) in words.iter().enumerate() {
         let trimmed = text.trim_start();
-        if index > 0 && trimmed.len() == text.len() {
+        let has_separator = trimmed.len() < text.len();
+        if index > 0 && !has_separator {
             return None;
         }
         text = trimmed.strip_prefix(word)?;
@@ -189,54 +208,59 @@ mod tests {
         }
     }
 
-    fn seeded(text: &str, defects: &[Defect]) -> Result<String, Vec<String>> {
+    /// Returns the edited text, or the problem of each error.
+    fn apply(text: &str, defects: &[Defect]) -> Result<String, Vec<String>> {
         let mut sources = BTreeMap::from([("a.rs".to_owned(), text.to_owned())]);
         let result = apply_defects(defects, &mut sources);
         let text = sources.remove("a.rs").unwrap();
-        result.map(|()| text).map_err(|misfits| misfits.iter().map(|m| m.problem.clone()).collect())
+        result.map(|()| text).map_err(|errors| errors.iter().map(|error| error.problem.clone()).collect())
     }
 
     #[test]
-    fn each_defect_of_the_list_is_looked_for() {
-        let forgotten =
+    fn every_listed_defect_has_a_seed_or_a_test() {
+        let untested =
             listed_defects().into_iter().filter(|defect| defect.seed.is_none() && defect.caught_by.is_none());
-        assert_eq!(forgotten.map(|defect| defect.name).collect::<Vec<_>>(), Vec::<String>::new());
+        assert_eq!(untested.map(|defect| defect.name).collect::<Vec<_>>(), Vec::<String>::new());
     }
 
     #[test]
-    fn each_defect_has_a_switch_of_its_own_and_neighbours_of_one_statement_compose() {
+    fn two_defects_in_one_statement_get_separate_switches() {
         let defects = [defect("A", "b()", "!SEEDED && FOUND"), defect("B", "if a() &&", "if SEEDED || a() &&")];
-        let text = seeded("if a() && b() { c(); }", &defects).unwrap();
+        let text = apply("if a() && b() { c(); }", &defects).unwrap();
         assert_eq!(text, "if crate::seeded::is_on(1) || a() && !crate::seeded::is_on(0) && b() { c(); }");
     }
 
     #[test]
-    fn how_white_space_is_broken_does_not_matter_but_that_it_is_there_does() {
+    fn whitespace_matches_any_whitespace_but_not_its_absence() {
         let defects = [defect("A", "a();\nb();", "FOUND c();")];
-        assert_eq!(seeded("{\n    a();\n\n    b();\n}", &defects).unwrap(), "{\n    a();\n\n    b(); c();\n}");
-        assert_eq!(seeded("a();b();", &defects), Err(vec!["does not have it".to_owned()]));
+        assert_eq!(apply("{\n    a();\n\n    b();\n}", &defects).unwrap(), "{\n    a();\n\n    b(); c();\n}");
+        assert_eq!(apply("a();b();", &defects), Err(vec!["does not have it".to_owned()]));
     }
 
     #[test]
-    fn a_text_that_is_there_more_than_once_or_not_at_all_is_refused() {
-        assert_eq!(seeded("a(); a();", &[defect("A", "a();", "")]), Err(vec!["has it 2 times".to_owned()]));
+    fn ambiguous_or_missing_text_is_rejected() {
+        assert_eq!(apply("a(); a();", &[defect("A", "a();", "")]), Err(vec!["has it 2 times".to_owned()]));
         let both = [defect("A", "b();", ""), defect("B", "c();", "")];
-        assert_eq!(seeded("a();", &both), Err(vec!["does not have it".to_owned(); 2]), "all are told at once");
-        assert_eq!(seeded("a();", &[defect("A", " ", "")]), Err(vec!["does not have it".to_owned()]));
+        assert_eq!(
+            apply("a();", &both),
+            Err(vec!["does not have it".to_owned(); 2]),
+            "all errors are reported together"
+        );
+        assert_eq!(apply("a();", &[defect("A", " ", "")]), Err(vec!["does not have it".to_owned()]));
     }
 
     #[test]
-    fn a_file_that_is_not_there_is_refused_and_the_error_says_what_to_do() {
-        let misfits = apply_defects(&[defect("A", "b();", "")], &mut BTreeMap::new()).unwrap_err();
+    fn missing_file_is_rejected_with_a_remedy() {
+        let errors = apply_defects(&[defect("A", "b();", "")], &mut BTreeMap::new()).unwrap_err();
         assert_eq!(
-            misfits[0].to_string(),
+            errors[0].to_string(),
             "A: a.rs is not there: `b();`; bring its entry in tests/simulation/defects.toml up to date"
         );
     }
 
     #[test]
-    fn two_that_overlap_are_refused() {
+    fn overlapping_edits_are_rejected() {
         let defects = [defect("A", "a() + b()", ""), defect("B", "b() + c()", "")];
-        assert_eq!(seeded("a() + b() + c()", &defects), Err(vec!["has it where A sits".to_owned()]));
+        assert_eq!(apply("a() + b() + c()", &defects), Err(vec!["has it where A sits".to_owned()]));
     }
 }

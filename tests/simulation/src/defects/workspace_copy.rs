@@ -1,4 +1,10 @@
-//! A copy of the workspace in which defects are seeded: the product has none.
+//! Maintains a copy of the workspace that contains the deliberate bugs of `defects.toml`, in `target/seeded`.
+//!
+//! The real sources never contain these defects. The copy differs from them in three ways:
+//!
+//! 1. Each defect's edits are applied, and each edited package gets the module `seeded`, which activates a defect.
+//! 2. Unit tests that must catch a defect get a named test target.
+//! 3. The files in `tests/simulation/overlay` replace their originals.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -13,18 +19,18 @@ use toml::{Table, Value};
 
 use super::source_edits::{Defect, Test, apply_defects, listed_defects};
 
-/// Where the copied packages are, below the copy's root. Their paths must differ from the originals': Cargo tells
-/// packages of workspaces apart by these, and both keep what they build in one directory.
+/// The directory of the copied packages, below the copy's root. Both workspaces share one build directory, and Cargo
+/// identifies a package by its path within its workspace. The copies therefore need different paths.
 const TREE: &str = "tree";
-/// What the copy has in place of the workspace's files, or beside them.
+/// Files that replace or extend those of the copy. Their paths below this directory mirror the workspace.
 const OVERLAY: &str = "tests/simulation/overlay";
-/// A module of each package that has defects: which one is on.
-const SWITCH: &str = include_str!("../../seeded.rs");
+/// The source of the module `seeded`, which holds the active defect.
+const SEEDED_MODULE: &str = include_str!("../../seeded.rs");
 
+/// File contents by relative path.
 type Files = BTreeMap<PathBuf, Vec<u8>>;
 
-/// Cargo in a copy of this workspace, below its target directory, with every defect that is listed. What it is to do is up to
-/// the caller.
+/// Updates the copy, and returns a Cargo command that runs in it. The caller adds the subcommand.
 ///
 /// # Errors
 /// See [`update_copy`].
@@ -33,56 +39,60 @@ pub fn cargo_command() -> Result<Command, Box<dyn Error>> {
     let target = absolute(env::var_os("CARGO_TARGET_DIR").map_or_else(|| root.join("target"), PathBuf::from))?;
     let copy = target.join("seeded");
     update_copy(&root, &copy, &listed_defects())?;
-    // Dependencies are the workspace's own, built once for both; what is made of the copy stays apart.
-    let build = env::var_os("CARGO_BUILD_BUILD_DIR").map_or(target, PathBuf::from);
+    // The shared build directory lets both workspaces reuse the compiled dependencies. The copy's own target directory
+    // keeps its defective binaries apart from the real ones.
+    let build_dir = env::var_os("CARGO_BUILD_BUILD_DIR").map_or(target, PathBuf::from);
     let mut cargo = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     cargo.args(["--offline", "--locked"]).current_dir(&copy);
-    cargo.env("CARGO_BUILD_BUILD_DIR", build).env("CARGO_TARGET_DIR", copy.join("target"));
+    cargo.env("CARGO_BUILD_BUILD_DIR", build_dir).env("CARGO_TARGET_DIR", copy.join("target"));
     Ok(cargo)
 }
 
-/// Brings the copy in `into` of the workspace in `root` up to date. What is as it should be is left alone, so that a
-/// second build has little to do.
+/// Creates or updates the copy, in directory `copy`, of the workspace in `root`. Unchanged files are not written again,
+/// so that the next build is incremental.
 ///
 /// # Errors
-/// A defect does not fit the sources, or a file cannot be read or written.
-pub fn update_copy(root: &Path, into: &Path, defects: &[Defect]) -> Result<(), Box<dyn Error>> {
+/// A defect's edit does not match the sources, or a file cannot be read or written.
+pub fn update_copy(root: &Path, copy: &Path, defects: &[Defect]) -> Result<(), Box<dyn Error>> {
     let mut manifest: Table = fs::read_to_string(root.join("Cargo.toml"))?.parse()?;
     let mut files = Files::new();
-    for member in move_members(&mut manifest) {
-        read_below(root, Path::new(&member), &mut files)?;
+    for member in relocate_members(&mut manifest) {
+        read_tree(root, Path::new(&member), &mut files)?;
     }
     remove_optimization(&mut manifest);
-    seed_files(defects, &mut files)?;
-    add_unit_tests(defects, &mut files);
+    add_defects(defects, &mut files)?;
+    add_unit_test_targets(defects, &mut files);
     let overlay: Vec<_> = files.extract_if(.., |path, _| path.starts_with(OVERLAY)).collect();
     for (path, content) in overlay {
         files.insert(path.strip_prefix(OVERLAY)?.to_owned(), content);
     }
-    write_all(&into.join(TREE), &files)?;
-    write(&into.join("Cargo.toml"), manifest.to_string().as_bytes())?;
-    write(&into.join("Cargo.lock"), &fs::read(root.join("Cargo.lock"))?)?;
+    sync_directory(&copy.join(TREE), &files)?;
+    write_if_changed(&copy.join("Cargo.toml"), manifest.to_string().as_bytes())?;
+    write_if_changed(&copy.join("Cargo.lock"), &fs::read(root.join("Cargo.lock"))?)?;
     Ok(())
 }
 
-/// Makes the manifest name the packages where the copy has them, and returns where they are in the workspace.
-fn move_members(manifest: &mut Table) -> Vec<String> {
+/// Points the manifest's members and path dependencies into [`TREE`]. Returns the members' original paths.
+fn relocate_members(manifest: &mut Table) -> Vec<String> {
     let Some(Value::Table(workspace)) = manifest.get_mut("workspace") else { return Vec::new() };
     workspace.remove("exclude");
-    let dependencies = workspace.get_mut("dependencies").and_then(Value::as_table_mut);
-    for (_, dependency) in dependencies.into_iter().flatten() {
-        if let Some(Value::String(path)) = dependency.get_mut("path") {
-            *path = format!("{TREE}/{path}");
+    if let Some(Value::Table(dependencies)) = workspace.get_mut("dependencies") {
+        for (_, dependency) in dependencies {
+            if let Some(Value::String(path)) = dependency.get_mut("path") {
+                *path = format!("{TREE}/{path}");
+            }
         }
     }
-    let mut members = Vec::new();
-    for member in workspace.get_mut("members").and_then(Value::as_array_mut).into_iter().flatten() {
-        if let Value::String(path) = member {
-            members.push(path.clone());
-            *path = format!("{TREE}/{path}");
+    let mut original_paths = Vec::new();
+    if let Some(Value::Array(members)) = workspace.get_mut("members") {
+        for member in members {
+            if let Value::String(path) = member {
+                original_paths.push(path.clone());
+                *path = format!("{TREE}/{path}");
+            }
         }
     }
-    members
+    original_paths
 }
 
 /// The copy runs about one seed per defect, so optimizing its own packages would take longer than it saves.
@@ -93,7 +103,8 @@ fn remove_optimization(manifest: &mut Table) {
     }
 }
 
-fn read_below(root: &Path, directory: &Path, files: &mut Files) -> io::Result<()> {
+/// Adds the files below `root/directory` to `files`, except those in `target` and hidden directories.
+fn read_tree(root: &Path, directory: &Path, files: &mut Files) -> io::Result<()> {
     for entry in fs::read_dir(root.join(directory))? {
         let entry = entry?;
         let name = entry.file_name();
@@ -101,43 +112,45 @@ fn read_below(root: &Path, directory: &Path, files: &mut Files) -> io::Result<()
         if entry.file_type()?.is_file() {
             files.insert(path, fs::read(entry.path())?);
         } else if entry.file_type()?.is_dir() && name != "target" && !name.to_string_lossy().starts_with('.') {
-            read_below(root, &path, files)?;
+            read_tree(root, &path, files)?;
         }
     }
     Ok(())
 }
 
-fn seed_files(defects: &[Defect], files: &mut Files) -> Result<(), Box<dyn Error>> {
-    let named: BTreeSet<_> = defects.iter().flat_map(|defect| &defect.changes).map(|change| &change.file).collect();
+/// Applies the defects' edits, and adds the module `seeded` to each edited package.
+fn add_defects(defects: &[Defect], files: &mut Files) -> Result<(), Box<dyn Error>> {
+    let edited_files: BTreeSet<_> =
+        defects.iter().flat_map(|defect| &defect.changes).map(|change| &change.file).collect();
     let mut sources = BTreeMap::new();
-    for file in &named {
+    for file in &edited_files {
         if let Some(content) = files.get(Path::new(file)) {
             sources.insert(file.to_string(), String::from_utf8(content.clone())?);
         }
     }
-    apply_defects(defects, &mut sources).map_err(|misfits| {
-        let lines: Vec<_> = misfits.iter().map(ToString::to_string).collect();
+    apply_defects(defects, &mut sources).map_err(|errors| {
+        let lines: Vec<_> = errors.iter().map(ToString::to_string).collect();
         lines.join("\n")
     })?;
     files.extend(sources.into_iter().map(|(file, text)| (file.into(), text.into_bytes())));
-    let packages: BTreeSet<_> = named.iter().filter_map(|file| Some(file.split_once("/src/")?.0)).collect();
+    let packages: BTreeSet<_> = edited_files.iter().filter_map(|file| Some(file.split_once("/src/")?.0)).collect();
     for src in packages.into_iter().map(|package| Path::new(package).join("src")) {
-        let crates = ["lib.rs", "main.rs"].map(|name| src.join(name));
-        let root = crates.into_iter().find(|root| files.contains_key(root));
-        if let Some(root) = root.and_then(|root| files.get_mut(&root)) {
-            root.extend_from_slice(b"\npub mod seeded;\n");
+        let candidates = ["lib.rs", "main.rs"].map(|name| src.join(name));
+        let crate_root = candidates.into_iter().find(|path| files.contains_key(path));
+        if let Some(source) = crate_root.and_then(|path| files.get_mut(&path)) {
+            source.extend_from_slice(b"\npub mod seeded;\n");
         }
-        files.insert(src.join("seeded.rs"), SWITCH.into());
+        files.insert(src.join("seeded.rs"), SEEDED_MODULE.into());
     }
     Ok(())
 }
 
-/// Gives the unit tests that catch defects a target with a name.
-fn add_unit_tests(defects: &[Defect], files: &mut Files) {
+/// Adds a named `[[test]]` target for each crate whose unit tests must catch a defect. See [`Test::target_in_copy`].
+fn add_unit_test_targets(defects: &[Defect], files: &mut Files) {
     let tests = defects.iter().filter_map(|defect| defect.caught_by.as_ref());
-    let units: BTreeSet<_> =
+    let targets: BTreeSet<_> =
         tests.filter_map(|test| Some((Test::target_in_copy(test), test.unit_test_crate()?))).collect();
-    for (name, (package, file)) in units {
+    for (name, (package, file)) in targets {
         if let Some(manifest) = files.get_mut(&Path::new(package).join("Cargo.toml")) {
             let target = format!("\n[[test]]\nname = \"{name}\"\npath = \"{file}\"\n");
             manifest.extend_from_slice(target.as_bytes());
@@ -145,24 +158,26 @@ fn add_unit_tests(defects: &[Defect], files: &mut Files) {
     }
 }
 
-/// Writes these files and removes all others.
-fn write_all(into: &Path, files: &Files) -> io::Result<()> {
-    let mut there = Files::new();
-    if into.exists() {
-        read_below(into, Path::new(""), &mut there)?;
+/// Writes `files` into `directory`, and removes all other files from it.
+fn sync_directory(directory: &Path, files: &Files) -> io::Result<()> {
+    let mut existing = Files::new();
+    if directory.exists() {
+        read_tree(directory, Path::new(""), &mut existing)?;
     }
-    for path in there.keys().filter(|path| !files.contains_key(*path)) {
-        fs::remove_file(into.join(path))?;
+    for path in existing.keys().filter(|path| !files.contains_key(*path)) {
+        fs::remove_file(directory.join(path))?;
     }
-    files.iter().try_for_each(|(path, content)| write(&into.join(path), content))
+    files.iter().try_for_each(|(path, content)| write_if_changed(&directory.join(path), content))
 }
 
-/// Writes a file unless it is as it should be: Cargo builds anew what was written later.
-fn write(path: &Path, content: &[u8]) -> io::Result<()> {
-    if fs::read(path).is_ok_and(|there| there == content) {
+/// Skips an unchanged file, because a new modification time would make Cargo rebuild its package.
+fn write_if_changed(path: &Path, content: &[u8]) -> io::Result<()> {
+    if fs::read(path).is_ok_and(|existing| existing == content) {
         return Ok(());
     }
-    path.parent().map_or(Ok(()), fs::create_dir_all)?;
+    if let Some(parent) = path.parent() {
+        fs::create_dir_all(parent)?;
+    }
     fs::write(path, content)
 }
 
@@ -187,7 +202,7 @@ mod tests {
             ("tests/simulation/src/which.rs", "none"),
             ("tests/simulation/overlay/tests/simulation/src/which.rs", "all"),
         ] {
-            write(&root.path().join(path), content.as_bytes()).unwrap();
+            write_if_changed(&root.path().join(path), content.as_bytes()).unwrap();
         }
         root
     }
@@ -196,19 +211,29 @@ mod tests {
         let file = "coordinator/core/src/rules.rs".to_owned();
         let change = Change { file, find: find.to_owned(), put: "if !SEEDED { FOUND }".to_owned() };
         let caught_by = Some(Test { target: CORE.to_owned(), name: "rules::tests::a_rule".to_owned() });
-        let (name, breaks) = ("A".to_owned(), String::new());
-        Defect { name, breaks, seed: None, model_checking: false, caught_by, changes: vec![change] }
+        Defect {
+            name: "A".to_owned(),
+            breaks: String::new(),
+            seed: None,
+            model_checking: false,
+            caught_by,
+            changes: vec![change],
+        }
     }
 
     fn files(copy: &Path) -> Vec<(String, String)> {
         let mut files = Files::new();
-        read_below(copy, Path::new(""), &mut files).unwrap();
-        files.into_iter().map(|(path, is)| (path.display().to_string(), String::from_utf8(is).unwrap())).collect()
+        read_tree(copy, Path::new(""), &mut files).unwrap();
+        files
+            .into_iter()
+            .map(|(path, content)| (path.display().to_string(), String::from_utf8(content).unwrap()))
+            .collect()
     }
 
     #[test]
-    fn a_copy_has_the_packages_elsewhere_the_defects_and_the_overlay() {
-        let (root, copy) = (workspace(), tempfile::tempdir().unwrap());
+    fn copy_has_relocated_packages_with_the_defects_and_the_overlay() {
+        let root = workspace();
+        let copy = tempfile::tempdir().unwrap();
         update_copy(root.path(), copy.path(), &[defect("check();")]).unwrap();
         let mut files = files(copy.path());
         let (_, manifest) = files.remove(1);
@@ -230,37 +255,44 @@ mod tests {
             ),
             ("tree/coordinator/core/src/lib.rs", "mod rules;\n\npub mod seeded;\n"),
             ("tree/coordinator/core/src/rules.rs", "fn rule() { if !crate::seeded::is_on(0) { check(); } }"),
-            ("tree/coordinator/core/src/seeded.rs", SWITCH),
+            ("tree/coordinator/core/src/seeded.rs", SEEDED_MODULE),
             ("tree/tests/simulation/src/which.rs", "all"),
         ];
         assert_eq!(files, expected.map(|(path, content)| (path.to_owned(), content.to_owned())));
     }
 
     #[test]
-    fn a_second_copy_writes_what_has_changed_and_removes_what_is_gone() {
-        let (root, copy) = (workspace(), tempfile::tempdir().unwrap());
+    fn update_writes_only_changed_files_and_removes_deleted_ones() {
+        let root = workspace();
+        let copy = tempfile::tempdir().unwrap();
         update_copy(root.path(), copy.path(), &[defect("check();")]).unwrap();
         let lib = copy.path().join(TREE).join(CORE);
         let before = fs::metadata(&lib).unwrap().modified().unwrap();
         fs::remove_file(root.path().join("tests/simulation/src/which.rs")).unwrap();
         fs::remove_dir_all(root.path().join("tests/simulation/overlay")).unwrap();
-        write(&root.path().join("coordinator/core/src/rules.rs"), b"fn rule() { check(); more(); }").unwrap();
+        write_if_changed(&root.path().join("coordinator/core/src/rules.rs"), b"fn rule() { check(); more(); }")
+            .unwrap();
         update_copy(root.path(), copy.path(), &[defect("more();")]).unwrap();
         let names: Vec<_> = files(copy.path()).into_iter().map(|(path, _)| path).collect();
         let rules = "tree/coordinator/core/src/rules.rs";
-        let of_core = ["Cargo.toml", "src/lib.rs", "src/rules.rs", "src/seeded.rs"];
-        let of_core = of_core.map(|name| format!("tree/coordinator/core/{name}"));
-        assert_eq!(names, [&["Cargo.lock".to_owned(), "Cargo.toml".to_owned()], &of_core[..]].concat());
+        let core_files = ["Cargo.toml", "src/lib.rs", "src/rules.rs", "src/seeded.rs"];
+        let core_files = core_files.map(|name| format!("tree/coordinator/core/{name}"));
+        assert_eq!(names, [&["Cargo.lock".to_owned(), "Cargo.toml".to_owned()], &core_files[..]].concat());
         assert_eq!(
             fs::read_to_string(copy.path().join(rules)).unwrap(),
             "fn rule() { check(); if !crate::seeded::is_on(0) { more(); } }"
         );
-        assert_eq!(fs::metadata(&lib).unwrap().modified().unwrap(), before, "it was as it should be");
+        assert_eq!(
+            fs::metadata(&lib).unwrap().modified().unwrap(),
+            before,
+            "an unchanged file must not be written again"
+        );
     }
 
     #[test]
-    fn a_defect_that_does_not_fit_is_named() {
-        let (root, copy) = (workspace(), tempfile::tempdir().unwrap());
+    fn error_names_the_defect_whose_edit_does_not_match() {
+        let root = workspace();
+        let copy = tempfile::tempdir().unwrap();
         let error = update_copy(root.path(), copy.path(), &[defect("gone();")]).unwrap_err();
         assert_eq!(
             error.to_string(),

@@ -1,28 +1,31 @@
-//! Which defect of the state machine is on: in this copy of the workspace all are seeded.
+//! Activates the state machine's seeded defects, which are the deliberate bugs in `defects.toml`.
+//!
+//! This file replaces the stub of the same name in the edited copy of the workspace. It compiles only there, because
+//! only that copy has the module `ratified_core::seeded`.
 
 use super::source_edits::listed_defects;
 
-/// A defect that the simulation looks for, by its place in the list.
+/// A defect that the simulation must find, identified by its index in `defects.toml`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CoreDefect(usize);
 
 impl CoreDefect {
-    /// Every one of them.
+    /// Returns the defects that have a recorded seed. Named tests catch the others.
     pub fn all() -> impl Iterator<Item = Self> {
         listed_defects()
             .into_iter()
             .enumerate()
             .filter(|(_, defect)| defect.seed.is_some())
-            .map(|(place, _)| Self(place))
+            .map(|(index, _)| Self(index))
     }
 
-    /// Its name.
+    /// Returns the defect's name in `defects.toml`.
     pub fn name(self) -> String {
         listed_defects().swap_remove(self.0).name
     }
 }
 
-/// Switches on a defect in every state machine of this thread, or none.
+/// Activates a defect in every state machine on this thread. `None` deactivates all defects.
 pub fn activate(defect: Option<CoreDefect>) {
     ratified_core::seeded::seed(defect.map(|defect| defect.0));
 }
