@@ -1,4 +1,5 @@
-//! How a Kafka cluster is reached: by the sink and by the source.
+//! [`Brokers`]: the addresses, credentials and librdkafka properties from which the sink and the source create all
+//! their Kafka clients.
 
 use std::{collections::BTreeMap, fmt, sync::Arc, time::Duration};
 
@@ -71,7 +72,7 @@ pub enum KafkaError {
     Property {
         /// The property.
         property: String,
-        /// What is wrong.
+        /// Why librdkafka rejected it.
         why: &'static str,
     },
     /// The topic name is invalid.
@@ -90,8 +91,8 @@ pub enum KafkaError {
 /// The addresses, credentials and client properties of a Kafka cluster. Cheap to clone. Sinks that use clones
 /// share some of their clients.
 ///
-/// In a cluster of several brokers, a background thread requests the list of brokers every two seconds. When the cluster
-/// removes a broker, all clients stop waiting for it.
+/// In a cluster of several brokers, a background thread requests the list of brokers every two seconds. When the
+/// cluster removes a broker, all clients stop waiting for it.
 ///
 /// Some checks read librdkafka's debug log. If a version of librdkafka words it differently, these `Brokers` and their
 /// clones warn once for each check and use a slower method:
@@ -117,11 +118,11 @@ impl Brokers {
     /// # Errors
     /// [`KafkaError::Servers`].
     pub fn new(servers: &str) -> Result<Self, KafkaError> {
-        let is_one = |server: &str| {
+        let is_valid_server = |server: &str| {
             let (host, port) = server.rsplit_once(':').unwrap_or((server, "9092"));
             !host.is_empty() && port.parse::<u16>().is_ok_and(|port| port > 0) && !host.contains(char::is_whitespace)
         };
-        if !servers.split(',').all(|server| is_one(server.trim())) {
+        if !servers.split(',').all(|server| is_valid_server(server.trim())) {
             return Err(KafkaError::Servers(servers.to_owned()));
         }
         Ok(Self {
@@ -151,9 +152,9 @@ impl Brokers {
             let why = "OIDC needs the oidc feature of ratified-kafka (kafka-oidc in ratified)";
             return Err(KafkaError::Property { property, why });
         }
-        let mut alone = ClientConfig::new();
-        alone.set(&property, value);
-        match alone.create_native_config() {
+        let mut single_property = ClientConfig::new();
+        single_property.set(&property, value);
+        match single_property.create_native_config() {
             Ok(_) => {}
             Err(DriverError::ClientConfig(kind, ..)) if format!("{kind:?}").ends_with("UNKNOWN") => {
                 return Err(KafkaError::Property { property, why: "there is no such property" });
@@ -252,12 +253,12 @@ impl Brokers {
         Ok(created)
     }
 
-    /// Why the token callback last failed, unless it has recovered.
+    /// Returns the last error of the OAuth token callback, unless the callback has succeeded since.
     pub(crate) fn token_failure(&self) -> Option<String> {
         self.tokens.as_ref()?.failure()
     }
 
-    /// How long one call may take.
+    /// Returns how long one call to the brokers may take.
     pub(crate) fn call_timeout(&self) -> Duration {
         self.timeout
     }
@@ -276,11 +277,11 @@ impl Brokers {
         brokers
     }
 
-    /// What every client of the cluster begins with. What a role needs is set on top of it.
+    /// Returns the base configuration of every client. Each producer or consumer adds its own properties.
     pub(crate) fn config(&self) -> ClientConfig {
         let mut config = ClientConfig::new();
         config.set("client.id", "ratified");
-        // What a client says of lost connections is said by the calls that fail.
+        // The calls that fail already report a lost connection.
         config.set("log.connection.close", "false").set_log_level(RDKafkaLogLevel::Warning);
         for (property, value) in self.properties.iter() {
             config.set(property, value);
@@ -289,7 +290,8 @@ impl Brokers {
         config
     }
 
-    /// A place in this cluster. One cluster under two lists of brokers is not recognised.
+    /// Returns the [`Place`] by which the runtime recognises `name` in this cluster. Two different broker lists for the
+    /// same cluster give different places.
     pub(crate) fn place(&self, name: &str) -> Place {
         Place::named(format!("{name} at the Kafka brokers {}", self.sorted_servers()))
     }
@@ -330,13 +332,13 @@ mod tests {
         for good in ["localhost:9092", "a", "a:1, b:2", "[::1]:9092"] {
             assert!(Brokers::new(good).is_ok(), "{good}");
         }
-        for wrong in ["", "a:0", "a:b", "a:1,", ":1", "a b:1"] {
-            assert_eq!(Brokers::new(wrong).unwrap_err(), KafkaError::Servers(wrong.to_owned()));
+        for invalid in ["", "a:0", "a:b", "a:1,", ":1", "a b:1"] {
+            assert_eq!(Brokers::new(invalid).unwrap_err(), KafkaError::Servers(invalid.to_owned()));
         }
     }
 
     #[test]
-    fn what_is_passed_through_is_never_told() {
+    fn property_values_never_appear_in_debug_output_or_errors() {
         let brokers = brokers().set("sasl.password", "hunter2").unwrap().set("linger.ms", "7").unwrap();
         assert_eq!(brokers.config().get("linger.ms"), Some("7"));
         let text = format!("{brokers:?}");
@@ -348,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn what_this_crate_sets_is_refused_with_the_reason() {
+    fn properties_that_the_crate_sets_are_rejected_with_the_reason() {
         for (property, why) in OWNED {
             let error = brokers().set(property, "1").unwrap_err().to_string();
             assert_eq!(error, format!("{property} cannot be set: {why}"));
@@ -356,11 +358,12 @@ mod tests {
     }
 
     #[test]
-    fn a_timeout_is_taken_up_to_its_bounds() {
+    fn a_timeout_is_accepted_within_its_bounds() {
         let ms = Duration::from_millis;
-        for (timeout, taken) in [(ms(999), false), (ms(1000), true), (MAX_TIMEOUT, true), (MAX_TIMEOUT + ms(1), false)]
+        for (timeout, is_accepted) in
+            [(ms(999), false), (ms(1000), true), (MAX_TIMEOUT, true), (MAX_TIMEOUT + ms(1), false)]
         {
-            assert_eq!(brokers().timeout(timeout).is_ok(), taken, "{timeout:?}");
+            assert_eq!(brokers().timeout(timeout).is_ok(), is_accepted, "{timeout:?}");
         }
     }
 

@@ -1,6 +1,7 @@
-//! The lines of librdkafka's debug log on which guards rely.
+//! Tracks whether librdkafka's debug log has the lines that some safety checks rely on.
 //!
-//! Their wording is no API. Each guard therefore expects its line at a known moment, and takes a slower path without it.
+//! The wording of those lines is not a stable API. Each check therefore expects its line at a known moment, and takes a
+//! slower path if the line is missing.
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
@@ -21,7 +22,7 @@ impl DebugLog {
     }
 }
 
-/// Whether the text that one guard reads was found to be missing.
+/// Whether the log line that one check reads was found to be missing.
 #[derive(Debug, Default)]
 pub(crate) struct Expected(AtomicBool);
 

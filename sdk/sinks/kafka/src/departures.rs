@@ -3,8 +3,9 @@
 //! A frozen broker keeps its connections open. A client waits `socket.timeout.ms` for it, and even sends its metadata
 //! requests there. A job has several clients, which would each wait in turn. A shorter timeout would break slow links.
 //!
-//! One thread therefore lists the live brokers regularly. If a client still knows another one, the thread makes it fetch
-//! that list from a live broker. librdkafka then closes the connection, and sends its requests to the new leaders.
+//! One thread therefore lists the live brokers regularly. If a client still knows another one, the thread makes it
+//! fetch that list from a live broker. librdkafka then closes the connection, and sends its requests to the new
+//! leaders.
 
 use std::{
     io,

@@ -1,4 +1,5 @@
-//! The partitions of a topic, and where their logs begin and end.
+//! Blocking requests for a topic's metadata, its id, and the first and end offsets of its partitions. They are retried
+//! while a leader changes.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -12,11 +13,11 @@ use rdkafka::{
 
 use crate::{
     attempts::with_fresh_metadata,
-    failure::{Meaning, meaning},
+    failure::{FailureKind, kind_of_code},
     ffi,
 };
 
-/// The first offset and the end offset of a partition, from its leader. Blocks.
+/// Returns the first offset and the end offset of a partition, from its leader. Blocks.
 pub(crate) fn ends_of<C: ClientContext>(
     client: &Client<C>,
     (topic, partition): (&str, i32),
@@ -25,7 +26,7 @@ pub(crate) fn ends_of<C: ClientContext>(
     with_fresh_metadata(client, topic, timeout, |attempt| client.fetch_watermarks(topic, partition, attempt))
 }
 
-/// The first or the end offsets of many partitions, with one request to each leader. Blocks.
+/// Returns the first or the end offsets of many partitions, with one request to each leader. Blocks.
 pub(crate) fn list_offsets<C: ConsumerContext>(
     consumer: &BaseConsumer<C>,
     topic: &str,
@@ -48,7 +49,7 @@ pub(crate) fn checked_offsets(list: &TopicPartitionList) -> KafkaResult<BTreeMap
     Ok(offsets_of(list))
 }
 
-/// The partitions of which an offset is known.
+/// Returns the offsets in the list by partition, and omits partitions that have none.
 pub(crate) fn offsets_of(list: &TopicPartitionList) -> BTreeMap<i32, i64> {
     let offsets = list.elements().into_iter().filter_map(|element| match element.offset() {
         Offset::Offset(next) => Some((element.partition(), next)),
@@ -63,7 +64,7 @@ pub(crate) fn connect_early<C: ClientContext>(client: &Client<C>, topic: &str) {
     let _ = (0..2).try_for_each(|_| client.fetch_metadata(Some(topic), Duration::from_millis(500)).map(drop));
 }
 
-/// Blocks.
+/// Fetches a topic's metadata. Blocks.
 pub(crate) fn metadata_of<C: ClientContext>(
     client: &Client<C>,
     topic: &str,
@@ -72,7 +73,7 @@ pub(crate) fn metadata_of<C: ClientContext>(
     with_fresh_metadata(client, topic, timeout, |attempt| client.fetch_metadata(Some(topic), attempt))
 }
 
-/// `None` on brokers without topic ids. Blocks.
+/// Returns a topic's id, or `None` on brokers without topic ids. Blocks.
 pub(crate) fn topic_id_of<C: ClientContext>(
     client: &Client<C>,
     topic: &str,
@@ -86,7 +87,7 @@ pub(crate) fn topic_id_of<C: ClientContext>(
     })
 }
 
-/// How many partitions a topic has; `None` if there is no such topic. Blocks.
+/// Returns the number of a topic's partitions, or `None` if the topic does not exist. Blocks.
 pub(crate) fn partitions_of<C: ClientContext>(
     client: &Client<C>,
     topic: &str,
@@ -96,7 +97,7 @@ pub(crate) fn partitions_of<C: ClientContext>(
     let Some(found) = metadata.topics().first() else { return Ok(None) };
     match found.error().map(Code::from) {
         None => Ok(i32::try_from(found.partitions().len()).ok()),
-        Some(code) if meaning(code) == Meaning::Missing => Ok(None),
+        Some(code) if kind_of_code(code) == FailureKind::Missing => Ok(None),
         Some(code) => Err(KafkaError::MetadataFetch(code)),
     }
 }

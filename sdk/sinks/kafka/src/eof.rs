@@ -1,10 +1,10 @@
 //! The offset of a consumer's end-of-partition event.
 //!
-//! The event means only that one broker has no more records for now. A follower, or a leader that was just elected, can lag
-//! behind the end that the leader has listed. Readers therefore compare the two offsets.
+//! The event means only that one broker has no more records for now. A follower, or a leader that was just elected, can
+//! lag behind the end that the leader has listed. Readers therefore compare the two offsets.
 //!
-//! `rdkafka` passes on the event's offset only in its text. The consumer's position cannot replace it, because that does not
-//! pass aborted or compacted records.
+//! `rdkafka` passes on the event's offset only in its text. The consumer's position cannot replace it, because that
+//! does not pass aborted or compacted records.
 
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 

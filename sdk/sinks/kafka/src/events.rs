@@ -1,4 +1,4 @@
-//! What librdkafka says by itself, and how its clients are closed.
+//! Forwards librdkafka's log lines, statistics and errors to `tracing`, and closes Kafka clients in the background.
 
 use std::{
     sync::atomic::{AtomicUsize, Ordering::Relaxed},
@@ -13,9 +13,9 @@ use rdkafka::{
     error::{KafkaError, RDKafkaErrorCode as Code},
 };
 
-use crate::failure::{code_of, told};
+use crate::failure::{code_of, error_text};
 
-/// Passes on what librdkafka says. Most of it is told again, and better, by the calls that fail.
+/// The default client context. It logs most events at debug level, because the calls that fail report them better.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Events;
 
@@ -29,12 +29,12 @@ impl ClientContext for Events {
     }
 
     fn error(&self, error: KafkaError, reason: &str) {
-        let told = told(&error);
-        // Calls that fail for these only say that nobody has answered in time.
+        let text = error_text(&error);
+        // These errors need a warning, because the calls that they break report only a timeout.
         if matches!(code_of(&error), Some(Code::Authentication | Code::SSL | Code::Resolve)) {
-            tracing::warn!(target: "librdkafka", error = told, reason, "cannot connect to the Kafka brokers");
+            tracing::warn!(target: "librdkafka", error = text, reason, "cannot connect to the Kafka brokers");
         } else {
-            tracing::debug!(target: "librdkafka", error = told, reason);
+            tracing::debug!(target: "librdkafka", error = text, reason);
         }
     }
 }
@@ -54,11 +54,11 @@ impl Drop for Closing {
     }
 }
 
-/// Closes a client on a thread of its own: it waits for the threads of librdkafka.
+/// Closes a client on a separate thread, because closing waits for librdkafka's threads to end.
 pub(crate) fn close<T: Send + 'static>(client: T) {
     CLOSING.fetch_add(1, Relaxed);
     let closing = (client, Closing);
-    // Where no thread can be made, it is closed here.
+    // If no thread can be spawned, the closure is dropped, which closes the client on this thread.
     let _ = thread::Builder::new().name("ratified-kafka-close".to_owned()).spawn(move || drop(closing));
 }
 

@@ -1,24 +1,24 @@
-//! What a failure of librdkafka means.
+//! Classifies librdkafka's errors, and converts them to [`SinkError`]s that name the failed operation and its remedy.
 
 use ratified_runtime::{Certainty, SinkError};
 use rdkafka::error::{KafkaError as DriverError, RDKafkaErrorCode as Code};
 
-/// What may be done about a failure.
+/// The class of a librdkafka error, which determines how the caller handles it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Meaning {
-    /// Somebody else commits for the same client, or the broker has given up the transaction.
+pub(crate) enum FailureKind {
+    /// Another producer has taken over the transactional id, or the broker has aborted the transaction.
     Fenced,
-    /// Retrying cannot help. This is the remedy.
+    /// Retrying cannot help. The text is the remedy.
     Permanent(&'static str),
-    /// The topic or the partition is not there.
+    /// The topic or the partition does not exist.
     Missing,
-    /// The log begins behind what was asked for, or ends before it.
-    Gone,
-    /// It may work later.
-    Passing,
+    /// The requested offset is before the start of the log, or after its end.
+    OutOfRange,
+    /// A retry may succeed.
+    Transient,
 }
 
-/// The code of a failure, if it has one.
+/// Returns the error's code, if it has one.
 pub(crate) fn code_of(error: &DriverError) -> Option<Code> {
     match error {
         DriverError::AdminOp(code) => Some(*code),
@@ -26,31 +26,34 @@ pub(crate) fn code_of(error: &DriverError) -> Option<Code> {
     }
 }
 
-/// What a failure means.
-pub(crate) fn meaning_of(error: &DriverError) -> Meaning {
+/// Classifies an error. One without a code is transient, unless the client's configuration is invalid.
+pub(crate) fn kind_of(error: &DriverError) -> FailureKind {
     if matches!(error, DriverError::ClientConfig(..) | DriverError::ClientCreation(_)) {
-        return Meaning::Permanent("correct the properties passed to Brokers::set");
+        return FailureKind::Permanent("correct the properties passed to Brokers::set");
     }
-    code_of(error).map_or(Meaning::Passing, meaning)
+    code_of(error).map_or(FailureKind::Transient, kind_of_code)
 }
 
-/// What a code means.
-pub(crate) fn meaning(code: Code) -> Meaning {
+/// Classifies an error code.
+pub(crate) fn kind_of_code(code: Code) -> FailureKind {
     match code {
         Code::Fenced
         | Code::ProducerFenced
         | Code::InvalidProducerEpoch
         | Code::InvalidProducerIdMapping
         | Code::UnknownProducerId
-        | Code::InvalidTransactionalState => Meaning::Fenced,
+        | Code::InvalidTransactionalState => FailureKind::Fenced,
         Code::UnknownTopicOrPartition | Code::UnknownTopic | Code::UnknownPartition | Code::UnknownTopicId => {
-            Meaning::Missing
+            FailureKind::Missing
         }
-        Code::OffsetOutOfRange | Code::AutoOffsetReset | Code::NoOffset | Code::LogTruncation => Meaning::Gone,
-        _ => remedy(code).map_or(Meaning::Passing, Meaning::Permanent),
+        Code::OffsetOutOfRange | Code::AutoOffsetReset | Code::NoOffset | Code::LogTruncation => {
+            FailureKind::OutOfRange
+        }
+        _ => remedy(code).map_or(FailureKind::Transient, FailureKind::Permanent),
     }
 }
 
+/// Returns the remedy for a permanent error, or `None` for any other code.
 fn remedy(code: Code) -> Option<&'static str> {
     Some(match code {
         Code::TopicAuthorizationFailed
@@ -82,29 +85,29 @@ fn remedy(code: Code) -> Option<&'static str> {
     })
 }
 
-/// A failure in words. Values of properties are left out: they may be secrets.
-pub(crate) fn told(error: &DriverError) -> String {
+/// Returns the error's text. It omits the values of properties, which may be secrets.
+pub(crate) fn error_text(error: &DriverError) -> String {
     match error {
         DriverError::ClientConfig(_, _, property, _) => format!("librdkafka rejected the property {property}"),
         other => other.to_string(),
     }
 }
 
-/// What failed, why, and the remedy if the failure is permanent.
+/// Returns a message with the failed operation, the error and, if the error is permanent, its remedy.
 pub(crate) fn describe(doing: &str, error: &DriverError) -> String {
-    match meaning_of(error) {
-        Meaning::Permanent(remedy) => format!("cannot {doing}: {}; {remedy}", told(error)),
-        _ => format!("cannot {doing}: {}", told(error)),
+    match kind_of(error) {
+        FailureKind::Permanent(remedy) => format!("cannot {doing}: {}; {remedy}", error_text(error)),
+        _ => format!("cannot {doing}: {}", error_text(error)),
     }
 }
 
-/// The failure of a call that may have taken effect.
-pub(crate) fn passing(doing: &str, error: &DriverError) -> SinkError {
+/// Converts the error of a call that may have taken effect.
+pub(crate) fn indeterminate_error(doing: &str, error: &DriverError) -> SinkError {
     classify(doing, error, SinkError::indeterminate)
 }
 
-/// The failure of a call that has changed nothing, or is safe to repeat.
-pub(crate) fn harmless(doing: &str, error: &DriverError) -> SinkError {
+/// Converts the error of a call that has changed nothing, or is safe to repeat.
+pub(crate) fn determinate_error(doing: &str, error: &DriverError) -> SinkError {
     classify(doing, error, SinkError::determinate)
 }
 
@@ -117,8 +120,8 @@ pub(crate) fn indeterminate(mut error: SinkError) -> SinkError {
 }
 
 fn classify(doing: &str, error: &DriverError, temporary: fn(String) -> SinkError) -> SinkError {
-    match meaning_of(error) {
-        Meaning::Permanent(_) => SinkError::unusable(describe(doing, error)),
+    match kind_of(error) {
+        FailureKind::Permanent(_) => SinkError::unusable(describe(doing, error)),
         _ => temporary(describe(doing, error)),
     }
 }
@@ -130,33 +133,33 @@ mod tests {
     use super::*;
 
     #[test]
-    fn codes_are_told_apart_by_what_may_be_done() {
+    fn error_codes_are_classified_by_how_they_are_handled() {
         for (code, expected) in [
-            (Code::ProducerFenced, Meaning::Fenced),
-            (Code::Fenced, Meaning::Fenced),
-            (Code::InvalidProducerEpoch, Meaning::Fenced),
-            (Code::UnknownTopicOrPartition, Meaning::Missing),
-            (Code::OffsetOutOfRange, Meaning::Gone),
-            (Code::BrokerTransportFailure, Meaning::Passing),
-            (Code::NotEnoughReplicas, Meaning::Passing),
+            (Code::ProducerFenced, FailureKind::Fenced),
+            (Code::Fenced, FailureKind::Fenced),
+            (Code::InvalidProducerEpoch, FailureKind::Fenced),
+            (Code::UnknownTopicOrPartition, FailureKind::Missing),
+            (Code::OffsetOutOfRange, FailureKind::OutOfRange),
+            (Code::BrokerTransportFailure, FailureKind::Transient),
+            (Code::NotEnoughReplicas, FailureKind::Transient),
         ] {
-            assert_eq!(meaning(code), expected, "{code:?}");
-            assert_eq!(meaning_of(&DriverError::MessageProduction(code)), expected, "{code:?}");
-            assert_eq!(meaning_of(&DriverError::AdminOp(code)), expected, "{code:?}");
+            assert_eq!(kind_of_code(code), expected, "{code:?}");
+            assert_eq!(kind_of(&DriverError::MessageProduction(code)), expected, "{code:?}");
+            assert_eq!(kind_of(&DriverError::AdminOp(code)), expected, "{code:?}");
         }
-        assert_eq!(meaning_of(&DriverError::Canceled), Meaning::Passing);
+        assert_eq!(kind_of(&DriverError::Canceled), FailureKind::Transient);
     }
 
     #[test]
-    fn the_value_of_a_property_is_never_told() {
+    fn errors_omit_the_value_of_a_property() {
         let mut config = ClientConfig::new();
         let error = config.set("security.protocol", "hunter2").create_native_config().err().unwrap();
-        assert_eq!(told(&error), "librdkafka rejected the property security.protocol");
-        assert!(!passing("connect", &error).to_string().contains("hunter2"));
+        assert_eq!(error_text(&error), "librdkafka rejected the property security.protocol");
+        assert!(!indeterminate_error("connect", &error).to_string().contains("hunter2"));
     }
 
     #[test]
-    fn a_lasting_failure_is_not_retried_and_never_blamed_on_a_record() {
+    fn a_permanent_failure_is_not_retried_and_never_blamed_on_a_record() {
         for (code, remedy) in [
             (Code::TopicAuthorizationFailed, "ACL"),
             (Code::TransactionalIdAuthorizationFailed, "ACL"),
@@ -164,7 +167,7 @@ mod tests {
             (Code::MessageSizeTooLarge, "max.message.bytes"),
             (Code::InvalidTimestamp, "message.timestamp.before.max.ms"),
         ] {
-            let error = passing("write to orders", &DriverError::MessageProduction(code));
+            let error = indeterminate_error("write to orders", &DriverError::MessageProduction(code));
             assert!(matches!(error, SinkError::Rejected(_)) && error.to_string().contains(remedy), "{error}");
             assert_eq!(error.scope(), ratified_runtime::ErrorScope::Sink);
         }

@@ -71,8 +71,8 @@ pub(crate) fn known_brokers<C: ClientContext>(client: &Client<C>) -> Vec<i32> {
 
 pub(crate) type KeyValue<'a> = (Option<&'a [u8]>, Option<&'a [u8]>);
 
-/// Queues records for one partition, with a delivery opaque of 0. Returns how many were queued before the queue was full.
-/// After an error, any of them may have been queued.
+/// Queues records for one partition, with a delivery opaque of 0. Returns how many were queued before the queue was
+/// full. After an error, any of them may have been queued.
 pub(crate) fn produce_batch<C: ProducerContext<DeliveryOpaque = usize>>(
     producer: &BaseProducer<C>,
     (topic, partition): (&str, i32),
@@ -88,8 +88,8 @@ pub(crate) fn produce_batch<C: ProducerContext<DeliveryOpaque = usize>>(
     let count = u16::try_from(records.len()).unwrap_or(u16::MAX);
     let mut messages: Vec<_> = records.iter().take(count.into()).map(message).collect();
     let topic = CString::new(topic)?;
-    // SAFETY: the producer is alive while borrowed, and the topic handle is released once. `messages` has `count` entries.
-    // With F_COPY, their keys and values are only read, and only during the call.
+    // SAFETY: the producer is alive while borrowed, and the topic handle is released once. `messages` has `count`
+    // entries. With F_COPY, their keys and values are only read, and only during the call.
     unsafe {
         let handle = bindings::rd_kafka_topic_new(producer.client().native_ptr(), topic.as_ptr(), ptr::null_mut());
         if handle.is_null() {
@@ -120,8 +120,8 @@ pub(crate) fn set_token<C: ClientContext>(client: &Client<C>, token: &OAuthToken
     let extensions = token.extensions.iter().flatten().map(text).collect::<Result<Vec<_>, _>>()?;
     let mut pointers: Vec<_> = extensions.iter().map(|text| text.as_ptr()).collect();
     let mut reason = [0_u8; 512];
-    // SAFETY: the client is alive while borrowed and locks its token. All strings end in NUL and outlive the call, which
-    // copies them. Both lengths are those of their buffers.
+    // SAFETY: the client is alive while borrowed and locks its token. All strings end in NUL and outlive the call,
+    // which copies them. Both lengths are those of their buffers.
     let code = unsafe {
         bindings::rd_kafka_oauthbearer_set_token(
             client.native_ptr(),

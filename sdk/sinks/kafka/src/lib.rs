@@ -1,8 +1,8 @@
 //! An exactly-once Kafka sink and source. Consumers only need `isolation.level=read_committed`.
 //!
 //! [`KafkaSource`] reads committed records from the position in the job's last commit. It stops if records are missing.
-//! [`KafkaGroup`] shares the partitions among the running copies of a job, and needs a shared coordinator. To replace an existing
-//! consumer, stop it and use [`KafkaSource::adopt_group`].
+//! [`KafkaGroup`] shares the partitions among the running copies of a job, and needs a shared coordinator. To replace
+//! an existing consumer, stop it and use [`KafkaSource::adopt_group`].
 //!
 //! # The sink
 //!
@@ -15,8 +15,8 @@
 //! # let _ = (sink, order); Ok(()) }
 //! ```
 //!
-//! In a job, [`KafkaSink`] writes each checkpoint's rows and a commit marker in one Kafka transaction, whose commit is the
-//! decision. If the brokers abort it after `transaction.timeout.ms`, the job reads the checkpoint again.
+//! In a job, [`KafkaSink`] writes each checkpoint's rows and a commit marker in one Kafka transaction, whose commit is
+//! the decision. If the brokers abort it after `transaction.timeout.ms`, the job reads the checkpoint again.
 //!
 //! An engine cannot read a completed checkpoint again, so there the sink [stages](Staging) rows outside any Kafka
 //! transaction. After the commit decision, one short Kafka transaction publishes them:
@@ -29,8 +29,8 @@
 //! | Repeated `commit` | Fences the client's other committers, reads the marker, and publishes only if that is still needed |
 //! | `abort` | Records the abort and removes the note |
 //!
-//! Never empty or recreate `ratified.markers` while a job may restart, and retain staged rows for longer than any outage.
-//! If either is lost, the job stops with an error.
+//! Never empty or recreate `ratified.markers` while a job may restart, and retain staged rows for longer than any
+//! outage. If either is lost, the job stops with an error.
 //!
 //! # Features
 //!

@@ -1,5 +1,8 @@
-//! The first answer of a cluster. However often brokers refuse a login, librdkafka tries again, and does not tell the call that waits for an
-//! answer: what it says beside that is listened to here, so that a wrong password is an error after 15 seconds and not a timeout.
+//! Waits for a new client's first response from the cluster, and detects a rejected login.
+//!
+//! librdkafka retries a rejected login forever, and the call that waits for a response sees only a timeout. The reason
+//! reaches only the client's error callback. This module records it there, so that a wrong password is reported as an
+//! authentication error after 15 seconds.
 
 use std::{
     sync::{Mutex, MutexGuard, PoisonError},
@@ -11,74 +14,76 @@ use thiserror::Error;
 
 use crate::{
     connection::Brokers,
-    failure::{code_of, told},
+    failure::{code_of, error_text},
 };
 
-/// How long the first attempt waits. Each later one waits twice as long as the last, for brokers that are slow.
+/// The timeout of the first attempt. It doubles with each attempt, so that slow brokers can respond.
 const FIRST_ATTEMPT: Duration = Duration::from_secs(1);
 
-/// A refusal is final if it outlasts the attempt of this length. A broker that is starting refuses valid logins too.
-const LAST_REFUSED_ATTEMPT: Duration = Duration::from_secs(8);
+/// A rejection is final if it outlasts the attempt of this length. A broker that is starting rejects valid logins too.
+const LAST_REJECTED_ATTEMPT: Duration = Duration::from_secs(8);
 
-/// What brokers said when they refused to let a client in.
+/// The reason for which the brokers last rejected a client's login, if they did.
 #[derive(Debug, Default)]
-pub(crate) struct Refusal(Mutex<Option<String>>);
+pub(crate) struct LoginRejection(Mutex<Option<String>>);
 
-impl Refusal {
+impl LoginRejection {
     fn reason(&self) -> MutexGuard<'_, Option<String>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Keeps what librdkafka says of its own accord, if it is this.
-    pub(crate) fn hear(&self, error: &DriverError, reason: &str) {
+    /// Records the reason of an authentication or certificate error from the client's error callback. Ignores other
+    /// errors.
+    pub(crate) fn record(&self, error: &DriverError, reason: &str) {
         if code_of(error) == Some(Code::Authentication) || reason.contains("certificate verify failed") {
             *self.reason() = Some(reason.to_owned());
         }
     }
 }
 
-/// Why there was no answer.
+/// Why a client got no first response.
 #[derive(Debug, Error)]
-pub(crate) enum Unanswered {
-    /// It will never come until somebody mends that.
+pub(crate) enum ConnectError {
+    /// The brokers rejected the login. Retrying cannot help until the credentials are fixed.
     #[error("Kafka authentication failed: {0}. Check the sasl.* and ssl.* properties, or the OAuth token")]
     Refused(String),
-    /// It may come later.
-    #[error("no Kafka broker responded: {}; check the addresses {servers} and security.protocol", told(.error))]
+    /// No broker responded within the timeout. A retry may succeed.
+    #[error("no Kafka broker responded: {}; check the addresses {servers} and security.protocol", error_text(.error))]
     Failed { servers: String, error: DriverError },
-    /// The identity provider may recover.
+    /// The OAuth token callback failed. The identity provider may recover.
     #[error("cannot log in to Kafka: the OAuth token callback failed: {0}")]
     NoToken(String),
 }
 
-/// Asks, each time for so long, until there is an answer, the login is refused, or the timeout is over. Blocks.
-pub(crate) fn first_answer<T>(
+/// Repeats `request`, which takes the timeout of one attempt, until it succeeds, the login is rejected or the brokers'
+/// timeout expires. Blocks.
+pub(crate) fn first_response<T>(
     brokers: &Brokers,
-    refusal: &Refusal,
-    ask: impl Fn(Duration) -> KafkaResult<T>,
-) -> Result<T, Unanswered> {
+    rejection: &LoginRejection,
+    request: impl Fn(Duration) -> KafkaResult<T>,
+) -> Result<T, ConnectError> {
     let (began, mut attempt) = (Instant::now(), FIRST_ATTEMPT);
     loop {
-        let left = brokers.call_timeout().saturating_sub(began.elapsed());
-        let error = match ask(attempt.min(left)) {
-            Ok(answer) => {
-                // It is of no meaning any more, and would be mistaken for the reason of a later silence.
-                *refusal.reason() = None;
-                return Ok(answer);
+        let remaining = brokers.call_timeout().saturating_sub(began.elapsed());
+        let error = match request(attempt.min(remaining)) {
+            Ok(response) => {
+                // An earlier rejection is obsolete, and would be mistaken for the cause of a later timeout.
+                *rejection.reason() = None;
+                return Ok(response);
             }
             Err(error) => error,
         };
-        if let Some(reason) = refusal.reason().clone() {
-            if attempt >= LAST_REFUSED_ATTEMPT || left <= attempt {
-                return Err(Unanswered::Refused(reason));
+        if let Some(reason) = rejection.reason().clone() {
+            if attempt >= LAST_REJECTED_ATTEMPT || remaining <= attempt {
+                return Err(ConnectError::Refused(reason));
             }
             tracing::warn!(reason, "Kafka refused the login; retrying");
         }
         if let Some(reason) = brokers.token_failure() {
-            return Err(Unanswered::NoToken(reason));
+            return Err(ConnectError::NoToken(reason));
         }
-        if left <= attempt {
-            return Err(Unanswered::Failed { servers: brokers.sorted_servers(), error });
+        if remaining <= attempt {
+            return Err(ConnectError::Failed { servers: brokers.sorted_servers(), error });
         }
         attempt = attempt.saturating_mul(2);
     }
@@ -90,48 +95,48 @@ mod tests {
 
     use super::*;
 
-    const SILENCE: DriverError = DriverError::MetadataFetch(Code::BrokerTransportFailure);
+    const NO_RESPONSE: DriverError = DriverError::MetadataFetch(Code::BrokerTransportFailure);
 
     fn brokers(timeout_s: u64) -> Brokers {
         Brokers::new("127.0.0.1:1").unwrap().timeout(Duration::from_secs(timeout_s)).unwrap()
     }
 
     #[test]
-    fn a_refused_login_is_an_error_once_it_has_lasted() {
-        let (refusal, asked) = (Refusal::default(), RefCell::new(Vec::new()));
-        let answer = first_answer::<()>(&brokers(3600), &refusal, |patience| {
-            asked.borrow_mut().push(patience.as_secs());
-            if asked.borrow().len() == 2 {
-                refusal.hear(&DriverError::Global(Code::BrokerTransportFailure), "disconnected");
-                refusal.hear(&DriverError::Global(Code::Authentication), "Invalid username or password");
+    fn a_login_that_stays_rejected_is_an_error() {
+        let (rejection, attempts) = (LoginRejection::default(), RefCell::new(Vec::new()));
+        let response = first_response::<()>(&brokers(3600), &rejection, |timeout| {
+            attempts.borrow_mut().push(timeout.as_secs());
+            if attempts.borrow().len() == 2 {
+                rejection.record(&DriverError::Global(Code::BrokerTransportFailure), "disconnected");
+                rejection.record(&DriverError::Global(Code::Authentication), "Invalid username or password");
             }
-            Err(SILENCE)
+            Err(NO_RESPONSE)
         });
         let expected = "Kafka authentication failed: Invalid username or password. Check the sasl.* and ssl.* \
                         properties, or the OAuth token";
-        assert_eq!(answer.unwrap_err().to_string(), expected);
-        assert_eq!(*asked.borrow(), [1, 2, 4, 8]);
+        assert_eq!(response.unwrap_err().to_string(), expected);
+        assert_eq!(*attempts.borrow(), [1, 2, 4, 8]);
     }
 
     #[test]
-    fn an_answer_ends_what_was_refused_before() {
-        let refusal = Refusal::default();
-        refusal.hear(&DriverError::Global(Code::Authentication), "not yet");
-        let third_attempt = |timeout: Duration| if timeout.as_secs() < 4 { Err(SILENCE) } else { Ok(7) };
-        assert_eq!(first_answer(&brokers(60), &refusal, third_attempt).unwrap(), 7);
-        let silent = first_answer::<()>(&brokers(1), &refusal, |_| Err(SILENCE));
-        assert!(silent.unwrap_err().to_string().starts_with("no Kafka broker responded: "));
+    fn a_response_clears_an_earlier_rejection() {
+        let rejection = LoginRejection::default();
+        rejection.record(&DriverError::Global(Code::Authentication), "not yet");
+        let third_attempt = |timeout: Duration| if timeout.as_secs() < 4 { Err(NO_RESPONSE) } else { Ok(7) };
+        assert_eq!(first_response(&brokers(60), &rejection, third_attempt).unwrap(), 7);
+        let timed_out = first_response::<()>(&brokers(1), &rejection, |_| Err(NO_RESPONSE));
+        assert!(timed_out.unwrap_err().to_string().starts_with("no Kafka broker responded: "));
     }
 
     #[test]
-    fn silence_is_told_once_the_timeout_is_over() {
-        let asked = RefCell::new(0);
-        let answer = first_answer::<()>(&brokers(6), &Refusal::default(), |_| {
-            *asked.borrow_mut() += 1;
-            Err(SILENCE)
+    fn no_response_is_reported_when_the_timeout_expires() {
+        let attempts = RefCell::new(0);
+        let response = first_response::<()>(&brokers(6), &LoginRejection::default(), |_| {
+            *attempts.borrow_mut() += 1;
+            Err(NO_RESPONSE)
         });
-        assert!(matches!(answer, Err(Unanswered::Failed { .. })));
-        // 1 s, 2 s, 4 s, and what is left of 8 s.
-        assert_eq!(*asked.borrow(), 4);
+        assert!(matches!(response, Err(ConnectError::Failed { .. })));
+        // The attempts have timeouts of 1 s, 2 s, 4 s, and 8 s limited to the remaining time.
+        assert_eq!(*attempts.borrow(), 4);
     }
 }

@@ -1,7 +1,7 @@
 //! SASL/OAUTHBEARER tokens.
 //!
-//! librdkafka requests a token only from a client that is being polled, which admin clients and idle committers are not.
-//! One thread therefore fetches tokens and pushes them to all clients of a [`Brokers`](crate::Brokers).
+//! librdkafka requests a token only from a client that is being polled, which admin clients and idle committers are
+//! not. One thread therefore fetches tokens and pushes them to all clients of a [`Brokers`](crate::Brokers).
 
 use std::{
     fmt,

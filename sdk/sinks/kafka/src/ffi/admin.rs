@@ -38,7 +38,8 @@ fn request<C: ClientContext>(
     send: impl FnOnce(*const rd_kafka_AdminOptions_t, *mut rd_kafka_queue_t),
 ) -> KafkaResult<Response> {
     let timeout_ms = i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX);
-    // librdkafka 2.16 can abort if a request expires while it waits for a group's coordinator, so it is abandoned instead.
+    // librdkafka 2.16 can abort if a request expires while it waits for a group's coordinator, so it is abandoned
+    // instead.
     let expiry_ms = if broker.is_some() { timeout_ms.min(MAX_EXPIRY_MS) } else { MAX_EXPIRY_MS };
     let mut reason: [c_char; 256] = [0; 256];
     // SAFETY: the client is alive while borrowed. The options and the queue are destroyed once, after their last use;
@@ -121,10 +122,11 @@ pub(crate) fn fetch_brokers<C: ClientContext>(
     broker: i32,
     timeout: Duration,
 ) -> KafkaResult<Vec<i32>> {
-    // SAFETY: the client is alive while borrowed, and the id is freed once. The array has `count` nodes, and points into
-    // `response`.
+    // SAFETY: the client is alive while borrowed, and the id is freed once. The array has `count` nodes, and points
+    // into `response`.
     unsafe {
-        // librdkafka copies the response's cluster id without checking that there is one. `fetch_cluster_id` would leak.
+        // librdkafka copies the response's cluster id without checking that there is one. `fetch_cluster_id` would
+        // leak.
         let cluster_id = rd::rd_kafka_clusterid(client.native_ptr(), 0);
         if cluster_id.is_null() {
             return Err(KafkaError::AdminOp(Code::UnsupportedFeature));

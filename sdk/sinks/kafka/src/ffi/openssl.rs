@@ -1,8 +1,9 @@
 //! Stops OpenSSL from freeing its globals when the process exits.
 //!
-//! Every librdkafka thread has OpenSSL state, even without TLS, and frees it when it ends. Clients close in the background,
-//! so OpenSSL's exit handler could free the same state at the same time. Only the first initialization in a process can
-//! turn that handler off, and a program may create its own client first. The call therefore runs before `main`.
+//! Every librdkafka thread has OpenSSL state, even without TLS, and frees it when it ends. Clients close in the
+//! background, so OpenSSL's exit handler could free the same state at the same time. Only the first initialization in a
+//! process can turn that handler off, and a program may create its own client first. The call therefore runs before
+//! `main`.
 
 use std::{
     ffi::{c_int, c_void},
@@ -13,7 +14,8 @@ const OPENSSL_INIT_NO_ATEXIT: u64 = 0x0008_0000;
 
 type InitCrypto = unsafe extern "C" fn(options: u64, settings: *const c_void) -> c_int;
 
-// SAFETY: the loader calls each pointer in these sections. The function needs nothing of Rust's runtime, and cannot panic.
+// SAFETY: the loader calls each pointer in these sections. The function needs nothing of Rust's runtime, and cannot
+// panic.
 #[used]
 #[cfg_attr(all(unix, not(target_vendor = "apple")), unsafe(link_section = ".init_array"))]
 #[cfg_attr(target_vendor = "apple", unsafe(link_section = "__DATA,__mod_init_func"))]

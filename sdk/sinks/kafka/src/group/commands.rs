@@ -1,4 +1,8 @@
-//! The operator's commands on a group, and on a `KafkaSource` that follows one.
+//! Runs the operator's commands, such as `seek` and `reset`, on a `KafkaGroup`, and on a `KafkaSource` that replaces
+//! one.
+//!
+//! A command covers the coordinator clients of all partitions. It also updates each topic's [plan](super::plan), which
+//! holds the group's start offsets.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -94,8 +98,8 @@ pub(super) async fn operate_group<S: Source<Position = KafkaPosition>>(
     if command != Command::Status {
         reject_members(&settings).await?;
     }
-    let moves = matches!(command, Command::Seek(_) | Command::Accept | Command::Skip);
-    let plans = if moves { pin::stored(api, &roster, &settings.topics).await? } else { Plans::new() };
+    let is_move = matches!(command, Command::Seek(_) | Command::Accept | Command::Skip);
+    let plans = if is_move { pin::stored(api, &roster, &settings.topics).await? } else { Plans::new() };
     let is_pending = !predecessors.is_empty();
     let mut parts = Parts::new(wrap, Shared { group: roster.group.clone(), is_pending, ..Shared::default() });
     parts.clear_plans(api, &settings.topics)?;
@@ -308,10 +312,10 @@ async fn update_plans(
     took_over: bool,
 ) -> Result<(), JobError> {
     for topic in &settings.topics {
-        let (_, look) = Cluster::open(settings, topic).await.map_err(JobError::Source)?;
+        let (_, info) = Cluster::open(settings, topic).await.map_err(JobError::Source)?;
         let mut plan = match plans.remove(topic) {
-            Some(plan) if !plan.start.origin.is_same_log(&look.origin) => Plan::new(&look).compacted(),
-            plan if took_over => plan.unwrap_or_else(|| Plan::new(&look).compacted()),
+            Some(plan) if !plan.start.origin.is_same_log(&info.origin) => Plan::new(&info).compacted(),
+            plan if took_over => plan.unwrap_or_else(|| Plan::new(&info).compacted()),
             _ => continue,
         };
         plan.taken_over = took_over.then(|| uuid::Uuid::new_v4().to_string());

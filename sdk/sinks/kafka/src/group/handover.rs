@@ -1,6 +1,7 @@
 //! Carries a job's position between a `KafkaSource` and a `KafkaGroup` of the same name.
 //!
-//! A `seek` covers the clients of both kinds, the earlier kind first. Their sources hand their positions to the later ones.
+//! A `seek` covers the clients of both kinds, the earlier kind first. Their sources hand their positions to the later
+//! ones.
 
 use std::{
     fmt,
@@ -10,7 +11,7 @@ use std::{
 use ratified_runtime::{Cause, ClientName, CoordinatorApi, job::Relocation};
 
 use super::{pin, plan::Plans};
-use crate::{KafkaPosition, source::position::Look};
+use crate::{KafkaPosition, source::position::TopicInfo};
 
 pub(crate) const TAKE_OVER: &str = "`seek --to committed`";
 
@@ -91,14 +92,14 @@ impl Handover {
     }
 
     /// The position `own` in one topic, with the predecessors' offsets in place of its own.
-    pub(crate) fn inherit(&self, own: Option<&KafkaPosition>, look: &Look) -> Option<KafkaPosition> {
-        let (topic, positions) = (look.origin.topic.as_str(), self.positions());
+    pub(crate) fn inherit(&self, own: Option<&KafkaPosition>, info: &TopicInfo) -> Option<KafkaPosition> {
+        let (topic, positions) = (info.origin.topic.as_str(), self.positions());
         let mut merged = own.cloned();
-        for partition in look.ends.keys().copied() {
+        for partition in info.ends.keys().copied() {
             let covers = |found: &&KafkaPosition| found.origin.topic == topic && found.origin.split.contains(partition);
             let planned = || self.shared.plans.get(topic)?.start_of(partition);
             if let Some(found) = positions.iter().find(covers).map(|found| found.only(partition)).or_else(planned) {
-                merged.get_or_insert_with(|| look.empty_position()).adopt(&found, &look.origin);
+                merged.get_or_insert_with(|| info.empty_position()).adopt(&found, &info.origin);
             }
         }
         merged

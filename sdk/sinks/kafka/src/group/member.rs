@@ -31,11 +31,11 @@ use super::identity::{self, Identity};
 use crate::{
     ends::partitions_of,
     events::Events,
-    failure::{code_of, told},
+    failure::{code_of, error_text},
     members::group_members,
     source::{
         Settings,
-        cluster::{Rarely, cannot, consumer_config, missing},
+        cluster::{LogLimiter, cannot, consumer_config, missing},
         offsets::{Partition, report_reset},
     },
 };
@@ -128,7 +128,7 @@ struct Context {
     group: Arc<str>,
     identity: Identity,
     foreign: Gauge,
-    foreign_warning: Rarely,
+    foreign_warning: LogLimiter,
     inspect_at: Mutex<Instant>,
 }
 
@@ -241,7 +241,7 @@ impl Member {
                 "ratified_kafka_foreign_consumers",
                 "group" => settings.group.to_string()
             ),
-            foreign_warning: Rarely::default(),
+            foreign_warning: LogLimiter::default(),
             inspect_at: Mutex::new(Instant::now() + INSPECT_INTERVAL),
         };
         let consumer = brokers
@@ -273,10 +273,10 @@ impl Member {
 }
 
 fn poll(consumer: &BaseConsumer<Context>, settings: &Settings) {
-    let (context, warnings, topics) = (consumer.context(), Rarely::default(), settings.topics.join(","));
+    let (context, warnings, topics) = (consumer.context(), LogLimiter::default(), settings.topics.join(","));
     let commit = || {
         if let Err(error) = context.offsets.commit(consumer) {
-            warnings.warn(&topics, "cannot commit group offsets; lag monitoring is out of date", &told(&error));
+            warnings.warn(&topics, "cannot commit group offsets; lag monitoring is out of date", &error_text(&error));
         }
     };
     let (mut committed_at, mut missing_since) = (Instant::now(), None);
@@ -287,7 +287,7 @@ fn poll(consumer: &BaseConsumer<Context>, settings: &Settings) {
             }
             Some(Err(error)) => match join_error(settings, &error) {
                 cause if cause.is_temporary() => {
-                    warnings.warn(&topics, "consumer group error; retrying", &told(&error))
+                    warnings.warn(&topics, "consumer group error; retrying", &error_text(&error))
                 }
                 cause => context.send(Event::Failed(cause)),
             },
@@ -322,8 +322,8 @@ fn join_error(settings: &Settings, error: &DriverError) -> Cause {
         Some(Code::InvalidSessionTimeout) => "set session.timeout.ms within the brokers' limits",
         Some(Code::GroupMaxSizeReached) => "run fewer copies, or raise the brokers' group.max.size",
         // The credentials worked at startup. A broker that restarts during a login causes this error too.
-        Some(Code::Authentication) => return Cause::temporary(told(error)),
+        Some(Code::Authentication) => return Cause::temporary(error_text(error)),
         _ => return cannot(&doing, error),
     };
-    Cause::new(format!("cannot {doing}: {}; {remedy}", told(error)))
+    Cause::new(format!("cannot {doing}: {}; {remedy}", error_text(error)))
 }

@@ -1,7 +1,8 @@
 //! Scaling out on a consumer group.
 //!
-//! Kafka decides which worker should read a partition, and correctness does not depend on that decision. Each partition
-//! is a client of the coordinator, whose epoch admits one writer and whose last commit holds the position.
+//! A *copy* is one running process of the job. Kafka decides which copy should read a partition, and correctness does
+//! not depend on that decision. Each partition is a client of the coordinator, whose epoch admits one writer and whose
+//! last commit holds the position.
 
 mod commands;
 mod handover;
@@ -41,10 +42,11 @@ pub(crate) type Wrap<S> = Arc<dyn Fn(KafkaSource) -> S + Send + Sync>;
 ///
 /// Needs the feature `kafka`.
 ///
-/// The copies join the Kafka consumer group that is named like the job, and must use the same coordinator and destination.
-/// Each partition has its own epoch, position and transform state, under the client name `<job>.<topic>-<partition>`. Without
-/// transform state, a copy reads its partitions with one consumer per topic, and commits them in one transaction. A
-/// partition can move to any copy, so every copy must be able to reach the sink's staged data and the state store.
+/// The copies join the Kafka consumer group that is named like the job, and must use the same coordinator and
+/// destination. Each partition has its own epoch, position and transform state, under the client name
+/// `<job>.<topic>-<partition>`. Without transform state, a copy reads its partitions with one consumer per topic, and
+/// commits them in one transaction. A partition can move to any copy, so every copy must be able to reach the sink's
+/// staged data and the state store.
 ///
 /// ```no_run
 /// use ratified::{BoxError, job::Job};
@@ -64,55 +66,59 @@ pub(crate) type Wrap<S> = Arc<dyn Fn(KafkaSource) -> S + Send + Sync>;
 ///
 /// # Transactions
 ///
-/// A copy's partitions share each file, each lake commit, the database connections and the dead-letter budget. The budget
-/// tolerates a burst in one partition. The client of the copy's first partition stores the offsets of all, and names the
-/// files and metrics. A copy with over 512 partitions runs one such job for every 512.
+/// A copy's partitions share each file, each lake commit, the database connections and the dead-letter budget. The
+/// budget tolerates a burst in one partition. The client of the copy's first partition stores the offsets of all, and
+/// names the files and metrics. A copy with over 512 partitions runs one such job for every 512.
 ///
-/// Fetches rotate through the partitions, and take at most `max.partition.fetch.bytes` (1 MiB) from each. A busy partition
-/// therefore does not starve the others.
+/// Fetches rotate through the partitions, and take at most `max.partition.fetch.bytes` (1 MiB) from each. A busy
+/// partition therefore does not starve the others.
 ///
 /// # Rebalances
 ///
-/// The group's member always uses `partition.assignment.strategy=cooperative-sticky`. It refreshes metadata at the interval
-/// of [`discovery`](Self::discovery). A copy must commit within `max.poll.interval.ms` (5 minutes) of a rebalance, or it
-/// loses its partitions and rejoins.
+/// The group's member always uses `partition.assignment.strategy=cooperative-sticky`. It refreshes metadata at the
+/// interval of [`discovery`](Self::discovery). A copy must commit within `max.poll.interval.ms` (5 minutes) of a
+/// rebalance, or it loses its partitions and rejoins.
 ///
 /// The partitions of a killed or frozen copy move after `session.timeout.ms`, which is 20 seconds unless `Brokers::set`
-/// changes it. Until then, the copy's open Kafka transactions block consumers of the output. A frozen copy that continues
-/// may fence a new owner. That owner reopens within 2 s of noticing, and reads its checkpoint again.
+/// changes it. Until then, the copy's open Kafka transactions block consumers of the output. A frozen copy that
+/// continues may fence a new owner. That owner reopens within 2 s of noticing, and reads its checkpoint again.
 ///
 /// # One job per group
 ///
-/// Two jobs in one group would each get only some of the partitions. Each copy therefore adds its coordinator's store id and
-/// its destination to its `client.id` and to the metadata of the group's offsets. An embedded coordinator is rejected.
+/// Two jobs in one group would each get only some of the partitions. Each copy therefore adds its coordinator's store
+/// id and its destination to its `client.id` and to the metadata of the group's offsets. An embedded coordinator is
+/// rejected.
 ///
-/// - If a member has another store or destination, the newcomer exits with an error that names the other job. That job keeps
-///   running. If both join at once, the one with commits stays.
+/// - If a member has another store or destination, the newcomer exits with an error that names the other job. That job
+///   keeps running. If both join at once, the one with commits stays.
 /// - If the group has no members, and offsets from another store, the job does not start. Rename the job, or use
 ///   `seek --to destination` if its coordinator has lost its store.
 /// - If the group has no members, and offsets from another destination, the job continues and reports the change.
 /// - If another program's consumer holds partitions, the job logs a warning and sets the gauge
-///   `ratified_kafka_foreign_consumers`. Once that consumer leaves, the job reads those partitions from its own positions.
+///   `ratified_kafka_foreign_consumers`. Once that consumer leaves, the job reads those partitions from its own
+///   positions.
 ///
 /// A rolling deploy may change the address of the destination's Kafka cluster. It may also change the address of a
 /// PostgreSQL server, provided that the server has not restarted since the running copies started.
 ///
-/// A `KafkaSource` job named `billing`, or `billing.N` for a split, has other clients than a group job named `billing`. Each
-/// stops at startup if the other has committed more recently, until `seek --to committed` carries the position over. A
-/// `KafkaSource` makes this check only in a job built with `Job::named`.
+/// A `KafkaSource` job named `billing`, or `billing.N` for a split, has other clients than a group job named `billing`.
+/// Each stops at startup if the other has committed more recently, until `seek --to committed` carries the position
+/// over. A `KafkaSource` makes this check only in a job built with `Job::named`.
 ///
-/// If the two share no coordinator, only a first start is checked, against the commit records in the destination. A source
-/// reads those of its topics' first 64 partitions, and its `seek --to committed` reads all. It must have the group's topics.
-/// It continues after the group's last output, so a later `seek` of the group has no effect. A partition without a commit
-/// begins at its oldest record, and needs an explicit offset if the source has another start.
+/// If the two share no coordinator, only a first start is checked, against the commit records in the destination. A
+/// source reads those of its topics' first 64 partitions, and its `seek --to committed` reads all. It must have the
+/// group's topics. It continues after the group's last output, so a later `seek` of the group has no effect. A
+/// partition without a commit begins at its oldest record, and needs an explicit offset if the source has another
+/// start.
 ///
 /// # Commands
 ///
-/// Commands cover all partitions together, so one `accept` resolves a loss in any number of them. All commands but `status`
-/// reject a group that has members. `reset` also clears the start offsets, so [`start_at`](Self::start_at) applies again.
+/// Commands cover all partitions together, so one `accept` resolves a loss in any number of them. All commands but
+/// `status` reject a group that has members. `reset` also clears the start offsets, so [`start_at`](Self::start_at)
+/// applies again.
 ///
-/// A group cannot `pause`. A copy that parks leaves the group, so commands work once all copies have parked. They join again after
-/// any command, except that `reset` leaves them paused until `resume`.
+/// A group cannot `pause`. A copy that parks leaves the group, so commands work once all copies have parked. They join
+/// again after any command, except that `reset` leaves them paused until `resume`.
 #[derive(Debug)]
 pub struct KafkaGroup {
     /// Holds the settings for the partitions' sources.
@@ -139,11 +145,12 @@ impl KafkaGroup {
     /// Sets where the job starts in a topic that it has not read before. The first copy stores the offsets of all
     /// partitions before any is read. Partitions that are added later are read from their beginning.
     ///
-    /// The start offsets are stored in a client such as `billing.web-orders-start`. Records that expire after that stop the
-    /// job, even in a partition that no copy has read yet. A later change of this setting affects only added topics.
+    /// The start offsets are stored in a client such as `billing.web-orders-start`. Records that expire after that stop
+    /// the job, even in a partition that no copy has read yet. A later change of this setting affects only added
+    /// topics.
     ///
-    /// `Latest`, `Timestamp`, `continue_group` and `migrate_from` support 3,000 partitions per topic. Beyond that number,
-    /// `Earliest` fixes the start of a partition only when the partition is first assigned.
+    /// `Latest`, `Timestamp`, `continue_group` and `migrate_from` support 3,000 partitions per topic. Beyond that
+    /// number, `Earliest` fixes the start of a partition only when the partition is first assigned.
     #[must_use]
     pub fn start_at(self, start: StartAt) -> Self {
         Self { template: self.template.start_at(start), ..self }
@@ -159,17 +166,18 @@ impl KafkaGroup {
     }
 
     /// Starts at the positions of stopped jobs that read a [`KafkaSource`], given the client names of all their splits.
-    /// Those jobs then stop with an error until `seek --to committed` moves the position back. Has no effect once the group has started.
+    /// Those jobs then stop with an error until `seek --to committed` moves the position back. Has no effect once the
+    /// group has started.
     ///
     /// The run fails if a split is missing, has an unfinished transaction, or has transform state.
     ///
     /// 1. Stop all splits gracefully, so that no transaction is unfinished.
-    /// 2. Replace the source, and list the splits, as in `.migrate_from(["billing.0", "billing.1"])`. The coordinator token
-    ///    needs `write` on those clients too.
+    /// 2. Replace the source, and list the splits, as in `.migrate_from(["billing.0", "billing.1"])`. The coordinator
+    ///    token needs `write` on those clients too.
     /// 3. Start the copies.
     ///
-    /// The move resumes if it is interrupted. A split that never committed begins at [`start_at`](Self::start_at). Transform
-    /// state cannot move, because it cannot be divided among partitions.
+    /// The move resumes if it is interrupted. A split that never committed begins at [`start_at`](Self::start_at).
+    /// Transform state cannot move, because it cannot be divided among partitions.
     #[must_use]
     pub fn migrate_from(mut self, clients: impl IntoIterator<Item: ToString>) -> Self {
         self.predecessors.extend(clients.into_iter().map(|client| client.to_string()));
@@ -190,13 +198,13 @@ impl KafkaGroup {
         Self { template: self.template.accept_loss_at(position), ..self }
     }
 
-    /// With a stateful transform, each partition is a separate job with its own consumer and sink connections. This limits
-    /// how many of those a copy runs at once; further partitions take turns. Default: 8, or 2 if a copy with a Kafka
-    /// sink has more than 8, since each then needs a producer's threads too.
+    /// With a stateful transform, each partition is a separate job with its own consumer and sink connections. This
+    /// limits how many of those a copy runs at once; further partitions take turns. Default: 8, or 2 if a copy with a
+    /// Kafka sink has more than 8, since each then needs a producer's threads too.
     ///
-    /// The lower default keeps a copy within 64 threads. Give the sink and the dead-letter sink clones of one `Brokers`, so
-    /// that they share their other clients. With PostgreSQL, each running job needs one connection, and a second for a table
-    /// of dead letters.
+    /// The lower default keeps a copy within 64 threads. Give the sink and the dead-letter sink clones of one
+    /// `Brokers`, so that they share their other clients. With PostgreSQL, each running job needs one connection, and a
+    /// second for a table of dead letters.
     ///
     /// Only partitions with input take turns, and a turn lasts up to 10 seconds. The running jobs share the dead-letter
     /// budget. The lag metric covers only the running jobs; `status` covers all.

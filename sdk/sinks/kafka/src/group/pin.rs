@@ -1,5 +1,5 @@
-//! Stores each topic's plan at the coordinator. Of the copies that start together, only one can commit it, so all use
-//! the same plan.
+//! Stores each topic's [plan](super::plan), the offsets at which the group starts, at the coordinator. If several
+//! copies of a job start together, only one can commit a plan, so all use the same one.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -22,7 +22,7 @@ use crate::{
         Settings,
         cluster::Cluster,
         offsets::{RELEASED, seek_command},
-        position::Look,
+        position::TopicInfo,
         start::Start,
     },
 };
@@ -152,8 +152,8 @@ async fn create(
         let has_positions = roster.has_positions(std::slice::from_ref(&topic));
         plans.push((seen, plan(settings, &topic, &positions, has_positions).await?));
     }
-    // The predecessors first: none may commit once a plan holds its position. After a crash in between, the next attempt
-    // reads the moved positions.
+    // The predecessors first: none may commit once a plan holds its position. After a crash in between, the next
+    // attempt reads the moved positions.
     for Predecessor { store, moved, .. } in predecessors.into_iter().filter(|one| !one.has_moved) {
         commit(store, &encode_position(&moved)?).await?;
     }
@@ -174,21 +174,22 @@ async fn plan(
     predecessors: &[KafkaPosition],
     has_positions: bool,
 ) -> Result<Plan, JobError> {
-    let (cluster, mut look) = Cluster::open(settings, topic).await.map_err(JobError::Source)?;
-    look.first = settings.start.offsets(&cluster, &look).await.map_err(JobError::Source)?;
+    let (cluster, mut info) = Cluster::open(settings, topic).await.map_err(JobError::Source)?;
+    info.first = settings.start.offsets(&cluster, &info).await.map_err(JobError::Source)?;
     let splits: Vec<_> = predecessors.iter().filter_map(|position| position.topic(topic)).collect();
     if splits.is_empty() && settings.start != Start::GroupOffsets && !has_positions {
-        reject_unknown_offsets(settings, topic, &cluster, &look).await?;
+        reject_unknown_offsets(settings, topic, &cluster, &info).await?;
     }
     if settings.start == Start::Latest && has_positions {
-        // The plan was lost with the coordinator's store. A partition without output must not skip what has arrived since.
-        for (partition, offset) in cluster.committed(look.ends.keys().copied()).await.map_err(JobError::Source)? {
-            look.first.entry(partition).and_modify(|first| *first = offset.next.min(*first));
+        // The plan was lost with the coordinator's store. A partition without output must not skip what has arrived
+        // since.
+        for (partition, offset) in cluster.committed(info.ends.keys().copied()).await.map_err(JobError::Source)? {
+            info.first.entry(partition).and_modify(|first| *first = offset.next.min(*first));
         }
     }
-    let unpinned = Plan::new(&look);
-    look.pin_all();
-    let mut plan = Plan::new(&look);
+    let unpinned = Plan::new(&info);
+    info.pin_all();
+    let mut plan = Plan::new(&info);
     let unstarted = predecessors.iter().filter(|position| position.by_topic().is_empty()).count();
     plan.adopt(&splits, unstarted).map_err(invalid)?;
     let mut plan = plan.compacted();
@@ -211,9 +212,9 @@ async fn reject_unknown_offsets(
     settings: &Settings,
     topic: &str,
     cluster: &Cluster,
-    look: &Look,
+    info: &TopicInfo,
 ) -> Result<(), JobError> {
-    let mut offsets = cluster.committed(look.ends.keys().copied()).await.map_err(JobError::Source)?;
+    let mut offsets = cluster.committed(info.ends.keys().copied()).await.map_err(JobError::Source)?;
     offsets.retain(|_, offset| offset.stamp != RELEASED);
     if offsets.is_empty() {
         return Ok(());

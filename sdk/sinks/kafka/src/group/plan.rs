@@ -1,4 +1,5 @@
-//! Where a group starts in each partition of a topic, and how its clients are named.
+//! A topic's *plan*: the offset at which a consumer group starts in each partition. This file also names the group's
+//! clients at the coordinator: one for each partition, and one for each plan.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -11,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     KafkaPosition,
-    source::{position::Look, readers::ReaderIds},
+    source::{position::TopicInfo, readers::ReaderIds},
 };
 
 /// A longer topic name is shortened in client names.
@@ -43,8 +44,8 @@ pub(super) struct Plan {
 }
 
 impl Plan {
-    pub(super) fn new(look: &Look) -> Self {
-        Self { version: Version, count: look.count.unwrap_or(0), start: look.start(), taken_over: None }
+    pub(super) fn new(info: &TopicInfo) -> Self {
+        Self { version: Version, count: info.count.unwrap_or(0), start: info.start(), taken_over: None }
     }
 
     /// Adopts the positions of fixed splits. Up to `unstarted` splits may be absent, because they never committed.

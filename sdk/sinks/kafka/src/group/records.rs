@@ -1,4 +1,8 @@
-//! Finds each partition's own position for a command, among the positions that leads have stored for it.
+//! Finds each partition's own position for an operator's command.
+//!
+//! While a process reads several partitions, the client of one of them, the *lead*, commits the offsets of all. Such a
+//! period is a *turn*; see [`turns`](super::turns). A partition's newest offset may therefore be stored by another
+//! client.
 
 use std::{collections::BTreeMap, ops::Range};
 

@@ -1,7 +1,7 @@
 //! The clients that a job name has at the coordinator, as a `KafkaSource` and as a `KafkaGroup`.
 //!
-//! Each kind has its own positions. A job may run only if the other kind has not committed since. A prepared transaction
-//! counts as a commit, because its destination may have committed it.
+//! Each kind has its own positions. A job may run only if the other kind has not committed since. A prepared
+//! transaction counts as a commit, because its destination may have committed it.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -110,8 +110,8 @@ impl Roster {
         })
     }
 
-    /// The [`sources`](Self::sources) that have committed after the group, or whose takeover was interrupted. A takeover
-    /// marks them as moved, then commits the partitions, and then the plans.
+    /// The [`sources`](Self::sources) that have committed after the group, or whose takeover was interrupted. A
+    /// takeover marks them as moved, then commits the partitions, and then the plans.
     pub(crate) fn newer_sources(&self, topics: &[Arc<str>]) -> Vec<ClientName> {
         let (plan, partitions) = (self.newest_plan(), self.partitions(topics).filter_map(|(_, _, last)| last.at).max());
         let is_newer = |last: &LastCommit| {

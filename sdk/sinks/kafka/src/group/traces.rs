@@ -1,7 +1,7 @@
 //! Finds a job's earlier output in the destination's commit records, if the job's own state knows nothing of it.
 //!
-//! A `KafkaSource` and a `KafkaGroup` of one name have different clients. If they share no coordinator, the group's offsets
-//! are the only other link between them, and those expire.
+//! A `KafkaSource` and a `KafkaGroup` of one name have different clients. If they share no coordinator, the group's
+//! offsets are the only other link between them, and those expire.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -25,7 +25,7 @@ use crate::{
         Settings,
         cluster::Cluster,
         offsets::{Partition, seek_command},
-        position::Look,
+        position::TopicInfo,
         start::Start,
     },
 };
@@ -83,7 +83,7 @@ impl GroupCheck {
 #[derive(Default)]
 pub(super) struct GroupOutput {
     /// With the offsets at which the source would start by itself.
-    topics: BTreeMap<Arc<str>, Look>,
+    topics: BTreeMap<Arc<str>, TopicInfo>,
     ends: BTreeMap<Partition, KafkaPosition>,
     /// Why the output may not end there.
     problem: Option<String>,
@@ -101,12 +101,12 @@ impl GroupOutput {
         let mut output = Self::default();
         let mut partitions = Vec::new();
         for topic in &settings.topics {
-            let (cluster, mut look) = Cluster::open(settings, topic).await.map_err(JobError::Source)?;
-            look.first = settings.start.offsets(&cluster, &look).await.map_err(JobError::Source)?;
-            look.pin_all();
+            let (cluster, mut info) = Cluster::open(settings, topic).await.map_err(JobError::Source)?;
+            info.first = settings.start.offsets(&cluster, &info).await.map_err(JobError::Source)?;
+            info.pin_all();
             // A partition of another split may have led those of this one.
-            partitions.extend((0..look.count.unwrap_or(0)).map(|number| (number, topic)));
-            output.topics.insert(topic.clone(), look);
+            partitions.extend((0..info.count.unwrap_or(0)).map(|number| (number, topic)));
+            output.topics.insert(topic.clone(), info);
         }
         partitions.sort_unstable();
         let mut published = Vec::new();
@@ -124,8 +124,8 @@ impl GroupOutput {
         }
         output.ends = newest_positions(&published);
         output.ends.retain(|(topic, number), end| {
-            let look = output.topics.get(topic);
-            settings.split.contains(*number) && look.is_some_and(|look| end.origin.is_same_log(&look.origin))
+            let info = output.topics.get(topic);
+            settings.split.contains(*number) && info.is_some_and(|info| end.origin.is_same_log(&info.origin))
         });
         Ok(output)
     }
@@ -136,8 +136,8 @@ impl GroupOutput {
 
     /// Each partition with the source's own start, and the end of its output.
     fn offsets(&self) -> impl Iterator<Item = (&str, i32, i64, Option<i64>)> {
-        self.topics.iter().flat_map(move |(topic, look)| {
-            look.first.iter().map(move |(number, first)| {
+        self.topics.iter().flat_map(move |(topic, info)| {
+            info.first.iter().map(move |(number, first)| {
                 let end = self.ends.get(&(topic.clone(), *number)).and_then(|end| end.offset(*number));
                 (&**topic, *number, *first, end)
             })
@@ -179,9 +179,9 @@ impl GroupOutput {
 
     /// The positions that a source continues. A partition without output begins at the source's own start.
     pub(super) fn into_positions(mut self) -> Vec<KafkaPosition> {
-        for (topic, look) in &self.topics {
-            let start = look.start();
-            for number in look.first.keys() {
+        for (topic, info) in &self.topics {
+            let start = info.start();
+            for number in info.first.keys() {
                 self.ends.entry((topic.clone(), *number)).or_insert_with(|| start.only(*number));
             }
         }
@@ -201,9 +201,9 @@ pub(super) async fn reject_source(positions: &SplitPositions, settings: &Setting
     let mut is_continued = settings.start == Start::GroupOffsets;
     for topic in &settings.topics {
         let Some(end) = end.topic(topic) else { continue };
-        let (cluster, look) = Cluster::open(settings, topic).await.map_err(JobError::Source)?;
-        if end.origin.is_same_log(&look.origin) {
-            let first = settings.start.offsets(&cluster, &look).await.map_err(JobError::Source)?;
+        let (cluster, info) = Cluster::open(settings, topic).await.map_err(JobError::Source)?;
+        if end.origin.is_same_log(&info.origin) {
+            let first = settings.start.offsets(&cluster, &info).await.map_err(JobError::Source)?;
             is_continued &= end.offsets().all(|(number, next)| first.get(&number).copied().unwrap_or(0) >= next);
             offsets.extend(end.offsets().map(|(number, next)| (&**topic, number, next)));
         }
@@ -226,7 +226,8 @@ pub(super) async fn reject_source(positions: &SplitPositions, settings: &Setting
     )))
 }
 
-/// `None` if this job cannot have used the client: its name is too long, or its records are forbidden or of another source.
+/// `None` if this job cannot have used the client: its name is too long, or its records are forbidden or of another
+/// source.
 pub(super) async fn read_client(
     positions: &SplitPositions,
     client: &str,

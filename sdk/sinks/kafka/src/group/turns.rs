@@ -1,8 +1,8 @@
 //! Moves partitions' positions into one client, and back, so that a copy can commit all its partitions together.
 //!
-//! Each partition is a client of the coordinator, and a commit belongs to one client. So for one *turn*, the client of the
-//! copy's first partition, the *lead*, commits the offsets of the others, its *followers*. A turn lasts until the copy's
-//! assignment changes.
+//! Each partition is a client of the coordinator, and a commit belongs to one client. So for one *turn*, the client of
+//! the copy's first partition, the *lead*, commits the offsets of the others, its *followers*. A turn lasts until the
+//! copy's assignment changes.
 //!
 //! | Role | Its stored position holds |
 //! |---|---|
@@ -10,14 +10,14 @@
 //! | Lead | The turn, and the offsets of all its partitions |
 //! | Follower | The turn, the lead's name, and its offset at the start of the turn |
 //!
-//! If the lead's position has the follower's turn, it holds the follower's true offset. Otherwise the follower's own offset
-//! is the true one. Turn numbers increase for each partition. They are times in milliseconds, so that they also increase
-//! after the loss of a coordinator's store.
+//! If the lead's position has the follower's turn, it holds the follower's true offset. Otherwise the follower's own
+//! offset is the true one. Turn numbers increase for each partition. They are times in milliseconds, so that they also
+//! increase after the loss of a coordinator's store.
 //!
 //! # Protocol
 //!
-//! Every write to a position raises the client's epoch, on the condition that nobody has opened the client since it was
-//! read.
+//! Every write to a position raises the client's epoch, on the condition that no process has opened the client since
+//! the position was read.
 //!
 //! To begin a turn, a copy:
 //!
@@ -34,34 +34,35 @@
 //!
 //! Two invariants follow:
 //!
-//! - A partition has one writer. It is read only while its client names the running lead, and it can leave only after that
-//!   lead is fenced.
-//! - Every step can be interrupted, and repeated by another copy. A lead drops an offset only after the follower has it.
+//! - A partition has one writer. It is read only while its client names the running lead, and it can leave only after
+//!   that lead is fenced.
+//! - Every step can be interrupted, and repeated by another copy. A lead drops an offset only after the follower has
+//!   it.
 //!
-//! A paused copy can still add a follower to a turn that has ended. Its job then fails step 4, and the follower's own offset
-//! is correct.
+//! A paused copy can still add a follower to a turn that has ended. Its job then fails step 4, and the follower's own
+//! offset is correct.
 //!
 //! # The destination
 //!
-//! The continuity check compares each client with the destination, but a partition's output may belong to any client that
-//! has led it.
+//! The continuity check compares each client with the destination, but a partition's output may belong to any client
+//! that has led it.
 //!
 //! - A copy verifies all clients of the group before it joins.
-//! - Every 30 seconds, it verifies those followers that have output of their own. It stops doing so once its lead has output
-//!   too, because a failover then cannot lose their output without the lead's.
-//! - The destination keeps only a client's last commit. That commit therefore also lists the offsets at which the client
-//!   stopped leading other partitions, for up to 2,000 of them.
+//! - Every 30 seconds, it verifies those followers that have output of their own. It stops doing so once its lead has
+//!   output too, because a failover then cannot lose their output without the lead's.
+//! - The destination keeps only a client's last commit. That commit therefore also lists the offsets at which the
+//!   client stopped leading other partitions, for up to 2,000 of them.
 //!
-//! `seek --to destination` gives each affected partition the offset of its newest turn in the destination. If a lost commit
-//! lies before later output of the same partition, the command stops and names the gap. A client whose destination is ahead
-//! of the coordinator has lost nothing.
+//! `seek --to destination` gives each affected partition the offset of its newest turn in the destination. If a lost
+//! commit lies before later output of the same partition, the command stops and names the gap. A client whose
+//! destination is ahead of the coordinator has lost nothing.
 //!
 //! A partition that runs alone keeps the number of its last turn. Its output therefore hides a gap in that turn.
 //!
 //! # Commands
 //!
-//! A command sees each partition's true offset. Once it is confirmed, it fences the leads and stores every partition's own
-//! position. It stores those of the leads last.
+//! A command sees each partition's true offset. Once it is confirmed, it fences the leads and stores every partition's
+//! own position. It stores those of the leads last.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -235,8 +236,8 @@ impl Clients {
     }
 }
 
-/// Checks that the destination keeps the output that `writers` committed before this turn. Once the lead has output too,
-/// the destination cannot lose theirs without the lead's. Returns only an error.
+/// Checks that the destination keeps the output that `writers` committed before this turn. Once the lead has output
+/// too, the destination cannot lose theirs without the lead's. Returns only an error.
 pub(super) async fn watch(
     clients: impl Fn() -> Clients,
     (lead, begun): (Partition, &Stored),

@@ -1,4 +1,5 @@
-//! Runs one job for some partitions, and takes them back if another copy fences it.
+//! Runs one job for a *unit*, a set of assigned partitions that are committed together. It takes them back if another
+//! copy, a process of the same job, fences it. [`turns`](super::turns) describes how partitions share a commit.
 
 use std::{
     collections::BTreeMap,
@@ -36,7 +37,7 @@ const CONTENTION_DELAY: Duration = Duration::from_millis(500);
 /// The next owners can end a turn too, so this must not delay a stop for long.
 const END_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// What the jobs of one copy share.
+/// The state that the jobs of one copy share.
 pub(super) struct Instance<S: Source> {
     pub(super) job: Runner<S>,
     pub(super) settings: Settings,
@@ -114,7 +115,8 @@ impl<S: Source> Instance<S> {
         Ok(plan.start_of(*number))
     }
 
-    /// An added partition reads Avro as its topic's first partition does. An added topic reads values as the earlier ones do.
+    /// An added partition reads Avro as its topic's first partition does. An added topic reads values as the earlier
+    /// ones do.
     async fn inherited_schemas(&self, topic: &Arc<str>) -> Result<Option<Arc<ReaderIds>>, JobError> {
         let clients = self.clients();
         if let Some(own) = clients.first_schemas(topic).await? {
@@ -129,7 +131,7 @@ impl<S: Source> Instance<S> {
         Split::continuing(stored, stop).owner(self.owner.clone())
     }
 
-    /// Runs a partition under its own client, until it is stopped or must make room for another.
+    /// Runs a partition under its own client, until it is stopped or must give its slot to another partition.
     async fn run_alone(&self, partition: &Partition, stop: &StopHandle) -> Result<(), JobError> {
         let start = self.start_of(partition)?;
         let mut source = KafkaSource::partition(&self.settings, partition.0.clone(), partition.1, start.clone());

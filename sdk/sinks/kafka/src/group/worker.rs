@@ -1,4 +1,5 @@
-//! Follows the group's assignment: divides this copy's partitions into jobs, and replaces those when it changes.
+//! Follows the consumer group's assignment: divides this process's partitions into jobs, and replaces those jobs when
+//! the assignment changes.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

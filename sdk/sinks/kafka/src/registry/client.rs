@@ -1,4 +1,4 @@
-//! The registry's HTTP API. A failure is temporary only if waiting can fix it.
+//! The client of the Schema Registry's HTTP API. A failure is temporary only if waiting can fix it.
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -35,8 +35,8 @@ type Authorization = Arc<dyn Fn() -> Result<String, BoxError> + Send + Sync>;
 ///
 /// Needs the feature `avro`.
 ///
-/// A framed record is a zero byte, a four-byte schema id and the payload. Requests time out after 30 seconds, and use no
-/// proxy. A sink needs the registry only when the job starts.
+/// A framed record is a zero byte, a four-byte schema id and the payload. Requests time out after 30 seconds, and use
+/// no proxy. A sink needs the registry only when the job starts.
 ///
 /// # Failures
 ///
@@ -50,8 +50,8 @@ type Authorization = Arc<dyn Fn() -> Result<String, BoxError> + Send + Sync>;
 /// The job stops in these cases:
 ///
 /// - The registry responds with 401 or 403, or its certificate is not trusted.
-/// - The registry does not know a record's schema id, so it may be the wrong registry. The job first commits the earlier
-///   records. The command `skip` passes a single record with a stray id.
+/// - The registry does not know a record's schema id, so it may be the wrong registry. The job first commits the
+///   earlier records. The command `skip` passes a single record with a stray id.
 /// - A writer's schema cannot fill the Rust type, or has an enum symbol that the type lacks. The job first commits the
 ///   earlier records, and the error names the id and the field. `#[serde(other)]` accepts unknown symbols.
 /// - The sink's schema is missing, or its registration is incompatible. The job stops before it writes.
@@ -110,8 +110,9 @@ pub(super) enum Registered {
     Other(String),
 }
 
+/// The body of an error response.
 #[derive(Deserialize, Default)]
-struct Refusal {
+struct ErrorBody {
     error_code: Option<u32>,
     message: Option<String>,
 }
@@ -161,7 +162,8 @@ impl SchemaRegistry {
         self.bearer_token_from(move || Ok(token.clone()))
     }
 
-    /// Authenticates with a token that expires. `token` is called for each request, and may block. Its errors are retried.
+    /// Authenticates with a token that expires. `token` is called for each request, and may block. Its errors are
+    /// retried.
     #[must_use]
     pub fn bearer_token_from(self, token: impl Fn() -> Result<String, BoxError> + Send + Sync + 'static) -> Self {
         Self { authorization: Some(Arc::new(move || Ok(format!("Bearer {}", token()?.trim())))), ..self }
@@ -280,9 +282,9 @@ impl SchemaRegistry {
         if status.is_success() {
             return Ok(Some(bytes));
         }
-        let Refusal { error_code, message } = serde_json::from_slice(&bytes).unwrap_or_default();
-        let said = message.map(|message| format!(" ({:.500})", Escaped(&message).to_string())).unwrap_or_default();
-        let fact = format!("{self} responded to {request} with {status}{said}");
+        let ErrorBody { error_code, message } = serde_json::from_slice(&bytes).unwrap_or_default();
+        let detail = message.map(|message| format!(" ({:.500})", Escaped(&message).to_string())).unwrap_or_default();
+        let fact = format!("{self} responded to {request} with {status}{detail}");
         Err(match status.as_u16() {
             404 if error_code.is_some_and(|code| NOT_FOUND.contains(&code)) => return Ok(None),
             408 | 429 | 500.. => Cause::temporary(fact),

@@ -38,13 +38,14 @@ fn typed<T: DeserializeOwned + 'static, S>(source: S) -> KafkaTyped<T, S> {
 macro_rules! connect_json {
     ($($source:ty),*) => {$(
         impl $source {
-            /// Deserializes the payload of Kafka Connect's `JsonConverter`, which Debezium uses by default. The schema in
-            /// each message gives its times, decimals, bytes and documents the same values as [`avro`](Self::avro) does.
+            /// Deserializes the payload of Kafka Connect's `JsonConverter`, which Debezium uses by default. The schema
+            /// in each message gives its times, decimals, bytes and documents the same values as [`avro`](Self::avro)
+            /// does.
             ///
             /// Each message is read with its own schema, so a time that is read as an integer has that message's unit.
             ///
-            /// A damaged value is an unreadable record, and so is a tombstone unless `T` is an `Option`. At a message that
-            /// has no schema or cannot fill `T`, the job commits the earlier records and stops. `skip` passes it.
+            /// A damaged value is an unreadable record, and so is a tombstone unless `T` is an `Option`. At a message
+            /// that has no schema or cannot fill `T`, the job commits the earlier records and stops. `skip` passes it.
             pub fn connect_json<T: DeserializeOwned + 'static>(self) -> KafkaTyped<T, Self> {
                 typed(self)
             }

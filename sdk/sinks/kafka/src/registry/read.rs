@@ -1,4 +1,4 @@
-//! Sources of framed values.
+//! Decodes a source's keys and values from the Schema Registry's framing: a zero byte, a schema id and the payload.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use crate::{
     source::typed::{Part, Undecoded},
 };
 
-pub(super) const WAY_OUT: &str = "SchemaRegistry::dead_letter_schema";
+pub(super) const DEAD_LETTER_OPTION: &str = "SchemaRegistry::dead_letter_schema";
 
 impl Schemas {
     fn reading(mut self, registry: &SchemaRegistry, part: Part, language: &str) -> Self {
@@ -67,7 +67,7 @@ impl Schemas {
             Problem::Invalid(why) => Undecoded::Invalid(format!("schema {id}: {why}")),
             Problem::Mismatch(why) => Undecoded::Mismatch(format!(
                 "schema {id} does not fit {}: {why}. Change the type{}. If the job needs no record of that schema, add its \
-                 id to {WAY_OUT}",
+                 id to {DEAD_LETTER_OPTION}",
                 std::any::type_name::<T>(),
                 if self.reader.is_some() { " or the reader_schema" } else { "" }
             )),
@@ -102,8 +102,8 @@ macro_rules! registry_formats {
             ///
             /// Needs the feature `avro`.
             ///
-            /// A damaged value is an unreadable record, and so is a tombstone unless `T` is an `Option`. At a schema that is
-            /// unknown or cannot fill `T`, the job commits the earlier records and stops.
+            /// A damaged value is an unreadable record, and so is a tombstone unless `T` is an `Option`. At a schema
+            /// that is unknown or cannot fill `T`, the job commits the earlier records and stops.
             pub fn avro<T: DeserializeOwned + 'static>(self, registry: &SchemaRegistry) -> KafkaTyped<T, Self> {
                 typed(self, registry, AVRO)
             }
@@ -121,11 +121,11 @@ registry_formats!(KafkaSource, KafkaGroup);
 impl<T: 'static, S> KafkaTyped<T, S> {
     /// Resolves every Avro value against this schema, strictly by the specification.
     ///
-    /// By default, a topic's reader schema is the newest version of its subject at the job's first start. Later versions
-    /// add their new fields to it, and never change the name or the unit of a field that it has.
+    /// By default, a topic's reader schema is the newest version of its subject at the job's first start. Later
+    /// versions add their new fields to it, and never change the name or the unit of a field that it has.
     ///
-    /// The subject is `<topic>-value`, or `<topic>-key` for keys. If it does not exist, the default starts as the schema of
-    /// the first record. References to soft-deleted subjects still work.
+    /// The subject is `<topic>-value`, or `<topic>-key` for keys. If it does not exist, the default starts as the
+    /// schema of the first record. References to soft-deleted subjects still work.
     ///
     /// # Errors
     /// The text is not an Avro schema.
@@ -145,9 +145,9 @@ impl<T: 'static, S> KafkaTyped<T, S> {
     /// | `VariableScaleDecimal` | Its digits as text | `scale` and `value` |
     /// | `Json` | The document | Its text |
     ///
-    /// The job stores the choice with its position, and `status` shows it. Without this call, a job continues as it last ran.
-    /// That is `true` for a job of 0.3.0, and `false` for a job of 0.4.0 or a new one. Values in a transform's state keep
-    /// their form, so migrate that state when you change this.
+    /// The job stores the choice with its position, and `status` shows it. Without this call, a job continues as it
+    /// last ran. That is `true` for a job of 0.3.0, and `false` for a job of 0.4.0 or a new one. Values in a
+    /// transform's state keep their form, so migrate that state when you change this.
     #[must_use]
     pub fn values_as_written(self, as_written: bool) -> Self {
         let mut schemas = self.decoder.schemas.clone();

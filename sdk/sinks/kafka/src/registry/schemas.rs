@@ -1,4 +1,4 @@
-//! The schemas that a source has met, each resolved against its topic's reader schema.
+//! The writer schemas that a source has fetched from the registry, each resolved against its topic's reader schema.
 
 use std::{
     collections::BTreeMap,
@@ -12,7 +12,7 @@ use std::{
 use ratified_avro::{Adoption, NodeSet, ReadOptions, Readers, Schema};
 use ratified_runtime::{Cause, job::OwnFiles};
 
-use super::{SchemaRegistry, client::Registered, read::WAY_OUT};
+use super::{SchemaRegistry, client::Registered, read::DEAD_LETTER_OPTION};
 use crate::{
     KafkaMessage,
     source::{
@@ -135,7 +135,7 @@ impl Subject {
     }
 }
 
-/// What the sources of all partitions in a process share.
+/// The state that the sources of all partitions in a process share.
 #[derive(Default)]
 struct Shared {
     subjects: tokio::sync::Mutex<Subjects>,
@@ -179,7 +179,7 @@ impl Schemas {
         self.ids.get(topic).cloned()
     }
 
-    /// What to store in a topic's position.
+    /// Returns the reader schemas to store in a topic's position.
     pub(crate) fn for_position(&self, topic: &str) -> Option<Arc<ReaderIds>> {
         let mut ids = self.ids(topic);
         if self.options.values_as_written {
@@ -256,7 +256,7 @@ impl Schemas {
         let written = registry.by_id(id).await?.ok_or_else(|| {
             Cause::new(format!(
                 "{} has schema id {id}, which {registry} does not know; check that this is the producers' registry, or \
-                 make such records dead letters with {WAY_OUT}({id})",
+                 make such records dead letters with {DEAD_LETTER_OPTION}({id})",
                 message.place()
             ))
         })?;
@@ -268,7 +268,7 @@ impl Schemas {
                 let name = part.subject(&message.topic);
                 let subject = subjects.entry((message.topic.clone(), part)).or_default();
                 let before = subject.ids.clone();
-                // Only the subject can tell whether a smaller id is a newer version.
+                // Only the subject's versions show whether a smaller id is a newer version.
                 subject.has_latest &= subject.ids.contains(&id.into()) || subject.readers.is_after_first(id.into());
                 subject.load(registry, &name).await?;
                 subject.adopt(&name, id, writer, false);

@@ -1,4 +1,5 @@
-//! Sinks of framed values. The id is part of the staged bytes, so a decided commit never needs the registry.
+//! Encodes a sink's keys and values in the Schema Registry's framing: a zero byte, a schema id and the payload. The id
+//! is part of the staged bytes, so a decided commit never needs the registry.
 
 use std::sync::Arc;
 
@@ -32,11 +33,11 @@ impl RegistrySchema {
 
     /// The subject's newest version at the time the job starts.
     ///
-    /// A key's bytes include its schema id, so another version would move it to another partition. Keys therefore keep the
-    /// version that the topic's newest key has.
+    /// A key's bytes include its schema id, so another version would move it to another partition. Keys therefore keep
+    /// the version that the topic's newest key has.
     ///
-    /// Without permission to read the topic, keys use the oldest version that differs from the newest only in comments. To
-    /// change the key's schema on purpose, name it with [`RegistrySchema::new`].
+    /// Without permission to read the topic, keys use the oldest version that differs from the newest only in comments.
+    /// To change the key's schema on purpose, name it with [`RegistrySchema::new`].
     pub fn latest() -> Self {
         Self { text: None, subject: None, references: Vec::new(), registers: false }
     }
@@ -47,14 +48,15 @@ impl RegistrySchema {
         Self { subject: Some(subject.into()), ..self }
     }
 
-    /// Says that a version of another subject defines the type with this full name. Can be repeated.
+    /// Declares that a version of another subject defines the type with this full name. Can be repeated.
     #[must_use]
     pub fn reference(mut self, name: impl Into<String>, subject: impl Into<String>, version: u32) -> Self {
         self.references.push(Reference { name: name.into(), subject: subject.into(), version });
         self
     }
 
-    /// Adds the schema to its subject if it is missing, provided that the registry finds it compatible. Default: `false`.
+    /// Adds the schema to its subject if it is missing, provided that the registry finds it compatible. Default:
+    /// `false`.
     #[must_use]
     pub fn register(self, registers: bool) -> Self {
         Self { registers, ..self }
@@ -84,7 +86,7 @@ impl Framing {
         Self { registry, schema, subject, language, keys: None, found: OnceCell::new() }
     }
 
-    /// Asks the registry, unless it has already responded. Returns the schema if it is Avro.
+    /// Looks the schema up in the registry, unless that has already succeeded. Returns the schema if it is Avro.
     pub(crate) async fn open(&self) -> Result<Option<&Schema>, SinkError> {
         let failed = |cause: Cause| {
             if cause.is_temporary() { SinkError::determinate(cause) } else { SinkError::unusable(cause) }
@@ -210,8 +212,8 @@ impl Framing {
 }
 
 impl KafkaSink {
-    /// Configures a sink that writes each value to `topic` as Avro. Fields are matched by name, and those that the value
-    /// lacks get their defaults. `None` is a tombstone.
+    /// Configures a sink that writes each value to `topic` as Avro. Fields are matched by name, and those that the
+    /// value lacks get their defaults. `None` is a tombstone.
     ///
     /// Needs the feature `avro`.
     pub fn avro<T: Serialize>(

@@ -1,6 +1,7 @@
 //! Reads a long or slow marker partition once, before the deadline of a start or a command begins. All calls block.
 //!
-//! Compaction leaves a partition's newest segment alone, and a hosted broker's can hold a gigabyte.
+//! Compaction leaves a partition's newest segment alone, and a hosted broker's can hold a gigabyte. An [owner](Owner)
+//! is one client in one sink; its commit markers are in one partition of the marker topic.
 
 use std::{
     collections::BTreeMap,
@@ -11,7 +12,7 @@ use ratified_runtime::SinkError;
 
 use super::{
     config::Settings,
-    link::patience,
+    link::marker_timeout,
     marker_log::{MarkerLog, Until},
     markers::Owner,
     reader::Stop,
@@ -20,7 +21,7 @@ use super::{
 /// Each committer reads a partition that ends before this offset by itself, unless that is slow.
 const LONG: i64 = 10_000;
 
-/// What was read of each owner, with the id of the marker topic.
+/// The markers that were read for each owner, with the id of the marker topic.
 #[derive(Default)]
 pub(super) struct Backlogs(Mutex<BTreeMap<Owner, (String, MarkerLog)>>);
 
@@ -56,18 +57,18 @@ impl Backlogs {
         let topic_id = settings.readers.uncommitted.for_queries()?.identity(&settings.markers())?;
         let earlier = self.all().get(owner).cloned();
         let mut log = match earlier {
-            Some((id, log)) if id == topic_id && log.known.read_to() <= end => log,
+            Some((id, log)) if id == topic_id && log.state.read_to() <= end => log,
             _ => MarkerLog::new(owner.clone()),
         };
-        while_progressing(log.known.read_to(), || {
-            let read = |reader: &_| log.read(settings, reader, Until::End(end), patience(settings));
+        while_progressing(log.state.read_to(), || {
+            let read = |reader: &_| log.read(settings, reader, Until::End(end), marker_timeout(settings));
             let read = settings.readers.committed.read(read);
-            if !matches!(read, Ok(_) | Err(Stop::Silent(_) | Stop::Failed(SinkError::Retry { .. }))) {
+            if !matches!(read, Ok(_) | Err(Stop::TimedOut(_) | Stop::Failed(SinkError::Retry { .. }))) {
                 // The topic was truncated or has an invalid marker. The committer must find that itself.
                 log = MarkerLog::new(owner.clone());
             }
             self.all().insert(owner.clone(), (topic_id.clone(), log.clone()));
-            (read.map(drop).map_err(Stop::into_error), log.known.read_to())
+            (read.map(drop).map_err(Stop::into_error), log.state.read_to())
         })
     }
 }

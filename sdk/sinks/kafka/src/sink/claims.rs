@@ -1,4 +1,6 @@
-//! A client's claims, as records `<owner>#<key>` in its partition of the marker topic. Earlier releases ignore such keys.
+//! Stores a client's claims: the small records, such as ownership and commit records, that the runtime keeps in the
+//! destination. Each has the key `<owner>#<key>` in the client's partition of the marker topic. Earlier releases ignore
+//! such keys.
 //!
 //! Claims are read uncommitted, so an open transaction never delays them. The records of direct commits are in
 //! [slots](super::slots).
@@ -22,7 +24,7 @@ use rdkafka::message::Message as _;
 
 use super::{
     KafkaCommitter,
-    cluster::{LOOK_AGAIN, PROPAGATION},
+    cluster::{PROPAGATION_TIMEOUT, RETRY_INTERVAL},
     config::Settings,
     markers::Owner,
     reader::Stop,
@@ -123,12 +125,12 @@ impl ClaimLog {
         }
         while reader.partitions(&topic)?.is_none() {
             // A broker may not know a new topic yet.
-            if !settings.has_marker_topic.load(Ordering::Relaxed) || began.elapsed() > PROPAGATION {
+            if !settings.has_marker_topic.load(Ordering::Relaxed) || began.elapsed() > PROPAGATION_TIMEOUT {
                 settings.saw_marker_topic(false);
                 self.has_seen_topic.store(false, Ordering::Relaxed);
                 return Ok(None);
             }
-            thread::sleep(LOOK_AGAIN);
+            thread::sleep(RETRY_INTERVAL);
         }
         self.has_seen_topic.store(true, Ordering::Relaxed);
         Ok(Some(reader.ends((&topic, self.partition))?.1))
@@ -249,7 +251,7 @@ impl MarkerClaims {
 
     async fn write(&self, (key, value): RecordChange) -> Result<(), SinkError> {
         let settings = &self.committer.settings;
-        let offset = self.committer.note(&self.owner, &key, value.as_deref()).await?;
+        let offset = self.committer.write_record(&self.owner, &key, value.as_deref()).await?;
         settings.claim_logs.of(&self.owner).written(offset, &key, value.as_deref());
         Ok(())
     }

@@ -1,4 +1,5 @@
-//! What is found out about a cluster when the sink is opened, and the topics that are made there.
+//! Checks the cluster when the sink opens: the output topics, the sink's internal marker and staging topics, and the
+//! brokers' limit on transactions. Creates the internal topics if they are missing.
 
 use std::{
     collections::BTreeMap,
@@ -15,7 +16,7 @@ use rdkafka::{
 
 use super::{
     config::{Settings, Staging},
-    plain::Plain,
+    plain::PlainProducer,
     routing::SharedTarget,
     shared,
     topics::{self, Plan, Target},
@@ -25,34 +26,36 @@ use crate::{
     connection::Brokers,
     ends::metadata_of,
     events::{Events, close},
-    failure::{Meaning, harmless, meaning},
+    failure::{FailureKind, determinate_error, kind_of_code},
     ffi,
 };
 
-/// How many replicas the sink's own topics have, if there are as many brokers.
+/// The replication factor of the internal topics, if the cluster has that many brokers.
 const REPLICAS: usize = 3;
 const TRANSACTION_MAX_TIMEOUT: &str = "transaction.max.timeout.ms";
-/// How long a topic that was just made may be unknown to a broker.
-pub(super) const PROPAGATION: Duration = Duration::from_secs(5);
-pub(super) const LOOK_AGAIN: Duration = Duration::from_millis(50);
+/// How long a new topic or partition may be unknown to a broker.
+pub(super) const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(5);
+/// The pause between two requests while the sink waits for the brokers' state to change.
+pub(super) const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
-/// What writers and committers must know of the cluster.
+/// The facts about the cluster that writers and committers need.
 #[derive(Debug)]
 pub(super) struct Layout {
+    /// The output topics.
     pub(super) targets: Vec<SharedTarget>,
-    /// How long the brokers let a Kafka transaction last.
-    pub(super) longest: Duration,
+    /// The brokers' `transaction.max.timeout.ms`.
+    pub(super) max_timeout: Duration,
 }
 
-/// What is told of a topic.
+/// The metadata of an existing topic.
 #[derive(Debug, Clone, Copy)]
-struct Found {
+struct TopicMetadata {
     partitions: i32,
 }
 
-/// What [`open`] does about a missing marker or staging topic.
+/// Which missing internal topics [`open`] creates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum OwnTopics {
+pub(super) enum InternalTopics {
     CheckOnly,
     CreateMarkers,
     /// Includes the staging topic, unless rows are staged in files.
@@ -60,70 +63,76 @@ pub(super) enum OwnTopics {
 }
 
 /// Checks every topic, and rejects settings that could lose rows after a decision.
-pub(super) async fn open(settings: &Settings, plain: Arc<Plain>, own: OwnTopics) -> Result<Layout, SinkError> {
+pub(super) async fn open(
+    settings: &Settings,
+    plain: Arc<PlainProducer>,
+    internal: InternalTopics,
+) -> Result<Layout, SinkError> {
     let admin = shared::admin(&settings.brokers)?;
-    admin.reach(settings.brokers.clone(), settings.markers(), plain).await?;
-    let mut markers = admin.look(&settings.markers()).await?;
+    admin.await_first_response(settings.brokers.clone(), settings.markers(), plain).await?;
+    let mut markers = admin.find_topic(&settings.markers()).await?;
     // A job that commits directly may have no ACL for the staging topic.
-    let stages_in_topic = settings.staging.as_ref().map_or(own == OwnTopics::CreateAll, |set| *set == Staging::Topic);
-    let mut staging = if stages_in_topic { admin.look(&settings.staging_topic()).await? } else { None };
+    let stages_in_topic =
+        settings.staging.as_ref().map_or(internal == InternalTopics::CreateAll, |set| *set == Staging::Topic);
+    let mut staging = if stages_in_topic { admin.find_topic(&settings.staging_topic()).await? } else { None };
     let mut partitions = BTreeMap::new();
     for topic in &settings.topics {
-        let found = admin.look_for_a_while(topic).await?.ok_or_else(|| missing(topic))?;
+        let found = admin.await_topic(topic).await?.ok_or_else(|| missing(topic))?;
         partitions.insert(topic.as_str(), found.partitions);
     }
-    if own != OwnTopics::CheckOnly && markers.is_none() {
-        markers = Some(admin.own_topic(&settings.markers(), Plan::markers).await?);
+    if internal != InternalTopics::CheckOnly && markers.is_none() {
+        markers = Some(admin.create_internal_topic(&settings.markers(), Plan::markers).await?);
     }
-    if own == OwnTopics::CreateAll && stages_in_topic && staging.is_none() {
+    if internal == InternalTopics::CreateAll && stages_in_topic && staging.is_none() {
         let plan = |brokers| Plan::staging(brokers, settings.min_retention);
-        staging = Some(admin.own_topic(&settings.staging_topic(), plan).await?);
+        staging = Some(admin.create_internal_topic(&settings.staging_topic(), plan).await?);
     }
     let existing = [markers.map(|_| settings.markers()), staging.map(|_| settings.staging_topic())];
     let names: Vec<_> = existing.into_iter().flatten().chain(settings.topics.iter().cloned()).collect();
-    let mut told = admin.settings(&names).await?;
+    let mut described = admin.settings(&names).await?;
 
-    let (mut of, mut kept_once) = (|topic: &str| settings_of(&mut told.topics, topic), Vec::new());
+    let (mut take_configs, mut unreplicated) = (|topic: &str| settings_of(&mut described.topics, topic), Vec::new());
     if let Some(found) = markers {
         let topic = settings.markers();
-        let own = of(&topic)?;
-        topics::check_markers(found.partitions, &own).map_err(|why| wrong(&topic, &why))?;
-        kept_once.extend(topics::is_kept_once(&own).then_some(topic));
+        let configs = take_configs(&topic)?;
+        topics::check_markers(found.partitions, &configs).map_err(|why| unusable_topic(&topic, &why))?;
+        unreplicated.extend(topics::has_one_required_replica(&configs).then_some(topic));
     }
     if let Some(found) = staging {
         let topic = settings.staging_topic();
-        let own = of(&topic)?;
-        topics::check_staging(found.partitions, &own, settings.min_retention).map_err(|why| wrong(&topic, &why))?;
-        kept_once.extend(topics::is_kept_once(&own).then_some(topic));
+        let configs = take_configs(&topic)?;
+        topics::check_staging(found.partitions, &configs, settings.min_retention)
+            .map_err(|why| unusable_topic(&topic, &why))?;
+        unreplicated.extend(topics::has_one_required_replica(&configs).then_some(topic));
     }
     let mut targets = Vec::new();
     for (topic, partitions) in partitions {
-        let own = of(topic)?;
-        kept_once.extend(topics::is_kept_once(&own).then(|| topic.to_owned()));
-        targets.push(SharedTarget::new(Target::new(topic, partitions, &own, &settings.brokers.config())));
+        let configs = take_configs(topic)?;
+        unreplicated.extend(topics::has_one_required_replica(&configs).then(|| topic.to_owned()));
+        targets.push(SharedTarget::new(Target::new(topic, partitions, &configs, &settings.brokers.config())));
     }
-    if !kept_once.is_empty() {
+    if !unreplicated.is_empty() {
         settings.replication_warning.call_once(|| {
-        tracing::warn!(topics = ?kept_once, "min.insync.replicas is 1, so losing one broker can lose acknowledged rows; raise it to 2");
+        tracing::warn!(topics = ?unreplicated, "min.insync.replicas is 1, so losing one broker can lose acknowledged rows; raise it to 2");
 });
     }
-    // Without the right to read it, nothing longer than the sink's own timeout is counted on.
-    let longest = told.longest.unwrap_or(settings.transaction_timeout);
-    if longest < settings.transaction_timeout {
+    // Without permission to read the brokers' limit, assume that it equals the sink's own timeout.
+    let max_timeout = described.max_timeout.unwrap_or(settings.transaction_timeout);
+    if max_timeout < settings.transaction_timeout {
         return Err(SinkError::unusable(format!(
-            "transaction_timeout is {:?}, more than the {longest:?} that the brokers allow ({TRANSACTION_MAX_TIMEOUT}); lower it",
+            "transaction_timeout is {:?}, more than the {max_timeout:?} that the brokers allow ({TRANSACTION_MAX_TIMEOUT}); lower it",
             settings.transaction_timeout
         )));
     }
     settings.saw_marker_topic(markers.is_some());
     settings.has_staging_topic.store(staging.is_some(), Ordering::Relaxed);
-    Ok(Layout { targets, longest })
+    Ok(Layout { targets, max_timeout })
 }
 
-/// `None` if the brokers have no cluster id.
-pub(super) async fn id(settings: &Settings, plain: Arc<Plain>) -> Result<Option<String>, SinkError> {
+/// Returns the cluster's id, or `None` if the brokers have none.
+pub(super) async fn id(settings: &Settings, plain: Arc<PlainProducer>) -> Result<Option<String>, SinkError> {
     let admin = shared::admin(&settings.brokers)?;
-    admin.reach(settings.brokers.clone(), settings.markers(), plain).await?;
+    admin.await_first_response(settings.brokers.clone(), settings.markers(), plain).await?;
     let (client, timeout) = (admin.client()?, admin.timeout);
     blocking(move || Ok(client.inner().fetch_cluster_id(timeout))).await
 }
@@ -131,7 +140,7 @@ pub(super) async fn id(settings: &Settings, plain: Arc<Plain>) -> Result<Option<
 /// Reads the current partitions and settings of one output topic.
 pub(super) async fn describe(brokers: &Brokers, topic: &str) -> Result<Target, SinkError> {
     let admin = shared::admin(brokers)?;
-    let found = admin.look_for_a_while(topic).await?.ok_or_else(|| missing(topic))?;
+    let found = admin.await_topic(topic).await?.ok_or_else(|| missing(topic))?;
     let settings = settings_of(&mut admin.topic_settings(&[topic.to_owned()]).await?, topic)?;
     Ok(Target::new(topic, found.partitions, &settings, &brokers.config()))
 }
@@ -152,21 +161,21 @@ fn settings_of(all: &mut BTreeMap<String, topics::Settings>, topic: &str) -> Res
 pub(super) async fn remove_below(settings: &Settings, partition: i32, offset: i64) -> Result<(), SinkError> {
     let (admin, topic) = (Admin::connect(&settings.brokers)?, settings.staging_topic());
     let doing = format!("delete records from {topic} [{partition}]");
-    let failed = |error: &DriverError| harmless(&doing, error);
+    let failed = |error: &DriverError| determinate_error(&doing, error);
     let mut below = TopicPartitionList::new();
     below.add_partition_offset(&topic, partition, Offset::Offset(offset)).map_err(|error| failed(&error))?;
     let removed = admin.client()?.delete_records(&below, &admin.options()).await.map_err(|error| failed(&error))?;
     removed.elements().iter().try_for_each(|one| one.error()).map_err(|error| failed(&error))
 }
 
-fn wrong(topic: &str, why: &str) -> SinkError {
+fn unusable_topic(topic: &str, why: &str) -> SinkError {
     SinkError::unusable(format!("Kafka topic {topic} cannot be used: {why}"))
 }
 
-/// What the brokers tell of their settings.
-struct Told {
+/// The settings of some topics, and the brokers' `transaction.max.timeout.ms` if the sink may read it.
+struct ClusterSettings {
     topics: BTreeMap<String, topics::Settings>,
-    longest: Option<Duration>,
+    max_timeout: Option<Duration>,
 }
 
 pub(super) struct Admin {
@@ -183,7 +192,7 @@ impl Drop for Admin {
 impl Admin {
     pub(super) fn connect(brokers: &Brokers) -> Result<Self, SinkError> {
         let client = brokers.connect(&brokers.config(), Events, AdminClient::inner);
-        let client = client.map_err(|error| harmless("create a Kafka admin client", &error))?;
+        let client = client.map_err(|error| determinate_error("create a Kafka admin client", &error))?;
         Ok(Self { client: Some(client), timeout: brokers.call_timeout() })
     }
 
@@ -195,8 +204,8 @@ impl Admin {
         AdminOptions::new().request_timeout(Some(self.timeout)).operation_timeout(Some(self.timeout))
     }
 
-    /// Sends a request that is safe to repeat. It first goes to the broker that the client chooses, and then to each broker
-    /// in turn. `request` also gets a broker's id.
+    /// Sends a request that is safe to repeat. It first goes to the broker that the client chooses, and then to each
+    /// broker in turn. `request` also gets a broker's id.
     async fn at_any_broker<T, F: Future<Output = KafkaResult<T>>>(
         &self,
         client: &AdminClient<Events>,
@@ -218,31 +227,41 @@ impl Admin {
         }
     }
 
-    /// Waits for the first answer, whatever it says of this topic.
-    async fn reach(&self, brokers: Brokers, topic: String, plain: Arc<Plain>) -> Result<(), SinkError> {
+    /// Waits for the cluster's first response to a metadata request, whether or not the topic exists.
+    async fn await_first_response(
+        &self,
+        brokers: Brokers,
+        topic: String,
+        plain: Arc<PlainProducer>,
+    ) -> Result<(), SinkError> {
         let client = self.client()?;
         blocking(move || {
-            let ask = |patience| client.inner().fetch_metadata(Some(&topic), patience);
-            plain.first_answer(&brokers, ask).map(|_| plain.connect(&topic))
+            let request = |timeout| client.inner().fetch_metadata(Some(&topic), timeout);
+            plain.first_response(&brokers, request).map(|_| plain.connect(&topic))
         })
         .await
     }
 
-    /// Creates a topic of the sink's own.
-    async fn own_topic(&self, topic: &str, plan: impl Fn(usize) -> Plan) -> Result<Found, SinkError> {
-        // Metadata tell only of the brokers that are there now: one that is away for a moment counts, too.
+    /// Creates an internal topic, and waits until the brokers know it. `plan` takes the replication factor.
+    async fn create_internal_topic(
+        &self,
+        topic: &str,
+        plan: impl Fn(usize) -> Plan,
+    ) -> Result<TopicMetadata, SinkError> {
+        // Metadata lists only the running brokers, but one that is briefly down can hold a replica too. So try each
+        // replication factor, from the highest down, and last the cluster's default.
         let plans = (1..=REPLICAS).rev().map(&plan).chain([plan(REPLICAS).with_default_replicas()]);
-        self.make(topic, plans.collect()).await?;
+        self.create_with_fallback(topic, plans.collect()).await?;
         // The topic exists, so a busy broker gets the whole timeout to learn of it.
         let (began, mut found) = (std::time::Instant::now(), None);
         while found.is_none() && began.elapsed() < self.timeout {
-            found = self.look_for_a_while(topic).await?;
+            found = self.await_topic(topic).await?;
         }
         found.ok_or_else(|| SinkError::determinate(format!("Kafka topic {topic} was created but is not visible yet")))
     }
 
     /// Creates a topic by the first plan that the cluster accepts.
-    async fn make(&self, topic: &str, plans: Vec<Plan>) -> Result<(), SinkError> {
+    async fn create_with_fallback(&self, topic: &str, plans: Vec<Plan>) -> Result<(), SinkError> {
         let mut rejected = None;
         for mut plan in plans {
             let mut rejection = self.create(topic, &plan, false).await?;
@@ -296,9 +315,9 @@ impl Admin {
         let new = plan.settings.iter().fold(new, |new, (key, value)| new.set(key, value));
         let client = self.client()?;
         let create = |options: AdminOptions, _| client.create_topics([&new], &options.validate_only(validate_only));
-        let made = self.at_any_broker(&client, create).await;
-        let failed = |error| harmless(&format!("create Kafka topic {topic}"), &error);
-        match made.map_err(failed)?.into_iter().find_map(Result::err).map(|(_, code)| code) {
+        let created = self.at_any_broker(&client, create).await;
+        let failed = |error| determinate_error(&format!("create Kafka topic {topic}"), &error);
+        match created.map_err(failed)?.into_iter().find_map(Result::err).map(|(_, code)| code) {
             None | Some(Code::TopicAlreadyExists) => Ok(None),
             code @ Some(
                 Code::InvalidReplicationFactor
@@ -311,47 +330,49 @@ impl Admin {
         }
     }
 
-    async fn look_for_a_while(&self, topic: &str) -> Result<Option<Found>, SinkError> {
-        let end = tokio::time::Instant::now() + PROPAGATION;
+    /// Like [`find_topic`](Self::find_topic), but gives a new topic time to become known.
+    async fn await_topic(&self, topic: &str) -> Result<Option<TopicMetadata>, SinkError> {
+        let end = tokio::time::Instant::now() + PROPAGATION_TIMEOUT;
         loop {
-            match self.look(topic).await? {
-                None if tokio::time::Instant::now() < end => tokio::time::sleep(LOOK_AGAIN).await,
+            match self.find_topic(topic).await? {
+                None if tokio::time::Instant::now() < end => tokio::time::sleep(RETRY_INTERVAL).await,
                 found => return Ok(found),
             }
         }
     }
 
-    /// A topic, if it is there.
-    async fn look(&self, topic: &str) -> Result<Option<Found>, SinkError> {
+    /// Returns a topic's metadata, or `None` if it does not exist.
+    async fn find_topic(&self, topic: &str) -> Result<Option<TopicMetadata>, SinkError> {
         let (client, timeout, topic) = (self.client()?, self.timeout, topic.to_owned());
         blocking(move || {
             let doing = format!("describe Kafka topic {topic}");
             let metadata = metadata_of(client.inner(), &topic, timeout);
-            let metadata = metadata.map_err(|error| harmless(&doing, &error))?;
+            let metadata = metadata.map_err(|error| determinate_error(&doing, &error))?;
             let Some(found) = metadata.topics().first() else {
                 return Err(SinkError::determinate(format!("cannot {doing}: the response is empty")));
             };
             match found.error().map(Code::from) {
                 None => {
                     let partitions = i32::try_from(found.partitions().len()).unwrap_or(i32::MAX);
-                    Ok(Some(Found { partitions }))
+                    Ok(Some(TopicMetadata { partitions }))
                 }
-                Some(code) if meaning(code) == Meaning::Missing => Ok(None),
-                Some(code) => Err(harmless(&doing, &DriverError::AdminOp(code))),
+                Some(code) if kind_of_code(code) == FailureKind::Missing => Ok(None),
+                Some(code) => Err(determinate_error(&doing, &DriverError::AdminOp(code))),
             }
         })
         .await
     }
 
-    /// The settings of these topics, and what a broker says of itself. Those of a topic that was just made may take a while.
-    async fn settings(&self, names: &[String]) -> Result<Told, SinkError> {
-        let end = tokio::time::Instant::now() + PROPAGATION;
+    /// Reads the settings of these topics, and the brokers' limit on transactions. The settings of a new topic may be
+    /// empty at first, so they are requested again for a while.
+    async fn settings(&self, names: &[String]) -> Result<ClusterSettings, SinkError> {
+        let end = tokio::time::Instant::now() + PROPAGATION_TIMEOUT;
         let mut topics = self.topic_settings(names).await?;
         while topics.values().any(BTreeMap::is_empty) && tokio::time::Instant::now() < end {
-            tokio::time::sleep(LOOK_AGAIN).await;
+            tokio::time::sleep(RETRY_INTERVAL).await;
             topics = self.topic_settings(names).await?;
         }
-        Ok(Told { topics, longest: self.longest_transaction().await? })
+        Ok(ClusterSettings { topics, max_timeout: self.max_transaction_timeout().await? })
     }
 
     async fn topic_settings(&self, names: &[String]) -> Result<BTreeMap<String, topics::Settings>, SinkError> {
@@ -359,18 +380,18 @@ impl Admin {
         let doing = format!("read the settings of Kafka topics {}", names.join(", "));
         let client = self.client()?;
         let read = self.at_any_broker(&client, |options, _| client.describe_configs(&topics, &options)).await;
-        let mut told = BTreeMap::new();
-        for resource in read.map_err(|error| harmless(&doing, &error))? {
-            let resource = resource.map_err(|code| harmless(&doing, &DriverError::AdminOp(code)))?;
+        let mut by_topic = BTreeMap::new();
+        for resource in read.map_err(|error| determinate_error(&doing, &error))? {
+            let resource = resource.map_err(|code| determinate_error(&doing, &DriverError::AdminOp(code)))?;
             if let OwnedResourceSpecifier::Topic(name) = resource.specifier {
                 let entries = resource.entries.into_iter().filter_map(|entry| Some((entry.name, entry.value?)));
-                told.insert(name, entries.collect());
+                by_topic.insert(name, entries.collect());
             }
         }
-        Ok(told)
+        Ok(by_topic)
     }
 
-    async fn longest_transaction(&self) -> Result<Option<Duration>, SinkError> {
+    async fn max_transaction_timeout(&self) -> Result<Option<Duration>, SinkError> {
         let client = self.client()?;
         let client = &client;
         let describe = |options, broker| async move {

@@ -20,7 +20,8 @@ pub(super) enum Codec {
 }
 
 impl Codec {
-    /// The codec in which a topic with this `compression.type` stores the producer's batches, unless it re-encodes them.
+    /// The codec in which a topic with this `compression.type` stores the producer's batches, unless it re-encodes
+    /// them.
     pub(super) fn of(producer: &ClientConfig, topic: Option<&str>) -> Option<Self> {
         let name = producer.get("compression.type").or(producer.get("compression.codec"))?.to_ascii_lowercase();
         let level = producer.get("compression.level").and_then(|level| level.parse::<u8>().ok());

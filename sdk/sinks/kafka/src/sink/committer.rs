@@ -1,4 +1,13 @@
-//! Makes staged rows visible, or gives them up.
+//! [`KafkaCommitter`] publishes or discards a transaction's staged rows after the decision. A commit has these steps:
+//!
+//! 1. Fence the client's other committers, unless this one's producer is still usable, and read the client's partition
+//!    of the marker topic.
+//! 2. If the commit marker already covers the transaction, return [`Committed::Already`].
+//! 3. Otherwise write the rows and a new marker in one Kafka transaction. If its outcome is unknown, return to step 1.
+//! 4. Remove the staged rows.
+//!
+//! A [`Link`] holds the producer and the markers of one client. Direct commits are finished in
+//! [`settle`](super::settle).
 
 use std::{
     collections::BTreeMap,
@@ -19,13 +28,13 @@ use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
 
 use super::{
     claims::MarkerClaims,
-    cluster::{self, LOOK_AGAIN, Layout, OwnTopics},
+    cluster::{self, InternalTopics, Layout, RETRY_INTERVAL},
     config::{KafkaStep, Settings},
     handle::{KafkaHandle, Staged},
-    limits::Shape,
-    link::{Link, patience},
+    limits::ProducerLimits,
+    link::{Link, marker_timeout},
     marker_log::{Reached, Until},
-    markers::{Owner, Verdict},
+    markers::{Owner, StagedState},
     outputs::Outputs,
     plain::SharedPlain,
     proof::Marker,
@@ -36,18 +45,19 @@ use super::{
 };
 use crate::failure::indeterminate;
 
-/// How often a commit that met another committer is tried before the caller is told to wait.
+/// How often a commit with an unknown outcome is attempted before it returns a temporary error.
 const ATTEMPTS: u32 = 6;
-/// The shortest wait after somebody else has committed for the same owner.
-const LEAST_WAIT: Duration = Duration::from_millis(20);
-/// How long a list waits for unfinished Kafka transactions before it ends those of its own client.
-pub(super) const GLANCE: Duration = Duration::from_secs(2);
-/// Owners for which connections are kept. Those of others are closed when they are not in use.
+/// The shortest base of the backoff after another process has committed for the same client.
+const MIN_BACKOFF: Duration = Duration::from_millis(20);
+/// How long a read of the markers waits for an unfinished Kafka transaction, before it fences its own client or fails.
+pub(super) const SHORT_WAIT: Duration = Duration::from_secs(2);
+/// The number of clients at which the links that are not in use are closed.
 const MAX_LINKS: usize = 32;
 
 type Links = BTreeMap<ClientName, Arc<AsyncMutex<Link>>>;
 
-/// Publishes or discards staged rows, and settles direct commits: sequentially for one client, concurrently for different clients.
+/// Publishes or discards staged rows, and settles direct commits: sequentially for one client, concurrently for
+/// different clients.
 #[derive(Clone)]
 pub struct KafkaCommitter {
     pub(super) settings: Arc<Settings>,
@@ -55,7 +65,8 @@ pub struct KafkaCommitter {
     pub(super) plain: Arc<SharedPlain>,
     links: Arc<Mutex<Links>>,
     sweeper: Arc<Sweeper>,
-    /// Set for a runtime that keeps claims. Only that one verifies each commit, and has commands that resolve a loss.
+    /// Whether markers record the end offsets of the output topics. Set only for a runtime that keeps claims, because
+    /// only that verifies each commit and has commands that resolve a loss.
     guards_outputs: Arc<AtomicBool>,
 }
 
@@ -82,31 +93,34 @@ impl SinkCommitter for KafkaCommitter {
             (None, _) => {}
         }
         let settings = &self.settings;
-        let shape = Shape::of(handle, &settings.pace, settings.transaction_timeout, self.layout.longest);
+        let limits =
+            ProducerLimits::of(handle, &settings.throughput, settings.transaction_timeout, self.layout.max_timeout);
         let began = Instant::now();
         let mut link = self.link(&txn.client).await;
-        let (mut why, mut were_gone, mut timestamps) = (String::new(), false, Timestamps::Original);
+        let (mut why, mut were_rows_missing, mut timestamps) = (String::new(), false, Timestamps::Original);
         for attempt in 0..ATTEMPTS {
-            // Whoever has fenced this committer needs about as long as it has taken so far.
+            // The committer that has fenced this one needs about as long as this one has taken so far.
             if attempt > 1 {
-                tokio::time::sleep(wait(began.elapsed().max(LEAST_WAIT), attempt)).await;
+                tokio::time::sleep(backoff(began.elapsed().max(MIN_BACKOFF), attempt)).await;
             }
-            let (judged, verdict) = self.judge(link, shape, txn, handle).await?;
-            let committed = match verdict {
-                Verdict::Committed => Committed::Already,
-                // Unread: the markers end before its note, so they are not those that it was noted in.
-                Verdict::Ended | Verdict::Unread => self.search_old_markers(judged, txn).await?,
-                Verdict::Open => {
-                    let (back, shown) = self.show(judged, txn, handle, timestamps).await?;
-                    match shown {
+            let (checked_link, state) = self.check_state(link, limits, txn, handle).await?;
+            let committed = match state {
+                StagedState::Committed => Committed::Already,
+                // `Unread` here means that the marker topic ends before the begin note, so it was recreated or
+                // truncated.
+                StagedState::Ended | StagedState::Unread => self.search_old_markers(checked_link, txn).await?,
+                StagedState::Open => {
+                    let (returned_link, published) = self.publish(checked_link, txn, handle, timestamps).await?;
+                    match published {
                         Ok(()) => Committed::Now,
-                        Err(Stop::Perhaps(because)) => {
-                            (link, why) = (back, because);
+                        Err(Stop::Uncertain(reason)) => {
+                            (link, why) = (returned_link, reason);
                             continue;
                         }
-                        // Whoever commits them removes them: only the markers tell that they are lost.
-                        Err(Stop::Gone(because)) if !were_gone => {
-                            (link, why, were_gone) = (back, because, true);
+                        // Another committer may have published and then removed the rows. They are lost only if the
+                        // markers, read again, still show an open transaction.
+                        Err(Stop::Gone(reason)) if !were_rows_missing => {
+                            (link, why, were_rows_missing) = (returned_link, reason, true);
                             continue;
                         }
                         Err(Stop::Gone(why)) => {
@@ -114,14 +128,14 @@ impl SinkCommitter for KafkaCommitter {
                         }
                         Err(Stop::Expired(error)) => {
                             warn_expired(txn, &error);
-                            (link, why, timestamps) = (back, error.to_string(), Timestamps::ReplaceExpired);
+                            (link, why, timestamps) = (returned_link, error.to_string(), Timestamps::ReplaceExpired);
                             continue;
                         }
                         Err(stop) => return Err(stop.into_error()),
                     }
                 }
             };
-            self.forget(handle).await?;
+            self.remove_staged_rows(handle).await?;
             return Ok(committed);
         }
         let client = &txn.client;
@@ -131,7 +145,7 @@ impl SinkCommitter for KafkaCommitter {
     }
 
     /// # Errors
-    /// [`SinkError::Rejected`] if the marker says that the rows are visible.
+    /// [`SinkError::Rejected`] if the marker shows that the rows are published.
     async fn abort(&self, txn: &TxnContext, handle: Option<&KafkaHandle>) -> Result<(), SinkError> {
         self.settings.step(KafkaStep::Abort);
         let direct = handle.and_then(|handle| handle.direct.as_ref());
@@ -139,17 +153,17 @@ impl SinkCommitter for KafkaCommitter {
         if link.is_lent() {
             // A direct writer has fenced all others, and rolls its own transactions back.
             drop(link);
-            link = self.look(&txn.client).await?;
+            link = self.catch_up(&txn.client).await?;
         } else if !direct.is_some_and(|marker| link.has_passed(marker))
-            && !link.is_ready(&Shape::least(self.settings.transaction_timeout))
+            && !link.is_ready(&ProducerLimits::minimal(self.settings.transaction_timeout))
         {
-            let shape = self.idle_shape(&link.owner);
-            link = self.renew(link, shape).await?;
+            let limits = self.idle_limits(&link.owner);
+            link = self.renew(link, limits).await?;
         }
-        let may_have_rows = link.log.known.open_ids().contains(&txn.txn_id)
-            || self.settings.noted.contains(&link.owner, txn.txn_id)
+        let may_have_rows = link.log.state.open_ids().contains(&txn.txn_id)
+            || self.settings.begun_here.contains(&link.owner, txn.txn_id)
             || (direct.is_none() && self.settings.has_staging_topic.load(Ordering::Relaxed));
-        if link.log.known.is_committed(txn.txn_id) {
+        if link.log.state.is_committed(txn.txn_id) {
             return Err(SinkError::unusable(format!(
                 "cannot abort {} of {}: its marker in {} shows that it is already published. Continuing would duplicate \
                  its rows; check whether the coordinator was restored from a backup",
@@ -158,15 +172,16 @@ impl SinkCommitter for KafkaCommitter {
                 self.settings.markers()
             )));
         }
-        let (markers, note) = (self.settings.markers(), link.owner.note(txn.txn_id));
+        let (markers, note) = (self.settings.markers(), link.owner.note_key(txn.txn_id));
         let (plain, to) = (self.plain.get()?, (markers.as_str(), link.owner.partition()));
-        // In this order: a transaction with neither a note nor an abort record can pass for committed.
-        plain.note(to, &link.owner.abort_record(txn.txn_id), Some(b"1")).await?;
-        plain.note(to, &note, None).await?;
-        self.settings.noted.ended(&link.owner, txn.txn_id);
-        link.log.known.aborted(txn.txn_id);
+        // Write the abort record first: a transaction with neither a begin note nor an abort record can pass for
+        // committed.
+        plain.write_record(to, &link.owner.abort_record(txn.txn_id), Some(b"1")).await?;
+        plain.write_record(to, &note, None).await?;
+        self.settings.begun_here.ended(&link.owner, txn.txn_id);
+        link.log.state.aborted(txn.txn_id);
         match (handle, self.settings.directory()) {
-            (Some(handle), _) if handle.staged.is_some() => self.forget(handle).await?,
+            (Some(handle), _) if handle.staged.is_some() => self.remove_staged_rows(handle).await?,
             (_, Some(root)) => {
                 let path = spool::path(root, &link.owner, txn.txn_id);
                 blocking(move || SpoolFile::remove(&path)).await?;
@@ -190,12 +205,12 @@ impl SinkCommitter for KafkaCommitter {
 
     /// Lists the staged transactions that were begun and neither committed nor aborted.
     async fn list_staged(&self, client: &ClientName) -> Result<Vec<TxnId>, SinkError> {
-        Ok(self.look(client).await?.log.known.open_ids())
+        Ok(self.catch_up(client).await?.log.state.open_ids())
     }
 
     /// Lists the newest commits, up to [`KEPT_COMMITS`](crate::KEPT_COMMITS).
     async fn list_visible(&self, client: &ClientName) -> Result<Option<Vec<TxnId>>, SinkError> {
-        Ok(Some(self.look(client).await?.log.known.committed_ids()))
+        Ok(Some(self.catch_up(client).await?.log.state.committed_ids()))
     }
 
     /// Checks that the marker topic still proves the commit, and that no output topic was recreated or truncated.
@@ -206,11 +221,11 @@ impl SinkCommitter for KafkaCommitter {
         let (mut link, is_proved) = match handle {
             Some(KafkaHandle { direct: Some(marker), .. }) => self.recall_commit(txn, marker).await?,
             _ => {
-                let link = self.look(&txn.client).await?;
-                let known = &link.log.known;
+                let link = self.catch_up(&txn.client).await?;
+                let state = &link.log.state;
                 let is_proved = match handle {
-                    Some(handle) => known.verdict(txn.txn_id, handle.noted_at, false) == Verdict::Committed,
-                    None => known.is_committed(txn.txn_id),
+                    Some(handle) => state.staged_state(txn.txn_id, handle.noted_at, false) == StagedState::Committed,
+                    None => state.is_committed(txn.txn_id),
                 };
                 (link, is_proved)
             }
@@ -224,7 +239,7 @@ impl SinkCommitter for KafkaCommitter {
         let settings = self.settings.clone();
         blocking(move || {
             let reader = settings.readers.uncommitted.for_queries()?;
-            link.verified = link.log.known.outputs().clone().verify(&reader, &settings.topics)?;
+            link.verified = link.log.state.outputs().clone().verify(&reader, &settings.topics)?;
             Ok(())
         })
         .await
@@ -233,12 +248,12 @@ impl SinkCommitter for KafkaCommitter {
     /// Fences the client's other committers and ends their open Kafka transaction.
     async fn fence(&self, client: &ClientName, _: Epoch) -> Result<(), SinkError> {
         // Only staged dead letters can have an open Kafka transaction, and their commit fences by itself.
-        if self.settings.is_dead_letters && self.look(client).await?.log.known.open_ids().is_empty() {
+        if self.settings.is_dead_letters && self.catch_up(client).await?.log.state.open_ids().is_empty() {
             return Ok(());
         }
         let link = self.link(client).await;
-        let shape = self.idle_shape(&link.owner);
-        let mut link = self.renew(link, shape).await?;
+        let limits = self.idle_limits(&link.owner);
+        let mut link = self.renew(link, limits).await?;
         if self.settings.is_dead_letters {
             // Most jobs have no dead letters, and a producer costs four threads.
             link.take_producer();
@@ -282,74 +297,78 @@ impl KafkaCommitter {
         self.settings.layout().unwrap_or_else(|| self.layout.clone())
     }
 
-    /// The producer that a direct writer needs.
-    pub(super) fn direct_shape(&self, owner: &Owner) -> Shape {
+    /// Returns the limits of the producer that a direct writer needs.
+    pub(super) fn direct_limits(&self, owner: &Owner) -> ProducerLimits {
         let settings = &self.settings;
         let timeout = settings.owners.expiries(owner, |expiries| expiries.timeout(settings.transaction_timeout));
-        Shape::for_targets(&self.current_layout().targets, timeout)
+        ProducerLimits::for_targets(&self.current_layout().targets, timeout)
     }
 
-    /// The producer to fence with. A job's direct writer then takes it, and need not fence again.
-    pub(super) fn idle_shape(&self, owner: &Owner) -> Shape {
+    /// Returns the limits of a producer that only fences. In a job that commits directly, they are those of the direct
+    /// writer, which then takes the producer and need not fence again.
+    pub(super) fn idle_limits(&self, owner: &Owner) -> ProducerLimits {
         if self.settings.staging.is_none() && self.guards_outputs.load(Ordering::Relaxed) {
-            return self.direct_shape(owner);
+            return self.direct_limits(owner);
         }
-        Shape::least(self.settings.transaction_timeout)
+        ProducerLimits::minimal(self.settings.transaction_timeout)
     }
 
     pub(super) async fn create_topics(&self) -> Result<(), SinkError> {
         if !self.settings.has_marker_topic.load(Ordering::Relaxed) {
             self.settings
-                .keep_layout(cluster::open(&self.settings, self.plain.get()?, OwnTopics::CreateMarkers).await?);
+                .keep_layout(cluster::open(&self.settings, self.plain.get()?, InternalTopics::CreateMarkers).await?);
         }
         Ok(())
     }
 
     /// Writes a record to the owner's marker partition, and returns its offset.
-    pub(super) async fn note(&self, owner: &Owner, key: &str, value: Option<&[u8]>) -> Result<i64, SinkError> {
-        self.plain.get()?.note((&self.settings.markers(), owner.partition()), key, value).await
+    pub(super) async fn write_record(&self, owner: &Owner, key: &str, value: Option<&[u8]>) -> Result<i64, SinkError> {
+        self.plain.get()?.write_record((&self.settings.markers(), owner.partition()), key, value).await
     }
 
-    /// Like [`note`](Self::note) for several records, which usually share one request. Returns the last known offset.
-    pub(super) async fn note_all(&self, owner: &Owner, notes: &[RecordChange]) -> Result<Option<i64>, SinkError> {
-        self.plain.get()?.note_all((&self.settings.markers(), owner.partition()), notes).await
+    /// Like [`write_record`](Self::write_record) for several records, which usually share one request. Returns the last
+    /// known offset.
+    pub(super) async fn write_records(&self, owner: &Owner, notes: &[RecordChange]) -> Result<Option<i64>, SinkError> {
+        self.plain.get()?.write_records((&self.settings.markers(), owner.partition()), notes).await
     }
 
     /// Replaces the client's marker with an empty one, because earlier releases reject a tombstone there.
     pub(super) async fn forget_commits(&self, client: &ClientName) -> Result<(), SinkError> {
-        let link = self.look(client).await?;
-        if link.log.known.committed_ids().is_empty() && link.log.known.aborted_ids().is_empty() {
+        let link = self.catch_up(client).await?;
+        if link.log.state.committed_ids().is_empty() && link.log.state.aborted_ids().is_empty() {
             return Ok(());
         }
-        let link = self.renew(link, Shape::least(self.settings.transaction_timeout)).await?;
+        let link = self.renew(link, ProducerLimits::minimal(self.settings.transaction_timeout)).await?;
         let (owner, empty) = (&link.owner, serde_json::to_vec(&Marker::default()).map_err(SinkError::unusable)?);
-        let offset = self.note(owner, owner.as_str(), Some(&empty)).await?;
-        for txn_id in link.log.known.aborted_ids() {
-            self.note(owner, &owner.abort_record(txn_id), None).await?;
+        let offset = self.write_record(owner, owner.as_str(), Some(&empty)).await?;
+        for txn_id in link.log.state.aborted_ids() {
+            self.write_record(owner, &owner.abort_record(txn_id), None).await?;
         }
         self.write_receipt(link, offset).await.map(drop)
     }
 
-    /// What to do about a commit, once nobody else can do it at the same time.
-    async fn judge(
+    /// Returns the transaction's state according to the markers. Fences the client's other committers first, unless the
+    /// link's producer is ready and the state is known.
+    async fn check_state(
         &self,
         mut link: OwnedMutexGuard<Link>,
-        shape: Shape,
+        limits: ProducerLimits,
         txn: &TxnContext,
         handle: &KafkaHandle,
-    ) -> Result<(OwnedMutexGuard<Link>, Verdict), SinkError> {
-        let verdict = |link: &Link| {
-            let is_noted_here = self.settings.noted.contains(&link.owner, txn.txn_id);
-            link.log.known.verdict(txn.txn_id, handle.noted_at, is_noted_here)
+    ) -> Result<(OwnedMutexGuard<Link>, StagedState), SinkError> {
+        let state_of = |link: &Link| {
+            let is_begun_here = self.settings.begun_here.contains(&link.owner, txn.txn_id);
+            link.log.state.staged_state(txn.txn_id, handle.noted_at, is_begun_here)
         };
-        if !link.is_ready(&shape) || verdict(&link) == Verdict::Unread {
-            link = self.renew(link, shape).await?;
+        if !link.is_ready(&limits) || state_of(&link) == StagedState::Unread {
+            link = self.renew(link, limits).await?;
         }
-        let verdict = verdict(&link);
-        Ok((link, verdict))
+        let state = state_of(&link);
+        Ok((link, state))
     }
 
-    async fn show(
+    /// Makes one attempt to publish the rows. Returns the link with the result, so that the caller can retry.
+    async fn publish(
         &self,
         mut link: OwnedMutexGuard<Link>,
         txn: &TxnContext,
@@ -357,32 +376,34 @@ impl KafkaCommitter {
         timestamps: Timestamps,
     ) -> Result<(OwnedMutexGuard<Link>, Result<(), Stop>), SinkError> {
         let (settings, context, handle) = (self.settings.clone(), txn.clone(), handle.clone());
-        let guards = self.guards_outputs.load(Ordering::Relaxed);
-        let (shown, mut link) =
-            blocking(move || Ok((link.show(&settings, &context, &handle, timestamps, guards), link))).await?;
-        match shown {
+        let records_outputs = self.guards_outputs.load(Ordering::Relaxed);
+        let (published, mut link) =
+            blocking(move || Ok((link.publish(&settings, &context, &handle, timestamps, records_outputs), link)))
+                .await?;
+        match published {
             Ok(Reached::End | Reached::Unfinished | Reached::Undecided) => {}
             Ok(Reached::HiddenMarker(offset)) => {
                 link = self.write_receipt(link, offset).await.map_err(indeterminate)?
             }
             Err(stop) => {
                 // From now on, it counts as a transaction whose rows may be open in the output.
-                self.settings.noted.ended(&link.owner, txn.txn_id);
+                self.settings.begun_here.ended(&link.owner, txn.txn_id);
                 return Ok((link, Err(stop)));
             }
         }
-        self.settings.noted.ended(&link.owner, txn.txn_id);
+        self.settings.begun_here.ended(&link.owner, txn.txn_id);
         self.settings.step(KafkaStep::Shown);
         Ok((link, Ok(())))
     }
 
+    /// Writes the receipt that confirms the marker at `offset`, and reads the markers again.
     async fn write_receipt(
         &self,
         link: OwnedMutexGuard<Link>,
         offset: i64,
     ) -> Result<OwnedMutexGuard<Link>, SinkError> {
-        self.note_all(&link.owner, &[link.owner.receipt_for(offset)]).await?;
-        self.read_markers(link, patience(&self.settings)).await
+        self.write_records(&link.owner, &[link.owner.receipt_for(offset)]).await?;
+        self.read_markers(link, marker_timeout(&self.settings)).await
     }
 
     /// The last resort for a transaction that is neither staged nor covered by the current marker.
@@ -390,12 +411,13 @@ impl KafkaCommitter {
         let (settings, txn) = (self.settings.clone(), txn.clone());
         blocking(move || {
             let found =
-                link.log.was_ever_listed(&settings, txn.txn_id, patience(&settings)).map_err(Stop::into_error)?;
+                link.log.was_ever_listed(&settings, txn.txn_id, marker_timeout(&settings)).map_err(Stop::into_error)?;
             found.then_some(Committed::Already).ok_or_else(|| lost(&format!("{} of {}", txn.txn_id, txn.client)))
         })
         .await
     }
 
+    /// Locks the client's link, and creates it if necessary.
     pub(super) async fn link(&self, client: &ClientName) -> OwnedMutexGuard<Link> {
         let link = {
             let mut links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
@@ -408,31 +430,33 @@ impl KafkaCommitter {
         link.lock_owned().await
     }
 
-    /// Fences others, and reads what they have done.
+    /// Fences the client's other committers with a new producer, and then reads the markers that they have written.
     pub(super) async fn renew(
         &self,
         mut link: OwnedMutexGuard<Link>,
-        shape: Shape,
+        limits: ProducerLimits,
     ) -> Result<OwnedMutexGuard<Link>, SinkError> {
         self.create_topics().await?;
         self.settings.owners.has_fenced(&link);
         let settings = self.settings.clone();
-        let link = blocking(move || link.fence(&settings, shape).map(|()| link)).await?;
-        self.read_markers(link, patience(&self.settings)).await
+        let link = blocking(move || link.fence(&settings, limits).map(|()| link)).await?;
+        self.read_markers(link, marker_timeout(&self.settings)).await
     }
 
+    /// Writes a barrier record, and reads the markers up to it.
     async fn read_markers(
         &self,
         mut link: OwnedMutexGuard<Link>,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<OwnedMutexGuard<Link>, SinkError> {
-        let barrier = self.note(&link.owner, &link.owner.barrier(), None).await?;
+        let barrier = self.write_record(&link.owner, &link.owner.barrier(), None).await?;
         let settings = self.settings.clone();
-        blocking(move || link.read_markers(&settings, Until::Barrier(barrier), patience).map(|_| link)).await
+        blocking(move || link.read_markers(&settings, Until::Barrier(barrier), timeout).map(|_| link)).await
     }
 
-    /// What is known of a client now. Changes nothing in the cluster, unless a staged commit of the client stays unfinished.
-    pub(super) async fn look(&self, client: &ClientName) -> Result<OwnedMutexGuard<Link>, SinkError> {
+    /// Returns the client's link after reading its markers to the present end. Changes nothing in the cluster, unless a
+    /// staged commit of the client stays unfinished.
+    pub(super) async fn catch_up(&self, client: &ClientName) -> Result<OwnedMutexGuard<Link>, SinkError> {
         let (mut link, mut blocked_at) = (self.link(client).await, None);
         loop {
             let settings = self.settings.clone();
@@ -440,17 +464,18 @@ impl KafkaCommitter {
             (read, link) = blocking(move || Ok((link.catch_up(&settings), link))).await?;
             match read? {
                 Reached::End | Reached::Undecided => return Ok(link),
-                _ if blocked_at.get_or_insert_with(Instant::now).elapsed() < GLANCE => {
-                    tokio::time::sleep(LOOK_AGAIN).await;
+                _ if blocked_at.get_or_insert_with(Instant::now).elapsed() < SHORT_WAIT => {
+                    tokio::time::sleep(RETRY_INTERVAL).await;
                 }
                 // Its committer has probably died.
-                _ => return self.renew(link, Shape::least(self.settings.transaction_timeout)).await,
+                _ => return self.renew(link, ProducerLimits::minimal(self.settings.transaction_timeout)).await,
             }
         }
     }
 
-    /// Removes the staged rows of a finished transaction: a file at once, records sooner or later.
-    async fn forget(&self, handle: &KafkaHandle) -> Result<(), SinkError> {
+    /// Removes the staged rows of a finished transaction: a file at once, and records of the staging topic in a later
+    /// sweep.
+    async fn remove_staged_rows(&self, handle: &KafkaHandle) -> Result<(), SinkError> {
         match &handle.staged {
             Some(Staged::File { path }) => {
                 let path = path.clone();
@@ -465,8 +490,8 @@ impl KafkaCommitter {
     }
 }
 
-/// Longer with each attempt, and different for different committers.
-fn wait(took: Duration, attempt: u32) -> Duration {
+/// Returns a backoff that grows with each attempt. It is random, so that competing committers do not retry in step.
+fn backoff(took: Duration, attempt: u32) -> Duration {
     let random = uuid::Uuid::new_v4().as_fields().0;
     took.saturating_mul(attempt).mul_f64(f64::from(random) / f64::from(u32::MAX))
 }

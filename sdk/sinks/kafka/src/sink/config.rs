@@ -1,4 +1,4 @@
-//! How a Kafka sink is set up, and its bounds.
+//! The builder of a [`KafkaSink`], the bounds of its settings, and the state that its writers and committers share.
 
 use std::{
     fmt,
@@ -20,8 +20,8 @@ use super::{
     backlog::Backlogs,
     claims::ClaimLogs,
     cluster::Layout,
-    limits::Pace,
-    markers::{Noted, Owner},
+    limits::Throughput,
+    markers::{BegunHere, Owner},
     names::{self, DEFAULT_PREFIX, MAIN},
     owners::Owners,
     readers::Readers,
@@ -59,7 +59,8 @@ pub enum Staging {
     Directory(PathBuf),
 }
 
-/// A step of the sink, for crash tests. A direct writer passes them too, and `Show` precedes its first record.
+/// A step of the sink, for crash tests. `Show` and `Shown` surround the publishing of rows. A direct writer passes the
+/// steps too, and `Show` precedes its first record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 #[cfg_attr(not(feature = "drill"), allow(unreachable_pub, reason = "public only under the `drill` feature"))]
@@ -86,21 +87,22 @@ pub enum KafkaStep {
     Fence,
 }
 
-type Watch = Arc<dyn Fn(KafkaStep) + Send + Sync>;
+type StepHook = Arc<dyn Fn(KafkaStep) + Send + Sync>;
 
-/// What the writers and committers of one sink share.
+/// The configuration and the state that the writers and committers of one sink share.
 pub(super) struct Settings {
     pub(super) brokers: Brokers,
     pub(super) topics: Vec<String>,
-    /// `None` if the program has chosen none.
+    /// `None` unless the program has called [`KafkaSinkBuilder::staging`].
     pub(super) staging: Option<Staging>,
     pub(super) name: Arc<str>,
     pub(super) prefix: Arc<str>,
     pub(super) max_transaction_bytes: u64,
     pub(super) transaction_timeout: Duration,
     pub(super) min_retention: Duration,
-    pub(super) pace: Pace,
-    pub(super) noted: Noted,
+    pub(super) throughput: Throughput,
+    pub(super) begun_here: BegunHere,
+    /// The known end offsets of the staging topic.
     pub(super) ends: Ends,
     pub(super) sweep_every: Duration,
     pub(super) strict_timestamps: bool,
@@ -117,7 +119,7 @@ pub(super) struct Settings {
     /// Users may recreate a topic of dead letters, so that is no loss.
     pub(super) is_dead_letters: bool,
     layout: Mutex<Option<Arc<Layout>>>,
-    watch: Option<Watch>,
+    step_hook: Option<StepHook>,
 }
 
 impl Settings {
@@ -127,18 +129,19 @@ impl Settings {
         }
     }
 
+    /// Calls the test hook, if there is one.
     pub(super) fn step(&self, step: KafkaStep) {
-        if let Some(watch) = &self.watch {
-            watch(step);
+        if let Some(hook) = &self.step_hook {
+            hook(step);
         }
     }
 
-    /// The topic of markers.
+    /// Returns the name of the marker topic.
     pub(super) fn markers(&self) -> String {
         format!("{}.markers", self.prefix)
     }
 
-    /// The topic that rows are staged in.
+    /// Returns the name of the staging topic.
     pub(super) fn staging_topic(&self) -> String {
         format!("{}.staging", self.prefix)
     }
@@ -151,12 +154,12 @@ impl Settings {
         Owner::new(client, &self.name)
     }
 
-    /// The name by which the brokers know who commits for this owner, and fence others.
+    /// Returns the `transactional.id` of this owner's producers. A new producer with this id fences the earlier ones.
     pub(super) fn transactional_id(&self, owner: &Owner) -> String {
         format!("{}.{owner}", self.prefix)
     }
 
-    /// The directory of staged files, if that is where new rows go.
+    /// Returns the directory for staged files, or `None` if new rows are not staged in files.
     pub(super) fn directory(&self) -> Option<&Path> {
         match &self.staging {
             None | Some(Staging::Topic) => None,
@@ -164,13 +167,13 @@ impl Settings {
         }
     }
 
-    /// What was found out about the cluster when the sink was opened last.
+    /// Returns the result of the last check of the cluster, or `None` before the first.
     pub(super) fn layout(&self) -> Option<Arc<Layout>> {
         self.layout.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     pub(super) fn keep_layout(&self, layout: Layout) -> Arc<Layout> {
-        // The topic may be another one than before.
+        // The staging topic may have been recreated, which invalidates its known end offsets.
         self.ends.forget();
         let layout = Arc::new(layout);
         *self.layout.lock().unwrap_or_else(PoisonError::into_inner) = Some(layout.clone());
@@ -211,8 +214,8 @@ impl KafkaSink {
             max_transaction_bytes: DEFAULT_MAX_TRANSACTION_BYTES,
             transaction_timeout: DEFAULT_TRANSACTION_TIMEOUT,
             min_retention: DEFAULT_MIN_RETENTION,
-            pace: Pace::default(),
-            noted: Noted::default(),
+            throughput: Throughput::default(),
+            begun_here: BegunHere::default(),
             ends: Ends::default(),
             sweep_every: DEFAULT_SWEEP_EVERY,
             strict_timestamps: false,
@@ -225,7 +228,7 @@ impl KafkaSink {
             backlogs: Backlogs::default(),
             is_dead_letters: false,
             layout: Mutex::default(),
-            watch: None,
+            step_hook: None,
         };
         KafkaSinkBuilder { settings, name: MAIN.to_owned(), prefix: DEFAULT_PREFIX.to_owned() }
     }
@@ -245,8 +248,8 @@ impl IntoSink for KafkaSinkBuilder {
 impl KafkaSinkBuilder {
     /// Stages rows until the commit decision. Transactions from before a change are still finished.
     ///
-    /// Without this call, `Job::named` writes rows once, in a Kafka transaction that stays open for the checkpoint. Engines,
-    /// half messages, dead letters and later members of a `Composite` then use [`Staging::Topic`].
+    /// Without this call, `Job::named` writes rows once, in a Kafka transaction that stays open for the checkpoint.
+    /// Engines, half messages, dead letters and later members of a `Composite` then use [`Staging::Topic`].
     ///
     /// `Job::new` also stages, unless its sink builder has `direct_commit(true)`. A job can switch between staging and
     /// direct commits in either direction with work pending.
@@ -284,19 +287,20 @@ impl KafkaSinkBuilder {
 
     /// Sets the timeout of Kafka transactions, 1 s..=[`MAX_TRANSACTION_TIMEOUT`]. Default: one minute.
     ///
-    /// A killed job blocks consumers of its topics until it restarts, or until this time has passed since its transaction
-    /// began. The brokers take up to 10 seconds more to notice
+    /// A killed job blocks consumers of its topics until it restarts, or until this time has passed since its
+    /// transaction began. The brokers take up to 10 seconds more to notice
     /// (`transaction.abort.timed.out.transaction.cleanup.interval.ms`).
     ///
-    /// A job that commits directly checkpoints after a third of the timeout, even if its `checkpoint_interval` is longer.
+    /// A job that commits directly checkpoints after a third of the timeout, even if its `checkpoint_interval` is
+    /// longer.
     ///
-    /// Some checkpoints cannot end early, such as one that holds a large source transaction. After two timeouts in a row,
-    /// the sink uses twice the time that the last attempt took. A killed job then blocks consumers for that longer time. The
-    /// next short checkpoint restores this setting. If the brokers' `transaction.max.timeout.ms` is too short for the
-    /// checkpoint, the job stops.
+    /// Some checkpoints cannot end early, such as one that holds a large source transaction. After two timeouts in a
+    /// row, the sink uses twice the time that the last attempt took. A killed job then blocks consumers for that longer
+    /// time. The next short checkpoint restores this setting. If the brokers' `transaction.max.timeout.ms` is too short
+    /// for the checkpoint, the job stops.
     ///
-    /// A job that is killed during a commit can delay the restart of another job with the same [`prefix`](Self::prefix), by
-    /// at most its timeout. Running jobs are not delayed.
+    /// A job that is killed during a commit can delay the restart of another job with the same
+    /// [`prefix`](Self::prefix), by at most its timeout. Running jobs are not delayed.
     #[must_use]
     pub fn transaction_timeout(mut self, timeout: Duration) -> Self {
         self.settings.transaction_timeout = timeout;
@@ -328,7 +332,8 @@ impl KafkaSinkBuilder {
     /// an outage, and the broker rejects it after the commit decision.
     ///
     /// By default the sink logs a warning and publishes the record with the current time, keeping the original in
-    /// [`ORIGINAL_TIMESTAMP_HEADER`](crate::ORIGINAL_TIMESTAMP_HEADER). With `true`, the job stops until the limit is raised.
+    /// [`ORIGINAL_TIMESTAMP_HEADER`](crate::ORIGINAL_TIMESTAMP_HEADER). With `true`, the job stops until the limit is
+    /// raised.
     ///
     /// The default also applies to staged records within a minute of expiry. The header's name is `ratified.timestamp`.
     #[must_use]
@@ -340,8 +345,8 @@ impl KafkaSinkBuilder {
     /// Registers a test hook, called at each [`KafkaStep`].
     #[cfg(feature = "drill")]
     #[must_use]
-    pub fn on_step(mut self, watch: impl Fn(KafkaStep) + Send + Sync + 'static) -> Self {
-        self.settings.watch = Some(Arc::new(watch));
+    pub fn on_step(mut self, hook: impl Fn(KafkaStep) + Send + Sync + 'static) -> Self {
+        self.settings.step_hook = Some(Arc::new(hook));
         self
     }
 
@@ -353,24 +358,24 @@ impl KafkaSinkBuilder {
         let settings = &mut self.settings;
         settings.name = names::sink_name(&self.name)?;
         settings.prefix = names::prefix(&self.prefix)?;
-        if let Some(wrong) = settings.topics.iter().find(|topic| !names::is_topic(topic)) {
-            return Err(KafkaError::Topic(wrong.clone()));
+        if let Some(invalid) = settings.topics.iter().find(|topic| !names::is_topic(topic)) {
+            return Err(KafkaError::Topic(invalid.clone()));
         }
         settings.topics.sort_unstable();
         settings.topics.dedup();
         let (second, minute) = (Duration::from_secs(1), Duration::from_secs(60));
         let timeouts = second..=MAX_TRANSACTION_TIMEOUT;
         let bytes = 1..=MAX_TRANSACTION_BYTES;
-        let is_text = settings.directory().is_none_or(|root| root.to_str().is_some());
-        for (is_taken, key, bounds) in [
+        let is_unicode = settings.directory().is_none_or(|root| root.to_str().is_some());
+        for (is_valid, key, bounds) in [
             ((1..=MAX_TOPICS).contains(&settings.topics.len()), "the number of topics", "1..=128"),
             (bytes.contains(&settings.max_transaction_bytes), "max_transaction_bytes", "1..=68719476736"),
             (timeouts.contains(&settings.transaction_timeout), "transaction_timeout", "1 s..=15 min"),
             ((minute..=MAX_MIN_RETENTION).contains(&settings.min_retention), "min_retention", "a minute to ten years"),
             (settings.sweep_every <= MAX_SWEEP_EVERY, "sweep_every", "at most a day"),
-            (is_text, "the directory of staged files", "a path of Unicode characters"),
+            (is_unicode, "the directory of staged files", "a path of Unicode characters"),
         ] {
-            if !is_taken {
+            if !is_valid {
                 return Err(KafkaError::OutOfBounds { key, bounds });
             }
         }
@@ -388,31 +393,33 @@ mod tests {
         KafkaSink::builder(Brokers::new("nowhere:9092").unwrap(), (0..topics).map(|n| format!("t{n}")))
     }
 
-    fn refusal(builder: KafkaSinkBuilder) -> Option<String> {
+    fn build_error(builder: KafkaSinkBuilder) -> Option<String> {
         builder.build().err().map(|error| error.to_string())
     }
 
     #[test]
-    fn settings_are_taken_up_to_their_bounds() {
-        for (topics, taken) in [(0, false), (1, true), (128, true), (129, false)] {
-            assert_eq!(refusal(builder(topics)).is_none(), taken, "{topics} topics");
+    fn settings_are_accepted_within_their_bounds() {
+        for (topics, is_accepted) in [(0, false), (1, true), (128, true), (129, false)] {
+            assert_eq!(build_error(builder(topics)).is_none(), is_accepted, "{topics} topics");
         }
-        for (bytes, taken) in [(0, false), (1, true), (68_719_476_736, true), (68_719_476_737, false)] {
-            assert_eq!(refusal(builder(1).max_transaction_bytes(bytes)).is_none(), taken, "{bytes}");
+        for (bytes, is_accepted) in [(0, false), (1, true), (68_719_476_736, true), (68_719_476_737, false)] {
+            assert_eq!(build_error(builder(1).max_transaction_bytes(bytes)).is_none(), is_accepted, "{bytes}");
         }
         let ms = Duration::from_millis;
-        for (timeout, taken) in [(999, false), (1000, true), (900_000, true), (900_001, false)] {
-            assert_eq!(refusal(builder(1).transaction_timeout(ms(timeout))).is_none(), taken, "{timeout} ms");
+        for (timeout, is_accepted) in [(999, false), (1000, true), (900_000, true), (900_001, false)] {
+            assert_eq!(build_error(builder(1).transaction_timeout(ms(timeout))).is_none(), is_accepted, "{timeout} ms");
         }
-        for (retention, taken) in [(59_999, false), (60_000, true), (316_224_000_000, true), (316_224_000_001, false)] {
-            assert_eq!(refusal(builder(1).min_retention(ms(retention))).is_none(), taken, "{retention} ms");
+        for (retention, is_accepted) in
+            [(59_999, false), (60_000, true), (316_224_000_000, true), (316_224_000_001, false)]
+        {
+            assert_eq!(build_error(builder(1).min_retention(ms(retention))).is_none(), is_accepted, "{retention} ms");
         }
-        for (every, taken) in [(0, true), (86_400_000, true), (86_400_001, false)] {
-            assert_eq!(refusal(builder(1).sweep_every(ms(every))).is_none(), taken, "{every} ms");
+        for (every, is_accepted) in [(0, true), (86_400_000, true), (86_400_001, false)] {
+            assert_eq!(build_error(builder(1).sweep_every(ms(every))).is_none(), is_accepted, "{every} ms");
         }
         let topic = KafkaSink::builder(Brokers::new("nowhere").unwrap(), ["a b"]);
         assert_eq!(
-            refusal(topic).unwrap(),
+            build_error(topic).unwrap(),
             "invalid Kafka topic name \"a b\"; use 1..=249 characters of A-Z a-z 0-9 . _ -"
         );
     }
@@ -426,7 +433,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_has_one_name_for_the_brokers() {
+    fn the_transactional_id_has_the_prefix_the_client_and_the_sink_name() {
         let id = |builder: KafkaSinkBuilder| {
             let sink = builder.build().unwrap();
             sink.settings.transactional_id(&sink.settings.owner(&"shop.sink.0".parse().unwrap()))

@@ -1,4 +1,5 @@
-//! Writes rows and their marker in one Kafka transaction, whose commit decides the job's transaction.
+//! The writer of direct commits. It writes rows and their commit marker in one Kafka transaction, whose commit decides
+//! the job's transaction. A [`Session`] holds the producer and runs that Kafka transaction.
 
 use std::mem;
 
@@ -14,7 +15,7 @@ use super::{
     record::KafkaRecord,
     routing::Router,
     session::{Route, Session, closed},
-    writer::{of_the_sink, too_large},
+    writer::{too_large, with_sink_scope},
 };
 use crate::failure::indeterminate;
 
@@ -41,28 +42,28 @@ impl DirectWriter {
     pub(super) async fn begin(&mut self, txn: &TxnContext) -> Result<KafkaHandle, SinkError> {
         let settings = &self.committer.settings;
         let owner = settings.owner(&txn.client);
-        let shape = self.committer.direct_shape(&owner);
-        let ready = self.session.take().filter(|session| session.is_ready(&owner, shape));
+        let limits = self.committer.direct_limits(&owner);
+        let ready = self.session.take().filter(|session| session.is_ready(&owner, limits));
         let session = match ready {
             Some(session) => session,
-            None => Session::open(&self.committer, txn).await.map_err(of_the_sink)?,
+            None => Session::open(&self.committer, txn).await.map_err(with_sink_scope)?,
         };
         let marker = DirectMarker { topic: settings.markers(), topic_id: session.markers_id(), offset: None };
         let handle = KafkaHandle::direct(&settings.name, marker);
-        (self.session, self.open_bytes, self.max_record_bytes) = (Some(session), 0, shape.record_bytes);
+        (self.session, self.open_bytes, self.max_record_bytes) = (Some(session), 0, limits.record_bytes);
         self.current.begin(txn, handle.clone());
         Ok(handle)
     }
 
     pub(super) async fn write(&mut self, txn: &TxnContext, records: &mut Vec<KafkaRecord>) -> Result<(), SinkError> {
-        let handle = self.current.take_open(txn).map_err(of_the_sink)?;
+        let handle = self.current.take_open(txn).map_err(with_sink_scope)?;
         let written = self.send(handle, records).await.map_err(indeterminate);
         self.current.put(written.map(Stage::Open))
     }
 
     /// Ends the open transaction with this error.
     pub(super) fn fail(&mut self, txn: &TxnContext, error: SinkError) -> Result<(), SinkError> {
-        self.current.take_open(txn).map_err(of_the_sink)?;
+        self.current.take_open(txn).map_err(with_sink_scope)?;
         self.current.put(Err(error))
     }
 
@@ -73,7 +74,7 @@ impl DirectWriter {
     }
 
     pub(super) async fn pre_commit(&mut self, txn: &TxnContext, handle: &mut KafkaHandle) -> Result<(), SinkError> {
-        let prepared = match self.current.take(txn).map_err(of_the_sink)? {
+        let prepared = match self.current.take(txn).map_err(with_sink_scope)? {
             Stage::Open(open) => self.seal(txn, open).await.map_err(indeterminate),
             Stage::Prepared(prepared) => Ok(prepared),
         };
@@ -85,7 +86,7 @@ impl DirectWriter {
 
     pub(super) async fn decide(&mut self, txn: &TxnContext) -> Result<(), SinkError> {
         let Stage::Prepared(KafkaHandle { direct: Some(DirectMarker { offset: Some(offset), .. }), .. }) =
-            self.current.take(txn).map_err(of_the_sink)?
+            self.current.take(txn).map_err(with_sink_scope)?
         else {
             return Err(SinkError::unusable(format!("{} has no marker; call pre_commit before decide", txn.txn_id)));
         };
@@ -97,7 +98,7 @@ impl DirectWriter {
         if txn.record.as_ref().is_none_or(|record| record.changes().len() == 1) {
             notes.push(owner.receipt_for(offset));
         }
-        if let Err(error) = committer.note_all(&owner, &notes).await {
+        if let Err(error) = committer.write_records(&owner, &notes).await {
             tracing::debug!(client = %txn.client, %error, "cannot write the receipt of a commit");
         }
         committer.settings.step(KafkaStep::Shown);
@@ -127,7 +128,7 @@ impl DirectWriter {
         let (mut router, mut routes) =
             (Router::new(layout, plain, &settings.brokers), Vec::with_capacity(records.len()));
         for (number, record) in records.iter_mut().enumerate() {
-            let (target, topic, partitions) = router.route(record, number).await.map_err(of_the_sink)?;
+            let (target, topic, partitions) = router.route(record, number).await.map_err(with_sink_scope)?;
             if let Some(keyed) = topic.keyed(record) {
                 *record = keyed;
             }
@@ -168,11 +169,12 @@ impl DirectWriter {
         result
     }
 
-    /// A broker rejects a checked record if its topic has changed. With the new settings, one pass finds all such records.
+    /// A broker rejects a checked record if its topic has changed. With the new settings, one pass finds all such
+    /// records.
     async fn refresh_if_rejected<T>(&mut self, result: Result<T, SinkError>) -> Result<T, SinkError> {
         if result.as_ref().is_err_and(|error| error.scope() == ErrorScope::Unknown && !error.is_lost()) {
             for target in &self.committer.current_layout().targets {
-                target.refresh(&self.committer.settings.brokers).await.map_err(of_the_sink)?;
+                target.refresh(&self.committer.settings.brokers).await.map_err(with_sink_scope)?;
             }
         }
         result

@@ -18,12 +18,12 @@ impl Expiries {
     }
 
     /// Returns whether another attempt can succeed. One expiry changes nothing, since an outage causes that too.
-    pub(super) fn expired(&mut self, age: Duration, timeout: Duration, longest: Duration) -> bool {
+    pub(super) fn expired(&mut self, age: Duration, timeout: Duration, max_timeout: Duration) -> bool {
         self.in_a_row = self.in_a_row.saturating_add(1);
         if self.in_a_row > 1 {
-            self.raised_timeout = age.saturating_mul(2).min(longest);
+            self.raised_timeout = age.saturating_mul(2).min(max_timeout);
         }
-        self.in_a_row < MAX_EXPIRIES || timeout < longest
+        self.in_a_row < MAX_EXPIRIES || timeout < max_timeout
     }
 
     pub(super) fn committed(&mut self, age: Duration, configured: Duration) {

@@ -1,4 +1,4 @@
-//! What another process needs to finish a transaction of rows.
+//! [`KafkaHandle`]: the stored description from which any process can commit or abort a prepared transaction.
 
 use std::collections::BTreeMap;
 
@@ -12,17 +12,17 @@ pub struct KafkaHandle {
     version: VersionUpTo<2>,
     /// The sink's name among those of its client.
     pub(super) sink: String,
-    /// Where the markers note that it was begun.
+    /// The offset of the transaction's begin note in the marker topic.
     pub(super) noted_at: i64,
-    /// The topics of its rows; a row names one by its place here.
+    /// The topics of the rows. A staged row refers to its topic by an index into this list.
     pub(super) targets: Vec<String>,
     pub(super) rows: u64,
-    /// As they are staged.
+    /// The size of the rows in the staging format.
     pub(super) bytes: u64,
     pub(super) crc32: u32,
-    /// The longest row.
+    /// The most bytes that any one row needs in its topic.
     pub(super) longest_bytes: usize,
-    /// The longest batch that all of its topics take.
+    /// The lowest `max.message.bytes` of the topics.
     pub(super) batch_bytes: usize,
     pub(super) staged: Option<Staged>,
     /// The encoding of the staged rows. Version 1 is not written.
@@ -35,7 +35,7 @@ pub struct KafkaHandle {
     pub(super) direct: Option<DirectMarker>,
 }
 
-/// Where the outcome of a direct commit is.
+/// The location of the commit marker that holds a direct commit's outcome.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct DirectMarker {
     pub(super) topic: String,
@@ -49,7 +49,8 @@ pub(super) struct DirectMarker {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Staged {
-    /// In records of a topic, from the first of these offsets to the last. Others may be in between.
+    /// In the records of one partition at the offsets `first..=last`. Records of other transactions may lie between
+    /// them.
     Topic { topic: String, partition: i32, first: i64, last: i64 },
     /// In a file.
     File { path: String },
@@ -104,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn a_handle_is_read_back_and_other_versions_are_refused() {
+    fn a_handle_round_trips_and_unknown_versions_are_rejected() {
         let topic = Staged::Topic { topic: "ratified.staging".to_owned(), partition: 3, first: 7, last: 9 };
         let handle = KafkaHandle {
             targets: vec!["orders".to_owned()],

@@ -1,8 +1,8 @@
 //! The failures that librdkafka hides by retrying, read from a producer's debug log `eos`. If that lacks
 //! an expected line, they are estimated from the producer's [`Counters`], which can only overstate them.
 //!
-//! An `EndTxn` request names the producer and its epoch, but no transaction. If one gets no response, it can still arrive
-//! after its retry, and end the next transaction halfway. Only a new epoch makes the brokers reject it.
+//! An `EndTxn` request names the producer and its epoch, but no transaction. If one gets no response, it can still
+//! arrive after its retry, and end the next transaction halfway. Only a new epoch makes the brokers reject it.
 
 use std::mem;
 
@@ -34,7 +34,8 @@ impl Incidents {
         self.coordinator.is_some()
     }
 
-    /// Call it after an `EndTxn` has succeeded. Returns `false` if that was not reported, so a retry would not be either.
+    /// Call it after an `EndTxn` has succeeded. Returns `false` if that was not reported, so a retry would not be
+    /// either.
     pub(super) fn expect_end(&mut self) -> bool {
         self.needs_new_epoch |= !self.has_end;
         self.has_end

@@ -1,4 +1,4 @@
-//! Typed values as records of one topic.
+//! [`KafkaJsonSink`]: serializes typed values, and writes them to one topic through a [`KafkaSink`].
 
 use std::{fmt, ops::Range, sync::Arc};
 
@@ -110,7 +110,8 @@ impl<T> KafkaJsonSink<T, KafkaSinkBuilder> {
     /// Like [`key`](Self::key), for records that may have none. A [`KafkaEvent`](crate::KafkaEvent) keeps its key, also
     /// as a tombstone, with `.optional_key(|event| event.key.clone())`.
     ///
-    /// To relay tombstones, read `json::<Option<T>>().with_metadata()` and change each event's value with `KafkaEvent::map`.
+    /// To relay tombstones, read `json::<Option<T>>().with_metadata()` and change each event's value with
+    /// `KafkaEvent::map`.
     #[must_use]
     pub fn optional_key<K: Into<Bytes>>(mut self, key: impl Fn(&T) -> Option<K> + Send + Sync + 'static) -> Self {
         self.format.key = Some(Arc::new(move |value| Ok(key(value).map(Into::into))));
@@ -134,8 +135,8 @@ impl<T> KafkaJsonSink<T, KafkaSinkBuilder> {
 }
 
 impl<V, K> KafkaJsonSink<KafkaEvent<V, K>, KafkaSinkBuilder> {
-    /// Writes each event with its headers and its timestamp, so that trace context passes a relay. By default a record has
-    /// no headers, and the time of its publication.
+    /// Writes each event with its headers and its timestamp, so that trace context passes a relay. By default a record
+    /// has no headers, and the time of its publication.
     #[must_use]
     pub fn keep_metadata(mut self) -> Self {
         self.format.metadata = Some(|event, record| {

@@ -1,8 +1,8 @@
 //! Decides whether a commit could also publish the rows of an aborted Kafka transaction.
 //!
-//! Kafka can miss the end of a transaction in a partition. Those rows stay open, and share the outcome of the producer's next
-//! transaction there. So after a fence or an abort, each partition is checked when it has first been written to. Before
-//! that, old rows could still be unreplicated and invisible.
+//! Kafka can miss the end of a transaction in a partition. Those rows stay open, and share the outcome of the
+//! producer's next transaction there. So after a fence or an abort, each partition is checked when it has first been
+//! written to. Before that, old rows could still be unreplicated and invisible.
 //!
 //! The partition's last stable offset is where its oldest open transaction starts:
 //!

@@ -1,4 +1,5 @@
-//! How long it takes to show a transaction, and what a Kafka transaction must be set up for.
+//! Estimates how long it takes to publish a transaction's staged rows, and derives the timeout and the size limits that
+//! the transactional producer needs for them.
 
 use std::{
     sync::atomic::{AtomicU64, Ordering},
@@ -7,103 +8,109 @@ use std::{
 
 use super::{handle::KafkaHandle, routing::SharedTarget};
 
-/// Bytes per second that a cluster is thought to take until it was measured.
+/// The throughput that is assumed until the first measurement.
 const ASSUMED_BYTES_PER_S: u64 = 8 * 1024 * 1024;
-/// Less than this says how long a call takes, not how fast the cluster is.
-const LEAST_MEASURED_BYTES: u64 = 1024 * 1024;
-/// How much longer than expected a transaction may take.
+/// Smaller transactions are not measured, because their duration reflects latency and not throughput.
+const MIN_MEASURED_BYTES: u64 = 1024 * 1024;
+/// The factor by which a transaction may take longer than estimated.
 const MARGIN: u32 = 2;
-/// The longest batch, unless a topic takes less: librdkafka's own bound, below Kafka's for topics.
+/// The largest batch, unless a topic has a lower limit. It is librdkafka's default, which is below Kafka's for topics.
 const BATCH_BYTES: usize = 1_000_000;
 
 /// The limit of message.max.bytes in librdkafka.
 const MAX_RECORD_BYTES: usize = 1_000_000_000;
 
-/// How fast rows are shown.
+/// The measured throughput of publishing. It is 0 until the first measurement.
 #[derive(Debug, Default)]
-pub(super) struct Pace {
+pub(super) struct Throughput {
     bytes_per_s: AtomicU64,
 }
 
-impl Pace {
-    /// Notes that so many bytes took so long.
-    pub(super) fn note(&self, bytes: u64, took: Duration) {
-        if bytes < LEAST_MEASURED_BYTES {
+impl Throughput {
+    /// Records that publishing `bytes` took this long.
+    pub(super) fn record(&self, bytes: u64, took: Duration) {
+        if bytes < MIN_MEASURED_BYTES {
             return;
         }
         let ms = u64::try_from(took.as_millis()).unwrap_or(u64::MAX).max(1);
         let measured = (bytes.saturating_mul(1000) / ms).max(1);
         let next = match self.bytes_per_s.load(Ordering::Relaxed) {
             0 => measured,
-            // What was slow counts at once, what was fast little by little.
-            known if measured < known => measured,
-            known => (known / 4).saturating_mul(3).saturating_add(measured / 4),
+            // A slower measurement applies at once. A faster one raises the estimate gradually.
+            estimate if measured < estimate => measured,
+            estimate => (estimate / 4).saturating_mul(3).saturating_add(measured / 4),
         };
         self.bytes_per_s.store(next, Ordering::Relaxed);
     }
 
-    /// How long so many bytes may take, with a margin.
+    /// Returns how long publishing `bytes` may take, including the margin.
     pub(super) fn time_for(&self, bytes: u64) -> Duration {
-        let known = self.bytes_per_s.load(Ordering::Relaxed);
-        let bytes_per_s = if known == 0 { ASSUMED_BYTES_PER_S } else { known };
+        let estimate = self.bytes_per_s.load(Ordering::Relaxed);
+        let bytes_per_s = if estimate == 0 { ASSUMED_BYTES_PER_S } else { estimate };
         Duration::from_millis(bytes.saturating_mul(1000) / bytes_per_s).saturating_mul(MARGIN)
     }
 }
 
-/// Refuses a transaction that could not be shown once it is decided.
+/// Rejects a transaction that is too large to publish within the brokers' maximum transaction timeout. This check
+/// precedes the decision, after which the transaction could not be aborted.
 ///
 /// # Errors
-/// Why, and what to do.
-pub(super) fn check(bytes: u64, pace: &Pace, longest: Duration) -> Result<(), String> {
-    let needed = pace.time_for(bytes);
-    if needed <= longest {
+/// A message with the reason and the remedy.
+pub(super) fn check(bytes: u64, throughput: &Throughput, max_timeout: Duration) -> Result<(), String> {
+    let needed = throughput.time_for(bytes);
+    if needed <= max_timeout {
         return Ok(());
     }
     Err(format!(
-        "publishing {bytes} bytes may take {needed:.0?}, but the brokers' transaction.max.timeout.ms is {longest:.0?}; \
+        "publishing {bytes} bytes may take {needed:.0?}, but the brokers' transaction.max.timeout.ms is {max_timeout:.0?}; \
          take checkpoints more often, or raise it"
     ))
 }
 
-/// What a producer of Kafka transactions is set up for.
+/// The timeout and the size limits of a transactional producer. Changing them takes a new producer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Shape {
+pub(super) struct ProducerLimits {
     pub(super) transaction_timeout: Duration,
     pub(super) batch_bytes: usize,
     pub(super) record_bytes: usize,
 }
 
-impl Shape {
-    /// For no rows at all.
-    pub(super) fn least(transaction_timeout: Duration) -> Self {
+impl ProducerLimits {
+    /// Returns the limits of a producer that writes no rows.
+    pub(super) fn minimal(transaction_timeout: Duration) -> Self {
         Self { transaction_timeout, batch_bytes: BATCH_BYTES, record_bytes: BATCH_BYTES }
     }
 
-    /// For any rows that these topics accept.
+    /// Returns limits that fit any row that these topics accept.
     pub(super) fn for_targets(targets: &[SharedTarget], transaction_timeout: Duration) -> Self {
-        targets.iter().map(SharedTarget::known).fold(Self::least(transaction_timeout), |shape, target| Self {
-            batch_bytes: shape.batch_bytes.min(target.max_message_bytes.max(1)),
-            record_bytes: shape.record_bytes.max(target.max_record_bytes()).min(MAX_RECORD_BYTES),
-            ..shape
+        targets.iter().map(SharedTarget::known).fold(Self::minimal(transaction_timeout), |limits, target| Self {
+            batch_bytes: limits.batch_bytes.min(target.max_message_bytes.max(1)),
+            record_bytes: limits.record_bytes.max(target.max_record_bytes()).min(MAX_RECORD_BYTES),
+            ..limits
         })
     }
 
-    /// For the rows of this handle; no transaction lasts longer than `longest`.
-    pub(super) fn of(handle: &KafkaHandle, pace: &Pace, least: Duration, longest: Duration) -> Self {
-        let (needed, longest) = (pace.time_for(handle.bytes), longest.max(least));
-        let mut timeout = least;
-        // In steps: a producer is not made anew for a little more.
-        while timeout < needed.min(longest) {
+    /// Returns limits that fit this handle's rows, with a timeout from `min_timeout` to `max_timeout`.
+    pub(super) fn of(
+        handle: &KafkaHandle,
+        throughput: &Throughput,
+        min_timeout: Duration,
+        max_timeout: Duration,
+    ) -> Self {
+        let (needed, max_timeout) = (throughput.time_for(handle.bytes), max_timeout.max(min_timeout));
+        let mut timeout = min_timeout;
+        // Double the timeout, so that a slightly larger transaction does not need a new producer.
+        while timeout < needed.min(max_timeout) {
             timeout = timeout.saturating_mul(2);
         }
         Self {
-            transaction_timeout: timeout.min(longest),
+            transaction_timeout: timeout.min(max_timeout),
             batch_bytes: handle.batch_bytes.min(BATCH_BYTES),
             record_bytes: handle.longest_bytes.max(BATCH_BYTES),
         }
     }
 
-    /// Whether a producer of this shape can do what the other one is for.
+    /// Returns whether a producer with these limits can write everything that one with `other` can.
     pub(super) fn covers(&self, other: &Self) -> bool {
         self.transaction_timeout >= other.transaction_timeout
             && self.batch_bytes <= other.batch_bytes
@@ -119,39 +126,39 @@ mod tests {
     const S: Duration = Duration::from_secs(1);
 
     #[test]
-    fn what_is_large_is_measured_and_what_is_slow_counts_at_once() {
-        let pace = Pace::default();
-        assert_eq!(pace.time_for(8 * MIB), 2 * S);
-        pace.note(MIB - 1, 100 * S);
-        assert_eq!(pace.time_for(8 * MIB), 2 * S);
-        pace.note(16 * MIB, S);
-        assert_eq!(pace.time_for(16 * MIB), 2 * S);
-        pace.note(4 * MIB, S);
-        assert_eq!(pace.time_for(4 * MIB), 2 * S);
-        pace.note(20 * MIB, S);
-        assert_eq!(pace.time_for(8 * MIB), 2 * S);
-        pace.note(MIB, Duration::ZERO);
-        assert!(pace.time_for(u64::MAX) > S);
+    fn only_large_transactions_are_measured_and_a_slowdown_applies_at_once() {
+        let throughput = Throughput::default();
+        assert_eq!(throughput.time_for(8 * MIB), 2 * S);
+        throughput.record(MIB - 1, 100 * S);
+        assert_eq!(throughput.time_for(8 * MIB), 2 * S);
+        throughput.record(16 * MIB, S);
+        assert_eq!(throughput.time_for(16 * MIB), 2 * S);
+        throughput.record(4 * MIB, S);
+        assert_eq!(throughput.time_for(4 * MIB), 2 * S);
+        throughput.record(20 * MIB, S);
+        assert_eq!(throughput.time_for(8 * MIB), 2 * S);
+        throughput.record(MIB, Duration::ZERO);
+        assert!(throughput.time_for(u64::MAX) > S);
     }
 
     #[test]
-    fn a_transaction_is_taken_up_to_what_the_brokers_let_it_last() {
-        let pace = Pace::default();
-        assert_eq!(check(80 * MIB, &pace, 20 * S), Ok(()));
-        let refused = check(81 * MIB, &pace, 20 * S).unwrap_err();
-        assert!(refused.starts_with("publishing 84934656 bytes may take 20s, but"), "{refused}");
-        assert!(refused.ends_with("take checkpoints more often, or raise it"), "{refused}");
+    fn a_transaction_is_accepted_up_to_the_brokers_maximum_timeout() {
+        let throughput = Throughput::default();
+        assert_eq!(check(80 * MIB, &throughput, 20 * S), Ok(()));
+        let error = check(81 * MIB, &throughput, 20 * S).unwrap_err();
+        assert!(error.starts_with("publishing 84934656 bytes may take 20s, but"), "{error}");
+        assert!(error.ends_with("take checkpoints more often, or raise it"), "{error}");
     }
 
     #[test]
-    fn a_producer_is_made_anew_for_what_it_was_not_set_up_for() {
-        let least = Shape::least(60 * S);
+    fn rows_beyond_a_producers_limits_need_a_new_producer() {
+        let minimal = ProducerLimits::minimal(60 * S);
         let of = |change: fn(&mut KafkaHandle)| {
             let mut handle = KafkaHandle::new("main", 0);
             change(&mut handle);
-            Shape::of(&handle, &Pace::default(), 60 * S, 900 * S)
+            ProducerLimits::of(&handle, &Throughput::default(), 60 * S, 900 * S)
         };
-        assert_eq!(of(|_| {}), least);
+        assert_eq!(of(|_| {}), minimal);
         let long = of(|handle| handle.bytes = 800 * MIB);
         assert_eq!(long.transaction_timeout, 240 * S);
         assert_eq!(of(|handle| handle.bytes = u64::MAX).transaction_timeout, 900 * S);
@@ -159,7 +166,7 @@ mod tests {
         let wide = of(|handle| handle.longest_bytes = 5_000_000);
         assert_eq!((narrow.batch_bytes, wide.record_bytes), (1000, 5_000_000));
         for other in [long, narrow, wide] {
-            assert!(!least.covers(&other) && other.covers(&least), "{other:?}");
+            assert!(!minimal.covers(&other) && other.covers(&minimal), "{other:?}");
         }
     }
 }

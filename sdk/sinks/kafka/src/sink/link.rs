@@ -1,4 +1,8 @@
-//! What a committer holds for one owner: its producer of Kafka transactions, a reader, and what is known of its transactions.
+//! A committer's state for one owner, which is one client in one sink: its transactional producer, a consumer, and the
+//! owner's transactions as read from the marker topic.
+//!
+//! A new producer fences the owner's other producers. It may publish only after the markers have been read, because a
+//! fenced producer may have committed just before.
 
 use std::{
     sync::Weak,
@@ -10,7 +14,7 @@ use ratified_runtime::{SinkError, TxnContext};
 use super::{
     config::{KafkaStep, Settings},
     handle::{DirectMarker, KafkaHandle},
-    limits::Shape,
+    limits::ProducerLimits,
     marker_log::{MarkerLog, Reached, Until},
     markers::Owner,
     outputs::Outputs,
@@ -19,10 +23,10 @@ use super::{
     session::Chain,
     transactional::Transactional,
 };
-use crate::failure::told;
+use crate::failure::error_text;
 
-/// How long an unfinished Kafka transaction is waited for: the brokers end it before.
-pub(super) fn patience(settings: &Settings) -> Duration {
+/// Returns how long a read of the markers waits for an open Kafka transaction. The brokers abort it within this time.
+pub(super) fn marker_timeout(settings: &Settings) -> Duration {
     settings.transaction_timeout.saturating_add(settings.brokers.call_timeout())
 }
 
@@ -58,14 +62,14 @@ impl Link {
         }
     }
 
-    /// Whether it can show rows of this shape at once.
-    pub(super) fn is_ready(&self, shape: &Shape) -> bool {
-        self.producer.as_ref().is_some_and(|producer| producer.shape().covers(shape))
+    /// Returns whether the link has a usable producer that covers these limits.
+    pub(super) fn is_ready(&self, limits: &ProducerLimits) -> bool {
+        self.producer.as_ref().is_some_and(|producer| producer.limits().covers(limits))
     }
 
-    /// The shape of the producer, if it is ready.
-    pub(super) fn shape(&self) -> Option<Shape> {
-        self.producer.as_ref().map(Transactional::shape)
+    /// Returns the limits of the producer, if it is usable.
+    pub(super) fn limits(&self) -> Option<ProducerLimits> {
+        self.producer.as_ref().map(Transactional::limits)
     }
 
     pub(super) fn take_producer(&mut self) -> Option<Transactional> {
@@ -79,16 +83,16 @@ impl Link {
 
     /// Whether reading has passed this marker, which it does only once the marker's Kafka transaction has ended.
     pub(super) fn has_passed(&self, marker: &DirectMarker) -> bool {
-        marker.offset.is_some_and(|offset| offset < self.log.known.read_to())
+        marker.offset.is_some_and(|offset| offset < self.log.state.read_to())
     }
 
-    /// Fences whoever else commits for this owner, and ends what they have left. What they have done must be
-    /// [read](Self::read_markers) then.
-    pub(super) fn fence(&mut self, settings: &Settings, shape: Shape) -> Result<(), SinkError> {
+    /// Opens a new producer, which fences the owner's other committers and ends their open Kafka transaction. The
+    /// producer is usable only after [`read_markers`](Self::read_markers).
+    pub(super) fn fence(&mut self, settings: &Settings, limits: ProducerLimits) -> Result<(), SinkError> {
         (self.producer, self.unproven, self.spare, self.lease) = (None, None, None, Weak::new());
         settings.step(KafkaStep::Fence);
         let id = settings.transactional_id(&self.owner);
-        self.unproven = Some(Transactional::open(&settings.brokers, &id, settings.markers(), shape)?);
+        self.unproven = Some(Transactional::open(&settings.brokers, &id, settings.markers(), limits)?);
         Ok(())
     }
 
@@ -97,10 +101,10 @@ impl Link {
         &mut self,
         settings: &Settings,
         until: Until,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<Reached, SinkError> {
         self.unproven = self.unproven.take().or(self.producer.take());
-        let read = self.with_reader(settings, |log, reader| log.read(settings, reader, until, patience));
+        let read = self.with_reader(settings, |log, reader| log.read(settings, reader, until, timeout));
         let reached = read.map_err(|stop| match stop {
             Stop::Gone(why) => SinkError::lost(format!(
                 "Kafka topic {} was recreated or truncated, so its commit markers are lost: {why}",
@@ -117,7 +121,7 @@ impl Link {
     /// Reads the markers to the present end, without fencing or writing. A missing topic is an empty one.
     pub(super) fn catch_up(&mut self, settings: &Settings) -> Result<Reached, SinkError> {
         let end = settings.claim_logs.of(&self.owner).end(settings)?.unwrap_or(0);
-        self.read_markers(settings, Until::End(end), patience(settings))
+        self.read_markers(settings, Until::End(end), marker_timeout(settings))
     }
 
     /// See [`MarkerLog::read_rest`].
@@ -139,8 +143,9 @@ impl Link {
         Ok(result)
     }
 
-    /// Shows the rows of a transaction that is known not to be visible: by one Kafka transaction, with the proof.
-    pub(super) fn show(
+    /// Publishes the rows of a transaction that is known to be uncommitted, in one Kafka transaction with its commit
+    /// marker.
+    pub(super) fn publish(
         &mut self,
         settings: &Settings,
         txn: &TxnContext,
@@ -148,34 +153,36 @@ impl Link {
         timestamps: Timestamps,
         records_outputs: bool,
     ) -> Result<Reached, Stop> {
-        // What fails on the way is not used again.
+        // The consumer and the producer are taken out of the link, so that a failure discards them.
         let reader = self.reader.take().map_or_else(|| Reader::open(&settings.brokers), Ok)?;
         let publication = Publication::new(settings, &reader, txn, handle, timestamps)?;
         let Some(mut producer) = self.producer.take() else {
-            return Err(Stop::Perhaps("other committers are not fenced yet".to_owned()));
+            return Err(Stop::Uncertain("other committers are not fenced yet".to_owned()));
         };
         settings.step(KafkaStep::Show);
         let began = Instant::now();
         let sent =
-            publication.send(&mut producer, &self.owner, &self.log.known, records_outputs.then_some(&self.verified));
+            publication.send(&mut producer, &self.owner, &self.log.state, records_outputs.then_some(&self.verified));
         let took = began.elapsed();
         if let Err(stop) = sent {
-            if took >= producer.shape().transaction_timeout {
-                // The brokers have given it up: the next attempt is given more time.
-                settings.pace.note(handle.bytes, took.saturating_mul(2));
+            if took >= producer.limits().transaction_timeout {
+                // The brokers have aborted the transaction. A slower measurement gives the next attempt a longer
+                // timeout.
+                settings.throughput.record(handle.bytes, took.saturating_mul(2));
             }
             producer.roll_back();
             return Err(stop);
         }
-        settings.pace.note(handle.bytes, took);
+        settings.throughput.record(handle.bytes, took);
         settings.step(KafkaStep::End);
         let until = Until::Committed { txn_id: txn.txn_id, offset: producer.take_marker_offset() };
-        producer.end(&self.owner).map_err(|error| Stop::Perhaps(told(&error)))?;
+        producer.end(&self.owner).map_err(|error| Stop::Uncertain(error_text(&error)))?;
         self.reader = Some(reader);
         if !producer.needs_new_epoch() {
             self.producer = Some(producer);
         }
-        // The brokers answer before they show anything, and one that dies in between may never do it.
-        self.read_markers(settings, until, patience(settings)).map_err(|error| Stop::Perhaps(error.to_string()))
+        // The brokers acknowledge a commit before they make its rows visible, and a broker that dies in between may
+        // never do so. Reading the marker confirms the commit.
+        self.read_markers(settings, until, marker_timeout(settings)).map_err(|error| Stop::Uncertain(error.to_string()))
     }
 }

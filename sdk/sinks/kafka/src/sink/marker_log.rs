@@ -1,11 +1,12 @@
-//! Reads an owner's partition of the marker topic. All calls block.
+//! Reads the partition of the marker topic that holds the commit markers of an owner: one client in one sink.
+//! [`markers`](super::markers) lists its records. All calls block.
 //!
 //! Owners share partitions, and a `read_committed` consumer stops at the first open Kafka transaction, even a dead
-//! neighbour's. The records after it are then read uncommitted. An own marker counts there only if a receipt follows it,
-//! which its committer writes once the brokers have acknowledged the commit.
+//! neighbour's. The records after it are then read uncommitted. An own marker counts there only if a receipt follows
+//! it, which its committer writes once the brokers have acknowledged the commit.
 //!
-//! A direct commit's marker stays open while the job prepares, or until its timeout after a kill. A read to the end stops
-//! before such a marker, and does not wait.
+//! A direct commit's marker stays open while the job prepares, or until its timeout after a kill. A read to the end
+//! stops before such a marker, and does not wait.
 
 use std::{
     collections::BTreeSet,
@@ -19,13 +20,14 @@ use rdkafka::message::{BorrowedMessage, Message as _};
 
 use super::{
     config::Settings,
-    markers::{Known, Owner},
+    markers::{Owner, OwnerState},
     proof::Marker,
     reader::{Reader, Stop},
     scan_clock::{ScanClock, marker_retention},
 };
 
-/// The silence after which a reader looks for an open transaction. It doubles up to `LONGEST_WAIT`.
+/// How long a reader waits for a record before it checks for an open transaction. The time doubles up to
+/// `LONGEST_WAIT`.
 const FIRST_WAIT: Duration = Duration::from_millis(500);
 const LONGEST_WAIT: Duration = Duration::from_secs(8);
 
@@ -55,7 +57,7 @@ pub(super) enum Reached {
 #[derive(Clone)]
 pub(super) struct MarkerLog {
     owner: Owner,
-    pub(super) known: Known,
+    pub(super) state: OwnerState,
     /// The first offset that consumers could not see, as of the last read to the end.
     pub(super) first_open: i64,
     /// Whether the last read to the end was [`Reached::Undecided`].
@@ -67,7 +69,7 @@ pub(super) struct MarkerLog {
 impl MarkerLog {
     pub(super) fn new(owner: Owner) -> Self {
         let clock = ScanClock::new(Instant::now());
-        Self { owner, known: Known::default(), first_open: 0, is_undecided: false, clock, was_blocked: false }
+        Self { owner, state: OwnerState::default(), first_open: 0, is_undecided: false, clock, was_blocked: false }
     }
 
     pub(super) fn read(
@@ -81,7 +83,7 @@ impl MarkerLog {
         if self.clock.has_paused(began) {
             self.clock = ScanClock::new(began);
             if !matches!(until, Until::Committed { .. }) {
-                self.known = Known::default();
+                self.state = OwnerState::default();
             }
         }
         let reached =
@@ -103,7 +105,7 @@ impl MarkerLog {
         loop {
             if !mem::take(&mut self.was_blocked) {
                 match self.read_committed(settings, reader, until, wait) {
-                    Err(Stop::Silent(_)) if began.elapsed() < timeout => wait = (wait * 2).min(LONGEST_WAIT),
+                    Err(Stop::TimedOut(_)) if began.elapsed() < timeout => wait = (wait * 2).min(LONGEST_WAIT),
                     read => return read.map(|()| Reached::End),
                 }
             }
@@ -123,7 +125,7 @@ impl MarkerLog {
     }
 
     fn read_to_end(&mut self, settings: &Settings, reader: &Reader, end: i64) -> Result<Reached, Stop> {
-        let (markers, from) = (settings.markers(), self.known.read_to());
+        let (markers, from) = (settings.markers(), self.state.read_to());
         let partition = (markers.as_str(), self.owner.partition());
         if end < from {
             return Err(Stop::Gone(format!("it ends at offset {end}, and had reached {from}")));
@@ -133,21 +135,21 @@ impl MarkerLog {
         let (_, first_open) = reader.ends(partition)?;
         self.first_open = first_open;
         let stable = first_open.min(end);
-        reader.read_range(partition, from..stable, |message| Ok(take(&mut self.known, &self.owner, message)?))?;
-        self.known.passed(stable);
+        reader.read_range(partition, from..stable, |message| Ok(take(&mut self.state, &self.owner, message)?))?;
+        self.state.passed(stable);
         if stable == end { Ok(Reached::End) } else { self.read_uncommitted(settings, end) }
     }
 
-    /// Reads until the broker reports the end. During a read to a fixed offset, compaction can remove a marker in favour of
-    /// a later one, so only this read proves that a transaction has no marker.
+    /// Reads until the broker reports the end. During a read to a fixed offset, compaction can remove a marker in
+    /// favour of a later one, so only this read proves that a transaction has no marker.
     pub(super) fn read_rest(&mut self, settings: &Settings, reader: &Reader) -> Result<(), Stop> {
-        let (markers, from) = (settings.markers(), self.known.read_to());
+        let (markers, from) = (settings.markers(), self.state.read_to());
         let partition = (markers.as_str(), self.owner.partition());
         let end = if from == 0 { 0 } else { reader.ends(partition)?.1 };
         if end <= from {
             return Ok(());
         }
-        reader.read_past(partition, end, from..i64::MAX, |message| Ok(take(&mut self.known, &self.owner, message)?))
+        reader.read_past(partition, end, from..i64::MAX, |message| Ok(take(&mut self.state, &self.owner, message)?))
     }
 
     fn read_committed(
@@ -157,11 +159,11 @@ impl MarkerLog {
         until: Until,
         wait: Duration,
     ) -> Result<(), Stop> {
-        reader.read((&settings.markers(), self.owner.partition()), self.known.read_to(), wait, |message| {
-            take(&mut self.known, &self.owner, message)?;
+        reader.read((&settings.markers(), self.owner.partition()), self.state.read_to(), wait, |message| {
+            take(&mut self.state, &self.owner, message)?;
             Ok(stop_if(match until {
                 Until::Barrier(barrier) => message.offset() >= barrier,
-                Until::Committed { txn_id, .. } => self.known.is_committed(txn_id),
+                Until::Committed { txn_id, .. } => self.state.is_committed(txn_id),
                 Until::End(end) => message.offset() >= end - 1,
             }))
         })
@@ -170,30 +172,31 @@ impl MarkerLog {
     fn read_uncommitted(&mut self, settings: &Settings, end: i64) -> Result<Reached, Stop> {
         let (markers, mut tail) = (settings.markers(), Vec::new());
         settings.readers.uncommitted.read(|reader| {
-            reader.read_range((&markers, self.owner.partition()), self.known.read_to()..end, |message| {
+            reader.read_range((&markers, self.owner.partition()), self.state.read_to()..end, |message| {
                 if let Some(key) = message.key().filter(|key| key.starts_with(self.owner.as_str().as_bytes())) {
                     tail.push((message.offset(), key.to_vec(), message.payload().map(<[u8]>::to_vec)));
                 }
                 Ok(())
             })
         })?;
-        let taken = take_tail(&mut self.known, &self.owner, &tail, end);
+        let taken = take_tail(&mut self.state, &self.owner, &tail, end);
         taken.map_err(|why| SinkError::unusable(format!("Kafka topic {markers}: {why}")).into())
     }
 
-    /// Searches the markers that are not compacted yet. They can still prove an old commit of 35a2bae, which kept no range.
+    /// Searches the markers that are not compacted yet. They can still prove an old commit of 35a2bae, which kept no
+    /// range.
     pub(super) fn was_ever_listed(&self, settings: &Settings, txn_id: TxnId, timeout: Duration) -> Result<bool, Stop> {
-        let mut then = Known::default();
+        let mut older = OwnerState::default();
         Reader::open(&settings.brokers)?.read(
             (&settings.markers(), self.owner.partition()),
             0,
             timeout,
             |message| {
-                take(&mut then, &self.owner, message)?;
-                Ok(stop_if(then.is_committed(txn_id) || then.read_to() >= self.known.read_to()))
+                take(&mut older, &self.owner, message)?;
+                Ok(stop_if(older.is_committed(txn_id) || older.read_to() >= self.state.read_to()))
             },
         )?;
-        Ok(then.is_committed(txn_id))
+        Ok(older.is_committed(txn_id))
     }
 }
 
@@ -201,7 +204,7 @@ impl MarkerLog {
 type Record = (i64, Vec<u8>, Option<Vec<u8>>);
 
 /// Takes the records that were read uncommitted up to `end`. A marker without a receipt may have been aborted.
-fn take_tail(known: &mut Known, owner: &Owner, tail: &[Record], end: i64) -> Result<Reached, String> {
+fn take_tail(state: &mut OwnerState, owner: &Owner, tail: &[Record], end: i64) -> Result<Reached, String> {
     let receipt = owner.receipt().into_bytes();
     let receipts = tail.iter().filter(|(_, key, _)| *key == receipt);
     let confirmed: BTreeSet<i64> =
@@ -216,19 +219,19 @@ fn take_tail(known: &mut Known, owner: &Owner, tail: &[Record], end: i64) -> Res
     }
     for record @ (offset, key, value) in tail {
         if !is_unconfirmed(record) {
-            known.take(owner, *offset, Some(key), value.as_deref())?;
+            state.apply(owner, *offset, Some(key), value.as_deref())?;
         } else if confirmed.last().is_none_or(|last| last < offset) {
             // A later commit would have ended this transaction, and would list it if it had committed.
-            known.passed(*offset);
+            state.passed(*offset);
             return Ok(Reached::Undecided);
         }
     }
-    known.passed(end);
+    state.passed(end);
     Ok(Reached::End)
 }
 
-fn take(known: &mut Known, owner: &Owner, message: &BorrowedMessage<'_>) -> Result<(), SinkError> {
-    let taken = known.take(owner, message.offset(), message.key(), message.payload());
+fn take(state: &mut OwnerState, owner: &Owner, message: &BorrowedMessage<'_>) -> Result<(), SinkError> {
+    let taken = state.apply(owner, message.offset(), message.key(), message.payload());
     taken.map_err(|why| SinkError::unusable(format!("Kafka topic {}: {why}", message.topic())))
 }
 
@@ -255,9 +258,9 @@ mod tests {
             (vec![direct, later, receipt(6)], (Reached::End, vec![ids[1]], 10)),
             (vec![record(3, first)], (Reached::Unfinished, vec![], 0)),
         ] {
-            let mut known = Known::default();
-            let reached = take_tail(&mut known, &owner, &tail, 10).unwrap();
-            assert_eq!((reached, known.committed_ids(), known.read_to()), expected);
+            let mut state = OwnerState::default();
+            let reached = take_tail(&mut state, &owner, &tail, 10).unwrap();
+            assert_eq!((reached, state.committed_ids(), state.read_to()), expected);
         }
     }
 }

@@ -1,15 +1,19 @@
-//! What is known of a client's transactions: read from the compacted topic of markers, the proof of every commit.
+//! The records of the compacted marker topic, which proves every commit, and the state that is rebuilt from them.
 //!
-//! | key | value | written |
-//! |---|---|---|
-//! | `<owner>` | a [`Marker`] | by the Kafka transaction that shows the rows |
-//! | `<owner> <txnId>` | where its staged rows begin at the earliest: begun, and not ended | by `begin`; removed by the same Kafka transaction, or by `abort` |
-//! | `<owner> .` | nothing | before reading, so that reading knows where to end |
-//! | `<owner>!<txnId>` | `1`: aborted | by `abort`, before it removes the note; pruned by a commit |
-//! | `<owner>!` | a receipt: the offset of a committed marker | after a direct commit, or if an open Kafka transaction hides that marker |
-//! | `<owner>#<key>` | a [claim](super::claims), or a [slot](super::slots) | by the runtime |
+//! An [`Owner`] is one client in one sink. All its records are in one partition, under these keys:
 //!
-//! A direct commit writes no note. Other keys without a space are ignored, also by 35a2bae.
+//! - `<owner>`: the commit [`Marker`], written by the Kafka transaction that publishes the rows.
+//! - `<owner> <txnId>`: the *begin note* of an unfinished transaction. Its value is the lowest offset that the staged
+//!   rows can have. `begin` writes it. The publishing Kafka transaction or `abort` removes it.
+//! - `<owner> .`: a *barrier* without a value. A reader writes it first, so that it knows where to stop.
+//! - `<owner>!<txnId>`: an *abort record* with the value `1`. `abort` writes it before it removes the note, and a later
+//!   commit prunes it.
+//! - `<owner>!`: a *receipt*, whose value is the offset of a committed marker. It is written after a direct commit, or
+//!   if an open Kafka transaction hides that marker.
+//! - `<owner>#<key>`: a [claim](super::claims) or a [slot](super::slots), written for the runtime.
+//!
+//! A direct commit, which stages nothing, writes no note. Other keys without a space are ignored, also by release
+//! 35a2bae.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -24,20 +28,23 @@ use super::{
     proof::{Marker, read_note},
 };
 
-/// Abort records that an owner keeps. A commit stays provable until this many later transactions have been aborted.
+/// The number of abort records that an owner keeps. A commit stays provable until this many later transactions have
+/// been aborted.
 const KEPT_ABORTS: usize = 1024;
-/// Transactions that a process remembers to have noted.
+/// The capacity of [`BegunHere`].
 const MAX_NOTED: usize = 1024;
-/// Partitions of the topic of markers, and of the one that rows are staged in. An owner has the same number in both, so that one
-/// partition of markers tells what is needed of one partition of rows. It never changes.
+/// The number of partitions of the marker topic and of the staging topic. It must never change. An owner has the same
+/// partition number in both, so the begin notes in one marker partition show which rows of one staging partition are
+/// still needed.
 pub(super) const PARTITIONS: i32 = 16;
 
-/// Whose transactions they are: a client, within one of the sinks that it writes to at once. `/` is in no client's name.
+/// The owner of transactions: a client in one of the sinks that it writes to. No client name contains the separator
+/// `/`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Owner(String);
 
 impl Owner {
-    /// The client in the sink of this name; `main` goes without saying.
+    /// Returns `<client>/<sink>`, or only `<client>` for the default sink `main`.
     pub(super) fn new(client: &ClientName, sink: &str) -> Self {
         Self(if sink == super::names::MAIN { client.to_string() } else { format!("{client}/{sink}") })
     }
@@ -46,14 +53,14 @@ impl Owner {
         &self.0
     }
 
-    /// Which partition is its own.
+    /// Returns the owner's partition in the marker and staging topics.
     pub(super) fn partition(&self) -> i32 {
         let positive = i32::try_from(crc32fast::hash(self.0.as_bytes()) >> 1).unwrap_or_default();
         positive % PARTITIONS
     }
 
-    /// The key of the note that a transaction was begun.
-    pub(super) fn note(&self, txn_id: TxnId) -> String {
+    /// Returns the key of a transaction's begin note.
+    pub(super) fn note_key(&self, txn_id: TxnId) -> String {
         format!("{} {txn_id}", self.0)
     }
 
@@ -65,12 +72,13 @@ impl Owner {
         format!("{}!", self.0)
     }
 
-    /// Without this record, readers of the marker at this offset wait for the open transactions of other clients.
+    /// Returns the receipt that confirms the marker at this offset. Without it, readers of that marker wait for the
+    /// open transactions of other clients.
     pub(super) fn receipt_for(&self, offset: i64) -> (String, Option<Vec<u8>>) {
         (self.receipt(), Some(offset.to_string().into_bytes()))
     }
 
-    /// The key of what ends a reading.
+    /// Returns the key of the barrier: a tombstone that a reader writes first, and then reads up to.
     pub(super) fn barrier(&self) -> String {
         format!("{} .", self.0)
     }
@@ -82,25 +90,27 @@ impl fmt::Display for Owner {
     }
 }
 
-/// What is to be done about a commit.
+/// The state of a staged transaction according to the marker topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Verdict {
-    /// Its marker says that it is visible.
+pub(super) enum StagedState {
+    /// The commit marker covers it, so its rows are published.
     Committed,
-    /// It was begun and not ended.
+    /// It was begun, and neither committed nor aborted.
     Open,
-    /// Its note lies behind what was read.
+    /// Its begin note is after the last offset that was read.
     Unread,
-    /// It was aborted, or committed longer ago than markers tell, or its note is lost.
+    /// It was aborted, or its commit is too old for the marker to prove, or its begin note is lost.
     Ended,
 }
 
-/// Transactions that this process has noted and not ended. Nobody else can have committed one that was noted after others were
-/// fenced, without fencing this process; so its note need not be read.
+/// The transactions that this process has begun and not ended.
+///
+/// If a transaction was begun after the owner's other committers were fenced, no other process can have committed it
+/// without fencing this one. Its begin note therefore need not be read back.
 #[derive(Debug, Default)]
-pub(super) struct Noted(Mutex<BTreeSet<(TxnId, Owner)>>);
+pub(super) struct BegunHere(Mutex<BTreeSet<(TxnId, Owner)>>);
 
-impl Noted {
+impl BegunHere {
     fn all(&self) -> MutexGuard<'_, BTreeSet<(TxnId, Owner)>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -108,7 +118,7 @@ impl Noted {
     pub(super) fn begun(&self, owner: &Owner, txn_id: TxnId) {
         let mut all = self.all();
         all.insert((txn_id, owner.clone()));
-        // Somebody else commits the oldest ones: their notes are read.
+        // Another process is probably committing the oldest ones. Forgetting one only means that its note must be read.
         if all.len() > MAX_NOTED {
             all.pop_first();
         }
@@ -123,23 +133,23 @@ impl Noted {
     }
 }
 
-/// What was read of an owner, and what this committer has done since.
+/// An owner's transactions, as read from the marker topic and updated by this committer since.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Known {
+pub(super) struct OwnerState {
     marker: Marker,
     begun: BTreeSet<TxnId>,
     aborted: BTreeSet<TxnId>,
-    /// Everything below was read.
+    /// All records before this offset have been read.
     read_to: i64,
 }
 
-impl Known {
-    /// Where to go on reading; 0 if nothing was read.
+impl OwnerState {
+    /// Returns the next offset to read; 0 if nothing was read.
     pub(super) fn read_to(&self) -> i64 {
         self.read_to
     }
 
-    /// Notes that everything below `end` was read.
+    /// Records that all offsets before `end` have been read.
     pub(super) fn passed(&mut self, end: i64) {
         self.read_to = self.read_to.max(end);
     }
@@ -156,7 +166,8 @@ impl Known {
         self.aborted.contains(&txn_id)
     }
 
-    /// The outcome of a direct commit whose Kafka transaction has ended. `None` if it is too old to be known.
+    /// Returns the outcome of a direct commit whose Kafka transaction has ended, or `None` if it is too old to be
+    /// known.
     pub(super) fn direct_outcome(&self, txn_id: TxnId) -> Option<Outcome> {
         if self.is_committed(txn_id) {
             Some(Outcome::Committed)
@@ -167,7 +178,7 @@ impl Known {
         }
     }
 
-    /// The abort records that the next commit deletes.
+    /// Returns the transactions whose abort records the next commit deletes.
     pub(super) fn surplus_aborts(&self) -> Vec<TxnId> {
         self.aborted.iter().rev().skip(KEPT_ABORTS).copied().collect()
     }
@@ -176,11 +187,11 @@ impl Known {
         self.aborted.iter().copied().collect()
     }
 
-    /// Takes a record of the partition.
+    /// Applies one record of the marker partition.
     ///
     /// # Errors
-    /// A marker or a note that cannot be read.
-    pub(super) fn take(
+    /// The record is an invalid marker, note or key, or a tombstone for the marker.
+    pub(super) fn apply(
         &mut self,
         owner: &Owner,
         offset: i64,
@@ -216,58 +227,60 @@ impl Known {
             ([b' ', txn_id @ ..], None) => drop(self.begun.remove(&id(txn_id)?)),
             ([b'!', txn_id @ ..], Some(_)) => drop(self.aborted.insert(id(txn_id)?)),
             ([b'!', txn_id @ ..], None) => drop(self.aborted.remove(&id(txn_id)?)),
-            // A client whose name only begins like this one.
+            // The key is a claim, or belongs to a client whose name merely starts with this owner's.
             _ => {}
         }
         Ok(())
     }
 
-    /// What to do about a commit of a transaction whose note has this offset, and may have been [noted](Noted) here.
-    pub(super) fn verdict(&self, txn_id: TxnId, noted_at: i64, is_noted_here: bool) -> Verdict {
+    /// Returns the state of a transaction whose begin note is at offset `noted_at`. `is_begun_here` is whether
+    /// [`BegunHere`] has it.
+    pub(super) fn staged_state(&self, txn_id: TxnId, noted_at: i64, is_begun_here: bool) -> StagedState {
         if self.is_committed(txn_id) {
-            Verdict::Committed
+            StagedState::Committed
         } else if self.aborted.contains(&txn_id) {
-            Verdict::Ended
+            StagedState::Ended
         } else if self.begun.contains(&txn_id) {
-            Verdict::Open
+            StagedState::Open
         } else if noted_at < self.read_to {
-            if self.marker.range_contains(txn_id) { Verdict::Committed } else { Verdict::Ended }
-        } else if is_noted_here {
-            Verdict::Open
+            if self.marker.range_contains(txn_id) { StagedState::Committed } else { StagedState::Ended }
+        } else if is_begun_here {
+            StagedState::Open
         } else {
-            Verdict::Unread
+            StagedState::Unread
         }
     }
 
-    /// Whether its marker says that it is visible.
+    /// Returns whether the marker lists the transaction among its recent commits.
     pub(super) fn is_committed(&self, txn_id: TxnId) -> bool {
         self.marker.committed.contains(&txn_id)
     }
 
-    /// The marker that a commit writes, and the abort records that it deletes.
+    /// Returns the marker that a commit writes, and the abort records that it deletes.
     pub(super) fn marker_with(&self, txn_id: TxnId) -> (Marker, Vec<TxnId>) {
         let pruned = self.surplus_aborts();
         (self.marker.with(txn_id).pruning(&pruned), pruned)
     }
 
-    /// An abort has succeeded.
+    /// Records an abort that has succeeded.
     pub(super) fn aborted(&mut self, txn_id: TxnId) {
         self.begun.remove(&txn_id);
         self.aborted.insert(txn_id);
     }
 
-    /// What was begun and not ended, in ascending order.
+    /// Returns the transactions that were begun and not ended, in ascending order.
     pub(super) fn open_ids(&self) -> Vec<TxnId> {
         self.begun.iter().copied().filter(|id| !self.is_committed(*id)).collect()
     }
 
-    /// The newest that are visible, in ascending order.
+    /// Returns the recent commits that the marker lists, in ascending order.
     pub(super) fn committed_ids(&self) -> Vec<TxnId> {
         self.marker.committed.iter().copied().collect::<BTreeSet<_>>().into_iter().collect()
     }
 }
 
-/// The transactions of all owners of a partition that were begun and not ended, with where their staged rows begin at the earliest.
+/// The unfinished transactions of all owners in one partition, each with the lowest offset that its staged rows can
+/// have.
 #[derive(Debug, Default)]
 pub(super) struct Unfinished {
     begins: BTreeMap<Vec<u8>, i64>,
@@ -275,26 +288,26 @@ pub(super) struct Unfinished {
 }
 
 impl Unfinished {
-    /// Where to go on reading; 0 if nothing was read.
+    /// Returns the next offset to read; 0 if nothing was read.
     pub(super) fn read_to(&self) -> i64 {
         self.read_to
     }
 
-    /// Takes a record of the partition.
-    pub(super) fn take(&mut self, offset: i64, key: Option<&[u8]>, value: Option<&[u8]>) {
+    /// Applies one record of the marker partition.
+    pub(super) fn apply(&mut self, offset: i64, key: Option<&[u8]>, value: Option<&[u8]>) {
         self.read_to = self.read_to.max(offset.saturating_add(1));
         let Some(key) = key.filter(|key| key.contains(&b' ') && !key.ends_with(b" .")) else { return };
         match value {
-            // What cannot be read keeps everything.
+            // An unreadable note counts as offset 0, which keeps all staged rows.
             Some(note) => drop(self.begins.insert(key.to_owned(), read_note(note).unwrap_or_default())),
             None => drop(self.begins.remove(key)),
         }
     }
 
-    /// Below which offset no staged row is needed any more, of those below `end`.
+    /// Returns the offset, at most `end`, before which no staged row is needed any more.
     ///
-    /// Rows are staged after their note was acknowledged. So if `end` was looked up before the barrier was written up to which was
-    /// read here, whatever lies below it is of a transaction that is known here.
+    /// The caller must fetch `end`, then write a barrier, and then read up to that barrier. Rows are staged only after
+    /// their begin note is acknowledged, so every row before `end` then belongs to a transaction whose note was read.
     pub(super) fn needed_from(&self, end: i64) -> i64 {
         self.begins.values().copied().fold(end, i64::min)
     }
@@ -312,9 +325,9 @@ mod tests {
         Owner::new(&client.parse().unwrap(), "main")
     }
 
-    fn note(known: &mut Known, offset: i64, number: usize, value: Option<&[u8]>) {
+    fn note(state: &mut OwnerState, offset: i64, number: usize, value: Option<&[u8]>) {
         let owner = owner("a.1");
-        known.take(&owner, offset, Some(owner.note(id(number)).as_bytes()), value).unwrap();
+        state.apply(&owner, offset, Some(owner.note_key(id(number)).as_bytes()), value).unwrap();
     }
 
     #[test]
@@ -323,130 +336,133 @@ mod tests {
         assert_eq!(Owner::new(&client, "main").as_str(), "shop.sink.0");
         let other = Owner::new(&client, "sums");
         assert_eq!((other.as_str(), other.barrier().as_str()), ("shop.sink.0/sums", "shop.sink.0/sums ."));
-        assert_eq!(other.note(id(1)), "shop.sink.0/sums 0190f2c4-7a61-7c3e-9d0a-000000000001");
+        assert_eq!(other.note_key(id(1)), "shop.sink.0/sums 0190f2c4-7a61-7c3e-9d0a-000000000001");
     }
 
     #[test]
-    fn a_client_is_found_in_the_same_partition_for_ever() {
-        // crc32 of the name, without its lowest bit, among 16. Another result would lose every proof.
+    fn a_clients_partition_never_changes() {
+        // The CRC-32 of the name without its lowest bit, modulo 16. Any other result would lose every stored marker.
         assert_eq!((owner("123456789").partition(), PARTITIONS), ((0x3926 >> 1) % 16, 16));
     }
 
-    fn commit(known: &mut Known, number: usize) {
-        let (ours, (marker, pruned)) = (owner("a.1"), known.marker_with(id(number)));
-        known.take(&ours, 8, Some(b"a.1"), Some(&serde_json::to_vec(&marker).unwrap())).unwrap();
-        pruned.into_iter().for_each(|id| known.take(&ours, 8, Some(ours.abort_record(id).as_bytes()), None).unwrap());
+    fn commit(state: &mut OwnerState, number: usize) {
+        let (ours, (marker, pruned)) = (owner("a.1"), state.marker_with(id(number)));
+        state.apply(&ours, 8, Some(b"a.1"), Some(&serde_json::to_vec(&marker).unwrap())).unwrap();
+        pruned.into_iter().for_each(|id| state.apply(&ours, 8, Some(ours.abort_record(id).as_bytes()), None).unwrap());
     }
 
     #[test]
     fn every_commit_stays_provable_and_nothing_else_passes_for_one() {
-        let mut known = Known::default();
+        let mut state = OwnerState::default();
         let expected = |n| match n {
-            0 | 3000 => Verdict::Ended,
-            _ if n % 100 == 7 => Verdict::Open,
-            _ if n % 5 == 0 => Verdict::Ended,
-            _ => Verdict::Committed,
+            0 | 3000 => StagedState::Ended,
+            _ if n % 100 == 7 => StagedState::Open,
+            _ if n % 5 == 0 => StagedState::Ended,
+            _ => StagedState::Committed,
         };
         // Out of order. The notes of 0 and 3000 are lost.
         for n in (1..3000).map(|n| n * 7 % 3000) {
-            note(&mut known, 1, n, Some(b"0"));
+            note(&mut state, 1, n, Some(b"0"));
             match expected(n) {
-                Verdict::Committed => commit(&mut known, n),
-                Verdict::Ended => known.aborted(id(n)),
+                StagedState::Committed => commit(&mut state, n),
+                StagedState::Ended => state.aborted(id(n)),
                 _ => {}
             }
         }
-        (0..=3000).for_each(|n| assert_eq!(known.verdict(id(n), 1, false), expected(n), "{n}"));
-        assert_eq!(known.committed_ids().len(), crate::KEPT_COMMITS);
+        (0..=3000).for_each(|n| assert_eq!(state.staged_state(id(n), 1, false), expected(n), "{n}"));
+        assert_eq!(state.committed_ids().len(), crate::KEPT_COMMITS);
 
-        (4000..4000 + KEPT_ABORTS).for_each(|n| known.aborted(id(n)));
-        commit(&mut known, 9000);
-        assert_eq!(known.aborted.len(), KEPT_ABORTS);
-        (0..3000).step_by(5).for_each(|n| assert_eq!(known.verdict(id(n), 1, false), Verdict::Ended, "{n}"));
+        (4000..4000 + KEPT_ABORTS).for_each(|n| state.aborted(id(n)));
+        commit(&mut state, 9000);
+        assert_eq!(state.aborted.len(), KEPT_ABORTS);
+        (0..3000).step_by(5).for_each(|n| assert_eq!(state.staged_state(id(n), 1, false), StagedState::Ended, "{n}"));
     }
 
     #[test]
     fn a_direct_commit_that_has_left_the_list_is_never_reported_as_aborted() {
-        let mut known = Known::default();
-        known.aborted(id(5));
-        (2..200).filter(|n| ![5, 190].contains(n)).for_each(|n| commit(&mut known, n));
+        let mut state = OwnerState::default();
+        state.aborted(id(5));
+        (2..200).filter(|n| ![5, 190].contains(n)).for_each(|n| commit(&mut state, n));
         let (committed, aborted) = (Some(Outcome::Committed), Some(Outcome::Aborted));
-        let outcomes = [1, 2, 5, 190, 199, 200].map(|n| known.direct_outcome(id(n)));
+        let outcomes = [1, 2, 5, 190, 199, 200].map(|n| state.direct_outcome(id(n)));
         assert_eq!(outcomes, [None, committed, aborted, aborted, committed, aborted]);
     }
 
     #[test]
-    fn what_was_begun_is_open_until_it_is_ended() {
-        let mut known = Known::default();
-        note(&mut known, 5, 1, Some(b"1"));
-        note(&mut known, 6, 2, Some(b"1"));
-        note(&mut known, 7, 2, None);
-        assert_eq!((known.open_ids(), known.read_to()), (vec![id(1)], 8));
-        for is_noted_here in [false, true] {
-            let verdict = |n| known.verdict(id(n), 7, is_noted_here);
-            assert_eq!([1, 2, 3].map(verdict), [Verdict::Open, Verdict::Ended, Verdict::Ended]);
+    fn a_begun_transaction_is_open_until_it_commits_or_aborts() {
+        let mut state = OwnerState::default();
+        note(&mut state, 5, 1, Some(b"1"));
+        note(&mut state, 6, 2, Some(b"1"));
+        note(&mut state, 7, 2, None);
+        assert_eq!((state.open_ids(), state.read_to()), (vec![id(1)], 8));
+        for is_begun_here in [false, true] {
+            let state_of = |n| state.staged_state(id(n), 7, is_begun_here);
+            assert_eq!([1, 2, 3].map(state_of), [StagedState::Open, StagedState::Ended, StagedState::Ended]);
         }
-        // Begun since: by this process, or by another one, whose note must be read.
-        assert_eq!([true, false].map(|here| known.verdict(id(3), 8, here)), [Verdict::Open, Verdict::Unread]);
-        commit(&mut known, 1);
-        assert_eq!((known.verdict(id(1), 5, false), known.open_ids()), (Verdict::Committed, vec![]));
-        assert_eq!(known.committed_ids(), [id(1)]);
-        note(&mut known, 9, 3, Some(b"1"));
-        known.aborted(id(3));
-        assert_eq!(known.verdict(id(3), 9, true), Verdict::Ended);
+        // The transaction began after the last read: in this process, or in another one, whose note must be read.
+        assert_eq!(
+            [true, false].map(|here| state.staged_state(id(3), 8, here)),
+            [StagedState::Open, StagedState::Unread]
+        );
+        commit(&mut state, 1);
+        assert_eq!((state.staged_state(id(1), 5, false), state.open_ids()), (StagedState::Committed, vec![]));
+        assert_eq!(state.committed_ids(), [id(1)]);
+        note(&mut state, 9, 3, Some(b"1"));
+        state.aborted(id(3));
+        assert_eq!(state.staged_state(id(3), 9, true), StagedState::Ended);
     }
 
     #[test]
-    fn what_was_noted_here_is_known_until_it_is_ended_or_too_old() {
-        let (noted, owners) = (Noted::default(), [owner("a"), owner("b")]);
-        noted.begun(&owners[0], id(0));
-        assert_eq!(owners.each_ref().map(|owner| noted.contains(owner, id(0))), [true, false]);
-        (1..=MAX_NOTED).for_each(|number| noted.begun(&owners[0], id(number)));
-        noted.ended(&owners[0], id(2));
+    fn a_transaction_begun_here_is_remembered_until_it_ends_or_is_evicted() {
+        let (begun_here, owners) = (BegunHere::default(), [owner("a"), owner("b")]);
+        begun_here.begun(&owners[0], id(0));
+        assert_eq!(owners.each_ref().map(|owner| begun_here.contains(owner, id(0))), [true, false]);
+        (1..=MAX_NOTED).for_each(|number| begun_here.begun(&owners[0], id(number)));
+        begun_here.ended(&owners[0], id(2));
         assert_eq!(
-            [0, 1, 2, MAX_NOTED].map(|number| noted.contains(&owners[0], id(number))),
+            [0, 1, 2, MAX_NOTED].map(|number| begun_here.contains(&owners[0], id(number))),
             [false, true, false, true]
         );
     }
 
     #[test]
-    fn clients_whose_names_begin_alike_are_told_apart() {
-        let (ours, mut known) = (owner("a.1"), Known::default());
+    fn clients_with_a_common_name_prefix_are_kept_apart() {
+        let (ours, mut state) = (owner("a.1"), OwnerState::default());
         let marker = serde_json::to_vec(&Marker::default().with(id(1))).unwrap();
         for other in ["a.10", "a.1-x", "a", "A.1"].map(owner) {
-            known.take(&ours, 0, Some(other.as_str().as_bytes()), Some(&marker)).unwrap();
-            known.take(&ours, 0, Some(other.note(id(2)).as_bytes()), Some(b"1")).unwrap();
+            state.apply(&ours, 0, Some(other.as_str().as_bytes()), Some(&marker)).unwrap();
+            state.apply(&ours, 0, Some(other.note_key(id(2)).as_bytes()), Some(b"1")).unwrap();
         }
         let of_another_sink = Owner::new(&"a.1".parse().unwrap(), "sums");
-        known.take(&ours, 0, Some(of_another_sink.as_str().as_bytes()), Some(&marker)).unwrap();
-        known.take(&ours, 9, Some(ours.barrier().as_bytes()), None).unwrap();
-        known.take(&ours, 3, None, None).unwrap();
-        assert_eq!((known.committed_ids(), known.open_ids(), known.read_to()), (vec![], vec![], 10));
-        known.take(&ours, 10, Some(b"a.1"), Some(&marker)).unwrap();
-        assert_eq!(known.committed_ids(), [id(1)]);
+        state.apply(&ours, 0, Some(of_another_sink.as_str().as_bytes()), Some(&marker)).unwrap();
+        state.apply(&ours, 9, Some(ours.barrier().as_bytes()), None).unwrap();
+        state.apply(&ours, 3, None, None).unwrap();
+        assert_eq!((state.committed_ids(), state.open_ids(), state.read_to()), (vec![], vec![], 10));
+        state.apply(&ours, 10, Some(b"a.1"), Some(&marker)).unwrap();
+        assert_eq!(state.committed_ids(), [id(1)]);
     }
 
     #[test]
     fn rows_are_needed_from_where_the_first_unfinished_transaction_of_any_owner_may_begin() {
         let mut all = Unfinished::default();
-        let (one, other) = (owner("a").note(id(1)), owner("b").note(id(1)));
+        let (one, other) = (owner("a").note_key(id(1)), owner("b").note_key(id(1)));
         assert_eq!(all.needed_from(9), 9);
-        all.take(3, Some(one.as_bytes()), Some(b"5"));
-        all.take(4, Some(other.as_bytes()), Some(b"7"));
-        all.take(5, Some(b"a"), Some(b"{}"));
-        all.take(6, Some(b"c ."), None);
+        all.apply(3, Some(one.as_bytes()), Some(b"5"));
+        all.apply(4, Some(other.as_bytes()), Some(b"7"));
+        all.apply(5, Some(b"a"), Some(b"{}"));
+        all.apply(6, Some(b"c ."), None);
         assert_eq!((all.needed_from(9), all.needed_from(2), all.read_to()), (5, 2, 7));
-        all.take(7, Some(one.as_bytes()), None);
+        all.apply(7, Some(one.as_bytes()), None);
         assert_eq!(all.needed_from(9), 7);
-        all.take(8, Some(one.as_bytes()), Some(b"what?"));
+        all.apply(8, Some(one.as_bytes()), Some(b"what?"));
         assert_eq!(all.needed_from(9), 0);
     }
 
     #[test]
-    fn a_marker_that_is_removed_or_unknown_is_refused() {
-        let (ours, mut known) = (owner("a.1"), Known::default());
-        assert!(known.take(&ours, 0, Some(b"a.1"), None).unwrap_err().contains("removed the marker of a.1"));
-        assert!(known.take(&ours, 0, Some(b"a.1"), Some(b"{}")).unwrap_err().contains("cannot be read"));
-        assert!(known.take(&ours, 0, Some(b"a.1 x"), Some(b"1")).unwrap_err().contains("names no transaction"));
+    fn a_deleted_or_invalid_marker_is_rejected() {
+        let (ours, mut state) = (owner("a.1"), OwnerState::default());
+        assert!(state.apply(&ours, 0, Some(b"a.1"), None).unwrap_err().contains("removed the marker of a.1"));
+        assert!(state.apply(&ours, 0, Some(b"a.1"), Some(b"{}")).unwrap_err().contains("cannot be read"));
+        assert!(state.apply(&ours, 0, Some(b"a.1 x"), Some(b"1")).unwrap_err().contains("names no transaction"));
     }
 }

@@ -1,4 +1,13 @@
-//! The sink: see the [crate](crate).
+//! The Kafka sink. It makes a transaction's rows visible in one Kafka transaction, which also writes a *commit marker*
+//! to the compacted topic `<prefix>.markers`. The marker is the proof of the commit. There are two ways to commit:
+//!
+//! - A *direct* commit writes rows into an open Kafka transaction, whose commit is the decision. See `direct`,
+//!   `session` and `settle`.
+//! - A *staged* commit writes a *begin note* to the marker topic, and the rows to `<prefix>.staging` or a file
+//!   (`writer`). After the decision, `committer` and `publish` copy the rows to their topics.
+//!
+//! Markers, transactional ids and fencing are per *owner*: one coordinator client in one named sink. `markers` lists
+//! the records of the marker topic.
 
 mod backlog;
 mod claims;
@@ -56,7 +65,7 @@ use ratified_runtime::{
 };
 
 use self::{
-    cluster::{Layout, OwnTopics},
+    cluster::{InternalTopics, Layout},
     config::Settings,
     direct::DirectWriter,
     plain::SharedPlain,
@@ -81,7 +90,7 @@ pub use self::{
 };
 pub(crate) use self::{names::is_topic, shared::SharedClients};
 
-/// Those of a transactional producer with one broker.
+/// The threads of a transactional producer with one broker.
 const PRODUCER_THREADS: usize = 5;
 
 /// Writes records to Kafka topics exactly once. See the [crate documentation](crate).
@@ -90,8 +99,8 @@ const PRODUCER_THREADS: usize = 5;
 ///
 /// # Partitions
 ///
-/// A record's partition is chosen when the record is written. Keys are hashed as in the Java producer, and records without a
-/// key are spread round-robin. Added partitions are used within about a second.
+/// A record's partition is chosen when the record is written. Keys are hashed as in the Java producer, and records
+/// without a key are spread round-robin. Added partitions are used within about a second.
 ///
 /// # Rejected records
 ///
@@ -108,11 +117,11 @@ const PRODUCER_THREADS: usize = 5;
 ///
 /// # Lost output
 ///
-/// The job stops if an output topic was recreated. It also stops if a partition ends before the job's records, as it can
-/// after an unclean leader election. Retention and compaction do not count as a loss.
+/// The job stops if an output topic was recreated. It also stops if a partition ends before the job's records, as it
+/// can after an unclean leader election. Retention and compaction do not count as a loss.
 ///
-/// The sink checks this at startup and before each commit. It omits the check if the last one is under a second old and the
-/// commit's records directly follow the earlier ones.
+/// The sink checks this at startup and before each commit. It omits the check if the last one is under a second old and
+/// the commit's records directly follow the earlier ones.
 ///
 /// The check covers up to 1,000 partitions. It misses a truncated partition that other producers have already refilled.
 /// Topics of dead letters are not checked.
@@ -124,34 +133,35 @@ const PRODUCER_THREADS: usize = 5;
 ///
 /// # Missed aborts
 ///
-/// Kafka can miss a transaction's abort in a partition, when that has no leader or the transaction coordinator moves. The
-/// producer's next commit there would publish the old rows too.
+/// Kafka can miss a transaction's abort in a partition, when that has no leader or the transaction coordinator moves.
+/// The producer's next commit there would publish the old rows too.
 ///
-/// After a start or an abort, the sink therefore checks each partition the first time that it writes to it. If an earlier
-/// transaction stays open there for a second, the sink aborts its rows once and writes them again. That ends its own old
-/// rows, and does not affect another producer's. Consumers of uncommitted data see the batch twice.
+/// After a start or an abort, the sink therefore checks each partition the first time that it writes to it. If an
+/// earlier transaction stays open there for a second, the sink aborts its rows once and writes them again. That ends
+/// its own old rows, and does not affect another producer's. Consumers of uncommitted data see the batch twice.
 ///
 /// For this, a direct commit keeps a copy of its first 8 MiB until every partition has been checked.
 ///
 /// # Markers
 ///
-/// The sink creates its internal topics once the job has passed its startup checks. If a broker policy rejects a setting,
-/// the sink omits it, logs a warning and checks the resulting topic. Only a sink that stages in a topic creates or checks
-/// `<prefix>.staging`.
+/// The sink creates its internal topics once the job has passed its startup checks. If a broker policy rejects a
+/// setting, the sink omits it, logs a warning and checks the resulting topic. Only a sink that stages in a topic
+/// creates or checks `<prefix>.staging`.
 ///
-/// A start reads the client's partition of the marker topic. That has no deadline while records arrive, and logs its progress.
+/// A start reads the client's partition of the marker topic. That has no deadline while records arrive, and logs its
+/// progress.
 ///
 /// A running job reuses a few keys, so compaction shrinks the marker topic's closed segments. Kafka never compacts the
-/// active segment, which grows by 1.6 kB a commit. The sink therefore creates the topic with `segment.bytes=16777216` and
-/// `segment.ms=3600000`.
+/// active segment, which grows by 1.6 kB a commit. The sink therefore creates the topic with `segment.bytes=16777216`
+/// and `segment.ms=3600000`.
 ///
 /// A repeated commit is recognised after any number of later commits, until its client has also aborted 1,024 later
 /// transactions.
 ///
 /// # Broker failures
 ///
-/// If a commit or an abort gets no response, the job takes a new producer epoch, so the late request cannot end its next
-/// transaction. The sink reads only from leaders, even with `client.rack`.
+/// If a commit or an abort gets no response, the job takes a new producer epoch, so the late request cannot end its
+/// next transaction. The sink reads only from leaders, even with `client.rack`.
 #[derive(Clone)]
 pub struct KafkaSink {
     settings: Arc<Settings>,
@@ -178,8 +188,9 @@ impl KafkaSink {
         self.settings.owner(client).partition()
     }
 
-    async fn look(&self, own: OwnTopics) -> Result<Arc<Layout>, SinkError> {
-        Ok(self.settings.keep_layout(cluster::open(&self.settings, self.plain.get()?, own).await?))
+    /// Checks the cluster's topics, creates the missing ones that `internal` selects, and caches the result.
+    async fn check_cluster(&self, internal: InternalTopics) -> Result<Arc<Layout>, SinkError> {
+        Ok(self.settings.keep_layout(cluster::open(&self.settings, self.plain.get()?, internal).await?))
     }
 
     fn committer_with(&self, layout: Arc<Layout>) -> KafkaCommitter {
@@ -196,7 +207,7 @@ impl KafkaSink {
 
     /// Whether a topic has ever had a record. Consumers may have read those that have expired.
     async fn has_output(self) -> Result<bool, SinkError> {
-        let layout = self.look(OwnTopics::CheckOnly).await?;
+        let layout = self.check_cluster(InternalTopics::CheckOnly).await?;
         let reader = self.settings.readers.uncommitted.for_queries()?;
         let has_records = move || {
             for target in layout.targets.iter().map(|target| target.known()) {
@@ -210,7 +221,7 @@ impl KafkaSink {
     }
 
     async fn overwrites(self) -> Result<bool, SinkError> {
-        Ok(self.look(OwnTopics::CheckOnly).await?.targets.iter().any(|target| target.known().needs_keys))
+        Ok(self.check_cluster(InternalTopics::CheckOnly).await?.targets.iter().any(|target| target.known().needs_keys))
     }
 
     async fn cluster_id(self) -> Result<Option<String>, SinkError> {
@@ -283,7 +294,7 @@ impl TwoPhaseSink for KafkaSink {
         let can_stage = settings.directory().is_some() || settings.has_staging_topic.load(Ordering::Relaxed);
         let layout = match settings.layout() {
             Some(layout) if can_stage && settings.has_marker_topic.load(Ordering::Relaxed) => layout,
-            _ => self.look(OwnTopics::CreateAll).await?,
+            _ => self.check_cluster(InternalTopics::CreateAll).await?,
         };
         Ok(KafkaWriter::new(settings.clone(), layout, self.plain.clone(), None))
     }
@@ -298,7 +309,7 @@ impl TwoPhaseSink for KafkaSink {
         }
         let layout = match self.settings.layout() {
             Some(layout) if self.settings.has_marker_topic.load(Ordering::Relaxed) => layout,
-            _ => self.look(OwnTopics::CreateMarkers).await?,
+            _ => self.check_cluster(InternalTopics::CreateMarkers).await?,
         };
         let direct = DirectWriter::new(self.committer_with(layout.clone()));
         let writer = KafkaWriter::new(self.settings.clone(), layout, self.plain.clone(), Some(direct));
@@ -308,6 +319,6 @@ impl TwoPhaseSink for KafkaSink {
     /// # Errors
     /// As [`writer`](Self::writer).
     async fn committer(&self) -> Result<KafkaCommitter, SinkError> {
-        Ok(self.committer_with(self.look(OwnTopics::CheckOnly).await?))
+        Ok(self.committer_with(self.check_cluster(InternalTopics::CheckOnly).await?))
     }
 }

@@ -1,10 +1,10 @@
-//! What a sink is called, and the topics of its own.
+//! Validates the names of sinks and topics, and the prefix of the sink's internal topics.
 
 use std::sync::Arc;
 
 use crate::connection::KafkaError;
 
-/// The name of a sink that is given none.
+/// The default name of a sink.
 pub(super) const MAIN: &str = "main";
 /// The default prefix of the sink's internal topics and transactional ids.
 pub const DEFAULT_PREFIX: &str = "ratified";
@@ -32,7 +32,7 @@ pub(super) fn prefix(prefix: &str) -> Result<Arc<str>, KafkaError> {
     Err(KafkaError::OutOfBounds { key: "prefix", bounds: "1..=100 characters of A-Z a-z 0-9 . _ -, not only dots" })
 }
 
-/// Whether Kafka takes this as the name of a topic.
+/// Returns whether this is a valid Kafka topic name.
 pub(crate) fn is_topic(name: &str) -> bool {
     let legal = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-');
     (1..=MAX_TOPIC_CHARS).contains(&name.len()) && name.bytes().all(legal) && name != "." && name != ".."
@@ -43,14 +43,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_taken_up_to_their_bounds() {
+    fn names_are_accepted_within_their_bounds() {
         assert!(sink_name(&"n".repeat(24)).is_ok() && sink_name("a_B-7").is_ok());
-        for wrong in ["", "a.b", "a/b", &"n".repeat(25)] {
-            assert!(sink_name(wrong).unwrap_err().to_string().starts_with("the name of a sink must be 1..=24"));
+        for invalid in ["", "a.b", "a/b", &"n".repeat(25)] {
+            assert!(sink_name(invalid).unwrap_err().to_string().starts_with("the name of a sink must be 1..=24"));
         }
         assert!(prefix(&"p".repeat(100)).is_ok() && prefix("team.ratified").is_ok());
-        for wrong in ["", "..", "a b", &"p".repeat(101)] {
-            assert!(prefix(wrong).unwrap_err().to_string().starts_with("prefix must be 1..=100"), "{wrong}");
+        for invalid in ["", "..", "a b", &"p".repeat(101)] {
+            assert!(prefix(invalid).unwrap_err().to_string().starts_with("prefix must be 1..=100"), "{invalid}");
         }
         assert!(is_topic(&"t".repeat(249)) && !is_topic(&"t".repeat(250)) && !is_topic("ä") && !is_topic("."));
     }

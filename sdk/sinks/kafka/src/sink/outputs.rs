@@ -35,8 +35,8 @@ impl Outputs {
         self.0.is_empty()
     }
 
-    /// Whether, in each topic that they were written to, some of these rows directly follow the earlier output. Only the
-    /// brokers' control record lies between. That shows without a request that the topic was not recreated.
+    /// Whether, in each topic that they were written to, some of these rows directly follow the earlier output. Only
+    /// the brokers' control record lies between. That shows without a request that the topic was not recreated.
     pub(super) fn is_continued_by(&self, rows: &Offsets) -> bool {
         let end_of = |topic: &str, partition: i32| self.0.get(topic)?.ends.get(&partition).copied();
         let following = rows.starts().filter(|(topic, partition, start)| end_of(topic, *partition) == Some(start - 1));

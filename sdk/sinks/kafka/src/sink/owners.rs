@@ -1,4 +1,4 @@
-//! The state of direct commits that outlives a session.
+//! The state of direct commits that outlives a writer's [session](super::session), by owner: one client in one sink.
 
 use std::{
     collections::BTreeMap,
@@ -9,7 +9,7 @@ use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
 
 use super::{expiry::Expiries, link::Link, markers::Owner};
 
-/// What a sink remembers of its owners across writers and restarts of a job.
+/// The state that a sink keeps for each owner across writers and restarts of a job.
 #[derive(Default)]
 pub(super) struct Owners(Mutex<BTreeMap<Owner, Remembered>>);
 

@@ -1,9 +1,9 @@
-//! Which partition a record goes to: the one that Kafka's Java producer chooses for its key.
+//! Chooses the partition of a key exactly as Kafka's Java producer does.
 
 const SEED: u32 = 0x9747_b28c;
 const FACTOR: u32 = 0x5bd1_e995;
 
-/// The partition of a key among so many, at least one.
+/// Returns the partition of a key. `partitions` must be at least 1.
 pub(super) fn of_key(key: &[u8], partitions: i32) -> i32 {
     let positive = i32::try_from(murmur2(key) & 0x7fff_ffff).unwrap_or_default();
     positive.checked_rem(partitions).unwrap_or_default()
@@ -33,7 +33,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_are_hashed_as_kafkas_own_tests_say() {
+    fn key_hashes_match_kafkas_test_vectors() {
         for (key, hash) in [
             ("21", -973_932_308),
             ("foobar", -790_332_482),
@@ -47,7 +47,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_has_one_partition_among_those_there_are() {
+    fn a_keys_partition_is_its_hash_modulo_the_partition_count() {
         assert_eq!([1, 2, 7, 16].map(|partitions| of_key(b"abc", partitions)), [0, 1, 479_470_107 % 7, 11]);
         assert_eq!(of_key(b"foobar", 10), (i32::MAX & -790_332_482) % 10);
     }

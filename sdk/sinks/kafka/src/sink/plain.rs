@@ -1,4 +1,5 @@
-//! Records outside of Kafka transactions: staged rows and notes.
+//! The *plain* producer: an idempotent producer that writes outside Kafka transactions. It writes staged rows, and
+//! records of the marker topic such as begin notes, abort records and claims.
 
 use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
@@ -19,50 +20,52 @@ use crate::{
     connection::Brokers,
     ends::{connect_early, ends_of, partitions_of},
     events::{Events, close},
-    failure::{code_of, harmless},
-    login::{Refusal, Unanswered, first_answer},
+    failure::{code_of, determinate_error},
+    login::{ConnectError, LoginRejection, first_response},
 };
 
-/// What the queue of librdkafka holds at most before writers wait, in KiB.
+/// The capacity of librdkafka's queue, in KiB. Writers wait while it is full.
 const QUEUE_KIB: &str = "8192";
 /// librdkafka sends five records of a partition at a time, and spins while more are queued.
 const MAX_IN_FLIGHT: u64 = 5;
-/// How long a writer waits before it looks again whether the queue has room.
+/// How long a writer waits before it retries on a full queue.
 const QUEUE_WAIT: Duration = Duration::from_millis(2);
-/// How often a note is written whose place the brokers do not tell.
-const NOTES: u32 = 3;
+/// How often a record is written if the brokers do not report its offset.
+const WRITE_ATTEMPTS: u32 = 3;
 const NO_OFFSET: &str = "the Kafka broker stored a record but did not report its offset";
 
-/// Records that are on their way, of one transaction.
+/// Tracks the delivery of a group of records, such as the staged rows of one transaction.
 #[derive(Debug, Default)]
-pub(super) struct Flight {
+pub(super) struct Deliveries {
     state: Mutex<State>,
-    landed: Notify,
+    reported: Notify,
 }
 
 #[derive(Debug, Default, Clone)]
 struct State {
-    on_their_way: u64,
+    in_flight: u64,
+    /// The lowest and the highest offset that were reported.
     offsets: Option<(i64, i64)>,
-    /// Brokers that get a record twice keep it once, and may not know any longer where: librdkafka then tells a negative offset.
-    is_place_unknown: bool,
+    /// Whether a record was stored at an unknown offset. A broker stores a retried record only once, and may have
+    /// forgotten its offset. librdkafka then reports a negative one.
+    is_offset_unknown: bool,
     failed: Option<SinkError>,
 }
 
-impl Flight {
+impl Deliveries {
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn starts(&self) {
-        self.state().on_their_way += 1;
+    fn record_send(&self) {
+        self.state().in_flight += 1;
     }
 
-    fn lands(&self, report: Result<i64, SinkError>) {
+    fn record_report(&self, report: Result<i64, SinkError>) {
         let mut state = self.state();
-        state.on_their_way = state.on_their_way.saturating_sub(1);
+        state.in_flight = state.in_flight.saturating_sub(1);
         match report {
-            Ok(..0) => state.is_place_unknown = true,
+            Ok(..0) => state.is_offset_unknown = true,
             Ok(offset) => {
                 let (first, last) = state.offsets.unwrap_or((offset, offset));
                 state.offsets = Some((first.min(offset), last.max(offset)));
@@ -70,44 +73,45 @@ impl Flight {
             Err(why) => state.failed = state.failed.take().or(Some(why)),
         }
         drop(state);
-        self.landed.notify_waiters();
+        self.reported.notify_waiters();
     }
 
     async fn until_fewer_than(&self, count: u64) {
         loop {
-            let landed = self.landed.notified();
-            if self.state().on_their_way < count {
+            let reported = self.reported.notified();
+            if self.state().in_flight < count {
                 return;
             }
-            landed.await;
+            reported.await;
         }
     }
 
-    /// What has failed already.
+    /// Returns the first failure that has been reported so far.
     fn check(&self) -> Result<(), SinkError> {
         self.state().failed.clone().map_or(Ok(()), Err)
     }
 
-    /// Whether a record was written, and nobody knows where.
-    fn is_place_unknown(&self) -> bool {
-        self.state().is_place_unknown
+    /// Returns whether a record was stored at an unknown offset.
+    fn is_offset_unknown(&self) -> bool {
+        self.state().is_offset_unknown
     }
 
-    /// Waits for every report: the first and the last offset, if there was any record; or the first failure.
+    /// Waits for all delivery reports. Returns the first and the last offset, `None` if no record was sent, or the
+    /// first failure.
     pub(super) async fn settled(&self) -> Result<Option<(i64, i64)>, SinkError> {
         self.until_fewer_than(1).await;
         self.check()?;
-        if self.is_place_unknown() {
+        if self.is_offset_unknown() {
             return Err(SinkError::determinate(NO_OFFSET));
         }
         Ok(self.state().offsets)
     }
 }
 
-/// Tells each flight what became of its records, and hears why brokers let nobody in.
+/// The producer's context. It passes each delivery report to the record's [`Deliveries`], and records a rejected login.
 #[derive(Default)]
 struct Reports {
-    refusal: Refusal,
+    rejection: LoginRejection,
 }
 
 impl ClientContext for Reports {
@@ -120,16 +124,16 @@ impl ClientContext for Reports {
     }
 
     fn error(&self, error: DriverError, reason: &str) {
-        self.refusal.hear(&error, reason);
+        self.rejection.record(&error, reason);
         Events.error(error, reason);
     }
 }
 
 impl ProducerContext for Reports {
-    type DeliveryOpaque = Arc<Flight>;
+    type DeliveryOpaque = Arc<Deliveries>;
 
-    fn delivery(&self, report: &DeliveryResult<'_>, flight: Arc<Flight>) {
-        flight.lands(match report {
+    fn delivery(&self, report: &DeliveryResult<'_>, deliveries: Arc<Deliveries>) {
+        deliveries.record_report(match report {
             Ok(message) => Ok(message.offset()),
             Err((error, message)) => Err(not_written(message.topic(), error)),
         });
@@ -137,13 +141,13 @@ impl ProducerContext for Reports {
 }
 
 fn not_written(topic: &str, error: &DriverError) -> SinkError {
-    harmless(&format!("write to Kafka topic {topic}"), error)
+    determinate_error(&format!("write to Kafka topic {topic}"), error)
 }
 
-/// The one plain producer of a cluster's sinks, made again once it cannot go on.
+/// The one plain producer that all sinks on a cluster share. It is recreated after a fatal error.
 pub(super) struct SharedPlain {
     brokers: Brokers,
-    current: Mutex<Option<Arc<Plain>>>,
+    current: Mutex<Option<Arc<PlainProducer>>>,
 }
 
 impl SharedPlain {
@@ -151,12 +155,12 @@ impl SharedPlain {
         Self { brokers, current: Mutex::default() }
     }
 
-    pub(super) fn get(&self) -> Result<Arc<Plain>, SinkError> {
+    pub(super) fn get(&self) -> Result<Arc<PlainProducer>, SinkError> {
         let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(plain) = current.as_ref().filter(|plain| plain.is_usable()) {
             return Ok(plain.clone());
         }
-        let plain = Arc::new(Plain::open(&self.brokers)?);
+        let plain = Arc::new(PlainProducer::open(&self.brokers)?);
         *current = Some(plain.clone());
         Ok(plain)
     }
@@ -166,17 +170,17 @@ impl SharedPlain {
 ///
 /// It is kept after a failed record. It never aborts, and only an abort makes librdkafka reuse a sequence number within
 /// one epoch.
-pub(super) struct Plain {
+pub(super) struct PlainProducer {
     producer: Option<Arc<ThreadedProducer<Reports>>>,
 }
 
-impl Drop for Plain {
+impl Drop for PlainProducer {
     fn drop(&mut self) {
         close(self.producer.take());
     }
 }
 
-impl Plain {
+impl PlainProducer {
     /// Connects in the background.
     fn open(brokers: &Brokers) -> Result<Self, SinkError> {
         let mut config = brokers.config();
@@ -184,62 +188,64 @@ impl Plain {
             .set("enable.idempotence", "true")
             .set("message.timeout.ms", brokers.call_timeout().as_millis().to_string())
             .set("queue.buffering.max.kbytes", QUEUE_KIB)
-            // What is sent is large, or waited for.
+            // Lingering would not help: each record is either large, or awaited by its caller.
             .set("linger.ms", "0");
         let producer = brokers
             .connect(&config, Reports::default(), ThreadedProducer::client)
-            .map_err(|error| harmless("create a Kafka producer", &error))?;
+            .map_err(|error| determinate_error("create a Kafka producer", &error))?;
         Ok(Self { producer: Some(producer) })
     }
 
-    /// Whether it can go on. An idempotent producer that has lost count never can.
+    /// Returns `false` after a fatal error, such as lost sequence numbers, from which an idempotent producer never
+    /// recovers.
     fn is_usable(&self) -> bool {
         self.producer.as_ref().is_some_and(|producer| producer.client().fatal_error().is_none())
     }
 
-    /// The first answer that another client of these brokers gets. Why there is none is only told to this one. Blocks.
-    pub(super) fn first_answer<T>(
+    /// Repeats `request`, which uses another client of these brokers, until its first response. Only this producer's
+    /// callback learns of a rejected login, so the wait goes through it. Blocks.
+    pub(super) fn first_response<T>(
         &self,
         brokers: &Brokers,
-        ask: impl Fn(Duration) -> KafkaResult<T>,
+        request: impl Fn(Duration) -> KafkaResult<T>,
     ) -> Result<T, SinkError> {
         let producer = self.producer.as_ref().ok_or_else(|| SinkError::determinate("the producer is closed"))?;
-        first_answer(brokers, &producer.client().context().refusal, ask).map_err(|why| match why {
-            Unanswered::Refused(_) => SinkError::unusable(why.to_string()),
-            Unanswered::Failed { .. } | Unanswered::NoToken(_) => SinkError::determinate(why.to_string()),
+        first_response(brokers, &producer.client().context().rejection, request).map_err(|why| match why {
+            ConnectError::Refused(_) => SinkError::unusable(why.to_string()),
+            ConnectError::Failed { .. } | ConnectError::NoToken(_) => SinkError::determinate(why.to_string()),
         })
     }
 
-    /// Blocks.
+    /// Connects ahead of the first record. Blocks.
     pub(super) fn connect(&self, topic: &str) {
         self.producer.iter().for_each(|producer| connect_early(producer.client(), topic));
     }
 
-    /// The offset behind the last record of a partition. Blocks.
+    /// Returns the end offset of a partition. Blocks.
     pub(super) fn end(&self, (topic, partition): (&str, i32), timeout: Duration) -> Result<i64, SinkError> {
         let producer = self.producer.as_ref().ok_or(DriverError::Canceled);
         let ends = producer.and_then(|producer| ends_of(producer.client(), (topic, partition), timeout));
         ends.map(|(_, end)| end)
-            .map_err(|error| harmless(&format!("list the offsets of {topic} [{partition}]"), &error))
+            .map_err(|error| determinate_error(&format!("list the offsets of {topic} [{partition}]"), &error))
     }
 
-    /// The current number of a topic's partitions, if a broker reports it in time. Blocks.
+    /// Returns the current number of a topic's partitions, if a broker reports it in time. Blocks.
     pub(super) fn partitions(&self, topic: &str, timeout: Duration) -> Option<i32> {
         partitions_of(self.producer.as_ref()?.client(), topic, timeout).ok()?
     }
 
-    /// Sends a record, and waits while the queue is full. What becomes of it is the flight's to tell.
+    /// Queues a record, and waits while the queue is full. Its delivery report goes to `deliveries`.
     pub(super) async fn send(
         &self,
-        flight: &Arc<Flight>,
+        deliveries: &Arc<Deliveries>,
         (topic, partition): (&str, i32),
         key: &[u8],
         value: Option<&[u8]>,
     ) -> Result<(), SinkError> {
-        flight.until_fewer_than(MAX_IN_FLIGHT).await;
+        deliveries.until_fewer_than(MAX_IN_FLIGHT).await;
         loop {
-            flight.check()?;
-            match self.try_to_send(flight, (topic, partition), key, value) {
+            deliveries.check()?;
+            match self.try_to_send(deliveries, (topic, partition), key, value) {
                 Err(error) if code_of(&error) == Some(Code::QueueFull) => tokio::time::sleep(QUEUE_WAIT).await,
                 sent => return sent.map_err(|error| not_written(topic, &error)),
             }
@@ -248,40 +254,50 @@ impl Plain {
 
     fn try_to_send(
         &self,
-        flight: &Arc<Flight>,
+        deliveries: &Arc<Deliveries>,
         (topic, partition): (&str, i32),
         key: &[u8],
         value: Option<&[u8]>,
     ) -> Result<(), DriverError> {
         let producer = self.producer.as_ref().ok_or(DriverError::Canceled)?;
-        let mut record = BaseRecord::with_opaque_to(topic, flight.clone()).partition(partition).key(key);
+        let mut record = BaseRecord::with_opaque_to(topic, deliveries.clone()).partition(partition).key(key);
         record.payload = value;
-        flight.starts();
+        deliveries.record_send();
         producer.send(record).map_err(|(error, _)| {
-            flight.state().on_their_way -= 1;
+            deliveries.state().in_flight -= 1;
             error
         })
     }
 
     /// Writes records in order, and waits until they are acknowledged. Returns the last known offset.
-    pub(super) async fn note_all(&self, to: (&str, i32), notes: &[RecordChange]) -> Result<Option<i64>, SinkError> {
-        let flight = Arc::new(Flight::default());
-        for (key, value) in notes {
-            self.send(&flight, to, key.as_bytes(), value.as_deref()).await?;
+    pub(super) async fn write_records(
+        &self,
+        to: (&str, i32),
+        records: &[RecordChange],
+    ) -> Result<Option<i64>, SinkError> {
+        let deliveries = Arc::new(Deliveries::default());
+        for (key, value) in records {
+            self.send(&deliveries, to, key.as_bytes(), value.as_deref()).await?;
         }
-        flight.until_fewer_than(1).await;
-        flight.check()?;
-        Ok(flight.state().offsets.map(|(_, last)| last))
+        deliveries.until_fewer_than(1).await;
+        deliveries.check()?;
+        Ok(deliveries.state().offsets.map(|(_, last)| last))
     }
 
-    /// Writes one record and waits until it is acknowledged: its offset. For notes, which may be written twice.
-    pub(super) async fn note(&self, to: (&str, i32), key: &str, value: Option<&[u8]>) -> Result<i64, SinkError> {
-        for _ in 0..NOTES {
-            let flight = Arc::new(Flight::default());
-            self.send(&flight, to, key.as_bytes(), value).await?;
-            match flight.settled().await {
+    /// Writes one record, waits until it is acknowledged, and returns its offset. The record may be written more than
+    /// once.
+    pub(super) async fn write_record(
+        &self,
+        to: (&str, i32),
+        key: &str,
+        value: Option<&[u8]>,
+    ) -> Result<i64, SinkError> {
+        for _ in 0..WRITE_ATTEMPTS {
+            let deliveries = Arc::new(Deliveries::default());
+            self.send(&deliveries, to, key.as_bytes(), value).await?;
+            match deliveries.settled().await {
                 Ok(Some((offset, _))) => return Ok(offset),
-                Err(error) if !flight.is_place_unknown() => return Err(error),
+                Err(error) if !deliveries.is_offset_unknown() => return Err(error),
                 _ => {}
             }
         }
@@ -294,30 +310,30 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_flight_is_settled_with_its_first_and_last_offset_or_its_first_failure() {
-        let flight = Flight::default();
-        assert_eq!(flight.settled().await.unwrap(), None);
-        (0..3).for_each(|_| flight.starts());
-        flight.lands(Ok(7));
-        flight.lands(Ok(5));
-        let (settled, ()) = tokio::join!(flight.settled(), async { flight.lands(Ok(6)) });
+    async fn deliveries_settle_with_their_first_and_last_offset_or_their_first_failure() {
+        let deliveries = Deliveries::default();
+        assert_eq!(deliveries.settled().await.unwrap(), None);
+        (0..3).for_each(|_| deliveries.record_send());
+        deliveries.record_report(Ok(7));
+        deliveries.record_report(Ok(5));
+        let (settled, ()) = tokio::join!(deliveries.settled(), async { deliveries.record_report(Ok(6)) });
         assert_eq!(settled.unwrap(), Some((5, 7)));
-        (0..2).for_each(|_| flight.starts());
-        flight.lands(Err(SinkError::determinate("first")));
-        flight.lands(Err(SinkError::determinate("second")));
+        (0..2).for_each(|_| deliveries.record_send());
+        deliveries.record_report(Err(SinkError::determinate("first")));
+        deliveries.record_report(Err(SinkError::determinate("second")));
         for _ in 0..2 {
-            assert!(flight.settled().await.unwrap_err().to_string().contains("first"));
+            assert!(deliveries.settled().await.unwrap_err().to_string().contains("first"));
         }
     }
 
     #[tokio::test]
-    async fn a_record_whose_place_nobody_tells_is_no_first_offset() {
+    async fn a_record_stored_at_an_unknown_offset_is_an_error() {
         // librdkafka's RD_KAFKA_OFFSET_INVALID, for a batch that the brokers had already.
-        let flight = Flight::default();
-        (0..2).for_each(|_| flight.starts());
-        flight.lands(Ok(7));
-        flight.lands(Ok(-1001));
-        assert!(flight.is_place_unknown());
-        assert!(flight.settled().await.unwrap_err().to_string().contains(NO_OFFSET));
+        let deliveries = Deliveries::default();
+        (0..2).for_each(|_| deliveries.record_send());
+        deliveries.record_report(Ok(7));
+        deliveries.record_report(Ok(-1001));
+        assert!(deliveries.is_offset_unknown());
+        assert!(deliveries.settled().await.unwrap_err().to_string().contains(NO_OFFSET));
     }
 }

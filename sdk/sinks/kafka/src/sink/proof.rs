@@ -1,4 +1,6 @@
-//! The commit marker and the begin note as they are stored. Both ignore unknown fields and reject an unknown version.
+//! The stored formats of the commit marker, which proves the commits of an owner (one client in one sink), and of the
+//! begin note, which records that a staged transaction has begun. Both ignore unknown fields and reject an unknown
+//! version.
 
 use std::collections::VecDeque;
 
@@ -18,13 +20,13 @@ const KEPT_BESIDE_SLOTS: usize = 4;
 
 /// The proof of an owner's commits, in constant space.
 ///
-/// A begin note is removed only by a commit or an abort, and an abort leaves a record. So a transaction within the range
-/// `lowest..=highest_unlisted` that has neither a note nor an abort record was committed.
+/// A begin note is removed only by a commit or an abort, and an abort leaves a record. So a transaction within the
+/// range `lowest..=highest_unlisted` that has neither a note nor an abort record was committed.
 ///
 /// Release 35a2bae writes no abort records, and drops the range when it rewrites the marker.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Marker {
-    /// Version 2 says that commit records are in slots. Earlier releases would miss those, and reject it.
+    /// Version 2 means that commit records are in slots. Earlier releases would miss those, and reject it.
     version: VersionUpTo<2>,
     /// Oldest first.
     pub(super) committed: VecDeque<TxnId>,

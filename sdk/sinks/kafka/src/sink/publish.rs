@@ -1,4 +1,5 @@
-//! Fills a Kafka transaction with the staged rows and the marker that proves them. All calls block.
+//! Copies a committed transaction's staged rows into a Kafka transaction, followed by the commit marker that proves it.
+//! The caller commits that Kafka transaction. All calls block.
 
 use std::{collections::BTreeMap, mem, ops::ControlFlow, thread, time::Instant};
 
@@ -9,10 +10,10 @@ use rdkafka::{
 };
 
 use super::{
-    cluster::{LOOK_AGAIN, PROPAGATION},
+    cluster::{PROPAGATION_TIMEOUT, RETRY_INTERVAL},
     config::Settings,
     handle::{KafkaHandle, Staged},
-    markers::{Known, Owner},
+    markers::{Owner, OwnerState},
     outputs::Outputs,
     reader::{Reader, Stop},
     record::{Damaged, Row, now_ms},
@@ -22,7 +23,7 @@ use super::{
     transactional::Transactional,
 };
 use crate::{
-    failure::{Meaning, code_of, harmless, meaning_of, told},
+    failure::{FailureKind, code_of, determinate_error, error_text, kind_of},
     ffi::KeyValue,
 };
 
@@ -48,15 +49,15 @@ pub(super) struct Publication<'a> {
     timestamps: Timestamps,
     /// The handle's topics with their numbers of partitions.
     targets: Vec<(&'a str, i32)>,
-    /// The beginning of a row that is not whole yet.
+    /// The start of a row whose remaining bytes have not been read yet.
     rest: Vec<u8>,
     sent: u64,
     checksum: crc32fast::Hasher,
 }
 
 impl<'a> Publication<'a> {
-    /// A topic may have been deleted since its rows were staged. It is waited for: the rows are not dropped, and not shown
-    /// elsewhere.
+    /// Fails with a temporary error if a topic was deleted after its rows were staged. The commit then waits for the
+    /// topic, because the rows must be neither dropped nor published elsewhere.
     pub(super) fn new(
         settings: &'a Settings,
         reader: &'a Reader,
@@ -85,18 +86,18 @@ impl<'a> Publication<'a> {
         mut self,
         producer: &mut Transactional,
         owner: &Owner,
-        known: &Known,
+        state: &OwnerState,
         earlier: Option<&Outputs>,
     ) -> Result<(), Stop> {
-        let (partition, note) = (owner.partition(), owner.note(self.txn.txn_id));
-        let (mut marker, pruned) = known.marker_with(self.txn.txn_id);
+        let (partition, note_key) = (owner.partition(), owner.note_key(self.txn.txn_id));
+        let (mut marker, pruned) = state.marker_with(self.txn.txn_id);
         // Only an earlier attempt to publish can have left rows, or a job's direct commit.
-        let is_first_attempt = |txn_id: &_| self.settings.noted.contains(owner, *txn_id);
-        let is_checked = earlier.is_some() || !known.open_ids().iter().chain([&self.txn.txn_id]).all(is_first_attempt);
+        let is_first_attempt = |txn_id: &_| self.settings.begun_here.contains(owner, *txn_id);
+        let is_checked = earlier.is_some() || !state.open_ids().iter().chain([&self.txn.txn_id]).all(is_first_attempt);
         if is_checked {
-            self.send_checked_rows(producer, &note, known.outputs())?;
+            self.send_checked_rows(producer, &note_key, state.outputs())?;
         } else {
-            self.send_rows(producer, &note)?;
+            self.send_rows(producer, &note_key)?;
         }
         marker.outputs = earlier.cloned().unwrap_or_default();
         if earlier.is_some() {
@@ -106,11 +107,11 @@ impl<'a> Publication<'a> {
         }
         let marker = serde_json::to_vec(&marker).map_err(SinkError::unusable)?;
         // The marker goes first: a reader of uncommitted records must see it before the tombstones that depend on it.
-        let mut tombstones = pruned.into_iter().map(|id| owner.abort_record(id)).chain([note]);
+        let mut tombstones = pruned.into_iter().map(|id| owner.abort_record(id)).chain([note_key]);
         let sent = producer.send_marker(partition, owner.as_str(), Some(&marker));
         let sent = sent.and_then(|()| tombstones.try_for_each(|key| producer.send_marker(partition, &key, None)));
         sent.and_then(|()| producer.flush()).map_err(|error| self.failed(producer, error))?;
-        producer.check_coordinator().map_err(|error| Stop::Perhaps(error.to_string()))
+        producer.check_coordinator().map_err(|error| Stop::Uncertain(error.to_string()))
     }
 
     /// Sends and flushes the rows, until no partition can have open rows of an aborted transaction.
@@ -138,7 +139,7 @@ impl<'a> Publication<'a> {
                 let from = (topic.as_str(), *partition);
                 reader.check(from, *first, *last)?;
                 reader.read(from, *first, self.settings.brokers.call_timeout(), |message| {
-                    // Others stage in the same partition.
+                    // Other transactions stage their rows in the same partition.
                     if message.key() == Some(key.as_bytes()) {
                         self.take(producer, message.payload().unwrap_or_default())?;
                     }
@@ -207,14 +208,14 @@ impl<'a> Publication<'a> {
         let mut began = None;
         // Not every broker knows at once of partitions that were just added.
         while row.partition >= *partitions {
-            if began.get_or_insert_with(Instant::now).elapsed() > PROPAGATION {
+            if began.get_or_insert_with(Instant::now).elapsed() > PROPAGATION_TIMEOUT {
                 return Err(Stop::Failed(SinkError::unusable(format!(
                     "Kafka topic {topic} has {partitions} partitions, but a committed row belongs in partition {}; \
                      add partitions and restart the job",
                     row.partition
                 ))));
             }
-            thread::sleep(LOOK_AGAIN);
+            thread::sleep(RETRY_INTERVAL);
             *partitions = self.reader.partitions(topic)?.unwrap_or(0);
         }
         Ok(topic)
@@ -224,14 +225,14 @@ impl<'a> Publication<'a> {
         Stop::Gone(format!("the {} rows of {} are incomplete or corrupt", self.handle.rows, self.txn.txn_id))
     }
 
-    /// What a failure before the end of a Kafka transaction means: nothing of it is visible.
+    /// Classifies a failure before the commit of the Kafka transaction. No row of this attempt is visible.
     fn failed(&self, producer: &Transactional, error: DriverError) -> Stop {
         let (error, topic) = producer.explain(error);
-        if is_purged(&error) || matches!(meaning_of(&error), Meaning::Fenced | Meaning::Missing) {
-            return Stop::Perhaps(told(&error));
+        if is_purged(&error) || matches!(kind_of(&error), FailureKind::Fenced | FailureKind::Missing) {
+            return Stop::Uncertain(error_text(&error));
         }
         let topic = topic.unwrap_or_else(|| self.handle.targets.join(" or "));
-        let failed = harmless(&format!("write committed rows to Kafka topic {topic}"), &error);
+        let failed = determinate_error(&format!("write committed rows to Kafka topic {topic}"), &error);
         // librdkafka reports only InvalidRecord if several records of a batch fail.
         if matches!(code_of(&error), Some(Code::InvalidTimestamp | Code::InvalidRecord))
             && self.timestamps == Timestamps::Original

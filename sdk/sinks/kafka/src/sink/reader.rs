@@ -1,4 +1,5 @@
-//! Reads one partition from one offset to another. Blocks.
+//! The sink's consumer. It reads a range of one partition, such as staged rows or commit markers, and queries offsets
+//! and metadata. All calls block.
 
 use std::{
     collections::BTreeMap,
@@ -20,25 +21,26 @@ use crate::{
     ends::{ends_of, list_offsets, partitions_of, topic_id_of},
     eof::LastEof,
     events::close,
-    failure::{Meaning, harmless, meaning_of, told},
+    failure::{FailureKind, determinate_error, error_text, kind_of},
 };
 
 const POLL: Duration = Duration::from_millis(100);
 const PROGRESS_PERIOD: Duration = Duration::from_secs(5);
-/// After how much silence a reader says that it waits.
-const SILENCE: Duration = Duration::from_secs(5);
+/// How long a reader waits for a record before it logs a warning, and the interval between such warnings.
+const WARN_AFTER: Duration = Duration::from_secs(5);
 
-/// Why something has ended before its end.
+/// Why a read, or an attempt to publish, has stopped early.
 #[derive(Debug)]
 pub(super) enum Stop {
-    /// The log does not have, or has no longer, what was asked for.
+    /// The requested records do not exist, or no longer do.
     Gone(String),
-    /// Somebody else commits for the same owner, or the answer was lost: whether rows became visible only the markers tell.
-    Perhaps(String),
-    /// As it says; nothing became visible.
+    /// Another process is committing for the same client, or a response was lost. Only the commit markers show whether
+    /// the rows were published.
+    Uncertain(String),
+    /// Any other error. No rows were published.
     Failed(SinkError),
-    /// No record came in time.
-    Silent(String),
+    /// No record arrived within the timeout.
+    TimedOut(String),
     /// The broker rejected timestamps that may have expired while they were staged.
     Expired(SinkError),
 }
@@ -46,7 +48,7 @@ pub(super) enum Stop {
 impl Stop {
     pub(super) fn into_error(self) -> SinkError {
         match self {
-            Self::Gone(why) | Self::Perhaps(why) | Self::Silent(why) => SinkError::determinate(why),
+            Self::Gone(why) | Self::Uncertain(why) | Self::TimedOut(why) => SinkError::determinate(why),
             Self::Failed(error) | Self::Expired(error) => error,
         }
     }
@@ -58,7 +60,7 @@ impl From<SinkError> for Stop {
     }
 }
 
-/// What a read does at the end of its partition.
+/// Whether a read waits or returns at the end of its partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum AtEnd {
     Wait,
@@ -66,7 +68,7 @@ enum AtEnd {
     ReturnFrom(i64),
 }
 
-/// A consumer without a group, of what is committed.
+/// A consumer whose partitions are assigned by hand. It joins no group, and commits no offsets.
 pub(super) struct Reader {
     consumer: Option<Arc<BaseConsumer<LastEof>>>,
     timeout: Duration,
@@ -79,6 +81,7 @@ impl Drop for Reader {
 }
 
 impl Reader {
+    /// Opens a consumer of committed records.
     pub(super) fn open(brokers: &Brokers) -> Result<Self, SinkError> {
         Self::with_isolation(brokers, "read_committed")
     }
@@ -101,14 +104,15 @@ impl Reader {
             .set("isolation.level", isolation)
             .set("check.crcs", "true")
             .set("enable.partition.eof", "true")
-            // The next partition is not read before the wait for the last one is over.
+            // Short, because the next partition is not fetched until the pending fetch of the previous one has
+            // returned.
             .set("fetch.wait.max.ms", "10")
             .set("fetch.queue.backoff.ms", "2")
             .set("fetch.error.backoff.ms", "100")
             .set("queued.max.messages.kbytes", "2048");
         let consumer = brokers
             .connect(&config, LastEof::default(), BaseConsumer::client)
-            .map_err(|error| harmless("create a Kafka consumer", &error))?;
+            .map_err(|error| determinate_error("create a Kafka consumer", &error))?;
         Ok(Self { consumer: Some(consumer), timeout: brokers.call_timeout() })
     }
 
@@ -116,13 +120,13 @@ impl Reader {
         self.consumer.as_deref().ok_or_else(|| SinkError::determinate("the reader is closed"))
     }
 
-    /// How many partitions a topic has; `None` if there is no such topic.
+    /// Returns the number of a topic's partitions, or `None` if the topic does not exist.
     pub(super) fn partitions(&self, topic: &str) -> Result<Option<i32>, SinkError> {
         let partitions = partitions_of(self.consumer()?.client(), topic, self.timeout);
-        partitions.map_err(|error| harmless(&format!("describe Kafka topic {topic}"), &error))
+        partitions.map_err(|error| determinate_error(&format!("describe Kafka topic {topic}"), &error))
     }
 
-    /// Whether everything between two offsets can be there.
+    /// Fails unless the partition's log still covers the offsets `first..=last`.
     pub(super) fn check(&self, (topic, partition): (&str, i32), first: i64, last: i64) -> Result<(), Stop> {
         let (low, high) = self.ends((topic, partition))?;
         if low <= first && last < high {
@@ -133,13 +137,13 @@ impl Reader {
         )))
     }
 
-    /// The first offset of a partition, and the one behind its last.
+    /// Returns the first offset and the end offset of a partition.
     pub(super) fn ends(&self, (topic, partition): (&str, i32)) -> Result<(i64, i64), SinkError> {
         let ends = ends_of(self.consumer()?.client(), (topic, partition), self.timeout);
-        ends.map_err(|error| harmless(&format!("list the offsets of {topic} [{partition}]"), &error))
+        ends.map_err(|error| determinate_error(&format!("list the offsets of {topic} [{partition}]"), &error))
     }
 
-    /// A partition's end, if its leader reports it in time.
+    /// Returns a partition's end offset, if its leader reports it in time.
     pub(super) fn end_within(&self, (topic, partition): (&str, i32), timeout: Duration) -> Option<i64> {
         list_offsets(self.consumer().ok()?, topic, [partition], Offset::End, timeout).ok()?.remove(&partition)
     }
@@ -150,16 +154,16 @@ impl Reader {
         partitions: impl IntoIterator<Item = i32>,
     ) -> Result<BTreeMap<i32, i64>, SinkError> {
         let ends = list_offsets(self.consumer()?, topic, partitions, Offset::End, self.timeout);
-        ends.map_err(|error| harmless(&format!("list the offsets of {topic}"), &error))
+        ends.map_err(|error| determinate_error(&format!("list the offsets of {topic}"), &error))
     }
 
-    /// `None` on brokers without topic ids. A missing topic is a temporary error.
+    /// Returns a topic's id, or `None` on brokers without topic ids. A missing topic is a temporary error.
     pub(super) fn topic_id(&self, topic: &str) -> Result<Option<String>, SinkError> {
         let id = topic_id_of(self.consumer()?.client(), topic, self.timeout);
-        id.map_err(|error| harmless(&format!("describe Kafka topic {topic}"), &error))
+        id.map_err(|error| determinate_error(&format!("describe Kafka topic {topic}"), &error))
     }
 
-    /// The topic's id, or the cluster's on brokers without topic ids.
+    /// Returns the topic's id, or the cluster's on brokers without topic ids.
     pub(super) fn identity(&self, topic: &str) -> Result<String, SinkError> {
         let consumer = self.consumer()?;
         let id = self.topic_id(topic)?.or_else(|| consumer.client().fetch_cluster_id(self.timeout));
@@ -203,54 +207,56 @@ impl Reader {
     /// Gives `each` the records from this offset on, until it breaks.
     ///
     /// # Errors
-    /// Those of `each`; and if nothing comes for `patience`.
+    /// Any error of `each`, and [`Stop::TimedOut`] if no record arrives for `idle_timeout`.
     pub(super) fn read(
         &self,
         partition: (&str, i32),
         from: i64,
-        patience: Duration,
+        idle_timeout: Duration,
         each: impl FnMut(&BorrowedMessage<'_>) -> Result<ControlFlow<()>, Stop>,
     ) -> Result<(), Stop> {
-        self.read_until(partition, from, patience, AtEnd::Wait, each)
+        self.read_until(partition, from, idle_timeout, AtEnd::Wait, each)
     }
 
     fn read_until(
         &self,
         (topic, partition): (&str, i32),
         from: i64,
-        patience: Duration,
+        idle_timeout: Duration,
         at_end: AtEnd,
         mut each: impl FnMut(&BorrowedMessage<'_>) -> Result<ControlFlow<()>, Stop>,
     ) -> Result<(), Stop> {
         let consumer = self.consumer()?;
-        // Of a partition whose leader it does not know yet, librdkafka looks for the beginning every half second only.
+        // Start at a numeric offset. While it does not know a partition's leader, librdkafka tries to resolve
+        // `Beginning` only every half second.
         let start = if from > 0 { from } else { self.ends((topic, partition))?.0 };
         let mut assignment = TopicPartitionList::new();
         let assigned = assignment.add_partition_offset(topic, partition, Offset::Offset(start));
         let assigned = assigned.and_then(|()| consumer.assign(&assignment));
-        assigned.map_err(|error| harmless(&format!("read {topic}"), &error))?;
-        let read = self.follow((topic, partition), from, patience, at_end, &mut each);
-        // What was read is what counts; a consumer that cannot let go fails at its next use.
+        assigned.map_err(|error| determinate_error(&format!("read {topic}"), &error))?;
+        let read = self.poll_records((topic, partition), from, idle_timeout, at_end, &mut each);
+        // The result of the read stands. A consumer that cannot unassign fails at its next use.
         let _ = consumer.unassign();
         read
     }
 
-    fn follow(
+    fn poll_records(
         &self,
         (topic, partition): (&str, i32),
         from: i64,
-        patience: Duration,
+        idle_timeout: Duration,
         at_end: AtEnd,
         each: &mut impl FnMut(&BorrowedMessage<'_>) -> Result<ControlFlow<()>, Stop>,
     ) -> Result<(), Stop> {
         let consumer = self.consumer()?;
-        let (mut heard, mut told_at, mut last) = (Instant::now(), Instant::now(), "no records arrived".to_owned());
+        let (mut received_at, mut warned_at, mut last) =
+            (Instant::now(), Instant::now(), "no records arrived".to_owned());
         let mut next = from;
-        while heard.elapsed() < patience {
+        while received_at.elapsed() < idle_timeout {
             match consumer.poll(POLL) {
                 Some(Ok(message)) if message.topic() == topic && message.partition() == partition => {
-                    heard = Instant::now();
-                    // Each once, whatever was read ahead before.
+                    received_at = Instant::now();
+                    // Skip repeats, such as records that were prefetched for an earlier read.
                     if message.offset() >= next {
                         next = message.offset().saturating_add(1);
                         if each(&message)?.is_break() {
@@ -264,26 +270,26 @@ impl Reader {
                         return Ok(());
                     }
                 }
-                // Of what was read before.
+                // No event, or one that is left over from a partition that was read earlier.
                 Some(Ok(_) | Err(DriverError::PartitionEOF(_))) | None => {}
-                Some(Err(error)) => match meaning_of(&error) {
-                    Meaning::Gone => return Err(Stop::Gone(told(&error))),
-                    Meaning::Permanent(_) => {
+                Some(Err(error)) => match kind_of(&error) {
+                    FailureKind::OutOfRange => return Err(Stop::Gone(error_text(&error))),
+                    FailureKind::Permanent(_) => {
                         let doing = format!("read {topic} [{partition}] at offset {next}");
-                        return Err(harmless(&doing, &error).into());
+                        return Err(determinate_error(&doing, &error).into());
                     }
-                    // librdkafka goes on by itself.
-                    _ => last = told(&error),
+                    // librdkafka retries by itself.
+                    _ => last = error_text(&error),
                 },
             }
-            if told_at.elapsed() > SILENCE && heard.elapsed() > SILENCE {
-                told_at = Instant::now();
+            if warned_at.elapsed() > WARN_AFTER && received_at.elapsed() > WARN_AFTER {
+                warned_at = Instant::now();
                 tracing::warn!(
-                    topic, partition, waited = ?heard.elapsed(), last,
+                    topic, partition, waited = ?received_at.elapsed(), last,
                     "waiting for records: an open Kafka transaction may block this partition until it times out"
                 );
             }
         }
-        Err(Stop::Silent(format!("timed out reading {topic} [{partition}]: {last}")))
+        Err(Stop::TimedOut(format!("timed out reading {topic} [{partition}]: {last}")))
     }
 }

@@ -1,4 +1,5 @@
-//! The consumers that all clients of a sink share. Each costs four threads and a connection to every broker it asks.
+//! The consumers that all clients of a sink share. Each costs four threads and a connection to every broker that it
+//! uses.
 
 use std::{
     sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError},

@@ -1,12 +1,12 @@
-//! A record, and how it is staged.
+//! [`KafkaRecord`], and the format in which it is staged until the commit. A staged record is a *row*:
 //!
 //! ```text
 //! length u32 | target u16 | partition i32 | timestamp i64 or i64::MIN | key | value | headers u16 | (name value)*
 //! ```
 //!
-//! Key, value, names and values of headers are a length (u32, all bits set: there is none) and their bytes. All numbers are
-//! little-endian. Bytes after the headers are ignored, so optional fields can be appended. Any other change needs a new
-//! `row_format` in the handle.
+//! `target` is an index into the handle's topics. The key, the value, and each header's name and value are a `u32`
+//! length followed by the bytes; `u32::MAX` means null. All numbers are little-endian. Bytes after the headers are
+//! ignored, so optional fields can be appended. Any other change needs a new `row_format` in the handle.
 
 use std::{sync::Arc, time::UNIX_EPOCH};
 
@@ -16,7 +16,7 @@ use super::codec::{Codec, MAX_UNCOMPRESSED_BYTES};
 
 /// The maximum number of headers in a record.
 pub const MAX_HEADERS: usize = 1000;
-/// What a record takes beside its key, value and headers, at most: its own header and that of a batch.
+/// An upper bound on the bytes that Kafka adds to a key, value and headers: the record's framing and a batch header.
 const OVERHEAD_BYTES: usize = 128;
 const HEADER_OVERHEAD_BYTES: usize = 10;
 const NONE: u32 = u32::MAX;
@@ -46,7 +46,7 @@ impl KafkaRecord {
         Self { key: Some(key.into()), ..Self::empty(topic) }
     }
 
-    /// A record of these parts.
+    /// Creates a record whose partition the sink chooses.
     pub(crate) fn of(
         topic: Arc<str>,
         key: Option<Bytes>,
@@ -99,7 +99,7 @@ impl KafkaRecord {
         self
     }
 
-    /// The most bytes that it may take in a topic, a batch of its own included.
+    /// Returns an upper bound on the record's size in a topic, if it is alone in its batch.
     pub(super) fn wire_bytes(&self) -> usize {
         let length = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);
         let headers = self.headers.iter().map(|(name, value)| HEADER_OVERHEAD_BYTES + name.len() + length(value));
@@ -112,10 +112,11 @@ impl KafkaRecord {
         Some(self.wire_bytes() - value.len() + codec.estimate(value)?)
     }
 
-    /// Appends it to what is staged. `None` if it has too many headers or is longer than a length can tell.
+    /// Appends the record to `out` as a row. Returns `None` if it has too many headers, or its length does not fit a
+    /// `u32`.
     pub(super) fn stage(&self, target: u16, partition: i32, out: &mut Vec<u8>) -> Option<()> {
         let headers = u16::try_from(self.headers.len()).ok().filter(|count| usize::from(*count) <= MAX_HEADERS)?;
-        // Longer than anything within is what all of it takes.
+        // The row is longer than each of its fields, so this check covers their lengths too.
         let length = u32::try_from(self.staged_bytes()).ok().filter(|length| *length < NONE)?;
         out.extend_from_slice(&length.to_le_bytes());
         out.extend_from_slice(&target.to_le_bytes());
@@ -170,12 +171,12 @@ pub(super) struct Row<'a> {
     pub(super) headers: Vec<(&'a str, Option<&'a [u8]>)>,
 }
 
-/// What is staged is not what was written.
+/// The staged bytes are not a valid row.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Damaged;
 
 impl<'a> Row<'a> {
-    /// The first record of what was staged, and the rest. `None` if it is not whole.
+    /// Parses the first row, and returns it with the remaining bytes. Returns `None` if the row is incomplete.
     pub(super) fn first(staged: &'a [u8]) -> Result<Option<(Self, &'a [u8])>, Damaged> {
         let mut rest = staged;
         let Some(length) = number(&mut rest).map(u32::from_le_bytes) else { return Ok(None) };
@@ -197,20 +198,21 @@ impl<'a> Row<'a> {
 }
 
 fn number<const BYTES: usize>(rest: &mut &[u8]) -> Option<[u8; BYTES]> {
-    let (number, behind) = rest.split_first_chunk()?;
-    *rest = behind;
+    let (number, after) = rest.split_first_chunk()?;
+    *rest = after;
     Some(*number)
 }
 
-/// Bytes with their length. The outer `None`: they are not whole; the inner one: there are none.
+/// Reads a length and that many bytes. The outer `None` means that the input is cut off, and the inner one a null
+/// field.
 #[allow(clippy::option_option, reason = "a value that is missing is not one that is cut off")]
 fn take<'a>(rest: &mut &'a [u8]) -> Option<Option<&'a [u8]>> {
     let length = u32::from_le_bytes(number(rest)?);
     if length == NONE {
         return Some(None);
     }
-    let (bytes, behind) = rest.split_at_checked(length as usize)?;
-    *rest = behind;
+    let (bytes, after) = rest.split_at_checked(length as usize)?;
+    *rest = after;
     Some(Some(bytes))
 }
 
@@ -237,13 +239,13 @@ mod tests {
             Row { target: 7, partition: 3, timestamp_ms: Some(-5), key: Some(b"k"), value: Some(b"v"), headers };
         assert_eq!(first, expected);
         let (second, rest) = Row::first(rest).unwrap().unwrap();
-        // An empty key is a key, and no value is not an empty one.
+        // An empty key is not null, and a null value is not empty.
         assert_eq!((second.key, second.value, second.timestamp_ms), (Some(&b""[..]), None, None));
         assert_eq!((Row::first(rest), Row::first(&two[..two.len() - 1]).unwrap().is_some()), (Ok(None), true));
     }
 
     #[test]
-    fn what_is_cut_off_is_waited_for_and_what_is_damaged_is_refused() {
+    fn an_incomplete_row_needs_more_bytes_and_a_damaged_row_is_rejected() {
         let whole = staged(&KafkaRecord::new("t", "value").header("h", "x"));
         for end in 0..whole.len() {
             assert_eq!(Row::first(&whole[..end]), Ok(None), "{end}");
@@ -254,17 +256,17 @@ mod tests {
         assert_eq!(Row::first(&longer), Row::first(&whole), "an appended field is ignored");
         let mut shorter = whole.clone();
         shorter[0] -= 1;
-        let mut no_text = whole.clone();
+        let mut not_utf8 = whole.clone();
         let name = whole.len() - 6;
-        assert_eq!(no_text[name], b'h');
-        no_text[name] = 0xff;
-        for wrong in [shorter, no_text] {
-            assert_eq!(Row::first(&wrong), Err(Damaged));
+        assert_eq!(not_utf8[name], b'h');
+        not_utf8[name] = 0xff;
+        for damaged in [shorter, not_utf8] {
+            assert_eq!(Row::first(&damaged), Err(Damaged));
         }
     }
 
     #[test]
-    fn headers_are_taken_up_to_their_bound() {
+    fn headers_are_accepted_up_to_their_limit() {
         let with = |count| (0..count).fold(KafkaRecord::new("t", "v"), |record, _| record.header("h", ""));
         assert!(with(MAX_HEADERS).stage(0, 0, &mut Vec::new()).is_some());
         let mut out = Vec::new();

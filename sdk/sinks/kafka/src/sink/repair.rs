@@ -10,7 +10,7 @@ use ratified_runtime::SinkError;
 use rdkafka::error::{KafkaError as DriverError, RDKafkaErrorCode as Code};
 
 use super::{
-    cluster::LOOK_AGAIN,
+    cluster::RETRY_INTERVAL,
     config::Settings,
     delivered::{Partition, Spans},
     leftovers::Finding,
@@ -33,7 +33,7 @@ pub(super) fn abort_if_needed(
     committed: &Outputs,
     grace: Duration,
 ) -> Result<bool, SinkError> {
-    let deadline = Instant::now() + grace.min(producer.shape().transaction_timeout / 4);
+    let deadline = Instant::now() + grace.min(producer.limits().transaction_timeout / 4);
     let (topic, partition) = loop {
         let unchecked = producer.leftovers.unchecked(producer.written());
         let stable = stable_offsets(settings, &unchecked)?;
@@ -48,7 +48,7 @@ pub(super) fn abort_if_needed(
                 return Ok(false);
             }
             Finding::MayHaveAbortedRows(partition) if Instant::now() >= deadline => break partition,
-            Finding::MayHaveAbortedRows(_) => thread::sleep(LOOK_AGAIN),
+            Finding::MayHaveAbortedRows(_) => thread::sleep(RETRY_INTERVAL),
         }
     };
     tracing::info!(

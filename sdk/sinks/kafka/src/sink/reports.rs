@@ -116,7 +116,7 @@ impl ProducerContext for Reports {
                 // sequence number, and the broker would acknowledge the new record without writing it.
                 self.incidents().needs_new_epoch = true;
                 let first = &mut delivered.first_failure;
-                // Those behind a failed one are only told that they are not sent.
+                // Records queued after a failed one are reported only as purged, so prefer any other error.
                 if first.as_ref().is_none_or(|(known, _)| is_purged(known) && !is_purged(error)) {
                     *first = Some((error.clone(), message.topic().to_owned()));
                 }

@@ -1,7 +1,8 @@
 //! A direct writer's Kafka transactions.
 //!
-//! A session takes the producer that has fenced the owner's other producers, and the marker that was read afterwards. Any
-//! other commit must fence the session first, so it extends that marker without reading it again.
+//! An owner is one client in one sink. A session takes the producer that has fenced the owner's other producers, and
+//! the commit marker that was read afterwards. Any other commit must fence the session first, so the session extends
+//! that marker without reading it again.
 
 use std::{
     collections::BTreeMap,
@@ -21,7 +22,7 @@ use super::{
     claims::{self, MarkerClaims},
     cluster::Layout,
     config::{KafkaStep, Settings},
-    limits::Shape,
+    limits::ProducerLimits,
     link::Link,
     markers::Owner,
     outputs::Outputs,
@@ -31,7 +32,7 @@ use super::{
     repair::{self, RowCopy},
     transactional::Transactional,
 };
-use crate::failure::{code_of, describe, passing};
+use crate::failure::{code_of, describe, indeterminate_error};
 
 /// A commit checks the topics if the last check is older than this, or if its own offsets do not prove them intact.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
@@ -92,7 +93,8 @@ impl Session {
         // A fence is unconditional, and would cost the rightful owner a checkpoint.
         record.check(&claims.list().await?)?;
         let mut session = Self::fence(committer, txn).await?;
-        // Only what is read after the fence counts. An abort may have renewed a spare producer, which is a fence too.
+        // Only claims that are read after the fence count. An abort may have renewed a spare producer, which is a fence
+        // too.
         let mut checked = claims.list().await.and_then(|keys| record.check(&keys));
         let is_last =
             |txn_id| session.chain.as_ref().is_some_and(|chain| chain.marker.committed.back() == Some(&txn_id));
@@ -112,10 +114,10 @@ impl Session {
             Some(link) => link.lock_owned().await,
             None => committer.link(client).await,
         };
-        let shape = committer.direct_shape(&link.owner);
-        let spare = link.spare.take().filter(|spare| spare.producer.shape() == shape);
-        if spare.is_none() && link.shape() != Some(shape) {
-            link = committer.renew(link, shape).await?;
+        let limits = committer.direct_limits(&link.owner);
+        let spare = link.spare.take().filter(|spare| spare.producer.limits() == limits);
+        if spare.is_none() && link.limits() != Some(limits) {
+            link = committer.renew(link, limits).await?;
         }
         blocking(move || {
             let reader = settings.readers.uncommitted.for_queries()?;
@@ -124,7 +126,7 @@ impl Session {
             link.lease = Arc::downgrade(&lease);
             Ok(Self {
                 owner: link.owner.clone(),
-                pruned: link.log.known.surplus_aborts(),
+                pruned: link.log.state.surplus_aborts(),
                 link: OwnedMutexGuard::mutex(&link).clone(),
                 is_spread: !matches!(&layout.targets[..], [only] if only.known().partitions == 1),
                 chain: Some(chain),
@@ -140,9 +142,9 @@ impl Session {
     }
 
     /// Whether it can run the owner's next transaction. Does not block.
-    pub(super) fn is_ready(&self, owner: &Owner, shape: Shape) -> bool {
-        let has_shape = self.chain.as_ref().is_some_and(|chain| chain.producer.shape() == shape);
-        self.owner == *owner && has_shape && self.open.is_none() && !self.has_failed
+    pub(super) fn is_ready(&self, owner: &Owner, limits: ProducerLimits) -> bool {
+        let has_limits = self.chain.as_ref().is_some_and(|chain| chain.producer.limits() == limits);
+        self.owner == *owner && has_limits && self.open.is_none() && !self.has_failed
     }
 
     pub(super) fn markers_id(&self) -> String {
@@ -270,7 +272,7 @@ impl Session {
         self.settings.step(KafkaStep::End);
         if let Err(error) = chain.producer.end(&self.owner) {
             self.has_failed = true;
-            return Err(self.unless_expired(passing("commit the Kafka transaction", &error)));
+            return Err(self.unless_expired(indeterminate_error("commit the Kafka transaction", &error)));
         }
         chain.marker = marker;
         chain.markers_end += 1;
@@ -305,18 +307,22 @@ impl Session {
             Some(Code::InvalidRecord | Code::InvalidTimestamp | Code::MessageSizeTooLarge) if is_output => {
                 SinkError::rejected(describe(&doing, &error))
             }
-            _ => self.unless_expired(passing(&doing, &error)),
+            _ => self.unless_expired(indeterminate_error(&doing, &error)),
         }
     }
 
     fn unless_expired(&self, error: SinkError) -> SinkError {
-        let timeout = self.chain.as_ref().map_or(Duration::MAX, |chain| chain.producer.shape().transaction_timeout);
+        let timeout = self.chain.as_ref().map_or(Duration::MAX, |chain| chain.producer.limits().transaction_timeout);
         let age = self.age();
         if age < timeout || !matches!(error, SinkError::Retry { .. }) {
             return error;
         }
         let fact = format!("a Kafka transaction was open for {age:.1?}, longer than its timeout of {timeout:.1?}");
-        if self.settings.owners.expiries(&self.owner, |expiries| expiries.expired(age, timeout, self.layout.longest)) {
+        if self
+            .settings
+            .owners
+            .expiries(&self.owner, |expiries| expiries.expired(age, timeout, self.layout.max_timeout))
+        {
             return SinkError::indeterminate(format!("{fact}: {error}"));
         }
         SinkError::capacity(format!(
@@ -359,7 +365,7 @@ impl Chain {
         reader: &Reader,
         needs_outputs: bool,
     ) -> Result<Self, SinkError> {
-        let mut marker = link.log.known.marker().clone();
+        let mut marker = link.log.state.marker().clone();
         // A loss that an operator has accepted must not return in the next marker.
         marker.outputs = match mem::take(&mut marker.outputs).verify(reader, &settings.topics) {
             Err(error) if error.is_lost() && !needs_outputs => Outputs::default(),
@@ -368,7 +374,7 @@ impl Chain {
         Ok(Self {
             marker,
             markers_id: reader.identity(&settings.markers())?,
-            markers_end: link.log.known.read_to(),
+            markers_end: link.log.state.read_to(),
             checked_at: Instant::now(),
             partitions: BTreeMap::new(),
             producer: link.take_producer().ok_or_else(closed)?,

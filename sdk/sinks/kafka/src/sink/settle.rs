@@ -1,4 +1,6 @@
-//! The committer's part in direct commits. It publishes no rows, and reads outcomes from the marker topic.
+//! The committer's part in direct commits, in which the writer's own Kafka transaction is the decision. The committer
+//! publishes no rows. It reads outcomes from the marker topic, and stores the rest of the runtime's commit record
+//! there.
 
 use std::time::{Duration, Instant};
 
@@ -8,7 +10,7 @@ use tokio::sync::OwnedMutexGuard;
 use super::{
     KafkaCommitter,
     claims::{MarkerClaims, in_slot},
-    committer::GLANCE,
+    committer::SHORT_WAIT,
     handle::DirectMarker,
     link::Link,
 };
@@ -20,18 +22,18 @@ impl KafkaCommitter {
     /// Ends the transaction unless it has ended, and reads its outcome.
     pub(super) async fn settle_direct(&self, txn: &TxnContext, marker: &DirectMarker) -> Result<Outcome, SinkError> {
         self.check_location(txn, marker).await?;
-        let mut link = self.look(&txn.client).await?;
+        let mut link = self.catch_up(&txn.client).await?;
         // A needless fence would cost the client's current owner a checkpoint.
         if !link.has_passed(marker) {
-            let shape = self.idle_shape(&link.owner);
-            link = self.renew(link, shape).await?;
+            let limits = self.idle_limits(&link.owner);
+            link = self.renew(link, limits).await?;
         }
         let link = self.read_rest(link).await?;
-        let (known, txn_id) = (&link.log.known, txn.txn_id);
-        match known.direct_outcome(txn_id).filter(|_| marker.offset.is_none() || link.has_passed(marker)) {
-            Some(Outcome::Aborted) if !known.is_aborted(txn_id) => {
+        let (state, txn_id) = (&link.log.state, txn.txn_id);
+        match state.direct_outcome(txn_id).filter(|_| marker.offset.is_none() || link.has_passed(marker)) {
+            Some(Outcome::Aborted) if !state.is_aborted(txn_id) => {
                 // Later, the marker's range would count the transaction as committed.
-                self.note(&link.owner, &link.owner.abort_record(txn_id), Some(b"1")).await?;
+                self.write_record(&link.owner, &link.owner.abort_record(txn_id), Some(b"1")).await?;
                 Ok(Outcome::Aborted)
             }
             Some(outcome) => Ok(outcome),
@@ -60,7 +62,7 @@ impl KafkaCommitter {
                 None => notes.extend(claims.tombstones(key).await?),
             }
         }
-        self.note_all(&owner, &notes).await?;
+        self.write_records(&owner, &notes).await?;
         for (key, _) in changes.iter().filter(|(_, value)| value.is_none()) {
             claims.removed(key);
         }
@@ -68,7 +70,7 @@ impl KafkaCommitter {
         // transaction, which may stay open for long. The commit is already durable, so this does not wait for that.
         let began = Instant::now();
         while self.last_stable_offset(owner.partition()).await? == offset {
-            if began.elapsed() > GLANCE {
+            if began.elapsed() > SHORT_WAIT {
                 return Err(SinkError::determinate(format!("the Kafka brokers have not ended {}", txn.txn_id)));
             }
             tokio::time::sleep(POLL).await;
@@ -80,7 +82,7 @@ impl KafkaCommitter {
         let settings = self.settings.clone();
         blocking(move || {
             let (reader, topic) = (settings.readers.committed.for_queries()?, settings.markers());
-            match reader.end_within((&topic, partition), GLANCE) {
+            match reader.end_within((&topic, partition), SHORT_WAIT) {
                 Some(end) => Ok(end),
                 None => reader.ends((&topic, partition)).map(|(_, end)| end),
             }
@@ -102,10 +104,10 @@ impl KafkaCommitter {
         marker: &DirectMarker,
     ) -> Result<(OwnedMutexGuard<Link>, bool), SinkError> {
         let link = self.link(&txn.client).await;
-        if link.log.known.is_committed(txn.txn_id) {
+        if link.log.state.is_committed(txn.txn_id) {
             let (settings, owner) = (self.settings.clone(), link.owner.clone());
             let end = blocking(move || settings.claim_logs.of(&owner).end(&settings)).await?;
-            if end >= Some(link.log.known.read_to()) {
+            if end >= Some(link.log.state.read_to()) {
                 return Ok((link, true));
             }
         }
@@ -119,10 +121,10 @@ impl KafkaCommitter {
         txn: &TxnContext,
         marker: &DirectMarker,
     ) -> Result<(OwnedMutexGuard<Link>, bool), SinkError> {
-        let is_committed = |link: &Link| link.log.known.direct_outcome(txn.txn_id) == Some(Outcome::Committed);
+        let is_committed = |link: &Link| link.log.state.direct_outcome(txn.txn_id) == Some(Outcome::Committed);
         let began = Instant::now();
         loop {
-            let (link, is_late) = (self.look(&txn.client).await?, began.elapsed() > GLANCE);
+            let (link, is_late) = (self.catch_up(&txn.client).await?, began.elapsed() > SHORT_WAIT);
             if is_committed(&link) {
                 // A receipt can precede the moment at which consumers see the rows.
                 if is_late || marker.offset != Some(link.log.first_open) {

@@ -1,7 +1,8 @@
 //! Stores the records of direct commits under a fixed set of keys.
 //!
 //! The runtime names each record after its transaction. Compaction would keep a tombstone for each of those keys for
-//! `delete.retention.ms`, which is a day by default. A writer therefore reuses a few slots, whose values name the record:
+//! `delete.retention.ms`, which is a day by default. A writer therefore reuses a few slots, whose values name the
+//! record:
 //!
 //! ```text
 //! key    <owner>#<token as 8 hex digits>.<slot number>
@@ -75,7 +76,8 @@ impl Slots {
         self.key(number)
     }
 
-    /// Call it only once the brokers have acknowledged the slot's tombstone, which could otherwise remove the next record.
+    /// Call it only once the brokers have acknowledged the slot's tombstone, which could otherwise remove the next
+    /// record.
     pub(super) fn free(&mut self, name: &str) {
         for held in &mut self.names {
             held.take_if(|held| held == name);
@@ -116,8 +118,8 @@ pub(super) fn unpack(packed: &[u8]) -> Option<Vec<u8>> {
     Some([before, BASE64_STANDARD.encode(decoded).as_bytes(), after].concat())
 }
 
-/// Most of a commit record is one string of base64, which hides its repetitions from the compressor. Only canonical base64
-/// decodes, so encoding it again gives the same bytes.
+/// Most of a commit record is one string of base64, which hides its repetitions from the compressor. Only canonical
+/// base64 decodes, so encoding it again gives the same bytes.
 fn without_base64(record: &[u8]) -> Vec<u8> {
     let mut longest = 0..0;
     let mut start = 0;

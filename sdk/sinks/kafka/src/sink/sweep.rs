@@ -1,4 +1,7 @@
-//! Removes staged rows that nobody needs any more, long before their retention does.
+//! Deletes the rows of finished transactions from the staging topic, long before retention would.
+//!
+//! A *sweep* of a partition reads the begin notes in the marker partition of the same number. It then deletes all rows
+//! before the oldest unfinished transaction.
 
 use std::{
     collections::BTreeMap,
@@ -22,12 +25,14 @@ use super::{
     scan_clock::MAX_PAUSE,
 };
 
-/// What ends a reading of all owners' notes.
+/// The key of the tombstone that a sweep writes to the marker partition, and then reads up to.
 const BARRIER: &str = " .";
-/// The timeout of each step, and the pause after a failure. It is short because a job that ends waits for its last sweep.
+/// The timeout of each step, and the pause after a failure. It is short because a job that ends waits for its last
+/// sweep.
 const STEP_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Where the staged rows of each partition end at least, as far as this process has seen: what it stages next lies behind.
+/// The highest end offset that this process has seen in each staging partition. Rows that it stages later have at least
+/// that offset.
 #[derive(Debug, Default)]
 pub(super) struct Ends(Mutex<BTreeMap<i32, i64>>);
 
@@ -51,30 +56,30 @@ impl Ends {
     }
 }
 
-/// Sweeps in the background, one partition at a time. What it fails to remove is removed by the next one, or by retention.
+/// Sweeps in the background, one partition at a time. If a sweep fails, the next one or retention removes its rows.
 pub(super) struct Sweeper {
     settings: Arc<Settings>,
     plain: Arc<SharedPlain>,
-    turns: Mutex<BTreeMap<i32, Turn>>,
+    schedules: Mutex<BTreeMap<i32, Schedule>>,
     unfinished: Mutex<BTreeMap<i32, (Instant, Unfinished)>>,
 }
 
 /// When a partition may be swept next, and whether that is scheduled.
-struct Turn {
+struct Schedule {
     due: Instant,
-    is_waiting: bool,
+    is_scheduled: bool,
 }
 
 impl Sweeper {
     pub(super) fn new(settings: Arc<Settings>, plain: Arc<SharedPlain>) -> Self {
-        Self { settings, plain, turns: Mutex::default(), unfinished: Mutex::default() }
+        Self { settings, plain, schedules: Mutex::default(), unfinished: Mutex::default() }
     }
 
-    fn turns(&self) -> MutexGuard<'_, BTreeMap<i32, Turn>> {
-        self.turns.lock().unwrap_or_else(PoisonError::into_inner)
+    fn schedules(&self) -> MutexGuard<'_, BTreeMap<i32, Schedule>> {
+        self.schedules.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// To be called when rows that were staged in this partition are done.
+    /// Schedules a sweep, because a transaction with rows in this partition has ended.
     pub(super) async fn rows_are_done(self: &Arc<Self>, partition: i32) {
         // A runtime that shuts down skips the blocking tasks that have not started.
         if let Some(has_started) = self.schedule(partition) {
@@ -82,17 +87,19 @@ impl Sweeper {
         }
     }
 
+    /// Returns a receiver that completes when the sweep's task has started, or `None` if a sweep is already scheduled.
     fn schedule(self: &Arc<Self>, partition: i32) -> Option<tokio::sync::oneshot::Receiver<()>> {
-        let mut turns = self.turns();
-        let turn = turns.entry(partition).or_insert_with(|| Turn { due: Instant::now(), is_waiting: false });
-        if std::mem::replace(&mut turn.is_waiting, true) {
+        let mut schedules = self.schedules();
+        let schedule =
+            schedules.entry(partition).or_insert_with(|| Schedule { due: Instant::now(), is_scheduled: false });
+        if std::mem::replace(&mut schedule.is_scheduled, true) {
             return None;
         }
-        // A runtime that shuts down drops its timers and then waits for blocking tasks. So the sweep starts when it is due
-        // or when the job ends, whichever is first.
+        // A runtime that shuts down drops its timers and then waits for blocking tasks. So the sweep starts when it is
+        // due or when the job ends, whichever is first.
         let (timer, expired) = mpsc::channel::<()>();
-        let (due, sweeper, again) = (turn.due, self.clone(), Arc::downgrade(self));
-        drop(turns);
+        let (due, sweeper, weak_sweeper) = (schedule.due, self.clone(), Arc::downgrade(self));
+        drop(schedules);
         let (started, has_started) = tokio::sync::oneshot::channel();
         let sweeping = tokio::task::spawn_blocking(traced_blocking(move || {
             let _ = started.send(());
@@ -107,7 +114,7 @@ impl Sweeper {
             drop(timer);
             if let Ok(Err(SinkError::Retry { .. })) = sweeping.await {
                 tokio::time::sleep(STEP_TIMEOUT).await;
-                if let Some(sweeper) = again.upgrade() {
+                if let Some(sweeper) = weak_sweeper.upgrade() {
                     sweeper.schedule(partition);
                 }
             }
@@ -116,12 +123,12 @@ impl Sweeper {
         Some(has_started)
     }
 
-    /// Blocks.
+    /// Deletes the partition's rows that no unfinished transaction needs. Blocks.
     fn sweep(&self, partition: i32) -> Result<(), SinkError> {
         let mut all = self.unfinished.lock().unwrap_or_else(PoisonError::into_inner);
         let (settings, began) = (&self.settings, Instant::now());
-        // What is done from now on is for the next one.
-        self.turns().insert(partition, Turn { due: began + settings.sweep_every, is_waiting: false });
+        // Transactions that end from now on schedule the next sweep.
+        self.schedules().insert(partition, Schedule { due: began + settings.sweep_every, is_scheduled: false });
         let recent = all.remove(&partition).filter(|(read_at, _)| read_at.elapsed() < MAX_PAUSE);
         let mut unfinished = recent.map(|(_, unfinished)| unfinished).unwrap_or_default();
         let brokers = settings.brokers.clone().timeout(STEP_TIMEOUT).map_err(SinkError::unusable)?;
@@ -133,9 +140,9 @@ impl Sweeper {
         }
         // Without its metadata, librdkafka waits up to a second before it fetches from a topic.
         reader.ends((&markers, partition))?;
-        let barrier = block_on(self.plain.get()?.note((&markers, partition), BARRIER, None))?;
+        let barrier = block_on(self.plain.get()?.write_record((&markers, partition), BARRIER, None))?;
         let read = reader.read((&markers, partition), unfinished.read_to(), STEP_TIMEOUT, |message| {
-            unfinished.take(message.offset(), message.key(), message.payload());
+            unfinished.apply(message.offset(), message.key(), message.payload());
             Ok(if message.offset() >= barrier { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
         });
         read.map_err(Stop::into_error)?;

@@ -1,4 +1,5 @@
-//! What topics must be like, and what they take.
+//! The settings that the sink's internal topics are created with and must have, and the validation of records against
+//! the settings of an output topic.
 
 use std::{collections::BTreeMap, fmt, time::Duration};
 
@@ -11,7 +12,7 @@ use super::{
     record::{KafkaRecord, MAX_HEADERS},
 };
 
-/// What a topic takes if it does not say so: Kafka's default for `max.message.bytes`.
+/// Kafka's default for `max.message.bytes`, assumed if a topic reports none.
 const DEFAULT_MAX_MESSAGE_BYTES: usize = 1_048_588;
 const CLEANUP: &str = "cleanup.policy";
 const DELETE_RETENTION_MS: &str = "delete.retention.ms";
@@ -21,10 +22,10 @@ const RETENTION_BYTES: &str = "retention.bytes";
 const MAX_MESSAGE_BYTES: &str = "max.message.bytes";
 const MIN_IN_SYNC: &str = "min.insync.replicas";
 
-/// The settings of a topic as the brokers tell them.
+/// A topic's settings, as the brokers report them.
 pub(super) type Settings = BTreeMap<String, String>;
 
-/// A topic of the sink's own that is to be made.
+/// The partitions, replication factor and settings with which an internal topic is created.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Plan {
     pub(super) partitions: i32,
@@ -33,36 +34,37 @@ pub(super) struct Plan {
 }
 
 impl Plan {
-    /// The markers: the newest record of each key for ever, in small files, since all of it is read when a job starts.
+    /// Plans the marker topic. It keeps the newest record of each key forever. Its segments are small, so that
+    /// compaction keeps it short: a job reads its whole partition when it starts.
     pub(super) fn markers(brokers: usize) -> Self {
-        let own = [
+        let configs = [
             (CLEANUP, "compact"),
             ("segment.bytes", "16777216"),
             ("segment.ms", "3600000"),
             ("min.cleanable.dirty.ratio", "0.1"),
             (DELETE_RETENTION_MS, "3600000"),
         ];
-        Self::new(brokers, own.map(|(key, value)| (key, value.to_owned())))
+        Self::new(brokers, configs.map(|(key, value)| (key, value.to_owned())))
     }
 
-    /// The staged rows. Their age counts from when they were staged, whatever the clocks of jobs say.
+    /// Plans the staging topic. Retention counts from the broker's append time, so the clocks of jobs do not matter.
     pub(super) fn staging(brokers: usize, min_retention: Duration) -> Self {
-        let own = [
+        let configs = [
             (CLEANUP, "delete".to_owned()),
             (RETENTION_MS, min_retention.as_millis().to_string()),
             (RETENTION_BYTES, "-1".to_owned()),
             ("message.timestamp.type", "LogAppendTime".to_owned()),
-            // What was removed is given back to the disk file by file.
+            // Small segments, because deleted rows free disk space only a whole segment at a time.
             ("segment.bytes", "134217728".to_owned()),
             (MAX_MESSAGE_BYTES, DEFAULT_MAX_MESSAGE_BYTES.to_string()),
         ];
-        Self::new(brokers, own)
+        Self::new(brokers, configs)
     }
 
-    fn new<const N: usize>(brokers: usize, own: [(&'static str, String); N]) -> Self {
+    fn new<const N: usize>(brokers: usize, configs: [(&'static str, String); N]) -> Self {
         let replicas = i32::try_from(brokers.clamp(1, 3)).unwrap_or(1);
-        let mut settings = own.to_vec();
-        // With three, one may be away without stopping anything.
+        let mut settings = configs.to_vec();
+        // With three replicas, writes continue while one is down.
         settings.insert(0, (MIN_IN_SYNC, if replicas > 2 { "2" } else { "1" }.to_owned()));
         Self { partitions: PARTITIONS, replicas, settings }
     }
@@ -90,7 +92,7 @@ fn setting<T: std::str::FromStr>(settings: &Settings, key: &str) -> Option<T> {
     settings.get(key)?.parse().ok()
 }
 
-/// More are never used.
+/// Fails if an internal topic has too few partitions. Additional ones are never used.
 fn check_partitions(partitions: i32) -> Result<(), String> {
     if partitions >= PARTITIONS {
         return Ok(());
@@ -98,10 +100,10 @@ fn check_partitions(partitions: i32) -> Result<(), String> {
     Err(format!("it has {partitions} partitions, not {PARTITIONS}; add partitions"))
 }
 
-/// Whether markers last in this topic.
+/// Checks that the marker topic does not lose commit markers, and keeps tombstones for long enough.
 ///
 /// # Errors
-/// What must be changed.
+/// A message that names the setting to change.
 pub(super) fn check_markers(partitions: i32, settings: &Settings) -> Result<(), String> {
     check_partitions(partitions)?;
     let tombstone_ms = setting(settings, DELETE_RETENTION_MS).unwrap_or(MIN_DELETE_RETENTION_MS);
@@ -118,10 +120,10 @@ pub(super) fn check_markers(partitions: i32, settings: &Settings) -> Result<(), 
     }
 }
 
-/// Whether staged rows last in this topic for as long as a job may be away.
+/// Checks that the staging topic keeps rows for at least `min_retention`, the longest expected outage of a job.
 ///
 /// # Errors
-/// What must be changed.
+/// A message that names the setting to change.
 pub(super) fn check_staging(partitions: i32, settings: &Settings, min_retention: Duration) -> Result<(), String> {
     check_partitions(partitions)?;
     if settings.get(CLEANUP).map(String::as_str) != Some("delete") {
@@ -129,7 +131,7 @@ pub(super) fn check_staging(partitions: i32, settings: &Settings, min_retention:
     }
     let needed = i64::try_from(min_retention.as_millis()).unwrap_or(i64::MAX);
     let kept = setting::<i64>(settings, RETENTION_MS).unwrap_or_default();
-    // -1: for ever.
+    // -1 means unlimited retention.
     if (0..needed).contains(&kept) {
         return Err(format!(
             "its {RETENTION_MS} is {kept}, less than the {needed} that staged rows may have to wait for a decision: raise it, or \
@@ -145,12 +147,12 @@ pub(super) fn check_staging(partitions: i32, settings: &Settings, min_retention:
     Ok(())
 }
 
-/// Whether a broker that is lost may take with it what it alone has acknowledged.
-pub(super) fn is_kept_once(settings: &Settings) -> bool {
+/// Returns whether `min.insync.replicas` is 1, so that losing one broker can lose acknowledged records.
+pub(super) fn has_one_required_replica(settings: &Settings) -> bool {
     setting(settings, MIN_IN_SYNC) == Some(1)
 }
 
-/// A topic that is written to, and what it takes.
+/// An output topic, with the settings that limit which records it accepts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Target {
     pub(super) name: String,
@@ -161,18 +163,20 @@ pub(super) struct Target {
     /// How long compaction keeps a tombstone.
     pub(super) tombstone_ms: Option<u64>,
     codec: Option<Codec>,
-    /// How far a timestamp may lie before and behind the brokers' clock, in milliseconds, if they keep it.
+    /// How far a timestamp may lie before and after the brokers' clock, in milliseconds. There is no limit if the
+    /// brokers replace timestamps with their append time.
     pub(super) before_ms: i64,
     after_ms: i64,
 }
 
 impl Target {
     pub(super) fn new(name: &str, partitions: i32, settings: &Settings, producer: &ClientConfig) -> Self {
-        let stamps = settings.get("message.timestamp.type").is_some_and(|kind| kind == "LogAppendTime");
+        let uses_append_time = settings.get("message.timestamp.type").is_some_and(|kind| kind == "LogAppendTime");
         // Brokers before 3.6 have one limit for both directions.
         let both = setting(settings, "message.timestamp.difference.max.ms").unwrap_or(i64::MAX);
-        let bound =
-            |key| if stamps { i64::MAX } else { setting(settings, key).filter(|ms| *ms < i64::MAX).unwrap_or(both) };
+        let bound = |key| {
+            if uses_append_time { i64::MAX } else { setting(settings, key).filter(|ms| *ms < i64::MAX).unwrap_or(both) }
+        };
         Self {
             name: name.to_owned(),
             partitions,
@@ -224,15 +228,15 @@ impl Target {
         (self.needs_keys && record.key.is_none()).then(|| record.clone().key("{}"))
     }
 
-    /// The partition of a record; `turn` chooses for those without a key.
-    pub(super) fn place(&self, record: &KafkaRecord, turn: impl FnOnce() -> u32) -> Result<i32, String> {
+    /// Returns the partition of a record. `round_robin` supplies the next number for a record without a key.
+    pub(super) fn place(&self, record: &KafkaRecord, round_robin: impl FnOnce() -> u32) -> Result<i32, String> {
         match (record.partition, &record.key) {
             (Some(partition), _) if partition < self.partitions => Ok(partition),
             (Some(partition), _) => {
                 Err(format!("partition {partition} does not exist (the topic has {}); add partitions", self.partitions))
             }
             (None, Some(key)) => Ok(partition::of_key(key, self.partitions)),
-            (None, None) => Ok((turn() % self.partitions.unsigned_abs().max(1)).cast_signed()),
+            (None, None) => Ok((round_robin() % self.partitions.unsigned_abs().max(1)).cast_signed()),
         }
     }
 }
@@ -259,74 +263,78 @@ mod tests {
     }
 
     #[test]
-    fn topics_are_made_as_they_are_wanted() {
+    fn planned_topics_pass_their_own_checks() {
         for brokers in [1, 2, 3, 9] {
             let (markers, staging) = (Plan::markers(brokers), Plan::staging(brokers, WEEK));
             assert_eq!(markers.replicas, i32::try_from(brokers.min(3)).unwrap());
             assert_eq!((markers.partitions, staging.partitions), (16, 16));
             assert_eq!(check_markers(16, &planned(markers.clone())), Ok(()));
             assert_eq!(check_staging(16, &planned(staging), WEEK), Ok(()));
-            assert_eq!(is_kept_once(&planned(markers)), brokers < 3);
+            assert_eq!(has_one_required_replica(&planned(markers)), brokers < 3);
         }
         assert_eq!(planned(Plan::staging(1, WEEK))["retention.ms"], "604800000");
     }
 
     #[test]
-    fn topics_that_forget_too_early_are_refused() {
+    fn topics_that_could_lose_records_are_rejected() {
         let good = planned(Plan::staging(1, WEEK));
-        for (key, value, told) in [
+        for (key, value, message) in [
             ("cleanup.policy", "compact", "its cleanup.policy must be delete"),
             ("cleanup.policy", "compact,delete", "its cleanup.policy must be delete"),
             ("retention.ms", "604799999", "its retention.ms is 604799999, less than the 604800000"),
             ("retention.bytes", "1000", "its retention.bytes must be -1"),
             ("max.message.bytes", "1048587", "its max.message.bytes must be at least 1048588"),
         ] {
-            let mut wrong = good.clone();
-            wrong.insert(key.to_owned(), value.to_owned());
-            assert!(check_staging(16, &wrong, WEEK).unwrap_err().starts_with(told), "{key}={value}");
+            let mut invalid = good.clone();
+            invalid.insert(key.to_owned(), value.to_owned());
+            assert!(check_staging(16, &invalid, WEEK).unwrap_err().starts_with(message), "{key}={value}");
         }
-        let mut for_ever = good;
-        for_ever.insert("retention.ms".to_owned(), "-1".to_owned());
-        assert_eq!(check_staging(16, &for_ever, WEEK), Ok(()));
-        assert!(check_staging(15, &for_ever, WEEK).unwrap_err().starts_with("it has 15 partitions, not 16"));
+        let mut unlimited = good;
+        unlimited.insert("retention.ms".to_owned(), "-1".to_owned());
+        assert_eq!(check_staging(16, &unlimited, WEEK), Ok(()));
+        assert!(check_staging(15, &unlimited, WEEK).unwrap_err().starts_with("it has 15 partitions, not 16"));
         assert!(check_markers(15, &settings(&[("cleanup.policy", "compact")])).unwrap_err().starts_with("it has 15"));
-        for wrong in ["delete", "compact,delete"] {
-            let told = format!("its cleanup.policy is {wrong}, not compact; change it, or commit markers will expire");
-            assert_eq!(check_markers(16, &settings(&[("cleanup.policy", wrong)])), Err(told));
+        for invalid in ["delete", "compact,delete"] {
+            let message =
+                format!("its cleanup.policy is {invalid}, not compact; change it, or commit markers will expire");
+            assert_eq!(check_markers(16, &settings(&[("cleanup.policy", invalid)])), Err(message));
         }
     }
 
     #[test]
-    fn a_record_is_refused_before_its_topic_would() {
-        let target = |own: &[(&str, &str)]| Target::new("t", 3, &settings(own), &ClientConfig::new());
+    fn a_record_that_its_topic_would_reject_fails_the_check() {
+        let target = |configs: &[(&str, &str)]| Target::new("t", 3, &settings(configs), &ClientConfig::new());
         let record = || KafkaRecord::new("t", vec![0; 100]);
-        let place = |target: &Target, record: &KafkaRecord| target.check(record, 1_000_000);
-        // 128 beside the value.
-        assert_eq!(place(&target(&[("max.message.bytes", "228")]), &record()), Ok(()));
-        let told = place(&target(&[("max.message.bytes", "227")]), &record()).unwrap_err();
-        assert!(told.starts_with("the record needs up to 228 bytes, but max.message.bytes is 227"), "{told}");
+        let check_record = |target: &Target, record: &KafkaRecord| target.check(record, 1_000_000);
+        // The overhead adds 128 bytes to the value's 100.
+        assert_eq!(check_record(&target(&[("max.message.bytes", "228")]), &record()), Ok(()));
+        let message = check_record(&target(&[("max.message.bytes", "227")]), &record()).unwrap_err();
+        assert!(message.starts_with("the record needs up to 228 bytes, but max.message.bytes is 227"), "{message}");
 
         let compacted = target(&[("cleanup.policy", "compact")]);
         assert_eq!(
-            place(&compacted, &record()).unwrap_err(),
+            check_record(&compacted, &record()).unwrap_err(),
             "the record has no key, which a compacted topic requires; give it one, or call all_partitions() if it is a truncation"
         );
-        assert!(place(&compacted, &record().key("k")).is_ok());
+        assert!(check_record(&compacted, &record().key("k")).is_ok());
 
         let times = [("message.timestamp.before.max.ms", "10"), ("message.timestamp.after.max.ms", "20")];
-        for (at, taken) in [(999_989, false), (999_990, true), (1_000_020, true), (1_000_021, false), (0, false)] {
-            assert_eq!(place(&target(&times), &record().timestamp_ms(at)).is_ok(), taken, "{at}");
+        for (at, is_accepted) in [(999_989, false), (999_990, true), (1_000_020, true), (1_000_021, false), (0, false)]
+        {
+            assert_eq!(check_record(&target(&times), &record().timestamp_ms(at)).is_ok(), is_accepted, "{at}");
         }
-        assert!(place(&target(&[("message.timestamp.difference.max.ms", "10")]), &record().timestamp_ms(1)).is_err());
-        let stamping = target(&[times[0], times[1], ("message.timestamp.type", "LogAppendTime")]);
-        assert!(place(&stamping, &record().timestamp_ms(1)).is_ok());
+        assert!(
+            check_record(&target(&[("message.timestamp.difference.max.ms", "10")]), &record().timestamp_ms(1)).is_err()
+        );
+        let append_time = target(&[times[0], times[1], ("message.timestamp.type", "LogAppendTime")]);
+        assert!(check_record(&append_time, &record().timestamp_ms(1)).is_ok());
     }
 
     #[test]
-    fn a_record_goes_to_its_partition_that_of_its_key_or_the_next() {
+    fn the_partition_is_explicit_or_hashed_from_the_key_or_round_robin() {
         let target = Target::new("t", 3, &Settings::new(), &ClientConfig::new());
         let record = KafkaRecord::new("t", "v");
-        assert_eq!([0, 1, 2, 3].map(|turn| target.place(&record, || turn)), [Ok(0), Ok(1), Ok(2), Ok(0)]);
+        assert_eq!([0, 1, 2, 3].map(|round_robin| target.place(&record, || round_robin)), [Ok(0), Ok(1), Ok(2), Ok(0)]);
         assert_eq!(target.place(&record.clone().key("abc"), || 0), Ok(479_470_107 % 3));
         assert_eq!(target.place(&record.clone().key("abc").partition(2), || 0), Ok(2));
         assert!(target.place(&record.partition(3), || 0).unwrap_err().starts_with("partition 3 does not exist"));

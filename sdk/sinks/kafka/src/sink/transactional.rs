@@ -1,4 +1,5 @@
-//! A Kafka transaction that shows rows. Blocks.
+//! The transactional producer, which writes rows and their commit marker in one Kafka transaction. Staged and direct
+//! commits both use it. All calls block.
 
 use std::{
     mem,
@@ -16,7 +17,7 @@ use rdkafka::{
 use super::{
     delivered::{Offsets, Spans},
     leftovers::Leftovers,
-    limits::Shape,
+    limits::ProducerLimits,
     markers::Owner,
     record::{KafkaRecord, Row},
     reports::{
@@ -28,7 +29,7 @@ use crate::{
     connection::{Brokers, enable_debug_log},
     ends::{connect_early, partitions_of},
     events::close,
-    failure::{code_of, passing, told},
+    failure::{code_of, error_text, indeterminate_error},
     ffi::{self, KeyValue},
 };
 
@@ -37,18 +38,18 @@ const QUEUE_KIB: usize = 32 * 1024;
 const QUEUE_RECORDS: &str = "40000";
 /// Long, because librdkafka spins while records older than this wait for a response. Commits do not wait for it.
 const LINGER_MS: &str = "100";
-/// After how many records reports are looked at.
+/// Delivery reports are polled after this many records.
 const POLL_EVERY: u32 = 256;
-/// How long giving up a transaction may take: whoever comes next ends it, too.
-const GIVING_UP: Duration = Duration::from_secs(5);
+/// How long an abort may take. The next producer with the same transactional id also ends the transaction.
+const ABORT_TIMEOUT: Duration = Duration::from_secs(5);
 /// About the cost of a new producer.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(250);
-const STEP_OF_GIVING_UP: Duration = Duration::from_millis(50);
+const ABORT_STEP: Duration = Duration::from_millis(50);
 
-/// The one producer that commits for an owner: whoever is opened next fences it.
+/// The one producer that commits for an owner. The next one that opens with the same transactional id fences it.
 pub(super) struct Transactional {
     producer: Option<Arc<BaseProducer<Reports>>>,
-    shape: Shape,
+    limits: ProducerLimits,
     timeout: Duration,
     sent: u32,
     /// Whether rows go to several partitions, so that the queue can fill before any batch does.
@@ -63,8 +64,14 @@ impl Drop for Transactional {
 }
 
 impl Transactional {
-    /// Fences every other committer of this id, and ends what it has left: aborted, or committed if that was decided.
-    pub(super) fn open(brokers: &Brokers, id: &str, markers: String, shape: Shape) -> Result<Self, SinkError> {
+    /// Opens a producer, which fences all others with this id. The brokers abort their open transaction, or complete it
+    /// if its commit had begun.
+    pub(super) fn open(
+        brokers: &Brokers,
+        id: &str,
+        markers: String,
+        limits: ProducerLimits,
+    ) -> Result<Self, SinkError> {
         let timeout = brokers.call_timeout();
         let mut config = brokers
             .with_defaults(&[("linger.ms", LINGER_MS), ("queue.buffering.max.messages", QUEUE_RECORDS)])
@@ -72,25 +79,25 @@ impl Transactional {
         config
             .set("transactional.id", id)
             .set("enable.idempotence", "true")
-            .set("transaction.timeout.ms", shape.transaction_timeout.as_millis().to_string())
-            .set("socket.timeout.ms", timeout.min(shape.transaction_timeout).as_millis().to_string())
-            .set("message.max.bytes", shape.record_bytes.to_string())
-            .set("batch.size", shape.batch_bytes.to_string())
-            .set("queue.buffering.max.kbytes", (QUEUE_KIB + shape.record_bytes / 1024).to_string());
+            .set("transaction.timeout.ms", limits.transaction_timeout.as_millis().to_string())
+            .set("socket.timeout.ms", timeout.min(limits.transaction_timeout).as_millis().to_string())
+            .set("message.max.bytes", limits.record_bytes.to_string())
+            .set("batch.size", limits.batch_bytes.to_string())
+            .set("queue.buffering.max.kbytes", (QUEUE_KIB + limits.record_bytes / 1024).to_string());
         let reports = Reports::new(&markers, brokers.debug_log.clone());
         if reports.uses_counters {
             config.set("statistics.interval.ms", STATISTICS_INTERVAL.as_millis().to_string());
         } else {
             enable_debug_log(&mut config, "eos");
         }
-        let failed = |error| passing(&format!("initialize the Kafka transactional id {id}"), &error);
+        let failed = |error| indeterminate_error(&format!("initialize the Kafka transactional id {id}"), &error);
         let producer = brokers.connect(&config, reports, BaseProducer::client).map_err(failed)?;
         if producer.context().uses_counters {
             poll_in_background(&producer).map_err(|error| failed(DriverError::ClientCreation(error.to_string())))?;
         }
         let opened = Self {
             producer: Some(producer),
-            shape,
+            limits,
             timeout,
             sent: 0,
             is_spread: false,
@@ -103,7 +110,7 @@ impl Transactional {
         let reports = client.context();
         if !reports.uses_counters && !reports.incidents().knows_coordinator() {
             reports.distrust_log();
-            return Self::open(brokers, id, markers, shape);
+            return Self::open(brokers, id, markers, limits);
         }
         Ok(opened)
     }
@@ -122,8 +129,8 @@ impl Transactional {
         self.producer.as_deref().ok_or_else(|| SinkError::determinate("the producer is closed"))
     }
 
-    pub(super) fn shape(&self) -> Shape {
-        self.shape
+    pub(super) fn limits(&self) -> ProducerLimits {
+        self.limits
     }
 
     pub(super) fn begin(&mut self, is_spread: bool) -> Result<(), DriverError> {
@@ -144,8 +151,8 @@ impl Transactional {
         self.producer.as_ref().map_or(0, |producer| producer.context().incidents().coordinator_moves)
     }
 
-    /// Fails if a commit might miss some rows. A new coordinator can admit a partition by an unreplicated record, which its
-    /// own successor then lacks.
+    /// Fails if a commit might miss some rows. A new coordinator can admit a partition by an unreplicated record, which
+    /// its own successor then lacks.
     pub(super) fn check_coordinator(&self) -> Result<(), SinkError> {
         self.update_incidents()?;
         if self.coordinator_moves() < 2 {
@@ -156,19 +163,19 @@ impl Transactional {
         ))
     }
 
-    /// Where the transaction's rows are, after a flush.
+    /// Returns the offsets of the transaction's rows. They are complete after a flush.
     pub(super) fn written(&self) -> Spans {
         self.producer.as_ref().map(|producer| producer.context().delivered().rows.spans()).unwrap_or_default()
     }
 
-    /// The root cause of a failure, and its topic if known. Once a transaction has failed, later calls only report that.
-    /// The producer must be given up afterwards.
+    /// The root cause of a failure, and its topic if known. Once a transaction has failed, later calls only report
+    /// that. The producer must be given up afterwards.
     pub(super) fn explain(&self, error: DriverError) -> (DriverError, Option<String>) {
         let Ok(producer) = self.open_producer() else { return (error, None) };
         if let Some((code, _)) = producer.client().fatal_error() {
             return (DriverError::MessageProduction(code), None);
         }
-        poll(producer, STEP_OF_GIVING_UP);
+        poll(producer, ABORT_STEP);
         let first = producer.context().delivered().first_failure.clone();
         if let Some((error, topic)) = first.filter(|(error, _)| !is_purged(error)) {
             return (error, Some(topic));
@@ -237,14 +244,14 @@ impl Transactional {
             if rows.is_empty() {
                 return Ok(());
             }
-            if began.elapsed() > self.shape.transaction_timeout {
+            if began.elapsed() > self.limits.transaction_timeout {
                 return Err(DriverError::MessageProduction(Code::QueueFull));
             }
             await_reports(producer, self.is_spread);
         }
     }
 
-    /// Sends a record of the markers.
+    /// Sends a record to the marker topic.
     pub(super) fn send_marker(&mut self, partition: i32, key: &str, value: Option<&[u8]>) -> Result<(), DriverError> {
         let topic = self.open_producer()?.context().markers.clone();
         let mut record = BaseRecord::with_opaque_to(&topic, MARKER).partition(partition).key(key.as_bytes());
@@ -263,27 +270,27 @@ impl Transactional {
             self.check()?;
             match producer.send(record) {
                 Ok(()) => return Ok(()),
-                Err((error, back)) => {
+                Err((error, unsent)) => {
                     let is_full = code_of(&error) == Some(Code::QueueFull);
-                    if !is_full || began.elapsed() > self.shape.transaction_timeout {
+                    if !is_full || began.elapsed() > self.limits.transaction_timeout {
                         return Err(error);
                     }
-                    record = back;
+                    record = unsent;
                     await_reports(producer, self.is_spread);
                 }
             }
         }
     }
 
-    /// The first failure of what was sent.
+    /// Returns the first delivery failure of the transaction, if there is one.
     fn check(&self) -> Result<(), DriverError> {
         let first = self.open_producer()?.context().delivered().first_failure.clone();
         first.map_or(Ok(()), |(error, _)| Err(error))
     }
 
-    /// Waits until everything is in the transaction. It can still be given up.
+    /// Waits until the brokers have acknowledged all records. The transaction can still be aborted.
     pub(super) fn flush(&self) -> Result<(), DriverError> {
-        self.flush_within(self.shape.transaction_timeout)
+        self.flush_within(self.limits.transaction_timeout)
     }
 
     /// Waits briefly for the queued records before an abort. A record that the abort discards costs a new producer.
@@ -303,13 +310,13 @@ impl Transactional {
         self.check()
     }
 
-    /// Commits the transaction. After any failure nobody knows whether it is committed.
+    /// Commits the transaction. After any error, its outcome is unknown.
     pub(super) fn end(&mut self, owner: &Owner) -> Result<(), DriverError> {
         self.commit()?;
         if self.coordinator_moves() > 0
             && let Err(error) = self.commit_barrier(owner)
         {
-            tracing::debug!(error = told(&error), "cannot commit a barrier; replacing the producer");
+            tracing::debug!(error = error_text(&error), "cannot commit a barrier; replacing the producer");
             self.roll_back();
             self.open_producer()?.context().incidents().needs_new_epoch = true;
         }
@@ -359,11 +366,14 @@ impl Transactional {
         self.leftovers = Leftovers::default();
         let Ok(producer) = self.open_producer() else { return false };
         let began = Instant::now();
-        // Each call goes on with the last one; in between, the reports of what is not sent any more must be taken.
-        while let Err(error) = producer.abort_transaction(STEP_OF_GIVING_UP) {
-            let goes_on = matches!(&error, DriverError::Transaction(why) if why.is_retriable());
-            if !goes_on || began.elapsed() > GIVING_UP.min(self.timeout) {
-                tracing::debug!(error = told(&error), "cannot abort a Kafka transaction; the next committer will");
+        // Each call resumes the same abort. The delivery reports of the purged records must be polled in between.
+        while let Err(error) = producer.abort_transaction(ABORT_STEP) {
+            let is_retriable = matches!(&error, DriverError::Transaction(why) if why.is_retriable());
+            if !is_retriable || began.elapsed() > ABORT_TIMEOUT.min(self.timeout) {
+                tracing::debug!(
+                    error = error_text(&error),
+                    "cannot abort a Kafka transaction; the next committer will"
+                );
                 return false;
             }
             poll(producer, POLL);
@@ -394,8 +404,8 @@ mod tests {
             let move_to = |broker| cluster.coordinator(MockCoordinator::Transaction("id".to_owned()), broker).unwrap();
             move_to(1);
             let brokers = Brokers::new(&cluster.bootstrap_servers()).unwrap().suppress_log_lines(suppressed);
-            let shape = Shape::least(Duration::from_secs(60));
-            let open = || Transactional::open(&brokers, "id", "t".to_owned(), shape).unwrap();
+            let limits = ProducerLimits::minimal(Duration::from_secs(60));
+            let open = || Transactional::open(&brokers, "id", "t".to_owned(), limits).unwrap();
             let write = |producer: &mut Transactional, partition| {
                 producer.send_marker(partition, "key", None).unwrap();
                 producer.flush().unwrap();

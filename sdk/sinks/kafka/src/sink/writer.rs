@@ -1,4 +1,5 @@
-//! The sink's writer, which stages rows where consumers do not see them, or passes them to a [`DirectWriter`].
+//! The sink's writer. It stages a transaction's rows in the staging topic or in a file, where consumers do not see them
+//! until the committer publishes them. If the job commits directly, it forwards all calls to a [`DirectWriter`].
 
 use std::{fmt, mem, sync::Arc};
 
@@ -15,7 +16,7 @@ use super::{
     handle::{KafkaHandle, Staged},
     limits,
     markers::Owner,
-    plain::{Flight, Plain, SharedPlain},
+    plain::{Deliveries, PlainProducer, SharedPlain},
     record::{KafkaRecord, now_ms},
     routing::{Router, find_target},
     spool::{self, SpoolFile},
@@ -23,9 +24,9 @@ use super::{
 };
 use crate::failure::indeterminate;
 
-/// How many bytes of rows are held before they are sent.
+/// Rows are buffered until they reach this size, and then sent.
 const PIECE_BYTES: usize = 256 * 1024;
-/// The most bytes of a record of staged rows: every topic takes it.
+/// The largest record in the staging topic. It is below the `max.message.bytes` that the topic must have.
 const MAX_PIECE_BYTES: usize = 512 * 1024;
 
 /// Writes one transaction at a time. After a failed or cancelled `write` or `pre_commit`, every later call for that
@@ -36,7 +37,7 @@ pub struct KafkaWriter {
     plain: Arc<SharedPlain>,
     current: Current<Box<Open>, KafkaHandle>,
     staged_bytes: u64,
-    /// Of the open transaction.
+    /// The bytes that the open transaction has staged.
     open_bytes: u64,
     /// Takes all calls, if the job commits directly.
     direct: Option<DirectWriter>,
@@ -48,19 +49,27 @@ impl fmt::Debug for KafkaWriter {
     }
 }
 
-/// A transaction that takes rows.
+/// A transaction that still accepts rows.
 struct Open {
     handle: KafkaHandle,
-    to: To,
+    area: StagingArea,
     /// Rows that are not sent yet.
     rows: Vec<u8>,
     checksum: crc32fast::Hasher,
-    /// For each topic of the sink its place in the handle.
+    /// For each of the sink's topics, its index in the handle's topics; `None` until a row uses it.
     targets: Vec<Option<u16>>,
 }
 
-enum To {
-    Topic { plain: Arc<Plain>, topic: String, partition: i32, key: Vec<u8>, flight: Arc<Flight>, begin: i64 },
+/// Where a transaction's rows are staged.
+enum StagingArea {
+    Topic {
+        plain: Arc<PlainProducer>,
+        topic: String,
+        partition: i32,
+        key: Vec<u8>,
+        deliveries: Arc<Deliveries>,
+        begin: i64,
+    },
     File(SpoolFile),
 }
 
@@ -78,15 +87,17 @@ impl SinkWriter for KafkaWriter {
         }
         let owner = self.settings.owner(&txn.client);
         let markers = self.settings.markers();
-        let to = (markers.as_str(), owner.partition());
+        let marker_partition = (markers.as_str(), owner.partition());
         let plain = self.plain.get()?;
         let begin = self.rows_begin(&plain, owner.partition()).await?;
-        let noted_at = plain.note(to, &owner.note(txn.txn_id), Some(begin.to_string().as_bytes())).await?;
-        self.settings.noted.begun(&owner, txn.txn_id);
+        let noted_at = plain
+            .write_record(marker_partition, &owner.note_key(txn.txn_id), Some(begin.to_string().as_bytes()))
+            .await?;
+        self.settings.begun_here.begun(&owner, txn.txn_id);
         let handle = KafkaHandle::new(&self.settings.name, noted_at);
         let open = Open {
             handle: handle.clone(),
-            to: self.destination(txn, &owner, plain, begin).await?,
+            area: self.destination(txn, &owner, plain, begin).await?,
             rows: Vec::new(),
             checksum: crc32fast::Hasher::new(),
             targets: vec![None; self.layout.targets.len()],
@@ -117,9 +128,9 @@ impl SinkWriter for KafkaWriter {
         if let Some(direct) = &mut self.direct {
             return direct.write(txn, records).await;
         }
-        let open = self.current.take_open(txn).map_err(of_the_sink)?;
+        let open = self.current.take_open(txn).map_err(with_sink_scope)?;
         let written = self.stage(open, records).await.map_err(indeterminate);
-        self.current.put(written.map(Stage::Open)).map_err(of_the_sink)
+        self.current.put(written.map(Stage::Open)).map_err(with_sink_scope)
     }
 
     fn check_record(&mut self, record: &KafkaRecord) -> Result<(), SinkError> {
@@ -134,21 +145,21 @@ impl SinkWriter for KafkaWriter {
         }
         let with_margin = self.open_bytes.saturating_add(self.open_bytes / 4);
         with_margin >= self.settings.max_transaction_bytes
-            || self.settings.pace.time_for(with_margin) > self.layout.longest
+            || self.settings.throughput.time_for(with_margin) > self.layout.max_timeout
     }
 
     async fn pre_commit(&mut self, txn: &TxnContext, handle: &mut KafkaHandle) -> Result<(), SinkError> {
         if let Some(direct) = &mut self.direct {
             return direct.pre_commit(txn, handle).await;
         }
-        let prepared = match self.current.take(txn).map_err(of_the_sink)? {
+        let prepared = match self.current.take(txn).map_err(with_sink_scope)? {
             Stage::Open(open) => self.seal(open).await,
             Stage::Prepared(prepared) => Ok(prepared),
         };
         if let Ok(prepared) = &prepared {
             handle.clone_from(prepared);
         }
-        self.current.put(prepared.map(Stage::Prepared)).map_err(of_the_sink)
+        self.current.put(prepared.map(Stage::Prepared)).map_err(with_sink_scope)
     }
 
     async fn decide(&mut self, txn: &TxnContext, _: &KafkaHandle) -> Result<(), SinkError> {
@@ -178,7 +189,7 @@ impl KafkaWriter {
         if let Some(direct) = &mut self.direct {
             return direct.fail(txn, error);
         }
-        self.current.take_open(txn).map_err(of_the_sink)?;
+        self.current.take_open(txn).map_err(with_sink_scope)?;
         self.current.put(Err(error))
     }
 
@@ -186,18 +197,19 @@ impl KafkaWriter {
         &self,
         txn: &TxnContext,
         owner: &Owner,
-        plain: Arc<Plain>,
+        plain: Arc<PlainProducer>,
         begin: i64,
-    ) -> Result<To, SinkError> {
+    ) -> Result<StagingArea, SinkError> {
         if let Some(root) = self.settings.directory() {
-            return Ok(To::File(SpoolFile::create(root, spool::path(root, owner, txn.txn_id)).await?));
+            return Ok(StagingArea::File(SpoolFile::create(root, spool::path(root, owner, txn.txn_id)).await?));
         }
-        let (topic, key) = (self.settings.staging_topic(), owner.note(txn.txn_id).into_bytes());
-        Ok(To::Topic { plain, topic, partition: owner.partition(), key, flight: Arc::default(), begin })
+        let (topic, key) = (self.settings.staging_topic(), owner.note_key(txn.txn_id).into_bytes());
+        Ok(StagingArea::Topic { plain, topic, partition: owner.partition(), key, deliveries: Arc::default(), begin })
     }
 
-    /// Where the rows of the next transaction begin at the earliest: what others need until then is not theirs.
-    async fn rows_begin(&self, plain: &Arc<Plain>, partition: i32) -> Result<i64, SinkError> {
+    /// Returns the lowest offset that the next transaction's staged rows can have. Its begin note stores this, so that
+    /// a sweep keeps those rows. Rows in files get `i64::MAX`, which holds back no sweep.
+    async fn rows_begin(&self, plain: &Arc<PlainProducer>, partition: i32) -> Result<i64, SinkError> {
         if self.settings.directory().is_some() {
             return Ok(i64::MAX);
         }
@@ -237,13 +249,14 @@ impl KafkaWriter {
 
     async fn seal(&self, mut open: Box<Open>) -> Result<KafkaHandle, SinkError> {
         self.settings.step(KafkaStep::Prepare);
-        limits::check(open.handle.bytes, &self.settings.pace, self.layout.longest).map_err(SinkError::capacity)?;
+        limits::check(open.handle.bytes, &self.settings.throughput, self.layout.max_timeout)
+            .map_err(SinkError::capacity)?;
         open.send().await?;
-        let Open { mut handle, to, checksum, .. } = *open;
+        let Open { mut handle, area, checksum, .. } = *open;
         handle.crc32 = checksum.finalize();
-        handle.staged = match to {
-            To::Topic { topic, partition, flight, begin, .. } => {
-                let offsets = flight.settled().await.map_err(indeterminate)?;
+        handle.staged = match area {
+            StagingArea::Topic { topic, partition, deliveries, begin, .. } => {
+                let offsets = deliveries.settled().await.map_err(indeterminate)?;
                 if let Some((first, last)) = offsets {
                     self.settings.ends.seen(partition, last.saturating_add(1));
                     if first < begin {
@@ -253,7 +266,7 @@ impl KafkaWriter {
                 }
                 offsets.map(|(first, last)| Staged::Topic { topic, partition, first, last })
             }
-            To::File(spool) => {
+            StagingArea::File(spool) => {
                 spool.seal().await?;
                 // The builder has checked that the root is Unicode.
                 Some(Staged::File { path: spool.path().to_string_lossy().into_owned() })
@@ -265,19 +278,19 @@ impl KafkaWriter {
 }
 
 impl Open {
-    /// Appends a record; how many bytes it takes.
+    /// Appends a record to the buffer, and returns its staged size.
     fn push(
         &mut self,
         (index, target): (usize, &Target),
         record: &KafkaRecord,
         partition: i32,
     ) -> Result<usize, SinkError> {
-        let place = match self.targets.get(index).copied().flatten() {
-            Some(place) => place,
-            None => self.name_target(index, target),
+        let handle_index = match self.targets.get(index).copied().flatten() {
+            Some(handle_index) => handle_index,
+            None => self.add_target(index, target),
         };
         let before = self.rows.len();
-        let staged = record.stage(place, partition, &mut self.rows);
+        let staged = record.stage(handle_index, partition, &mut self.rows);
         staged.ok_or_else(|| SinkError::invalid_record("the record exceeds the 4 GiB limit of the staging format"))?;
         let bytes = self.rows.len() - before;
         let handle = &mut self.handle;
@@ -287,31 +300,32 @@ impl Open {
         Ok(bytes)
     }
 
-    fn name_target(&mut self, index: usize, target: &Target) -> u16 {
-        let place = u16::try_from(self.handle.targets.len()).unwrap_or(u16::MAX);
+    /// Adds a topic to the handle, and returns its index there.
+    fn add_target(&mut self, index: usize, target: &Target) -> u16 {
+        let handle_index = u16::try_from(self.handle.targets.len()).unwrap_or(u16::MAX);
         self.handle.targets.push(target.name.clone());
         if target.before_ms < i64::MAX {
             self.handle.max_age_ms.insert(target.name.clone(), target.before_ms);
         }
         self.handle.batch_bytes = self.handle.batch_bytes.min(target.max_message_bytes);
         if let Some(known) = self.targets.get_mut(index) {
-            *known = Some(place);
+            *known = Some(handle_index);
         }
-        place
+        handle_index
     }
 
-    /// Sends the rows that are held.
+    /// Sends the buffered rows.
     async fn send(&mut self) -> Result<(), SinkError> {
         self.checksum.update(&self.rows);
-        match &self.to {
-            To::Topic { plain, topic, partition, key, flight, .. } => {
+        match &self.area {
+            StagingArea::Topic { plain, topic, partition, key, deliveries, .. } => {
                 for piece in self.rows.chunks(MAX_PIECE_BYTES) {
-                    plain.send(flight, (topic, *partition), key, Some(piece)).await.map_err(indeterminate)?;
+                    plain.send(deliveries, (topic, *partition), key, Some(piece)).await.map_err(indeterminate)?;
                 }
                 self.rows.clear();
                 Ok(())
             }
-            To::File(spool) => {
+            StagingArea::File(spool) => {
                 self.rows = spool.write(mem::take(&mut self.rows)).await?;
                 Ok(())
             }
@@ -329,6 +343,7 @@ pub(super) fn too_large(record_bytes: u64, max_bytes: u64) -> SinkError {
     SinkError::capacity(format!("the transaction {limit}; checkpoint more often or raise the limit"))
 }
 
-pub(super) fn of_the_sink(error: SinkError) -> SinkError {
+/// Attributes an error without a scope to the sink, so that the job does not search for a bad record.
+pub(super) fn with_sink_scope(error: SinkError) -> SinkError {
     error.or_scope(ErrorScope::Sink)
 }

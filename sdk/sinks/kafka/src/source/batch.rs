@@ -1,20 +1,21 @@
-//! The records of one read.
+//! Collects the records that one `read` of the source returns, and decides when that read ends.
 
 use std::collections::BTreeMap;
 
 use super::{KafkaMessage, anchor::Anchor};
 
-/// A read ends when its records have so many bytes, however many were asked for.
+/// A read ends when its records reach this size, however many records were requested.
 const READ_BYTES: usize = 4 * 1024 * 1024;
-/// How often there may be nothing before a read ends: what librdkafka says in between is nothing, too.
-const SILENCES: u32 = 3;
+/// A read ends after this many polls without a record. One is not enough, because a poll that handles an event of
+/// librdkafka returns no record either.
+const MAX_EMPTY_POLLS: u32 = 3;
 
 #[derive(Debug, Default)]
 pub(super) struct Batch {
     pub(super) records: Vec<KafkaMessage>,
     pub(super) bytes: usize,
-    /// How often there was nothing.
-    pub(super) silences: u32,
+    /// The number of polls that returned nothing, or an error.
+    pub(super) empty_polls: u32,
     /// The index and leader epoch of each partition's last record.
     last: BTreeMap<i32, (usize, i32)>,
 }
@@ -37,7 +38,7 @@ impl Batch {
     pub(super) fn is_over(&self, max_records: usize) -> bool {
         self.records.len() >= max_records
             || self.bytes + size_of_val(&*self.records) >= READ_BYTES
-            || self.silences >= SILENCES
+            || self.empty_polls >= MAX_EMPTY_POLLS
     }
 }
 
@@ -46,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_read_ends_with_its_records_its_bytes_or_when_nothing_comes() {
+    fn a_read_ends_at_its_record_limit_its_byte_limit_or_after_empty_polls() {
         let of = |bytes: usize| KafkaMessage {
             topic: "t".into(),
             partition: 0,
@@ -62,7 +63,7 @@ mod tests {
         assert_eq!((batch.is_over(1), batch.is_over(2)), (true, false));
         batch.push(of(READ_BYTES / 2), 0);
         assert!(batch.is_over(1000));
-        let silent = |silences| Batch { silences, ..Batch::default() }.is_over(1);
-        assert_eq!((silent(SILENCES - 1), silent(SILENCES)), (false, true));
+        let is_over_after = |empty_polls| Batch { empty_polls, ..Batch::default() }.is_over(1);
+        assert_eq!((is_over_after(MAX_EMPTY_POLLS - 1), is_over_after(MAX_EMPTY_POLLS)), (false, true));
     }
 }

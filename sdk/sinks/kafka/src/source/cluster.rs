@@ -1,4 +1,5 @@
-//! A consumer of one topic, and what it finds out about it.
+//! [`Cluster`]: the source's consumer of one topic. It polls records, and queries the topic's partitions, offsets and
+//! id, and the consumer group's offsets and members. A changed topic id shows that the topic was recreated.
 
 use std::{
     collections::BTreeMap,
@@ -23,7 +24,7 @@ use rdkafka::{
 use super::{
     KafkaPosition, Settings,
     offsets::{GroupOffset, RELEASED, STAMP},
-    position::{Ends, Look, Origin, Split},
+    position::{Ends, Origin, Split, TopicInfo},
 };
 use crate::{
     attempts::with_fresh_metadata,
@@ -32,30 +33,30 @@ use crate::{
     ends::{checked_offsets, ends_of, list_offsets, offsets_of, partitions_of, topic_id_of},
     eof::LastEof,
     events::{Events, close},
-    failure::{Meaning, code_of, describe, meaning_of, told},
+    failure::{FailureKind, code_of, describe, error_text, kind_of},
     ffi,
-    login::{Refusal, Unanswered, first_answer},
+    login::{ConnectError, LoginRejection, first_response},
     members::{GroupMember, group_members},
 };
 
-/// How long the topic's id is waited for, which old brokers do not have.
-const ID_PATIENCE: Duration = Duration::from_secs(1);
+/// How long to wait for the topic's id. Brokers before Kafka 2.8 have none.
+const ID_TIMEOUT: Duration = Duration::from_secs(1);
 /// Short, because the job does not read meanwhile.
 const OFFSETS_TIMEOUT: Duration = Duration::from_secs(3);
 const POLL: Duration = Duration::from_millis(10);
-/// That something fails again and again is told so often.
-const TOLD_EVERY: Duration = Duration::from_secs(10);
+/// The minimum interval between two warnings about a recurring failure.
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
-type Consumer = BaseConsumer<Watch>;
+type Consumer = BaseConsumer<EventContext>;
 
 /// Collects a consumer's events. librdkafka reads a recreated topic at the old offsets, and only logs the new id.
 #[derive(Default)]
-struct Watch {
+struct EventContext {
     topic: Arc<str>,
     debug_log: Arc<DebugLog>,
     ids: Mutex<Ids>,
-    untold: Rarely,
-    refusal: Refusal,
+    commit_warnings: LogLimiter,
+    rejection: LoginRejection,
     /// Requests to the group only time out in this case.
     is_group_denied: AtomicBool,
     has_logged: AtomicBool,
@@ -70,7 +71,7 @@ struct Ids {
     is_unlogged: bool,
 }
 
-impl Watch {
+impl EventContext {
     fn ids(&self) -> MutexGuard<'_, Ids> {
         self.ids.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -93,7 +94,7 @@ fn id_in<'a>(message: &'a str, topic: &str) -> Option<&'a str> {
     before.strip_suffix(topic)?.ends_with("Topic ").then(|| id.trim())
 }
 
-impl ClientContext for Watch {
+impl ClientContext for EventContext {
     fn log(&self, level: RDKafkaLogLevel, what: &str, message: &str) {
         self.has_logged.store(true, Ordering::Relaxed);
         if let Some(id) = id_in(message, &self.topic)
@@ -110,31 +111,35 @@ impl ClientContext for Watch {
 
     fn error(&self, error: DriverError, reason: &str) {
         self.is_group_denied.fetch_or(code_of(&error) == Some(Code::GroupAuthorizationFailed), Ordering::Relaxed);
-        self.refusal.hear(&error, reason);
+        self.rejection.record(&error, reason);
         self.eof.error(error, reason);
     }
 }
 
-impl ConsumerContext for Watch {
+impl ConsumerContext for EventContext {
     fn commit_callback(&self, result: KafkaResult<()>, _: &TopicPartitionList) {
         if let Err(error) = result {
-            self.untold.warn(&self.topic, "cannot commit group offsets; lag monitoring is out of date", &told(&error));
+            self.commit_warnings.warn(
+                &self.topic,
+                "cannot commit group offsets; lag monitoring is out of date",
+                &error_text(&error),
+            );
         }
     }
 }
 
-/// Tells what would otherwise fill the log.
+/// Limits a recurring warning to one per [`LOG_INTERVAL`].
 #[derive(Debug, Default)]
-pub(crate) struct Rarely(Mutex<Option<Instant>>);
+pub(crate) struct LogLimiter(Mutex<Option<Instant>>);
 
-impl Rarely {
+impl LogLimiter {
     pub(crate) fn warn(&self, topic: &str, what: &str, error: &str) {
         self.log(|| tracing::warn!(topic, error, "{what}"));
     }
 
     pub(crate) fn log(&self, log: impl FnOnce()) {
         let mut at = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if at.is_none_or(|at| at.elapsed() >= TOLD_EVERY) {
+        if at.is_none_or(|at| at.elapsed() >= LOG_INTERVAL) {
             *at = Some(Instant::now());
             log();
         }
@@ -165,59 +170,61 @@ impl Cluster {
         let Settings { brokers, group, split, .. } = settings;
         let mut config = consumer_config(brokers, group);
         enable_debug_log(&mut config, "topic");
-        let watch = Watch { topic: topic.clone(), debug_log: brokers.debug_log.clone(), ..Watch::default() };
-        let consumer = brokers.connect(&config, watch, Consumer::client);
+        let context =
+            EventContext { topic: topic.clone(), debug_log: brokers.debug_log.clone(), ..EventContext::default() };
+        let consumer = brokers.connect(&config, context, Consumer::client);
         let consumer = consumer.map_err(|error| cannot("create a Kafka consumer", &error))?;
         let assigned = settings.assigned_in(topic).collect();
         let (topic, group, timeout) = (topic.clone(), group.clone(), brokers.call_timeout());
         let cluster = Self { consumer: Some(consumer), topic, group, split: *split, assigned, timeout };
-        cluster.reach(brokers.clone()).await?;
+        cluster.await_first_response(brokers.clone()).await?;
         Ok(cluster)
     }
 
-    /// Connects, and looks at the topic.
-    pub(crate) async fn open(settings: &Settings, topic: &Arc<str>) -> Result<(Self, Look), Cause> {
+    /// Connects, and fetches the topic's partitions, offsets and id. Fails if the topic does not exist.
+    pub(crate) async fn open(settings: &Settings, topic: &Arc<str>) -> Result<(Self, TopicInfo), Cause> {
         let cluster = Self::connect(settings, topic).await?;
-        let mut look = cluster.look(&KafkaPosition::default(), cluster.timeout).await?;
-        if look.count.is_none() {
+        let mut info = cluster.fetch_info(&KafkaPosition::default(), cluster.timeout).await?;
+        if info.count.is_none() {
             return Err(missing(topic));
         }
-        look.origin.topic_id = cluster.first_id().await?;
-        Ok((cluster, look))
+        info.origin.topic_id = cluster.first_id().await?;
+        Ok((cluster, info))
     }
 
     fn consumer(&self) -> Result<&Arc<Consumer>, Cause> {
         self.consumer.as_ref().ok_or_else(|| Cause::new("the consumer is closed"))
     }
 
-    /// Waits for the first answer. Must not be called once records are read: it would take them.
-    async fn reach(&self, brokers: Brokers) -> Result<(), Cause> {
+    /// Waits for the cluster's first response. Must not be called once records are read: it would consume them.
+    async fn await_first_response(&self, brokers: Brokers) -> Result<(), Cause> {
         let (consumer, topic) = (self.consumer()?.clone(), self.topic.clone());
         off_thread(move || {
-            let ask = |patience| {
-                let answer = consumer.fetch_metadata(Some(&topic), patience);
-                // Why there is none is only told here.
-                while answer.is_err() && consumer.poll(POLL).is_some() {}
-                answer
+            let request = |timeout| {
+                let response = consumer.fetch_metadata(Some(&topic), timeout);
+                // Polling runs the error callback, which alone learns of a rejected login.
+                while response.is_err() && consumer.poll(POLL).is_some() {}
+                response
             };
-            first_answer(&brokers, &consumer.context().refusal, ask).map(drop).map_err(|why| match why {
-                Unanswered::Refused(_) => Cause::new(why),
-                Unanswered::Failed { .. } | Unanswered::NoToken(_) => Cause::temporary(why),
+            first_response(&brokers, &consumer.context().rejection, request).map(drop).map_err(|why| match why {
+                ConnectError::Refused(_) => Cause::new(why),
+                ConnectError::Failed { .. } | ConnectError::NoToken(_) => Cause::temporary(why),
             })
         })
         .await
     }
 
-    /// Must not be called once records are read: it would take them.
+    /// Returns the topic's id, from librdkafka's log or else from a request. Must not be called once records are read:
+    /// it would consume them.
     async fn first_id(&self) -> Result<Option<String>, Cause> {
         if let Some(id) = self.logged_id().await? {
             return Ok(Some(id));
         }
         let id = self.request_id().await?;
         if id.is_some() {
-            let watch = self.consumer()?.context();
-            watch.ids().is_unlogged = true;
-            watch.debug_log.topic_ids.set_missing("topic ids", "the source requests the id for each batch");
+            let context = self.consumer()?.context();
+            context.ids().is_unlogged = true;
+            context.debug_log.topic_ids.set_missing("topic ids", "the source requests the id for each batch");
         }
         Ok(id)
     }
@@ -228,7 +235,7 @@ impl Cluster {
         off_thread(move || learn_id(&consumer, timeout)).await
     }
 
-    /// Requests the topic's id if [`refuse_another`](Self::refuse_another) cannot rely on the log.
+    /// Requests the topic's id if [`check_not_recreated`](Self::check_not_recreated) cannot rely on the log.
     pub(super) async fn refresh_unlogged_id(&self) -> Result<(), Cause> {
         let is_unlogged = self.consumer()?.context().ids().is_unlogged;
         if is_unlogged {
@@ -241,27 +248,27 @@ impl Cluster {
         let consumer = self.consumer()?.clone();
         off_thread(move || {
             let is_missing = consumer.context().debug_log.topic_ids.is_missing();
-            let end = Instant::now() + if is_missing { POLL } else { ID_PATIENCE };
+            let end = Instant::now() + if is_missing { POLL } else { ID_TIMEOUT };
             loop {
                 let id = consumer.context().ids().first.clone();
                 if id.is_some() || Instant::now() >= end {
                     return Ok(id);
                 }
-                // Nothing is assigned: only the log can come.
+                // No partition is assigned, so this poll handles only log lines.
                 let _ = consumer.poll(POLL);
             }
         })
         .await
     }
 
-    /// Refuses to go on when the topic was made anew: offsets in it mean something else.
-    pub(super) fn refuse_another(&self) -> Result<(), Cause> {
+    /// Fails if the topic was recreated while it was read, because its offsets then refer to other records.
+    pub(super) fn check_not_recreated(&self) -> Result<(), Cause> {
         let Some(id) = self.consumer()?.context().ids().changed.clone() else { return Ok(()) };
         let topic = &self.topic;
         Err(Cause::lost(format!("Kafka topic {topic} was recreated with id {id} while the job read it")))
     }
 
-    /// The number of partitions; 0 if the topic does not exist.
+    /// Returns the number of partitions; 0 if the topic does not exist.
     pub(crate) async fn count(&self) -> Result<i32, Cause> {
         let (consumer, topic, timeout) = (self.consumer()?.clone(), self.topic.clone(), self.timeout);
         let failed = |error| cannot(&format!("describe Kafka topic {}", self.topic), &error);
@@ -289,7 +296,7 @@ impl Cluster {
     }
 
     /// Marks the group's offsets in the split as obsolete. With `deletes`, removes them if the job has that permission.
-    /// Must not be called once records are read: it would take them.
+    /// Must not be called once records are read: it would consume them.
     pub(crate) async fn release_offsets(&self, deletes: bool) -> Result<(), Cause> {
         let offsets = match self.committed(self.split.partitions(self.count().await?)).await {
             Err(_) if self.is_group_denied() => return Ok(()),
@@ -324,10 +331,11 @@ impl Cluster {
             return Ok(BTreeMap::new());
         }
         let fetch = move || consumer.committed_offsets(list, OFFSETS_TIMEOUT).and_then(|list| group_offsets(&list));
-        off_thread(move || fetch().map_err(driver)).await
+        off_thread(move || fetch().map_err(to_cause)).await
     }
 
-    /// What the group has committed in these partitions. Must not be called once records are read: it would take them.
+    /// Returns the group's committed offsets in these partitions. Must not be called once records are read: it would
+    /// consume them.
     pub(crate) async fn committed(
         &self,
         partitions: impl Iterator<Item = i32>,
@@ -342,7 +350,7 @@ impl Cluster {
             let committed = loop {
                 match consumer.committed_offsets(list.clone(), attempt).and_then(|committed| group_offsets(&committed))
                 {
-                    Err(error) if meaning_of(&error) == Meaning::Passing && began.elapsed() < timeout => {
+                    Err(error) if kind_of(&error) == FailureKind::Transient && began.elapsed() < timeout => {
                         while consumer.poll(POLL).is_some() {}
                         if consumer.context().is_group_denied.load(Ordering::Relaxed)
                             || code_of(&error) == Some(Code::GroupAuthorizationFailed)
@@ -360,9 +368,9 @@ impl Cluster {
         .await
     }
 
-    /// The first offset at or after a time, in the partitions that have one.
-    pub(super) async fn offsets_at(&self, look: &Look, timestamp_ms: i64) -> Result<BTreeMap<i32, i64>, Cause> {
-        let list = self.list(look.ends.keys().map(|partition| (*partition, timestamp_ms)))?;
+    /// Returns the first offset at or after a time, in the partitions that have one.
+    pub(super) async fn offsets_at(&self, info: &TopicInfo, timestamp_ms: i64) -> Result<BTreeMap<i32, i64>, Cause> {
+        let list = self.list(info.ends.keys().map(|partition| (*partition, timestamp_ms)))?;
         let (consumer, topic, timeout) = (self.consumer()?.clone(), self.topic.clone(), self.timeout);
         off_thread(move || {
             let found = with_fresh_metadata(consumer.client(), &topic, timeout, |attempt| {
@@ -377,12 +385,13 @@ impl Cluster {
         ffi::cached_end(self.consumer.as_ref()?.client(), &self.topic, partition)
     }
 
-    /// Finds out how many partitions there are, and where those of the split begin and end that a position does not name.
-    pub(super) fn look(
+    /// Fetches the number of partitions, and the first and end offsets of the split's partitions that are not in
+    /// `known`.
+    pub(super) fn fetch_info(
         &self,
         known: &KafkaPosition,
         timeout: Duration,
-    ) -> impl Future<Output = Result<Look, Cause>> + Send + use<> {
+    ) -> impl Future<Output = Result<TopicInfo, Cause>> + Send + use<> {
         let consumer = self.consumer().cloned();
         let (topic, split, assigned) = (self.topic.clone(), self.split, self.assigned.clone());
         let known: Vec<_> = known.offsets().map(|(partition, _)| partition).collect();
@@ -396,7 +405,7 @@ impl Cluster {
                 let new: Vec<_> = new.collect();
                 let list =
                     |which| list_offsets(&consumer, &topic, new.iter().copied(), which, timeout.min(OFFSETS_TIMEOUT));
-                // A partition that these two requests miss is asked by itself, so that its error names it.
+                // A partition that these two requests miss gets its own request, so that its error names it.
                 let [low, high] = [Offset::Beginning, Offset::End]
                     .map(|which| if new.len() > 1 { list(which).unwrap_or_default() } else { BTreeMap::new() });
                 let ends = new.into_iter().map(|partition| {
@@ -411,23 +420,23 @@ impl Cluster {
                 let topic_id = consumer.context().ids().first.clone();
                 if topic_id.is_some() && count.is_some() {
                     // librdkafka might log the first id, but not a change. The next check repeats a failed request.
-                    let _ = learn_id(&consumer, timeout.min(ID_PATIENCE));
+                    let _ = learn_id(&consumer, timeout.min(ID_TIMEOUT));
                 }
                 let origin = Origin { topic: topic.to_string(), topic_id, cluster_id, split };
-                Ok(Look { origin, count, ends, first: BTreeMap::new() })
+                Ok(TopicInfo { origin, count, ends, first: BTreeMap::new() })
             })
             .await
         }
     }
 
-    /// Reads these partitions from now on, from these offsets.
+    /// Replaces the assignment with these partitions, each with its next offset.
     pub(super) fn assign(&self, wanted: &[(i32, i64)]) -> Result<(), Cause> {
         let assigned =
-            self.list(wanted.iter().copied()).and_then(|list| self.consumer()?.assign(&list).map_err(driver));
+            self.list(wanted.iter().copied()).and_then(|list| self.consumer()?.assign(&list).map_err(to_cause));
         assigned.map_err(|error| Cause::new(format!("cannot read {}: {error}", self.topic)))
     }
 
-    /// The next record that is there, or what librdkafka has to say.
+    /// Returns the next fetched record or error, without waiting.
     pub(super) fn poll(&self) -> Result<Option<KafkaResult<BorrowedMessage<'_>>>, Cause> {
         let consumer = self.consumer()?;
         // A poll returns nothing for a log line, and each metadata refresh queues some for every partition.
@@ -445,19 +454,23 @@ impl Cluster {
         Ok(consumer.context().eof.offset(consumer, partition))
     }
 
-    /// Where it stands in the partitions that it reads, behind the ends of transactions, too.
+    /// Returns the consumer's next offset in each assigned partition. It also moves past transaction markers.
     pub(super) fn positions(&self) -> Result<BTreeMap<i32, i64>, Cause> {
-        self.consumer()?.position().map(|positions| offsets_of(&positions)).map_err(driver)
+        self.consumer()?.position().map(|positions| offsets_of(&positions)).map_err(to_cause)
     }
 
-    /// Tells the group of a position, without waiting.
-    pub(super) fn tell(&self, position: &KafkaPosition) {
+    /// Commits a position to the consumer group for lag monitoring, without waiting.
+    pub(super) fn commit_offsets(&self, position: &KafkaPosition) {
         let committed = self
             .stamped(position.offsets(), STAMP)
-            .and_then(|list| self.consumer()?.commit(&list, CommitMode::Async).map_err(driver));
+            .and_then(|list| self.consumer()?.commit(&list, CommitMode::Async).map_err(to_cause));
         if let (Err(error), Some(consumer)) = (committed, &self.consumer) {
-            let untold = &consumer.context().untold;
-            untold.warn(&self.topic, "cannot commit group offsets; lag monitoring is out of date", &error.to_string());
+            let commit_warnings = &consumer.context().commit_warnings;
+            commit_warnings.warn(
+                &self.topic,
+                "cannot commit group offsets; lag monitoring is out of date",
+                &error.to_string(),
+            );
         }
     }
 
@@ -470,7 +483,7 @@ impl Cluster {
     fn list(&self, offsets: impl Iterator<Item = (i32, i64)>) -> Result<TopicPartitionList, Cause> {
         let mut list = TopicPartitionList::new();
         for (partition, next) in offsets {
-            list.add_partition_offset(&self.topic, partition, Offset::Offset(next)).map_err(driver)?;
+            list.add_partition_offset(&self.topic, partition, Offset::Offset(next)).map_err(to_cause)?;
         }
         Ok(list)
     }
@@ -478,11 +491,11 @@ impl Cluster {
 
 /// Requests the topic's id, and records it. Blocks.
 fn learn_id(consumer: &Consumer, timeout: Duration) -> Result<Option<String>, Cause> {
-    let watch = consumer.context();
-    let id = topic_id_of(consumer.client(), &watch.topic, timeout);
-    let id = id.map_err(|error| cannot(&format!("describe Kafka topic {}", watch.topic), &error))?;
+    let context = consumer.context();
+    let id = topic_id_of(consumer.client(), &context.topic, timeout);
+    let id = id.map_err(|error| cannot(&format!("describe Kafka topic {}", context.topic), &error))?;
     if let Some(id) = &id {
-        watch.ids().learn(id);
+        context.ids().learn(id);
     }
     Ok(id)
 }
@@ -521,11 +534,11 @@ fn group_offsets(list: &TopicPartitionList) -> KafkaResult<BTreeMap<i32, GroupOf
 
 pub(crate) fn cannot(doing: &str, error: &DriverError) -> Cause {
     let text = describe(doing, error);
-    match (meaning_of(error), code_of(error)) {
+    match (kind_of(error), code_of(error)) {
         (_, Some(Code::GroupAuthorizationFailed)) => Cause::new(format!("{text}; grant Read on the group")),
         (_, Some(Code::Authentication | Code::UnsupportedVersion | Code::InvalidTopic)) => Cause::new(text),
         _ if matches!(error, DriverError::MessageConsumptionFatal(_)) => Cause::new(text),
-        (Meaning::Passing | Meaning::Missing, _) => Cause::temporary(text),
+        (FailureKind::Transient | FailureKind::Missing, _) => Cause::temporary(text),
         _ => Cause::new(text),
     }
 }
@@ -534,8 +547,8 @@ pub(crate) fn missing(topic: &str) -> Cause {
     Cause::new(format!("Kafka topic {topic} does not exist; create it or correct the name"))
 }
 
-fn driver(error: DriverError) -> Cause {
-    Cause::new(told(&error))
+fn to_cause(error: DriverError) -> Cause {
+    Cause::new(error_text(&error))
 }
 
 pub(super) async fn off_thread<T: Send + 'static>(
@@ -549,7 +562,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_id_of_a_topic_is_its_own_and_another_one_a_change() {
+    fn the_first_logged_topic_id_is_kept_and_another_one_is_a_change() {
         let line = |topic: &str, id: &str| {
             format!("[thrd:main]: Topic {topic} changed id from AAAAAAAAAAAAAAAAAAAAAA to {id}")
         };

@@ -13,15 +13,15 @@ pub(crate) async fn join(
 ) -> Result<KafkaPosition, Cause> {
     let mut topics = Vec::new();
     for topic in &settings.topics {
-        let (_, look) = Cluster::open(settings, topic).await?;
-        settings.check_known(&look)?;
-        let mut joined = look.empty_position();
-        for (number, ends) in &look.ends {
+        let (_, info) = Cluster::open(settings, topic).await?;
+        settings.check_known(&info)?;
+        let mut joined = info.empty_position();
+        for (number, ends) in &info.ends {
             let from = starts.get(&(topic.clone(), *number)).and_then(Option::as_ref);
-            let mut own = look.without_partitions();
+            let mut own = info.without_partitions();
             (own.origin.split, own.ends) = (Split::only(*number), [(*number, *ends)].into());
-            let begun = KafkaPosition::begin(from, &own).map_err(Cause::new)?;
-            let position = accept(settings, begun, from.map(KafkaPosition::name).as_deref())?;
+            let resolved = KafkaPosition::begin(from, &own).map_err(Cause::new)?;
+            let position = accept(settings, resolved, from.map(KafkaPosition::name).as_deref())?;
             joined.partitions.extend(position.partitions);
             joined.anchors.extend(position.anchors);
         }

@@ -18,8 +18,8 @@ use serde::de::DeserializeOwned;
 use super::{KafkaEvent, KafkaMessage, KafkaPosition, KafkaSource, KafkaTyped, letters, typed::Undecoded};
 use crate::group::operate_source;
 
-/// A [`KafkaSource`] or [`KafkaGroup`](crate::KafkaGroup) whose values are deserialized from JSON. An invalid value is an
-/// unreadable record. So is a tombstone, unless `T` accepts `null`.
+/// A [`KafkaSource`] or [`KafkaGroup`](crate::KafkaGroup) whose values are deserialized from JSON. An invalid value is
+/// an unreadable record. So is a tombstone, unless `T` accepts `null`.
 #[derive(Debug)]
 pub struct KafkaJson<T, S = KafkaSource> {
     pub(crate) source: S,

@@ -59,8 +59,8 @@ fn with_metadata(record: KafkaMessage, json: &str) -> Result<KafkaMessage, Cause
     Ok(KafkaMessage { key: bytes(key)?, value, headers, timestamp_ms, ..record })
 }
 
-/// The record with only the letter's content, which is a tombstone if it is empty. The partition and offset are -1 unless
-/// the position has the form `orders-3@120`.
+/// The record with only the letter's content, which is a tombstone if it is empty. The partition and offset are -1
+/// unless the position has the form `orders-3@120`.
 pub(super) fn value_only(settings: &Settings, letter: &DeadLetter) -> Result<KafkaMessage, Cause> {
     let unknown = || (settings.topics.first().map_or("", |topic| &**topic), -1, -1);
     let (topic, partition, offset) = parse_position(&letter.position).unwrap_or_else(unknown);

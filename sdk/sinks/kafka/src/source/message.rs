@@ -1,4 +1,4 @@
-//! What is read.
+//! [`KafkaMessage`]: a record that the source has read, copied out of librdkafka's buffers.
 
 use std::{
     panic::{AssertUnwindSafe, catch_unwind},
@@ -14,11 +14,11 @@ use crate::sink::KafkaRecord;
 /// A record read from a topic, with its key and value as raw bytes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KafkaMessage {
-    /// Its topic.
+    /// The topic.
     pub topic: Arc<str>,
     /// The partition.
     pub partition: i32,
-    /// Its offset there.
+    /// The offset in the partition.
     pub offset: i64,
     /// Milliseconds since the Unix epoch; missing in topics from before Kafka 0.10.
     pub timestamp_ms: Option<i64>,
@@ -54,7 +54,8 @@ impl KafkaMessage {
     /// Deserializes the value from JSON. A tombstone is read as `null`, which an `Option` accepts.
     ///
     /// # Errors
-    /// The value is not JSON, does not match `T`, or has a number that `T` would [change](ratified_runtime::value::from_json).
+    /// The value is not JSON, does not match `T`, or has a number that `T` would
+    /// [change](ratified_runtime::value::from_json).
     pub fn json<'a, T: Deserialize<'a>>(&'a self) -> Result<T, serde_json::Error> {
         let value = self.value.as_deref().unwrap_or(b"null");
         // Validating the whole text once is faster than validating each string.
@@ -66,7 +67,7 @@ impl KafkaMessage {
         KafkaRecord::of(topic.into(), self.key, self.value, self.headers, self.timestamp_ms)
     }
 
-    /// Where it is, such as `orders-3@120`.
+    /// Returns the record's topic, partition and offset, such as `orders-3@120`.
     pub(crate) fn place(&self) -> String {
         format!("{}-{}@{}", self.topic, self.partition, self.offset)
     }
@@ -99,7 +100,7 @@ impl Arena {
     }
 }
 
-/// `None` if a name is no UTF-8: the driver panics then.
+/// Copies the headers. Returns `None` if a name is not UTF-8, which makes `rdkafka` panic.
 fn headers_of(message: &BorrowedMessage<'_>) -> Option<Vec<(String, Option<Bytes>)>> {
     let Some(headers) = message.headers() else { return Some(Vec::new()) };
     let read = || headers.iter().map(|header| (header.key.to_owned(), header.value.map(Bytes::copy_from_slice)));
@@ -111,7 +112,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_record_for_another_topic_keeps_all_but_its_place() {
+    fn a_record_for_another_topic_keeps_its_key_value_headers_and_timestamp() {
         let message = KafkaMessage {
             topic: "a".into(),
             partition: 7,

@@ -1,4 +1,6 @@
-//! Topics as the source of a job.
+//! [`KafkaSource`], which reads Kafka topics as the input of a job. It has one `TopicReader` for each topic. The job
+//! stores the next offsets as a [`KafkaPosition`] in each commit, and the consumer group's offsets only serve lag
+//! monitoring.
 
 mod anchor;
 mod batch;
@@ -49,7 +51,7 @@ use self::{
     lag::{LastTimestamp, SharedOffsets},
     letters::Originals,
     offsets::Partition,
-    position::{Look, Split},
+    position::{Split, TopicInfo},
     sharing::Sharing,
     start::Start,
     tombstones::Retentions,
@@ -78,7 +80,7 @@ pub const MAX_SPLIT_PARTITIONS: usize = 1000;
 /// The longest name of a group, in characters.
 pub const MAX_GROUP_CHARS: usize = 249;
 
-const LEAST_DISCOVERY: Duration = Duration::from_millis(100);
+const MIN_DISCOVERY: Duration = Duration::from_millis(100);
 const MAX_SOURCE_TOPICS: usize = 64;
 /// While a backlog remains, a read waits for the next fetch in these steps. A job's idle pause is much longer.
 const FETCH_STEP: Duration = Duration::from_millis(1);
@@ -106,11 +108,11 @@ const SMALL_BUFFERS: [(&str, &str); 3] =
 ///
 /// # Several workers
 ///
-/// For replicas without a coordinator, give the job `state_in_destination()` and `standby(true)`. One replica then reads all
-/// partitions, and the others wait.
+/// For replicas without a coordinator, give the job `state_in_destination()` and `standby(true)`. One replica then
+/// reads all partitions, and the others wait.
 ///
-/// To share the work, use a [`KafkaGroup`](crate::KafkaGroup). To assign partitions yourself, divide the topic into a fixed
-/// number of [splits](Self::split), and run each as a job with its own client name.
+/// To share the work, use a [`KafkaGroup`](crate::KafkaGroup). To assign partitions yourself, divide the topic into a
+/// fixed number of [splits](Self::split), and run each as a job with its own client name.
 ///
 /// ```no_run
 /// # use ratified_kafka::{Brokers, KafkaError, KafkaSource};
@@ -129,16 +131,16 @@ const SMALL_BUFFERS: [(&str, &str); 3] =
 ///
 /// # Checks
 ///
-/// The source verifies batch checksums. At startup, it compares each partition's last processed record and leader epoch with
-/// the log. Records that expire unread stop the job even in a partition that was empty at the first start.
+/// The source verifies batch checksums. At startup, it compares each partition's last processed record and leader epoch
+/// with the log. Records that expire unread stop the job even in a partition that was empty at the first start.
 ///
-/// A job that resumes a compacted topic after more than `delete.retention.ms` may have missed deletes. It continues, and
-/// says so in the log and the summary if it has `DescribeConfigs` on the topic.
+/// A job that resumes a compacted topic after more than `delete.retention.ms` may have missed deletes. It continues,
+/// and reports that in the log and the summary if it has `DescribeConfigs` on the topic.
 ///
 /// # Dead letters
 ///
-/// A dead letter's position has the form `orders-3@120`, and its content is the record's value. Its reason ends with the
-/// record's other parts, which `DeadLetter::metadata` returns. Bytes that are not text start with `base64:`.
+/// A dead letter's position has the form `orders-3@120`, and its content is the record's value. Its reason ends with
+/// the record's other parts, which `DeadLetter::metadata` returns. Bytes that are not text start with `base64:`.
 ///
 /// ```text
 ///  | metadata: {"key":"k7","headers":[["trace","abc"]],"timestamp_ms":1718000000000}
@@ -146,38 +148,38 @@ const SMALL_BUFFERS: [(&str, &str); 3] =
 ///
 /// # Commands
 ///
-/// - `seek --to start`, `end` or a time moves every partition. It also replaces a position from another topic, cluster or
-///   split.
+/// - `seek --to start`, `end` or a time moves every partition. It also replaces a position from another topic, cluster
+///   or split.
 /// - `seek --to orders:0=120,orders:1=98` sets the next offsets of these partitions, and leaves the others.
 /// - `seek --to committed` continues after a [`KafkaGroup`](crate::KafkaGroup) job of the same name.
 /// - `accept` continues after expired records, or at the start of a recreated topic. A truncated partition stays at its
-///   offset, or moves to its end if that is earlier. Records that were produced after the truncation and lie before that
-///   point are not read.
-/// - `redrive` restores the key, headers and timestamp from the letter's reason. If the reason lacks them, it reads them
-///   from the topic, and reports a record that has expired.
+///   offset, or moves to its end if that is earlier. Records that were produced after the truncation and lie before
+///   that point are not read.
+/// - `redrive` restores the key, headers and timestamp from the letter's reason. If the reason lacks them, it reads
+///   them from the topic, and reports a record that has expired.
 /// - `reset` also deletes the group's offsets. Without that permission, it marks them as obsolete.
 ///
-/// `kafka-consumer-groups.sh --reset-offsets` does not move a job. Before the job overwrites such offsets, it logs a warning
-/// with the `seek` command that applies them.
+/// `kafka-consumer-groups.sh --reset-offsets` does not move a job. Before the job overwrites such offsets, it logs a
+/// warning with the `seek` command that applies them.
 ///
 /// # Lag
 ///
-/// `ratified_sdk_source_lag_records` counts the offsets after the last published commit, including transaction markers. It
-/// is measured on a separate connection, so it rises while the sink is blocked. While there is lag,
+/// `ratified_sdk_source_lag_records` counts the offsets after the last published commit, including transaction markers.
+/// It is measured on a separate connection, so it rises while the sink is blocked. While there is lag,
 /// `ratified_sdk_source_lag_seconds` is the age of the last record read.
 ///
 /// A running job commits its group offsets at least every five minutes, so they do not expire while a topic is quiet.
 ///
 /// # Reading from followers
 ///
-/// With `client.rack`, the source may read from a follower that lags. `until_end` waits for the leader's end offset, and
-/// only the leader proves a truncation.
+/// With `client.rack`, the source may read from a follower that lags. `until_end` waits for the leader's end offset,
+/// and only the leader proves a truncation.
 pub struct KafkaSource {
     pub(crate) settings: Settings,
     readers: Vec<TopicReader>,
     /// The positions of topics that the job no longer reads. They are kept in case a topic is added back.
     removed: Vec<KafkaPosition>,
-    /// The reader that was asked last.
+    /// The index of the reader that was polled last.
     turn: usize,
     was_idle: bool,
     last_timestamp: LastTimestamp,
@@ -185,7 +187,7 @@ pub struct KafkaSource {
     unchecked_job: Option<GroupCheck>,
     pub(crate) handover: Handover,
     originals: Originals,
-    /// That of the position which a group's source has resumed from.
+    /// The sharing of the position from which a group's source has resumed. Later positions keep it.
     sharing: Option<Arc<Sharing>>,
     /// The reader schemas of a group's partition that has no position yet.
     pub(crate) first_schemas: Option<Arc<readers::ReaderIds>>,
@@ -235,9 +237,9 @@ impl Settings {
     }
 
     /// A group can assign a new partition before every broker knows it.
-    fn check_known(&self, look: &Look) -> Result<(), Cause> {
-        let topic = &look.origin.topic;
-        if self.group_offsets.is_some() && look.ends.len() < self.assigned_in(topic).count().max(1) {
+    fn check_known(&self, info: &TopicInfo) -> Result<(), Cause> {
+        let topic = &info.origin.topic;
+        if self.group_offsets.is_some() && info.ends.len() < self.assigned_in(topic).count().max(1) {
             return Err(Cause::temporary(format!("a broker does not know a new partition of {topic} yet")));
         }
         Ok(())
@@ -368,13 +370,13 @@ impl KafkaSource {
 
     /// Sets the interval between checks for new partitions, from 100 ms to [`MAX_DISCOVERY`]. Default: 30 seconds.
     ///
-    /// A quiet source commits its group's offsets again after ten intervals or five minutes, whichever is shorter, so that
-    /// they do not expire.
+    /// A quiet source commits its group's offsets again after ten intervals or five minutes, whichever is shorter, so
+    /// that they do not expire.
     ///
     /// # Errors
     /// [`KafkaError::OutOfBounds`].
     pub fn discovery(mut self, interval: Duration) -> Result<Self, KafkaError> {
-        if !(LEAST_DISCOVERY..=MAX_DISCOVERY).contains(&interval) {
+        if !(MIN_DISCOVERY..=MAX_DISCOVERY).contains(&interval) {
             return Err(KafkaError::OutOfBounds { key: "discovery", bounds: "100 ms..=1 h" });
         }
         self.settings.discovery = interval;
@@ -396,9 +398,10 @@ impl KafkaSource {
         self
     }
 
-    /// Like [`continue_group`](Self::continue_group), with two checks at each start. A new job stops if the group has no offset for a topic
-    /// that has records. Any job stops if another consumer has moved the group beyond it, as after a rollback. That error has the `seek`
-    /// command to continue. Neither check notices a consumer that is still running.
+    /// Like [`continue_group`](Self::continue_group), with two checks at each start. A new job stops if the group has
+    /// no offset for a topic that has records. Any job stops if another consumer has moved the group beyond it, as
+    /// after a rollback. That error has the `seek` command to continue. Neither check notices a consumer that is still
+    /// running.
     #[must_use]
     pub fn adopt_group(mut self) -> Self {
         self.settings.adopts_group = true;
@@ -417,8 +420,8 @@ impl KafkaSource {
     /// Like [`accept_loss`](Self::accept_loss), but only at the position that an error has named, so a later loss stops
     /// the job again. Can be repeated.
     ///
-    /// This replaces the command `accept` in a program without commands. Unlike that command, it reads a truncated partition
-    /// again from its earliest offset.
+    /// This replaces the command `accept` in a program without commands. Unlike that command, it reads a truncated
+    /// partition again from its earliest offset.
     #[must_use]
     pub fn accept_loss_at(mut self, position: impl Into<String>) -> Self {
         self.settings.accepted_losses.insert(position.into());
@@ -614,7 +617,8 @@ impl Source for KafkaSource {
         self.runs(records.iter())
     }
 
-    /// A letter without metadata gets its key, headers and timestamp from the topic, and is invalid if those have expired.
+    /// A letter without metadata gets its key, headers and timestamp from the topic, and is invalid if those have
+    /// expired.
     async fn parse_letter(&mut self, letter: &DeadLetter) -> Result<KafkaMessage, Cause> {
         self.originals.restore(&self.settings, letter).await
     }
@@ -671,24 +675,25 @@ mod tests {
     }
 
     #[test]
-    fn settings_are_taken_up_to_their_bounds() {
+    fn settings_are_accepted_within_their_bounds() {
         assert_eq!(source("a b", "g").unwrap_err(), KafkaError::Topic("a b".to_owned()));
-        for (group, taken) in [("", false), ("g\n", false), (&*"g".repeat(249), true), (&*"g".repeat(250), false)] {
-            assert_eq!(source("t", group).is_ok(), taken, "{group}");
+        for (group, is_accepted) in [("", false), ("g\n", false), (&*"g".repeat(249), true), (&*"g".repeat(250), false)]
+        {
+            assert_eq!(source("t", group).is_ok(), is_accepted, "{group}");
         }
-        for (split, splits, taken) in [(0, 1, true), (1, 1, false), (0, 0, false), (6, 7, true), (7, 7, false)] {
-            assert_eq!(source("t", "g").unwrap().split(split, splits).is_ok(), taken, "{split} of {splits}");
+        for (split, splits, is_accepted) in [(0, 1, true), (1, 1, false), (0, 0, false), (6, 7, true), (7, 7, false)] {
+            assert_eq!(source("t", "g").unwrap().split(split, splits).is_ok(), is_accepted, "{split} of {splits}");
         }
         let ms = Duration::from_millis;
-        for (interval, taken) in
+        for (interval, is_accepted) in
             [(ms(99), false), (ms(100), true), (MAX_DISCOVERY, true), (MAX_DISCOVERY + ms(1), false)]
         {
-            assert_eq!(source("t", "g").unwrap().discovery(interval).is_ok(), taken, "{interval:?}");
+            assert_eq!(source("t", "g").unwrap().discovery(interval).is_ok(), is_accepted, "{interval:?}");
         }
     }
 
     #[tokio::test]
-    async fn a_source_that_was_not_opened_says_so() {
+    async fn a_read_before_the_first_seek_is_an_error() {
         let error = source("t", "g").unwrap().read(1).await.unwrap_err();
         assert_eq!(error.to_string(), "the source is not open; call seek first");
     }

@@ -1,4 +1,7 @@
-//! A place in a topic, and whether it is still there.
+//! [`KafkaPosition`], the offsets that a job stores with each commit, and its validation against the topic at a start.
+//!
+//! A *loss* is a position that the topic no longer has: unread records have expired, a partition was truncated, or the
+//! topic was recreated. A position from another topic, cluster or split is a configuration error instead.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -7,12 +10,12 @@ use serde::{Deserialize, Serialize};
 
 use super::{MAX_SPLIT_PARTITIONS, anchor::Anchor, readers::ReaderIds, sharing::Sharing};
 
-/// Most losses that are told one by one.
-const MAX_TOLD: usize = 5;
+/// The most losses that an error message lists one by one.
+const MAX_LISTED_LOSSES: usize = 5;
 pub(super) const OTHER_INPUT: &str =
     "restore the setting, or read the new input with `seek --to start` or `seek --to end`";
 
-/// Which of the partitions are read: those whose number divided by `of` leaves `number`.
+/// The partitions that a source reads: those where `partition % of == number`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Split {
     pub(crate) number: u32,
@@ -39,7 +42,7 @@ impl Split {
         Self { number: partition.unsigned_abs(), of: u32::MAX }
     }
 
-    /// Its partitions, of so many.
+    /// Returns the split's partitions in a topic that has `count` partitions.
     pub(crate) fn partitions(self, count: i32) -> impl Iterator<Item = i32> {
         (0..count).filter(move |partition| self.contains(*partition))
     }
@@ -53,7 +56,7 @@ impl Split {
     }
 }
 
-/// What offsets are offsets in. The ids are missing where the brokers do not tell them.
+/// The topic, cluster and split that a position's offsets refer to. An id is `None` if the brokers do not report it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Origin {
     pub(crate) topic: String,
@@ -86,26 +89,27 @@ pub struct KafkaPosition {
     pub(crate) schemas: Option<Arc<ReaderIds>>,
 }
 
-/// The offsets that a partition has: `low..high`, as far as transactions are finished.
+/// The readable offsets of a partition, `low..high`. `high` is the last stable offset, so it excludes open
+/// transactions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Ends {
     pub(super) low: i64,
     pub(super) high: i64,
 }
 
-/// What is found of a topic.
+/// A topic's identity, partitions and offsets, as fetched from the brokers.
 #[derive(Debug, Clone)]
-pub(crate) struct Look {
+pub(crate) struct TopicInfo {
     pub(crate) origin: Origin,
-    /// How many partitions it has; `None` if there is no such topic.
+    /// The number of partitions; `None` if the topic does not exist.
     pub(crate) count: Option<i32>,
-    /// Those partitions of the split that were asked for.
+    /// The offsets of the split's partitions that were requested.
     pub(crate) ends: BTreeMap<i32, Ends>,
-    /// Where a first start begins, of partitions that do not begin at their start.
+    /// The offsets at which a new job starts. A partition without an entry starts at its oldest record.
     pub(crate) first: BTreeMap<i32, i64>,
 }
 
-impl Look {
+impl TopicInfo {
     /// The offsets of a first start as a position.
     pub(crate) fn start(&self) -> KafkaPosition {
         KafkaPosition { origin: self.origin.clone(), partitions: self.first.clone(), ..KafkaPosition::default() }
@@ -127,9 +131,9 @@ impl Look {
     }
 }
 
-/// Where to read from, and what cannot be read any more.
+/// The position from which reading continues, and a description of each loss that was found.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Begun {
+pub(crate) struct Resolved {
     pub(super) position: KafkaPosition,
     pub(super) losses: Vec<String>,
 }
@@ -158,42 +162,44 @@ impl KafkaPosition {
         self.partitions.iter().map(|(partition, next)| (*partition, *next))
     }
 
-    /// Where to read from: the stored position where it is still there, the start of a partition where it is not.
+    /// Resolves a stored position against the topic. A partition keeps its stored offset if the log still has it.
+    /// Otherwise it restarts at its oldest record, and the loss is listed.
     ///
     /// # Errors
-    /// A position in something else, which is no loss but a mistake; and too many partitions.
-    pub(super) fn begin(stored: Option<&Self>, look: &Look) -> Result<Begun, String> {
-        let mut position = Self { origin: look.origin.clone(), ..Self::default() };
+    /// The position belongs to another topic, cluster or split, which is a mistake and not a loss. Or the split has too
+    /// many partitions.
+    pub(super) fn begin(stored: Option<&Self>, info: &TopicInfo) -> Result<Resolved, String> {
+        let mut position = Self { origin: info.origin.clone(), ..Self::default() };
         let mut losses = Vec::new();
         let Some(stored) = stored else {
-            for (partition, ends) in &look.ends {
-                let first = look.first.get(partition).copied().unwrap_or(ends.low);
+            for (partition, ends) in &info.ends {
+                let first = info.first.get(partition).copied().unwrap_or(ends.low);
                 position.begin_partition(*partition, Some(first), *ends, &mut losses);
             }
             return position.checked(losses);
         };
-        stored.origin.refuse_another(&look.origin)?;
-        let topic = &look.origin.topic;
-        let is_anew = is_another(stored.origin.topic_id.as_ref(), look.origin.topic_id.as_ref());
-        if is_anew || stored.partitions.keys().any(|partition| !look.ends.contains_key(partition)) {
+        stored.origin.check_same_input(&info.origin)?;
+        let topic = &info.origin.topic;
+        let is_recreated = is_another(stored.origin.topic_id.as_ref(), info.origin.topic_id.as_ref());
+        if is_recreated || stored.partitions.keys().any(|partition| !info.ends.contains_key(partition)) {
             losses.push(format!("the topic {topic} was recreated after the position was stored"));
-            position.partitions = look.ends.iter().map(|(partition, ends)| (*partition, ends.low)).collect();
+            position.partitions = info.ends.iter().map(|(partition, ends)| (*partition, ends.low)).collect();
             return position.checked(losses);
         }
         position.anchors.clone_from(&stored.anchors);
-        for (partition, ends) in &look.ends {
+        for (partition, ends) in &info.ends {
             position.begin_partition(*partition, stored.offset(*partition), *ends, &mut losses);
         }
         position.checked(losses)
     }
 
-    /// The same place with partitions that were not there before.
+    /// Returns this position, extended by the partitions that were added to the topic.
     ///
     /// # Errors
-    /// Too many partitions.
-    pub(super) fn grown(&self, look: &Look) -> Result<Begun, String> {
+    /// The split has too many partitions.
+    pub(super) fn grown(&self, info: &TopicInfo) -> Result<Resolved, String> {
         let (mut position, mut losses) = (self.clone(), Vec::new());
-        for (partition, ends) in &look.ends {
+        for (partition, ends) in &info.ends {
             if !self.partitions.contains_key(partition) {
                 position.begin_partition(*partition, None, *ends, &mut losses);
             }
@@ -201,7 +207,8 @@ impl KafkaPosition {
         position.checked(losses)
     }
 
-    /// A partition that the stored position does not name has appeared since: all that was ever in it is to be read.
+    /// Sets a partition's next offset, and lists a loss if the log lacks it. A partition without a stored offset was
+    /// added later, so it must be read from offset 0.
     fn begin_partition(&mut self, partition: i32, stored: Option<i64>, ends: Ends, losses: &mut Vec<String>) {
         let topic = &self.origin.topic;
         let (next, Ends { low, high }) = (stored.unwrap_or(0), ends);
@@ -265,9 +272,9 @@ impl KafkaPosition {
         format!("{topic} [{partition}] was truncated and now has other records before the position {next}")
     }
 
-    fn checked(self, losses: Vec<String>) -> Result<Begun, String> {
+    fn checked(self, losses: Vec<String>) -> Result<Resolved, String> {
         self.check_size()?;
-        Ok(Begun { position: self, losses })
+        Ok(Resolved { position: self, losses })
     }
 
     pub(super) fn check_size(&self) -> Result<(), String> {
@@ -289,7 +296,8 @@ impl Origin {
             && !is_another(self.topic_id.as_ref(), other.topic_id.as_ref())
     }
 
-    fn refuse_another(&self, found: &Self) -> Result<(), String> {
+    /// Fails if `found` is another topic, cluster or split.
+    fn check_same_input(&self, found: &Self) -> Result<(), String> {
         let advice = OTHER_INPUT;
         if self.topic != found.topic {
             return Err(format!("the stored position belongs to topic {}, not {}: {advice}", self.topic, found.topic));
@@ -313,12 +321,12 @@ fn is_another(was: Option<&String>, is: Option<&String>) -> bool {
     was.zip(is).is_some_and(|(was, is)| was != is)
 }
 
-/// Losses in a few lines.
-pub(super) fn told_losses(losses: &[String]) -> String {
-    let told: Vec<_> = losses.iter().take(MAX_TOLD).map(String::as_str).collect();
-    let more = losses.len().saturating_sub(MAX_TOLD);
+/// Joins the first losses into one message, and counts the rest.
+pub(super) fn summarize_losses(losses: &[String]) -> String {
+    let listed: Vec<_> = losses.iter().take(MAX_LISTED_LOSSES).map(String::as_str).collect();
+    let more = losses.len().saturating_sub(MAX_LISTED_LOSSES);
     let rest = if more > 0 { format!("; and {more} more partitions") } else { String::new() };
-    format!("{}{rest}", told.join("; "))
+    format!("{}{rest}", listed.join("; "))
 }
 
 #[cfg(test)]
@@ -332,9 +340,14 @@ mod tests {
         Origin { topic: "orders".to_owned(), topic_id: id("T1"), cluster_id: id("C1"), split }
     }
 
-    fn look(ends: &[(i32, i64, i64)]) -> Look {
+    fn topic_info(ends: &[(i32, i64, i64)]) -> TopicInfo {
         let ends: BTreeMap<_, _> = ends.iter().map(|&(partition, low, high)| (partition, Ends { low, high })).collect();
-        Look { origin: origin(Split::default()), count: i32::try_from(ends.len()).ok(), ends, first: BTreeMap::new() }
+        TopicInfo {
+            origin: origin(Split::default()),
+            count: i32::try_from(ends.len()).ok(),
+            ends,
+            first: BTreeMap::new(),
+        }
     }
 
     fn position(partitions: &[(i32, i64)]) -> KafkaPosition {
@@ -345,9 +358,9 @@ mod tests {
         }
     }
 
-    fn begin(stored: &KafkaPosition, look: &Look) -> (Vec<(i32, i64)>, Vec<String>) {
-        let begun = KafkaPosition::begin(Some(stored), look).unwrap();
-        (begun.position.offsets().collect(), begun.losses)
+    fn begin(stored: &KafkaPosition, info: &TopicInfo) -> (Vec<(i32, i64)>, Vec<String>) {
+        let resolved = KafkaPosition::begin(Some(stored), info).unwrap();
+        (resolved.position.offsets().collect(), resolved.losses)
     }
 
     #[test]
@@ -360,24 +373,27 @@ mod tests {
 
     #[test]
     fn a_first_start_reads_from_the_start_of_each_partition_and_names_those_without_records() {
-        let begun = KafkaPosition::begin(None, &look(&[(0, 0, 0), (1, 40, 90)])).unwrap();
-        assert_eq!((begun.position, begun.losses), (position(&[(0, 0), (1, 40)]), vec![]));
+        let resolved = KafkaPosition::begin(None, &topic_info(&[(0, 0, 0), (1, 40, 90)])).unwrap();
+        assert_eq!((resolved.position, resolved.losses), (position(&[(0, 0), (1, 40)]), vec![]));
     }
 
     #[test]
-    fn a_first_start_that_continues_a_group_says_what_the_group_has_missed() {
-        let mut found = look(&[(0, 0, 9), (1, 40, 90), (2, 3, 9)]);
+    fn a_first_start_at_a_groups_offsets_reports_those_that_have_expired() {
+        let mut found = topic_info(&[(0, 0, 9), (1, 40, 90), (2, 3, 9)]);
         found.first = [(0, 7), (1, 39)].into();
-        let begun = KafkaPosition::begin(None, &found).unwrap();
-        assert_eq!(begun.position, position(&[(0, 7), (1, 40), (2, 3)]));
-        assert!(begun.losses.len() == 1 && begun.losses[0].starts_with("orders [1] begins at offset 40"), "{begun:?}");
+        let resolved = KafkaPosition::begin(None, &found).unwrap();
+        assert_eq!(resolved.position, position(&[(0, 7), (1, 40), (2, 3)]));
+        assert!(
+            resolved.losses.len() == 1 && resolved.losses[0].starts_with("orders [1] begins at offset 40"),
+            "{resolved:?}"
+        );
     }
 
     #[test]
-    fn a_position_is_gone_on_from_while_it_is_between_the_ends() {
+    fn a_position_is_resumed_only_within_the_logs_offsets() {
         let stored = position(&[(0, 10), (1, 20)]);
-        assert_eq!(begin(&stored, &look(&[(0, 10, 30), (1, 0, 20)])), (vec![(0, 10), (1, 20)], vec![]));
-        let (next, losses) = begin(&stored, &look(&[(0, 11, 30), (1, 0, 19)]));
+        assert_eq!(begin(&stored, &topic_info(&[(0, 10, 30), (1, 0, 20)])), (vec![(0, 10), (1, 20)], vec![]));
+        let (next, losses) = begin(&stored, &topic_info(&[(0, 11, 30), (1, 0, 19)]));
         assert_eq!(next, [(0, 11), (1, 0)]);
         let gap = "orders [0] begins at offset 11, and the position is 10: unread records have expired or were deleted";
         let end = "orders [1] ends at offset 19, before the position 20: it was truncated or recreated";
@@ -385,68 +401,71 @@ mod tests {
     }
 
     #[test]
-    fn a_partition_that_appears_later_is_read_from_its_first_record_or_tells_that_it_is_gone() {
+    fn an_added_partition_is_read_from_offset_zero_or_reports_a_loss() {
         let stored = position(&[(0, 10)]);
-        let found = look(&[(0, 0, 10), (1, 0, 5), (2, 3, 5)]);
+        let found = topic_info(&[(0, 0, 10), (1, 0, 5), (2, 3, 5)]);
         let expected = "orders [2] begins at offset 3, and the position is 0";
-        for begun in [KafkaPosition::begin(Some(&stored), &found).unwrap(), stored.grown(&found).unwrap()] {
-            assert_eq!(begun.position, position(&[(0, 10), (1, 0), (2, 3)]));
-            assert!(begun.losses.len() == 1 && begun.losses[0].starts_with(expected), "{:?}", begun.losses);
+        for resolved in [KafkaPosition::begin(Some(&stored), &found).unwrap(), stored.grown(&found).unwrap()] {
+            assert_eq!(resolved.position, position(&[(0, 10), (1, 0), (2, 3)]));
+            assert!(resolved.losses.len() == 1 && resolved.losses[0].starts_with(expected), "{:?}", resolved.losses);
         }
     }
 
     #[test]
-    fn a_topic_that_was_made_anew_is_a_loss_even_where_the_offsets_fit() {
+    fn a_recreated_topic_is_a_loss_even_if_the_offsets_fit() {
         let stored = position(&[(0, 10), (1, 20)]);
-        let mut anew = look(&[(0, 0, 100), (1, 2, 100)]);
-        anew.origin.topic_id = Some("T2".to_owned());
-        for anew in [anew, look(&[(0, 2, 100)])] {
-            let (next, losses) = begin(&stored, &anew);
-            assert!(next.iter().all(|(partition, next)| *next == anew.ends[partition].low), "{next:?}");
+        let mut recreated = topic_info(&[(0, 0, 100), (1, 2, 100)]);
+        recreated.origin.topic_id = Some("T2".to_owned());
+        for recreated in [recreated, topic_info(&[(0, 2, 100)])] {
+            let (next, losses) = begin(&stored, &recreated);
+            assert!(next.iter().all(|(partition, next)| *next == recreated.ends[partition].low), "{next:?}");
             assert_eq!(losses, ["the topic orders was recreated after the position was stored"]);
         }
-        let mut silent = look(&[(0, 0, 100), (1, 2, 100)]);
-        (silent.origin.topic_id, silent.origin.cluster_id) = (None, None);
-        assert_eq!(begin(&stored, &silent).1, [""; 0], "nobody can tell");
+        let mut without_ids = topic_info(&[(0, 0, 100), (1, 2, 100)]);
+        (without_ids.origin.topic_id, without_ids.origin.cluster_id) = (None, None);
+        assert_eq!(begin(&stored, &without_ids).1, [""; 0], "nobody can tell");
     }
 
     #[test]
-    fn a_position_in_something_else_is_refused() {
+    fn a_position_from_another_topic_cluster_or_split_is_rejected() {
         let stored = position(&[(0, 1)]);
-        let refusal = |change: fn(&mut Origin)| {
-            let mut found = look(&[(0, 0, 1)]);
+        let error_after = |change: fn(&mut Origin)| {
+            let mut found = topic_info(&[(0, 0, 1)]);
             change(&mut found.origin);
             KafkaPosition::begin(Some(&stored), &found).unwrap_err()
         };
-        let told = refusal(|origin| origin.topic = "refunds".to_owned());
-        assert!(told.starts_with("the stored position belongs to topic orders, not refunds: "), "{told}");
-        let told = refusal(|origin| origin.cluster_id = Some("C2".to_owned()));
-        assert!(told.starts_with("the stored position belongs to orders, in another Kafka cluster: "), "{told}");
-        let told = refusal(|origin| origin.split = Split::new(1, 3).unwrap());
-        assert!(told.starts_with("the stored position belongs to split 0 of 1, and this is split 1 of 3: "), "{told}");
+        let error = error_after(|origin| origin.topic = "refunds".to_owned());
+        assert!(error.starts_with("the stored position belongs to topic orders, not refunds: "), "{error}");
+        let error = error_after(|origin| origin.cluster_id = Some("C2".to_owned()));
+        assert!(error.starts_with("the stored position belongs to orders, in another Kafka cluster: "), "{error}");
+        let error = error_after(|origin| origin.split = Split::new(1, 3).unwrap());
+        assert!(
+            error.starts_with("the stored position belongs to split 0 of 1, and this is split 1 of 3: "),
+            "{error}"
+        );
     }
 
     #[test]
-    fn a_position_of_the_most_partitions_survives_its_storing_and_stays_small() {
+    fn a_position_with_the_most_partitions_round_trips_and_stays_small() {
         let most: Vec<_> = (0..i32::try_from(MAX_SPLIT_PARTITIONS).unwrap()).map(|p| (p, 0, i64::MAX)).collect();
-        let mut found = look(&most);
-        let begun = KafkaPosition::begin(None, &found).unwrap();
-        let mut far = begun.position;
+        let mut found = topic_info(&most);
+        let resolved = KafkaPosition::begin(None, &found).unwrap();
+        let mut far = resolved.position;
         far.partitions.values_mut().for_each(|next| *next = i64::MAX);
         far.anchors = far.offsets().map(|(partition, next)| (partition, (next, i32::MAX, u32::MAX).into())).collect();
         let stored = encode_position(&far).unwrap();
         assert!(stored.len() <= 42 * 1024, "{}", stored.len());
         assert_eq!(decode_position::<KafkaPosition>(&stored).unwrap(), far);
         found.ends.insert(i32::MAX, Ends { low: 0, high: 0 });
-        let refused = KafkaPosition::begin(None, &found).unwrap_err();
-        assert_eq!(refused, "1001 partitions of orders are in one split, and the limit is 1000; use more splits");
+        let error = KafkaPosition::begin(None, &found).unwrap_err();
+        assert_eq!(error, "1001 partitions of orders are in one split, and the limit is 1000; use more splits");
     }
 
     #[test]
-    fn many_losses_are_told_in_a_few_words() {
+    fn a_long_list_of_losses_is_abbreviated() {
         let losses: Vec<_> = (1..=7).map(|n| format!("l{n}")).collect();
-        assert_eq!(told_losses(&losses), "l1; l2; l3; l4; l5; and 2 more partitions");
-        assert_eq!(told_losses(&losses[..5]), "l1; l2; l3; l4; l5");
+        assert_eq!(summarize_losses(&losses), "l1; l2; l3; l4; l5; and 2 more partitions");
+        assert_eq!(summarize_losses(&losses[..5]), "l1; l2; l3; l4; l5");
     }
 
     #[test]

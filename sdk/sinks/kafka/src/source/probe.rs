@@ -22,7 +22,7 @@ use crate::{
     ends::{ends_of, partitions_of},
     eof::LastEof,
     events::close,
-    failure::{Meaning, meaning_of},
+    failure::{FailureKind, kind_of},
     ffi,
 };
 
@@ -105,13 +105,13 @@ impl Probe {
         };
         match read() {
             Ok(found) => Ok(found.map(|(record, _)| record).filter(|record| record.offset == offset)),
-            Err(error) if meaning_of(&error) == Meaning::Gone => Ok(None),
+            Err(error) if kind_of(&error) == FailureKind::OutOfRange => Ok(None),
             Err(error) => Err(self.failed(partition, offset, &error)),
         }
     }
 
     fn is_intact(&self, partition: i32, anchor: Anchor, next: i64) -> KafkaResult<bool> {
-        // Retention may remove the anchor at any time, which says nothing about the position.
+        // Retention may remove the anchor at any time, which does not invalidate the position.
         let is_expired = || {
             ends_of(self.consumer.client(), (&self.topic, partition), self.timeout).map(|(low, _)| anchor.offset < low)
         };
@@ -119,7 +119,7 @@ impl Probe {
             return Ok(true);
         }
         match self.compare(partition, anchor, next) {
-            Err(error) if meaning_of(&error) == Meaning::Gone => is_expired(),
+            Err(error) if kind_of(&error) == FailureKind::OutOfRange => is_expired(),
             compared => compared,
         }
     }
@@ -168,7 +168,7 @@ impl Probe {
                         return Ok(None);
                     }
                 }
-                Some(Err(error)) if matches!(meaning_of(&error), Meaning::Gone | Meaning::Permanent(_)) => {
+                Some(Err(error)) if matches!(kind_of(&error), FailureKind::OutOfRange | FailureKind::Permanent(_)) => {
                     return Err(error);
                 }
                 _ => {}

@@ -1,24 +1,27 @@
-//! How far a topic is read, and what is read next. Decides; the cluster is asked elsewhere.
+//! Tracks the position in one topic, and decides which partitions to read next. It makes no requests.
+//!
+//! After a seek back, records are *replayed* in the order in which they were first read. The [`Trail`] remembers that
+//! order as runs of records from one partition. During a replay, only the partition of the current run is assigned.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use super::{
     KafkaPosition,
     anchor::Anchor,
-    position::Look,
+    position::TopicInfo,
     trail::{Run, Trail},
 };
 
-/// Where the source stands.
+/// The reading state of one topic.
 #[derive(Debug, Default)]
 pub(super) struct Progress {
     position: KafkaPosition,
     trail: Trail,
-    /// What is read again, in the order in which it was read before.
-    again: VecDeque<Run>,
-    /// The only partition that is read for now, since its turn is again.
-    alone: Option<i32>,
-    /// Where reading ends, of partitions that are not there yet. `None`: it does not end.
+    /// The runs that remain to be replayed, in their original order.
+    replay: VecDeque<Run>,
+    /// The partition of the run that is being replayed. No other partition is read meanwhile.
+    replaying: Option<i32>,
+    /// The end offsets of the partitions that have not reached them yet. `None` if the source is unbounded.
     ends: Option<BTreeMap<i32, i64>>,
 }
 
@@ -27,38 +30,39 @@ impl Progress {
         &self.position
     }
 
-    /// Goes to a position; with a look at the topic, reading ends where the topic does.
-    pub(super) fn seek(&mut self, position: KafkaPosition, until: Option<&Look>) {
-        self.again = self.trail.since(&position);
-        self.alone = self.again.front().map(|run| run.partition);
+    /// Moves to a position. With `until`, reading stops at the end offsets in it.
+    pub(super) fn seek(&mut self, position: KafkaPosition, until: Option<&TopicInfo>) {
+        self.replay = self.trail.since(&position);
+        self.replaying = self.replay.front().map(|run| run.partition);
         self.trail = Trail::default();
-        self.ends = until.map(|look| {
-            let ends = look.ends.iter().map(|(partition, ends)| (*partition, ends.high));
+        self.ends = until.map(|info| {
+            let ends = info.ends.iter().map(|(partition, ends)| (*partition, ends.high));
             ends.filter(|(partition, end)| position.offset(*partition).is_some_and(|next| next < *end)).collect()
         });
         self.position = position;
     }
 
-    /// The partitions to read now, and where.
+    /// Returns the partitions to read now, each with its next offset.
     pub(super) fn wanted(&self) -> Vec<(i32, i64)> {
-        let is_read = |partition: i32| match (self.alone, &self.ends) {
-            (Some(alone), _) => partition == alone,
+        let is_read = |partition: i32| match (self.replaying, &self.ends) {
+            (Some(replaying), _) => partition == replaying,
             (None, Some(ends)) => ends.contains_key(&partition),
             (None, None) => true,
         };
         self.position.offsets().filter(|(partition, _)| is_read(*partition)).collect()
     }
 
-    /// A record has come. Whether it is told.
+    /// Advances past a fetched record. Returns `false` if the record must be dropped: it was already read, belongs to
+    /// another split, or lies after the end of a bounded read.
     pub(super) fn take(&mut self, partition: i32, offset: i64) -> bool {
         let Some(next) = self.position.partitions.get_mut(&partition) else { return false };
         if offset < *next {
             return false;
         }
-        let behind = offset.saturating_add(1);
+        let after = offset.saturating_add(1);
         if let Some(ends) = &mut self.ends {
             let Some(end) = ends.get(&partition).copied() else { return false };
-            if behind >= end {
+            if after >= end {
                 ends.remove(&partition);
             }
             if offset >= end {
@@ -66,8 +70,8 @@ impl Progress {
                 return false;
             }
         }
-        *next = behind;
-        self.trail.passed(partition, behind);
+        *next = after;
+        self.trail.passed(partition, after);
         true
     }
 
@@ -79,7 +83,7 @@ impl Progress {
     /// The broker has no records from this offset on. Returns the offset that it must still reach, if it lags.
     pub(super) fn at_end(&mut self, partition: i32, offset: i64) -> Option<i64> {
         let listed_end = self.ends.as_ref().and_then(|ends| ends.get(&partition)).copied();
-        let turn_end = self.again.front().filter(|run| run.partition == partition).map(|run| run.end);
+        let run_end = self.replay.front().filter(|run| run.partition == partition).map(|run| run.end);
         if let Some((ends, end)) = self.ends.as_mut().zip(listed_end)
             && offset >= end
         {
@@ -87,37 +91,37 @@ impl Progress {
             ends.remove(&partition);
             self.raise(partition, end);
         }
-        if turn_end.is_some_and(|end| offset >= end) {
-            // Compaction has removed the rest of its turn.
-            self.again.pop_front();
+        if run_end.is_some_and(|end| offset >= end) {
+            // Compaction has removed the rest of the run.
+            self.replay.pop_front();
         }
-        listed_end.max(turn_end).filter(|end| offset < *end)
+        listed_end.max(run_end).filter(|end| offset < *end)
     }
 
-    /// Whether other partitions are [wanted](Self::wanted) now than before.
-    pub(super) fn turns(&mut self) -> bool {
-        while let Some(run) = self.again.front()
+    /// Drops the runs that have been replayed. Returns whether that changes the [wanted](Self::wanted) partitions.
+    pub(super) fn advance_replay(&mut self) -> bool {
+        while let Some(run) = self.replay.front()
             && self.position.offset(run.partition).is_none_or(|next| next >= run.end)
         {
-            self.again.pop_front();
+            self.replay.pop_front();
         }
-        let next = self.again.front().map(|run| run.partition);
-        std::mem::replace(&mut self.alone, next) != next
+        let next = self.replay.front().map(|run| run.partition);
+        std::mem::replace(&mut self.replaying, next) != next
     }
 
-    /// The consumer stands here: behind records, and behind the ends of transactions, which are no records. A position that stayed before
-    /// those would seem lost once retention has removed them.
+    /// Advances to the consumer's own positions, which are also past transaction markers. A position that stayed before
+    /// a marker would seem lost once retention has removed that marker.
     pub(super) fn pass(&mut self, positions: impl IntoIterator<Item = (i32, i64)>) {
-        if self.alone.is_some() {
+        if self.replaying.is_some() {
             return;
         }
-        for (partition, stands) in positions {
+        for (partition, consumed_to) in positions {
             let end = match &self.ends {
                 Some(ends) => ends.get(&partition).copied(),
                 None => Some(i64::MAX),
             };
             if let Some(end) = end {
-                self.raise(partition, stands.min(end));
+                self.raise(partition, consumed_to.min(end));
             }
         }
     }
@@ -128,19 +132,19 @@ impl Progress {
         }
     }
 
-    /// Takes in partitions that have appeared. Whether there are any.
+    /// Adopts a position that may have additional partitions. Returns whether it has any.
     pub(super) fn grow(&mut self, position: KafkaPosition) -> bool {
         let has_grown = position.partitions.len() > self.position.partitions.len();
         self.position = position;
         has_grown
     }
 
-    /// The job never goes back behind this position.
+    /// Forgets the order of the records before this position, because the job never seeks back to them.
     pub(super) fn forget(&mut self, position: &KafkaPosition) {
         self.trail.forget(position);
     }
 
-    /// Whether everything was read that was to be.
+    /// Returns whether a bounded source has reached the end of every partition.
     pub(super) fn is_over(&self) -> bool {
         self.ends.as_ref().is_some_and(BTreeMap::is_empty)
     }
@@ -163,68 +167,68 @@ mod tests {
         progress
     }
 
-    fn stands(progress: &Progress) -> Vec<(i32, i64)> {
+    fn next_offsets(progress: &Progress) -> Vec<(i32, i64)> {
         progress.position().offsets().collect()
     }
 
     #[test]
-    fn each_record_is_told_once_and_only_those_of_the_split() {
+    fn each_record_of_the_split_is_returned_once() {
         let mut progress = at(&[(0, 5), (2, 0)]);
         assert_eq!([progress.take(0, 4), progress.take(0, 5), progress.take(0, 5)], [false, true, false]);
         assert!(!progress.take(1, 0), "of another split");
         assert!(progress.take(2, 7), "offsets have gaps");
-        assert_eq!(stands(&progress), [(0, 6), (2, 8)]);
+        assert_eq!(next_offsets(&progress), [(0, 6), (2, 8)]);
     }
 
     #[test]
     fn a_position_passes_the_ends_of_transactions_and_never_goes_back() {
         let mut progress = at(&[(0, 5), (1, 3)]);
         progress.pass([(0, 7), (1, 2), (9, 1)]);
-        assert_eq!(stands(&progress), [(0, 7), (1, 3)]);
+        assert_eq!(next_offsets(&progress), [(0, 7), (1, 3)]);
     }
 
     #[test]
-    fn reading_until_the_end_tells_nothing_that_came_later() {
+    fn a_bounded_read_returns_no_later_records() {
         let ends = [(0, Ends { low: 0, high: 3 }), (1, Ends { low: 0, high: 4 }), (2, Ends { low: 0, high: 0 })];
-        let look = Look { origin: Origin::default(), count: Some(3), ends: ends.into(), first: BTreeMap::new() };
+        let info = TopicInfo { origin: Origin::default(), count: Some(3), ends: ends.into(), first: BTreeMap::new() };
         let mut progress = Progress::default();
-        progress.seek(position(&[(0, 0), (1, 0), (2, 0)]), Some(&look));
+        progress.seek(position(&[(0, 0), (1, 0), (2, 0)]), Some(&info));
         assert_eq!(progress.wanted(), [(0, 0), (1, 0)]);
         assert!(!progress.take(2, 0), "it was empty");
         assert!(progress.take(0, 2) && !progress.take(0, 3), "its end was at 3");
         assert!(progress.take(1, 1) && !progress.is_over());
         assert_eq!(progress.at_end(1, 3), Some(4), "a follower lags");
         assert_eq!((progress.is_over(), progress.position().offset(1)), (false, Some(2)));
-        // What stands before its end is the end of a transaction.
+        // The last offset before the partition's end is a transaction marker.
         assert_eq!(progress.at_end(1, 4), None);
         assert!(progress.is_over());
         progress.pass([(0, 9), (1, 9)]);
-        assert_eq!(stands(&progress), [(0, 3), (1, 4), (2, 0)]);
+        assert_eq!(next_offsets(&progress), [(0, 3), (1, 4), (2, 0)]);
     }
 
     #[test]
-    fn what_is_read_again_comes_in_the_same_order() {
+    fn records_are_replayed_in_their_original_order() {
         let mut progress = at(&[(0, 0), (1, 0)]);
         for (partition, offset) in [(1, 0), (1, 1), (0, 0), (1, 2)] {
-            assert!(progress.take(partition, offset) && !progress.turns());
+            assert!(progress.take(partition, offset) && !progress.advance_replay());
         }
         progress.seek(position(&[(0, 0), (1, 1)]), None);
         assert_eq!(progress.wanted(), [(1, 1)]);
-        assert!(progress.take(1, 1) && progress.turns());
+        assert!(progress.take(1, 1) && progress.advance_replay());
         assert_eq!(progress.wanted(), [(0, 0)]);
         progress.pass([(1, 9)]);
-        assert!(progress.take(0, 0) && progress.turns());
+        assert!(progress.take(0, 0) && progress.advance_replay());
         assert_eq!(progress.wanted(), [(1, 2)]);
-        assert_eq!((progress.at_end(1, 2), progress.turns()), (Some(3), false), "a follower lags");
-        // The record is not there any more.
+        assert_eq!((progress.at_end(1, 2), progress.advance_replay()), (Some(3), false), "a follower lags");
+        // Compaction has removed the record.
         progress.at_end(1, 3);
-        assert!(progress.turns());
+        assert!(progress.advance_replay());
         assert_eq!(progress.wanted(), [(0, 1), (1, 2)]);
-        assert!(!progress.turns());
+        assert!(!progress.advance_replay());
     }
 
     #[test]
-    fn what_was_acknowledged_is_not_read_again() {
+    fn acknowledged_records_are_not_replayed() {
         let mut progress = at(&[(0, 0), (1, 0)]);
         assert!(progress.take(1, 0) && progress.take(0, 0) && progress.take(1, 1));
         progress.forget(&position(&[(0, 1), (1, 1)]));

@@ -1,4 +1,4 @@
-//! What a position records about the reading of Avro.
+//! The Avro reader schemas that a position stores, so that a restarted job decodes values as it did before.
 
 use std::{cmp::Reverse, sync::Arc};
 

@@ -11,7 +11,7 @@ use super::{
     KafkaPosition, KafkaSource, Settings, StartAt,
     cluster::Cluster,
     offsets::{Partition, parse_offsets},
-    position::{Begun, Ends, Look, told_losses},
+    position::{Ends, Resolved, TopicInfo, summarize_losses},
     start::Start,
     topic::{TopicReader, resolve},
 };
@@ -90,27 +90,27 @@ impl KafkaSource {
         if matches!(target, Target::Offsets(_)) && !is_affected && !is_returning && !self.handover.is_pending() {
             return Ok(None);
         }
-        let (cluster, mut look) = Cluster::open(settings, topic).await?;
+        let (cluster, mut info) = Cluster::open(settings, topic).await?;
         let own = committed.and_then(|stored| stored.topic(topic)).or(reader.pinned.as_ref());
-        let from = self.handover.inherit(own, &look);
+        let from = self.handover.inherit(own, &info);
         let offsets = match target {
             Target::All(start) => {
-                look.first = start.offsets(&cluster, &look).await?;
-                look.pin_all();
-                look.first.clone()
+                info.first = start.offsets(&cluster, &info).await?;
+                info.pin_all();
+                info.first.clone()
             }
             _ if from.is_none() && !is_affected => return Ok(None),
             _ => named.into_iter().map(|((_, partition), next)| (*partition, *next)).collect(),
         };
         if from.is_none() {
-            look.first = settings.start.offsets(&cluster, &look).await?;
+            info.first = settings.start.offsets(&cluster, &info).await?;
         }
         let is_kept = !matches!(target, Target::All(_)) && !is_affected;
         match from {
             Some(position) if is_kept => {
                 Ok(Some(Moved { position, effect: format!("keeps the committed offsets of {topic}"), repeats: false }))
             }
-            from => seek(from, &look, &offsets).map(Some).map_err(Cause::new),
+            from => seek(from, &info, &offsets).map(Some).map_err(Cause::new),
         }
     }
 
@@ -130,13 +130,13 @@ async fn past_loss(
     topic: &Arc<str>,
     from: Option<&KafkaPosition>,
 ) -> Result<Option<Moved>, Cause> {
-    let (_, look, Begun { mut position, losses }) = resolve(settings, topic, from).await?;
-    let truncated = from.map(|from| keep_truncated(from, &mut position, &look)).unwrap_or_default();
+    let (_, info, Resolved { mut position, losses }) = resolve(settings, topic, from).await?;
+    let truncated = from.map(|from| keep_truncated(from, &mut position, &info)).unwrap_or_default();
     let mut from = from.cloned();
     // Offsets that no longer exist are not repeated.
     from.iter_mut().for_each(|from| from.partitions.extend(&truncated));
     let (change, repeats) = describe(from.as_ref(), &position);
-    let mut effect = format!("{}, so the job {change}", told_losses(&losses));
+    let mut effect = format!("{}, so the job {change}", summarize_losses(&losses));
     if !truncated.is_empty() {
         let offsets: Vec<_> = truncated.iter().map(|(partition, next)| format!("{topic}:{partition}={next}")).collect();
         effect += &format!(
@@ -150,12 +150,12 @@ async fn past_loss(
 
 /// The start of a truncated partition has committed records. It therefore stays at its offset, or moves to its end if
 /// that is earlier. Returns those partitions and offsets.
-fn keep_truncated(from: &KafkaPosition, to: &mut KafkaPosition, look: &Look) -> BTreeMap<i32, i64> {
-    let is_same_topic = from.origin.is_same_log(&look.origin)
-        && from.offsets().all(|(partition, _)| look.ends.contains_key(&partition));
+fn keep_truncated(from: &KafkaPosition, to: &mut KafkaPosition, info: &TopicInfo) -> BTreeMap<i32, i64> {
+    let is_same_topic = from.origin.is_same_log(&info.origin)
+        && from.offsets().all(|(partition, _)| info.ends.contains_key(&partition));
     let truncated = from.offsets().filter(|(partition, next)| is_same_topic && to.offset(*partition) < Some(*next));
     let kept: BTreeMap<_, _> = truncated
-        .filter_map(|(partition, next)| Some((partition, next.min(look.ends.get(&partition)?.high))))
+        .filter_map(|(partition, next)| Some((partition, next.min(info.ends.get(&partition)?.high))))
         .collect();
     kept.iter().for_each(|(partition, next)| to.restart(*partition, *next));
     kept
@@ -179,21 +179,21 @@ fn combine(moves: Vec<Moved>, committed: Option<&KafkaPosition>) -> Option<Reloc
 }
 
 /// Moves the partitions in `offsets` that belong to the split.
-fn seek(from: Option<KafkaPosition>, look: &Look, offsets: &BTreeMap<i32, i64>) -> Result<Moved, String> {
-    let topic = &look.origin.topic;
-    let is_complete = look.ends.keys().all(|partition| offsets.contains_key(partition));
+fn seek(from: Option<KafkaPosition>, info: &TopicInfo, offsets: &BTreeMap<i32, i64>) -> Result<Moved, String> {
+    let topic = &info.origin.topic;
+    let is_complete = info.ends.keys().all(|partition| offsets.contains_key(partition));
     let is_valid =
-        |from: &KafkaPosition| from.origin.split == look.origin.split && from.origin.is_same_log(&look.origin);
+        |from: &KafkaPosition| from.origin.split == info.origin.split && from.origin.is_same_log(&info.origin);
     let mut position = match &from {
-        _ if is_complete => KafkaPosition { origin: look.origin.clone(), ..KafkaPosition::default() },
+        _ if is_complete => KafkaPosition { origin: info.origin.clone(), ..KafkaPosition::default() },
         Some(from) if is_valid(from) => from.clone(),
         Some(_) => {
             return Err(format!("the stored offsets do not belong to the present {topic}; name all its partitions"));
         }
-        None => KafkaPosition::begin(None, look)?.position,
+        None => KafkaPosition::begin(None, info)?.position,
     };
-    for (partition, next) in offsets.iter().filter(|(partition, _)| !is_of_other_split(look, **partition)) {
-        match look.ends.get(partition) {
+    for (partition, next) in offsets.iter().filter(|(partition, _)| !is_of_other_split(info, **partition)) {
+        match info.ends.get(partition) {
             Some(Ends { low, high }) if (low..=high).contains(&next) => position.restart(*partition, *next),
             Some(Ends { low, high }) => {
                 return Err(format!("{topic} [{partition}] has no offset {next}; choose one in {low}..={high}"));
@@ -207,12 +207,13 @@ fn seek(from: Option<KafkaPosition>, look: &Look, offsets: &BTreeMap<i32, i64>) 
 }
 
 /// A group has checked that the partition exists.
-fn is_of_other_split(look: &Look, partition: i32) -> bool {
-    let split = look.origin.split;
-    !split.contains(partition) && (split.is_one_partition() || (0..look.count.unwrap_or(0)).contains(&partition))
+fn is_of_other_split(info: &TopicInfo, partition: i32) -> bool {
+    let split = info.origin.split;
+    !split.contains(partition) && (split.is_one_partition() || (0..info.count.unwrap_or(0)).contains(&partition))
 }
 
-/// What a move skips and repeats, and whether it may repeat anything. Offsets include transaction markers.
+/// Describes how many offsets a move skips and repeats, and returns whether it may repeat any. Offsets include
+/// transaction markers.
 fn describe(from: Option<&KafkaPosition>, to: &KafkaPosition) -> (String, bool) {
     let topic = &to.origin.topic;
     let Some(from) = from else { return (format!("sets the first position in {topic}"), false) };
@@ -234,25 +235,25 @@ mod tests {
     };
 
     /// Partitions 0 and 2 of three.
-    fn look() -> Look {
+    fn topic_info() -> TopicInfo {
         let split = Split::new(0, 2).unwrap();
         let origin = Origin { topic: "t".to_owned(), topic_id: Some("T".to_owned()), cluster_id: None, split };
         let ends = [(0, Ends { low: 2, high: 9 }), (2, Ends { low: 0, high: 9 })].into();
-        Look { origin, count: Some(3), ends, first: BTreeMap::new() }
+        TopicInfo { origin, count: Some(3), ends, first: BTreeMap::new() }
     }
 
     fn stored() -> KafkaPosition {
-        KafkaPosition { origin: look().origin, partitions: [(0, 5), (2, 5)].into(), ..KafkaPosition::default() }
+        KafkaPosition { origin: topic_info().origin, partitions: [(0, 5), (2, 5)].into(), ..KafkaPosition::default() }
     }
 
     #[test]
     fn a_seek_moves_only_the_named_partitions_of_its_split_and_counts_the_difference() {
-        let moved = seek(Some(stored()), &look(), &[(0, 2), (1, 77)].into()).unwrap();
+        let moved = seek(Some(stored()), &topic_info(), &[(0, 2), (1, 77)].into()).unwrap();
         assert_eq!(moved.position.partitions, [(0, 2), (2, 5)].into());
         assert_eq!((moved.effect.as_str(), moved.repeats), ("skips 0 and repeats 3 offsets of t", true));
-        assert_eq!(seek(None, &look(), &[(2, 9)].into()).unwrap().position.partitions, [(0, 2), (2, 9)].into());
+        assert_eq!(seek(None, &topic_info(), &[(2, 9)].into()).unwrap().position.partitions, [(0, 2), (2, 9)].into());
         for (offsets, error) in [((0, 1), "no offset 1"), ((0, 10), "no offset 10"), ((3, 0), "no partition 3")] {
-            assert!(seek(Some(stored()), &look(), &[offsets].into()).unwrap_err().contains(error), "{error}");
+            assert!(seek(Some(stored()), &topic_info(), &[offsets].into()).unwrap_err().contains(error), "{error}");
         }
     }
 
@@ -261,9 +262,9 @@ mod tests {
         let from = KafkaPosition { partitions: [(0, 12), (2, 5)].into(), ..stored() };
         let restarted = KafkaPosition { partitions: [(0, 2), (2, 0)].into(), ..stored() };
         let mut to = restarted.clone();
-        assert_eq!(keep_truncated(&from, &mut to, &look()), [(0, 9), (2, 5)].into());
+        assert_eq!(keep_truncated(&from, &mut to, &topic_info()), [(0, 9), (2, 5)].into());
         assert_eq!(to.partitions, [(0, 9), (2, 5)].into());
-        let mut recreated = look();
+        let mut recreated = topic_info();
         recreated.origin.topic_id = Some("new".to_owned());
         assert_eq!(keep_truncated(&from, &mut restarted.clone(), &recreated), [].into());
     }
@@ -272,8 +273,10 @@ mod tests {
     fn a_seek_in_a_recreated_topic_must_name_every_partition() {
         let mut old = stored();
         old.origin.topic_id = Some("old".to_owned());
-        assert!(seek(Some(old.clone()), &look(), &[(0, 2)].into()).unwrap_err().contains("name all its partitions"));
-        let moved = seek(Some(old), &look(), &[(0, 2), (2, 0)].into()).unwrap();
-        assert_eq!((moved.position.origin, moved.repeats), (look().origin, false));
+        assert!(
+            seek(Some(old.clone()), &topic_info(), &[(0, 2)].into()).unwrap_err().contains("name all its partitions")
+        );
+        let moved = seek(Some(old), &topic_info(), &[(0, 2), (2, 0)].into()).unwrap();
+        assert_eq!((moved.position.origin, moved.repeats), (topic_info().origin, false));
     }
 }

@@ -1,11 +1,11 @@
-//! What the topics still have of the input that a job has committed, and which partitions a batch comes from.
+//! Checks whether the topics still hold the input that a job has committed, and lists the partitions of a batch.
 
 use ratified_runtime::{
     Cause,
     job::{PartitionRun, Replay},
 };
 
-use super::{KafkaMessage, KafkaPosition, KafkaSource, cluster::Cluster, position::Look};
+use super::{KafkaMessage, KafkaPosition, KafkaSource, cluster::Cluster, position::TopicInfo};
 use crate::sink::is_compacted;
 
 const MAX_NAMED_PARTITIONS: usize = 5;
@@ -16,8 +16,8 @@ impl KafkaSource {
         let mut may_have_gaps = false;
         for topic in &self.settings.topics {
             let Some(to) = to.topic(topic) else { continue };
-            let (_, look) = Cluster::open(&self.settings, topic).await?;
-            gone.extend(missing(from.and_then(|from| from.topic(topic)), to, &look));
+            let (_, info) = Cluster::open(&self.settings, topic).await?;
+            gone.extend(missing(from.and_then(|from| from.topic(topic)), to, &info));
             may_have_gaps |= is_compacted(&self.settings.brokers, topic).await.unwrap_or(true);
         }
         let others = gone.split_off(gone.len().min(MAX_NAMED_PARTITIONS)).len();
@@ -47,13 +47,13 @@ impl KafkaSource {
 }
 
 /// The ranges between two positions in one topic that it no longer has.
-fn missing(from: Option<&KafkaPosition>, to: &KafkaPosition, look: &Look) -> Vec<String> {
-    let topic = &look.origin.topic;
-    if !to.origin.is_same_log(&look.origin) {
+fn missing(from: Option<&KafkaPosition>, to: &KafkaPosition, info: &TopicInfo) -> Vec<String> {
+    let topic = &info.origin.topic;
+    if !to.origin.is_same_log(&info.origin) {
         return vec![format!("the records of the earlier topic {topic}")];
     }
     let of_partition = |(partition, end): (i32, i64)| {
-        let ends = look.ends.get(&partition)?;
+        let ends = info.ends.get(&partition)?;
         let start = from.and_then(|from| from.offset(partition)).unwrap_or(0);
         let gone = [start..end.min(ends.low), start.max(ends.high)..end].into_iter().find(|range| !range.is_empty())?;
         Some(format!("offsets {} to {} of {topic}-{partition}", gone.start, gone.end - 1))
@@ -70,8 +70,9 @@ mod tests {
     fn expired_and_truncated_offsets_are_named() {
         let to = offsets(&[(0, 50), (1, 50), (2, 50)]);
         let ends = [(0, Ends { low: 20, high: 60 }), (1, Ends { low: 0, high: 45 }), (2, Ends { low: 0, high: 50 })];
-        let look = Look { origin: to.origin.clone(), count: Some(3), ends: ends.into(), first: Default::default() };
-        assert_eq!(missing(None, &to, &look), ["offsets 0 to 19 of t-0", "offsets 45 to 49 of t-1"]);
-        assert_eq!(missing(Some(&offsets(&[(0, 20), (1, 50)])), &to, &look), [""; 0]);
+        let info =
+            TopicInfo { origin: to.origin.clone(), count: Some(3), ends: ends.into(), first: Default::default() };
+        assert_eq!(missing(None, &to, &info), ["offsets 0 to 19 of t-0", "offsets 45 to 49 of t-1"]);
+        assert_eq!(missing(Some(&offsets(&[(0, 20), (1, 50)])), &to, &info), [""; 0]);
     }
 }

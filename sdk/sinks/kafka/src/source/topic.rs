@@ -1,4 +1,5 @@
-//! Reads the partitions of one topic, on a consumer of its own.
+//! Reads the partitions of one topic, on a consumer of its own. It resolves the job's position at a seek, polls
+//! records, discovers new partitions, and stops if records were lost.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -14,22 +15,22 @@ use tokio::task::JoinHandle;
 use super::{
     KafkaMessage, KafkaPosition, Settings,
     batch::Batch,
-    cluster::{Cluster, Rarely, cannot, missing},
+    cluster::{Cluster, LogLimiter, cannot, missing},
     message::Arena,
     offsets::{GroupOffset, check_adopted, report_reset, seek_command},
-    position::{Begun, Look, Split, told_losses},
+    position::{Resolved, Split, TopicInfo, summarize_losses},
     probe,
     progress::Progress,
     start::Start,
     tombstones,
 };
 use crate::{
-    failure::{Meaning, meaning_of, told},
+    failure::{FailureKind, error_text, kind_of},
     ffi,
 };
 
 /// The timeout of a metadata check while reading. It is short because a job that ends waits for it.
-const LOOK_PATIENCE: Duration = Duration::from_secs(5);
+const METADATA_TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause after a failed check of the group's offsets, which delays reading.
 const OFFSETS_PAUSE: Duration = Duration::from_secs(5 * 60);
 /// Unchanged offsets are committed again after this many discovery intervals, or after `MAX_RECOMMIT_INTERVAL`.
@@ -64,19 +65,20 @@ pub(super) struct TopicReader {
 
 struct Open {
     cluster: Cluster,
-    looks: Looks,
-    unread: Rarely,
+    discovery: Discovery,
+    warnings: LogLimiter,
     /// Partitions that have delivered a record since they were assigned. librdkafka checks only those for truncation.
     started: BTreeSet<i32>,
     /// Partitions whose broker has reported an end before the expected offset, with that offset and the time.
     lagging: BTreeMap<i32, (i64, Instant)>,
 }
 
-/// Looks at the topic while it is read.
-struct Looks {
+/// The state of the periodic check for new partitions.
+struct Discovery {
     next: Instant,
-    running: Option<JoinHandle<Result<Look, Cause>>>,
-    /// A broker that has just started may not know the topic yet: only twice in a row counts.
+    running: Option<JoinHandle<Result<TopicInfo, Cause>>>,
+    /// Whether the last check found no topic. A broker that has just started may not know the topic yet, so only two
+    /// such checks in a row count.
     was_missing: bool,
 }
 
@@ -112,52 +114,52 @@ impl TopicReader {
         if stored.is_none() {
             self.committed = None;
         }
-        let (cluster, look, begun) = resolve(settings, &self.topic, stored.or(self.pinned.as_ref())).await?;
-        settings.check_known(&look)?;
-        if settings.adopts_group && look.ends.values().any(|ends| ends.high > 0) {
-            let offsets = cluster.committed(look.ends.keys().copied()).await?;
+        let (cluster, info, resolved) = resolve(settings, &self.topic, stored.or(self.pinned.as_ref())).await?;
+        settings.check_known(&info)?;
+        if settings.adopts_group && info.ends.values().any(|ends| ends.high > 0) {
+            let offsets = cluster.committed(info.ends.keys().copied()).await?;
             check_adopted(&settings.group, &self.topic, &offsets, stored).map_err(Cause::new)?;
         }
         if stored.is_some() {
-            tombstones::report_expired(settings, &cluster, &look, &begun.position).await;
+            tombstones::report_expired(settings, &cluster, &info, &resolved.position).await;
         }
         match stored {
             Some(stored) if !mem::replace(&mut self.owns_offsets, true) && self.may_be_reset(stored) => {
-                self.first_offsets = Some(group_offsets(&cluster, &look, settings).await);
+                self.first_offsets = Some(group_offsets(&cluster, &info, settings).await);
             }
             None if may_follow_group => {
-                reject_group(settings, &self.topic, &group_offsets(&cluster, &look, settings).await)?
+                reject_group(settings, &self.topic, &group_offsets(&cluster, &info, settings).await)?
             }
             _ => {}
         }
         let from = stored.or(self.pinned.as_ref());
-        let has_losses = !begun.losses.is_empty();
-        let name = from.map_or_else(|| look.start().name(), |from| loss_name(settings, from, &begun.position));
-        let position = accept(settings, begun, Some(&name))?;
+        let has_losses = !resolved.losses.is_empty();
+        let name = from.map_or_else(|| info.start().name(), |from| loss_name(settings, from, &resolved.position));
+        let position = accept(settings, resolved, Some(&name))?;
         if stored.is_none() && matches!(settings.start, Start::Latest | Start::Timestamp(_)) {
             self.pinned = Some(position.clone());
         }
         self.commits_start =
             has_losses || stored.is_none_or(|stored| stored.partitions.len() < position.partitions.len());
-        self.has_several_partitions = look.count > Some(1);
-        self.ends = look.ends.iter().map(|(partition, ends)| (*partition, ends.high)).collect();
+        self.has_several_partitions = info.count > Some(1);
+        self.ends = info.ends.iter().map(|(partition, ends)| (*partition, ends.high)).collect();
         if !settings.repeats_order {
             self.progress = Progress::default();
         }
-        self.progress.seek(position, settings.is_bounded.then_some(&look));
+        self.progress.seek(position, settings.is_bounded.then_some(&info));
         cluster.assign(&self.progress.wanted())?;
-        let looks = Looks { next: Instant::now() + settings.discovery, running: None, was_missing: false };
+        let discovery = Discovery { next: Instant::now() + settings.discovery, running: None, was_missing: false };
         self.open = Some(Open {
             cluster,
-            looks,
-            unread: Rarely::default(),
+            discovery,
+            warnings: LogLimiter::default(),
             started: BTreeSet::new(),
             lagging: BTreeMap::new(),
         });
         Ok(())
     }
 
-    /// The records that have been fetched, if any.
+    /// Returns the records that have been fetched, if any.
     pub(super) async fn read(&mut self, max_records: usize) -> Result<Vec<KafkaMessage>, Cause> {
         if self.is_over() {
             return Ok(Vec::new());
@@ -172,7 +174,7 @@ impl TopicReader {
             return Err(Cause::new("the source is not open; call seek first"));
         };
         // Before any record of a recreated topic is returned.
-        cluster.refuse_another()?;
+        cluster.check_not_recreated()?;
         if records.len() < max_records {
             self.progress.pass(cluster.positions()?);
         }
@@ -206,7 +208,7 @@ impl TopicReader {
         self.open.is_some() && self.progress.is_over()
     }
 
-    /// Makes a job that is reset look its start up again, as a new process does.
+    /// Makes a job that is reset resolve its start again, as a new process does.
     pub(super) fn forget_start(&mut self) {
         if self.committed.is_some() && matches!(self.settings.start, Start::Latest | Start::Timestamp(_)) {
             self.pinned = None;
@@ -231,7 +233,7 @@ impl TopicReader {
         if let Some(offsets) = &self.settings.group_offsets {
             position.offsets().for_each(|(partition, next)| offsets.set(&self.topic, partition, next));
         } else if let Some(open) = &self.open {
-            open.cluster.tell(position);
+            open.cluster.commit_offsets(position);
             self.committed = Some((position.clone(), Instant::now()));
         }
     }
@@ -248,7 +250,7 @@ impl TopicReader {
         let position = position.clone();
         self.report_reset(&position).await;
         if let Some(open) = self.open.as_ref().filter(|open| !open.cluster.is_group_denied()) {
-            open.cluster.tell(&position);
+            open.cluster.commit_offsets(&position);
         }
     }
 
@@ -281,12 +283,13 @@ impl TopicReader {
         }
     }
 
-    /// Takes in what the last look at the topic has found, and starts the next one when it is time.
+    /// Applies the result of the last check for new partitions, and starts the next check when it is due.
     async fn discover(&mut self) -> Result<(), Cause> {
-        let Some(Open { cluster, looks, unread, .. }) = &mut self.open else { return Ok(()) };
-        let Some(running) = &mut looks.running else {
-            if Instant::now() >= looks.next {
-                looks.running = Some(tokio::spawn(traced(cluster.look(self.progress.position(), LOOK_PATIENCE))));
+        let Some(Open { cluster, discovery, warnings, .. }) = &mut self.open else { return Ok(()) };
+        let Some(running) = &mut discovery.running else {
+            if Instant::now() >= discovery.next {
+                discovery.running =
+                    Some(tokio::spawn(traced(cluster.fetch_info(self.progress.position(), METADATA_TIMEOUT))));
             }
             return Ok(());
         };
@@ -294,27 +297,27 @@ impl TopicReader {
             return Ok(());
         }
         let found = running.await.map_err(Cause::new)?;
-        (looks.running, looks.next) = (None, Instant::now() + self.settings.discovery);
+        (discovery.running, discovery.next) = (None, Instant::now() + self.settings.discovery);
         match found {
             Err(error) => {
                 let what = format!("cannot check for new partitions at {}", self.settings.brokers.sorted_servers());
-                unread.warn(&self.topic, &what, &error.to_string());
+                warnings.warn(&self.topic, &what, &error.to_string());
                 Ok(())
             }
-            Ok(look) if look.count.is_some() => {
-                looks.was_missing = false;
-                self.grow(&look)
+            Ok(info) if info.count.is_some() => {
+                discovery.was_missing = false;
+                self.grow(&info)
             }
-            Ok(_) if looks.was_missing => Err(missing(&self.topic)),
+            Ok(_) if discovery.was_missing => Err(missing(&self.topic)),
             Ok(_) => {
-                (looks.was_missing, looks.next) = (true, Instant::now());
+                (discovery.was_missing, discovery.next) = (true, Instant::now());
                 Ok(())
             }
         }
     }
 
-    fn grow(&mut self, look: &Look) -> Result<(), Cause> {
-        let grown = accept(&self.settings, self.progress.position().grown(look).map_err(Cause::new)?, None)?;
+    fn grow(&mut self, info: &TopicInfo) -> Result<(), Cause> {
+        let grown = accept(&self.settings, self.progress.position().grown(info).map_err(Cause::new)?, None)?;
         if self.progress.grow(grown)
             && let Some(Open { cluster, started, .. }) = &mut self.open
         {
@@ -324,25 +327,25 @@ impl TopicReader {
         Ok(())
     }
 
-    /// What a failure means while records are read. Brokers that are away for now are no reason to end.
+    /// Handles an error of the consumer. Unreachable brokers are only logged, because librdkafka retries.
     async fn failed(&mut self, error: DriverError) -> Result<(), Cause> {
-        let Some(Open { cluster, looks, unread, .. }) = &mut self.open else { return Ok(()) };
-        let (topic, why) = (&self.topic, told(&error));
+        let Some(Open { cluster, discovery, warnings, .. }) = &mut self.open else { return Ok(()) };
+        let (topic, why) = (&self.topic, error_text(&error));
         let unreadable = cannot(&format!("read Kafka topic {topic}"), &error);
-        match meaning_of(&error) {
+        match kind_of(&error) {
             _ if matches!(error, DriverError::MessageConsumptionFatal(_)) => Err(unreadable),
-            Meaning::Permanent(_) => {
+            FailureKind::Permanent(_) => {
                 let located = probe::locate(&self.settings, &self.topic, self.progress.wanted()).await;
                 Err(located.filter(|cause| !cause.is_temporary()).unwrap_or(unreadable))
             }
-            Meaning::Gone => {
+            FailureKind::OutOfRange => {
                 cluster.refresh_unlogged_id().await?;
-                cluster.refuse_another()?;
-                // It does not say in which partition.
-                let look = cluster.look(&KafkaPosition::default(), LOOK_PATIENCE).await?;
+                cluster.check_not_recreated()?;
+                // The error does not name the partition, so compare all offsets with the position.
+                let info = cluster.fetch_info(&KafkaPosition::default(), METADATA_TIMEOUT).await?;
                 accept(
                     &self.settings,
-                    KafkaPosition::begin(Some(self.progress.position()), &look).map_err(Cause::new)?,
+                    KafkaPosition::begin(Some(self.progress.position()), &info).map_err(Cause::new)?,
                     None,
                 )?;
                 if self.settings.brokers.may_read_followers() {
@@ -353,18 +356,18 @@ impl TopicReader {
                 }
                 Err(loss(&format!("Kafka topic {topic} was truncated while the job read it: {why}"), None))
             }
-            Meaning::Missing => {
-                looks.next = Instant::now();
+            FailureKind::Missing => {
+                discovery.next = Instant::now();
                 Ok(())
             }
             _ => {
-                unread.warn(topic, "cannot read the Kafka topic; retrying", &why);
+                warnings.warn(topic, "cannot read the Kafka topic; retrying", &why);
                 Ok(())
             }
         }
     }
 
-    /// The next records that are there, without waiting.
+    /// Polls the records that librdkafka has already fetched, without waiting.
     async fn take(&mut self, max_records: usize) -> Result<Vec<KafkaMessage>, Cause> {
         let (mut batch, mut unchecked) = (Batch::default(), KafkaPosition::default());
         while !batch.is_over(max_records) {
@@ -397,17 +400,17 @@ impl TopicReader {
                 }
                 Some(Err(error)) => Some(error),
                 None => {
-                    batch.silences += 1;
+                    batch.empty_polls += 1;
                     continue;
                 }
             };
-            if self.progress.turns() {
+            if self.progress.advance_replay() {
                 lagging.clear();
                 started.clear();
                 cluster.assign(&self.progress.wanted())?;
             }
             if let Some(error) = failure {
-                batch.silences += 1;
+                batch.empty_polls += 1;
                 self.failed(error).await?;
             }
         }
@@ -427,21 +430,22 @@ impl TopicReader {
 }
 
 /// The position, unless records are lost and the user has not accepted that. Only a stored position has a name.
-pub(super) fn accept(settings: &Settings, begun: Begun, name: Option<&str>) -> Result<KafkaPosition, Cause> {
-    if begun.losses.is_empty() {
-        return Ok(begun.position);
+pub(super) fn accept(settings: &Settings, resolved: Resolved, name: Option<&str>) -> Result<KafkaPosition, Cause> {
+    if resolved.losses.is_empty() {
+        return Ok(resolved.position);
     }
-    let told = told_losses(&begun.losses);
+    let summary = summarize_losses(&resolved.losses);
     if !settings.accepts_loss && !name.is_some_and(|name| settings.accepted_losses.contains(name)) {
-        return Err(loss(&told, name));
+        return Err(loss(&summary, name));
     }
-    tracing::warn!("continuing because the loss was accepted: {told}");
-    Ok(begun.position)
+    tracing::warn!("continuing because the loss was accepted: {summary}");
+    Ok(resolved.position)
 }
 
 /// Each partition of a consumer group has its own name. Returns one that is not accepted, if there is any.
-fn loss_name(settings: &Settings, from: &KafkaPosition, begun: &KafkaPosition) -> String {
-    let is_lost = |(number, next): &(i32, i64)| settings.split == Split::SHARED && begun.offset(*number) != Some(*next);
+fn loss_name(settings: &Settings, from: &KafkaPosition, resolved: &KafkaPosition) -> String {
+    let is_lost =
+        |(number, next): &(i32, i64)| settings.split == Split::SHARED && resolved.offset(*number) != Some(*next);
     let names = from.offsets().filter(is_lost).map(|(number, _)| from.only(number).name());
     names.min_by_key(|name| settings.accepted_losses.contains(name)).unwrap_or_else(|| from.name())
 }
@@ -451,22 +455,22 @@ pub(super) async fn resolve(
     settings: &Settings,
     topic: &Arc<str>,
     from: Option<&KafkaPosition>,
-) -> Result<(Cluster, Look, Begun), Cause> {
-    let (cluster, mut look) = Cluster::open(settings, topic).await?;
+) -> Result<(Cluster, TopicInfo, Resolved), Cause> {
+    let (cluster, mut info) = Cluster::open(settings, topic).await?;
     if from.is_none() {
-        look.first = settings.start.offsets(&cluster, &look).await?;
+        info.first = settings.start.offsets(&cluster, &info).await?;
     }
-    let mut begun = KafkaPosition::begin(from, &look).map_err(Cause::new)?;
-    for partition in probe::truncated(settings, topic, &begun.position).await? {
-        begun.losses.push(begun.position.truncation(partition));
-        begun.position.restart(partition, look.ends.get(&partition).map_or(0, |ends| ends.low));
+    let mut resolved = KafkaPosition::begin(from, &info).map_err(Cause::new)?;
+    for partition in probe::truncated(settings, topic, &resolved.position).await? {
+        resolved.losses.push(resolved.position.truncation(partition));
+        resolved.position.restart(partition, info.ends.get(&partition).map_or(0, |ends| ends.low));
     }
-    Ok((cluster, look, begun))
+    Ok((cluster, info, resolved))
 }
 
 /// A job runs without access to its group, so a failure only skips the checks of these offsets.
-async fn group_offsets(cluster: &Cluster, look: &Look, settings: &Settings) -> BTreeMap<i32, GroupOffset> {
-    cluster.committed(look.ends.keys().copied()).await.unwrap_or_else(|error| {
+async fn group_offsets(cluster: &Cluster, info: &TopicInfo, settings: &Settings) -> BTreeMap<i32, GroupOffset> {
+    cluster.committed(info.ends.keys().copied()).await.unwrap_or_else(|error| {
         if !cluster.is_group_denied() {
             warn_unchecked(&settings.group, &error);
         }

@@ -1,4 +1,4 @@
-//! In which order partitions were read, so that they can be read again in the same order.
+//! Remembers the order in which partitions were read, so that a seek back can replay records in the same order.
 //!
 //! A source that wraps this one without forwarding `copy_record` makes its job seek back for a dead letter, and the job
 //! then relies on the same order. Kafka keeps it only within a partition.
@@ -7,27 +7,27 @@ use std::collections::{BTreeMap, VecDeque};
 
 use super::KafkaPosition;
 
-/// Most runs that are remembered. What was read before them may come in another order.
+/// The most runs that are remembered. Records before them may be replayed in another order.
 pub(super) const MAX_RUNS: usize = 100_000;
 
-/// Records of one partition that were read one after the other.
+/// Consecutively read records of one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Run {
     pub(super) partition: i32,
-    /// The offset before which it ends.
+    /// The offset after the run's last record.
     pub(super) end: i64,
 }
 
-/// The order since the last position that the job will not go back behind.
+/// The runs since the last acknowledged position, before which the job never seeks.
 #[derive(Debug, Default)]
 pub(super) struct Trail {
-    /// Where partitions stood before the first run; those that are not named have no run that was forgotten.
+    /// The end of each partition's last forgotten run. A partition without an entry has no forgotten run.
     begin: BTreeMap<i32, i64>,
     runs: VecDeque<Run>,
 }
 
 impl Trail {
-    /// A record was read, and this is the offset behind it.
+    /// Records that a record was read. `end` is the offset after it.
     pub(super) fn passed(&mut self, partition: i32, end: i64) {
         match self.runs.back_mut() {
             Some(run) if run.partition == partition => run.end = end,
@@ -38,7 +38,7 @@ impl Trail {
         }
     }
 
-    /// The job never goes back behind this position.
+    /// Forgets the runs before this position, because the job never seeks back to them.
     pub(super) fn forget(&mut self, position: &KafkaPosition) {
         let is_before = |run: &Run| position.offset(run.partition).is_some_and(|next| run.end <= next);
         while self.runs.front().is_some_and(is_before) {
@@ -46,14 +46,14 @@ impl Trail {
         }
     }
 
-    /// The runs behind a position, to be read again; none if not all of them are known.
+    /// Returns the runs to replay after a position. Returns none if any of them has been forgotten.
     pub(super) fn since(&self, position: &KafkaPosition) -> VecDeque<Run> {
         let is_before = |(partition, end): (&i32, &i64)| position.offset(*partition).is_none_or(|next| next < *end);
         if self.begin.iter().any(is_before) {
             return VecDeque::new();
         }
-        let is_behind = |run: &&Run| position.offset(run.partition).is_some_and(|next| run.end > next);
-        self.runs.iter().filter(is_behind).copied().collect()
+        let is_after = |run: &&Run| position.offset(run.partition).is_some_and(|next| run.end > next);
+        self.runs.iter().filter(is_after).copied().collect()
     }
 
     fn drop_first(&mut self) {
@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_said_of_an_order_that_is_not_wholly_known() {
+    fn a_partly_forgotten_order_is_not_replayed() {
         let mut trail = trail(&[(0, 2), (1, 2), (0, 3)]);
         trail.forget(&position(&[(0, 2), (1, 1)]));
         assert_eq!(since(&trail, &[(0, 2), (1, 1)]), [(1, 2), (0, 3)]);
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn so_many_runs_are_remembered_and_no_more() {
+    fn the_number_of_remembered_runs_is_limited() {
         let mut trail = Trail::default();
         let count = i64::try_from(MAX_RUNS).unwrap();
         // Two partitions take turns: each record is a run.

@@ -123,7 +123,7 @@ impl Schemas {
 /// The last argument allows [`Undecoded::Deferred`].
 pub(crate) type Decode<T> = Arc<dyn Fn(&KafkaMessage, &Schemas, bool) -> Result<T, Undecoded> + Send + Sync>;
 
-/// Decodes with the schemas that were known when it was made.
+/// Decodes with the schemas that were known when it was created.
 pub(crate) struct Decoder<T> {
     pub(crate) decode: Decode<T>,
     pub(crate) schemas: Schemas,
