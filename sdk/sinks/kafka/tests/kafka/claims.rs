@@ -5,10 +5,10 @@ use std::fs::File;
 use ratified::{Committed, SinkCommitter as _, SinkError, TwoPhaseSink as _};
 use ratified_kafka::{KafkaCommitter, KafkaHandle, KafkaSink};
 
-use crate::site::{Cluster, Judge, PATIENCE, client, stage, txn};
+use crate::harness::{Cluster, Observer, TIMEOUT, client, stage, txn};
 
 fn sink(cluster: &Cluster, topic: &str) -> KafkaSink {
-    KafkaSink::builder(cluster.reached(), [topic]).prefix(topic).build().unwrap()
+    KafkaSink::builder(cluster.connection(), [topic]).prefix(topic).build().unwrap()
 }
 
 /// A committer as a job uses it.
@@ -49,7 +49,7 @@ async fn only_a_put_creates_anything_and_other_processes_see_each_change() {
     assert_eq!(theirs.list_visible(&client()).await.unwrap(), Some(vec![]));
     read.delete("a").await.unwrap();
     read.forget_commits().await.unwrap();
-    let metadata = cluster.admin().inner().fetch_metadata(None, PATIENCE).unwrap();
+    let metadata = cluster.admin().inner().fetch_metadata(None, TIMEOUT).unwrap();
     assert!(metadata.topics().iter().all(|found| !found.name().starts_with(&format!("{topic}."))));
 
     // The broker may not know the new topic yet.
@@ -65,7 +65,7 @@ async fn only_a_put_creates_anything_and_other_processes_see_each_change() {
     read.delete("a").await.unwrap();
     assert_eq!(written.list().await.unwrap(), ["b"]);
 
-    let records = || Judge::new(&cluster.brokers).records(&markers, first.partition_of(&client())).len();
+    let records = || Observer::new(&cluster.brokers).records(&markers, first.partition_of(&client())).len();
     let before = records();
     assert_eq!(theirs.list_visible(&client()).await.unwrap(), Some(vec![txn(1).txn_id]));
     verify(&theirs, 1, &handle).await.unwrap();
@@ -93,7 +93,7 @@ async fn a_recreated_output_topic_is_a_loss_and_retention_or_another_topic_is_no
     for committer in [&running, &restarted] {
         assert!(verify(committer, 1, &handle).await.unwrap_err().contains(&format!("{topic} was recreated")));
     }
-    let moved = KafkaSink::builder(cluster.reached(), [&other]).prefix(&topic).build().unwrap();
+    let moved = KafkaSink::builder(cluster.connection(), [&other]).prefix(&topic).build().unwrap();
     verify(&guarded(&moved).await, 1, &handle).await.unwrap();
 
     // After `accept`, the runtime publishes without verifying the lost commit.
@@ -119,9 +119,9 @@ async fn an_output_topic_that_lost_its_tail_is_a_loss() {
     let handle = stage(&sink, &txn(2), &topic, &["2"; 5]).await;
     let _ = running.commit(&txn(2), &handle).await.unwrap();
 
-    cluster.harm().kill(0);
+    cluster.server_mut().kill(0);
     segment.set_len(length).unwrap();
-    cluster.harm().start_again(0);
+    cluster.server_mut().start_again(0);
     let error = verify(&running, 2, &handle).await.unwrap_err();
     assert!(error.contains(&format!("{topic} [0] was truncated")), "{error}");
 }

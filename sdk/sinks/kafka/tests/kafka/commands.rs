@@ -17,7 +17,7 @@ use tracing::instrument::WithSubscriber as _;
 
 use crate::{
     group::{Fixture, eventually},
-    site::PATIENCE,
+    harness::TIMEOUT,
     source::{await_offsets, opened, reset_offsets},
 };
 
@@ -30,7 +30,7 @@ impl Fixture {
     }
 
     pub(crate) fn source(&self) -> KafkaSource {
-        KafkaSource::new(self.cluster.reached(), &self.input, &self.job).unwrap()
+        KafkaSource::new(self.cluster.connection(), &self.input, &self.job).unwrap()
     }
 
     /// Ends with its input.
@@ -115,7 +115,7 @@ impl Running {
 
 /// The error of a job that must not run.
 pub(crate) async fn stop_of<J: JobSource>(job: Numbers<J>) -> String {
-    tokio::time::timeout(PATIENCE * 2, job.with_commands().run()).await.unwrap().unwrap_err().to_string()
+    tokio::time::timeout(TIMEOUT * 2, job.with_commands().run()).await.unwrap().unwrap_err().to_string()
 }
 
 pub(crate) async fn apply<J: JobSource>(job: Numbers<J>, command: Command) -> CommandReport {
@@ -147,68 +147,68 @@ fn reported_reset(log: &str) -> Command {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_group_reports_reset_offsets_with_the_seek_that_applies_them_and_reset_starts_over() {
-    let site = Fixture::new(2).await;
-    site.put(0, 0..2);
-    site.put(1, 2..4);
-    let running = Running::start(site.grouped());
-    site.expect_output(4);
-    let refused = site.grouped().execute(Command::Reset, CommandOptions::default()).await.unwrap_err();
-    assert!(refused.to_string().contains("has 1 live members"), "{refused}");
+    let fixture = Fixture::new(2).await;
+    fixture.put(0, 0..2);
+    fixture.put(1, 2..4);
+    let running = Running::start(fixture.grouped());
+    fixture.expect_output(4);
+    let error = fixture.grouped().execute(Command::Reset, CommandOptions::default()).await.unwrap_err();
+    assert!(error.to_string().contains("has 1 live members"), "{error}");
     eventually("the status of both partitions", async || {
-        let status = site.grouped().execute(Command::Status, CommandOptions::default()).await.unwrap();
+        let status = fixture.grouped().execute(Command::Status, CommandOptions::default()).await.unwrap();
         status.clients.iter().map(|client| client.lag.lag_records).eq([Some(0); 2])
     })
     .await;
     assert!(!running.stop().await.contains(RESET));
 
-    reset_offsets(&site.cluster, &site.input, &site.job, &[(0, 0), (1, 1)]);
-    let running = Running::start(site.grouped());
+    reset_offsets(&fixture.cluster, &fixture.input, &fixture.job, &[(0, 0), (1, 1)]);
+    let running = Running::start(fixture.grouped());
     running.until("the report", || running.log().contains(RESET)).await;
-    apply(site.grouped(), reported_reset(&running.stop().await)).await;
-    let running = Running::start(site.grouped());
-    site.await_records(&site.output, 7);
+    apply(fixture.grouped(), reported_reset(&running.stop().await)).await;
+    let running = Running::start(fixture.grouped());
+    fixture.await_records(&fixture.output, 7);
     assert!(!running.stop().await.contains(RESET));
-    assert_eq!(site.sorted_output(), [0, 0, 1, 1, 2, 3, 3]);
+    assert_eq!(fixture.sorted_output(), [0, 0, 1, 1, 2, 3, 3]);
 
-    apply(site.grouped(), Command::Reset).await;
-    site.cluster.empty_topic(&site.output, 1).await;
-    site.cluster.empty_topic(&site.input, 2).await;
-    site.put(1, 0..3);
-    assert!(!site.run_group(3).await.contains(RESET));
+    apply(fixture.grouped(), Command::Reset).await;
+    fixture.cluster.empty_topic(&fixture.output, 1).await;
+    fixture.cluster.empty_topic(&fixture.input, 2).await;
+    fixture.put(1, 0..3);
+    assert!(!fixture.run_group(3).await.contains(RESET));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_source_reports_a_reset_past_a_poison_message_and_seeks_to_each_target() {
-    let site = Fixture::new(1).await;
-    site.put(0, 0..2);
-    site.plain().run().await.unwrap();
-    await_offsets(&site.cluster, &site.input, &site.job, &[2]);
-    site.cluster.put(&site.input, 0, "k", "poison");
-    site.put(0, 2..4);
-    reset_offsets(&site.cluster, &site.input, &site.job, &[(0, 3)]);
-    let running = Running::start(site.plain());
+    let fixture = Fixture::new(1).await;
+    fixture.put(0, 0..2);
+    fixture.plain().run().await.unwrap();
+    await_offsets(&fixture.cluster, &fixture.input, &fixture.job, &[2]);
+    fixture.cluster.put(&fixture.input, 0, "k", "poison");
+    fixture.put(0, 2..4);
+    reset_offsets(&fixture.cluster, &fixture.input, &fixture.job, &[(0, 3)]);
+    let running = Running::start(fixture.plain());
     running.until("the job to fail", || false).await;
-    apply(site.plain(), reported_reset(&running.log())).await;
-    assert!(!Running::start(site.plain()).end().await.contains(RESET));
-    site.expect_output(4);
+    apply(fixture.plain(), reported_reset(&running.log())).await;
+    assert!(!Running::start(fixture.plain()).end().await.contains(RESET));
+    fixture.expect_output(4);
 
     // An offset without a stamp, as an earlier release leaves it, is not reported after a seek.
-    reset_offsets(&site.cluster, &site.input, &site.job, &[(0, 5)]);
-    site.put(0, 100..102);
-    let preview = apply(site.plain(), Command::Seek(SeekTarget::End)).await.to_string();
+    reset_offsets(&fixture.cluster, &fixture.input, &fixture.job, &[(0, 5)]);
+    fixture.put(0, 100..102);
+    let preview = apply(fixture.plain(), Command::Seek(SeekTarget::End)).await.to_string();
     assert!(preview.contains("skips 2 and repeats 0 offsets"), "{preview}");
-    assert!(!Running::start(site.plain()).end().await.contains(RESET));
-    site.expect_output(4);
+    assert!(!Running::start(fixture.plain()).end().await.contains(RESET));
+    fixture.expect_output(4);
 
     for (target, effect) in [
         (SeekTarget::Start, "skips 0 and repeats 7 offsets"),
         (SeekTarget::Time(SystemTime::UNIX_EPOCH), "skips 0 and repeats 7 offsets"),
-        (SeekTarget::Time(SystemTime::now() + PATIENCE), "skips 0 and repeats 0 offsets"),
-        (SeekTarget::At(format!("{}:0=8", site.input)), "has no offset 8"),
-        (SeekTarget::At(format!("{}:1=0", site.input)), "has no partition 1"),
+        (SeekTarget::Time(SystemTime::now() + TIMEOUT), "skips 0 and repeats 0 offsets"),
+        (SeekTarget::At(format!("{}:0=8", fixture.input)), "has no offset 8"),
+        (SeekTarget::At(format!("{}:1=0", fixture.input)), "has no partition 1"),
         (SeekTarget::At("typo:0=0".to_owned()), "does not read the topic typo"),
     ] {
-        let preview = site.plain().execute(Command::Seek(target), CommandOptions::default().dry_run(true)).await;
+        let preview = fixture.plain().execute(Command::Seek(target), CommandOptions::default().dry_run(true)).await;
         let preview = preview.map_or_else(|error| error.to_string(), |report| report.to_string());
         assert!(preview.contains(effect), "{preview}");
     }
@@ -216,29 +216,30 @@ async fn a_source_reports_a_reset_past_a_poison_message_and_seeks_to_each_target
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_letter_gets_its_key_back_until_the_record_expires() {
-    let site = Fixture::new(1).await;
-    site.cluster.put(&site.input, 0, "key", "one");
-    let letter = DeadLetter::new(format!("{}-0@0", site.input), "0", "edited");
-    let record = site.source().parse_letter(&letter).await.unwrap();
+    let fixture = Fixture::new(1).await;
+    fixture.cluster.put(&fixture.input, 0, "key", "one");
+    let letter = DeadLetter::new(format!("{}-0@0", fixture.input), "0", "edited");
+    let record = fixture.source().parse_letter(&letter).await.unwrap();
     assert_eq!((record.key.as_deref(), record.value.as_deref()), (Some(&b"key"[..]), Some(&b"0"[..])));
-    site.cluster.empty_topic(&site.input, 1).await;
-    assert!(site.source().parse_letter(&letter).await.unwrap_err().is_invalid_record());
+    fixture.cluster.empty_topic(&fixture.input, 1).await;
+    assert!(fixture.source().parse_letter(&letter).await.unwrap_err().is_invalid_record());
 
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, serde_json::to_string(&letter).unwrap() + "\n").unwrap();
     for is_new in [true, false] {
-        let report = site.grouped().execute(Command::Redrive(file.path().to_owned()), CommandOptions::default()).await;
+        let report =
+            fixture.grouped().execute(Command::Redrive(file.path().to_owned()), CommandOptions::default()).await;
         assert_eq!(report.unwrap().is_applied, is_new);
     }
-    site.expect_output(1);
+    fixture.expect_output(1);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_lag_counts_from_the_committed_position_while_nothing_is_read() {
-    let site = Fixture::new(3).await;
-    let source = opened(site.source().split(0, 2).unwrap(), None).await;
+    let fixture = Fixture::new(3).await;
+    let source = opened(fixture.source().split(0, 2).unwrap(), None).await;
     let (committed, probe) = (source.position(), source.json::<u64>().lag_probe().unwrap());
-    (0..3).for_each(|partition| site.put(partition, 0..5));
+    (0..3).for_each(|partition| fixture.put(partition, 0..5));
     for position in [Some(&committed), None] {
         eventually("the lag", async || probe.lag(position).await.is_ok_and(|lag| lag.lag_records == Some(10))).await;
     }
@@ -246,27 +247,27 @@ async fn the_lag_counts_from_the_committed_position_while_nothing_is_read() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_parked_group_stays_ready_and_takes_commands() {
-    let site = Fixture::new(2).await;
-    let parking = || site.grouped().park_on_error(true);
+    let fixture = Fixture::new(2).await;
+    let parking = || fixture.grouped().park_on_error(true);
     let job = parking();
     let (health, readiness) = (job.health(), job.readiness());
     let running = Running::start(job);
-    site.put(0, 0..2);
-    site.expect_output(2);
+    fixture.put(0, 0..2);
+    fixture.expect_output(2);
 
-    site.cluster.put(&site.input, 1, "k", "no number");
+    fixture.cluster.put(&fixture.input, 1, "k", "no number");
     running.until("the job to park", || matches!(health.state(), JobState::Parked(_))).await;
-    assert!(health.state().to_string().contains(&format!("{}-1@0", site.input)), "{}", running.log());
+    assert!(health.state().to_string().contains(&format!("{}-1@0", fixture.input)), "{}", running.log());
     assert!(readiness.is_ready());
     apply(parking(), Command::Skip).await;
-    site.put(1, 2..4);
+    fixture.put(1, 2..4);
     running.until("the job to continue", || health.state() == JobState::Active).await;
-    site.expect_output(4);
+    fixture.expect_output(4);
     running.stop().await;
 
     let resume = async || parking().execute(Command::Resume, CommandOptions::default()).await.unwrap().to_string();
-    site.put(0, 4..5);
-    site.put(1, 5..6);
+    fixture.put(0, 4..5);
+    fixture.put(1, 5..6);
     apply(parking(), Command::Seek(SeekTarget::End)).await;
     assert!(resume().await.contains("neither paused nor parked"));
     apply(parking(), Command::Reset).await;

@@ -17,7 +17,7 @@ use ratified_servers::proxy::{Piece, Side};
 
 use crate::{
     group::Fixture,
-    site::{Cluster, block_on, reach, txn_of},
+    harness::{Cluster, block_on, connection_to, txn_of},
 };
 
 const END_TXN: i16 = 26;
@@ -42,17 +42,17 @@ fn requests(pieces: Vec<Piece>) -> Vec<i16> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_commit_takes_at_most_nine_requests() {
-    let site = Fixture::on(Cluster::start(), 1).await;
-    let meter = site.cluster.server().meter(0);
-    let sink = KafkaSink::json::<u64>(reach(&meter.address().to_string()), &site.output).build().unwrap();
-    let builder = JobSinkBuilder::new(sink, site.api()).first_start(true).direct_commit(true);
-    let mut job = builder.open(site.job.parse().unwrap()).await.unwrap();
+    let fixture = Fixture::on(Cluster::start(), 1).await;
+    let meter = fixture.cluster.server().meter(0);
+    let sink = KafkaSink::json::<u64>(connection_to(&meter.address().to_string()), &fixture.output).build().unwrap();
+    let builder = JobSinkBuilder::new(sink, fixture.api()).first_start(true).direct_commit(true);
+    let mut job = builder.open(fixture.job.parse().unwrap()).await.unwrap();
     for number in 0..40 {
         job.write(number).await.unwrap();
         job.commit(&number.to_be_bytes()).await.unwrap();
     }
     job.close().await.unwrap();
-    site.expect_output(40);
+    fixture.expect_output(40);
     let requests = requests(meter.take());
     let commits: Vec<_> = requests.split_inclusive(|key| *key == END_TXN).collect();
     let mut counts: Vec<_> = commits[1..40].iter().map(|commit| commit.len()).collect();
@@ -112,7 +112,7 @@ async fn the_record_is_read_after_the_fence() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_record_is_read_again_after_an_abort_and_a_replaced_owner_fences_nobody() {
+async fn the_record_is_read_again_after_an_abort_and_a_replaced_owner_does_not_fence() {
     let owner = Owner::new(&Cluster::shared(), |_| {}).await;
     owner.write_and_abort().await.unwrap();
     owner.claims.store().delete(CLAIM).await.unwrap();

@@ -1,4 +1,5 @@
-//! The sink keeps the contract of a two-phase sink, however it stages, and that of a direct commit.
+//! Runs the testkit's checks on the sink: with rows staged in a topic, with rows staged in files, and with direct
+//! commits.
 
 use std::sync::{
     Arc,
@@ -10,20 +11,20 @@ use ratified::testkit::{BEHAVIOURS, DIRECT_CHECKS, HarnessError, Medium, SinkHar
 use ratified_kafka::{KafkaRecord, KafkaSink, KafkaStep, Staging};
 use tempfile::TempDir;
 
-use crate::site::{Cluster, Judge};
+use crate::harness::{Cluster, Observer};
 
 const BREAKING: &str = "write_error_surfaces_at_pre_commit";
 
 struct Setup {
     cluster: Arc<Cluster>,
-    judge: Judge,
-    /// In files, not in a topic.
+    observer: Observer,
+    /// Whether rows are staged in files instead of a topic.
     in_files: bool,
     is_direct: bool,
-    /// From the beginning of a Kafka transaction until its commit is requested.
+    /// Set from the beginning of a Kafka transaction until its commit is requested.
     is_open: Arc<AtomicBool>,
     prefix: &'static str,
-    /// The topic of the check that runs.
+    /// The output topic of the current check.
     topic: std::sync::Mutex<Arc<str>>,
     is_broken: AtomicBool,
 }
@@ -61,7 +62,7 @@ impl SinkHarness for Setup {
 
     async fn visible(&self, at: &Place) -> Result<Vec<u64>, HarnessError> {
         let is_open = self.is_direct && self.is_open.load(Ordering::SeqCst);
-        let values = if is_open { self.judge.read_beside_open(&at.topic) } else { self.judge.read(&at.topic) };
+        let values = if is_open { self.observer.read_beside_open(&at.topic) } else { self.observer.read(&at.topic) };
         values.iter().map(|value| Ok(value.parse()?)).collect()
     }
 
@@ -81,10 +82,10 @@ impl SinkHarness for Setup {
 
 fn setup(in_files: bool, prefix: &'static str) -> Setup {
     let cluster = Cluster::shared();
-    let (judge, topic) = (Judge::new(&cluster.brokers), std::sync::Mutex::new("".into()));
+    let (observer, topic) = (Observer::new(&cluster.brokers), std::sync::Mutex::new("".into()));
     Setup {
         cluster,
-        judge,
+        observer,
         in_files,
         is_direct: false,
         is_open: Arc::default(),
@@ -94,7 +95,7 @@ fn setup(in_files: bool, prefix: &'static str) -> Setup {
     }
 }
 
-/// The two ways are checked at once, apart from each other.
+/// The tests of the two kinds of staging run concurrently, so each has its own prefix.
 async fn passes_the_testkit(in_files: bool, prefix: &'static str) {
     let setup = setup(in_files, prefix);
     let report = run_all(&setup).await;

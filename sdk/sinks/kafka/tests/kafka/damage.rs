@@ -15,8 +15,8 @@ use ratified_kafka::{KafkaMessage, KafkaRecord};
 use ratified_servers::process::wait_for;
 
 use crate::{
-    site::Cluster,
-    source::{How, failure, group_offset, next, numbered, opened, produce, rest, source},
+    harness::Cluster,
+    source::{Delivery, failure, group_offset, next, numbered, opened, produce, rest, source},
 };
 
 fn segment(cluster: &Cluster, topic: &str, partition: i32) -> PathBuf {
@@ -46,33 +46,33 @@ async fn a_log_that_lost_its_tail_and_grew_again_is_detected() {
     let cluster = Cluster::start();
     let mut cases = Vec::new();
     // The last record read is replaced by another record, by the end of a transaction, or not at all.
-    for regrowth in [Some(How::Plain), Some(How::Committed), None] {
+    for regrowth in [Some(Delivery::Plain), Some(Delivery::Committed), None] {
         let topic = cluster.topic("regrown", 1, &[]);
-        produce(&cluster, &topic, 0, How::Plain, &numbered("kept", 2));
+        produce(&cluster, &topic, 0, Delivery::Plain, &numbered("kept", 2));
         let file = File::options().write(true).open(segment(&cluster, &topic, 0)).unwrap();
         let length = file.metadata().unwrap().len();
-        produce(&cluster, &topic, 0, How::Plain, &numbered("tail", 3));
+        produce(&cluster, &topic, 0, Delivery::Plain, &numbered("tail", 3));
         let mut running = opened(source(&cluster, &topic), None).await;
         next(&mut running, 5).await;
-        cases.push((topic, running, regrowth.map(|how| (how, file, length))));
+        cases.push((topic, running, regrowth.map(|delivery| (delivery, file, length))));
     }
-    cluster.harm().kill(0);
+    cluster.server_mut().kill(0);
     cases.iter().flat_map(|case| &case.2).for_each(|(_, file, length)| file.set_len(*length).unwrap());
-    cluster.harm().start_again(0);
+    cluster.server_mut().start_again(0);
     for (topic, mut running, regrowth) in cases {
         let position = running.position();
-        let Some((how, ..)) = regrowth else {
-            produce(&cluster, &topic, 0, How::Plain, &numbered("new", 1));
+        let Some((delivery, ..)) = regrowth else {
+            produce(&cluster, &topic, 0, Delivery::Plain, &numbered("new", 1));
             assert_eq!(next(&mut opened(source(&cluster, &topic), Some(&position)).await, 1).await, ["new0"]);
             continue;
         };
-        produce(&cluster, &topic, 0, how, &numbered("new", 2));
+        produce(&cluster, &topic, 0, delivery, &numbered("new", 2));
         assert_eq!(cluster.visible(&topic).len(), 4);
-        produce(&cluster, &topic, 0, How::Plain, &numbered("later", 3));
+        produce(&cluster, &topic, 0, Delivery::Plain, &numbered("later", 3));
         let error = source(&cluster, &topic).seek(Some(&position)).await.unwrap_err().to_string();
-        assert!(error.starts_with(&format!("{topic} [0] was truncated")), "{how:?}: {error}");
+        assert!(error.starts_with(&format!("{topic} [0] was truncated")), "{delivery:?}: {error}");
         let error = failure(&mut running).await;
-        assert!(error.contains(&topic) && error.contains("truncated"), "{how:?}: {error}");
+        assert!(error.contains(&topic) && error.contains("truncated"), "{delivery:?}: {error}");
         let accepted = source(&cluster, &topic).relocate(&Relocate::PastLoss, Some(&position)).await.unwrap().unwrap();
         let after = rest(&mut opened(source(&cluster, &topic).until_end(), accepted.position.as_ref()).await).await;
         assert!(
@@ -88,7 +88,7 @@ async fn a_log_that_lost_its_tail_and_grew_again_is_detected() {
 async fn compaction_of_the_last_record_read_is_no_truncation() {
     let cluster = Cluster::shared();
     let topic = cluster.topic("compact", 1, &[("cleanup.policy", "compact")]);
-    produce(&cluster, &topic, 0, How::Plain, &numbered("a", 4));
+    produce(&cluster, &topic, 0, Delivery::Plain, &numbered("a", 4));
     let mut reader = opened(source(&cluster, &topic), None).await;
     next(&mut reader, 2).await;
     cluster.compact(&topic, 0, "k").await;
@@ -110,8 +110,8 @@ async fn an_aborted_tail_leaves_no_lag_and_may_expire() {
         Job::new("tail".parse().unwrap(), source, copy, sink).checkpoint_interval(Duration::from_millis(100)).run()
     };
     let running = tokio::spawn(job(source(&cluster, &from), true));
-    for (how, end) in [(How::Committed, 3), (How::Aborted, 6)] {
-        produce(&cluster, &from, 0, how, &numbered("a", 2));
+    for (delivery, end) in [(Delivery::Committed, 3), (Delivery::Aborted, 6)] {
+        produce(&cluster, &from, 0, delivery, &numbered("a", 2));
         wait_for("the lag to reach zero", || (group_offset(&cluster, &from) == end).then_some(()));
     }
     running.abort();

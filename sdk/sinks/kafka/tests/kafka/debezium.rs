@@ -1,6 +1,7 @@
 //! Debezium's events keep a table equal to its source, in Connect's JSON and in Avro, also through a migration.
 //!
-//! `recorded.json` has the messages of Debezium 3.7.1. To record them again, run the slow test with `RECORD_DEBEZIUM=1`.
+//! `recorded.json` has the messages of Debezium 3.7.1. To record them again, run the slow test with
+//! `RECORD_DEBEZIUM=1`.
 
 use std::{fs, future::Future};
 
@@ -22,8 +23,8 @@ use tokio::task::JoinHandle;
 
 use crate::{
     group::{Fixture, eventually, short_sessions},
+    harness::{Observer, TIMEOUT},
     registry::{framed, register},
-    site::{Judge, PATIENCE},
 };
 
 const RECORDED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/debezium/recorded.json");
@@ -66,7 +67,7 @@ struct Message {
     key: String,
 }
 
-struct Site {
+struct Mirrors {
     kafka: Fixture,
     database: Postgres,
     registry: Registry,
@@ -76,16 +77,16 @@ struct Site {
 
 type Running = (StopHandle, JoinHandle<Result<Summary, RunError>>);
 
-impl Site {
+impl Mirrors {
     async fn new() -> Self {
         let (kafka, database) = (Fixture::new(1).await, Postgres::start_with(&[("wal_level", "logical")]));
         let prefixes = ["json", "avro"].map(|format| format!("{format}_{}", kafka.input.replace('-', "_")));
-        let site = Self { kafka, database, registry: Registry::start(), prefixes };
-        site.topics().iter().for_each(|topic| site.kafka.cluster.server().create_topic(topic, 1, &[]));
-        COPIES.iter().for_each(|schema| drop(site.database.sql(&format!("CREATE SCHEMA {schema}"))));
-        site.on_both_sides(include_str!("../debezium/table.sql"));
-        site.database.sql(include_str!("../debezium/snapshot.sql"));
-        site
+        let fixture = Self { kafka, database, registry: Registry::start(), prefixes };
+        fixture.topics().iter().for_each(|topic| fixture.kafka.cluster.server().create_topic(topic, 1, &[]));
+        COPIES.iter().for_each(|schema| drop(fixture.database.sql(&format!("CREATE SCHEMA {schema}"))));
+        fixture.on_both_sides(include_str!("../debezium/table.sql"));
+        fixture.database.sql(include_str!("../debezium/snapshot.sql"));
+        fixture
     }
 
     fn topics(&self) -> [String; 2] {
@@ -99,7 +100,7 @@ impl Site {
     }
 
     fn source(&self, topic: &str) -> KafkaSource {
-        KafkaSource::new(self.kafka.cluster.reached(), topic, &format!("readers of {topic}")).unwrap()
+        KafkaSource::new(self.kafka.cluster.connection(), topic, &format!("readers of {topic}")).unwrap()
     }
 
     /// The job of the manual.
@@ -148,40 +149,41 @@ impl Site {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn recorded_events_keep_a_table_equal_to_its_source() {
-    let (site, recorded) = (Site::new().await, fs::read_to_string(RECORDED).unwrap());
-    let (Recorded { messages, schemas }, [json, avro]) = (serde_json::from_str(&recorded).unwrap(), site.topics());
+    let (fixture, recorded) = (Mirrors::new().await, fs::read_to_string(RECORDED).unwrap());
+    let (Recorded { messages, schemas }, [json, avro]) = (serde_json::from_str(&recorded).unwrap(), fixture.topics());
     let producer: BaseProducer =
-        ClientConfig::new().set("bootstrap.servers", &site.kafka.cluster.brokers).create().unwrap();
+        ClientConfig::new().set("bootstrap.servers", &fixture.kafka.cluster.brokers).create().unwrap();
     let send = |topic: &str, key: &str, value: Option<&[u8]>| {
         producer.send(BaseRecord { payload: value, ..BaseRecord::to(topic).key(key) }).unwrap();
     };
     let (sent, ids) = (std::cell::Cell::new(0), std::cell::RefCell::new(Vec::new()));
-    site.check(|count| {
-        for message in &messages[sent.replace(count)..count] {
-            send(&json, &message.key, message.json.as_deref().map(str::as_bytes));
-            let value = message.avro.as_ref().map(|text| {
-                let (bytes, mut ids) = (BASE64_STANDARD.decode(text).unwrap(), ids.borrow_mut());
-                let version = usize::from(bytes[4]) - 1;
-                if version == ids.len() {
-                    let schema = serde_json::from_str(&schemas[version]).unwrap();
-                    ids.push(register(&site.registry, &format!("{avro}-value"), schema));
-                }
-                framed(ids[version], &bytes[5..])
-            });
-            send(&avro, &message.key, value.as_deref());
-        }
-        producer.flush(PATIENCE).unwrap();
-        async {}
-    })
-    .await;
+    fixture
+        .check(|count| {
+            for message in &messages[sent.replace(count)..count] {
+                send(&json, &message.key, message.json.as_deref().map(str::as_bytes));
+                let value = message.avro.as_ref().map(|text| {
+                    let (bytes, mut ids) = (BASE64_STANDARD.decode(text).unwrap(), ids.borrow_mut());
+                    let version = usize::from(bytes[4]) - 1;
+                    if version == ids.len() {
+                        let schema = serde_json::from_str(&schemas[version]).unwrap();
+                        ids.push(register(&fixture.registry, &format!("{avro}-value"), schema));
+                    }
+                    framed(ids[version], &bytes[5..])
+                });
+                send(&avro, &message.key, value.as_deref());
+            }
+            producer.flush(TIMEOUT).unwrap();
+            async {}
+        })
+        .await;
 
     send(&json, &messages[0].key, Some(br#"{"after": {"id": 7}}"#));
-    producer.flush(PATIENCE).unwrap();
+    producer.flush(TIMEOUT).unwrap();
     let keys = MemorySink::new();
     let job = || {
-        let events = site.source(&json).until_end().connect_json::<Option<Event>>().with_metadata();
+        let events = fixture.source(&json).until_end().connect_json::<Option<Event>>().with_metadata();
         let job = Job::named("keys").source(events.connect_json_key::<Value>()).map(|event| event.key["id"].clone());
-        job.sink(keys.clone()).coordinator(site.kafka.url())
+        job.sink(keys.clone()).coordinator(fixture.kafka.url())
     };
     let error = job().run().await.unwrap_err().to_string();
     assert!(error.contains("value.converter.schemas.enable=true"), "{error}");
@@ -192,19 +194,21 @@ async fn recorded_events_keep_a_table_equal_to_its_source() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn slow_a_real_debezium_keeps_a_table_equal_to_its_source() {
-    let site = Site::new().await;
-    let (brokers, [json, avro]) = (&site.kafka.cluster.brokers, &site.prefixes);
+    let fixture = Mirrors::new().await;
+    let (brokers, [json, avro]) = (&fixture.kafka.cluster.brokers, &fixture.prefixes);
     let workers = [
-        Debezium::start(brokers, &site.database, json, "public.kinds", None),
-        Debezium::start(brokers, &site.database, avro, "public.kinds", Some(&site.registry)),
+        Debezium::start(brokers, &fixture.database, json, "public.kinds", None),
+        Debezium::start(brokers, &fixture.database, avro, "public.kinds", Some(&fixture.registry)),
     ];
-    let (judge, topics) = (&Judge::new(brokers), &site.topics());
-    site.check(|count| async move {
-        eventually("the events", async || topics.iter().all(|topic| judge.records(topic, 0).len() >= count)).await;
-    })
-    .await;
+    let (observer, topics) = (&Observer::new(brokers), &fixture.topics());
+    fixture
+        .check(|count| async move {
+            eventually("the events", async || topics.iter().all(|topic| observer.records(topic, 0).len() >= count))
+                .await;
+        })
+        .await;
     if std::env::var_os("RECORD_DEBEZIUM").is_some() {
-        let [json, avro] = topics.each_ref().map(|topic| judge.records(topic, 0));
+        let [json, avro] = topics.each_ref().map(|topic| observer.records(topic, 0));
         let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).unwrap();
         let messages = json.iter().zip(&avro).map(|(json, avro)| Message {
             avro: avro.payload().map(|bytes| BASE64_STANDARD.encode(bytes)),

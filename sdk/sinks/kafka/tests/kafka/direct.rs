@@ -18,8 +18,8 @@ use rdkafka::{Message as _, message::Headers as _};
 use crate::{
     commands::{Numbers, Running, stop_of},
     group::Fixture,
+    harness::{Cluster, Observer, TIMEOUT, block_on, client, permanent, txn, txn_of},
     hosted::as_user,
-    site::{Cluster, Judge, PATIENCE, block_on, client, permanent, txn, txn_of},
 };
 
 impl Fixture {
@@ -28,7 +28,7 @@ impl Fixture {
         source: J,
         options: impl FnOnce(KafkaSinkBuilder) -> KafkaSinkBuilder,
     ) -> Numbers<J> {
-        let sink = KafkaSink::json(self.cluster.reached(), &self.output).options(options);
+        let sink = KafkaSink::json(self.cluster.connection(), &self.output).options(options);
         Job::named(&self.job).source(source).sink(sink).coordinator(self.url()).stop_on_signals(false)
     }
 }
@@ -47,7 +47,7 @@ fn freeze<J: JobSource>(job: Numbers<J>, at: Point) -> impl FnOnce() {
     };
     let running = job.sink_options(|options| options.on_point(hook)).run();
     let running = thread::spawn(move || drop(block_on(running)));
-    is_frozen.recv_timeout(PATIENCE).unwrap();
+    is_frozen.recv_timeout(TIMEOUT).unwrap();
     move || {
         stop.stop();
         barrier.wait();
@@ -73,39 +73,40 @@ pub(crate) async fn prepare(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_job_writes_its_rows_in_order_without_a_staging_topic_or_acls_for_it() {
-    let (site, team) = (Fixture::new(1).await, format!("direct{}", std::process::id()));
-    let allow = |resource, name: &str, operations: &[_]| site.cluster.server().allow(&team, resource, name, operations);
+    let (fixture, team) = (Fixture::new(1).await, format!("direct{}", std::process::id()));
+    let allow =
+        |resource, name: &str, operations: &[_]| fixture.cluster.server().allow(&team, resource, name, operations);
     let markers = [Operation::Read, Operation::Write, Operation::Create, Operation::DescribeConfigs];
     allow(Resource::Topic, &format!("{team}.markers"), &markers);
     allow(Resource::TransactionalId, &format!("{team}."), &[Operation::Write]);
     allow(Resource::Group, "ratified", &[Operation::Read]);
-    allow(Resource::Topic, &site.output, &[Operation::Write, Operation::DescribeConfigs]);
+    allow(Resource::Topic, &fixture.output, &[Operation::Write, Operation::DescribeConfigs]);
     // The broker applies metadata in order, so it has the ACLs once it has a later topic.
-    site.cluster.topic("after-acl", 1, &[]);
+    fixture.cluster.topic("after-acl", 1, &[]);
     for numbers in [0..4, 4..7] {
-        site.put(0, numbers);
-        let topic = site.output.clone();
+        fixture.put(0, numbers);
+        let topic = fixture.output.clone();
         let record = move |n: u64| {
             let record = KafkaRecord::new(topic.as_str(), n.to_string());
             if n % 3 == 2 { record.header("h", "x") } else { record }
         };
-        let sink = KafkaSink::builder(as_user(&site.cluster, &team), [&site.output]).prefix(&team);
-        let job = Job::named(&site.job).source(site.source().until_end().json::<u64>()).map(record).sink(sink);
-        job.coordinator(site.url()).run().await.unwrap();
+        let sink = KafkaSink::builder(as_user(&fixture.cluster, &team), [&fixture.output]).prefix(&team);
+        let job = Job::named(&fixture.job).source(fixture.source().until_end().json::<u64>()).map(record).sink(sink);
+        job.coordinator(fixture.url()).run().await.unwrap();
     }
-    assert_eq!(site.cluster.visible(&site.output), ["0", "1", "2", "3", "4", "5", "6"]);
-    let records = Judge::new(&site.cluster.brokers).records(&site.output, 0);
+    assert_eq!(fixture.cluster.visible(&fixture.output), ["0", "1", "2", "3", "4", "5", "6"]);
+    let records = Observer::new(&fixture.cluster.brokers).records(&fixture.output, 0);
     let headers = records.iter().map(|record| record.headers().map_or(0, |headers| headers.count()));
     assert_eq!(Vec::from_iter(headers), [0, 0, 1, 0, 0, 1, 0]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_successor_finishes_a_frozen_owners_checkpoint_also_after_a_change_of_staging() {
-    let site = Fixture::new(1).await;
-    site.plain().run().await.unwrap();
+    let fixture = Fixture::new(1).await;
+    fixture.plain().run().await.unwrap();
     let job = |stages| {
         let options = |sink: KafkaSinkBuilder| if stages { sink.staging(Staging::Topic) } else { sink };
-        site.job_with(site.source().until_end().json(), options)
+        fixture.job_with(fixture.source().until_end().json(), options)
     };
     // The point, whether the owner and its successor stage, and the records that the successor reads.
     let cases = [
@@ -115,40 +116,40 @@ async fn a_successor_finishes_a_frozen_owners_checkpoint_also_after_a_change_of_
         (Point::Decided, true, false, 0),
     ];
     for (first, (point, stages, successor_stages, reread)) in (0..).step_by(2).zip(cases) {
-        site.put(0, first..first + 2);
-        let wake = freeze(job(stages).checkpoint_interval(PATIENCE), point);
+        fixture.put(0, first..first + 2);
+        let wake = freeze(job(stages).checkpoint_interval(TIMEOUT), point);
         assert_eq!(job(successor_stages).run().await.unwrap().records_in, reread, "{point:?}");
         wake();
-        site.expect_output(first + 2);
+        fixture.expect_output(first + 2);
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_source_does_not_start_over_while_a_groups_first_commit_is_unsettled() {
-    let site = Fixture::new(1).await;
-    site.put(0, 0..2);
-    let wake = freeze(site.grouped(), Point::LocallyCommitted);
-    let error = stop_of(site.plain()).await;
+    let fixture = Fixture::new(1).await;
+    fixture.put(0, 0..2);
+    let wake = freeze(fixture.grouped(), Point::LocallyCommitted);
+    let error = stop_of(fixture.plain()).await;
     assert!(error.contains("has run as a KafkaGroup"), "{error}");
     wake();
-    site.run_group(2).await;
+    fixture.run_group(2).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_long_checkpoint_interval_and_a_stale_owners_fence_do_not_stop_the_output() {
-    let site = Fixture::new(1).await;
-    let job = site.job_with(site.source().json(), |sink| sink.transaction_timeout(Duration::from_secs(3)));
+    let fixture = Fixture::new(1).await;
+    let job = fixture.job_with(fixture.source().json(), |sink| sink.transaction_timeout(Duration::from_secs(3)));
     let running = Running::start(job.checkpoint_interval(Duration::from_secs(3600)));
-    site.put(0, 0..2);
-    site.expect_output(2);
-    let stale = txn_of(site.job.parse().unwrap(), 1);
-    writer_of(&KafkaSink::builder(site.cluster.reached(), [&site.output]).build().unwrap())
+    fixture.put(0, 0..2);
+    fixture.expect_output(2);
+    let stale = txn_of(fixture.job.parse().unwrap(), 1);
+    writer_of(&KafkaSink::builder(fixture.cluster.connection(), [&fixture.output]).build().unwrap())
         .await
         .begin(&stale)
         .await
         .unwrap();
-    site.put(0, 2..4);
-    site.expect_output(4);
+    fixture.put(0, 2..4);
+    fixture.expect_output(4);
     let log = running.stop().await;
     assert!(log.contains("resuming from the last commit"), "{log}");
 }
@@ -201,42 +202,42 @@ impl Source for Slow {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_source_transaction_that_outlasts_the_timeout_is_read_again_with_a_longer_one() {
-    let site = Fixture::new(1).await;
-    let (judge, topic) = (Judge::new(&site.cluster.brokers), site.output.clone());
+    let fixture = Fixture::new(1).await;
+    let (observer, topic) = (Observer::new(&fixture.cluster.brokers), fixture.output.clone());
     let stable = Mutex::new(0);
     let pause = Arc::new(move |attempt| match attempt {
         // The brokers abort the attempt's transaction, which moves the stable offset.
         1 | 2 => {
             let mut stable = stable.lock().unwrap();
-            *stable = judge.await_stable(&topic, *stable + 1);
+            *stable = observer.await_stable(&topic, *stable + 1);
         }
         // As long as the brokers need to abort a transaction with the configured timeout.
         _ => thread::sleep(Duration::from_secs(2)),
     });
     let source = CustomSource::new(Slow { next: 0, attempts: 0, pause });
-    let job = site.job_with(source, |sink| sink.transaction_timeout(Duration::from_secs(1)));
-    let summary = tokio::time::timeout(PATIENCE * 2, job.run()).await.unwrap().unwrap();
+    let job = fixture.job_with(source, |sink| sink.transaction_timeout(Duration::from_secs(1)));
+    let summary = tokio::time::timeout(TIMEOUT * 2, job.run()).await.unwrap().unwrap();
     assert!(summary.restarts >= 2, "{summary}");
-    assert_eq!(site.cluster.visible(&site.output), Vec::from_iter((0..=LAST).map(|n| n.to_string())));
+    assert_eq!(fixture.cluster.visible(&fixture.output), Vec::from_iter((0..=LAST).map(|n| n.to_string())));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_record_that_only_the_broker_rejects_becomes_a_dead_letter() {
-    let site = Fixture::new(1).await;
-    let rejects = site.cluster.topic("rejects", 1, &[]);
+    let fixture = Fixture::new(1).await;
+    let rejects = fixture.cluster.topic("rejects", 1, &[]);
     let key = |n: &u64| vec![0; if *n == 100 { 2000 } else { 1 }];
-    let sink = KafkaSink::json(site.cluster.reached(), &site.output).key(key);
-    let job = Job::named(&site.job).source(site.source().json::<u64>()).sink(sink).coordinator(site.url());
-    let job = job.dead_letters(KafkaSink::json(site.cluster.reached(), &rejects)).stop_on_signals(false);
+    let sink = KafkaSink::json(fixture.cluster.connection(), &fixture.output).key(key);
+    let job = Job::named(&fixture.job).source(fixture.source().json::<u64>()).sink(sink).coordinator(fixture.url());
+    let job = job.dead_letters(KafkaSink::json(fixture.cluster.connection(), &rejects)).stop_on_signals(false);
     let running = Running::start(job.checkpoint_interval(Duration::from_millis(200)));
-    site.put(0, 0..1);
-    site.expect_output(1);
-    site.cluster.configure(&site.output, &[("max.message.bytes", "1000")]).await;
-    [1..20, 100..101, 20..40].into_iter().for_each(|numbers| site.put(0, numbers));
-    site.expect_output(40);
+    fixture.put(0, 0..1);
+    fixture.expect_output(1);
+    fixture.cluster.configure(&fixture.output, &[("max.message.bytes", "1000")]).await;
+    [1..20, 100..101, 20..40].into_iter().for_each(|numbers| fixture.put(0, numbers));
+    fixture.expect_output(40);
     running.stop().await;
     let content = |text: &String| serde_json::from_str::<DeadLetter>(text).unwrap().content;
-    assert_eq!(Vec::from_iter(site.cluster.visible(&rejects).iter().map(content)), ["100"]);
+    assert_eq!(Vec::from_iter(fixture.cluster.visible(&rejects).iter().map(content)), ["100"]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -263,7 +264,7 @@ async fn outcomes_survive_a_neighbours_open_transaction_and_compaction_but_not_a
     let cluster = Cluster::shared();
     let (topic, other) = (cluster.topic("outcomes", 1, &[]), cluster.topic("neighbour", 1, &[]));
     let with_prefix = |prefix: &str| {
-        let sink = KafkaSink::builder(cluster.reached(), [&topic, &other]).prefix(prefix);
+        let sink = KafkaSink::builder(cluster.connection(), [&topic, &other]).prefix(prefix);
         sink.transaction_timeout(Duration::from_secs(900)).build().unwrap()
     };
     let (sink, markers) = (with_prefix(&topic), format!("{topic}.markers"));

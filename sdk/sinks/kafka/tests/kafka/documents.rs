@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use crate::{
     group::{Fixture, eventually},
     registry::{framed, letters, record, register},
-    source::How,
+    source::Delivery,
 };
 
 const OBJECT: &str = r#"{"a":1}"#;
@@ -33,10 +33,10 @@ fn schema() -> Value {
 }
 
 /// Returns the schema, for a sink.
-fn produce(server: &Registry, site: &Fixture, documents: &[&str]) -> RegistrySchema {
+fn produce(server: &Registry, fixture: &Fixture, documents: &[&str]) -> RegistrySchema {
     let schema = schema();
     let records: Value = documents.iter().map(|text| json!({"value": {"doc": text}})).collect();
-    site.confluent(server, "produce", &site.input, json!({"value": {"schema": schema}, "records": records}));
+    fixture.confluent(server, "produce", &fixture.input, json!({"value": {"schema": schema}, "records": records}));
     RegistrySchema::new(schema.to_string()).register(true)
 }
 
@@ -51,63 +51,63 @@ pub(crate) async fn a_quoted_one_is_rejected_by_the_source(server: &Registry, re
         #[serde(flatten)]
         row: Row<Value>,
     }
-    let (site, rejects) = (Fixture::new(1).await, tempfile::tempdir().unwrap());
-    let written = produce(server, &site, &[OBJECT, QUOTED]);
-    let brokers = site.cluster.reached();
+    let (fixture, rejects) = (Fixture::new(1).await, tempfile::tempdir().unwrap());
+    let written = produce(server, &fixture, &[OBJECT, QUOTED]);
+    let brokers = fixture.cluster.connection();
 
-    let job = Job::named(&site.job).source(site.source().until_end().avro::<Flattened>(registry)).map(|read| {
+    let job = Job::named(&fixture.job).source(fixture.source().until_end().avro::<Flattened>(registry)).map(|read| {
         assert_eq!(read.row.doc, json!({"a": 1}));
         read.row
     });
-    let job = job.sink(KafkaSink::avro(brokers.clone(), &site.output, registry, written.clone()));
-    job.dead_letters(FileSink::json(rejects.path())).coordinator(site.url()).run().await.unwrap();
+    let job = job.sink(KafkaSink::avro(brokers.clone(), &fixture.output, registry, written.clone()));
+    job.dead_letters(FileSink::json(rejects.path())).coordinator(fixture.url()).run().await.unwrap();
     let letters = letters(rejects.path());
     assert!(letters.len() == 1 && letters[0].reason.contains("as an Option<String>"), "{letters:?}");
 
     // Another job of this process has no such sink.
     let sink = MemorySink::new();
-    let job = Job::named("other").source(site.source().until_end().avro::<Value>(registry)).sink(sink.clone());
-    job.coordinator(site.url()).run().await.unwrap();
+    let job = Job::named("other").source(fixture.source().until_end().avro::<Value>(registry)).sink(sink.clone());
+    job.coordinator(fixture.url()).run().await.unwrap();
     assert_eq!(sink.visible(), [json!({"doc": {"a": 1}}), json!({"doc": OBJECT})]);
 
     let file = tempfile::NamedTempFile::new().unwrap();
     fs::write(&file, serde_json::to_string(&letters[0]).unwrap()).unwrap();
-    let job = Job::named(&site.job).source(site.source().until_end().avro::<Row<String>>(registry));
-    let job = job.sink(KafkaSink::avro(brokers, &site.output, registry, written));
-    let job = job.dead_letters(FileSink::json(rejects.path())).coordinator(site.url());
+    let job = Job::named(&fixture.job).source(fixture.source().until_end().avro::<Row<String>>(registry));
+    let job = job.sink(KafkaSink::avro(brokers, &fixture.output, registry, written));
+    let job = job.dead_letters(FileSink::json(rejects.path())).coordinator(fixture.url());
     job.execute(Command::Redrive(file.path().to_owned()), CommandOptions::default()).await.unwrap();
     assert_eq!(
-        site.confluent(server, "consume", &site.output, json!({})),
+        fixture.confluent(server, "consume", &fixture.output, json!({})),
         json!([[null, {"doc": OBJECT}], [null, {"doc": QUOTED}]])
     );
 }
 
 /// Commits the start of a source as 0.3.0 did, whose positions have no `schemas`.
-async fn start_as_0_3(site: &Fixture, client: &str, mut source: KafkaSource, split: Option<Value>) {
+async fn start_as_0_3(fixture: &Fixture, client: &str, mut source: KafkaSource, split: Option<Value>) {
     source.seek(None).await.unwrap();
     let mut position = json!(source.position());
     position.as_object_mut().unwrap().remove("schemas").unwrap();
     if let Some(split) = split {
         position["origin"]["split"] = split;
     }
-    let builder = JobSinkBuilder::new(MemorySink::<Value>::new(), site.api()).first_start(true);
+    let builder = JobSinkBuilder::new(MemorySink::<Value>::new(), fixture.api()).first_start(true);
     let mut sink = builder.open(client.parse().unwrap()).await.unwrap();
     sink.commit(&[&[1], position.to_string().as_bytes()].concat()).await.unwrap();
     sink.close().await.unwrap();
 }
 
 pub(crate) async fn a_job_reads_values_as_it_last_did(server: &Registry, registry: &SchemaRegistry) {
-    let (site, sink) = (Fixture::new(1).await, MemorySink::<Value>::new());
-    start_as_0_3(&site, &site.job, site.source(), None).await;
+    let (fixture, sink) = (Fixture::new(1).await, MemorySink::<Value>::new());
+    start_as_0_3(&fixture, &fixture.job, fixture.source(), None).await;
     let job = |option: Option<bool>| {
-        let source = site.source().until_end().avro::<Value>(registry);
+        let source = fixture.source().until_end().avro::<Value>(registry);
         let source = option.into_iter().fold(source, |source, option| source.values_as_written(option));
-        Job::named(&site.job).source(source).sink(sink.clone()).coordinator(site.url())
+        Job::named(&fixture.job).source(source).sink(sink.clone()).coordinator(fixture.url())
     };
     let status = async || job(None).execute(Command::Status, CommandOptions::default()).await.unwrap().to_string();
     assert!(status().await.contains("values_as_written(true)"));
     for (option, as_written) in [(None, true), (None, true), (Some(false), false), (None, false), (Some(true), true)] {
-        produce(server, &site, &[OBJECT]);
+        produce(server, &fixture, &[OBJECT]);
         job(option).run().await.unwrap();
         let doc = if as_written { json!(OBJECT) } else { json!({"a": 1}) };
         assert_eq!(sink.visible().last(), Some(&json!({"doc": doc})), "{option:?}");
@@ -119,31 +119,31 @@ pub(crate) async fn a_job_reads_values_as_it_last_did(server: &Registry, registr
     job(None).run().await.unwrap();
     assert_eq!(sink.visible()[5..], vec![json!({"doc": OBJECT}); 5]);
     let rejects = tempfile::tempdir().unwrap();
-    produce(server, &site, &["[]"]);
-    let source = site.source().until_end().avro::<Value>(registry);
+    produce(server, &fixture, &["[]"]);
+    let source = fixture.source().until_end().avro::<Value>(registry);
     let reject = |_| Err::<Value, _>(ratified::Cause::invalid_record("rejected").into());
-    let rejecting = Job::named(&site.job).source(source).try_map(reject).sink(sink.clone());
-    rejecting.dead_letters(FileSink::json(rejects.path())).coordinator(site.url()).run().await.unwrap();
+    let rejecting = Job::named(&fixture.job).source(source).try_map(reject).sink(sink.clone());
+    rejecting.dead_letters(FileSink::json(rejects.path())).coordinator(fixture.url()).run().await.unwrap();
     job(None).execute(Command::Redrive(rejects.path().to_owned()), CommandOptions::default()).await.unwrap();
     assert_eq!(sink.visible().last(), Some(&json!({"doc": "[]"})));
 }
 
 pub(crate) async fn a_group_of_0_3_reads_an_added_partition_as_written(server: &Registry, registry: &SchemaRegistry) {
-    let (site, sink) = (Fixture::new(1).await, MemorySink::<Value>::new());
-    let first = format!("{}.{}-0", site.job, site.input);
-    start_as_0_3(&site, &first, site.source(), Some(json!({"number": 0, "of": u32::MAX}))).await;
-    produce(server, &site, &[OBJECT]);
-    site.cluster.grow_topic(&site.input, 2).await;
-    let id = register(server, &format!("{}-value", site.input), schema());
+    let (fixture, sink) = (Fixture::new(1).await, MemorySink::<Value>::new());
+    let first = format!("{}.{}-0", fixture.job, fixture.input);
+    start_as_0_3(&fixture, &first, fixture.source(), Some(json!({"number": 0, "of": u32::MAX}))).await;
+    produce(server, &fixture, &[OBJECT]);
+    fixture.cluster.grow_topic(&fixture.input, 2).await;
+    let id = register(server, &format!("{}-value", fixture.input), schema());
     crate::source::produce(
-        &site.cluster,
-        &site.input,
+        &fixture.cluster,
+        &fixture.input,
         1,
-        How::Plain,
+        Delivery::Plain,
         &[String::from_utf8(framed(id, b"\x04[]")).unwrap()],
     );
-    let job = Job::named(&site.job).source(site.group().avro::<Value>(registry)).sink(sink.clone());
-    let job = job.coordinator(site.url()).stop_on_signals(false);
+    let job = Job::named(&fixture.job).source(fixture.group().avro::<Value>(registry)).sink(sink.clone());
+    let job = job.coordinator(fixture.url()).stop_on_signals(false);
     let (stop, running) = (job.stop_handle(), tokio::spawn(job.run()));
     eventually("both records", async || sink.visible().len() == 2 || running.is_finished()).await;
     stop.stop();
@@ -156,7 +156,7 @@ pub(crate) async fn a_group_of_0_3_reads_an_added_partition_as_written(server: &
 }
 
 pub(crate) async fn changes_with_nulls_and_placeholders_are_applied(server: &Registry, registry: &SchemaRegistry) {
-    let (site, postgres) = (Fixture::new(1).await, Postgres::start());
+    let (fixture, postgres) = (Fixture::new(1).await, Postgres::start());
     postgres.sql("CREATE TABLE t (id bigint PRIMARY KEY, status text, doc jsonb)");
     let fields = json!([{"name": "id", "type": "long"}, {"name": "status", "type": "string"},
         {"name": "doc", "type": ["null", document()]}]);
@@ -171,16 +171,16 @@ pub(crate) async fn changes_with_nulls_and_placeholders_are_applied(server: &Reg
         row(3, "gone", Some("null")),
     ];
     let records: Value = rows.iter().map(|row| json!({"value": row})).collect();
-    site.confluent(server, "produce", &site.input, json!({"value": {"schema": schema}, "records": records}));
+    fixture.confluent(server, "produce", &fixture.input, json!({"value": {"schema": schema}, "records": records}));
 
     let sink = PostgresSink::table(&Database::new(&postgres.url()).unwrap(), "t").upsert(["id"]);
-    let job = Job::named(&site.job).source(site.source().until_end().avro::<Value>(registry));
+    let job = Job::named(&fixture.job).source(fixture.source().until_end().avro::<Value>(registry));
     job.sink(sink.delete_when(|row: &Value| row["status"] == "gone")).state_in_destination().run().await.unwrap();
     assert_eq!(postgres.sql("SELECT * FROM t ORDER BY id"), "1|paid|{\"a\": 1}\n2|paid|");
 
     let written = RegistrySchema::new(schema.to_string()).register(true);
-    let job = Job::named("relay").source(site.source().until_end().avro::<Value>(registry));
-    let job = job.sink(KafkaSink::avro(site.cluster.reached(), &site.output, registry, written));
-    job.coordinator(site.url()).run().await.unwrap();
-    assert_eq!(site.confluent(server, "consume", &site.output, json!({}))[1], json!([null, rows[1]]));
+    let job = Job::named("relay").source(fixture.source().until_end().avro::<Value>(registry));
+    let job = job.sink(KafkaSink::avro(fixture.cluster.connection(), &fixture.output, registry, written));
+    job.coordinator(fixture.url()).run().await.unwrap();
+    assert_eq!(fixture.confluent(server, "consume", &fixture.output, json!({}))[1], json!([null, rows[1]]));
 }

@@ -16,7 +16,8 @@ fn open_and_close_a_client() {
     drop(ClientConfig::new().set("security.protocol", "ssl").create::<BaseProducer>().unwrap());
 }
 
-/// Stands for a client's thread that gets the CPU during the exit. Handlers run in reverse order, so this follows OpenSSL's.
+/// Stands for a client's thread that gets the CPU during the exit. Handlers run in reverse order, so this follows
+/// OpenSSL's.
 extern "C" fn use_a_client_late() {
     thread::spawn(open_and_close_a_client).join().unwrap();
     println!("a client worked during the exit");

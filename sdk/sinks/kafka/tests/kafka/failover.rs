@@ -11,7 +11,7 @@ use rdkafka::{
 
 use crate::{
     commands::Running,
-    site::{Cluster, Judge},
+    harness::{Cluster, Observer},
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -23,7 +23,7 @@ async fn a_load_from_a_follower_ends_only_at_the_leaders_end() {
     ];
     let cluster = Cluster::of(Kafka::start_with(2, &settings));
     cluster.topic_on("live", &[0, 1]).await;
-    let brokers = cluster.reached().set("client.rack", "zone1").unwrap();
+    let brokers = cluster.connection().set("client.rack", "zone1").unwrap();
     let mut position = None;
     for offset in 0..2 {
         cluster.put("live", 0, "key", "value");
@@ -93,10 +93,10 @@ async fn jobs_continue_and_start_while_a_broker_stays_frozen() {
     cluster.server().pause(0);
     let starting = start("starting");
     cluster.put("in", 0, "key", "2");
-    let judge = Judge::new(&cluster.server().address(1).to_string());
+    let observer = Observer::new(&cluster.server().address(1).to_string());
     for (job, topic) in [(running, "running"), (starting, "starting")] {
-        job.until("the second record", || judge.read(topic).len() >= 2).await;
+        job.until("the second record", || observer.read(topic).len() >= 2).await;
         job.stop().await;
-        assert_eq!(judge.read(topic), ["1", "2"]);
+        assert_eq!(observer.read(topic), ["1", "2"]);
     }
 }

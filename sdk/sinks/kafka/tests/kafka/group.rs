@@ -16,9 +16,9 @@ use ratified_servers::{
 use tokio::task::JoinHandle;
 
 use crate::{
+    harness::{Cluster, Observer, TIMEOUT, connection_to},
     hosted::as_user,
-    site::{Cluster, Judge, PATIENCE, reach},
-    source::{How, produce},
+    source::{Delivery, produce},
 };
 
 /// A coordinator, and a job that copies numbers from one topic to another.
@@ -32,7 +32,7 @@ pub(crate) struct Fixture {
 }
 
 pub(crate) fn short_sessions(brokers: &str) -> Brokers {
-    reach(brokers).set("session.timeout.ms", "3000").unwrap().set("heartbeat.interval.ms", "200").unwrap()
+    connection_to(brokers).set("session.timeout.ms", "3000").unwrap().set("heartbeat.interval.ms", "200").unwrap()
 }
 
 pub(crate) async fn eventually(what: &str, is_done: impl AsyncFn() -> bool) {
@@ -41,7 +41,7 @@ pub(crate) async fn eventually(what: &str, is_done: impl AsyncFn() -> bool) {
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     };
-    tokio::time::timeout(PATIENCE * 2, waiting).await.unwrap_or_else(|_| panic!("timed out waiting for {what}"));
+    tokio::time::timeout(TIMEOUT * 2, waiting).await.unwrap_or_else(|_| panic!("timed out waiting for {what}"));
 }
 
 impl Fixture {
@@ -65,12 +65,12 @@ impl Fixture {
     }
 
     pub(crate) fn sink(&self) -> KafkaJsonSink<u64> {
-        KafkaSink::json(self.cluster.reached(), &self.output).build().unwrap()
+        KafkaSink::json(self.cluster.connection(), &self.output).build().unwrap()
     }
 
     pub(crate) fn put(&self, partition: i32, numbers: Range<u64>) {
         let values: Vec<_> = numbers.map(|number| number.to_string()).collect();
-        produce(&self.cluster, &self.input, partition, How::Plain, &values);
+        produce(&self.cluster, &self.input, partition, Delivery::Plain, &values);
     }
 
     async fn clients(&self) -> Vec<ClientItem> {
@@ -98,10 +98,10 @@ impl Fixture {
     }
 
     pub(crate) fn await_records(&self, topic: &str, count: u64) -> Vec<String> {
-        let judge = Judge::new(&self.cluster.brokers);
+        let observer = Observer::new(&self.cluster.brokers);
         wait_for("the job's output", || {
             std::thread::sleep(Duration::from_millis(100));
-            Some(judge.read(topic)).filter(|values| values.len() as u64 >= count)
+            Some(observer.read(topic)).filter(|values| values.len() as u64 >= count)
         })
     }
 
@@ -128,7 +128,7 @@ impl Worker {
     }
 
     async fn expect_error(self, text: &str) {
-        let ended = tokio::time::timeout(PATIENCE * 2, self.task).await.unwrap_or_else(|_| panic!("no error: {text}"));
+        let ended = tokio::time::timeout(TIMEOUT * 2, self.task).await.unwrap_or_else(|_| panic!("no error: {text}"));
         let error = ended.unwrap().unwrap_err().to_string();
         assert!(error.contains(text), "{error}");
     }
@@ -136,43 +136,43 @@ impl Worker {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn latest_is_pinned_before_any_partition_is_assigned() {
-    let site = Fixture::new(2).await;
-    site.put(0, 100..103);
-    let cannot_join = short_sessions(&site.cluster.brokers).set("session.timeout.ms", "900").unwrap();
-    let group = KafkaGroup::new(cannot_join, [&site.input]).unwrap();
-    site.start(group.start_at(StartAt::Latest)).expect_error("set session.timeout.ms").await;
+    let fixture = Fixture::new(2).await;
+    fixture.put(0, 100..103);
+    let cannot_join = short_sessions(&fixture.cluster.brokers).set("session.timeout.ms", "900").unwrap();
+    let group = KafkaGroup::new(cannot_join, [&fixture.input]).unwrap();
+    fixture.start(group.start_at(StartAt::Latest)).expect_error("set session.timeout.ms").await;
 
-    site.cluster.grow_topic(&site.input, 3).await;
-    [(0, 0..2), (1, 2..4), (2, 4..6)].into_iter().for_each(|(partition, numbers)| site.put(partition, numbers));
-    let worker = site.start(site.group().start_at(StartAt::Latest));
-    site.expect_output(6);
+    fixture.cluster.grow_topic(&fixture.input, 3).await;
+    [(0, 0..2), (1, 2..4), (2, 4..6)].into_iter().for_each(|(partition, numbers)| fixture.put(partition, numbers));
+    let worker = fixture.start(fixture.group().start_at(StartAt::Latest));
+    fixture.expect_output(6);
     worker.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_assigned_owner_reclaims_a_partition_that_a_stale_worker_opened() {
-    let site = Fixture::new(1).await;
-    let worker = site.start(site.group());
-    site.put(0, 0..3);
-    site.expect_output(3);
+    let fixture = Fixture::new(1).await;
+    let worker = fixture.start(fixture.group());
+    fixture.put(0, 0..3);
+    fixture.expect_output(3);
 
-    let client = format!("{}.{}-0", site.job, site.input).parse().unwrap();
-    let mut stale = JobSinkBuilder::new(site.sink(), site.api()).batch_records(1).open(client).await.unwrap();
+    let client = format!("{}.{}-0", fixture.job, fixture.input).parse().unwrap();
+    let mut stale = JobSinkBuilder::new(fixture.sink(), fixture.api()).batch_records(1).open(client).await.unwrap();
     let position = stale.position().unwrap().to_vec();
-    site.put(0, 3..6);
-    site.expect_output(6);
+    fixture.put(0, 3..6);
+    fixture.expect_output(6);
     assert!(stale.write(3).await.and(stale.commit(&position).await).is_err());
     worker.stop().await;
-    site.expect_output(6);
+    fixture.expect_output(6);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn fixed_splits_move_to_a_group_and_cannot_run_again() {
-    let site = Fixture::new(3).await;
-    let names = [format!("{}.0", site.job), "second".to_owned() + &site.job];
-    let sink = || JobSinkBuilder::new(site.sink(), site.api()).first_start(true);
+    let fixture = Fixture::new(3).await;
+    let names = [format!("{}.0", fixture.job), "second".to_owned() + &fixture.job];
+    let sink = || JobSinkBuilder::new(fixture.sink(), fixture.api()).first_start(true);
     let run_split = |split: u32| {
-        let source = KafkaSource::new(site.cluster.reached(), &site.input, &site.job).unwrap();
+        let source = KafkaSource::new(fixture.cluster.connection(), &fixture.input, &fixture.job).unwrap();
         let copy = |message: KafkaMessage, emit: &mut Vec<u64>| {
             emit.push(message.json().unwrap());
             Ok(())
@@ -180,96 +180,98 @@ async fn fixed_splits_move_to_a_group_and_cannot_run_again() {
         Job::new(names[split as usize].parse().unwrap(), source.split(split, 2).unwrap().until_end(), copy, sink())
             .run()
     };
-    (0..3_u8).for_each(|n| site.put(n.into(), n.into()..u64::from(n) + 1));
+    (0..3_u8).for_each(|n| fixture.put(n.into(), n.into()..u64::from(n) + 1));
     run_split(0).await.unwrap();
     run_split(1).await.unwrap();
 
-    site.start(site.group()).expect_error("list it in migrate_from").await;
-    site.start(site.group().migrate_from(&names[..1])).expect_error("1 of the 2 splits").await;
-    site.start(site.group().migrate_from([&names[0], "typo"])).expect_error("no such client").await;
+    fixture.start(fixture.group()).expect_error("list it in migrate_from").await;
+    fixture.start(fixture.group().migrate_from(&names[..1])).expect_error("1 of the 2 splits").await;
+    fixture.start(fixture.group().migrate_from([&names[0], "typo"])).expect_error("no such client").await;
     let mut running = sink().batch_records(1).open(names[1].parse().unwrap()).await.unwrap();
     running.write(100).await.unwrap();
-    site.start(site.group().migrate_from(&names)).expect_error("has an unfinished transaction").await;
+    fixture.start(fixture.group().migrate_from(&names)).expect_error("has an unfinished transaction").await;
     drop(running);
     run_split(1).await.unwrap();
 
-    (0..3_u8).for_each(|n| site.put(n.into(), u64::from(n) + 3..u64::from(n) + 4));
-    let workers = [(); 2].map(|()| site.start(site.group().migrate_from(&names)));
-    site.expect_output(6);
+    (0..3_u8).for_each(|n| fixture.put(n.into(), u64::from(n) + 3..u64::from(n) + 4));
+    let workers = [(); 2].map(|()| fixture.start(fixture.group().migrate_from(&names)));
+    fixture.expect_output(6);
     assert!(run_split(0).await.unwrap_err().to_string().contains("has moved to the consumer group"));
     for worker in workers {
         worker.stop().await;
     }
-    site.expect_output(6);
+    fixture.expect_output(6);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_group_needs_its_acl_its_coordinator_and_its_topic() {
-    let site = Fixture::new(1).await;
+    let fixture = Fixture::new(1).await;
     let group = || {
-        let group = KafkaGroup::new(as_user(&site.cluster, &site.job), [&site.input]).unwrap();
+        let group = KafkaGroup::new(as_user(&fixture.cluster, &fixture.job), [&fixture.input]).unwrap();
         group.discovery(Duration::from_millis(500)).unwrap()
     };
-    site.cluster.server().allow(&site.job, Resource::Topic, &site.input, &[Operation::Read]);
-    site.cluster.topic("after-acl", 1, &[]);
-    site.start(group()).expect_error("grant Read on the group").await;
-    site.cluster.server().allow(&site.job, Resource::Group, &site.job, &[Operation::Read]);
-    site.cluster.topic("after-acl", 1, &[]);
-    let worker = site.start(group());
-    site.put(0, 0..1);
-    crate::source::await_offsets(&site.cluster, &site.input, &site.job, &[1]);
+    fixture.cluster.server().allow(&fixture.job, Resource::Topic, &fixture.input, &[Operation::Read]);
+    fixture.cluster.topic("after-acl", 1, &[]);
+    fixture.start(group()).expect_error("grant Read on the group").await;
+    fixture.cluster.server().allow(&fixture.job, Resource::Group, &fixture.job, &[Operation::Read]);
+    fixture.cluster.topic("after-acl", 1, &[]);
+    let worker = fixture.start(group());
+    fixture.put(0, 0..1);
+    crate::source::await_offsets(&fixture.cluster, &fixture.input, &fixture.job, &[1]);
 
-    let elsewhere = Fixture { job: site.job.clone(), ..Fixture::new(1).await };
+    let elsewhere = Fixture { job: fixture.job.clone(), ..Fixture::new(1).await };
     elsewhere.start(group()).expect_error("is in use by a job on").await;
-    site.cluster.delete_topic(&site.input).await;
+    fixture.cluster.delete_topic(&fixture.input).await;
     worker.expect_error("does not exist").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_group_rides_out_a_broker_outage_and_stops_at_an_unreadable_record() {
-    let site = Fixture::on(Cluster::start(), 2).await;
-    let worker = site.start(site.group());
-    site.put(0, 0..3);
-    site.expect_output(3);
-    site.put(1, 3..6);
-    site.cluster.harm().kill(0);
-    site.cluster.harm().start_again(0);
-    site.put(0, 6..9);
-    site.expect_output(9);
-    site.cluster.put(&site.input, 1, "k", "{");
-    worker.expect_error(&format!("{}-1@3", site.input)).await;
-    site.expect_output(9);
+    let fixture = Fixture::on(Cluster::start(), 2).await;
+    let worker = fixture.start(fixture.group());
+    fixture.put(0, 0..3);
+    fixture.expect_output(3);
+    fixture.put(1, 3..6);
+    fixture.cluster.server_mut().kill(0);
+    fixture.cluster.server_mut().start_again(0);
+    fixture.put(0, 6..9);
+    fixture.expect_output(9);
+    fixture.cluster.put(&fixture.input, 1, "k", "{");
+    worker.expect_error(&format!("{}-1@3", fixture.input)).await;
+    fixture.expect_output(9);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unreadable_and_rejected_json_values_become_dead_letters() {
-    let site = Fixture::new(1).await;
-    let (cluster, second) = (&site.cluster, site.cluster.topic("more", 1, &[]));
+    let fixture = Fixture::new(1).await;
+    let (cluster, second) = (&fixture.cluster, fixture.cluster.topic("more", 1, &[]));
     let rejects = cluster.topic("rejects", 1, &[]);
     let records = vec![
         KafkaRecord::new(&*second, "2"),
         KafkaRecord::new(&*second, "{").header("not", "batched"),
         KafkaRecord::tombstone(&*second, "k"),
     ];
-    let (sink, txn) = (cluster.sink(&second).build().unwrap(), crate::site::txn(1));
-    let _ = crate::site::commit_until_told(&sink, &txn, &crate::site::stage_records(&sink, &txn, records).await).await;
-    site.put(0, 0..2);
+    let (sink, txn) = (cluster.sink(&second).build().unwrap(), crate::harness::txn(1));
+    let _ =
+        crate::harness::commit_with_retries(&sink, &txn, &crate::harness::stage_records(&sink, &txn, records).await)
+            .await;
+    fixture.put(0, 0..2);
 
-    Job::named(&site.job)
+    Job::named(&fixture.job)
         .source(
-            KafkaSource::topics(cluster.reached(), [&site.input, &second], &site.job)
+            KafkaSource::topics(cluster.connection(), [&fixture.input, &second], &fixture.job)
                 .unwrap()
                 .until_end()
                 .json::<f64>(),
         )
         .map(f64::recip)
-        .sink(KafkaSink::json(cluster.reached(), &site.output).key(|value: &f64| format!("k{value}")))
-        .dead_letters(KafkaSink::json(cluster.reached(), &rejects))
-        .coordinator(site.url())
+        .sink(KafkaSink::json(cluster.connection(), &fixture.output).key(|value: &f64| format!("k{value}")))
+        .dead_letters(KafkaSink::json(cluster.connection(), &rejects))
+        .coordinator(fixture.url())
         .run()
         .await
         .unwrap();
-    let records = cluster.server().consume_committed(&site.output).into_iter();
+    let records = cluster.server().consume_committed(&fixture.output).into_iter();
     let mut output: Vec<_> =
         records.map(|record| format!("{}={}", record.key.unwrap(), record.value.unwrap())).collect();
     let letters = cluster.visible(&rejects).into_iter().map(|text| serde_json::from_str::<DeadLetter>(&text).unwrap());
@@ -277,5 +279,5 @@ async fn unreadable_and_rejected_json_values_become_dead_letters() {
     output.sort();
     letters.sort();
     assert_eq!(output, ["k0.5=0.5", "k1=1.0"]);
-    assert_eq!(letters, [format!("{}-0@0=0", site.input), format!("{second}-0@1={{"), format!("{second}-0@2=")]);
+    assert_eq!(letters, [format!("{}-0@0=0", fixture.input), format!("{second}-0@1={{"), format!("{second}-0@2=")]);
 }

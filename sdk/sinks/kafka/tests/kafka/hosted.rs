@@ -15,7 +15,7 @@ use ratified_servers::{
 };
 
 use crate::{
-    site::{Cluster, Judge, client, commit_until_told, permanent, reach, stage, txn},
+    harness::{Cluster, Observer, client, commit_with_retries, connection_to, permanent, stage, txn},
     source::{failure, next, opened, rest, source},
 };
 
@@ -32,7 +32,7 @@ fn unsigned_jwt(subject: &str, expires_at: SystemTime) -> String {
 }
 
 fn login(cluster: &Cluster) -> Brokers {
-    reach(&cluster.server().login_address(0).to_string()).set("security.protocol", "sasl_plaintext").unwrap()
+    connection_to(&cluster.server().login_address(0).to_string()).set("security.protocol", "sasl_plaintext").unwrap()
 }
 
 pub(crate) fn as_user(cluster: &Cluster, user: &str) -> Brokers {
@@ -86,7 +86,7 @@ async fn sink_and_source_log_in_through_an_oidc_provider() {
         properties.into_iter().fold(login(&cluster), |brokers, (key, value)| brokers.set(key, value).unwrap());
     let sink = KafkaSink::builder(brokers.clone(), [&topic]).name(&topic).build().unwrap();
     let handle = stage(&sink, &txn(1), &topic, &["1"]).await;
-    assert_eq!(commit_until_told(&sink, &txn(1), &handle).await, Committed::Now);
+    assert_eq!(commit_with_retries(&sink, &txn(1), &handle).await, Committed::Now);
     assert_eq!(next(&mut opened(KafkaSource::new(brokers, &topic, "oidc").unwrap(), None).await, 1).await, ["1"]);
 }
 
@@ -141,8 +141,8 @@ async fn each_missing_acl_is_named_and_the_documented_ones_keep_teams_apart() {
 
     allow(&team, Resource::Topic, &topic, &[Write]);
     assert_eq!(committer.commit(&txn(1), &handle).await.unwrap(), Committed::Now);
-    let (judge, partition) = (Judge::new(&cluster.brokers), sink.partition_of(&client()));
-    wait_for("the sweep", || (judge.first(&staging, partition) == 1).then_some(()));
+    let (observer, partition) = (Observer::new(&cluster.brokers), sink.partition_of(&client()));
+    wait_for("the sweep", || (observer.first(&staging, partition) == 1).then_some(()));
 
     let reader = || KafkaSource::new(as_user(&cluster, &team), &topic, &team).unwrap();
     denied(failure(&mut opened(reader(), None).await).await, &topic);
@@ -154,10 +154,10 @@ async fn each_missing_acl_is_named_and_the_documented_ones_keep_teams_apart() {
 async fn a_topic_policy_is_worked_around_or_named() {
     let cluster = Cluster::shared();
     let topic = cluster.topic("policy", 1, &[]);
-    let sink = |prefix| KafkaSink::builder(cluster.reached(), [&topic]).prefix(prefix).build().unwrap();
+    let sink = |prefix| KafkaSink::builder(cluster.connection(), [&topic]).prefix(prefix).build().unwrap();
     let untunable = sink("untunable");
     let handle = stage(&untunable, &txn(1), &topic, &["1"]).await;
-    assert_eq!(commit_until_told(&untunable, &txn(1), &handle).await, Committed::Now);
+    assert_eq!(commit_with_retries(&untunable, &txn(1), &handle).await, Committed::Now);
     let error = permanent(sink("uncompacted").writer().await);
     assert!(error.contains("uncompacted.markers with 16 partitions, cleanup.policy=compact: Policy"), "{error}");
 }
@@ -172,7 +172,7 @@ async fn the_largest_record_that_passes_by_its_compressed_size_is_published_and_
         .collect();
     for codec in ["gzip", "lz4", "zstd"] {
         let topic = cluster.topic(codec, 1, &[("max.message.bytes", "3000")]);
-        let brokers = cluster.reached().set("compression.type", codec).unwrap();
+        let brokers = cluster.connection().set("compression.type", codec).unwrap();
         let sink = KafkaSink::builder(brokers, [&topic]).name(&topic).build().unwrap();
         let mut writer = sink.writer().await.unwrap();
         let mut check =
@@ -183,7 +183,7 @@ async fn the_largest_record_that_passes_by_its_compressed_size_is_published_and_
         assert!(longest > 6000, "{codec}: {longest}");
         let values = ["before", &text[..longest], "after"];
         let handle = stage(&sink, &txn(1), &topic, &values).await;
-        assert_eq!(commit_until_told(&sink, &txn(1), &handle).await, Committed::Now);
+        assert_eq!(commit_with_retries(&sink, &txn(1), &handle).await, Committed::Now);
         assert!(rest(&mut opened(source(&cluster, &topic).until_end(), None).await).await == values, "{codec}");
     }
 }
@@ -192,9 +192,9 @@ async fn the_largest_record_that_passes_by_its_compressed_size_is_published_and_
 async fn a_compressible_record_may_exceed_the_default_message_size() {
     let cluster = Cluster::shared();
     let (topic, value) = (cluster.topic("large", 1, &[]), "y".repeat(2_000_000));
-    let brokers = cluster.reached().set("compression.type", "lz4").unwrap();
+    let brokers = cluster.connection().set("compression.type", "lz4").unwrap();
     let sink = KafkaSink::builder(brokers, [&topic]).name(&topic).build().unwrap();
     let handle = stage(&sink, &txn(1), &topic, &[&value]).await;
-    assert_eq!(commit_until_told(&sink, &txn(1), &handle).await, Committed::Now);
+    assert_eq!(commit_with_retries(&sink, &txn(1), &handle).await, Committed::Now);
     assert!(cluster.visible(&topic) == [value]);
 }

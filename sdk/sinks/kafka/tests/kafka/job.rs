@@ -11,7 +11,7 @@ use ratified::{
 use ratified_coordinator::{Config, Coordinator};
 use ratified_kafka::KafkaRecord;
 
-use crate::site::Cluster;
+use crate::harness::Cluster;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_job_writes_to_a_topic_and_to_a_file_under_one_decision() {

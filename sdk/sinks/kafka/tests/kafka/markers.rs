@@ -12,7 +12,7 @@ use rdkafka::{
 
 use crate::{
     group::Fixture,
-    site::{Cluster, Judge, PATIENCE, reach},
+    harness::{Cluster, Observer, TIMEOUT, connection_to},
 };
 
 impl Fixture {
@@ -20,11 +20,11 @@ impl Fixture {
     fn with_own_markers(&self) -> (KafkaSink, String) {
         let markers = format!("{}.markers", self.output);
         self.cluster.server().create_topic(&markers, 16, &[("cleanup.policy", "compact")]);
-        (KafkaSink::builder(self.cluster.reached(), [&self.output]).prefix(&self.output).build().unwrap(), markers)
+        (KafkaSink::builder(self.cluster.connection(), [&self.output]).prefix(&self.output).build().unwrap(), markers)
     }
 
     fn count_to(&self, end: u64) -> crate::commands::Numbers<impl ratified::job::JobSource + use<>> {
-        self.count_through(self.cluster.reached(), end)
+        self.count_through(self.cluster.connection(), end)
     }
 
     fn count_through(
@@ -40,53 +40,56 @@ impl Fixture {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_commit_adds_under_1500_bytes_and_no_key() {
-    let site = Fixture::new(1).await;
-    let (sink, markers) = site.with_own_markers();
-    let (judge, partition) = (Judge::new(&site.cluster.brokers), sink.partition_of(&site.job.parse().unwrap()));
-    site.count_to(100).run().await.unwrap();
-    let records = judge.records(&markers, partition);
+    let fixture = Fixture::new(1).await;
+    let (sink, markers) = fixture.with_own_markers();
+    let (observer, partition) =
+        (Observer::new(&fixture.cluster.brokers), sink.partition_of(&fixture.job.parse().unwrap()));
+    fixture.count_to(100).run().await.unwrap();
+    let records = observer.records(&markers, partition);
     let bytes: usize =
         records.iter().map(|record| record.key().unwrap().len() + record.payload().map_or(0, <[u8]>::len)).sum();
     let keys: BTreeSet<_> = records.iter().map(|record| record.key()).collect();
     assert!(bytes / 100 < 1500 && keys.len() < 15, "{} bytes per commit, and {} keys", bytes / 100, keys.len());
-    site.count_to(102).run().await.unwrap();
-    site.expect_output(102);
+    fixture.count_to(102).run().await.unwrap();
+    fixture.expect_output(102);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_start_and_status_read_past_many_records_of_other_jobs() {
-    let site = Fixture::new(1).await;
-    let (sink, markers) = site.with_own_markers();
-    site.count_to(2).run().await.unwrap();
-    let producer: BaseProducer = ClientConfig::new().set("bootstrap.servers", &site.cluster.brokers).create().unwrap();
-    let partition = sink.partition_of(&site.job.parse().unwrap());
+    let fixture = Fixture::new(1).await;
+    let (sink, markers) = fixture.with_own_markers();
+    fixture.count_to(2).run().await.unwrap();
+    let producer: BaseProducer =
+        ClientConfig::new().set("bootstrap.servers", &fixture.cluster.brokers).create().unwrap();
+    let partition = sink.partition_of(&fixture.job.parse().unwrap());
     for number in 0..30_000 {
         producer
             .send(BaseRecord::to(&markers).partition(partition).key(&format!("other#{number}")).payload("\u{1}"))
             .unwrap();
     }
-    producer.flush(PATIENCE).unwrap();
-    let status = site.count_to(4).execute(Command::Status, CommandOptions::default()).await.unwrap();
+    producer.flush(TIMEOUT).unwrap();
+    let status = fixture.count_to(4).execute(Command::Status, CommandOptions::default()).await.unwrap();
     assert!(status.clients[0].position.is_some() && status.clients[0].problem.is_none(), "{status:?}");
-    assert_eq!(site.count_to(4).run().await.unwrap().records_out, 2);
-    site.expect_output(4);
+    assert_eq!(fixture.count_to(4).run().await.unwrap().records_out, 2);
+    fixture.expect_output(4);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_start_outlasts_its_deadline_while_it_reads_few_markers_over_a_throttled_connection() {
     // A broker has only one proxy address, and another test uses that of the shared one.
-    let site = Fixture::on(Cluster::start(), 1).await;
-    let (sink, markers) = site.with_own_markers();
-    site.count_to(2).run().await.unwrap();
-    let producer: BaseProducer = ClientConfig::new().set("bootstrap.servers", &site.cluster.brokers).create().unwrap();
-    let (partition, value) = (sink.partition_of(&site.job.parse().unwrap()), "x".repeat(10_000));
+    let fixture = Fixture::on(Cluster::start(), 1).await;
+    let (sink, markers) = fixture.with_own_markers();
+    fixture.count_to(2).run().await.unwrap();
+    let producer: BaseProducer =
+        ClientConfig::new().set("bootstrap.servers", &fixture.cluster.brokers).create().unwrap();
+    let (partition, value) = (sink.partition_of(&fixture.job.parse().unwrap()), "x".repeat(10_000));
     for _ in 0..450 {
         producer.send(BaseRecord::to(&markers).partition(partition).key("other").payload(&value)).unwrap();
     }
-    producer.flush(PATIENCE).unwrap();
+    producer.flush(TIMEOUT).unwrap();
 
-    let cutter = site.cluster.server().cutter(0);
-    let job = site.count_through(reach(&cutter.address().to_string()), 4);
+    let cutter = fixture.cluster.server().cutter(0);
+    let job = fixture.count_through(connection_to(&cutter.address().to_string()), 4);
     let job = job.sink_options(|options| options.open_deadline(Duration::from_secs(5)));
     // Each call releases 4 KiB per connection, so one scan takes longer than the deadline.
     let throttle = tokio::spawn(async move {
@@ -98,5 +101,5 @@ async fn a_start_outlasts_its_deadline_while_it_reads_few_markers_over_a_throttl
     let summary = job.run().await;
     throttle.abort();
     assert_eq!(summary.unwrap().records_out, 2);
-    site.expect_output(4);
+    fixture.expect_output(4);
 }

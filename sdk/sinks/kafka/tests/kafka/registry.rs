@@ -22,7 +22,7 @@ use crate::{
     commands::{Numbers, Running, apply, stop_of},
     documents,
     group::Fixture,
-    site::PATIENCE,
+    harness::TIMEOUT,
 };
 
 #[derive(Debug, Deserialize, Serialize)]
@@ -77,7 +77,7 @@ impl Fixture {
         for value in values {
             producer.send(BaseRecord::to(&self.input).partition(0).key(key).payload(value)).unwrap();
         }
-        producer.flush(PATIENCE).unwrap();
+        producer.flush(TIMEOUT).unwrap();
     }
 
     pub(crate) fn confluent(&self, server: &Registry, action: &str, topic: &str, mut request: Value) -> Value {
@@ -99,7 +99,7 @@ pub(crate) fn letters(dir: &Path) -> Vec<DeadLetter> {
 }
 
 async fn orders_pass_through_two_schema_versions(server: &Registry, registry: &SchemaRegistry) {
-    let (site, rejects) = (Fixture::new(1).await, tempfile::tempdir().unwrap());
+    let (fixture, rejects) = (Fixture::new(1).await, tempfile::tempdir().unwrap());
     let address = register(server, "address", record("Address", json!([{"name": "city", "type": "string"}])));
     let note = json!({"name": "note", "type": ["null", "string"], "default": null});
     let order = |id: i64| {
@@ -111,37 +111,37 @@ async fn orders_pass_through_two_schema_versions(server: &Registry, registry: &S
     let newer = [note.clone(), json!({"name": "unused", "type": {"type": "array", "items": "double"}, "default": []})];
     for (extra, records) in [(&[][..], json!([order(1), order(1 << 40)])), (&newer, json!([order(2), tombstone]))] {
         let value = json!({"schema": order_schema(extra), "references": [["shop.Address", "address"]]});
-        site.confluent(
+        fixture.confluent(
             server,
             "produce",
-            &site.input,
+            &fixture.input,
             json!({"key": {"schema": {"type": "long"}}, "value": value, "records": records}),
         );
     }
     let long = register(server, "long", json!("long"));
-    site.put_bytes(&framed(long, b"\x08"), &[b"{}".to_vec(), framed(address, b"\x0aab")]);
+    fixture.put_bytes(&framed(long, b"\x08"), &[b"{}".to_vec(), framed(address, b"\x0aab")]);
 
     let schema = RegistrySchema::new(order_schema(&[note]).to_string()).reference("shop.Address", "address", 1);
-    let sink = KafkaSink::avro(site.cluster.reached(), &site.output, registry, schema.register(true)).avro_key(
-        registry,
-        RegistrySchema::latest().subject("long"),
-        |order: &Option<Order>| order.as_ref().map_or(3, |order| order.id),
-    );
-    let source = site.source().until_end().avro::<Option<Order>>(registry).with_metadata().avro_key::<i64>(registry);
+    let sink = KafkaSink::avro(fixture.cluster.connection(), &fixture.output, registry, schema.register(true))
+        .avro_key(registry, RegistrySchema::latest().subject("long"), |order: &Option<Order>| {
+            order.as_ref().map_or(3, |order| order.id)
+        });
+    let source = fixture.source().until_end().avro::<Option<Order>>(registry).with_metadata().avro_key::<i64>(registry);
     let check = |event: KafkaEvent<Option<Order>, i64>| {
         assert_eq!((event.key, event.headers.len()), event.value.as_ref().map_or((3, 1), |order| (order.id.into(), 0)));
         assert!(event.timestamp_ms.is_some() && event.offset == if event.key == 1 { 0 } else { event.key });
         event.value
     };
-    let job = Job::named(&site.job).source(source).map(check).sink(sink).dead_letters(FileSink::json(rejects.path()));
-    job.coordinator(site.url()).run().await.unwrap();
+    let job =
+        Job::named(&fixture.job).source(source).map(check).sink(sink).dead_letters(FileSink::json(rejects.path()));
+    job.coordinator(fixture.url()).run().await.unwrap();
 
     let written = |id: u8, note: Value| {
         let at = "2024-01-31 10:00:00.000001+00:00";
         json!([id, {"id": id, "total": "-123456789012345678.90", "at": at, "address": {"city": "東京"}, "note": note}])
     };
     let expected = json!([written(1, json!(null)), written(2, json!("n")), [3, null]]);
-    assert_eq!(site.confluent(server, "consume", &site.output, json!({})), expected);
+    assert_eq!(fixture.confluent(server, "consume", &fixture.output, json!({})), expected);
     let reasons: Vec<_> = letters(rejects.path()).into_iter().map(|letter| letter.reason).collect();
     let is_found = |(reason, why): (&String, &str)| reason.contains(why);
     assert!(
@@ -151,32 +151,35 @@ async fn orders_pass_through_two_schema_versions(server: &Registry, registry: &S
 }
 
 async fn json_has_the_same_framing(server: &Registry, registry: &SchemaRegistry) {
-    let site = Fixture::new(1).await;
+    let fixture = Fixture::new(1).await;
     let schema = json!({"title": "Number", "type": "object", "properties": {"n": {"type": "integer"}}});
     let request = json!({"value": {"type": "JSON", "schema": schema}, "records": [{"value": {"n": 7}}]});
-    site.confluent(server, "produce", &site.input, request);
-    let error = stop_of(site.numbers(site.source().until_end().json())).await;
+    fixture.confluent(server, "produce", &fixture.input, request);
+    let error = stop_of(fixture.numbers(fixture.source().until_end().json())).await;
     assert!(error.contains("framing of a Schema Registry"), "{error}");
-    let error = stop_of(site.numbers(site.source().until_end().avro(registry))).await;
+    let error = stop_of(fixture.numbers(fixture.source().until_end().avro(registry))).await;
     assert!(error.contains("its language is \"JSON\""), "{error}");
 
     let schema = RegistrySchema::new(schema.to_string()).register(true);
-    let sink = KafkaSink::registry_json(site.cluster.reached(), &site.output, registry, schema);
-    let job = Job::named(&site.job).source(site.source().until_end().registry_json::<Value>(registry)).sink(sink);
-    job.coordinator(site.url()).run().await.unwrap();
-    assert_eq!(site.confluent(server, "consume", &site.output, json!({"type": "JSON"})), json!([[null, {"n": 7}]]));
+    let sink = KafkaSink::registry_json(fixture.cluster.connection(), &fixture.output, registry, schema);
+    let job = Job::named(&fixture.job).source(fixture.source().until_end().registry_json::<Value>(registry)).sink(sink);
+    job.coordinator(fixture.url()).run().await.unwrap();
+    assert_eq!(
+        fixture.confluent(server, "consume", &fixture.output, json!({"type": "JSON"})),
+        json!([[null, {"n": 7}]])
+    );
 }
 
 async fn a_bad_registry_or_schema_causes_no_dead_letter(server: &Registry, gateway: &Gateway) {
-    let (site, rejects) = (Fixture::new(1).await, tempfile::tempdir().unwrap());
+    let (fixture, rejects) = (Fixture::new(1).await, tempfile::tempdir().unwrap());
     let version =
         |name: &str, field: &str| register(server, name, record(name, json!([{"name": field, "type": "long"}])));
     let (first, second, unfit) = (version("First", "n"), version("Second", "n"), version("Unfit", "m"));
     let connect = || secured(&gateway.url(), &gateway.ca_file());
     let job = |registry: &SchemaRegistry| {
-        site.numbers(site.source().until_end().avro(registry)).dead_letters(FileSink::json(rejects.path()))
+        fixture.numbers(fixture.source().until_end().avro(registry)).dead_letters(FileSink::json(rejects.path()))
     };
-    site.put_bytes(b"k", &[framed(first, b"\0")]);
+    fixture.put_bytes(b"k", &[framed(first, b"\0")]);
     for (registry, why) in [
         (connect().basic_auth("user", "wrong"), "401"),
         (SchemaRegistry::new(&gateway.url()).unwrap().bearer_token("token"), "SchemaRegistry::tls"),
@@ -188,21 +191,21 @@ async fn a_bad_registry_or_schema_causes_no_dead_letter(server: &Registry, gatew
     let registry = connect().bearer_token("token");
     job(&registry).run().await.unwrap();
 
-    site.put_bytes(b"k", &[framed(first, b"\x02"), framed(second, b"\x04"), framed(second, b"\x04\0")]);
+    fixture.put_bytes(b"k", &[framed(first, b"\x02"), framed(second, b"\x04"), framed(second, b"\x04\0")]);
     gateway.fail_with(Some(403));
     assert!(stop_of(job(&registry)).await.contains("403"));
     gateway.fail_with(Some(503));
     let running = Running::start(job(&registry));
     for status in [503, 429, 0] {
         gateway.fail_with(Some(status));
-        let refused = gateway.refused();
-        running.until("retries", || gateway.refused() > refused + 1).await;
+        let rejected = gateway.refused();
+        running.until("retries", || gateway.refused() > rejected + 1).await;
     }
-    assert_eq!((site.sorted_output(), letters(rejects.path()).len()), (vec![0, 1], 0));
+    assert_eq!((fixture.sorted_output(), letters(rejects.path()).len()), (vec![0, 1], 0));
     gateway.fail_with(None);
     running.end().await;
 
-    site.put_bytes(
+    fixture.put_bytes(
         b"k",
         &[framed(first, b"\x06"), framed(unfit, b"\x08"), framed(4040, b"\x0a"), framed(first, b"\x0c")],
     );
@@ -210,7 +213,7 @@ async fn a_bad_registry_or_schema_causes_no_dead_letter(server: &Registry, gatew
     for (id, why) in [(unfit, "has no field \"n\""), (4040, "does not know")] {
         let error = stop_of(job(&lenient)).await;
         assert!(error.contains(why) && error.contains("dead_letter_schema") && error.contains("`skip`"), "{error}");
-        assert_eq!(site.sorted_output(), [0, 1, 2, 3]);
+        assert_eq!(fixture.sorted_output(), [0, 1, 2, 3]);
         lenient = lenient.dead_letter_schema(id);
     }
     job(&lenient).run().await.unwrap();
@@ -218,7 +221,7 @@ async fn a_bad_registry_or_schema_causes_no_dead_letter(server: &Registry, gatew
     letters.sort_by(|a, b| a.position.cmp(&b.position));
     assert!(letters.len() == 3 && letters[0].reason.contains("1 bytes follow"), "{letters:?}");
 
-    site.put_bytes(b"k", &[framed(unfit, b"\x08"), framed(5050, b"\x0a")]);
+    fixture.put_bytes(b"k", &[framed(unfit, b"\x08"), framed(5050, b"\x0a")]);
     for _ in 0..2 {
         assert!(stop_of(job(&registry)).await.contains("`skip`"));
         crate::commands::apply(job(&registry), Command::Skip).await;
@@ -229,14 +232,14 @@ async fn a_bad_registry_or_schema_causes_no_dead_letter(server: &Registry, gatew
     letters[1].content = DeadLetter::new("", framed(second, b"\x08"), "").content;
     fs::write(&file, serde_json::to_string(&letters[1]).unwrap()).unwrap();
     apply(job(&registry), Command::Redrive(file.path().to_owned())).await;
-    assert_eq!(site.sorted_output(), [0, 1, 2, 3, 4, 6]);
+    assert_eq!(fixture.sorted_output(), [0, 1, 2, 3, 4, 6]);
 }
 
 async fn a_sink_stops_before_it_writes_with_the_wrong_schema(server: &Registry, registry: &SchemaRegistry) {
-    let site = Fixture::new(1).await;
-    site.put(0, 0..1);
+    let fixture = Fixture::new(1).await;
+    fixture.put(0, 0..1);
     let schema = |field: &str| record("Strict", json!([{"name": field, "type": "long"}]));
-    let subject = format!("{}-value", site.output);
+    let subject = format!("{}-value", fixture.output);
     server.confluent("register", &json!({"subject": subject, "schema": schema("a"), "compatibility": "BACKWARD"}));
     for (schema, why) in [
         (RegistrySchema::new(schema("b").to_string()), "register(true)"),
@@ -245,72 +248,72 @@ async fn a_sink_stops_before_it_writes_with_the_wrong_schema(server: &Registry, 
         (RegistrySchema::latest().subject("no/such?subject"), "has no subject"),
         (RegistrySchema::latest(), "does not fit u64"),
     ] {
-        let sink = KafkaSink::avro(site.cluster.reached(), &site.output, registry, schema);
-        let job = Job::named(&site.job).source(site.source().until_end().json::<u64>()).sink(sink);
-        let error = job.coordinator(site.url()).run().await.unwrap_err().to_string();
+        let sink = KafkaSink::avro(fixture.cluster.connection(), &fixture.output, registry, schema);
+        let job = Job::named(&fixture.job).source(fixture.source().until_end().json::<u64>()).sink(sink);
+        let error = job.coordinator(fixture.url()).run().await.unwrap_err().to_string();
         assert!(error.contains(why), "{error}");
     }
-    assert!(site.cluster.visible(&site.output).is_empty());
+    assert!(fixture.cluster.visible(&fixture.output).is_empty());
 }
 
 async fn the_reader_schema_stays_across_restarts(server: &Registry, registry: &SchemaRegistry) {
-    let site = Fixture::new(1).await;
+    let fixture = Fixture::new(1).await;
     let version = |name: &str, unit: &str| {
         let time = json!({"type": "long", "logicalType": format!("timestamp-{unit}")});
         let fields = json!([{"name": name, "aliases": ["n"], "type": time}]);
-        register(server, &format!("{}-value", site.input), record("Tick", fields))
+        register(server, &format!("{}-value", fixture.input), record("Tick", fields))
     };
     let first = version("n", "micros");
-    site.put_bytes(b"k", &[framed(first, b"\x02")]);
-    site.numbers(site.source().until_end().avro(registry)).run().await.unwrap();
-    site.put_bytes(b"k", &[framed(version("renamed", "millis"), b"\x04"), framed(first, b"\x06")]);
+    fixture.put_bytes(b"k", &[framed(first, b"\x02")]);
+    fixture.numbers(fixture.source().until_end().avro(registry)).run().await.unwrap();
+    fixture.put_bytes(b"k", &[framed(version("renamed", "millis"), b"\x04"), framed(first, b"\x06")]);
     // The first URL is the closed port of a server that was just stopped.
     let closed = server.gateway().url();
     let listed = SchemaRegistry::new(&format!("{closed},{}", server.url())).unwrap().header("x-team", "a").unwrap();
-    site.numbers(site.source().until_end().avro(&listed)).run().await.unwrap();
-    assert_eq!(site.sorted_output(), [1, 3, 2000]);
+    fixture.numbers(fixture.source().until_end().avro(&listed)).run().await.unwrap();
+    assert_eq!(fixture.sorted_output(), [1, 3, 2000]);
 }
 
 async fn a_group_keeps_its_reader_schema(server: &Registry, registry: &SchemaRegistry) {
-    let site = Fixture::new(2).await;
+    let fixture = Fixture::new(2).await;
     let schema = |unit: &str| {
         let time = json!({"type": "long", "logicalType": format!("timestamp-{unit}")});
         record("Shared", json!([{"name": "n", "type": time}]))
     };
     for (unit, zigzag) in [("micros", 2), ("millis", 4)] {
-        let id = register(server, &format!("{}-value", site.input), schema(unit));
-        site.put_bytes(b"k", &[framed(id, &[zigzag])]);
-        let count = site.sorted_output().len();
-        let running = Running::start(site.numbers(site.group().avro(registry)).checkpoint_records(1));
-        running.until("the record", || site.sorted_output().len() > count).await;
+        let id = register(server, &format!("{}-value", fixture.input), schema(unit));
+        fixture.put_bytes(b"k", &[framed(id, &[zigzag])]);
+        let count = fixture.sorted_output().len();
+        let running = Running::start(fixture.numbers(fixture.group().avro(registry)).checkpoint_records(1));
+        running.until("the record", || fixture.sorted_output().len() > count).await;
         running.stop().await;
     }
-    assert_eq!(site.sorted_output(), [1, 2000]);
+    assert_eq!(fixture.sorted_output(), [1, 2000]);
 }
 
 async fn keys_keep_their_schema_and_bytes_have_no_length(server: &Registry, registry: &SchemaRegistry) {
-    let site = Fixture::new(1).await;
+    let fixture = Fixture::new(1).await;
     let mut schema = record("Key", json!([{"name": "n", "type": "long"}]));
     let mut ids = Vec::new();
     for n in 0..2 {
         schema["doc"] = json!(format!("version {n}"));
-        ids.push(register(server, &format!("{}-key", site.output), schema.clone()));
-        site.put(0, n..n + 1);
+        ids.push(register(server, &format!("{}-key", fixture.output), schema.clone()));
+        fixture.put(0, n..n + 1);
         let bytes = RegistrySchema::new("\"bytes\"").register(true);
-        let sink = KafkaSink::avro(site.cluster.reached(), &site.output, registry, bytes).avro_key(
+        let sink = KafkaSink::avro(fixture.cluster.connection(), &fixture.output, registry, bytes).avro_key(
             registry,
             RegistrySchema::latest(),
             |_: &bytes::Bytes| json!({"n": 7}),
         );
-        let job = Job::named(&site.job).source(site.source().until_end().json::<u64>());
-        job.map(|n| bytes::Bytes::from(format!("v{n}"))).sink(sink).coordinator(site.url()).run().await.unwrap();
+        let job = Job::named(&fixture.job).source(fixture.source().until_end().json::<u64>());
+        job.map(|n| bytes::Bytes::from(format!("v{n}"))).sink(sink).coordinator(fixture.url()).run().await.unwrap();
     }
     let expected = json!([[{"n": 7}, "b'v0'"], [{"n": 7}, "b'v1'"]]);
-    assert_eq!(site.confluent(server, "consume", &site.output, json!({})), expected);
-    let keys: Vec<_> = site
+    assert_eq!(fixture.confluent(server, "consume", &fixture.output, json!({})), expected);
+    let keys: Vec<_> = fixture
         .cluster
         .server()
-        .consume_committed(&site.output)
+        .consume_committed(&fixture.output)
         .into_iter()
         .map(|record| record.key.unwrap().into_bytes())
         .collect();

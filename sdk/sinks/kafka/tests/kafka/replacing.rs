@@ -9,13 +9,13 @@ use crate::{
     source::{await_offsets, source},
 };
 
-fn diskless(site: &Fixture, source: KafkaSource) -> Numbers<KafkaJson<u64>> {
-    let job = Job::named(&site.job).source(source.until_end().json()).sink(site.sink());
+fn diskless(fixture: &Fixture, source: KafkaSource) -> Numbers<KafkaJson<u64>> {
+    let job = Job::named(&fixture.job).source(source.until_end().json()).sink(fixture.sink());
     job.state_in_destination().stop_on_signals(false)
 }
 
-async fn expire_offsets(site: &Fixture) {
-    site.source().release(None).await.unwrap();
+async fn expire_offsets(fixture: &Fixture) {
+    fixture.source().release(None).await.unwrap();
 }
 
 async fn failed_takeover<J: JobSource>(job: Numbers<J>) -> String {
@@ -25,53 +25,53 @@ async fn failed_takeover<J: JobSource>(job: Numbers<J>) -> String {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn splits_with_another_group_and_coordinator_continue_after_a_group() {
-    let site = Fixture::new(2).await;
-    site.put(0, 0..2);
-    site.put(1, 2..4);
-    site.run_group(4).await;
-    site.put(0, 4..5);
-    site.put(1, 5..6);
+    let fixture = Fixture::new(2).await;
+    fixture.put(0, 0..2);
+    fixture.put(1, 2..4);
+    fixture.run_group(4).await;
+    fixture.put(0, 4..5);
+    fixture.put(1, 5..6);
     let other = Fixture::new(1).await;
     for split in 0..2 {
         let job = || {
-            let source = source(&site.cluster, &site.input).split(split, 2).unwrap().until_end().json();
-            let job = Job::named(format!("{}.{split}", site.job)).source(source).sink(site.sink());
+            let source = source(&fixture.cluster, &fixture.input).split(split, 2).unwrap().until_end().json();
+            let job = Job::named(format!("{}.{split}", fixture.job)).source(source).sink(fixture.sink());
             job.coordinator(other.url()).stop_on_signals(false)
         };
         apply(job(), printed(&stop_of(job()).await)).await;
         job().run().await.unwrap();
     }
-    site.expect_output(6);
+    fixture.expect_output(6);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_source_at_the_latest_offsets_misses_nothing_after_a_group() {
-    let site = Fixture::new(2).await;
-    site.put(1, 100..103);
-    let group = Running::start(site.job(site.group().start_at(StartAt::Latest).json()));
-    await_offsets(&site.cluster, &site.input, &site.job, &[0, 3]);
-    site.put(0, 0..2);
-    site.expect_output(2);
-    let job = || diskless(&site, site.source().start_at(StartAt::Latest));
+    let fixture = Fixture::new(2).await;
+    fixture.put(1, 100..103);
+    let group = Running::start(fixture.job(fixture.group().start_at(StartAt::Latest).json()));
+    await_offsets(&fixture.cluster, &fixture.input, &fixture.job, &[0, 3]);
+    fixture.put(0, 0..2);
+    fixture.expect_output(2);
+    let job = || diskless(&fixture, fixture.source().start_at(StartAt::Latest));
     let error = failed_takeover(job()).await;
     assert!(error.contains("live members"), "{error}");
     group.stop().await;
-    expire_offsets(&site).await;
-    site.put(1, 2..4);
+    expire_offsets(&fixture).await;
+    fixture.put(1, 2..4);
     apply(job(), printed(&stop_of(job()).await)).await;
     job().run().await.unwrap();
-    site.expect_output(4);
+    fixture.expect_output(4);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_group_continues_after_a_source_without_a_disk() {
-    let site = Fixture::new(2).await;
-    site.put(0, 0..2);
-    site.put(1, 2..4);
-    diskless(&site, source(&site.cluster, &site.input)).run().await.unwrap();
-    site.put(1, 4..6);
-    let error = stop_of(site.grouped()).await;
+    let fixture = Fixture::new(2).await;
+    fixture.put(0, 0..2);
+    fixture.put(1, 2..4);
+    diskless(&fixture, source(&fixture.cluster, &fixture.input)).run().await.unwrap();
+    fixture.put(1, 4..6);
+    let error = stop_of(fixture.grouped()).await;
     assert!(error.contains("has run without a consumer group"), "{error}");
-    apply(site.grouped(), printed(&error)).await;
-    site.run_group(6).await;
+    apply(fixture.grouped(), printed(&error)).await;
+    fixture.run_group(6).await;
 }

@@ -8,7 +8,7 @@ use ratified_kafka::{KEPT_COMMITS, KafkaRecord, KafkaSink};
 use ratified_servers::process::wait_for;
 
 use crate::{
-    site::{Cluster, Judge, client, stage, txn},
+    harness::{Cluster, Observer, client, stage, txn},
     source::numbered,
 };
 
@@ -16,7 +16,7 @@ use crate::{
 async fn an_old_commit_is_proved_after_compaction_and_an_old_abort_is_not() {
     let cluster = Cluster::shared();
     let topic = cluster.topic("proved", 1, &[]);
-    let sink = || KafkaSink::builder(cluster.reached(), [&topic]).prefix(&topic).build().unwrap();
+    let sink = || KafkaSink::builder(cluster.connection(), [&topic]).prefix(&topic).build().unwrap();
     let (first, markers) = (sink(), format!("{topic}.markers"));
     let (committer, mut handles) = (first.committer().await.unwrap(), Vec::new());
     for n in 0..u32::try_from(KEPT_COMMITS).unwrap() + 5 {
@@ -79,12 +79,12 @@ async fn a_burst_of_half_messages_arrives_in_order_beside_eager_replicas_and_aft
     for half in backlog {
         half.commit().await.unwrap();
     }
-    let judge = Judge::new(&cluster.brokers);
+    let observer = Observer::new(&cluster.brokers);
     for count in (16..=values.len()).step_by(16) {
-        wait_for("more of the backlog", || (judge.read(&topic).len() >= count).then_some(()));
+        wait_for("more of the backlog", || (observer.read(&topic).len() >= count).then_some(()));
     }
     for replica in replicas {
         replica.until_idle().await.unwrap();
     }
-    assert_eq!(judge.read(&topic), values);
+    assert_eq!(observer.read(&topic), values);
 }

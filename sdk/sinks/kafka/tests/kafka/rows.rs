@@ -1,4 +1,4 @@
-//! What readers see of a record.
+//! Published records keep their keys, headers, timestamps, partitions and order.
 
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -6,16 +6,16 @@ use ratified::{Committed, SinkCommitter as _, SinkWriter as _, TwoPhaseSink as _
 use ratified_kafka::{KafkaRecord, KafkaSink};
 use ratified_servers::kafka::Record;
 
-use crate::site::{Cluster, Judge, commit_until_told, permanent, stage, stage_records, txn};
+use crate::harness::{Cluster, Observer, commit_with_retries, permanent, stage, stage_records, txn};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn keys_headers_timestamps_and_partitions_arrive_as_they_were_given() {
     let cluster = Cluster::shared();
-    // Their timestamps are old.
-    let for_ever = [("retention.ms", "-1")];
-    let (topic, other) = (cluster.topic("whole", 3, &for_ever), cluster.topic("other", 1, &[]));
+    // The records have old timestamps, so retention would remove them.
+    let no_retention = [("retention.ms", "-1")];
+    let (topic, other) = (cluster.topic("whole", 3, &no_retention), cluster.topic("other", 1, &[]));
     let sink =
-        KafkaSink::builder(cluster.reached(), [&topic, &other].map(String::as_str)).name(&topic).build().unwrap();
+        KafkaSink::builder(cluster.connection(), [&topic, &other].map(String::as_str)).name(&topic).build().unwrap();
     let mut writer = sink.writer().await.unwrap();
     let mut handle = writer.begin(&txn(1)).await.unwrap();
     let at = 1_700_000_000_000;
@@ -24,7 +24,7 @@ async fn keys_headers_timestamps_and_partitions_arrive_as_they_were_given() {
         KafkaRecord::new(topic.as_str(), "b").key("abc").timestamp_ms(at + 1),
         KafkaRecord::tombstone(topic.as_str(), "abc").timestamp_ms(at + 2),
         KafkaRecord::new(topic.as_str(), "c").partition(2).key("").timestamp_ms(at + 3),
-        // Longer than what is staged at once.
+        // Larger than one record of the staging topic.
         KafkaRecord::new(topic.as_str(), "z".repeat(900_000)).partition(1).timestamp_ms(at + 4),
         KafkaRecord::new(other.as_str(), "d"),
     ];
@@ -43,7 +43,7 @@ async fn keys_headers_timestamps_and_partitions_arrive_as_they_were_given() {
         value,
     };
     let expected = [
-        // Where Kafka's Java producer has this key: 479470107 % 3.
+        // Kafka's Java producer puts this key in partition 479470107 % 3.
         record(0, 0, 1, "", text("abc"), text("b")),
         record(0, 1, 2, "", text("abc"), None),
         record(1, 0, 4, "", None, Some("z".repeat(900_000))),
@@ -69,7 +69,7 @@ async fn a_record_for_all_partitions_keeps_its_place_in_each() {
             writer.pre_commit(&txn(1), &mut handle).await.unwrap();
             writer.decide(&txn(1), &handle).await.unwrap();
         } else {
-            let _ = commit_until_told(&sink, &txn(1), &stage_records(&sink, &txn(1), records).await).await;
+            let _ = commit_with_retries(&sink, &txn(1), &stage_records(&sink, &txn(1), records).await).await;
         }
         assert_eq!(cluster.visible(&topic), ["all", "new"]);
         let found = cluster.server().consume_committed(&topic);
@@ -79,13 +79,13 @@ async fn a_record_for_all_partitions_keeps_its_place_in_each() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_topic_that_has_grown_gets_its_rows_where_they_were_to_go() {
+async fn staged_rows_keep_their_partition_when_the_topic_grows() {
     let cluster = Cluster::shared();
     let topic = cluster.topic("grown", 1, &[]);
     let sink = cluster.sink(&topic).build().unwrap();
     let handle = stage(&sink, &txn(1), &topic, &["1", "2"]).await;
     cluster.grow_topic(&topic, 3).await;
-    assert_eq!(commit_until_told(&sink, &txn(1), &handle).await, Committed::Now);
+    assert_eq!(commit_with_retries(&sink, &txn(1), &handle).await, Committed::Now);
     assert_eq!(cluster.visible(&topic), ["1", "2"]);
 }
 
@@ -94,13 +94,13 @@ async fn added_partitions_get_their_keys_and_their_share_of_keyless_records() {
     let cluster = Cluster::shared();
     let topic = cluster.topic("spread", 1, &[]);
     let sink = cluster.sink(&topic).build().unwrap();
-    let (committer, judge) = (sink.committer().await.unwrap(), Judge::new(&cluster.brokers));
+    let (committer, observer) = (sink.committer().await.unwrap(), Observer::new(&cluster.brokers));
     let publish = async |n, record| {
         let handle = stage_records(&sink, &txn(n), vec![record]).await;
         assert_eq!(committer.commit(&txn(n), &handle).await.unwrap(), Committed::Now);
     };
     let keyless = KafkaRecord::new(topic.as_str(), "v");
-    let counts = || [0, 1, 2, 3].map(|partition| judge.records(&topic, partition).len());
+    let counts = || [0, 1, 2, 3].map(|partition| observer.records(&topic, partition).len());
     publish(0, keyless.clone().key("abc")).await;
     cluster.grow_topic(&topic, 4).await;
     assert_eq!(counts(), [1, 0, 0, 0]);
@@ -137,7 +137,7 @@ async fn a_timestamp_that_expires_while_staged_moves_to_a_header_unless_the_sink
     let strict = cluster.sink(&topic).strict_timestamps(true).build().unwrap();
     let error = permanent(strict.committer().await.unwrap().commit(&txn(1), &handle).await);
     assert!(error.contains(&topic) && error.contains("message.timestamp.before.max.ms"), "{error}");
-    assert_eq!(commit_until_told(&sink, &txn(1), &handle).await, Committed::Now);
+    assert_eq!(commit_with_retries(&sink, &txn(1), &handle).await, Committed::Now);
     let [kept, replaced, _] = cluster.server().consume_committed(&topic).try_into().unwrap();
     assert_eq!((kept.timestamp_ms, kept.headers.as_str()), (now, ""));
     assert_eq!((replaced.timestamp_ms > now, replaced.headers), (true, format!("ratified.timestamp:{old}")));
@@ -147,7 +147,7 @@ async fn a_timestamp_that_expires_while_staged_moves_to_a_header_unless_the_sink
 async fn rows_keep_their_order_when_the_producer_queue_fills() {
     let cluster = Cluster::shared();
     let topic = cluster.topic("queue", 2, &[]);
-    let brokers = cluster.reached().set("queue.buffering.max.messages", "70").unwrap();
+    let brokers = cluster.connection().set("queue.buffering.max.messages", "70").unwrap();
     let sink = ratified_kafka::KafkaSink::builder(brokers, [&topic]).name(&topic).build().unwrap();
     let record = |n: i32| {
         let record = KafkaRecord::new(&*topic, n.to_string()).partition(n % 2);
@@ -155,7 +155,7 @@ async fn rows_keep_their_order_when_the_producer_queue_fills() {
         if n % 301 == 0 { record.header("h", "x") } else { record }
     };
     let handle = stage_records(&sink, &txn(1), (0..2000).map(record).collect()).await;
-    let _ = commit_until_told(&sink, &txn(1), &handle).await;
+    let _ = commit_with_retries(&sink, &txn(1), &handle).await;
     let expected = (0..2000).step_by(2).chain((1..2000).step_by(2)).map(|n| n.to_string());
-    assert_eq!(cluster.judged(&topic), Vec::from_iter(expected));
+    assert_eq!(cluster.read_with_java(&topic), Vec::from_iter(expected));
 }

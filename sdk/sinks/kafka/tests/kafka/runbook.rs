@@ -15,8 +15,8 @@ use tokio::runtime::Runtime;
 use crate::{
     commands::{Numbers, Running, apply, printed, stop_of},
     group::{Fixture, eventually},
+    harness::{Cluster, Observer, TIMEOUT},
     sharing::TABLES,
-    site::{Cluster, Judge, PATIENCE},
 };
 
 /// Holds a sink when it first reaches a step, until this is dropped.
@@ -39,14 +39,14 @@ impl Hold {
     }
 
     fn wait(&self) {
-        self.reached.recv_timeout(PATIENCE).unwrap();
+        self.reached.recv_timeout(TIMEOUT).unwrap();
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn after_a_missed_commit_more_input_is_exact_and_an_abort_loses_or_duplicates_rows() {
-    let site = Fixture::on(Cluster::of(Kafka::cluster(3)), 1).await;
-    let cluster = &site.cluster;
+    let fixture = Fixture::on(Cluster::of(Kafka::cluster(3)), 1).await;
+    let cluster = &fixture.cluster;
     let names @ [waits, aborts] = ["waits", "aborts"];
     let topics = |name: &str| [format!("{name}-even"), format!("{name}-odd")];
     for [even, odd] in names.map(topics) {
@@ -54,7 +54,7 @@ async fn after_a_missed_commit_more_input_is_exact_and_an_abort_loses_or_duplica
         cluster.topic_on(&odd, &[0]).await;
     }
     let sink = |name| {
-        let sink = KafkaSink::builder(cluster.reached(), topics(name).each_ref());
+        let sink = KafkaSink::builder(cluster.connection(), topics(name).each_ref());
         sink.transaction_timeout(Duration::from_secs(600))
     };
     let job = |name: &str, sink: KafkaSink| {
@@ -62,14 +62,14 @@ async fn after_a_missed_commit_more_input_is_exact_and_an_abort_loses_or_duplica
         let route = move |number: u64| {
             KafkaRecord::new(if number.is_multiple_of(2) { even.as_str() } else { odd.as_str() }, number.to_string())
         };
-        let source = KafkaSource::new(cluster.reached(), &site.input, name).unwrap();
+        let source = KafkaSource::new(cluster.connection(), &fixture.input, name).unwrap();
         let job = Job::named(name).source(source.until_end().json()).map(route).sink(sink);
-        job.coordinator(site.url()).checkpoint_interval(Duration::from_secs(60)).stop_on_signals(false)
+        job.coordinator(fixture.url()).checkpoint_interval(Duration::from_secs(60)).stop_on_signals(false)
     };
     let again = |name| job(name, sink(name).build().unwrap());
     let rows = |name| topics(name).map(|topic| cluster.visible(&topic).join(" "));
 
-    site.put(0, 0..2);
+    fixture.put(0, 0..2);
     let mut holds = Vec::new();
     let running = names.map(|name| {
         let (hold, hook) = Hold::at(KafkaStep::End);
@@ -78,28 +78,28 @@ async fn after_a_missed_commit_more_input_is_exact_and_an_abort_loses_or_duplica
     });
     holds.iter().for_each(Hold::wait);
     // Kafka skips a partition without a leader when it ends a transaction.
-    cluster.harm().stop(2);
+    cluster.server_mut().stop(2);
     drop(holds);
     for [_, odd] in names.map(topics) {
-        site.await_records(&odd, 1);
+        fixture.await_records(&odd, 1);
     }
-    cluster.harm().start_again(2);
+    cluster.server_mut().start_again(2);
     for job in running {
         job.end().await;
     }
     for [even, _] in names.map(topics) {
-        assert_eq!(Judge::new(&cluster.brokers).await_stable(&even, 0), 0, "Kafka has not missed the commit");
+        assert_eq!(Observer::new(&cluster.brokers).await_stable(&even, 0), 0, "Kafka has not missed the commit");
     }
 
     cluster.server().abort_hanging(&topics(aborts)[0], 0, 0);
-    site.put(0, 2..4);
+    fixture.put(0, 2..4);
     for job in names.map(|name| Running::start(again(name))) {
         job.end().await;
     }
     assert_eq!(rows(waits), ["0 2", "1 3"]);
     assert_eq!(rows(aborts), ["2", "1 3"]);
 
-    let first_missing = SeekTarget::At(format!("{}:0=0", site.input));
+    let first_missing = SeekTarget::At(format!("{}:0=0", fixture.input));
     again(aborts).execute(Command::Seek(first_missing), CommandOptions::default()).await.unwrap();
     again(aborts).run().await.unwrap();
     assert_eq!(rows(aborts), ["2 0 2", "1 3 1 3"]);
@@ -107,25 +107,25 @@ async fn after_a_missed_commit_more_input_is_exact_and_an_abort_loses_or_duplica
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn an_abort_in_the_marker_topic_repeats_only_a_commit_that_the_job_has_not_recorded() {
-    let site = Fixture::on(Cluster::of(Kafka::cluster(3)), 1).await;
-    let cluster = &site.cluster;
+    let fixture = Fixture::on(Cluster::of(Kafka::cluster(3)), 1).await;
+    let cluster = &fixture.cluster;
     let names @ [waits, diskless, dies, seeks] = ["waits", "diskless", "dies", "seeks"];
     for name in names {
         cluster.markers_on(name, 2).await;
         cluster.topic_on(name, &[0]).await;
     }
     let sink = |name: &str| {
-        KafkaSink::builder(cluster.reached(), [name]).prefix(name).transaction_timeout(Duration::from_secs(600))
+        KafkaSink::builder(cluster.connection(), [name]).prefix(name).transaction_timeout(Duration::from_secs(600))
     };
     let job = |name: &'static str, sink: KafkaSink| {
-        let source = KafkaSource::new(cluster.reached(), &site.input, name).unwrap().until_end().json();
+        let source = KafkaSource::new(cluster.connection(), &fixture.input, name).unwrap().until_end().json();
         let job = Job::named(name).source(source).map(move |number: u64| KafkaRecord::new(name, number.to_string()));
         let job = job.sink(sink).checkpoint_interval(Duration::from_secs(60)).stop_on_signals(false);
-        if name == diskless { job.state_in_destination() } else { job.coordinator(site.url()) }
+        if name == diskless { job.state_in_destination() } else { job.coordinator(fixture.url()) }
     };
     let again = |name| job(name, sink(name).build().unwrap());
 
-    site.put(0, 0..2);
+    fixture.put(0, 0..2);
     let mut holds = Vec::new();
     let mut held = |name| {
         let (hold, hook) = Hold::at(KafkaStep::End);
@@ -140,24 +140,24 @@ async fn an_abort_in_the_marker_topic_repeats_only_a_commit_that_the_job_has_not
     holds.iter().for_each(Hold::wait);
     // The held threads still commit, but no task is left to record the outcome.
     dying.shutdown_background();
-    cluster.harm().stop(2);
+    cluster.server_mut().stop(2);
     drop(holds);
     for name in names {
-        site.await_records(name, 2);
+        fixture.await_records(name, 2);
     }
-    cluster.harm().start_again(2);
+    cluster.server_mut().start_again(2);
     for name in names {
         let markers = format!("{name}.markers");
         let partition = sink(name).build().unwrap().partition_of(&name.parse().unwrap());
-        let start = Judge::new(&cluster.brokers).await_open(&markers, partition);
+        let start = Observer::new(&cluster.brokers).await_open(&markers, partition);
         cluster.server().abort_hanging(&markers, partition.cast_unsigned(), start.cast_unsigned());
     }
     for job in running {
         job.end().await;
     }
 
-    site.put(0, 2..4);
-    let first_missing = Command::Seek(SeekTarget::At(format!("{}:0=2", site.input)));
+    fixture.put(0, 2..4);
+    let first_missing = Command::Seek(SeekTarget::At(format!("{}:0=2", fixture.input)));
     again(seeks).execute(first_missing, CommandOptions::default().force(true)).await.unwrap();
     for name in [waits, diskless] {
         let error = again(name).run().await.unwrap_err().to_string();
@@ -173,27 +173,27 @@ async fn an_abort_in_the_marker_topic_repeats_only_a_commit_that_the_job_has_not
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_truncated_output_is_completed_by_a_seek_or_a_reload_and_accept_leaves_a_gap() {
     let cluster = Cluster::start();
-    let mut sites = Vec::new();
+    let mut fixtures = Vec::new();
     let mut cuts = Vec::new();
     for _ in 0..3 {
-        let site = Fixture::on(cluster.clone(), 1).await;
-        site.put(0, 0..2);
-        site.plain().run().await.unwrap();
-        site.expect_output(2);
-        let segment = cluster.server().data(0).join(format!("{}-0/{:020}.log", site.output, 0));
+        let fixture = Fixture::on(cluster.clone(), 1).await;
+        fixture.put(0, 0..2);
+        fixture.plain().run().await.unwrap();
+        fixture.expect_output(2);
+        let segment = cluster.server().data(0).join(format!("{}-0/{:020}.log", fixture.output, 0));
         let segment = File::options().write(true).open(segment).unwrap();
         cuts.push((segment.metadata().unwrap().len(), segment));
-        site.put(0, 2..7);
-        site.plain().run().await.unwrap();
-        site.put(0, 7..8);
-        sites.push(site);
+        fixture.put(0, 2..7);
+        fixture.plain().run().await.unwrap();
+        fixture.put(0, 7..8);
+        fixtures.push(fixture);
     }
-    cluster.harm().kill(0);
+    cluster.server_mut().kill(0);
     for (length, segment) in cuts {
         segment.set_len(length).unwrap();
     }
-    cluster.harm().start_again(0);
-    let [seeks, reloads, accepts] = [0, 1, 2].map(|index| &sites[index]);
+    cluster.server_mut().start_again(0);
+    let [seeks, reloads, accepts] = [0, 1, 2].map(|index| &fixtures[index]);
 
     let error = stop_of(reloads.plain()).await;
     assert!(error.contains("the job's output reached offset") && error.contains("empty the destination"), "{error}");
@@ -207,8 +207,8 @@ async fn a_truncated_output_is_completed_by_a_seek_or_a_reload_and_accept_leaves
     apply(seeks.plain(), Command::Seek(SeekTarget::At(format!("{}:0=2", seeks.input)))).await;
 
     apply(accepts.plain(), Command::Accept).await;
-    for site in &sites {
-        site.plain().run().await.unwrap();
+    for fixture in &fixtures {
+        fixture.plain().run().await.unwrap();
     }
     seeks.expect_output(8);
     reloads.expect_output(8);
@@ -216,27 +216,28 @@ async fn a_truncated_output_is_completed_by_a_seek_or_a_reload_and_accept_leaves
 }
 
 /// Runs copies of a group until they have loaded these numbers.
-async fn load(site: &Fixture, server: &Postgres, copies: usize, numbers: Range<u64>) {
-    let earlier = site.owners().await;
-    let running = Vec::from_iter((0..copies).map(|_| Running::start(site.to_table(server))));
-    eventually("all copies", async || copies == 1 || site.owners().await.difference(&earlier).count() == copies).await;
-    site.spread(numbers.clone(), 4);
+async fn load(fixture: &Fixture, server: &Postgres, copies: usize, numbers: Range<u64>) {
+    let earlier = fixture.owners().await;
+    let running = Vec::from_iter((0..copies).map(|_| Running::start(fixture.to_table(server))));
+    eventually("all copies", async || copies == 1 || fixture.owners().await.difference(&earlier).count() == copies)
+        .await;
+    fixture.spread(numbers.clone(), 4);
     let has_all = format!("SELECT array_agg(k) @> ARRAY{:?}::bigint[] FROM rows", Vec::from_iter(numbers));
     running[0].until("the rows", || server.sql(&has_all) == "t").await;
     futures_util::future::join_all(running.into_iter().map(Running::stop)).await;
 }
 
 /// Removes the output of offset 1, after a second copy has taken two of the four partitions and written offset 2.
-async fn lose_commits_of_first_lead(site: &Fixture, server: &Postgres) {
-    load(site, server, 1, 0..4).await;
+async fn lose_commits_of_first_lead(fixture: &Fixture, server: &Postgres) {
+    load(fixture, server, 1, 0..4).await;
     let lead = server.sql("SELECT DISTINCT client FROM ratified.marker");
     let of_lead = format!("client = '{lead}' OR sink LIKE '%:{lead}'");
     let tables = ["marker", "staged"];
     for table in tables {
         server.sql(&format!("CREATE TABLE old_{table} AS SELECT * FROM ratified.{table} WHERE {of_lead}"));
     }
-    load(site, server, 1, 4..8).await;
-    load(site, server, 2, 8..12).await;
+    load(fixture, server, 1, 4..8).await;
+    load(fixture, server, 2, 8..12).await;
     for table in tables {
         server.sql(&format!("DELETE FROM ratified.{table} WHERE {of_lead}"));
         server.sql(&format!("INSERT INTO ratified.{table} TABLE old_{table}"));
@@ -247,11 +248,11 @@ async fn lose_commits_of_first_lead(site: &Fixture, server: &Postgres) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_seek_for_a_groups_gap_restores_every_partition_and_accept_restores_none() {
     for seeks in [true, false] {
-        let site = Fixture::new(4).await;
+        let fixture = Fixture::new(4).await;
         let server = Postgres::start();
         server.sql(TABLES);
-        lose_commits_of_first_lead(&site, &server).await;
-        let execute = async |command| site.to_table(&server).execute(command, CommandOptions::default()).await;
+        lose_commits_of_first_lead(&fixture, &server).await;
+        let execute = async |command| fixture.to_table(&server).execute(command, CommandOptions::default()).await;
         let error = execute(Command::Seek(SeekTarget::Destination)).await.unwrap_err().to_string();
         assert!(error.contains("from offset 1 to 2, but has later output"), "{error}");
         let (accept, seek) = error.split_once("Only if").unwrap();
@@ -259,7 +260,7 @@ async fn the_seek_for_a_groups_gap_restores_every_partition_and_accept_restores_
             server.sql("DELETE FROM rows WHERE k >= 4");
         }
         execute(printed(if seeks { seek } else { accept })).await.unwrap();
-        load(&site, &server, 1, 12..16).await;
+        load(&fixture, &server, 1, 12..16).await;
         let rows = server.sql("SELECT k FROM rows ORDER BY k");
         let expected = (0..16).filter(|number| seeks || !(4..8).contains(number));
         assert_eq!(Vec::from_iter(rows.lines().map(|k| k.parse::<u64>().unwrap())), Vec::from_iter(expected));
@@ -268,103 +269,104 @@ async fn the_seek_for_a_groups_gap_restores_every_partition_and_accept_restores_
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn staged_rows_that_retention_has_removed_are_written_again() {
-    let site = Fixture::new(1).await;
+    let fixture = Fixture::new(1).await;
     let sink = || {
-        KafkaSink::json(site.cluster.reached(), &site.output)
-            .options(|sink| sink.prefix(&site.output).staging(Staging::Topic))
+        KafkaSink::json(fixture.cluster.connection(), &fixture.output)
+            .options(|sink| sink.prefix(&fixture.output).staging(Staging::Topic))
     };
     let job = |sink| {
-        Job::named(&site.job)
-            .source(site.source().until_end().json::<u64>())
+        Job::named(&fixture.job)
+            .source(fixture.source().until_end().json::<u64>())
             .sink(sink)
-            .coordinator(site.url())
+            .coordinator(fixture.url())
             .stop_on_signals(false)
     };
-    site.put(0, 0..2);
+    fixture.put(0, 0..2);
     job(sink()).run().await.unwrap();
-    site.put(0, 2..4);
+    fixture.put(0, 2..4);
     let (hold, hook) = Hold::at(KafkaStep::Prepared);
     let stopping = tokio::spawn(stop_of(job(sink().options(|sink| sink.on_step(hook)))));
     hold.wait();
-    site.cluster.empty_topic(&format!("{}.staging", site.output), 16).await;
+    fixture.cluster.empty_topic(&format!("{}.staging", fixture.output), 16).await;
     drop(hold);
     let error = stopping.await.unwrap();
     assert!(error.contains("staged rows are lost"), "{error}");
     assert_eq!(printed(&error), Command::Seek(SeekTarget::Destination), "{error}");
     apply(job(sink()), printed(&error)).await;
     job(sink()).run().await.unwrap();
-    site.expect_output(4);
+    fixture.expect_output(4);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_recreated_output_is_loaded_again_and_lost_markers_are_accepted() {
-    let site = Fixture::new(1).await;
+    let fixture = Fixture::new(1).await;
     let job = || {
-        let sink = KafkaSink::json(site.cluster.reached(), &site.output).options(|sink| sink.prefix(&site.output));
-        Job::named(&site.job)
-            .source(site.source().until_end().json::<u64>())
+        let sink =
+            KafkaSink::json(fixture.cluster.connection(), &fixture.output).options(|sink| sink.prefix(&fixture.output));
+        Job::named(&fixture.job)
+            .source(fixture.source().until_end().json::<u64>())
             .sink(sink)
-            .coordinator(site.url())
+            .coordinator(fixture.url())
             .stop_on_signals(false)
     };
-    site.put(0, 0..2);
+    fixture.put(0, 0..2);
     job().run().await.unwrap();
-    site.cluster.delete_topic(&site.output).await;
-    site.cluster.server().create_topic(&site.output, 1, &[]);
+    fixture.cluster.delete_topic(&fixture.output).await;
+    fixture.cluster.server().create_topic(&fixture.output, 1, &[]);
     let error = stop_of(job()).await;
     assert_eq!(printed(&error), Command::Seek(SeekTarget::Start), "{error}");
     apply(job(), printed(&error)).await;
     job().run().await.unwrap();
-    site.expect_output(2);
+    fixture.expect_output(2);
 
-    site.cluster.delete_topic(&format!("{}.markers", site.output)).await;
-    site.put(0, 2..4);
+    fixture.cluster.delete_topic(&format!("{}.markers", fixture.output)).await;
+    fixture.put(0, 2..4);
     let error = stop_of(job()).await;
     assert!(error.contains("`accept`"), "{error}");
     apply(job(), Command::Accept).await;
     job().run().await.unwrap();
-    site.expect_output(4);
+    fixture.expect_output(4);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn another_input_topic_is_read_from_its_start_or_its_end() {
-    let mut site = Fixture::new(1).await;
-    site.put(0, 0..1);
-    site.plain().run().await.unwrap();
+    let mut fixture = Fixture::new(1).await;
+    fixture.put(0, 0..1);
+    fixture.plain().run().await.unwrap();
     for (target, present, later) in [(SeekTarget::Start, 1..2, 2..3), (SeekTarget::End, 100..102, 3..4)] {
-        site.input = site.cluster.topic("other", 1, &[]);
-        site.put(0, present);
-        let error = stop_of(site.plain()).await;
+        fixture.input = fixture.cluster.topic("other", 1, &[]);
+        fixture.put(0, present);
+        let error = stop_of(fixture.plain()).await;
         assert!(error.contains("`seek --to start` or `seek --to end`"), "{error}");
-        apply(site.plain(), Command::Seek(target)).await;
-        site.put(0, later);
-        site.plain().run().await.unwrap();
+        apply(fixture.plain(), Command::Seek(target)).await;
+        fixture.put(0, later);
+        fixture.plain().run().await.unwrap();
     }
-    site.expect_output(4);
+    fixture.expect_output(4);
 }
 
-fn sums<J: JobSource<Value = u64>>(site: &Fixture, source: J) -> Numbers<J> {
+fn sums<J: JobSource<Value = u64>>(fixture: &Fixture, source: J) -> Numbers<J> {
     let add = |sum: &mut u64, number: u64, emit: &mut Vec<u64>| {
         *sum += number;
         emit.push(*sum);
         Ok(())
     };
-    let job = Job::named(&site.job).source(source).stateful(State::version(1), add).sink(site.sink());
-    job.coordinator(site.url()).stop_on_signals(false)
+    let job = Job::named(&fixture.job).source(source).stateful(State::version(1), add).sink(fixture.sink());
+    job.coordinator(fixture.url()).stop_on_signals(false)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stateful_job_that_becomes_a_group_rebuilds_its_state_and_repeats_all_output() {
-    let site = Fixture::new(1).await;
-    site.put(0, 1..3);
-    sums(&site, site.source().until_end().json()).run().await.unwrap();
-    let group = || sums(&site, site.group().json());
+    let fixture = Fixture::new(1).await;
+    fixture.put(0, 1..3);
+    sums(&fixture, fixture.source().until_end().json()).run().await.unwrap();
+    let group = || sums(&fixture, fixture.group().json());
     let take_over = Command::Seek(SeekTarget::At("committed".to_owned()));
     let error = group().execute(take_over, CommandOptions::default()).await.unwrap_err().to_string();
     assert!(error.contains("repeat all output"), "{error}");
     apply(group(), printed(&error)).await;
     let running = Running::start(group());
-    running.until("the output", || site.cluster.visible(&site.output).len() >= 4).await;
+    running.until("the output", || fixture.cluster.visible(&fixture.output).len() >= 4).await;
     running.stop().await;
-    assert_eq!(site.cluster.visible(&site.output), ["1", "3", "1", "3"]);
+    assert_eq!(fixture.cluster.visible(&fixture.output), ["1", "3", "1", "3"]);
 }

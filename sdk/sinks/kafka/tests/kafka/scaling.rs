@@ -29,8 +29,8 @@ use serde_json::json;
 
 use crate::{
     group::{Fixture, eventually, short_sessions},
+    harness::TIMEOUT,
     registry::{framed, record, register, secured},
-    site::PATIENCE,
 };
 
 const WORKER: &str = "KAFKA_SCALING_WORKER";
@@ -147,7 +147,7 @@ impl Setup {
             for (stream, count) in counts.iter_mut().enumerate().take(controls.streams.load(Ordering::SeqCst)) {
                 let (topic, partition) = (&self.inputs[stream % 2], stream as i32 / 2);
                 while *count == 0
-                    && producer.client().fetch_metadata(Some(topic), PATIENCE).unwrap().topics()[0].partitions().len()
+                    && producer.client().fetch_metadata(Some(topic), TIMEOUT).unwrap().topics()[0].partitions().len()
                         <= stream / 2
                 {}
                 let send = |value: &[u8]| {
@@ -162,9 +162,9 @@ impl Setup {
                 }
             }
             thread::sleep(Duration::from_millis(100));
-            producer.flush(PATIENCE).unwrap();
+            producer.flush(TIMEOUT).unwrap();
         }
-        producer.flush(PATIENCE).unwrap();
+        producer.flush(TIMEOUT).unwrap();
         (outputs, invalid)
     }
 }
@@ -180,9 +180,9 @@ impl Drop for Worker {
 }
 
 /// Waits until these workers, and no others, own partitions.
-async fn settle(site: &Fixture, workers: &[Worker]) {
+async fn settle(fixture: &Fixture, workers: &[Worker]) {
     eventually("the partitions to move", async || {
-        let owners = site.owners().await;
+        let owners = fixture.owners().await;
         let is_owner = |worker: &Worker| owners.iter().any(|owner| owner.contains(&format!(":{}:", worker.0.id())));
         owners.len() == workers.len() && workers.iter().all(is_owner)
     })
@@ -211,14 +211,14 @@ async fn workers_share_64_partitions_of_avro_through_a_schema_change_and_a_regis
 }
 
 async fn scale(partitions: u32, avro: Option<(Gateway, [u32; 2])>) {
-    let (site, faults) = (Fixture::new(partitions / 2).await, tempfile::tempdir().unwrap());
+    let (fixture, faults) = (Fixture::new(partitions / 2).await, tempfile::tempdir().unwrap());
     let setup = Setup {
-        brokers: site.cluster.brokers.clone(),
-        coordinator: site.url(),
-        job: site.job.clone(),
-        inputs: [site.input.clone(), site.cluster.topic("growing", partitions / 2 - 1, &[])],
-        output: site.output.clone(),
-        rejects: site.cluster.topic("rejects", 1, &[]),
+        brokers: fixture.cluster.brokers.clone(),
+        coordinator: fixture.url(),
+        job: fixture.job.clone(),
+        inputs: [fixture.input.clone(), fixture.cluster.topic("growing", partitions / 2 - 1, &[])],
+        output: fixture.output.clone(),
+        rejects: fixture.cluster.topic("rejects", 1, &[]),
         faults: faults.path().to_owned(),
         registry: avro.as_ref().map(|(gateway, _)| (gateway.url(), gateway.ca_file())),
     };
@@ -232,10 +232,10 @@ async fn scale(partitions: u32, avro: Option<(Gateway, [u32; 2])>) {
 
     setup.kill(setup.spawn(), "Applied").await;
     let mut workers = vec![setup.spawn()];
-    settle(&site, &workers).await;
+    settle(&fixture, &workers).await;
     workers.extend([setup.spawn(), setup.spawn()]);
-    settle(&site, &workers).await;
-    site.cluster.grow_topic(&setup.inputs[1], (partitions / 2).try_into().unwrap()).await;
+    settle(&fixture, &workers).await;
+    fixture.cluster.grow_topic(&setup.inputs[1], (partitions / 2).try_into().unwrap()).await;
     controls.streams.store(partitions as usize, Ordering::SeqCst);
     if let Some((gateway, ids)) = &avro {
         gateway.fail_with(Some(503));
@@ -247,40 +247,40 @@ async fn scale(partitions: u32, avro: Option<(Gateway, [u32; 2])>) {
     for (kill, point) in FAULT_POINTS.iter().cycle().take(kills).enumerate() {
         setup.kill(workers.remove(0), point).await;
         workers.push(setup.spawn());
-        settle(&site, &workers).await;
+        settle(&fixture, &workers).await;
         // The partitions of the frozen worker move only once its session has expired.
         setup.freeze(&workers[0], FAULT_POINTS[(kill + 2) % FAULT_POINTS.len()]).await;
         tally::fault("SIGSTOP group worker");
-        settle(&site, &workers[1..]).await;
+        settle(&fixture, &workers[1..]).await;
         process::resume(workers[0].0.id());
-        settle(&site, &workers).await;
+        settle(&fixture, &workers).await;
     }
     setup.kill(workers.remove(2), "End").await;
-    settle(&site, &workers).await;
+    settle(&fixture, &workers).await;
 
     controls.is_done.store(true, Ordering::SeqCst);
-    check(&site, &setup, workers, feeder.join().unwrap());
+    check(&fixture, &setup, workers, feeder.join().unwrap());
 }
 
 fn check(
-    site: &Fixture,
+    fixture: &Fixture,
     setup: &Setup,
     mut workers: Vec<Worker>,
     (mut outputs, mut invalid): (Vec<String>, Vec<String>),
 ) {
-    site.await_records(&setup.output, outputs.len() as u64);
-    site.await_records(&setup.rejects, invalid.len() as u64);
+    fixture.await_records(&setup.output, outputs.len() as u64);
+    fixture.await_records(&setup.rejects, invalid.len() as u64);
     workers.iter().for_each(|worker| process::terminate(worker.0.id()));
     assert!(workers.iter_mut().all(|worker| worker.0.wait().unwrap().success()));
 
     // A stable sort by stream also compares the order within each partition.
-    let mut found = site.cluster.judged(&setup.output);
+    let mut found = fixture.cluster.read_with_java(&setup.output);
     [&mut found, &mut outputs]
         .into_iter()
         .for_each(|all| all.sort_by_key(|text| text.split(',').next().map(str::to_owned)));
     assert_eq!(found, outputs);
     let content = |text: &String| serde_json::from_str::<DeadLetter>(text).unwrap().content;
-    let mut letters: Vec<_> = site.cluster.visible(&setup.rejects).iter().map(content).collect();
+    let mut letters: Vec<_> = fixture.cluster.visible(&setup.rejects).iter().map(content).collect();
     letters.sort();
     invalid.sort();
     assert_eq!(letters, invalid);

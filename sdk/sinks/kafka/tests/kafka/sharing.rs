@@ -19,9 +19,9 @@ use serde::Serialize;
 use crate::{
     commands::{Running, apply, stop_of},
     group::{Fixture, eventually},
+    harness::{TIMEOUT, connection_to},
     registry::letters,
     scaling::Worker,
-    site::{PATIENCE, reach},
 };
 
 const WORKER: &str = "KAFKA_SHARING_WORKER";
@@ -42,7 +42,7 @@ impl Fixture {
         for (partition, value) in records {
             producer.send(BaseRecord::<(), _>::to(&self.input).partition(partition as i32).payload(&value)).unwrap();
         }
-        producer.flush(PATIENCE).unwrap();
+        producer.flush(TIMEOUT).unwrap();
     }
 
     pub(crate) fn spread(&self, numbers: Range<u64>, partitions: u64) {
@@ -67,18 +67,19 @@ pub(crate) fn has_numbers(server: &Postgres, count: u64) -> bool {
 async fn one_copy_loads_256_partitions_with_few_connections_threads_and_files() {
     if let Ok(arguments) = env::var(WORKER) {
         let [brokers, topic, coordinator, url]: [String; 4] = serde_json::from_str(&arguments).unwrap();
-        let (database, group) = (Database::new(&url).unwrap(), KafkaGroup::new(reach(&brokers), [&topic]).unwrap());
+        let (database, group) =
+            (Database::new(&url).unwrap(), KafkaGroup::new(connection_to(&brokers), [&topic]).unwrap());
         let job = Job::named(&topic).source(group.json::<u64>()).map(|k| Row { k, v: 0 });
         let job =
             job.sink(PostgresSink::table(&database, "rows")).dead_letters(PostgresSink::table(&database, "rejects"));
         return drop(job.coordinator(coordinator).checkpoint_records(2560).run().await.unwrap());
     }
-    let (site, server) = (Fixture::new(256).await, Postgres::start());
+    let (fixture, server) = (Fixture::new(256).await, Postgres::start());
     server.sql(TABLES);
-    site.spread(0..2560, 256);
+    fixture.spread(0..2560, 256);
     let mut command = process::Command::new(env::current_exe().unwrap());
     command.args([thread::current().name().unwrap(), "--exact", "--nocapture"]);
-    let arguments = serde_json::json!([site.cluster.brokers, site.input, site.url(), server.url()]);
+    let arguments = serde_json::json!([fixture.cluster.brokers, fixture.input, fixture.url(), server.url()]);
     let worker = Worker(command.env(WORKER, arguments.to_string()).spawn().unwrap());
     let entries = |name: &str| fs::read_dir(format!("/proc/{}/{name}", worker.0.id())).unwrap().count();
     eventually("the rows", async || {
@@ -99,7 +100,7 @@ async fn one_copy_loads_256_partitions_with_few_connections_threads_and_files() 
 async fn relay_footprint(is_stateful: bool) -> (usize, usize) {
     if let Ok(arguments) = env::var(WORKER) {
         let [brokers, input, output, rejects, coordinator]: [String; 5] = serde_json::from_str(&arguments).unwrap();
-        let brokers = reach(&brokers);
+        let brokers = connection_to(&brokers);
         let group = KafkaGroup::new(brokers.clone(), [&input]).unwrap();
         let mut numbers = Job::named(&input).source(group.json::<u64>()).map(|number| number);
         if is_stateful {
@@ -113,17 +114,17 @@ async fn relay_footprint(is_stateful: bool) -> (usize, usize) {
         job.dead_letters(KafkaSink::json(brokers, &rejects)).coordinator(coordinator).run().await.unwrap();
         process::exit(0);
     }
-    let site = Fixture::new(64).await;
-    let rejects = site.cluster.topic("rejects", 1, &[]);
-    site.spread(0..640, 64);
+    let fixture = Fixture::new(64).await;
+    let rejects = fixture.cluster.topic("rejects", 1, &[]);
+    fixture.spread(0..640, 64);
     let mut command = process::Command::new(env::current_exe().unwrap());
     command.args([thread::current().name().unwrap(), "--exact", "--nocapture"]);
-    let arguments = serde_json::json!([site.cluster.brokers, site.input, site.output, rejects, site.url()]);
+    let arguments = serde_json::json!([fixture.cluster.brokers, fixture.input, fixture.output, rejects, fixture.url()]);
     let worker = Worker(command.env(WORKER, arguments.to_string()).spawn().unwrap());
     let entries = |name: &str| fs::read_dir(format!("/proc/{}/{name}", worker.0.id())).unwrap().count();
     let mut peaks = (0, 0);
     thread::scope(|scope| {
-        let output = scope.spawn(|| site.expect_output(640));
+        let output = scope.spawn(|| fixture.expect_output(640));
         while !output.is_finished() {
             peaks = (entries("task").max(peaks.0), entries("fd").max(peaks.1));
             thread::sleep(Duration::from_millis(20));
@@ -146,59 +147,62 @@ async fn a_stateful_relay_needs_threads_only_for_its_open_partitions() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_budget_covers_all_partitions_and_a_letter_keeps_its_whole_record() {
-    let (site, rejects) = (Fixture::new(6).await, tempfile::tempdir().unwrap());
+    let (fixture, rejects) = (Fixture::new(6).await, tempfile::tempdir().unwrap());
     let job =
-        || site.grouped().dead_letters(FileSink::json(rejects.path())).checkpoint_interval(Duration::from_secs(2));
-    let producer: BaseProducer = ClientConfig::new().set("bootstrap.servers", &site.cluster.brokers).create().unwrap();
+        || fixture.grouped().dead_letters(FileSink::json(rejects.path())).checkpoint_interval(Duration::from_secs(2));
+    let producer: BaseProducer =
+        ClientConfig::new().set("bootstrap.servers", &fixture.cluster.brokers).create().unwrap();
     let headers = OwnedHeaders::new().insert(Header { key: "trace", value: Some(&b"\xff"[..]) });
     producer
         .send(
-            BaseRecord::<_, ()>::to(&site.input)
+            BaseRecord::<_, ()>::to(&fixture.input)
                 .partition(0)
                 .key("k7")
                 .headers(headers)
                 .timestamp(i64::from(i32::MAX) * 800),
         )
         .unwrap();
-    producer.flush(PATIENCE).unwrap();
-    site.send((0..120).map(|_| (0, "NaN".to_owned())).chain((0..1000).map(|n| (1 + n % 5, n.to_string()))));
+    producer.flush(TIMEOUT).unwrap();
+    fixture.send((0..120).map(|_| (0, "NaN".to_owned())).chain((0..1000).map(|n| (1 + n % 5, n.to_string()))));
     let running = Running::start(job());
     running.until("the letters", || letters(rejects.path()).len() == 121).await;
     running.stop().await;
-    site.expect_output(1000);
+    fixture.expect_output(1000);
 
-    site.cluster.empty_topic(&site.input, 6).await;
+    fixture.cluster.empty_topic(&fixture.input, 6).await;
     let letter = letters(rejects.path()).into_iter().find(|letter| letter.position.ends_with("-0@0")).unwrap();
-    let record = site.source().parse_letter(&letter).await.unwrap();
+    let record = fixture.source().parse_letter(&letter).await.unwrap();
     assert_eq!(
         (record.key, record.value, record.timestamp_ms),
         (Some("k7".into()), None, Some(i64::from(i32::MAX) * 800))
     );
     assert_eq!(record.headers, [("trace".to_owned(), Some(b"\xff".to_vec().into()))]);
 
-    site.send((0..120).map(|n| (n % 6, "NaN".to_owned())));
+    fixture.send((0..120).map(|n| (n % 6, "NaN".to_owned())));
     let error = stop_of(job()).await;
-    assert!(error.contains("120 of 120") && error.contains(&format!("input: {}-", site.input)), "{error}");
+    assert!(error.contains("120 of 120") && error.contains(&format!("input: {}-", fixture.input)), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn copies_that_start_together_upsert_the_same_keys_to_their_newest_version() {
-    let (site, server) = (Fixture::new(6).await, Postgres::start());
+    let (fixture, server) = (Fixture::new(6).await, Postgres::start());
     server.sql("CREATE TABLE rows (k bigint PRIMARY KEY, v bigint NOT NULL)");
     let start = || {
         let sink =
             PostgresSink::table(&Database::new(&server.url()).unwrap(), "rows").upsert(["k"]).version_column("v");
         let row = |event: KafkaEvent<u64>| Row { k: event.value % 41, v: event.value };
-        let job = Job::named(&site.job).source(site.group().json().with_metadata()).map(row).sink(sink);
-        Running::start(job.coordinator(site.url()).checkpoint_interval(Duration::from_secs(2)).stop_on_signals(false))
+        let job = Job::named(&fixture.job).source(fixture.group().json().with_metadata()).map(row).sink(sink);
+        Running::start(
+            job.coordinator(fixture.url()).checkpoint_interval(Duration::from_secs(2)).stop_on_signals(false),
+        )
     };
     let copies = [start(), start()];
-    eventually("both copies", async || site.owners().await.len() == 2).await;
+    eventually("both copies", async || fixture.owners().await.len() == 2).await;
     for round in (0..30).rev() {
-        site.spread(round * 41..(round + 1) * 41, 6);
+        fixture.spread(round * 41..(round + 1) * 41, 6);
     }
     // These follow all other records in their partitions.
-    site.spread(41 * 30..41 * 30 + 6, 6);
+    fixture.spread(41 * 30..41 * 30 + 6, 6);
     let newest = "SELECT count(*) FILTER (WHERE v >= 41 * 30), count(*) FILTER (WHERE v >= 41 * 29) FROM rows";
     copies[0].until("the last records", || server.sql(newest).starts_with("6|")).await;
     assert_eq!(server.sql(newest), "6|41");
@@ -213,69 +217,70 @@ async fn copies_that_start_together_upsert_the_same_keys_to_their_newest_version
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn commands_find_the_offsets_that_a_failed_copy_left_with_its_lead() {
-    let site = Fixture::new(3).await;
-    site.spread(0..6, 3);
-    let running = Running::start(site.grouped());
-    site.expect_output(6);
-    site.send([(2, "poison".to_owned()), (2, "6".to_owned())]);
+    let fixture = Fixture::new(3).await;
+    fixture.spread(0..6, 3);
+    let running = Running::start(fixture.grouped());
+    fixture.expect_output(6);
+    fixture.send([(2, "poison".to_owned()), (2, "6".to_owned())]);
     running.until("the job to fail", || false).await;
-    let status = site.grouped().execute(Command::Status, CommandOptions::default()).await.unwrap();
+    let status = fixture.grouped().execute(Command::Status, CommandOptions::default()).await.unwrap();
     let positions = status.clients.iter().map(|client| client.position.clone().unwrap());
-    assert_eq!(Vec::from_iter(positions), [0, 1, 2].map(|number| format!("{}-{number}@2", site.input)));
-    apply(site.grouped(), Command::Skip).await;
-    site.run_group(7).await;
+    assert_eq!(Vec::from_iter(positions), [0, 1, 2].map(|number| format!("{}-{number}@2", fixture.input)));
+    apply(fixture.grouped(), Command::Skip).await;
+    fixture.run_group(7).await;
 
-    site.spread(7..10, 3);
-    let running = Running::start(site.grouped());
-    site.expect_output(10);
-    site.send([(0, "poison".to_owned())]);
+    fixture.spread(7..10, 3);
+    let running = Running::start(fixture.grouped());
+    fixture.expect_output(10);
+    fixture.send([(0, "poison".to_owned())]);
     running.until("the job to fail", || false).await;
-    apply(site.grouped(), Command::Seek(SeekTarget::At(format!("{}:0=4", site.input)))).await;
-    site.spread(10..13, 3);
-    site.run_group(13).await;
+    apply(fixture.grouped(), Command::Seek(SeekTarget::At(format!("{}:0=4", fixture.input)))).await;
+    fixture.spread(10..13, 3);
+    fixture.run_group(13).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_failover_and_a_lost_coordinator_return_every_partition_to_the_destination() {
-    let (site, mut server) = (Fixture::new(4).await, Postgres::start());
+    let (fixture, mut server) = (Fixture::new(4).await, Postgres::start());
     server.sql(TABLES);
-    let run = async |site: &Fixture, server: &Postgres, copies: usize, numbers: Range<u64>| {
-        let running = Vec::from_iter((0..copies).map(|_| Running::start(site.to_table(server))));
-        eventually("all copies", async || copies == 1 || site.owners().await.len() == copies).await;
-        site.spread(numbers.clone(), 4);
+    let run = async |fixture: &Fixture, server: &Postgres, copies: usize, numbers: Range<u64>| {
+        let running = Vec::from_iter((0..copies).map(|_| Running::start(fixture.to_table(server))));
+        eventually("all copies", async || copies == 1 || fixture.owners().await.len() == copies).await;
+        fixture.spread(numbers.clone(), 4);
         running[0].until("the rows", || has_numbers(server, numbers.end)).await;
         for copy in running {
             copy.stop().await;
         }
         assert!(has_numbers(server, numbers.end));
     };
-    let recover = async |site: &Fixture, server: &Postgres| {
-        let error = site.to_table(server).with_commands().run().await.unwrap_err().to_string();
+    let recover = async |fixture: &Fixture, server: &Postgres| {
+        let error = fixture.to_table(server).with_commands().run().await.unwrap_err().to_string();
         assert!(error.contains("`seek --to destination`"), "{error}");
-        let report = site.to_table(server).execute(Command::Seek(SeekTarget::Destination), CommandOptions::default());
+        let report =
+            fixture.to_table(server).execute(Command::Seek(SeekTarget::Destination), CommandOptions::default());
         assert!(report.await.unwrap().is_applied);
     };
-    run(&site, &server, 1, 0..8).await;
+    run(&fixture, &server, 1, 0..8).await;
     let standby = server.standby();
     standby.fall_behind(&server);
-    run(&site, &server, 2, 8..16).await;
+    run(&fixture, &server, 2, 8..16).await;
     server.fail_over_to(&standby);
     assert!(has_numbers(&standby, 8));
-    recover(&site, &standby).await;
-    run(&site, &standby, 2, 16..24).await;
+    recover(&fixture, &standby).await;
+    run(&fixture, &standby, 2, 16..24).await;
 
     let mut lost = Fixture::new(1).await;
-    (lost.job, lost.input) = (site.job.clone(), site.input.clone());
+    (lost.job, lost.input) = (fixture.job.clone(), fixture.input.clone());
     recover(&lost, &standby).await;
     run(&lost, &standby, 1, 24..32).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stateful_partitions_take_turns() {
-    let (site, server) = (Fixture::new(6).await, Postgres::start());
+    let (fixture, server) = (Fixture::new(6).await, Postgres::start());
     server.sql(TABLES);
-    let job = Job::named(&site.job)
-        .source(site.group().max_open_partitions(2).json::<u64>())
+    let job = Job::named(&fixture.job)
+        .source(fixture.group().max_open_partitions(2).json::<u64>())
         .stateful(State::version(1), |count: &mut u64, k, emit| {
             *count += 1;
             emit.push(Row { k, v: *count });
@@ -283,10 +288,10 @@ async fn stateful_partitions_take_turns() {
         })
         .sink(PostgresSink::table(&Database::new(&server.url()).unwrap(), "rows"));
     let running = Running::start(
-        job.coordinator(site.url()).checkpoint_interval(Duration::from_millis(200)).stop_on_signals(false),
+        job.coordinator(fixture.url()).checkpoint_interval(Duration::from_millis(200)).stop_on_signals(false),
     );
     for round in 0..2 {
-        site.spread(round * 12..(round + 1) * 12, 6);
+        fixture.spread(round * 12..(round + 1) * 12, 6);
         let is_done = || {
             // A connection takes a moment to close.
             let connections = server.sql("SELECT count(*) FROM pg_stat_activity WHERE application_name ~ '^ratified'");

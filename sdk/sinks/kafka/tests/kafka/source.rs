@@ -1,4 +1,5 @@
-//! The source: every committed record once from any position, and an error where that cannot be.
+//! The source reads every committed record once from any position, and fails if records are lost. This file also has
+//! the helpers that produce and read the input of other tests.
 
 use std::{
     sync::LazyLock,
@@ -15,57 +16,57 @@ use rdkafka::{
     producer::{BaseProducer, BaseRecord, Producer as _},
 };
 
-use crate::site::Cluster;
+use crate::harness::Cluster;
 
-const PATIENCE: Duration = Duration::from_secs(60);
-/// When all records happened: one of long ago would soon be removed.
-static WHEN_MS: LazyLock<i64> = LazyLock::new(|| {
+const TIMEOUT: Duration = Duration::from_secs(60);
+/// The timestamp of all records. It is recent, because retention would soon remove old records.
+static TIMESTAMP_MS: LazyLock<i64> = LazyLock::new(|| {
     let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap();
     since.as_millis().try_into().unwrap()
 });
 
-/// How records get into a topic.
+/// Whether records are produced outside a transaction, or in one that commits or aborts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum How {
+pub(crate) enum Delivery {
     Plain,
     Committed,
     Aborted,
 }
 
 /// Writes these values to a partition.
-pub(crate) fn produce(cluster: &Cluster, topic: &str, partition: i32, how: How, values: &[String]) {
+pub(crate) fn produce(cluster: &Cluster, topic: &str, partition: i32, delivery: Delivery, values: &[String]) {
     let mut config = ClientConfig::new();
     config.set("bootstrap.servers", &cluster.brokers).set("linger.ms", "0");
-    if how != How::Plain {
+    if delivery != Delivery::Plain {
         config.set("transactional.id", format!("of {topic}"));
     }
     let producer: BaseProducer = config.create().unwrap();
-    if how != How::Plain {
-        producer.init_transactions(PATIENCE).unwrap();
+    if delivery != Delivery::Plain {
+        producer.init_transactions(TIMEOUT).unwrap();
         producer.begin_transaction().unwrap();
     }
-    // What a broker does not know yet would be lost.
+    // Records for a partition that the broker does not know yet would be lost.
     wait_for("the partition to be known", || {
-        let metadata = producer.client().fetch_metadata(Some(topic), PATIENCE).ok()?;
+        let metadata = producer.client().fetch_metadata(Some(topic), TIMEOUT).ok()?;
         metadata
             .topics()
             .first()
             .filter(|topic| topic.partitions().iter().any(|found| found.id() == partition))
             .map(|_| ())
     });
-    // A batch is read as a whole.
+    // Keep the batches small, because a consumer fetches whole batches.
     for batch in values.chunks(100) {
         for value in batch {
             let headers = OwnedHeaders::new().insert(Header { key: "of", value: Some("test") });
-            let record = BaseRecord::to(topic).partition(partition).key("k").headers(headers).timestamp(*WHEN_MS);
+            let record = BaseRecord::to(topic).partition(partition).key("k").headers(headers).timestamp(*TIMESTAMP_MS);
             producer.send(record.payload(value)).map_err(|(error, _)| error).unwrap();
         }
-        producer.flush(PATIENCE).unwrap();
+        producer.flush(TIMEOUT).unwrap();
     }
-    match how {
-        How::Plain => {}
-        How::Committed => producer.commit_transaction(PATIENCE).unwrap(),
-        How::Aborted => producer.abort_transaction(PATIENCE).unwrap(),
+    match delivery {
+        Delivery::Plain => {}
+        Delivery::Committed => producer.commit_transaction(TIMEOUT).unwrap(),
+        Delivery::Aborted => producer.abort_transaction(TIMEOUT).unwrap(),
     }
 }
 
@@ -78,7 +79,7 @@ pub(crate) fn text(message: &KafkaMessage) -> String {
 }
 
 pub(crate) fn source(cluster: &Cluster, topic: &str) -> KafkaSource {
-    KafkaSource::new(cluster.reached(), topic, &format!("readers of {topic}")).unwrap()
+    KafkaSource::new(cluster.connection(), topic, &format!("readers of {topic}")).unwrap()
 }
 
 pub(crate) async fn opened(source: KafkaSource, position: Option<&KafkaPosition>) -> KafkaSource {
@@ -87,7 +88,7 @@ pub(crate) async fn opened(source: KafkaSource, position: Option<&KafkaPosition>
     source
 }
 
-/// The next values, exactly so many.
+/// Reads exactly `count` values.
 pub(crate) async fn next(source: &mut KafkaSource, count: usize) -> Vec<String> {
     let reading = async {
         let mut values = Vec::new();
@@ -100,10 +101,10 @@ pub(crate) async fn next(source: &mut KafkaSource, count: usize) -> Vec<String> 
         }
         values
     };
-    tokio::time::timeout(PATIENCE, reading).await.unwrap()
+    tokio::time::timeout(TIMEOUT, reading).await.unwrap()
 }
 
-/// Everything until the end.
+/// Reads all values until the source ends.
 pub(crate) async fn rest(source: &mut KafkaSource) -> Vec<String> {
     let reading = async {
         let mut values = Vec::new();
@@ -115,7 +116,7 @@ pub(crate) async fn rest(source: &mut KafkaSource) -> Vec<String> {
             }
         }
     };
-    tokio::time::timeout(PATIENCE, reading).await.unwrap()
+    tokio::time::timeout(TIMEOUT, reading).await.unwrap()
 }
 
 /// The offset that the topic's readers have reported for its first partition.
@@ -149,7 +150,7 @@ fn offset_of_group(cluster: &Cluster, topic: &str, partition: i32, group: &str) 
     wait_for("the group to have an offset", || {
         let mut list = TopicPartitionList::new();
         list.add_partition(topic, partition);
-        match consumer.committed_offsets(list, PATIENCE).ok()?.elements().first()?.offset() {
+        match consumer.committed_offsets(list, TIMEOUT).ok()?.elements().first()?.offset() {
             Offset::Offset(next) => Some(next),
             _ => None,
         }
@@ -166,22 +167,22 @@ pub(crate) async fn failure(source: &mut KafkaSource) -> String {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, reading).await.unwrap()
+    tokio::time::timeout(TIMEOUT, reading).await.unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_committed_is_read_from_any_position_and_what_was_aborted_never() {
+async fn committed_records_are_read_from_any_position_and_aborted_ones_are_skipped() {
     let cluster = Cluster::shared();
     let topic = cluster.topic("read", 1, &[]);
-    produce(&cluster, &topic, 0, How::Committed, &numbered("a", 3));
-    produce(&cluster, &topic, 0, How::Aborted, &numbered("never", 3));
-    produce(&cluster, &topic, 0, How::Plain, &numbered("b", 2));
-    produce(&cluster, &topic, 0, How::Aborted, &numbered("never", 1));
-    // Once all transactions have ended.
+    produce(&cluster, &topic, 0, Delivery::Committed, &numbered("a", 3));
+    produce(&cluster, &topic, 0, Delivery::Aborted, &numbered("never", 3));
+    produce(&cluster, &topic, 0, Delivery::Plain, &numbered("b", 2));
+    produce(&cluster, &topic, 0, Delivery::Aborted, &numbered("never", 1));
+    // This also waits until all transactions have ended.
     assert_eq!(cluster.visible(&topic), ["a0", "a1", "a2", "b0", "b1"]);
 
     let mut first = opened(source(&cluster, &topic).until_end(), None).await;
-    let Ok(Read::Records(records)) = tokio::time::timeout(PATIENCE, async {
+    let Ok(Read::Records(records)) = tokio::time::timeout(TIMEOUT, async {
         loop {
             match first.read(1).await {
                 Ok(Read::Idle) => tokio::time::sleep(Duration::from_millis(5)).await,
@@ -194,7 +195,10 @@ async fn what_is_committed_is_read_from_any_position_and_what_was_aborted_never(
         panic!("it has no records")
     };
     let [record] = &records[..] else { panic!("{records:?}") };
-    assert_eq!((&*record.topic, record.partition, record.offset, record.timestamp_ms), (&*topic, 0, 0, Some(*WHEN_MS)));
+    assert_eq!(
+        (&*record.topic, record.partition, record.offset, record.timestamp_ms),
+        (&*topic, 0, 0, Some(*TIMESTAMP_MS))
+    );
     assert_eq!((record.key.as_deref(), text(record)), (Some(&b"k"[..]), "a0".to_owned()));
     assert_eq!(record.headers, [("of".to_owned(), Some("test".into()))]);
 
@@ -212,12 +216,12 @@ async fn what_is_committed_is_read_from_any_position_and_what_was_aborted_never(
 async fn a_position_that_retention_has_passed_is_an_error_with_both_offsets() {
     let cluster = Cluster::shared();
     let topic = cluster.topic("passed", 2, &[]);
-    produce(&cluster, &topic, 1, How::Plain, &numbered("a", 5));
+    produce(&cluster, &topic, 1, Delivery::Plain, &numbered("a", 5));
     let mut reader = opened(source(&cluster, &topic), None).await;
     assert_eq!(next(&mut reader, 2).await, ["a0", "a1"]);
     let position = reader.position();
     cluster.empty_topic(&topic, 2).await;
-    produce(&cluster, &topic, 1, How::Plain, &numbered("b", 1));
+    produce(&cluster, &topic, 1, Delivery::Plain, &numbered("b", 1));
 
     let error = source(&cluster, &topic).seek(Some(&position)).await.unwrap_err().to_string();
     let expected = format!("{topic} [1] begins at offset 5, and the position is 2: unread records have expired");
@@ -230,14 +234,14 @@ async fn a_position_that_retention_has_passed_is_an_error_with_both_offsets() {
 async fn partitions_that_appear_while_it_reads_are_read_from_their_start() {
     let cluster = Cluster::shared();
     let topic = cluster.topic("grown", 1, &[]);
-    produce(&cluster, &topic, 0, How::Plain, &numbered("a", 1));
+    produce(&cluster, &topic, 0, Delivery::Plain, &numbered("a", 1));
     let soon = Duration::from_millis(100);
     let mut all = opened(source(&cluster, &topic).discovery(soon).unwrap(), None).await;
     let mut odd = opened(source(&cluster, &topic).discovery(soon).unwrap().split(1, 2).unwrap(), None).await;
     assert_eq!(next(&mut all, 1).await, ["a0"]);
     cluster.grow_topic(&topic, 3).await;
-    produce(&cluster, &topic, 1, How::Plain, &numbered("b", 1));
-    produce(&cluster, &topic, 2, How::Plain, &numbered("c", 1));
+    produce(&cluster, &topic, 1, Delivery::Plain, &numbered("b", 1));
+    produce(&cluster, &topic, 2, Delivery::Plain, &numbered("c", 1));
     let mut later = next(&mut all, 2).await;
     later.sort_unstable();
     assert_eq!(later, ["b0", "c0"]);
@@ -246,22 +250,22 @@ async fn partitions_that_appear_while_it_reads_are_read_from_their_start() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_topic_that_was_made_anew_is_refused_also_while_it_is_read() {
+async fn a_recreated_topic_stops_a_running_source_and_a_seek() {
     let cluster = Cluster::shared();
     let topic = cluster.topic("again", 1, &[]);
-    produce(&cluster, &topic, 0, How::Plain, &numbered("old", 2));
+    produce(&cluster, &topic, 0, Delivery::Plain, &numbered("old", 2));
     let mut reader = opened(source(&cluster, &topic), None).await;
     assert_eq!(next(&mut reader, 2).await, ["old0", "old1"]);
     let position = reader.position();
     // Neither the log nor a check for new partitions informs this source.
-    let unlogged = KafkaSource::new(cluster.reached().suppress_log_lines("changed id"), &topic, "unlogged").unwrap();
+    let unlogged = KafkaSource::new(cluster.connection().suppress_log_lines("changed id"), &topic, "unlogged").unwrap();
     let mut unlogged = opened(unlogged.discovery(Duration::from_secs(3600)).unwrap(), None).await;
     assert_eq!(next(&mut unlogged, 2).await, ["old0", "old1"]);
     assert_eq!(unlogged.position(), position);
     cluster.delete_topic(&topic).await;
     cluster.server().create_topic(&topic, 1, &[]);
-    // More than there were: every offset that was reached is there again.
-    produce(&cluster, &topic, 0, How::Plain, &numbered("new", 4));
+    // More records than before, so every offset that was read exists again.
+    produce(&cluster, &topic, 0, Delivery::Plain, &numbered("new", 4));
 
     for reader in [&mut reader, &mut unlogged] {
         let reading = async {
@@ -273,8 +277,8 @@ async fn a_topic_that_was_made_anew_is_refused_also_while_it_is_read() {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };
-        let told = tokio::time::timeout(PATIENCE, reading).await.unwrap();
-        assert!(told.starts_with(&format!("Kafka topic {topic} was recreated with id ")), "{told}");
+        let error = tokio::time::timeout(TIMEOUT, reading).await.unwrap();
+        assert!(error.starts_with(&format!("Kafka topic {topic} was recreated with id ")), "{error}");
     }
     let error = source(&cluster, &topic).seek(Some(&position)).await.unwrap_err().to_string();
     let expected = format!("the topic {topic} was recreated after the position was stored. ");
@@ -293,34 +297,34 @@ async fn a_topic_that_was_made_anew_is_refused_also_while_it_is_read() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_broker_that_is_killed_while_records_are_read_costs_none_of_them() {
-    const EACH: usize = 3000;
+    const PER_PARTITION: usize = 3000;
     let cluster = Cluster::start();
     let topic = cluster.topic("killed", 2, &[]);
-    produce(&cluster, &topic, 0, How::Plain, &numbered("a", EACH));
-    produce(&cluster, &topic, 1, How::Committed, &numbered("b", EACH));
-    // So little is read ahead that the broker is needed again.
+    produce(&cluster, &topic, 0, Delivery::Plain, &numbered("a", PER_PARTITION));
+    produce(&cluster, &topic, 1, Delivery::Committed, &numbered("b", PER_PARTITION));
+    // Prefetch so little that the source needs the broker again after the kill.
     let brokers =
-        cluster.reached().set("queued.min.messages", "100").unwrap().set("fetch.message.max.bytes", "4096").unwrap();
+        cluster.connection().set("queued.min.messages", "100").unwrap().set("fetch.message.max.bytes", "4096").unwrap();
     let mut reader = opened(KafkaSource::new(brokers, &topic, "g").unwrap(), None).await;
     let mut values = next(&mut reader, 500).await;
-    cluster.harm().kill(0);
+    cluster.server_mut().kill(0);
     tally::fault("SIGKILL kafka");
-    // What was read ahead still comes, then nothing, and no error.
+    // The source returns its prefetched records and then goes idle, without an error.
     while let Read::Records(records) = reader.read(100).await.unwrap() {
         values.extend(records.iter().map(text));
     }
-    assert!(values.len() < 2 * EACH);
-    cluster.harm().start_again(0);
-    values.extend(next(&mut reader, 2 * EACH - values.len()).await);
+    assert!(values.len() < 2 * PER_PARTITION);
+    cluster.server_mut().start_again(0);
+    values.extend(next(&mut reader, 2 * PER_PARTITION - values.len()).await);
     let of = |prefix| values.iter().filter(|value| value.starts_with(prefix)).cloned().collect::<Vec<_>>();
-    assert_eq!((of("a"), of("b")), (numbered("a", EACH), numbered("b", EACH)));
+    assert_eq!((of("a"), of("b")), (numbered("a", PER_PARTITION), numbered("b", PER_PARTITION)));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_group_hears_what_was_acknowledged_and_another_job_may_continue_it() {
+async fn acknowledged_offsets_are_committed_to_the_group_and_another_job_may_continue_it() {
     let cluster = Cluster::shared();
     let topic = cluster.topic("told", 1, &[]);
-    produce(&cluster, &topic, 0, How::Plain, &numbered("a", 3));
+    produce(&cluster, &topic, 0, Delivery::Plain, &numbered("a", 3));
     let mut reader = opened(source(&cluster, &topic), None).await;
     next(&mut reader, 2).await;
     let position = reader.position();
@@ -337,7 +341,7 @@ async fn the_group_hears_what_was_acknowledged_and_another_job_may_continue_it()
 async fn an_adopted_group_needs_offsets_that_are_not_beyond_the_job() {
     let cluster = Cluster::shared();
     let topic = cluster.topic("adopted", 1, &[]);
-    produce(&cluster, &topic, 0, How::Plain, &numbered("a", 4));
+    produce(&cluster, &topic, 0, Delivery::Plain, &numbered("a", 4));
     let adopting = || source(&cluster, &topic).adopt_group().until_end();
     assert!(adopting().seek(None).await.unwrap_err().to_string().contains("has no offsets"));
     reset_offsets(&cluster, &topic, &format!("readers of {topic}"), &[(0, 1)]);
@@ -352,7 +356,7 @@ async fn an_adopted_group_needs_offsets_that_are_not_beyond_the_job() {
 async fn a_new_copy_samples_the_newest_committed_records() {
     let cluster = Cluster::shared();
     let topic = cluster.topic("sampled", 1, &[]);
-    produce(&cluster, &topic, 0, How::Plain, &numbered("a", 10));
+    produce(&cluster, &topic, 0, Delivery::Plain, &numbered("a", 10));
     let mut reader = opened(source(&cluster, &topic), None).await;
     next(&mut reader, 8).await;
     for (count, first) in [(3, 5), (64, 0)] {
@@ -374,7 +378,7 @@ async fn a_job_without_a_disk_continues_a_group_into_a_destination_with_rows() {
 
     let (cluster, server) = (Cluster::shared(), ratified_servers::Postgres::start());
     let topic = cluster.topic("inherited", 1, &[]);
-    produce(&cluster, &topic, 0, How::Plain, &numbered("a", 3));
+    produce(&cluster, &topic, 0, Delivery::Plain, &numbered("a", 3));
     let mut predecessor = opened(source(&cluster, &topic), None).await;
     next(&mut predecessor, 2).await;
     predecessor.acknowledge(&predecessor.position()).await.unwrap();
@@ -393,7 +397,7 @@ async fn a_job_without_a_disk_continues_a_group_into_a_destination_with_rows() {
 type Configure = fn(KafkaSource) -> KafkaSource;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_first_deploy_with_a_required_position_starts_where_the_program_says() {
+async fn a_first_deploy_with_a_required_position_uses_the_configured_start() {
     use ratified::{
         job::{Command, CommandOptions, SeekTarget},
         prelude::Job,
@@ -403,7 +407,7 @@ async fn a_first_deploy_with_a_required_position_starts_where_the_program_says()
 
     let cluster = Cluster::shared();
     let topic = cluster.topic("initial", 1, &[]);
-    produce(&cluster, &topic, 0, How::Plain, &numbered("a", 3));
+    produce(&cluster, &topic, 0, Delivery::Plain, &numbered("a", 3));
     reset_offsets(&cluster, &topic, &format!("readers of {topic}"), &[(0, 1)]);
     let starts: [(Configure, &[i64]); 2] =
         [(KafkaSource::adopt_group, &[1, 2]), (|source| source.start_at(StartAt::Latest), &[])];

@@ -12,7 +12,7 @@ use ratified_kafka::{KafkaJson, KafkaSink, StartAt};
 use crate::{
     commands::{Numbers, Running},
     group::Fixture,
-    site::{PATIENCE, block_on},
+    harness::{TIMEOUT, block_on},
     source::{await_offsets, reset_offsets},
 };
 
@@ -24,36 +24,36 @@ const WAITS: &str = "waits as a standby";
 type Replica = Numbers<KafkaJson<u64>>;
 
 struct Replicas {
-    site: Fixture,
+    fixture: Fixture,
     rejects: String,
 }
 
 impl Replicas {
     async fn new() -> Self {
-        let site = Fixture::new(2).await;
-        Self { rejects: site.cluster.topic("rejects", 1, &[]), site }
+        let fixture = Fixture::new(2).await;
+        Self { rejects: fixture.cluster.topic("rejects", 1, &[]), fixture }
     }
 
     fn job(&self, start: StartAt, timeout: Duration) -> Replica {
-        let Self { site, rejects } = self;
+        let Self { fixture, rejects } = self;
         // The active replica then commits its offsets every second.
-        let source = site.source().start_at(start).discovery(Duration::from_millis(100)).unwrap();
-        let job = Job::named(&site.job).source(source.json()).sink(site.sink());
-        let job = job.dead_letters(KafkaSink::json(site.cluster.reached(), rejects));
+        let source = fixture.source().start_at(start).discovery(Duration::from_millis(100)).unwrap();
+        let job = Job::named(&fixture.job).source(source.json()).sink(fixture.sink());
+        let job = job.dead_letters(KafkaSink::json(fixture.cluster.connection(), rejects));
         job.state_in_destination().standby(true).standby_timeout(timeout).stop_on_signals(false)
     }
 
     fn put_invalid(&self) {
-        self.site.cluster.put(&self.site.input, 0, "k", "no number");
+        self.fixture.cluster.put(&self.fixture.input, 0, "k", "no number");
     }
 
     fn await_offsets(&self, offsets: [i64; 2]) {
-        await_offsets(&self.site.cluster, &self.site.input, &self.site.job, &offsets);
+        await_offsets(&self.fixture.cluster, &self.fixture.input, &self.fixture.job, &offsets);
     }
 
     fn expect(&self, rows: u64, letters: usize) {
-        self.site.expect_output(rows);
-        assert_eq!(self.site.cluster.visible(&self.rejects).len(), letters);
+        self.fixture.expect_output(rows);
+        assert_eq!(self.fixture.cluster.visible(&self.rejects).len(), letters);
     }
 }
 
@@ -63,7 +63,8 @@ async fn waiting(job: Replica) -> Running {
     running
 }
 
-/// Runs a replica on one thread, which freezes with its heartbeat at the point. The result thaws it, and stops it once it waits.
+/// Runs a replica on one thread, which freezes with its heartbeat at the point. The result thaws it, and stops it once
+/// it waits.
 fn freeze(job: Replica, at: Point) -> impl FnOnce() {
     let thaw = Arc::new(Barrier::new(2));
     let thawed = thaw.clone();
@@ -79,7 +80,7 @@ fn freeze(job: Replica, at: Point) -> impl FnOnce() {
     };
     let job = job.sink_options(|options| options.on_point(hook));
     let replica = thread::spawn(move || block_on(async { waiting(job).await.stop().await }));
-    is_frozen.recv_timeout(PATIENCE).unwrap();
+    is_frozen.recv_timeout(TIMEOUT).unwrap();
     move || {
         thaw.wait();
         let log = replica.join().unwrap();
@@ -90,17 +91,17 @@ fn freeze(job: Replica, at: Point) -> impl FnOnce() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn replicas_that_start_together_take_over_after_each_stop() {
     let replicas = Replicas::new().await;
-    let site = &replicas.site;
-    site.put(0, 0..2);
+    let fixture = &replicas.fixture;
+    fixture.put(0, 0..2);
     replicas.put_invalid();
     let [first, second] = [(); 2].map(|()| Running::start(replicas.job(StartAt::Earliest, LONG)));
     replicas.await_offsets([3, 0]);
     let third = waiting(replicas.job(StartAt::Earliest, LONG)).await;
     for (next, replica) in [(2, first), (4, second)] {
         replica.stop().await;
-        site.put(1, next..next + 2);
+        fixture.put(1, next..next + 2);
         replicas.put_invalid();
-        site.expect_output(next + 2);
+        fixture.expect_output(next + 2);
     }
     replicas.await_offsets([5, 4]);
     third.stop().await;
@@ -110,13 +111,13 @@ async fn replicas_that_start_together_take_over_after_each_stop() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_successor_of_a_killed_replica_keeps_its_start_at_the_latest_offsets() {
     let replicas = Replicas::new().await;
-    let site = &replicas.site;
-    site.put(0, 100..103);
+    let fixture = &replicas.fixture;
+    fixture.put(0, 100..103);
     let owner = Running::start(replicas.job(StartAt::Latest, SHORT));
     replicas.await_offsets([3, 0]);
     owner.kill().await;
-    site.put(0, 0..2);
-    site.put(1, 2..4);
+    fixture.put(0, 0..2);
+    fixture.put(1, 2..4);
     let successor = Running::start(replicas.job(StartAt::Latest, SHORT));
     replicas.await_offsets([5, 2]);
     successor.stop().await;
@@ -125,15 +126,15 @@ async fn the_successor_of_a_killed_replica_keeps_its_start_at_the_latest_offsets
 
 async fn replaces_a_replica_that_is_frozen(at: Point) {
     let replicas = Replicas::new().await;
-    let site = &replicas.site;
+    let fixture = &replicas.fixture;
     replicas.put_invalid();
-    site.put(0, 0..2);
+    fixture.put(0, 0..2);
     let thaw = freeze(replicas.job(StartAt::Earliest, LONG), at);
     let successor = waiting(replicas.job(StartAt::Earliest, SHORT)).await;
-    site.put(1, 2..4);
+    fixture.put(1, 2..4);
     replicas.await_offsets([3, 2]);
     thaw();
-    site.put(0, 4..6);
+    fixture.put(0, 4..6);
     replicas.await_offsets([5, 2]);
     successor.stop().await;
     replicas.expect(6, 1);
@@ -152,18 +153,18 @@ async fn a_replica_that_freezes_after_its_commit_becomes_a_standby() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_waiting_replica_leaves_the_groups_offsets_alone() {
     let replicas = Replicas::new().await;
-    let site = &replicas.site;
-    site.put(0, 0..2);
-    site.put(1, 2..4);
+    let fixture = &replicas.fixture;
+    fixture.put(0, 0..2);
+    fixture.put(1, 2..4);
     // The owner reports to another group, so only the standby could write these offsets.
-    let source = crate::source::source(&site.cluster, &site.input).json();
-    let owner = Job::named(&site.job).source(source).sink(site.sink()).state_in_destination();
+    let source = crate::source::source(&fixture.cluster, &fixture.input).json();
+    let owner = Job::named(&fixture.job).source(source).sink(fixture.sink()).state_in_destination();
     let owner = Running::start(owner.standby(true).stop_on_signals(false));
-    site.expect_output(4);
-    reset_offsets(&site.cluster, &site.input, &site.job, &[(0, 1), (1, 1)]);
-    let standby = waiting(replicas.job(StartAt::Earliest, PATIENCE)).await;
-    site.put(0, 4..6);
-    site.expect_output(6);
+    fixture.expect_output(4);
+    reset_offsets(&fixture.cluster, &fixture.input, &fixture.job, &[(0, 1), (1, 1)]);
+    let standby = waiting(replicas.job(StartAt::Earliest, TIMEOUT)).await;
+    fixture.put(0, 4..6);
+    fixture.expect_output(6);
     standby.stop().await;
     owner.stop().await;
     replicas.await_offsets([1, 1]);

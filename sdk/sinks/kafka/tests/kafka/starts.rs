@@ -11,27 +11,27 @@ use rdkafka::{
 
 use crate::{
     group::Fixture,
-    site::{Cluster, PATIENCE, reach},
+    harness::{Cluster, TIMEOUT, connection_to},
     source::{await_offsets, next, opened, reset_offsets, rest, source},
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn latest_survives_a_crash_before_the_first_output() {
-    let site = Fixture::new(1).await;
+    let fixture = Fixture::new(1).await;
     let run = |source: KafkaSource| {
-        let job = Job::named(&site.job).source(source.start_at(StartAt::Latest).json::<u64>()).sink(site.sink());
-        job.coordinator(site.url()).checkpoint_interval(PATIENCE * 10).run()
+        let job = Job::named(&fixture.job).source(source.start_at(StartAt::Latest).json::<u64>()).sink(fixture.sink());
+        job.coordinator(fixture.url()).checkpoint_interval(TIMEOUT * 10).run()
     };
-    site.put(0, 100..103);
+    fixture.put(0, 100..103);
     tokio::select! {
-        ended = run(source(&site.cluster, &site.input)) => panic!("{ended:?}"),
-        () = site.await_commit(&site.job) => {}
+        ended = run(source(&fixture.cluster, &fixture.input)) => panic!("{ended:?}"),
+        () = fixture.await_commit(&fixture.job) => {}
     }
-    site.cluster.grow_topic(&site.input, 2).await;
-    site.put(0, 0..3);
-    site.put(1, 3..6);
-    run(source(&site.cluster, &site.input).until_end()).await.unwrap();
-    site.expect_output(6);
+    fixture.cluster.grow_topic(&fixture.input, 2).await;
+    fixture.put(0, 0..3);
+    fixture.put(1, 3..6);
+    run(source(&fixture.cluster, &fixture.input).until_end()).await.unwrap();
+    fixture.expect_output(6);
 }
 
 #[tokio::test]
@@ -47,10 +47,10 @@ async fn a_timestamp_selects_the_first_record_at_or_after_it() {
             .send(BaseRecord::<(), str>::to(&topic).partition(partition).timestamp(now_ms - age_ms).payload(value))
             .unwrap();
     }
-    producer.flush(PATIENCE).unwrap();
+    producer.flush(TIMEOUT).unwrap();
     for (time, expected) in [
         (now, &["at", "late"][..]),
-        (now + PATIENCE, &[]),
+        (now + TIMEOUT, &[]),
         (UNIX_EPOCH - Duration::from_millis(1), &["at", "before", "late", "old"]),
     ] {
         let mut source = opened(source(&cluster, &topic).start_at(StartAt::Timestamp(time)).until_end(), None).await;
@@ -72,7 +72,7 @@ async fn topics_can_be_added_removed_and_added_back() {
     {
         cluster.put(&a, 0, "k", &format!("a{round}"));
         cluster.put(&b, 0, "k", &format!("b{round}"));
-        let source = KafkaSource::topics(cluster.reached(), topics, &a).unwrap().until_end();
+        let source = KafkaSource::topics(cluster.connection(), topics, &a).unwrap().until_end();
         let mut source = opened(source, position.as_ref()).await;
         let mut values = rest(&mut source).await;
         values.sort();
@@ -102,7 +102,8 @@ async fn an_accepted_loss_does_not_cover_the_next_one() {
 async fn silent_brokers_are_a_temporary_error() {
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = silent.local_addr().unwrap().to_string();
-    let mut source = KafkaSource::new(reach(&address).timeout(Duration::from_secs(1)).unwrap(), "t", "g").unwrap();
+    let mut source =
+        KafkaSource::new(connection_to(&address).timeout(Duration::from_secs(1)).unwrap(), "t", "g").unwrap();
     let probe = source.lag_probe().unwrap();
     let (seek, lag) = tokio::join!(source.seek(None), probe.lag(None));
     for error in [seek.unwrap_err(), lag.unwrap_err()] {

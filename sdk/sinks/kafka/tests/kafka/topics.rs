@@ -1,4 +1,5 @@
-//! Topics that are emptied, deleted or made anew while a transaction waits.
+//! Topics that are emptied, deleted, recreated or reconfigured while a staged transaction waits for its commit, and the
+//! removal of finished rows from the staging topic.
 
 use std::time::Duration;
 
@@ -7,18 +8,18 @@ use ratified_kafka::{KafkaRecord, KafkaSink, KafkaSinkBuilder};
 
 use ratified_servers::process::wait_for;
 
-use crate::site::{Cluster, Judge, block_on, client, commit_until_told, permanent, stage, stage_records, txn};
+use crate::harness::{Cluster, Observer, block_on, client, commit_with_retries, permanent, stage, stage_records, txn};
 
-/// A sink whose own topics nobody else uses.
-fn alone(cluster: &Cluster, topic: &str) -> KafkaSinkBuilder {
-    KafkaSink::builder(cluster.reached(), [topic]).prefix(topic)
+/// Configures a sink with its own marker and staging topics.
+fn isolated_sink(cluster: &Cluster, topic: &str) -> KafkaSinkBuilder {
+    KafkaSink::builder(cluster.connection(), [topic]).prefix(topic)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn staged_rows_that_retention_has_removed_are_told_to_be_lost() {
+async fn staged_rows_that_retention_has_removed_are_reported_as_lost() {
     let cluster = Cluster::shared();
     let topic = cluster.topic("eaten", 1, &[]);
-    let sink = alone(&cluster, &topic).build().unwrap();
+    let sink = isolated_sink(&cluster, &topic).build().unwrap();
     let handle = stage(&sink, &txn(1), &topic, &["1", "2"]).await;
     cluster.empty_topic(&format!("{topic}.staging"), 16).await;
     let committer = sink.committer().await.unwrap();
@@ -27,7 +28,7 @@ async fn staged_rows_that_retention_has_removed_are_told_to_be_lost() {
         let why = why.to_string();
         assert!(why.starts_with(&format!("staged rows are lost: {topic}.staging [")), "{why}");
     }
-    // It stays listed: nobody may take it for done.
+    // The transaction stays listed, so that it cannot be mistaken for a finished one.
     assert_eq!(committer.list_staged(&client()).await.unwrap(), [txn(1).txn_id]);
     assert_eq!(cluster.visible(&topic), Vec::<String>::new());
 }
@@ -36,12 +37,12 @@ async fn staged_rows_that_retention_has_removed_are_told_to_be_lost() {
 async fn staged_rows_are_removed_once_they_are_done_and_none_before() {
     let cluster = Cluster::shared();
     let topic = cluster.topic("swept", 1, &[]);
-    let sink = alone(&cluster, &topic).sweep_every(Duration::ZERO).build().unwrap();
+    let sink = isolated_sink(&cluster, &topic).sweep_every(Duration::ZERO).build().unwrap();
     let committer = sink.committer().await.unwrap();
-    let (judge, staging) = (Judge::new(&cluster.brokers), format!("{topic}.staging"));
+    let (observer, staging) = (Observer::new(&cluster.brokers), format!("{topic}.staging"));
     let partition = sink.partition_of(&client());
     let begins_at =
-        |first| wait_for("rows to be removed", || (judge.first(&staging, partition) == first).then_some(()));
+        |first| wait_for("rows to be removed", || (observer.first(&staging, partition) == first).then_some(()));
 
     let done = stage(&sink, &txn(1), &topic, &["1"]).await;
     assert_eq!(committer.commit(&txn(1), &done).await.unwrap(), Committed::Now);
@@ -49,8 +50,8 @@ async fn staged_rows_are_removed_once_they_are_done_and_none_before() {
     let waiting = stage(&sink, &txn(2), &topic, &["2"]).await;
     let next = stage(&sink, &txn(3), &topic, &["3"]).await;
     assert_eq!(committer.commit(&txn(3), &next).await.unwrap(), Committed::Now);
-    // Another process sweeps, too, and knows as much.
-    let other = alone(&cluster, &topic).sweep_every(Duration::ZERO).build().unwrap();
+    // Another process sweeps too, and must also keep the rows of the waiting transaction.
+    let other = isolated_sink(&cluster, &topic).sweep_every(Duration::ZERO).build().unwrap();
     let last = stage(&other, &txn(4), &topic, &["4"]).await;
     assert_eq!(other.committer().await.unwrap().commit(&txn(4), &last).await.unwrap(), Committed::Now);
     assert_eq!(committer.commit(&txn(2), &waiting).await.unwrap(), Committed::Now);
@@ -69,22 +70,22 @@ async fn a_topic_that_was_deleted_is_waited_for() {
     for _ in 0..2 {
         let error = committer.commit(&txn(1), &handle).await.unwrap_err();
         assert!(matches!(error, SinkError::Retry { .. }), "{error}");
-        let told = format!("Kafka topic {topic} no longer exists; recreate it to publish 1 committed rows");
-        assert!(error.to_string().contains(&told), "{error}");
+        let expected = format!("Kafka topic {topic} no longer exists; recreate it to publish 1 committed rows");
+        assert!(error.to_string().contains(&expected), "{error}");
     }
     cluster.server().create_topic(&topic, 1, &[]);
-    assert_eq!(commit_until_told(&sink, &txn(1), &handle).await, Committed::Now);
+    assert_eq!(commit_with_retries(&sink, &txn(1), &handle).await, Committed::Now);
     assert_eq!(cluster.visible(&topic), ["1"]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn markers_that_were_made_anew_double_nothing() {
+async fn a_recreated_marker_topic_duplicates_nothing() {
     let cluster = Cluster::shared();
     let topic = cluster.topic("anew", 1, &[]);
-    let sink = || alone(&cluster, &topic).build().unwrap();
+    let sink = || isolated_sink(&cluster, &topic).build().unwrap();
     let first = sink();
     let handle = stage(&first, &txn(1), &topic, &["1"]).await;
-    assert_eq!(commit_until_told(&first, &txn(1), &handle).await, Committed::Now);
+    assert_eq!(commit_with_retries(&first, &txn(1), &handle).await, Committed::Now);
     cluster.delete_topic(&format!("{topic}.markers")).await;
     let Err(SinkError::Rejected(why)) = sink().committer().await.unwrap().commit(&txn(1), &handle).await else {
         panic!("it is committed again")
@@ -99,10 +100,10 @@ async fn markers_that_were_made_anew_double_nothing() {
 fn the_last_rows_are_swept_when_the_job_is_idle_or_ends() {
     let cluster = Cluster::shared();
     let topic = cluster.topic("idle", 1, &[]);
-    let (judge, staging) = (Judge::new(&cluster.brokers), format!("{topic}.staging"));
-    let every = |seconds| alone(&cluster, &topic).sweep_every(Duration::from_secs(seconds)).build().unwrap();
+    let (observer, staging) = (Observer::new(&cluster.brokers), format!("{topic}.staging"));
+    let every = |seconds| isolated_sink(&cluster, &topic).sweep_every(Duration::from_secs(seconds)).build().unwrap();
     let partition = every(1).partition_of(&client());
-    let swept = || judge.first(&staging, partition);
+    let swept = || observer.first(&staging, partition);
     // A sink's first sweep is immediate, so the second commit is the one that has to wait.
     for (sink, commits) in [(every(1), [(1, true), (2, true)]), (every(3600), [(3, true), (4, false)])] {
         block_on(async {
@@ -140,6 +141,6 @@ async fn a_topic_that_changed_after_staging_is_named_and_the_rows_arrive_once_it
     cluster.server().create_topic(&topic, 1, &[("retention.ms", "-1")]);
     fails_with("belongs in partition 1").await;
     cluster.grow_topic(&topic, 2).await;
-    assert_eq!(commit_until_told(&sink, &txn(1), &handle).await, Committed::Now);
-    assert_eq!(Judge::new(&cluster.brokers).records(&topic, 1).len(), 1);
+    assert_eq!(commit_with_retries(&sink, &txn(1), &handle).await, Committed::Now);
+    assert_eq!(Observer::new(&cluster.brokers).records(&topic, 1).len(), 1);
 }

@@ -1,4 +1,4 @@
-//! Jobs from a topic: other numbers of workers, and a record that the sink rejects.
+//! Jobs that read fixed splits of a topic: a changing number of workers, and a record that the sink rejects.
 
 use std::sync::{
     Arc,
@@ -14,16 +14,16 @@ use ratified_coordinator::{Config, Coordinator};
 use ratified_kafka::{KafkaMessage, KafkaRecord};
 
 use crate::{
-    site::Cluster,
-    source::{How, numbered, produce, source, text},
+    harness::Cluster,
+    source::{Delivery, numbered, produce, source, text},
 };
 
 const SPLITS: u32 = 3;
 const PARTITIONS: u32 = 5;
-const EACH: usize = 20;
+const RECORDS_PER_PARTITION: usize = 20;
 
-/// Every split of a worker, one after the other, to the end of the topic or to a made-up failure.
-async fn work(
+/// Runs each split of one worker in turn, to the end of the topic or, with `fails`, to an injected failure.
+async fn run_worker(
     cluster: &Cluster,
     topic: &str,
     dir: &std::path::Path,
@@ -37,7 +37,7 @@ async fn work(
         let api = CoordinatorApi::new(url).unwrap();
         let sink = JobSinkBuilder::new(sink, api).first_start(!dir.join(format!("{split}")).exists());
         std::fs::write(dir.join(format!("{split}")), "").unwrap();
-        let mut left = if fails { EACH / 2 } else { usize::MAX };
+        let mut left = if fails { RECORDS_PER_PARTITION / 2 } else { usize::MAX };
         let transform = move |message: KafkaMessage, emit: &mut Vec<String>| {
             left = left.checked_sub(1).ok_or_else(|| Cause::new("made up"))?;
             emit.push(text(&message));
@@ -60,13 +60,13 @@ async fn two_workers_then_three_then_one_move_every_record_once() {
     let (url, mut expected) = (coordinator.base_url(), Vec::new());
     for (round, workers) in [2, 3, 1].into_iter().enumerate() {
         for partition in 0..PARTITIONS {
-            let values = numbered(&format!("{round}-{partition}-"), EACH);
-            produce(&cluster, &topic, i32::try_from(partition).unwrap(), How::Plain, &values);
+            let values = numbered(&format!("{round}-{partition}-"), RECORDS_PER_PARTITION);
+            produce(&cluster, &topic, i32::try_from(partition).unwrap(), Delivery::Plain, &values);
             expected.extend(values);
         }
-        // All but the last one end in the middle of an interval.
+        // Every round but the last fails between two checkpoints.
         let working = (0..u32::try_from(workers).unwrap())
-            .map(|worker| work(&cluster, &topic, dir.path(), &url, (worker, workers), workers > 1));
+            .map(|worker| run_worker(&cluster, &topic, dir.path(), &url, (worker, workers), workers > 1));
         futures_util::future::join_all(working).await;
     }
     let moved = read_target(&dir.path().join("out"), &"moved".parse().unwrap()).unwrap();
@@ -91,7 +91,7 @@ async fn a_record_that_the_sink_rejects_is_found_among_several_partitions() {
         if partition == 1 {
             values.insert(5, long.clone());
         }
-        produce(&cluster, &from, partition, How::Plain, &values);
+        produce(&cluster, &from, partition, Delivery::Plain, &values);
     }
     let coordinator = Coordinator::start(Config::local(dir.path().join("data"))).await.unwrap();
     let api = CoordinatorApi::new(&coordinator.base_url()).unwrap();
@@ -101,8 +101,8 @@ async fn a_record_that_the_sink_rejects_is_found_among_several_partitions() {
         emit.push(message.into_record(name.as_str()));
         Ok::<_, Cause>(())
     };
-    let was_it = Arc::new(AtomicBool::new(false));
-    let seen = was_it.clone();
+    let was_long_record = Arc::new(AtomicBool::new(false));
+    let seen = was_long_record.clone();
     let job = Job::new("mixed.0".parse().unwrap(), source(&cluster, &from).until_end(), transform, sink);
     let job = job.on_rejected(move |message: KafkaMessage, _, emit| {
         seen.store(text(&message) == long, Ordering::SeqCst);
@@ -110,7 +110,7 @@ async fn a_record_that_the_sink_rejects_is_found_among_several_partitions() {
         Ok(())
     });
     let report = job.run().await.unwrap();
-    assert_eq!((report.rejected, was_it.load(Ordering::SeqCst)), (1, true));
+    assert_eq!((report.rejected, was_long_record.load(Ordering::SeqCst)), (1, true));
     assert!(report.commits <= 4, "{}", report.commits);
     let mut visible = cluster.visible(&to);
     visible.sort_unstable();

@@ -1,44 +1,46 @@
-//! What is refused, and when: at open or at write, never after the decision.
+//! The sink rejects unsuitable topics when it opens, and invalid records when they are written: never after the
+//! decision.
 
 use ratified::{ErrorScope, SinkError, SinkWriter as _, TwoPhaseSink as _};
 use ratified_kafka::{KafkaRecord, KafkaSink};
 
-use crate::site::{Cluster, permanent, stage, txn};
+use crate::harness::{Cluster, permanent, stage, txn};
 
-async fn refusal(sink: &KafkaSink) -> String {
+async fn open_error(sink: &KafkaSink) -> String {
     permanent(sink.committer().await)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn topics_that_would_lose_rows_are_refused_at_open() {
+async fn topics_that_would_lose_rows_are_rejected_at_open() {
     let cluster = Cluster::shared();
     let topic = cluster.topic("open", 1, &[]);
-    let with = |prefix: &str| KafkaSink::builder(cluster.reached(), [topic.as_str()]).prefix(prefix).build().unwrap();
+    let with =
+        |prefix: &str| KafkaSink::builder(cluster.connection(), [topic.as_str()]).prefix(prefix).build().unwrap();
     cluster.server().create_topic("short.staging", 16, &[("retention.ms", "60000")]);
-    let told = permanent(with("short").writer().await);
+    let error = permanent(with("short").writer().await);
     assert!(
-        told.starts_with(
+        error.starts_with(
             "Kafka topic short.staging cannot be used: its retention.ms is 60000, less than the 604800000"
         )
     );
     cluster.server().create_topic("wrong.markers", 16, &[("cleanup.policy", "delete")]);
-    let told = refusal(&with("wrong")).await;
+    let error = open_error(&with("wrong")).await;
     assert!(
-        told.starts_with("Kafka topic wrong.markers cannot be used: its cleanup.policy is delete, not compact"),
-        "{told}"
+        error.starts_with("Kafka topic wrong.markers cannot be used: its cleanup.policy is delete, not compact"),
+        "{error}"
     );
-    let nowhere = KafkaSink::builder(cluster.reached(), ["nowhere"]).build().unwrap();
-    assert_eq!(refusal(&nowhere).await, "Kafka topic nowhere does not exist; create it or correct the name");
+    let nowhere = KafkaSink::builder(cluster.connection(), ["nowhere"]).build().unwrap();
+    assert_eq!(open_error(&nowhere).await, "Kafka topic nowhere does not exist; create it or correct the name");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_a_topic_would_refuse_is_refused_when_it_is_written() {
+async fn a_record_that_its_topic_would_reject_is_rejected_at_write() {
     let cluster = Cluster::shared();
     let small = cluster.topic("small", 1, &[("max.message.bytes", "2000")]);
     let compacted = cluster.topic("compacted", 1, &[("cleanup.policy", "compact")]);
     let topics = [small.as_str(), compacted.as_str()];
     let sink =
-        KafkaSink::builder(cluster.reached(), topics).name(&small).max_transaction_bytes(10_000).build().unwrap();
+        KafkaSink::builder(cluster.connection(), topics).name(&small).max_transaction_bytes(10_000).build().unwrap();
     let mut writer = sink.writer().await.unwrap();
     let large = |bytes| KafkaRecord::new(compacted.as_str(), "x".repeat(bytes)).key("k");
     let cases = [
@@ -62,12 +64,12 @@ async fn what_a_topic_would_refuse_is_refused_when_it_is_written() {
         assert!(matches!(error, SinkError::Rejected(_)) && error.to_string().contains(expected), "{error}");
         assert!(writer.pre_commit(&txn(n), &mut handle).await.unwrap_err().to_string().contains(expected));
     }
-    // The longest one that is taken passes the broker, too.
+    // The broker also accepts the largest record that the sink accepts.
     let mut handle = writer.begin(&txn(9)).await.unwrap();
     let longest = vec![KafkaRecord::new(small.as_str(), "x".repeat(1872)); 3];
     writer.write(&txn(9), &mut handle, longest).await.unwrap();
     writer.pre_commit(&txn(9), &mut handle).await.unwrap();
-    let _ = crate::site::commit_until_told(&sink, &txn(9), &handle).await;
+    let _ = crate::harness::commit_with_retries(&sink, &txn(9), &handle).await;
     assert_eq!(cluster.visible(&small).len(), 3);
 
     // A raised limit applies without a restart, once the cached settings are a second old.

@@ -1,4 +1,5 @@
-//! A cluster, its topics, and sinks over them.
+//! The helpers that the tests share: a Kafka cluster, a consumer that checks the output, and functions that stage and
+//! commit transactions as the runtime does.
 
 use std::{
     future::Future,
@@ -24,10 +25,10 @@ use rdkafka::{
     producer::{BaseProducer, BaseRecord, Producer as _},
 };
 
-/// How long anything may take that is waited for.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
-/// The sink sends rows of so many bytes before `pre_commit`.
-pub(crate) const MORE_THAN_A_PIECE: usize = 256 * 1024;
+/// The timeout of every wait in the tests.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
+/// The size at which the sink sends its buffered rows before `pre_commit`.
+pub(crate) const SEND_THRESHOLD_BYTES: usize = 256 * 1024;
 
 /// One broker, unless a test starts more.
 pub(crate) struct Cluster {
@@ -36,7 +37,7 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// One of its own, for tests that do it harm.
+    /// Starts a private cluster, for a test that stops or damages its broker.
     pub(crate) fn start() -> Arc<Self> {
         Self::of(Kafka::start())
     }
@@ -46,7 +47,7 @@ impl Cluster {
         Arc::new(Self { server: RwLock::new(server), brokers })
     }
 
-    /// The one that is shared by tests which run at once. Their topics have names of their own.
+    /// Returns the cluster that concurrent tests share. Each test uses its own topic names.
     pub(crate) fn shared() -> Arc<Self> {
         Self::of(Kafka::shared())
     }
@@ -55,12 +56,12 @@ impl Cluster {
         self.server.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// To kill it, and to start it again.
-    pub(crate) fn harm(&self) -> RwLockWriteGuard<'_, Kafka> {
+    /// Returns the server for stopping, killing or restarting a broker.
+    pub(crate) fn server_mut(&self) -> RwLockWriteGuard<'_, Kafka> {
         self.server.write().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A new topic whose name begins like this.
+    /// Creates a topic with a unique name that starts with `name`, and returns that name.
     pub(crate) fn topic(&self, name: &str, partitions: u32, settings: &[(&str, &str)]) -> String {
         static COUNT: AtomicU32 = AtomicU32::new(0);
         let topic = format!("{name}-{}-{}", std::process::id(), COUNT.fetch_add(1, Ordering::SeqCst));
@@ -72,7 +73,7 @@ impl Cluster {
     pub(crate) async fn topic_on(&self, topic: &str, nodes: &[i32]) {
         let assignment = [nodes];
         let new = NewTopic::new(topic, 1, TopicReplication::Variable(&assignment)).set("min.insync.replicas", "1");
-        self.admin().create_topics([&new], &waiting()).await.unwrap().remove(0).unwrap();
+        self.admin().create_topics([&new], &admin_options()).await.unwrap().remove(0).unwrap();
         // The brokers apply metadata in order.
         self.topic("after-creation", 1, &[]);
     }
@@ -84,27 +85,29 @@ impl Cluster {
         let assignment = [&nodes[..]; 16];
         let new = NewTopic::new(&topic, 16, TopicReplication::Variable(&assignment));
         let new = new.set("min.insync.replicas", "1").set("cleanup.policy", "compact");
-        self.admin().create_topics([&new], &waiting()).await.unwrap().remove(0).unwrap();
+        self.admin().create_topics([&new], &admin_options()).await.unwrap().remove(0).unwrap();
     }
 
-    /// Brokers that are soon found again.
-    pub(crate) fn reached(&self) -> Brokers {
-        reach(&self.brokers)
+    /// Returns the settings for connecting to this cluster, with a short reconnect backoff.
+    pub(crate) fn connection(&self) -> Brokers {
+        connection_to(&self.brokers)
     }
 
-    /// A sink of this topic, apart from all others.
+    /// Configures a sink for this topic. It is named after the topic, so its markers are separate from those of other
+    /// tests.
     pub(crate) fn sink(&self, topic: &str) -> KafkaSinkBuilder {
-        KafkaSink::builder(self.reached(), [topic]).name(&topic[topic.len().saturating_sub(24)..])
+        KafkaSink::builder(self.connection(), [topic]).name(&topic[topic.len().saturating_sub(24)..])
     }
 
-    /// What Kafka's own consumer reads, in the order of partitions and offsets.
-    pub(crate) fn judged(&self, topic: &str) -> Vec<String> {
+    /// Returns the committed values as Kafka's Java consumer reads them, ordered by partition and offset.
+    pub(crate) fn read_with_java(&self, topic: &str) -> Vec<String> {
         let records = self.server().consume_committed(topic);
         records.into_iter().map(|record| record.value.unwrap()).collect()
     }
 
+    /// Returns the committed values of the first partition, once no transaction is open in it.
     pub(crate) fn visible(&self, topic: &str) -> Vec<String> {
-        Judge::new(&self.brokers).read(topic)
+        Observer::new(&self.brokers).read(topic)
     }
 
     pub(crate) fn admin(&self) -> AdminClient<DefaultClientContext> {
@@ -113,18 +116,19 @@ impl Cluster {
 
     pub(crate) async fn delete_topic(&self, topic: &str) {
         let admin = self.admin();
-        let deleted = admin.delete_topics(&[topic], &waiting()).await.unwrap();
+        let deleted = admin.delete_topics(&[topic], &admin_options()).await.unwrap();
         assert_eq!(deleted, [Ok(topic.to_owned())]);
-        // The broker takes rows for it until it has heard of that.
+        // The broker accepts records for the topic until it learns of the deletion.
         wait_for("the broker to forget a topic", || {
-            let told = admin.inner().fetch_metadata(Some(topic), PATIENCE).ok()?;
-            let error = told.topics().first()?.error().map(RDKafkaErrorCode::from);
+            let metadata = admin.inner().fetch_metadata(Some(topic), TIMEOUT).ok()?;
+            let error = metadata.topics().first()?.error().map(RDKafkaErrorCode::from);
             (error == Some(RDKafkaErrorCode::UnknownTopicOrPartition)).then_some(())
         });
     }
 
     pub(crate) async fn grow_topic(&self, topic: &str, partitions: usize) {
-        let grown = self.admin().create_partitions(&[NewPartitions::new(topic, partitions)], &waiting()).await.unwrap();
+        let grown =
+            self.admin().create_partitions(&[NewPartitions::new(topic, partitions)], &admin_options()).await.unwrap();
         assert_eq!(grown, [Ok(topic.to_owned())]);
     }
 
@@ -132,7 +136,7 @@ impl Cluster {
     pub(crate) async fn configure(&self, topic: &str, settings: &[(&str, &str)]) {
         let change = AlterConfig::new(ResourceSpecifier::Topic(topic));
         let change = settings.iter().fold(change, |change, (key, value)| change.set(key, value));
-        self.admin().alter_configs([&change], &waiting()).await.unwrap().remove(0).unwrap();
+        self.admin().alter_configs([&change], &admin_options()).await.unwrap().remove(0).unwrap();
         // The broker applies metadata in order.
         self.topic("after-change", 1, &[]);
     }
@@ -141,35 +145,35 @@ impl Cluster {
     pub(crate) fn put(&self, topic: &str, partition: i32, key: &str, value: &str) {
         let producer: BaseProducer = config(&self.brokers).create().unwrap();
         producer.send(BaseRecord::to(topic).partition(partition).key(key).payload(value)).unwrap();
-        producer.flush(PATIENCE).unwrap();
+        producer.flush(TIMEOUT).unwrap();
     }
 
-    /// Has the broker compact a partition until one record of this key is left.
+    /// Makes the broker compact a partition until one record with this key is left.
     pub(crate) async fn compact(&self, topic: &str, partition: i32, key: &str) {
         self.configure(
             topic,
             &[("cleanup.policy", "compact"), ("segment.ms", "1"), ("min.cleanable.dirty.ratio", "0")],
         )
         .await;
-        let judge = Judge::new(&self.brokers);
+        let observer = Observer::new(&self.brokers);
         wait_for("compaction", || {
             // The active segment is never compacted.
             self.put(topic, partition, "roll", "");
-            let records = judge.records(topic, partition);
+            let records = observer.records(topic, partition);
             (records.iter().filter(|record| record.key() == Some(key.as_bytes())).count() == 1).then_some(())
         });
     }
 
-    /// As retention would, at once.
+    /// Deletes all records of the topic, as retention would.
     pub(crate) async fn empty_topic(&self, topic: &str, partitions: i32) {
         let mut all = TopicPartitionList::new();
         (0..partitions).for_each(|partition| all.add_partition_offset(topic, partition, Offset::End).unwrap());
-        self.admin().delete_records(&all, &waiting()).await.unwrap();
+        self.admin().delete_records(&all, &admin_options()).await.unwrap();
     }
 }
 
-fn waiting() -> AdminOptions {
-    AdminOptions::new().request_timeout(Some(PATIENCE)).operation_timeout(Some(PATIENCE))
+fn admin_options() -> AdminOptions {
+    AdminOptions::new().request_timeout(Some(TIMEOUT)).operation_timeout(Some(TIMEOUT))
 }
 
 pub(crate) fn config(brokers: &str) -> ClientConfig {
@@ -178,18 +182,19 @@ pub(crate) fn config(brokers: &str) -> ClientConfig {
     config
 }
 
-pub(crate) fn reach(brokers: &str) -> Brokers {
+/// Returns the settings for connecting to these addresses, with a short reconnect backoff.
+pub(crate) fn connection_to(brokers: &str) -> Brokers {
     let brokers = Brokers::new(brokers).unwrap();
     brokers.set("reconnect.backoff.max.ms", "200").unwrap().set("topic.metadata.propagation.max.ms", "1000").unwrap()
 }
 
-/// A consumer that starts sooner than Kafka's own.
-pub(crate) struct Judge {
+/// Reads topics to check a test's output. It starts faster than Kafka's Java consumer.
+pub(crate) struct Observer {
     committed: BaseConsumer,
     all: BaseConsumer,
 }
 
-impl Judge {
+impl Observer {
     pub(crate) fn new(brokers: &str) -> Self {
         let consumer = |isolation| {
             let mut config = config(brokers);
@@ -199,39 +204,39 @@ impl Judge {
         Self { committed: consumer("read_committed"), all: consumer("read_uncommitted") }
     }
 
-    /// The first offset that a partition still has.
+    /// Returns the first offset that a partition still has.
     pub(crate) fn first(&self, topic: &str, partition: i32) -> i64 {
-        self.all.fetch_watermarks(topic, partition, PATIENCE).unwrap().0
+        self.all.fetch_watermarks(topic, partition, TIMEOUT).unwrap().0
     }
 
     /// Waits until consumers can read the first partition up to this offset. Returns how far they can.
     pub(crate) fn await_stable(&self, topic: &str, offset: i64) -> i64 {
-        let end = || self.committed.fetch_watermarks(topic, 0, PATIENCE).ok().filter(|(_, end)| *end >= offset);
+        let end = || self.committed.fetch_watermarks(topic, 0, TIMEOUT).ok().filter(|(_, end)| *end >= offset);
         wait_for("a transaction to end", end).1
     }
 
     /// Waits until a partition has an open transaction, and returns its first offset.
     pub(crate) fn await_open(&self, topic: &str, partition: i32) -> i64 {
-        let end = |consumer: &BaseConsumer| Some(consumer.fetch_watermarks(topic, partition, PATIENCE).ok()?.1);
+        let end = |consumer: &BaseConsumer| Some(consumer.fetch_watermarks(topic, partition, TIMEOUT).ok()?.1);
         wait_for("an open transaction", || {
             let all = end(&self.all)?;
             end(&self.committed).filter(|stable| *stable < all)
         })
     }
 
-    /// The values of the first partition, once no transaction is open in it.
+    /// Returns the values of the first partition, once no transaction is open in it.
     pub(crate) fn read(&self, topic: &str) -> Vec<String> {
         self.records(topic, 0).iter().map(text).collect()
     }
 
-    /// As `read`, but an open transaction is left open.
+    /// Like `read`, but stops at an open transaction instead of waiting for it.
     pub(crate) fn read_beside_open(&self, topic: &str) -> Vec<String> {
-        let (_, end) = self.committed.fetch_watermarks(topic, 0, PATIENCE).unwrap();
+        let (_, end) = self.committed.fetch_watermarks(topic, 0, TIMEOUT).unwrap();
         self.records_below(topic, 0, end).iter().map(text).collect()
     }
 
     pub(crate) fn records(&self, topic: &str, partition: i32) -> Vec<OwnedMessage> {
-        let end = |consumer: &BaseConsumer| consumer.fetch_watermarks(topic, partition, PATIENCE).ok();
+        let end = |consumer: &BaseConsumer| consumer.fetch_watermarks(topic, partition, TIMEOUT).ok();
         let (_, end) =
             wait_for("transactions to end", || end(&self.committed).filter(|stable| Some(*stable) == end(&self.all)));
         self.records_below(topic, partition, end)
@@ -246,7 +251,7 @@ impl Judge {
         first.add_partition_offset(topic, partition, Offset::Beginning).unwrap();
         self.committed.assign(&first).unwrap();
         loop {
-            match self.committed.poll(PATIENCE).unwrap() {
+            match self.committed.poll(TIMEOUT).unwrap() {
                 Ok(message) => values.push(message.detach()),
                 Err(KafkaError::PartitionEOF(_)) => break,
                 // The consumer also reports a stopped broker that it does not need.
@@ -263,7 +268,7 @@ fn text(record: &OwnedMessage) -> String {
     String::from_utf8(record.payload().unwrap_or_default().to_vec()).unwrap()
 }
 
-/// Runs it on this thread, which it may block.
+/// Runs a future on this thread, which the future may block.
 pub(crate) fn block_on<T>(future: impl Future<Output = T>) -> T {
     tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(future)
 }
@@ -282,7 +287,7 @@ pub(crate) fn txn_of(client: ClientName, n: u32) -> TxnContext {
     TxnContext::new(client, id, Epoch::FIRST)
 }
 
-/// Stages these values, up to and with `pre_commit`.
+/// Stages these values in a new transaction, and calls `pre_commit`.
 pub(crate) async fn stage(sink: &KafkaSink, txn: &TxnContext, topic: &str, values: &[&str]) -> KafkaHandle {
     stage_records(sink, txn, values.iter().map(|value| KafkaRecord::new(topic, (*value).to_owned())).collect()).await
 }
@@ -291,7 +296,7 @@ pub(crate) async fn stage_records(sink: &KafkaSink, txn: &TxnContext, records: V
     let mut writer = sink.writer().await.unwrap();
     let mut handle = loop {
         match writer.begin(txn).await {
-            // As the runtime does: nothing has happened.
+            // The call had no effect, so retry it as the runtime does.
             Err(SinkError::Retry { certainty: Certainty::Determinate, .. }) => tokio::task::yield_now().await,
             begun => break begun.unwrap(),
         }
@@ -301,30 +306,30 @@ pub(crate) async fn stage_records(sink: &KafkaSink, txn: &TxnContext, records: V
     handle
 }
 
-/// Asks until it is told, as the runtime does.
-async fn until_told<T>(sink: &KafkaSink, ask: impl AsyncFn(KafkaCommitter) -> Result<T, SinkError>) -> T {
+/// Retries `call` with a new committer after each temporary error, as the runtime does.
+async fn with_retries<T>(sink: &KafkaSink, call: impl AsyncFn(KafkaCommitter) -> Result<T, SinkError>) -> T {
     loop {
-        let told = match sink.committer().await {
-            Ok(committer) => ask(committer).await,
+        let result = match sink.committer().await {
+            Ok(committer) => call(committer).await,
             Err(error) => Err(error),
         };
-        match told {
-            Ok(told) => return told,
+        match result {
+            Ok(value) => return value,
             Err(SinkError::Retry { .. }) => tokio::task::yield_now().await,
             Err(rejected) => panic!("{rejected}"),
         }
     }
 }
 
-pub(crate) async fn commit_until_told(sink: &KafkaSink, txn: &TxnContext, handle: &KafkaHandle) -> Committed {
-    until_told(sink, async |committer| committer.commit(txn, handle).await).await
+pub(crate) async fn commit_with_retries(sink: &KafkaSink, txn: &TxnContext, handle: &KafkaHandle) -> Committed {
+    with_retries(sink, async |committer| committer.commit(txn, handle).await).await
 }
 
-pub(crate) async fn abort_until_told(sink: &KafkaSink, txn: &TxnContext, handle: &KafkaHandle) {
-    until_told(sink, async |committer| committer.abort(txn, Some(handle)).await).await;
+pub(crate) async fn abort_with_retries(sink: &KafkaSink, txn: &TxnContext, handle: &KafkaHandle) {
+    with_retries(sink, async |committer| committer.abort(txn, Some(handle)).await).await;
 }
 
-/// The text of an error that is not retried.
+/// Returns the text of a permanent error, and panics on any other result.
 #[track_caller]
 pub(crate) fn permanent<T: std::fmt::Debug>(result: Result<T, SinkError>) -> String {
     match result {
