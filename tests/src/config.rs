@@ -1,26 +1,26 @@
-//! The coordinator's configuration file, as an operator writes it.
+//! Builds the coordinator's TOML configuration file.
 
 use std::{collections::BTreeMap, fmt::Display};
 
-/// Keys and values of a TOML file; what is not set keeps its default.
+/// The keys and values of a configuration file. Other keys keep their defaults.
 #[derive(Debug, Clone, Default)]
 pub struct Config(BTreeMap<String, String>);
 
 impl Config {
-    /// Nothing but defaults.
+    /// Returns the default configuration.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// The same configuration with this key set; the value is written as TOML.
+    /// Sets a key. The value is written verbatim, so a TOML string needs its own quotes.
     #[must_use]
     pub fn with(mut self, key: &str, value: impl Display) -> Self {
         self.0.insert(key.to_owned(), value.to_string());
         self
     }
 
-    /// Small bounds, so that a test can reach eviction: `keep` outcomes per client and outcome, no retention, and a
-    /// sweep every second.
+    /// Returns a configuration that evicts outcomes quickly. It keeps `keep` commits and `keep` aborts for each client,
+    /// and evicts older ones every second.
     pub fn evicting(keep: u64) -> Self {
         Self::new()
             .with("transaction_meta_persist_count", keep)
@@ -28,7 +28,7 @@ impl Config {
             .with("gc_retention_seconds", 0)
     }
 
-    /// The file's text.
+    /// Returns the file's contents.
     pub fn to_toml(&self) -> String {
         self.0.iter().map(|(key, value)| format!("{key} = {value}\n")).collect()
     }

@@ -1,4 +1,4 @@
-//! Errors of the C library's calls, switched on in a running process: libfiu.
+//! Makes libc calls fail in a running process, with the fault injection library libfiu.
 
 use std::{
     path::{Path, PathBuf},
@@ -9,7 +9,7 @@ use ratified_crash::{Life, job::JobSpec};
 
 use crate::around::{Around, needed};
 
-/// What a failing call says. The numbers are those of Linux.
+/// The error that a failing call returns, with Linux's numbers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Errno {
     /// The disk failed.
@@ -19,10 +19,10 @@ pub enum Errno {
 }
 
 impl Errno {
-    /// Both.
+    /// All variants.
     pub const ALL: [Self; 2] = [Self::Eio, Self::Enospc];
 
-    /// Its name.
+    /// Returns the name in `errno.h`.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Eio => "EIO",
@@ -41,51 +41,53 @@ impl Errno {
 /// How often a call fails.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Times {
-    /// The next time only.
+    /// Only one call fails.
     Once,
-    /// From now on.
+    /// All later calls fail too.
     Always,
 }
 
 impl Times {
-    /// Both.
+    /// All variants.
     pub const ALL: [Self; 2] = [Self::Once, Self::Always];
 }
 
-/// The pipes through which processes with libfiu are told what is to fail.
+/// Controls the processes that run under libfiu, through named pipes.
 #[derive(Debug, Clone)]
 pub struct Fiu {
     pipes: PathBuf,
 }
 
 impl Fiu {
-    /// With its pipes in this directory.
+    /// Creates a controller whose pipes are in `dir`.
     pub fn new(dir: &Path) -> Self {
         Self { pipes: dir.join("fiu") }
     }
 
-    /// Puts libfiu into a process; nothing fails yet.
+    /// Returns the wrapper that runs a process under libfiu. No call fails until [`fail`](Self::fail).
     ///
     /// # Panics
-    /// When it is not installed.
+    /// If libfiu is not installed.
     pub fn around(&self) -> Around {
         let program = needed("fiu-utils", &["/usr/bin/fiu-run"]);
         Around::program([program.into_os_string(), "-x".into(), "-f".into(), self.pipes.clone().into_os_string()])
     }
 
-    /// Lets calls of a process fail; it holds once this has returned. `call` is a point of libfiu's POSIX preloader,
-    /// as `posix/io/sync/fsync`. The fault's name is given, for the ledger, once it was seen to have an effect.
+    /// Makes a call fail in a running process. The fault is active when this function returns.
+    ///
+    /// `call` is a failure point of libfiu's POSIX preloader, such as `posix/io/sync/fsync`. Returns the fault's name.
+    /// Pass it to [`tally::fault`](crate::tally::fault) after the fault has had an effect.
     ///
     /// # Panics
-    /// When the process is not there any more.
+    /// If the process has exited.
     #[must_use]
-    pub fn fail(&self, process: u32, call: &str, errno: Errno, times: Times) -> String {
+    pub fn fail(&self, pid: u32, call: &str, errno: Errno, times: Times) -> String {
         let once = if times == Times::Once { ",onetime" } else { "" };
-        self.control(process, &format!("enable name={call},failinfo={}{once}", errno.number()));
+        self.control(pid, &format!("enable name={call},failinfo={}{once}", errno.number()));
         format!("{} {} {times:?}", errno.name(), call.rsplit('/').next().unwrap_or(call))
     }
 
-    /// Starts a job inside libfiu, and lets calls fail from the `nth` pass of a point on.
+    /// Starts a job under libfiu, and activates the fault when the job passes a kill point for the `nth` time.
     ///
     /// # Panics
     /// If the job exits before that.
@@ -97,14 +99,14 @@ impl Fiu {
         life
     }
 
-    fn control(&self, process: u32, command: &str) {
+    fn control(&self, pid: u32, command: &str) {
         let output = Command::new(needed("fiu-utils", &["/usr/bin/fiu-ctrl"]))
             .arg("-f")
             .arg(&self.pipes)
-            .args(["-c", command, &process.to_string()])
+            .args(["-c", command, &pid.to_string()])
             .output()
             .unwrap();
-        let said = [output.stdout, output.stderr].concat();
-        assert!(output.status.success() && said.is_empty(), "{command}: {}", String::from_utf8_lossy(&said));
+        let printed = [output.stdout, output.stderr].concat();
+        assert!(output.status.success() && printed.is_empty(), "{command}: {}", String::from_utf8_lossy(&printed));
     }
 }

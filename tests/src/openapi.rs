@@ -1,4 +1,5 @@
-//! The document of the interface, as a caller reads it: which answers it promises to which call.
+//! Checks HTTP statuses against `coordinator/openapi.json`. The [`raw`](crate::raw) client checks every response, so an
+//! undocumented status fails the test that caused it.
 
 use std::sync::LazyLock;
 
@@ -8,27 +9,30 @@ static DOCUMENT: LazyLock<Value> = LazyLock::new(|| {
     serde_json::from_str(include_str!("../../coordinator/openapi.json")).expect("the document is JSON")
 });
 
-/// What may be answered by a path that is not in the document: the head cannot be read, or there is no such path.
-const ANYWHERE: [u16; 5] = [400, 404, 414, 429, 431];
+/// The statuses that any request may get, even on an undocumented path or with malformed headers.
+const GENERIC_STATUSES: [u16; 5] = [400, 404, 414, 429, 431];
 
-/// Whether the document names this status among the answers of this call.
-pub fn names(method: &str, target: &str, status: u16) -> bool {
+/// Returns whether the OpenAPI document allows this status for a request. `target` may include a query string.
+pub fn is_documented(method: &str, target: &str, status: u16) -> bool {
     let path = target.split('?').next().unwrap_or_default();
-    let Some(item) = DOCUMENT["paths"].as_object().into_iter().flatten().find(|(known, _)| fits(known, path)) else {
-        return ANYWHERE.contains(&status);
+    let mut paths = DOCUMENT["paths"].as_object().into_iter().flatten();
+    let Some((_, operations)) = paths.find(|(template, _)| matches_template(template, path)) else {
+        return GENERIC_STATUSES.contains(&status);
     };
     let method = if method == "HEAD" { "get".to_owned() } else { method.to_lowercase() };
-    match item.1.get(&method) {
-        Some(call) => call["responses"].get(status.to_string()).is_some(),
-        None if method == "options" => status == 204 || ANYWHERE.contains(&status) || status == 403,
-        None => status == 405 || ANYWHERE.contains(&status),
+    match operations.get(&method) {
+        Some(operation) => operation["responses"].get(status.to_string()).is_some(),
+        None if method == "options" => status == 204 || GENERIC_STATUSES.contains(&status) || status == 403,
+        None => status == 405 || GENERIC_STATUSES.contains(&status),
     }
 }
 
-fn fits(known: &str, path: &str) -> bool {
-    let (known, path): (Vec<_>, Vec<_>) = (known.split('/').collect(), path.split('/').collect());
-    let same = |(known, part): (&&str, &&str)| known == part || (known.starts_with('{') && !part.is_empty());
-    known.len() == path.len() && known.iter().zip(&path).all(same)
+/// Returns whether a path matches a template such as `/v1/clients/{clientName}/open`.
+fn matches_template(template: &str, path: &str) -> bool {
+    let template: Vec<_> = template.split('/').collect();
+    let path: Vec<_> = path.split('/').collect();
+    let same = |(template, part): (&&str, &&str)| template == part || (template.starts_with('{') && !part.is_empty());
+    template.len() == path.len() && template.iter().zip(&path).all(same)
 }
 
 #[cfg(test)]
@@ -36,9 +40,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_answer_is_named_by_its_path_method_and_status() {
+    fn statuses_are_looked_up_by_path_and_method() {
         let txn = "/v1/clients/c/txns/0190f2c4-7a61-7000-8000-000000000001";
-        for (method, target, status, is_named) in [
+        for (method, target, status, expected) in [
             ("PUT", txn, 201, true),
             ("GET", txn, 201, false),
             ("GET", &format!("{txn}?waitMs=1"), 410, true),
@@ -50,7 +54,7 @@ mod tests {
             ("GET", "/v1/clients//txns", 404, true),
             ("GET", "/healthz", 503, false),
         ] {
-            assert_eq!(names(method, target, status), is_named, "{method} {target} {status}");
+            assert_eq!(is_documented(method, target, status), expected, "{method} {target} {status}");
         }
     }
 }

@@ -1,34 +1,34 @@
-//! Waiting for something that can be observed. Nothing in these tests sleeps and hopes.
+//! Polls until a condition holds, so that tests do not depend on fixed sleeps.
 
 use std::{
     future::Future,
     time::{Duration, Instant},
 };
 
-/// How long anything may take before the test gives up. Generous: it is never waited out on the good path.
+/// The timeout of every wait. It is generous, because only a failing test reaches it.
 pub const PATIENCE: Duration = Duration::from_secs(60);
 
-const STEP: Duration = Duration::from_millis(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
-/// Asks again and again until there is an answer.
+/// Calls `check` until it returns a value.
 ///
 /// # Panics
-/// When [`PATIENCE`] is over; `what` says what was waited for.
-pub async fn until<T, F: Future<Output = Option<T>>>(what: &str, mut ask: impl FnMut() -> F) -> T {
-    let end = Instant::now() + PATIENCE;
+/// If the wait times out, with `description` in the message.
+pub async fn until<T, F: Future<Output = Option<T>>>(description: &str, mut check: impl FnMut() -> F) -> T {
+    let deadline = Instant::now() + PATIENCE;
     loop {
-        if let Some(found) = ask().await {
-            return found;
+        if let Some(value) = check().await {
+            return value;
         }
-        assert!(Instant::now() < end, "waited {PATIENCE:?} in vain: {what}");
-        tokio::time::sleep(STEP).await;
+        assert!(Instant::now() < deadline, "timed out after {PATIENCE:?} while waiting for {description}");
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-/// As [`until`], for something that is looked at without waiting.
+/// Like [`until`], for a synchronous check.
 ///
 /// # Panics
-/// When [`PATIENCE`] is over.
-pub async fn until_some<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
-    until(what, || std::future::ready(look())).await
+/// If the wait times out.
+pub async fn until_some<T>(description: &str, mut check: impl FnMut() -> Option<T>) -> T {
+    until(description, || std::future::ready(check())).await
 }

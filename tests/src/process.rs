@@ -1,4 +1,4 @@
-//! The real coordinator as a process of its own, in a directory of its own, on a port of its own.
+//! Runs the coordinator, `ratifyd`, as a child process with its own temporary directory and port.
 
 use std::{
     env, fs,
@@ -14,11 +14,12 @@ use tempfile::TempDir;
 
 use crate::{around::Around, binary, config::Config, poll, raw::Raw, tally};
 
-/// If this variable is set, each coordinator keeps its store in a schema of its own in that database.
+/// If this environment variable holds a PostgreSQL URL, each coordinator stores its data in its own schema there.
 pub const POSTGRES_URL: &str = "TEST_STORE_POSTGRES_URL";
 
-/// A coordinator that can be killed and started again on the same data. It is killed when dropped; what it wrote to
-/// stderr is printed if the test fails.
+/// A coordinator that a test can kill and restart on the same data.
+///
+/// Dropping it kills the process. If the test fails, the process's stderr is printed.
 #[derive(Debug)]
 pub struct Ratifyd {
     // Dropped before the directory, which holds its log.
@@ -28,20 +29,20 @@ pub struct Ratifyd {
 }
 
 impl Ratifyd {
-    /// Starts one with an empty store, and waits until it is ready.
+    /// Starts a coordinator with an empty store, and waits until it is ready.
     ///
     /// # Panics
-    /// When it does not become ready.
+    /// If it does not become ready.
     pub async fn start(config: Config) -> Self {
         let mut ratifyd = Self::stopped(&config);
         ratifyd.start_again().await;
         ratifyd
     }
 
-    /// One that has a directory and a configuration, and does not run yet.
+    /// Creates a coordinator's directory and configuration file, without starting the process.
     ///
     /// # Panics
-    /// When the directory cannot be made.
+    /// If the directory cannot be created.
     pub fn stopped(config: &Config) -> Self {
         let dir = tempfile::Builder::new().prefix("ratified-").tempdir().unwrap();
         let ratifyd = Self { launcher: Launcher::new(dir.path().join("ratifyd.log")), dir, around: Around::nothing() };
@@ -49,59 +50,59 @@ impl Ratifyd {
         ratifyd
     }
 
-    /// Writes another configuration, for the next start.
+    /// Replaces the configuration file for the next start.
     ///
     /// # Panics
-    /// When the file cannot be written.
+    /// If the file cannot be written.
     pub fn configure(&self, config: &Config) {
         fs::write(self.config_file(), config.to_toml()).unwrap();
     }
 
-    /// What the next start puts around the process.
+    /// Sets the wrapper, such as strace or libfiu, under which later starts run the process.
     pub fn run_inside(&mut self, around: Around) {
         self.around = around;
     }
 
-    /// Starts it on the data it has, and waits until it is ready.
+    /// Starts the process on its existing data, and waits until it is ready.
     ///
     /// # Panics
-    /// When it runs already, ends, or does not become ready.
+    /// If the process is already running, exits, or does not become ready.
     pub async fn start_again(&mut self) {
         self.spawn();
         self.until_listening().await;
         self.until_ready().await;
     }
 
-    /// Waits until a spawned process listens.
+    /// Waits until the spawned process listens on its port.
     ///
     /// # Panics
-    /// When it ends, or does not come to it.
+    /// If the process exits, or the wait times out.
     pub async fn until_listening(&mut self) {
         poll::until_some("the port file of ratifyd", || self.launcher.poll_listening().unwrap()).await;
     }
 
-    /// Waits until a listening process has loaded its store.
+    /// Waits until the process has loaded its store.
     ///
     /// # Panics
-    /// When it ends, or does not come to it.
+    /// If the process exits, or the wait times out.
     pub async fn until_ready(&mut self) {
-        if let Some(status) = self.until_ready_or_ended().await {
-            panic!("ratifyd ended instead of becoming ready: {status}");
+        if let Some(status) = self.until_ready_or_exited().await {
+            panic!("ratifyd exited instead of becoming ready: {status}");
         }
     }
 
-    /// Starts the process and waits for nothing.
+    /// Starts the process without waiting for it.
     ///
     /// # Panics
-    /// When it runs already or cannot be started.
+    /// If the process is already running or cannot be started.
     pub fn spawn(&mut self) {
         self.launcher.spawn(&mut self.command()).unwrap();
     }
 
-    /// The command that runs a coordinator on this directory.
+    /// Returns the command that runs a coordinator on this directory.
     ///
     /// # Panics
-    /// When the log cannot be opened.
+    /// If the log file cannot be opened.
     pub fn command(&self) -> Command {
         let mut command = self.around.command(binary::ratifyd());
         command
@@ -120,79 +121,79 @@ impl Ratifyd {
         command
     }
 
-    /// A client that follows this coordinator over restarts.
+    /// Returns an HTTP client that follows the coordinator to its new port after each restart.
     pub fn raw(&self) -> Raw {
         Raw::new(self.address())
     }
 
-    /// Where it can be reached.
+    /// Returns the coordinator's address, which each restart updates.
     pub fn address(&self) -> Address {
         self.launcher.address()
     }
 
-    /// Its URL.
+    /// Returns the coordinator's base URL, which is valid until the next restart.
     ///
     /// # Panics
-    /// When it does not run.
+    /// If the process is not running.
     pub fn url(&self) -> String {
-        format!("http://{}", self.address().current().expect("ratifyd runs"))
+        format!("http://{}", self.address().current().expect("ratifyd is not running"))
     }
 
-    /// Puts a copy of another store in the place of its own, as restoring a backup does.
+    /// Replaces the data directory with a copy of the directory `backup`.
     ///
     /// # Panics
-    /// When it runs, or the disk fails.
+    /// If the process is running, or on an I/O error.
     pub fn restore(&self, backup: &Path) {
-        assert!(self.launcher.id().is_none(), "it runs");
+        assert!(self.launcher.id().is_none(), "stop ratifyd before a restore");
         let _ = fs::remove_dir_all(self.data_dir());
         copy_dir(backup, &self.data_dir());
     }
 
-    /// Where its store lies.
+    /// Returns the directory of the store.
     pub fn data_dir(&self) -> PathBuf {
         self.dir.path().join("data")
     }
 
-    /// Where else something about it may be kept, as long as it is there.
+    /// Returns a directory for the test's own files, such as traces. It is deleted when `self` is dropped.
     pub fn side_dir(&self) -> &Path {
         self.dir.path()
     }
 
-    /// Its process id.
+    /// Returns the process id.
     ///
     /// # Panics
-    /// When it does not run.
+    /// If the process is not running.
     pub fn pid(&self) -> u32 {
-        self.launcher.id().expect("ratifyd runs")
+        self.launcher.id().expect("ratifyd is not running")
     }
 
-    /// Kills it as a power cut does to a process: SIGKILL.
+    /// Kills the process with SIGKILL.
     ///
     /// # Panics
-    /// When it does not run, or has ended by itself.
+    /// If the process was not started, or has already exited.
     pub fn kill(&mut self) {
         self.assert_started();
         let status = self.launcher.kill().unwrap();
-        assert_eq!(status.signal(), Some(Signal::KILL.as_raw()), "it had ended before it was killed: {status}");
+        assert_eq!(status.signal(), Some(Signal::KILL.as_raw()), "ratifyd exited before it was killed: {status}");
         tally::fault("SIGKILL coordinator");
     }
 
-    /// Kills it and starts it again.
+    /// Kills the process with SIGKILL, and restarts it.
     pub async fn crash(&mut self) {
         self.kill();
         self.start_again().await;
     }
 
-    /// Waits until a spawned process is ready, or has ended; how, in that case.
+    /// Waits until the spawned process is ready or has exited. Returns the exit status, or `None` if it is ready.
     ///
     /// # Panics
-    /// When it comes to neither.
-    pub async fn until_ready_or_ended(&mut self) -> Option<ExitStatus> {
+    /// If the wait times out.
+    pub async fn until_ready_or_exited(&mut self) -> Option<ExitStatus> {
         self.assert_started();
         let raw = self.raw();
-        let end = Instant::now() + poll::PATIENCE;
+        let deadline = Instant::now() + poll::PATIENCE;
         loop {
-            assert!(Instant::now() < end, "ratifyd neither becomes ready nor ends");
+            assert!(Instant::now() < deadline, "ratifyd neither became ready nor exited");
             // Updates the address. An exit is reported below.
             let _ = self.launcher.poll_listening();
             if let Some(status) = self.launcher.try_wait().unwrap() {
@@ -205,28 +206,28 @@ impl Ratifyd {
         }
     }
 
-    /// Asks it to end (SIGTERM) and waits until it has.
+    /// Sends SIGTERM, and waits until the process exits.
     ///
     /// # Panics
-    /// When it does not end.
+    /// If the wait times out.
     pub async fn terminate(&mut self) -> ExitStatus {
         self.signal(Signal::TERM);
         self.wait_for_exit().await
     }
 
-    /// Waits until it ends by itself.
+    /// Waits until the process exits.
     ///
     /// # Panics
-    /// When it does not end.
+    /// If the wait times out.
     pub async fn wait_for_exit(&mut self) -> ExitStatus {
         self.assert_started();
-        poll::until_some("ratifyd to end", || self.launcher.try_wait().unwrap()).await
+        poll::until_some("ratifyd to exit", || self.launcher.try_wait().unwrap()).await
     }
 
-    /// Sends a signal: `STOP` and `CONT` suspend and wake it.
+    /// Sends a signal, such as `STOP` to suspend the process or `CONT` to resume it.
     ///
     /// # Panics
-    /// When it does not run.
+    /// If the process is not running.
     pub fn signal(&self, signal: Signal) {
         self.assert_started();
         self.launcher.signal(signal);
@@ -235,18 +236,20 @@ impl Ratifyd {
         }
     }
 
-    /// What it wrote to stderr so far.
+    /// Returns the stderr of all starts so far.
     pub fn log(&self) -> String {
         self.launcher.log()
     }
 
-    /// Waits until this stands in its log: an answer may be there before the line about it.
+    /// Waits until the log contains `text`. A response can arrive before its log line is written.
     ///
     /// # Panics
-    /// When it does not come.
+    /// If the wait times out.
     pub async fn until_logged(&self, text: &str) {
-        poll::until_some(&format!("the log of ratifyd to say {text:?}"), || self.log().contains(text).then_some(()))
-            .await;
+        poll::until_some(&format!("the log of ratifyd to contain {text:?}"), || {
+            self.log().contains(text).then_some(())
+        })
+        .await;
     }
 
     fn assert_started(&self) {
@@ -258,20 +261,20 @@ impl Ratifyd {
     }
 }
 
-/// Runs a command that is expected to end soon, and returns its status and stderr.
+/// Runs a short-lived command, and returns its exit status and stderr.
 ///
 /// # Panics
-/// When it does not end in time, or cannot be run.
-pub fn run_to_end(command: &mut Command) -> (ExitStatus, String) {
+/// If the command cannot be started, or does not exit in time.
+pub fn run_to_exit(command: &mut Command) -> (ExitStatus, String) {
     let mut child = command.stderr(Stdio::piped()).spawn().unwrap();
-    let end = Instant::now() + poll::PATIENCE;
+    let deadline = Instant::now() + poll::PATIENCE;
     let status = loop {
         if let Some(status) = child.try_wait().unwrap() {
             break status;
         }
-        if Instant::now() > end {
+        if Instant::now() > deadline {
             let _ = child.kill();
-            panic!("it did not end within {:?}", poll::PATIENCE);
+            panic!("the command did not exit within {:?}", poll::PATIENCE);
         }
         std::thread::sleep(Duration::from_millis(2));
     };
@@ -280,10 +283,10 @@ pub fn run_to_end(command: &mut Command) -> (ExitStatus, String) {
     (status, text)
 }
 
-/// Copies a directory and everything in it.
+/// Copies a directory recursively.
 ///
 /// # Panics
-/// When the disk fails.
+/// On an I/O error.
 pub fn copy_dir(from: &Path, to: &Path) {
     fs::create_dir_all(to).unwrap();
     for entry in fs::read_dir(from).unwrap() {
@@ -297,14 +300,14 @@ pub fn copy_dir(from: &Path, to: &Path) {
     }
 }
 
-/// The log must hold one line of this program itself, and no panic: what it says.
+/// Returns the error that `ratifyd` printed when it exited, without the prefix `ratifyd: `.
 ///
 /// # Panics
-/// When it says more, or nothing.
+/// If the log contains a panic, or does not contain exactly one such error.
 #[track_caller]
-pub fn one_line_of(log: &str) -> &str {
+pub fn exit_message(log: &str) -> &str {
     assert!(!log.contains("panicked"), "{log}");
     let lines: Vec<_> = log.lines().filter_map(|line| line.strip_prefix("ratifyd: ")).collect();
-    let [line] = lines[..] else { panic!("{} lines say why it ended:\n{log}", lines.len()) };
+    let [line] = lines[..] else { panic!("expected one exit message, found {}:\n{log}", lines.len()) };
     line
 }

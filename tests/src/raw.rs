@@ -1,4 +1,5 @@
-//! A client of the coordinator written from the protocol alone: text in, text out, no retries, no types of the SDK.
+//! An HTTP client of the coordinator that uses no SDK code and never retries, so that tests see the wire protocol
+//! exactly. [`Reply`] checks the rules that apply to every response.
 
 use std::{fmt, ops::Index, time::Duration};
 
@@ -7,20 +8,20 @@ use serde_json::Value;
 
 use crate::{openapi, process::Address};
 
-/// Longer than any `waitMs`, so that only a hanging coordinator runs into it.
+/// Longer than any long poll (`waitMs`), so that only a hanging coordinator causes a timeout.
 const CALL_TIMEOUT: Duration = Duration::from_secs(45);
 
-/// No answer was had: the request may or may not have been carried out.
+/// No complete response arrived. The request may or may not have taken effect.
 #[derive(Debug)]
-pub struct Lost(String);
+pub struct NoResponse(String);
 
-impl fmt::Display for Lost {
+impl fmt::Display for NoResponse {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
     }
 }
 
-/// An answer of the coordinator.
+/// A response of the coordinator. Index it by name to read a field of its JSON body.
 #[derive(Debug, Clone)]
 pub struct Reply {
     /// The HTTP status.
@@ -29,11 +30,11 @@ pub struct Reply {
     pub headers: HeaderMap,
     /// The body as text.
     pub text: String,
-    /// The body as JSON; `null` if it is none.
+    /// The parsed body, or `null` if the body is not JSON.
     pub json: Value,
 }
 
-/// A client; clones share connections.
+/// The HTTP client. Its clones share connections.
 #[derive(Debug, Clone)]
 pub struct Raw {
     http: reqwest::Client,
@@ -41,12 +42,12 @@ pub struct Raw {
 }
 
 impl Raw {
-    /// A client of whatever is at this address.
+    /// Creates a client that sends each request to the current value of `address`.
     ///
     /// # Panics
-    /// When there can be no HTTP client.
+    /// If the HTTP client cannot be built.
     pub fn new(address: Address) -> Self {
-        // Without TLS, and so without reading half a megabyte of certificates for each client.
+        // This builder has no TLS, which saves reading half a megabyte of certificates for each client.
         let http = ratified_servers::http::client()
             .timeout(CALL_TIMEOUT)
             .redirect(reqwest::redirect::Policy::none())
@@ -56,79 +57,85 @@ impl Raw {
         Self { http, address }
     }
 
-    /// One call with a JSON body, or none.
+    /// Sends one request with an optional JSON body.
     ///
     /// # Errors
-    /// Without a complete answer.
+    /// No complete response arrived.
     ///
     /// # Panics
-    /// With an answer that the interface's document does not name.
-    pub async fn try_call(&self, method: &str, path: &str, body: Option<&Value>) -> Result<Reply, Lost> {
+    /// If the OpenAPI document does not list the response's status.
+    pub async fn try_call(&self, method: &str, path: &str, body: Option<&Value>) -> Result<Reply, NoResponse> {
         let body = body.map(|json| ("application/json", json.to_string().into_bytes()));
         self.try_bytes(method, path, body).await
     }
 
-    /// One call with a body of any kind.
+    /// Sends one request with an optional body, given as its content type and its bytes.
     ///
     /// # Errors
-    /// Without a complete answer.
+    /// No complete response arrived.
     ///
     /// # Panics
-    /// With an answer that the interface's document does not name.
-    pub async fn try_bytes(&self, method: &str, path: &str, body: Option<(&str, Vec<u8>)>) -> Result<Reply, Lost> {
-        let lost = |error: reqwest::Error| Lost(format!("{method} {path}: {error:?}"));
-        let address = self.address.current().ok_or_else(|| Lost("nothing runs".to_owned()))?;
-        let method_name: Method = method.parse().map_err(|_| Lost(format!("{method} is no method")))?;
+    /// If the OpenAPI document does not list the response's status.
+    pub async fn try_bytes(
+        &self,
+        method: &str,
+        path: &str,
+        body: Option<(&str, Vec<u8>)>,
+    ) -> Result<Reply, NoResponse> {
+        let no_response = |error: reqwest::Error| NoResponse(format!("{method} {path}: {error:?}"));
+        let address = self.address.current().ok_or_else(|| NoResponse("the coordinator is not running".to_owned()))?;
+        let method_name: Method = method.parse().map_err(|_| NoResponse(format!("invalid method {method}")))?;
         let mut request = self.http.request(method_name, format!("http://{address}{path}"));
-        if let Some((kind, bytes)) = body {
-            if !kind.is_empty() {
-                request = request.header("content-type", kind);
+        if let Some((content_type, bytes)) = body {
+            if !content_type.is_empty() {
+                request = request.header("content-type", content_type);
             }
             request = request.body(bytes);
         }
-        let response = request.send().await.map_err(lost)?;
-        let (status, headers) = (response.status().as_u16(), response.headers().clone());
-        let text = response.text().await.map_err(lost)?;
+        let response = request.send().await.map_err(no_response)?;
+        let status = response.status().as_u16();
+        let headers = response.headers().clone();
+        let text = response.text().await.map_err(no_response)?;
         let json = serde_json::from_str(&text).unwrap_or(Value::Null);
-        assert!(openapi::names(method, path, status), "{method} {path}: {status} is not in the document: {text}");
+        assert!(openapi::is_documented(method, path, status), "{method} {path}: undocumented status {status}: {text}");
         Ok(Reply { status, headers, text, json })
     }
 
-    /// `GET`.
+    /// Sends a `GET`.
     ///
     /// # Panics
-    /// Without an answer.
+    /// If no response arrives.
     pub async fn get(&self, path: &str) -> Reply {
         self.try_call("GET", path, None).await.unwrap()
     }
 
-    /// `POST` with a JSON body.
+    /// Sends a `POST` with a JSON body.
     ///
     /// # Panics
-    /// Without an answer.
+    /// If no response arrives.
     pub async fn post(&self, path: &str, body: Value) -> Reply {
         self.try_call("POST", path, Some(&body)).await.unwrap()
     }
 
-    /// `PUT` with a JSON body.
+    /// Sends a `PUT` with a JSON body.
     ///
     /// # Panics
-    /// Without an answer.
+    /// If no response arrives.
     pub async fn put(&self, path: &str, body: Value) -> Reply {
         self.try_call("PUT", path, Some(&body)).await.unwrap()
     }
 
-    /// A call with a body of any kind; an empty kind sends no content type.
+    /// Sends a request with an arbitrary body. An empty `content_type` omits the header.
     ///
     /// # Panics
-    /// Without an answer.
-    pub async fn bytes(&self, method: &str, path: &str, kind: &str, body: impl Into<Vec<u8>>) -> Reply {
-        self.try_bytes(method, path, Some((kind, body.into()))).await.unwrap()
+    /// If no response arrives.
+    pub async fn bytes(&self, method: &str, path: &str, content_type: &str, body: impl Into<Vec<u8>>) -> Reply {
+        self.try_bytes(method, path, Some((content_type, body.into()))).await.unwrap()
     }
 }
 
-/// The table of the protocol: status, code, retryable, final.
-const CODES: [(u16, &str, bool, bool); 27] = [
+/// The protocol's errors: the HTTP status, the code, and the values of the fields `retryable` and `final`.
+const ERROR_CODES: [(u16, &str, bool, bool); 27] = [
     (400, "INVALID_ARGUMENT", false, false),
     (404, "TXN_NOT_FOUND", false, false),
     (404, "CLIENT_NOT_FOUND", false, false),
@@ -159,10 +166,10 @@ const CODES: [(u16, &str, bool, bool); 27] = [
 ];
 
 impl Reply {
-    /// The answer, if it has this status.
+    /// Asserts that the response has this status and the standard headers, and returns it.
     ///
     /// # Panics
-    /// With another one.
+    /// If the assertion fails.
     #[track_caller]
     pub fn ok(self, status: u16) -> Self {
         assert_eq!(self.status, status, "{}", self.text);
@@ -173,16 +180,17 @@ impl Reply {
         self
     }
 
-    /// The answer, if it is a refusal with this code, by every rule that holds for all refusals.
+    /// Asserts that the response is an error with this code, and returns it. Also checks the status, headers and fields
+    /// that the protocol requires for the code.
     ///
     /// # Panics
-    /// When it is not.
+    /// If the assertion fails.
     #[track_caller]
-    pub fn refused(self, code: &str) -> Self {
-        let row = CODES.iter().find(|row| row.1 == code);
-        let (status, _, retryable, last_word) = *row.unwrap_or_else(|| panic!("{code} is not in the protocol"));
+    pub fn rejected(self, code: &str) -> Self {
+        let row = ERROR_CODES.iter().find(|row| row.1 == code);
+        let (status, _, retryable, is_final) = *row.unwrap_or_else(|| panic!("{code} is not in the protocol"));
         assert_eq!((self.status, self.code()), (status, code), "{}", self.text);
-        assert_problem(&self.json, status, retryable, last_word);
+        assert_problem(&self.json, status, retryable, is_final);
         assert_eq!(self.header("content-type").as_deref(), Some("application/problem+json"));
         let retry_after = self.header("retry-after");
         match status {
@@ -193,33 +201,35 @@ impl Reply {
         self
     }
 
-    /// The code of a refusal; empty if it is none.
+    /// Returns the error code, or an empty string if the response has none.
     pub fn code(&self) -> &str {
         self.json["code"].as_str().unwrap_or_default()
     }
 
-    /// The detail of a refusal, for people.
+    /// Returns the human-readable error message, or an empty string if the response has none.
     pub fn detail(&self) -> &str {
         self.json["detail"].as_str().unwrap_or_default()
     }
 
-    /// A header as text.
+    /// Returns the value of a header.
     pub fn header(&self, name: &str) -> Option<String> {
         Some(self.headers.get(name)?.to_str().ok()?.to_owned())
     }
 
-    /// How often the store had been started, by the `Ratified-Store` header.
+    /// Returns how often the store has been loaded, according to the `Ratified-Store` header. Each start loads it once.
     ///
     /// # Panics
-    /// Without that header.
+    /// If the header is missing.
     #[track_caller]
     pub fn loads(&self) -> u64 {
-        let store = self.header("ratified-store").expect("every answer names the store");
-        // `cluster.loads`, or in a cluster `cluster.partition:loads`, one or several.
+        let store = self.header("ratified-store").expect("every response has a Ratified-Store header");
+        // The header is `<cluster id>.<loads>`. A cluster instead sends `<partition>:<loads>` for one or more
+        // partitions after the id.
         let loads = store.rsplit(['.', ':']).next().expect("cluster and loads");
         loads.parse().expect("loads is a number")
     }
 
+    /// Asserts that the response identifies the store. A coordinator that is still loading cannot do so.
     #[track_caller]
     fn assert_store(&self) {
         if self.code() != "COORDINATOR_LOADING" {
@@ -228,33 +238,34 @@ impl Reply {
     }
 }
 
+/// Asserts that an error body has the fields of an RFC 9457 problem, and the protocol's two flags.
 #[track_caller]
-fn assert_problem(json: &Value, status: u16, retryable: bool, last_word: bool) {
+fn assert_problem(json: &Value, status: u16, retryable: bool, is_final: bool) {
     assert_eq!(json["type"], "about:blank", "{json}");
     assert_eq!(json["status"], status, "{json}");
     assert_eq!(json["retryable"], retryable, "{json}");
-    assert_eq!(json["final"], last_word, "{json}");
-    for text in ["title", "detail"] {
-        assert!(json[text].as_str().is_some_and(|t| !t.is_empty()), "{text} is for people: {json}");
+    assert_eq!(json["final"], is_final, "{json}");
+    for field in ["title", "detail"] {
+        assert!(json[field].as_str().is_some_and(|text| !text.is_empty()), "{field} is missing or empty: {json}");
     }
 }
 
-/// Whether this is a refusal with this code, as an item of a batch.
+/// Asserts that one result of a batch is an error with this code.
 ///
 /// # Panics
-/// When it is not.
+/// If the assertion fails.
 #[track_caller]
-pub fn assert_item_refused(item: &Value, code: &str) {
-    let row = CODES.iter().find(|row| row.1 == code);
-    let (status, _, retryable, last_word) = *row.unwrap_or_else(|| panic!("{code} is not in the protocol"));
+pub fn assert_item_rejected(item: &Value, code: &str) {
+    let row = ERROR_CODES.iter().find(|row| row.1 == code);
+    let (status, _, retryable, is_final) = *row.unwrap_or_else(|| panic!("{code} is not in the protocol"));
     assert_eq!((&item["status"], &item["problem"]["code"]), (&status.into(), &code.into()), "{item}");
-    assert_problem(&item["problem"], status, retryable, last_word);
+    assert_problem(&item["problem"], status, retryable, is_final);
 }
 
 impl Index<&str> for Reply {
     type Output = Value;
 
-    fn index(&self, member: &str) -> &Value {
-        &self.json[member]
+    fn index(&self, field: &str) -> &Value {
+        &self.json[field]
     }
 }

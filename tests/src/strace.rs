@@ -1,4 +1,6 @@
-//! Errors of system calls at the n-th call, and what really reached a file: strace.
+//! Runs a process under strace, to fail, delay or kill it at a chosen system call.
+//!
+//! The trace also shows which written bytes were synced, so that a test can discard the rest to simulate a power loss.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -15,7 +17,7 @@ use crate::{
     poll, tally,
 };
 
-/// Calls of a process that are watched, and one of them that fails.
+/// The system calls to trace, and the faults to inject.
 #[derive(Debug, Clone)]
 pub struct Strace {
     log: PathBuf,
@@ -26,7 +28,7 @@ pub struct Strace {
     interruption: Option<String>,
 }
 
-/// A call that fails.
+/// An error to inject at the `nth` use of a system call.
 #[derive(Debug, Clone)]
 struct Fault {
     call: String,
@@ -35,27 +37,27 @@ struct Fault {
     times: Times,
 }
 
-/// How far a file that grows by positional writes was written, and how much of it certainly is on disk; in bytes from the
-/// file's beginning.
+/// The written and the durable length of a file that grows by positional writes, as offsets in bytes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Progress {
-    /// The end of what was handed over to the operating system.
+    /// The end of the data that was passed to the operating system.
     pub written: u64,
-    /// Of that, what a sync has returned for, or what lies before the first write. A sync behind one that failed proves
-    /// nothing.
+    /// The end of the durable data. It starts at the offset of the first traced write, and advances with each
+    /// successful sync.
     pub synced: u64,
+    /// Whether a sync has failed. Later syncs then prove nothing, because the kernel may have dropped the dirty pages.
     failed: bool,
 }
 
 impl Strace {
-    /// Watches these calls, separated by commas, as far as they concern one of these paths; all, if there are none. The
-    /// log is written anew.
+    /// Traces `calls`, a comma-separated list, to the file `log`, which is deleted first. If `paths` is not empty, only
+    /// calls on those paths are traced.
     pub fn watch(log: &Path, calls: &str, paths: Vec<PathBuf>) -> Self {
         let _ = fs::remove_file(log);
         Self { log: log.to_owned(), calls: calls.to_owned(), paths, fault: None, interruption: None }
     }
 
-    /// Lets the n-th call that a thread makes fail, counted from 1; once, or from then on.
+    /// Fails each thread's `nth` use of a call, counted from 1. With [`Times::Always`], later uses fail too.
     #[must_use]
     pub fn failing(self, call: &str, errno: Errno, nth: u64, times: Times) -> Self {
         Self { fault: Some(Fault { call: call.to_owned(), errno, nth, times }), ..self }
@@ -73,67 +75,71 @@ impl Strace {
         Self { interruption: Some(format!("inject={call}:delay_enter={}", poll::PATIENCE.as_micros())), ..self }
     }
 
-    /// Ends the tracer of a process, so that its held calls continue.
+    /// Kills the tracer of a process, so that the blocked calls continue.
     ///
     /// # Panics
-    /// When the process is not traced.
-    pub fn release(process: u32) {
-        let status = fs::read_to_string(format!("/proc/{process}/status")).unwrap();
+    /// If the process is not traced.
+    pub fn release(pid: u32) {
+        let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
         let tracer = status.lines().find_map(|line| line.strip_prefix("TracerPid:")?.trim().parse().ok());
         kill_process(tracer.and_then(Pid::from_raw).expect("a tracer"), Signal::KILL).unwrap();
     }
 
-    /// Puts strace around a process. It traces as a grandchild, so that the process stays the child.
+    /// Returns the wrapper that runs a process under strace. The tracer runs as a grandchild (`-D`), so the traced
+    /// process remains the test's direct child.
     ///
     /// # Panics
-    /// When it is not installed.
+    /// If strace is not installed.
     pub fn around(&self) -> Around {
         let program = needed("strace", &["/usr/bin/strace"]);
-        let mut words: Vec<OsString> = vec![program.into()];
-        words.extend(["-D", "-f", "-y", "-q", "-s", "0", "-e", "signal=KILL"].map(Into::into));
-        words.extend(["-o".into(), self.log.clone().into_os_string()]);
-        words.extend(["-e".into(), format!("trace={}", self.calls).into()]);
+        let mut arguments: Vec<OsString> = vec![program.into()];
+        arguments.extend(["-D", "-f", "-y", "-q", "-s", "0", "-e", "signal=KILL"].map(Into::into));
+        arguments.extend(["-o".into(), self.log.clone().into_os_string()]);
+        arguments.extend(["-e".into(), format!("trace={}", self.calls).into()]);
         for path in &self.paths {
-            words.extend(["-P".into(), path.clone().into_os_string()]);
+            arguments.extend(["-P".into(), path.clone().into_os_string()]);
         }
         if let Some(Fault { call, errno, nth, times }) = &self.fault {
-            let on = if *times == Times::Always { "+" } else { "" };
-            words.extend(["-e".into(), format!("inject={call}:error={}:when={nth}{on}", errno.name()).into()]);
+            let suffix = if *times == Times::Always { "+" } else { "" };
+            arguments.extend(["-e".into(), format!("inject={call}:error={}:when={nth}{suffix}", errno.name()).into()]);
         }
         match &self.interruption {
-            Some(injection) => words.extend(["-e".into(), injection.into()]),
+            Some(injection) => arguments.extend(["-e".into(), injection.into()]),
             // The filter makes tracing faster, but it drops injected signals and fails calls once the tracer is gone.
-            None => words.push("--seccomp-bpf".into()),
+            None => arguments.push("--seccomp-bpf".into()),
         }
-        Around::program(words)
+        Around::program(arguments)
     }
 
-    /// How often the fault was injected into a process that has ended.
+    /// Waits until the process exits, and returns how often the error was injected.
     ///
     /// # Panics
-    /// When the tracer does not notice the end of the process.
-    pub async fn injected(&self, process: u32) -> usize {
-        let count = self.log_of(process).await.matches("(INJECTED)").count();
-        if let (true, Some(Fault { call, errno, times, .. })) = (count > 0, &self.fault) {
+    /// If the trace does not show the exit in time.
+    pub async fn injected(&self, pid: u32) -> usize {
+        let count = self.log_of(pid).await.matches("(INJECTED)").count();
+        if count > 0
+            && let Some(Fault { call, errno, times, .. }) = &self.fault
+        {
             tally::fault(&format!("{} {call} {times:?}", errno.name()));
         }
         count
     }
 
-    /// What a process that has ended did to each file; `pwrite64` and `fdatasync` must be watched.
+    /// Waits until the process exits, and returns how far it wrote and synced each file. `pwrite64` and `fdatasync`
+    /// must be watched.
     ///
     /// # Panics
-    /// When the tracer does not notice the end of the process.
-    pub async fn progress(&self, process: u32) -> BTreeMap<PathBuf, Progress> {
-        progress(&self.log_of(process).await)
+    /// If the trace does not show the exit in time.
+    pub async fn progress(&self, pid: u32) -> BTreeMap<PathBuf, Progress> {
+        progress(&self.log_of(pid).await)
     }
 
-    /// The names of all watched calls that a process has made, which has ended.
+    /// Waits until the process exits, and returns the names of the watched calls that it made.
     ///
     /// # Panics
-    /// When the tracer does not notice the end of the process.
-    pub async fn calls(&self, process: u32) -> BTreeSet<String> {
-        let log = self.log_of(process).await;
+    /// If the trace does not show the exit in time.
+    pub async fn calls(&self, pid: u32) -> BTreeSet<String> {
+        let log = self.log_of(pid).await;
         let name = |line: &str| {
             let (name, _) = line.split_once(' ')?.1.trim_start().split_once('(')?;
             name.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'_').then(|| name.to_owned())
@@ -141,22 +147,27 @@ impl Strace {
         log.lines().filter_map(name).collect()
     }
 
-    async fn log_of(&self, process: u32) -> String {
-        let process = process.to_string();
-        let is_end = |line: &str| {
-            line.split_once(' ').is_some_and(|(of, event)| of == process && event.trim_start().starts_with("+++ "))
+    /// Waits until the trace contains the exit line of the process, `<pid> +++ ...`, and returns the trace.
+    async fn log_of(&self, pid: u32) -> String {
+        let pid = pid.to_string();
+        let is_exit = |line: &str| {
+            line.split_once(' ').is_some_and(|(thread, event)| thread == pid && event.trim_start().starts_with("+++ "))
         };
-        poll::until_some("the tracer to see the process end", || {
+        poll::until_some("the tracer to see the process exit", || {
             let log = fs::read_to_string(&self.log).ok()?;
-            log.lines().any(is_end).then_some(log)
+            log.lines().any(is_exit).then_some(log)
         })
         .await
     }
 }
 
+/// Computes each file's [`Progress`] from a trace. The tests below show the format.
 fn progress(log: &str) -> BTreeMap<PathBuf, Progress> {
     let mut files = BTreeMap::<PathBuf, Progress>::new();
+    // strace splits a call into two lines if another thread's call interrupts it. Only the first line has the path and
+    // the offset, so they are kept here by thread.
     let mut unfinished = BTreeMap::new();
+    // The offset is the last argument of `pwrite64`.
     let offset_of = |event: &str| -> u64 {
         let arguments = event.rsplit_once(')').map_or(event, |(arguments, _)| arguments);
         arguments.trim_end_matches(" <unfinished ...>").rsplit_once(", ").and_then(|(_, n)| n.parse().ok()).unwrap_or(0)
@@ -164,10 +175,11 @@ fn progress(log: &str) -> BTreeMap<PathBuf, Progress> {
     for line in log.lines() {
         let Some((thread, event)) = line.split_once(' ') else { continue };
         let event = event.trim_start();
-        let begun =
+        // With `-y`, strace prints each descriptor's path in angle brackets.
+        let event_path =
             event.split_once('<').and_then(|(_, rest)| rest.split_once('>')).map(|(path, _)| PathBuf::from(path));
         if event.ends_with("<unfinished ...>") {
-            unfinished.insert(thread, (begun, offset_of(event)));
+            unfinished.insert(thread, (event_path, offset_of(event)));
             continue;
         }
         let resumed = event.strip_prefix("<... ").and_then(|rest| rest.split_once(" resumed>"));
@@ -175,13 +187,13 @@ fn progress(log: &str) -> BTreeMap<PathBuf, Progress> {
             Some((call, _)) => (call, unfinished.remove(thread).unwrap_or_default()),
             None => {
                 let event = event.rsplit_once(" = ").map_or(event, |(event, _)| event);
-                (event.split('(').next().unwrap_or_default(), (begun, offset_of(event)))
+                (event.split('(').next().unwrap_or_default(), (event_path, offset_of(event)))
             }
         };
         let (Some(path), Some((_, result))) = (path, event.rsplit_once(" = ")) else { continue };
         let result: i64 = result.split(' ').next().unwrap_or_default().parse().unwrap_or(-1);
-        let begins_at = if call == "pwrite64" { offset } else { 0 };
-        let file = files.entry(path).or_insert(Progress { written: begins_at, synced: begins_at, failed: false });
+        let start = if call == "pwrite64" { offset } else { 0 };
+        let file = files.entry(path).or_insert(Progress { written: start, synced: start, failed: false });
         match (call, u64::try_from(result)) {
             // The coordinator prepares each segment under the same name, so this is a new file.
             ("pwrite64", Ok(bytes)) if offset < file.synced => {
@@ -201,7 +213,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_sync_that_returned_and_follows_no_failed_one_counts() {
+    fn sync_counts_only_if_it_succeeded_and_no_earlier_sync_failed() {
         let log = "\
 7 pwrite64(14</d/1.seg>, \"\"..., 512, 4096) = 512
 7 fdatasync(14</d/1.seg> <unfinished ...>

@@ -1,4 +1,5 @@
-//! The child processes of the fault tests: `job job SPEC` writes to files, and `job participant SPEC` joins transactions.
+//! The child process of the fault tests. `job job SPEC` runs a job that writes files. `job participant SPEC` runs a
+//! participant, which joins another process's transactions. `SPEC` is a `JobSpec` in JSON.
 
 use std::{env, process::ExitCode};
 

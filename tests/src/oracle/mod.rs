@@ -1,7 +1,13 @@
-//! What was asked, what was answered, and what may therefore be seen from now on.
+//! A reference model that checks the coordinator's responses under concurrent requests and crashes.
 //!
-//! A call is acknowledged, refused or unknown, and the three are kept apart: an acknowledged one must be seen for
-//! ever, a refused one must never take effect, and an unknown one may have either fate, but only one.
+//! The [`load`](crate::load) reports each request before it is sent, and each response when it arrives. The oracle
+//! distinguishes three results:
+//!
+//! 1. An acknowledged request has taken effect, and no later response may contradict it.
+//! 2. A rejected request must never take effect.
+//! 3. A request with an unknown result may or may not take effect, but all later responses must agree on which.
+//!
+//! Transactions are identified by a client name and a number. `client.rs` checks the responses to `open`.
 
 mod client;
 #[cfg(test)]
@@ -12,38 +18,38 @@ use std::{
     fmt,
 };
 
-use client::Client;
-pub use client::{Opened, Opening};
+use client::ClientModel;
+pub use client::{OpenResponse, SentOpen};
 
-/// A decision.
+/// The outcome of a transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Outcome {
-    /// Visible.
+    /// The transaction's data is published.
     Committed,
-    /// Removed.
+    /// The transaction's data is discarded.
     Aborted,
 }
 
-/// Where a transaction was seen to stand. Later ones never turn back into earlier ones.
+/// The state of a transaction according to a response. A transaction never returns to an earlier state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Seen {
-    /// It never began.
+pub enum State {
+    /// The coordinator has no such transaction.
     Absent,
-    /// OPEN.
+    /// `OPEN`.
     Open,
-    /// PREPARED.
+    /// `PREPARED`.
     Prepared,
-    /// COMMITTING, ABORTING.
+    /// `COMMITTING` or `ABORTING`: the transaction is decided, and a participant has yet to acknowledge the outcome.
     Ending(Outcome),
-    /// COMMITTED, ABORTED.
+    /// `COMMITTED` or `ABORTED`.
     Ended(Outcome),
-    /// No longer known.
+    /// The coordinator has evicted the outcome.
     Expired,
 }
 
-impl Seen {
-    /// From a state's name on the wire.
-    pub fn from_state(state: &str) -> Option<Self> {
+impl State {
+    /// Parses a state's name on the wire.
+    pub fn parse(state: &str) -> Option<Self> {
         Some(match state {
             "OPEN" => Self::Open,
             "PREPARED" => Self::Prepared,
@@ -55,7 +61,7 @@ impl Seen {
         })
     }
 
-    /// The decision, if there is one.
+    /// Returns the outcome, or `None` if the state does not include one.
     pub const fn outcome(self) -> Option<Outcome> {
         match self {
             Self::Ending(outcome) | Self::Ended(outcome) => Some(outcome),
@@ -63,6 +69,7 @@ impl Seen {
         }
     }
 
+    /// Returns the position in the lifecycle. Unlike `Ord`, it ranks both outcomes equally.
     const fn rank(self) -> u8 {
         match self {
             Self::Absent => 0,
@@ -75,9 +82,9 @@ impl Seen {
     }
 }
 
-/// A call that may change a transaction, or only looks at it.
+/// The kind of a request about one transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Asked {
+pub enum Request {
     /// `begin`
     Begin,
     /// `prepare`
@@ -88,24 +95,24 @@ pub enum Asked {
     Abort,
     /// `ack` of this outcome by the transaction's participant
     Ack(Outcome),
-    /// `GET`, a list, anything that changes nothing
-    Look,
+    /// A `GET`, a listing, or any other request that changes nothing
+    Read,
 }
 
-/// How a call ended.
+/// The result of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Answered {
-    /// A 2xx that told this.
-    Done(Seen),
-    /// A definite refusal that told this: nothing was changed by the call.
-    Refused(Seen),
-    /// The caller's epoch is not the current one: nothing was changed.
+pub enum Response {
+    /// A 2xx response that reported this state.
+    Acknowledged(State),
+    /// A rejection that reported this state. The request changed nothing.
+    Rejected(State),
+    /// A rejection because the caller's epoch is stale. The request changed nothing.
     Fenced,
-    /// No answer, or one that leaves it open.
+    /// No response, or a response that does not show whether the request took effect.
     Unknown,
 }
 
-/// A rule was broken.
+/// Describes a response that contradicts the model.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Violation(String);
 
@@ -115,223 +122,235 @@ impl fmt::Display for Violation {
     }
 }
 
-/// A call on its way: what was certain when it was sent.
+/// A request in flight. Pass it to [`Oracle::on_response`].
 #[derive(Debug, Clone)]
-pub struct Call {
+pub struct SentRequest {
     client: String,
     txn: u64,
-    asked: Asked,
-    floor: Seen,
+    request: Request,
+    /// The transaction's furthest state when the request was sent. The response is checked against this state, because
+    /// concurrent responses can arrive out of order.
+    furthest: State,
 }
 
-/// What is known about a transaction.
+/// The oracle's knowledge of one transaction.
 #[derive(Debug, Clone)]
-struct Txn {
-    /// The farthest it was seen to have come.
-    floor: Seen,
-    /// Whether anybody was told that it is, or was, there.
+struct TxnModel {
+    /// The furthest state that any response has reported.
+    furthest: State,
+    /// Whether any response has shown that the transaction began.
     exists: bool,
-    /// The decision, once anybody was told one.
+    /// The outcome, once a response has reported it.
     outcome: Option<Outcome>,
-    /// Calls that took effect or still may, by kind.
-    possible: BTreeMap<Asked, u64>,
-    /// It is possible that a newer `open` aborted it.
-    fenceable: bool,
-    /// The logical time before which it cannot have ended.
+    /// For each kind, the number of requests that were sent and not rejected. These took effect, or still may.
+    possible_requests: BTreeMap<Request, u64>,
+    /// Whether a newer owner's `open` may have aborted the transaction.
+    may_be_fenced: bool,
+    /// The logical time of the first request that could end the transaction.
     not_ended_before: Option<u64>,
-    /// The logical time at which it was known to have ended.
+    /// The logical time of the first response that showed the transaction as ended or expired.
     ended_by: Option<u64>,
 }
 
-impl Txn {
+impl TxnModel {
+    /// Returns whether the transaction has this outcome, or a request so far could give it this outcome.
     fn may_be(&self, outcome: Outcome) -> bool {
-        let asked = match outcome {
-            Outcome::Committed => Asked::Commit,
-            Outcome::Aborted => Asked::Abort,
+        let request = match outcome {
+            Outcome::Committed => Request::Commit,
+            Outcome::Aborted => Request::Abort,
         };
         match self.outcome {
             Some(decided) => decided == outcome,
-            None => self.is_possible(asked) || (outcome == Outcome::Aborted && self.fenceable),
+            None => self.is_possible(request) || (outcome == Outcome::Aborted && self.may_be_fenced),
         }
     }
 
-    fn is_possible(&self, asked: Asked) -> bool {
-        self.possible.get(&asked).is_some_and(|n| *n > 0)
+    fn is_possible(&self, request: Request) -> bool {
+        self.possible_requests.get(&request).is_some_and(|count| *count > 0)
     }
 }
 
-/// What was counted; a run that never met one of these has shown little.
+/// The number of results of each kind. Tests check them to confirm that a run covered each case.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// Calls with a 2xx.
+    /// Requests with a 2xx response.
     pub acknowledged: u64,
-    /// Calls refused.
-    pub refused: u64,
-    /// Calls without an answer.
+    /// Requests that were rejected for a reason other than fencing.
+    pub rejected: u64,
+    /// Requests with an unknown result.
     pub unknown: u64,
-    /// Answers that an outcome is no longer kept.
+    /// Responses that reported an evicted outcome.
     pub expired: u64,
-    /// Calls refused because of their epoch.
+    /// Requests that were rejected because of a newer owner.
     pub fenced: u64,
 }
 
-/// The oracle.
+/// The reference model of all clients.
 #[derive(Debug, Clone, Default)]
 pub struct Oracle {
-    clients: BTreeMap<String, Client>,
+    clients: BTreeMap<String, ClientModel>,
+    /// A logical clock that advances with requests and responses.
     clock: u64,
-    /// How many outcomes of each kind the preserver must keep; `None` = nothing may ever be evicted.
+    /// How many commits and how many aborts the coordinator must retain for each client. `None` forbids eviction.
     keep: Option<usize>,
     counts: Counts,
 }
 
 impl Oracle {
-    /// An oracle of a coordinator that keeps so many outcomes per client and outcome; `None` = all.
+    /// Creates an oracle for a coordinator that retains `keep` commits and `keep` aborts for each client, or all
+    /// outcomes if `keep` is `None`.
     pub fn new(keep: Option<usize>) -> Self {
         Self { keep, ..Self::default() }
     }
 
-    /// What was counted so far.
+    /// Returns the counts so far.
     pub const fn counts(&self) -> Counts {
         self.counts
     }
 
-    /// A call is about to be sent.
-    pub fn ask(&mut self, client: &str, txn: u64, asked: Asked) -> Call {
+    /// Records a request. Call this before sending it.
+    pub fn on_request(&mut self, client: &str, txn: u64, request: Request) -> SentRequest {
         self.clock += 1;
         let now = self.clock;
-        let known = self.client(client).ask(txn);
-        *known.possible.entry(asked).or_default() += 1;
-        if matches!(asked, Asked::Commit | Asked::Abort) {
+        let known = self.client(client).on_request(txn);
+        *known.possible_requests.entry(request).or_default() += 1;
+        if matches!(request, Request::Commit | Request::Abort) {
             known.not_ended_before.get_or_insert(now);
         }
-        Call { client: client.to_owned(), txn, asked, floor: known.floor }
+        SentRequest { client: client.to_owned(), txn, request, furthest: known.furthest }
     }
 
-    /// A call was answered, or given up.
+    /// Records and checks the result of a request.
     ///
     /// # Errors
-    /// The answer breaks a rule.
-    pub fn answer(&mut self, call: &Call, answered: Answered) -> Result<(), Violation> {
+    /// The response contradicts the model.
+    pub fn on_response(&mut self, sent: &SentRequest, response: Response) -> Result<(), Violation> {
         self.clock += 1;
-        let at = |what: &str| Violation(format!("{call:?} was answered {answered:?}: {what}"));
-        let seen = match answered {
-            Answered::Unknown => {
+        let violation = |reason: &str| Violation(format!("{sent:?} got the response {response:?}: {reason}"));
+        let state = match response {
+            Response::Unknown => {
                 self.counts.unknown += 1;
                 return Ok(());
             }
-            Answered::Fenced => {
+            Response::Fenced => {
                 self.counts.fenced += 1;
-                self.retract(call);
-                let contested = self.client(&call.client).is_contested();
-                return if contested { Ok(()) } else { Err(at("nobody else has opened the client")) };
+                self.retract(sent);
+                let contested = self.client(&sent.client).is_contested();
+                return if contested { Ok(()) } else { Err(violation("no other incarnation has opened the client")) };
             }
-            Answered::Refused(seen) => {
-                self.counts.refused += 1;
-                self.retract(call);
-                seen
+            Response::Rejected(state) => {
+                self.counts.rejected += 1;
+                self.retract(sent);
+                state
             }
-            Answered::Done(seen) => {
+            Response::Acknowledged(state) => {
                 self.counts.acknowledged += 1;
-                if !fits(call.asked, seen) {
-                    return Err(at("that is not what success of this call means"));
+                if !is_valid_success(sent.request, state) {
+                    return Err(violation("this request cannot succeed with that state"));
                 }
-                seen
+                state
             }
         };
-        self.see(&call.client, call.txn, call.floor, seen).map_err(|why| at(&why))
+        self.observe(&sent.client, sent.txn, sent.furthest, state).map_err(|reason| violation(&reason))
     }
 
-    /// A refused call must not take effect any more, whatever is said of it later.
-    fn retract(&mut self, call: &Call) {
-        let known = self.client(&call.client).txn(call.txn);
-        if let Some(count) = known.possible.get_mut(&call.asked) {
+    /// Removes a rejected request from the possible causes of later states.
+    fn retract(&mut self, sent: &SentRequest) {
+        let known = self.client(&sent.client).txn(sent.txn);
+        if let Some(count) = known.possible_requests.get_mut(&sent.request) {
             *count = count.saturating_sub(1);
         }
     }
 
-    fn see(&mut self, client: &str, txn: u64, floor: Seen, seen: Seen) -> Result<(), String> {
-        if seen.rank() < floor.rank() {
-            return Err(format!("it had been seen as {floor:?}"));
+    /// Checks and records a reported state. `furthest` is the state that was known when the request was sent.
+    fn observe(&mut self, client: &str, txn: u64, furthest: State, state: State) -> Result<(), String> {
+        if state.rank() < furthest.rank() {
+            return Err(format!("an earlier response reported {furthest:?}"));
         }
-        if seen == Seen::Expired {
+        if state == State::Expired {
             self.counts.expired += 1;
             self.check_eviction(client, txn)?;
         }
         let now = self.clock;
         let known = self.client(client).txn(txn);
-        match seen {
-            Seen::Absent | Seen::Expired => {}
-            _ if !known.is_possible(Asked::Begin) => return Err("it never was begun".to_owned()),
-            Seen::Prepared if !known.is_possible(Asked::Prepare) => return Err("it never was prepared".to_owned()),
+        match state {
+            State::Absent | State::Expired => {}
+            _ if !known.is_possible(Request::Begin) => return Err("the transaction was never begun".to_owned()),
+            State::Prepared if !known.is_possible(Request::Prepare) => {
+                return Err("the transaction was never prepared".to_owned());
+            }
             _ => {}
         }
-        known.exists |= !matches!(seen, Seen::Absent | Seen::Expired);
-        if let Some(outcome) = seen.outcome() {
+        known.exists |= !matches!(state, State::Absent | State::Expired);
+        if let Some(outcome) = state.outcome() {
             if !known.may_be(outcome) {
-                return Err(format!("its outcome is {:?}, and who could have decided so?", known.outcome));
+                return Err(format!("no request explains this outcome; the known outcome is {:?}", known.outcome));
             }
             known.outcome = Some(outcome);
         }
-        if seen.rank() > known.floor.rank() {
-            known.floor = seen;
+        if state.rank() > known.furthest.rank() {
+            known.furthest = state;
         }
-        if seen.rank() >= 4 {
+        if matches!(state, State::Ended(_) | State::Expired) {
             known.ended_by.get_or_insert(now);
         }
         Ok(())
     }
 
-    /// Whether the outcome of this transaction may be gone: at least `keep` others of its kind may have ended after it,
-    /// and it is not the last commit.
+    /// Checks that the coordinator was allowed to evict this transaction's outcome.
+    ///
+    /// At least `keep` other transactions with the same outcome must possibly have ended later. The client's last
+    /// commit is never evicted.
     fn check_eviction(&mut self, client: &str, txn: u64) -> Result<(), String> {
-        let Some(keep) = self.keep else { return Err("nothing may be evicted".to_owned()) };
+        let Some(keep) = self.keep else { return Err("this coordinator must not evict outcomes".to_owned()) };
         let known = self.client(client);
-        let gone = known.txn(txn).clone();
-        let legal = [Outcome::Committed, Outcome::Aborted].into_iter().filter(|o| gone.may_be(*o)).any(|outcome| {
+        let evicted = known.txn(txn).clone();
+        let mut possible_outcomes =
+            [Outcome::Committed, Outcome::Aborted].into_iter().filter(|outcome| evicted.may_be(*outcome));
+        let is_allowed = possible_outcomes.any(|outcome| {
             let later = known.others(txn).filter(|(_, other)| {
-                other.may_be(outcome) && other.ended_by.unwrap_or(u64::MAX) > gone.not_ended_before.unwrap_or(0)
+                other.may_be(outcome) && other.ended_by.unwrap_or(u64::MAX) > evicted.not_ended_before.unwrap_or(0)
             });
-            let is_last = outcome == Outcome::Committed
+            let is_last_commit = outcome == Outcome::Committed
                 && !known.others(txn).any(|(id, other)| id > txn && other.may_be(Outcome::Committed));
-            !is_last && later.count() >= keep
+            !is_last_commit && later.count() >= keep
         });
-        // An id that never began may be below the watermark, too.
-        if legal || (gone.outcome.is_none() && !gone.exists) {
+        // The coordinator reports every unknown id up to the greatest evicted id as expired, even one that never began.
+        if is_allowed || (evicted.outcome.is_none() && !evicted.exists) {
             return Ok(());
         }
         let others: Vec<_> = known.others(txn).map(|(id, other)| (id, other.outcome, other.ended_by)).collect();
         Err(format!(
-            "it must be kept: it is among the newest {keep} of its kind, or the last commit; {gone:?}; the others, with \
-             what is known of their outcome and end: {others:?}"
+            "evicted one of the newest {keep} outcomes of its kind, or the last commit: {evicted:?}; the other \
+             transactions as (id, outcome, ended by): {others:?}"
         ))
     }
 
-    fn client(&mut self, name: &str) -> &mut Client {
+    fn client(&mut self, name: &str) -> &mut ClientModel {
         self.clients.entry(name.to_owned()).or_default()
     }
 
-    /// All transactions that anything is known about.
+    /// Returns the numbers of all known transactions, by client.
     pub fn all(&self) -> BTreeMap<String, BTreeSet<u64>> {
         self.clients.iter().map(|(name, client)| (name.clone(), client.ids())).collect()
     }
 
-    /// The farthest that this transaction was seen to have come.
-    pub fn seen(&self, client: &str, txn: u64) -> Seen {
-        self.clients.get(client).map_or(Seen::Absent, |c| c.floor(txn))
+    /// Returns the furthest state that any response has reported for a transaction.
+    pub fn furthest_state(&self, client: &str, txn: u64) -> State {
+        self.clients.get(client).map_or(State::Absent, |model| model.furthest(txn))
     }
 }
 
-/// Whether a call that succeeded may have told this.
-fn fits(asked: Asked, seen: Seen) -> bool {
-    match asked {
-        Asked::Begin | Asked::Look => !matches!(seen, Seen::Absent | Seen::Expired),
-        Asked::Prepare => {
-            matches!(seen, Seen::Prepared | Seen::Ending(Outcome::Committed) | Seen::Ended(Outcome::Committed))
+/// Returns whether a 2xx response to this request may report this state.
+fn is_valid_success(request: Request, state: State) -> bool {
+    match request {
+        Request::Begin | Request::Read => !matches!(state, State::Absent | State::Expired),
+        Request::Prepare => {
+            matches!(state, State::Prepared | State::Ending(Outcome::Committed) | State::Ended(Outcome::Committed))
         }
-        Asked::Commit => seen.outcome() == Some(Outcome::Committed),
-        Asked::Abort => seen.outcome() == Some(Outcome::Aborted),
+        Request::Commit => state.outcome() == Some(Outcome::Committed),
+        Request::Abort => state.outcome() == Some(Outcome::Aborted),
         // The transactions of these tests have one participant at most.
-        Asked::Ack(outcome) => seen == Seen::Ended(outcome),
+        Request::Ack(outcome) => state == State::Ended(outcome),
     }
 }

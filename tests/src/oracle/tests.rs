@@ -1,204 +1,208 @@
-use super::{Answered::*, Asked::*, Opened, Oracle, Outcome::*, Seen, Seen::*};
+//! Gives the oracle sequences of requests and responses, and checks which of them it accepts.
 
-/// One call and its answer.
-fn call(oracle: &mut Oracle, txn: u64, asked: super::Asked, answered: super::Answered) -> bool {
-    let call = oracle.ask("c", txn, asked);
-    oracle.answer(&call, answered).is_ok()
+use super::{OpenResponse, Oracle, Outcome::*, Request::*, Response::*, State, State::*};
+
+/// Records a request of the client `c`, and returns whether the oracle accepts the response.
+fn accepts(oracle: &mut Oracle, txn: u64, request: super::Request, response: super::Response) -> bool {
+    let sent = oracle.on_request("c", txn, request);
+    oracle.on_response(&sent, response).is_ok()
 }
 
-fn look(oracle: &mut Oracle, txn: u64, seen: Seen) -> bool {
-    let answered = if matches!(seen, Absent | Expired) { Refused(seen) } else { Done(seen) };
-    call(oracle, txn, Look, answered)
+/// Returns whether the oracle accepts a read that reports this state.
+fn accepts_read(oracle: &mut Oracle, txn: u64, state: State) -> bool {
+    let response = if matches!(state, Absent | Expired) { Rejected(state) } else { Acknowledged(state) };
+    accepts(oracle, txn, Read, response)
 }
 
+/// Returns an oracle in which these transactions have committed.
 fn committed(keep: Option<usize>, txns: impl IntoIterator<Item = u64>) -> Oracle {
     let mut oracle = Oracle::new(keep);
     for txn in txns {
-        assert!(call(&mut oracle, txn, Begin, Done(Open)));
-        assert!(call(&mut oracle, txn, Commit, Done(Ended(Committed))));
+        assert!(accepts(&mut oracle, txn, Begin, Acknowledged(Open)));
+        assert!(accepts(&mut oracle, txn, Commit, Acknowledged(Ended(Committed))));
     }
     oracle
 }
 
 #[test]
-fn what_was_acknowledged_is_never_unseen() {
+fn acknowledged_state_never_regresses() {
     let mut oracle = Oracle::new(None);
-    assert!(call(&mut oracle, 1, Begin, Done(Open)));
-    assert!(!look(&mut oracle, 1, Absent));
-    assert!(call(&mut oracle, 1, Prepare, Done(Prepared)));
-    assert!(!look(&mut oracle, 1, Open));
-    assert!(look(&mut oracle, 1, Prepared));
-    assert!(call(&mut oracle, 1, Commit, Done(Ending(Committed))));
-    assert!(!look(&mut oracle, 1, Prepared));
-    assert!(call(&mut oracle, 1, Ack(Committed), Done(Ended(Committed))));
-    assert!(!look(&mut oracle, 1, Ending(Committed)));
-    assert!(!look(&mut oracle, 1, Expired));
+    assert!(accepts(&mut oracle, 1, Begin, Acknowledged(Open)));
+    assert!(!accepts_read(&mut oracle, 1, Absent));
+    assert!(accepts(&mut oracle, 1, Prepare, Acknowledged(Prepared)));
+    assert!(!accepts_read(&mut oracle, 1, Open));
+    assert!(accepts_read(&mut oracle, 1, Prepared));
+    assert!(accepts(&mut oracle, 1, Commit, Acknowledged(Ending(Committed))));
+    assert!(!accepts_read(&mut oracle, 1, Prepared));
+    assert!(accepts(&mut oracle, 1, Ack(Committed), Acknowledged(Ended(Committed))));
+    assert!(!accepts_read(&mut oracle, 1, Ending(Committed)));
+    assert!(!accepts_read(&mut oracle, 1, Expired));
 }
 
 #[test]
-fn an_outcome_is_never_both() {
+fn transaction_has_only_one_outcome() {
     let mut oracle = committed(None, [1]);
-    assert!(!call(&mut oracle, 1, Abort, Done(Ended(Aborted))));
+    assert!(!accepts(&mut oracle, 1, Abort, Acknowledged(Ended(Aborted))));
     let mut oracle = Oracle::new(None);
-    assert!(call(&mut oracle, 1, Begin, Done(Open)));
-    assert!(call(&mut oracle, 1, Commit, Unknown));
-    assert!(call(&mut oracle, 1, Abort, Unknown));
-    assert!(look(&mut oracle, 1, Ended(Aborted)));
-    assert!(!look(&mut oracle, 1, Ended(Committed)));
+    assert!(accepts(&mut oracle, 1, Begin, Acknowledged(Open)));
+    assert!(accepts(&mut oracle, 1, Commit, Unknown));
+    assert!(accepts(&mut oracle, 1, Abort, Unknown));
+    assert!(accepts_read(&mut oracle, 1, Ended(Aborted)));
+    assert!(!accepts_read(&mut oracle, 1, Ended(Committed)));
 }
 
 #[test]
-fn an_unknown_call_may_have_either_fate() {
-    for seen in [Absent, Open] {
+fn request_with_an_unknown_result_may_or_may_not_take_effect() {
+    for state in [Absent, Open] {
         let mut oracle = Oracle::new(None);
-        assert!(call(&mut oracle, 1, Begin, Unknown));
-        assert!(look(&mut oracle, 1, seen), "{seen:?}");
+        assert!(accepts(&mut oracle, 1, Begin, Unknown));
+        assert!(accepts_read(&mut oracle, 1, state), "{state:?}");
     }
-    for seen in [Open, Ending(Committed), Ended(Committed)] {
+    for state in [Open, Ending(Committed), Ended(Committed)] {
         let mut oracle = Oracle::new(None);
-        assert!(call(&mut oracle, 1, Begin, Done(Open)));
-        assert!(call(&mut oracle, 1, Commit, Unknown));
-        assert!(look(&mut oracle, 1, seen), "{seen:?}");
+        assert!(accepts(&mut oracle, 1, Begin, Acknowledged(Open)));
+        assert!(accepts(&mut oracle, 1, Commit, Unknown));
+        assert!(accepts_read(&mut oracle, 1, state), "{state:?}");
     }
 }
 
 #[test]
-fn nothing_happens_that_nobody_asked_for() {
+fn state_change_requires_a_request() {
     let mut oracle = Oracle::new(None);
-    assert!(!look(&mut oracle, 1, Open));
-    assert!(call(&mut oracle, 2, Begin, Done(Open)));
-    assert!(!look(&mut oracle, 2, Prepared));
-    assert!(!look(&mut oracle, 2, Ended(Committed)));
-    assert!(!look(&mut oracle, 2, Ended(Aborted)));
+    assert!(!accepts_read(&mut oracle, 1, Open));
+    assert!(accepts(&mut oracle, 2, Begin, Acknowledged(Open)));
+    assert!(!accepts_read(&mut oracle, 2, Prepared));
+    assert!(!accepts_read(&mut oracle, 2, Ended(Committed)));
+    assert!(!accepts_read(&mut oracle, 2, Ended(Aborted)));
 }
 
 #[test]
-fn a_refused_call_never_takes_effect() {
+fn rejected_request_never_takes_effect() {
     let mut oracle = Oracle::new(None);
-    oracle.ask_open("c", 1);
-    oracle.ask_open("c", 2);
-    assert!(call(&mut oracle, 1, Begin, Done(Open)));
-    assert!(call(&mut oracle, 1, Commit, Fenced));
-    assert!(!look(&mut oracle, 1, Ended(Committed)));
+    oracle.on_open_request("c", 1);
+    oracle.on_open_request("c", 2);
+    assert!(accepts(&mut oracle, 1, Begin, Acknowledged(Open)));
+    assert!(accepts(&mut oracle, 1, Commit, Fenced));
+    assert!(!accepts_read(&mut oracle, 1, Ended(Committed)));
     let mut oracle = Oracle::new(None);
-    assert!(call(&mut oracle, 1, Begin, Refused(Absent)));
-    assert!(!look(&mut oracle, 1, Open));
+    assert!(accepts(&mut oracle, 1, Begin, Rejected(Absent)));
+    assert!(!accepts_read(&mut oracle, 1, Open));
 }
 
 #[test]
 fn only_a_newer_open_fences() {
-    let opened = Opened { epoch: 1, newest: None, last_committed: None };
+    let opened = OpenResponse { epoch: 1, newest: None, last_committed: None };
     let mut oracle = Oracle::new(None);
-    let first = oracle.ask_open("c", 1);
-    assert!(oracle.opened(&first, &opened).is_ok());
-    assert!(call(&mut oracle, 1, Begin, Done(Open)));
-    assert!(!look(&mut oracle, 1, Ended(Aborted)));
-    assert!(!call(&mut oracle, 1, Prepare, Fenced));
-    let second = oracle.ask_open("c", 2);
-    assert!(look(&mut oracle, 1, Ended(Aborted)));
-    assert!(call(&mut oracle, 2, Begin, Done(Open)));
-    assert!(look(&mut oracle, 2, Ended(Aborted)), "begun while an open was on its way");
-    oracle.superseded(&second);
-    assert!(call(&mut oracle, 3, Begin, Done(Open)));
-    assert!(!look(&mut oracle, 3, Ended(Aborted)));
-    assert!(call(&mut oracle, 4, Begin, Fenced));
+    let first = oracle.on_open_request("c", 1);
+    assert!(oracle.on_open_response(&first, &opened).is_ok());
+    assert!(accepts(&mut oracle, 1, Begin, Acknowledged(Open)));
+    assert!(!accepts_read(&mut oracle, 1, Ended(Aborted)));
+    assert!(!accepts(&mut oracle, 1, Prepare, Fenced));
+    let second = oracle.on_open_request("c", 2);
+    assert!(accepts_read(&mut oracle, 1, Ended(Aborted)));
+    assert!(accepts(&mut oracle, 2, Begin, Acknowledged(Open)));
+    assert!(accepts_read(&mut oracle, 2, Ended(Aborted)), "begun while an open was in flight");
+    oracle.on_open_fenced(&second);
+    assert!(accepts(&mut oracle, 3, Begin, Acknowledged(Open)));
+    assert!(!accepts_read(&mut oracle, 3, Ended(Aborted)));
+    assert!(accepts(&mut oracle, 4, Begin, Fenced));
 }
 
 #[test]
-fn an_open_never_ends_what_was_prepared() {
+fn open_never_aborts_a_prepared_transaction() {
     let mut oracle = Oracle::new(None);
-    assert!(call(&mut oracle, 1, Begin, Done(Open)));
-    assert!(call(&mut oracle, 1, Prepare, Done(Prepared)));
-    oracle.ask_open("c", 2);
-    assert!(!look(&mut oracle, 1, Ended(Aborted)));
+    assert!(accepts(&mut oracle, 1, Begin, Acknowledged(Open)));
+    assert!(accepts(&mut oracle, 1, Prepare, Acknowledged(Prepared)));
+    oracle.on_open_request("c", 2);
+    assert!(!accepts_read(&mut oracle, 1, Ended(Aborted)));
 }
 
 #[test]
-fn success_means_what_was_asked_for() {
+fn successful_response_must_match_its_request() {
     let mut oracle = Oracle::new(None);
-    assert!(call(&mut oracle, 1, Begin, Done(Open)));
-    assert!(!call(&mut oracle, 1, Prepare, Done(Open)));
-    assert!(!call(&mut oracle, 1, Commit, Done(Prepared)));
-    assert!(!call(&mut oracle, 1, Abort, Done(Ended(Committed))));
-    assert!(!call(&mut oracle, 1, Ack(Committed), Done(Ending(Committed))));
+    assert!(accepts(&mut oracle, 1, Begin, Acknowledged(Open)));
+    assert!(!accepts(&mut oracle, 1, Prepare, Acknowledged(Open)));
+    assert!(!accepts(&mut oracle, 1, Commit, Acknowledged(Prepared)));
+    assert!(!accepts(&mut oracle, 1, Abort, Acknowledged(Ended(Committed))));
+    assert!(!accepts(&mut oracle, 1, Ack(Committed), Acknowledged(Ending(Committed))));
 }
 
 #[test]
-fn answers_that_overtake_each_other_break_no_rule() {
+fn responses_may_arrive_out_of_order() {
     let mut oracle = Oracle::new(None);
-    assert!(call(&mut oracle, 1, Begin, Done(Open)));
-    let slow = oracle.ask("c", 1, Look);
-    assert!(call(&mut oracle, 1, Commit, Done(Ended(Committed))));
-    assert!(oracle.answer(&slow, Done(Open)).is_ok());
+    assert!(accepts(&mut oracle, 1, Begin, Acknowledged(Open)));
+    let slow = oracle.on_request("c", 1, Read);
+    assert!(accepts(&mut oracle, 1, Commit, Acknowledged(Ended(Committed))));
+    assert!(oracle.on_response(&slow, Acknowledged(Open)).is_ok());
 }
 
 #[test]
-fn only_what_is_beyond_the_count_may_expire() {
+fn only_outcomes_beyond_the_retained_count_may_expire() {
     let mut oracle = committed(Some(2), 1..=3);
-    assert!(look(&mut oracle, 1, Expired));
-    assert!(!look(&mut oracle, 1, Ended(Committed)), "what has expired stays so");
-    assert!(!look(&mut oracle, 2, Expired));
-    assert!(!look(&mut oracle, 3, Expired));
+    assert!(accepts_read(&mut oracle, 1, Expired));
+    assert!(!accepts_read(&mut oracle, 1, Ended(Committed)), "an expired outcome cannot return");
+    assert!(!accepts_read(&mut oracle, 2, Expired));
+    assert!(!accepts_read(&mut oracle, 3, Expired));
 }
 
 #[test]
-fn what_never_began_may_lie_below_the_watermark() {
+fn id_that_never_began_may_be_reported_as_expired() {
     let mut oracle = committed(Some(2), 2..=9);
-    assert!(call(&mut oracle, 1, Begin, Unknown));
-    assert!(look(&mut oracle, 1, Expired));
-    assert!(call(&mut oracle, 1, Commit, Refused(Expired)));
-    assert!(look(&mut oracle, 1, Expired));
+    assert!(accepts(&mut oracle, 1, Begin, Unknown));
+    assert!(accepts_read(&mut oracle, 1, Expired));
+    assert!(accepts(&mut oracle, 1, Commit, Rejected(Expired)));
+    assert!(accepts_read(&mut oracle, 1, Expired));
 }
 
 #[test]
 fn the_last_commit_never_expires() {
     let mut oracle = committed(Some(0), [1, 2]);
-    assert!(look(&mut oracle, 1, Expired));
-    assert!(!look(&mut oracle, 2, Expired));
+    assert!(accepts_read(&mut oracle, 1, Expired));
+    assert!(!accepts_read(&mut oracle, 2, Expired));
 }
 
 #[test]
 fn aborts_do_not_count_against_commits() {
     let mut oracle = committed(Some(1), [1, 9]);
     for txn in 2..=5 {
-        assert!(call(&mut oracle, txn, Begin, Done(Open)));
-        assert!(call(&mut oracle, txn, Abort, Done(Ended(Aborted))));
+        assert!(accepts(&mut oracle, txn, Begin, Acknowledged(Open)));
+        assert!(accepts(&mut oracle, txn, Abort, Acknowledged(Ended(Aborted))));
     }
-    assert!(look(&mut oracle, 1, Expired));
-    assert!(!look(&mut oracle, 9, Expired));
-    assert!(look(&mut oracle, 4, Expired));
-    assert!(!look(&mut oracle, 5, Expired));
+    assert!(accepts_read(&mut oracle, 1, Expired));
+    assert!(!accepts_read(&mut oracle, 9, Expired));
+    assert!(accepts_read(&mut oracle, 4, Expired));
+    assert!(!accepts_read(&mut oracle, 5, Expired));
 }
 
 #[test]
-fn epochs_never_go_back_and_have_one_owner() {
-    let opened = |epoch| Opened { epoch, newest: None, last_committed: None };
+fn epochs_increase_and_have_one_owner_each() {
+    let opened = |epoch| OpenResponse { epoch, newest: None, last_committed: None };
     let mut oracle = Oracle::new(None);
-    let first = oracle.ask_open("c", 1);
-    assert!(oracle.opened(&first, &opened(1)).is_ok());
-    assert!(oracle.opened(&first, &opened(1)).is_ok(), "a repeat is told the same");
-    let second = oracle.ask_open("c", 2);
-    assert!(oracle.clone().opened(&second, &opened(1)).is_err());
-    assert!(oracle.clone().opened(&second, &opened(3)).is_err());
-    assert!(oracle.opened(&second, &opened(2)).is_ok());
+    let first = oracle.on_open_request("c", 1);
+    assert!(oracle.on_open_response(&first, &opened(1)).is_ok());
+    assert!(oracle.on_open_response(&first, &opened(1)).is_ok(), "a retried open gets the same epoch");
+    let second = oracle.on_open_request("c", 2);
+    assert!(oracle.clone().on_open_response(&second, &opened(1)).is_err());
+    assert!(oracle.clone().on_open_response(&second, &opened(3)).is_err());
+    assert!(oracle.on_open_response(&second, &opened(2)).is_ok());
 }
 
 #[test]
-fn open_forgets_neither_the_newest_nor_the_last_commit() {
-    let told = |newest, last_committed| Opened { epoch: 1, newest, last_committed };
+fn open_must_report_the_newest_transaction_and_the_last_commit() {
+    let response = |newest, last_committed| OpenResponse { epoch: 1, newest, last_committed };
     let mut oracle = committed(None, [1, 2]);
-    assert!(call(&mut oracle, 3, Begin, Done(Open)));
-    assert!(call(&mut oracle, 4, Begin, Unknown));
-    let opening = oracle.ask_open("c", 1);
-    for (fine, answer) in [
-        (true, told(Some(3), Some(2))),
-        (true, told(Some(4), Some(2))),
-        (false, told(Some(2), Some(2))),
-        (false, told(Some(5), Some(2))),
-        (false, told(Some(3), Some(1))),
-        (false, told(Some(3), None)),
-        (false, told(Some(3), Some(3))),
+    assert!(accepts(&mut oracle, 3, Begin, Acknowledged(Open)));
+    assert!(accepts(&mut oracle, 4, Begin, Unknown));
+    let sent = oracle.on_open_request("c", 1);
+    for (is_valid, candidate) in [
+        (true, response(Some(3), Some(2))),
+        (true, response(Some(4), Some(2))),
+        (false, response(Some(2), Some(2))),
+        (false, response(Some(5), Some(2))),
+        (false, response(Some(3), Some(1))),
+        (false, response(Some(3), None)),
+        (false, response(Some(3), Some(3))),
     ] {
-        assert_eq!(oracle.clone().opened(&opening, &answer).is_ok(), fine, "{answer:?}");
+        assert_eq!(oracle.clone().on_open_response(&sent, &candidate).is_ok(), is_valid, "{candidate:?}");
     }
 }

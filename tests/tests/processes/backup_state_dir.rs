@@ -1,4 +1,6 @@
-//! The manual's backup and restore of a state directory, while its job runs.
+//! Follows the manual's procedure to back up a running job's state directory, and to restore it.
+//!
+//! The state directory holds the job's embedded coordinator and its state snapshots.
 
 use std::{fs, path::Path, process::Command};
 
@@ -10,11 +12,15 @@ use ratified_tests::binary;
 
 type Sums = JobBuilder<CustomSource<ChannelSource<u64, u64>>, FileSink<u64>>;
 
-/// Writes the sum of all numbers so far at every tenth one. Its state does not fit in a commit.
+/// Returns a job that writes the running total at every tenth number, and the sender of its input. The padding makes
+/// the state too large for a commit's payload, so the job writes snapshots.
 fn sums(dir: &Path) -> (ChannelSender<u64, u64>, Sums) {
     let add = |(sum, padding): &mut (u64, String), number: u64, emit: &mut Vec<u64>| {
-        (*sum, *padding) = (*sum + number, "x".repeat(20_000));
-        emit.extend(number.is_multiple_of(10).then_some(*sum));
+        *sum += number;
+        *padding = "x".repeat(20_000);
+        if number.is_multiple_of(10) {
+            emit.push(*sum);
+        }
         Ok(())
     };
     let (sender, source) = channel(1);
@@ -23,6 +29,7 @@ fn sums(dir: &Path) -> (ChannelSender<u64, u64>, Sums) {
     (sender, job.checkpoint_records(1).stop_on_signals(false))
 }
 
+/// Sends the numbers from `first` to `last`, and waits until they are durable.
 async fn send_through(sender: &mut ChannelSender<u64, u64>, first: u64, last: u64) {
     for number in first..=last {
         sender.send(number, number).await.unwrap();
@@ -30,6 +37,7 @@ async fn send_through(sender: &mut ChannelSender<u64, u64>, first: u64, last: u6
     sender.until_durable(&last).await.unwrap();
 }
 
+/// Runs a program in `dir`. Returns its exit code, and its stdout followed by its stderr.
 fn run(dir: &Path, program: &Path, arguments: &str) -> (Option<i32>, String) {
     let output = Command::new(program).args(arguments.split(' ')).current_dir(dir).output().unwrap();
     (output.status.code(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())

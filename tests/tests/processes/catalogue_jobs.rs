@@ -1,4 +1,7 @@
-//! What can go wrong around a job's process and its host, each with what must happen instead.
+//! Tests failures of a job's process and host, from tests/failure-cases.md.
+//!
+//! A job records the ids of its unfinished transactions in a local pending file. `run_to` runs the job until it passes
+//! a named step for the n-th time.
 
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic, reason = "a failure here is a failed test")]
 
@@ -12,8 +15,8 @@ use ratified_crash::{
 use ratified_tests::{config::Config, process::Ratifyd};
 use tempfile::TempDir;
 
-/// A coordinator, and a directory for a job.
-async fn scene() -> (Ratifyd, TempDir) {
+/// Starts a coordinator, and creates a directory for a job.
+async fn setup() -> (Ratifyd, TempDir) {
     (Ratifyd::start(Config::new()).await, tempfile::tempdir().unwrap())
 }
 
@@ -21,10 +24,10 @@ fn job(ratifyd: &Ratifyd, dir: &Path) -> JobSpec {
     JobSpec::new(env!("CARGO_BIN_EXE_job"), Api::Named, ratifyd.url(), dir, "job")
 }
 
-/// Decided, then host and disk lost: the next one finds what it needs at the coordinator.
+/// The host and its disk are lost after the decision. The coordinator has all that the successor needs.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_a_lost_host_had_decided_is_finished_by_the_next_one() {
-    let (ratifyd, dir) = scene().await;
+async fn successor_finishes_the_commit_of_a_lost_host() {
+    let (ratifyd, dir) = setup().await;
     let job = job(&ratifyd, dir.path());
     assert!(job.run_to("decided", 3).kill());
     fs::remove_dir_all(&job.pending).unwrap();
@@ -33,28 +36,28 @@ async fn what_a_lost_host_had_decided_is_finished_by_the_next_one() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_torn_pending_file_is_cut_and_a_damaged_one_is_refused() {
-    let (ratifyd, dir) = scene().await;
+async fn torn_pending_file_is_truncated_and_a_damaged_one_is_rejected() {
+    let (ratifyd, dir) = setup().await;
     let job = job(&ratifyd, dir.path());
     assert!(job.run_to("begun", 3).kill());
     let file = job.pending.join("job.pending");
-    let whole = fs::read(&file).unwrap();
-    let used = whole.iter().rposition(|byte| *byte != 0).unwrap();
-    let mut damaged = whole.clone();
+    let original = fs::read(&file).unwrap();
+    let used = original.iter().rposition(|byte| *byte != 0).unwrap();
+    let mut damaged = original.clone();
     damaged[used / 2] ^= 1;
     fs::write(&file, &damaged).unwrap();
     assert_eq!(job.run(), Ended::Failed);
     let log = fs::read_to_string(job.dir.join("job.log")).unwrap();
     assert!(log.contains("damaged"), "{log}");
-    fs::write(&file, &whole[..used - 3]).unwrap();
+    fs::write(&file, &original[..used - 3]).unwrap();
     assert_eq!(job.run(), Ended::Finished);
     check_exactly_once(&job.out(), job.records).unwrap();
 }
 
-/// Materialize #11334: two jobs of one name must not fence each other for ever.
+/// Materialize #11334: two jobs with the same name must not fence each other forever.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn of_two_jobs_with_one_name_the_loser_stops_and_names_both() {
-    let (ratifyd, dir) = scene().await;
+async fn fenced_job_exits_and_its_error_names_both_processes() {
+    let (ratifyd, dir) = setup().await;
     let job = job(&ratifyd, dir.path());
     let mut loser = job.run_to("begun", 3).suspended();
     let mut winner = job.on_another_host().run_to("begun", 1).suspended();

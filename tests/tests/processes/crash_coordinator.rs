@@ -1,6 +1,7 @@
-//! SIGKILL of the coordinator under load, again and again on the same data.
+//! Kills the coordinator repeatedly under load, and checks with a reference model that no acknowledged request is lost.
+//! Also tests graceful stops, suspension, and the exit codes of failed starts.
 //!
-//! `TEST_KILLS` sets how many kills each run makes, `TEST_SEED` what its random choices follow from.
+//! `TEST_KILLS` sets the number of kills in each run, and `TEST_SEED` sets the seed.
 
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic, reason = "a failure here is a failed test")]
 
@@ -17,7 +18,7 @@ use ratified_tests::{
     from_environment,
     load::{Load, Mix},
     poll,
-    process::{Ratifyd, run_to_end},
+    process::{Ratifyd, run_to_exit},
     session::Session,
     strace::Strace,
     tally,
@@ -25,32 +26,35 @@ use ratified_tests::{
 use rustix::process::Signal;
 use serde_json::json;
 
-/// Calls that every recovery makes while it replaces the last segment with a copy.
+/// The system calls that every recovery makes while it replaces the last log segment with a copy.
 const RECOVERY_CALLS: [&str; 4] = ["pwrite64", "fdatasync", "renameat", "fsync"];
 
-/// Starts the coordinator and kills it just before the first of these calls.
+/// Starts the coordinator, and kills it just before its first use of the system call `call`.
 async fn kill_in_recovery(ratifyd: &mut Ratifyd, call: &str) {
     let strace = Strace::watch(&ratifyd.side_dir().join("trace"), call, Vec::new());
     ratifyd.run_inside(strace.killing_before(call, 1).around());
     ratifyd.spawn();
-    let signal = ratifyd.until_ready_or_ended().await.and_then(|status| status.signal());
+    let signal = ratifyd.until_ready_or_exited().await.and_then(|status| status.signal());
     assert_eq!(signal, Some(Signal::KILL.as_raw()), "the recovery did not reach {call}");
     tally::fault("SIGKILL coordinator");
     ratifyd.run_inside(Around::nothing());
 }
 
-/// Kills the coordinator so many times under load; some of the kills lie in the recovery from the one before.
-async fn survive(what: &str, config: Config, keep: Option<usize>, default_seed: u64) {
-    let (kills, seed) = (from_environment("TEST_KILLS", 60), from_environment("TEST_SEED", default_seed));
-    tally::seed(&format!("kills of the coordinator, {what}"), seed);
+/// Kills the coordinator repeatedly under load. Some kills interrupt the recovery from the previous one. `keep` is how
+/// many outcomes of each kind `config` retains, or `None` if it retains all.
+async fn kill_under_load(label: &str, config: Config, keep: Option<usize>, default_seed: u64) {
+    let kills = from_environment("TEST_KILLS", 60);
+    let seed = from_environment("TEST_SEED", default_seed);
+    tally::seed(&format!("kills of the coordinator, {label}"), seed);
     let mut draw = Draw::new(seed);
-    // Small segments, so that kills meet their beginning, their end, and the rounds of rewriting.
+    // Use small segments, so that kills also hit segment switches and compaction.
     let mut ratifyd = Ratifyd::start(config.with("log_segment_bytes", 65_536)).await;
     let mix = Mix { seed, clients: 4, contested: 1, keep };
     let mut load = Load::start(ratifyd.raw(), mix);
-    let (mut killed, mut in_recovery) = (0, 0);
+    let mut killed = 0;
+    let mut in_recovery = 0;
     while killed < kills {
-        load.until_answered(1 + draw.below(119)).await;
+        load.until_responses(1 + draw.below(119)).await;
         tokio::time::sleep(Duration::from_micros(draw.below(3000))).await;
         ratifyd.kill();
         killed += 1;
@@ -65,10 +69,10 @@ async fn survive(what: &str, config: Config, keep: Option<usize>, default_seed: 
             killed += 1;
         }
         ratifyd.start_again().await;
-        // What may be evicted later has to be looked for while it must be there.
+        // With eviction, a lost outcome would later look evicted, so all transactions are checked after each kill.
         if keep.is_some() { load.verify().await } else { load.verify_newest().await }
     }
-    load.until_answered(100).await;
+    load.until_responses(100).await;
     load.stop().await;
     load.verify().await;
     assert_eq!(ratifyd.terminate().await.code(), Some(0));
@@ -78,25 +82,25 @@ async fn survive(what: &str, config: Config, keep: Option<usize>, default_seed: 
     let mut names: Vec<_> = names.map(|name| name.into_string().unwrap()).filter(|name| name != "next").collect();
     names.sort();
     let first_is_gone = names[0] != "00000000000000000001.seg";
-    assert!(first_is_gone || names.len() > 2, "the log has hardly grown: {names:?}");
-    assert!(first_is_gone || keep.is_none(), "nothing was rewritten: {names:?}");
+    assert!(first_is_gone || names.len() > 2, "the log grew too little: {names:?}");
+    assert!(first_is_gone || keep.is_none(), "the log was never compacted: {names:?}");
     let counts = load.counts();
-    println!("{what}: segments from {} on, {} of them", names[0], names.len());
-    println!("{what}: {killed} kills, {in_recovery} of them in recovery, {counts:?}");
-    assert!(in_recovery > 0 && counts.acknowledged > 10 * kills, "too little happened");
-    assert!(counts.refused > 0 && counts.unknown > 0 && counts.fenced > 0, "too little happened");
-    assert_eq!(counts.expired > 0, keep.is_some(), "what expired: {}", counts.expired);
+    println!("{label}: segments from {} on, {} of them", names[0], names.len());
+    println!("{label}: {killed} kills, {in_recovery} of them in recovery, {counts:?}");
+    assert!(in_recovery > 0 && counts.acknowledged > 10 * kills, "the run covered too little");
+    assert!(counts.rejected > 0 && counts.unknown > 0 && counts.fenced > 0, "the run covered too little");
+    assert_eq!(counts.expired > 0, keep.is_some(), "expired outcomes: {}", counts.expired);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_was_acknowledged_survives_every_kill() {
-    survive("everything kept", Config::new(), None, 1).await;
+async fn acknowledged_requests_survive_every_kill() {
+    kill_under_load("everything kept", Config::new(), None, 1).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn eviction_under_kills_takes_only_what_it_may() {
+async fn eviction_under_kills_respects_the_retained_count() {
     let config = Config::evicting(4).with("max_outcomes_per_client", 4);
-    survive("four of each outcome kept", config, Some(4), 2).await;
+    kill_under_load("four of each outcome kept", config, Some(4), 2).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -104,7 +108,7 @@ async fn a_graceful_stop_under_load_loses_nothing_and_exits_with_zero() {
     let mut ratifyd = Ratifyd::start(Config::new()).await;
     let mut load = Load::start(ratifyd.raw(), Mix { seed: 3, clients: 3, contested: 1, keep: None });
     for _ in 0..10 {
-        load.until_answered(50).await;
+        load.until_responses(50).await;
         assert_eq!(ratifyd.terminate().await.code(), Some(0));
         ratifyd.start_again().await;
         load.verify_newest().await;
@@ -114,18 +118,18 @@ async fn a_graceful_stop_under_load_loses_nothing_and_exits_with_zero() {
 }
 
 #[tokio::test]
-async fn a_second_process_on_the_same_directory_is_refused_and_the_first_goes_on() {
+async fn second_process_on_the_same_directory_is_rejected_and_the_first_continues() {
     let ratifyd = Ratifyd::start(Config::new()).await;
     let c = Session::open(&ratifyd.raw(), "c", 1).await;
     c.begin(1, json!({})).await.ok(201);
-    let (status, stderr) = run_to_end(&mut ratifyd.command());
+    let (status, stderr) = run_to_exit(&mut ratifyd.command());
     assert_eq!(status.code(), Some(1), "{stderr}");
-    assert!(stderr.contains("in use by another coordinator"), "it says why: {stderr}");
+    assert!(stderr.contains("in use by another coordinator"), "the error must name the cause: {stderr}");
     assert_eq!(c.commit(1, json!({})).await.ok(200)["state"], "COMMITTED");
 }
 
 #[tokio::test]
-async fn a_directory_is_free_again_after_a_kill() {
+async fn data_directory_is_unlocked_after_a_kill() {
     let mut ratifyd = Ratifyd::start(Config::new()).await;
     for _ in 0..3 {
         ratifyd.kill();
@@ -135,7 +139,7 @@ async fn a_directory_is_free_again_after_a_kill() {
 }
 
 #[tokio::test]
-async fn a_refused_configuration_is_no_start_and_names_the_key() {
+async fn invalid_configuration_prevents_the_start_and_names_the_key() {
     for (key, value) in [
         ("max_clients", "0"),
         ("no_such_key", "1"),
@@ -143,32 +147,32 @@ async fn a_refused_configuration_is_no_start_and_names_the_key() {
         ("transaction_meta_persist_count", "-1"),
     ] {
         let ratifyd = Ratifyd::stopped(&Config::new().with(key, value));
-        let (status, stderr) = run_to_end(&mut ratifyd.command());
+        let (status, stderr) = run_to_exit(&mut ratifyd.command());
         assert_eq!(status.code(), Some(1), "{stderr}");
         assert!(stderr.contains(key), "{key}: {stderr}");
     }
 }
 
 #[tokio::test]
-async fn a_log_that_takes_no_more_changes_no_exit_code() {
+async fn unwritable_stderr_does_not_change_the_exit_code() {
     let ratifyd = Ratifyd::stopped(&Config::new().with("max_clients", "0"));
     let full = File::options().write(true).open("/dev/full").unwrap();
     assert_eq!(ratifyd.command().stderr(full).status().unwrap().code(), Some(1));
 }
 
 #[tokio::test]
-async fn a_wrong_command_line_has_an_exit_code_of_its_own() {
+async fn invalid_command_line_exits_with_code_2() {
     let ratifyd = Ratifyd::stopped(&Config::new());
-    let (status, stderr) = run_to_end(ratifyd.command().arg("--no-such-flag"));
+    let (status, stderr) = run_to_exit(ratifyd.command().arg("--no-such-flag"));
     assert_eq!(status.code(), Some(2), "{stderr}");
     assert!(stderr.contains("--no-such-flag"), "{stderr}");
 }
 
 #[tokio::test]
-async fn a_process_suspended_longer_than_every_timeout_judges_rightly_when_it_wakes() {
+async fn suspended_coordinator_applies_elapsed_timeouts_when_it_resumes() {
     let ratifyd = Ratifyd::start(Config::new()).await;
     let c = Session::open(&ratifyd.raw(), "c", 1).await;
-    // Nothing can be observed of a suspended process; a coordinator that is not suspended tells when as much time is over.
+    // A suspended process cannot be polled, so a second coordinator with the same timeout serves as a timer.
     let peer = Ratifyd::start(Config::new()).await;
     let timed = Session::open(&peer.raw(), "timed", 1).await;
     for n in 1..=3 {
@@ -189,8 +193,8 @@ async fn a_process_suspended_longer_than_every_timeout_judges_rightly_when_it_wa
     });
     tokio::task::yield_now().await;
     ratifyd.signal(Signal::CONT);
-    let refused = late.await.unwrap().refused("OUTCOME_ABORTED");
-    assert_eq!(refused["txn"]["endReason"], "TIMEOUT");
+    let rejection = late.await.unwrap().rejected("OUTCOME_ABORTED");
+    assert_eq!(rejection["txn"]["endReason"], "TIMEOUT");
     assert_eq!(c.get(2).await.ok(200)["state"], "PREPARED");
     let prepared = c.get(3).await.ok(200);
     assert_eq!((&prepared["state"], &prepared["endReason"]), (&json!("ABORTED"), &json!("PREPARED_TIMEOUT")));

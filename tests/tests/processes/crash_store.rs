@@ -1,6 +1,9 @@
-//! Stores that were damaged, emptied or put back: refused, or noticed; never served as if nothing had happened.
+//! Corrupts, empties and rolls back the coordinator's store.
 //!
-//! `TEST_FLIPS` sets how many bits are flipped, each in a fresh copy, `TEST_SEED` which ones.
+//! After a bit flip, the coordinator must either fail to start or return the same data as before. An emptied or
+//! rolled-back store checks the test harness instead: its oracle, the reference model, must detect the loss.
+//!
+//! `TEST_FLIPS` sets the number of bit flips, each in a fresh copy. `TEST_SEED` selects the bits.
 
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic, reason = "a failure here is a failed test")]
 
@@ -11,14 +14,15 @@ use std::{
 
 use ratified_crash::Draw;
 use ratified_tests::{
-    answers::{ask, fill},
     config::Config,
     from_environment,
     load::{Load, Mix},
     process::{Ratifyd, copy_dir},
+    sample::{populate, read_all},
     tally,
 };
 
+/// Returns all non-empty files under `dir`, sorted.
 fn files(dir: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();
     for entry in fs::read_dir(dir).unwrap() {
@@ -33,91 +37,93 @@ fn files(dir: &Path) -> Vec<PathBuf> {
     found
 }
 
-/// Flips one bit of one file; which, for people.
-fn flip(dir: &Path, draw: &mut Draw) -> String {
+/// Flips a random bit in a random file, and returns a description of the bit.
+fn flip_bit(dir: &Path, draw: &mut Draw) -> String {
     let files = files(dir);
     let path = &files[draw.index(files.len())];
     let mut bytes = fs::read(path).unwrap();
-    // A file may be large and mostly reserved: its beginning is where the data is.
+    // Segments are zero-filled in advance, so only the part up to the last non-zero byte holds data.
     let used = bytes.iter().rposition(|byte| *byte != 0).unwrap_or(0) + 1;
-    let at = draw.index(used);
+    let offset = draw.index(used);
     let bit = draw.index(8);
-    bytes[at] ^= 1 << bit;
+    bytes[offset] ^= 1 << bit;
     fs::write(path, bytes).unwrap();
-    format!("bit {bit} of byte {at} of {used} of {}", path.display())
+    format!("bit {bit} of byte {offset} of {used} of {}", path.display())
 }
 
 #[tokio::test]
-async fn a_damaged_store_is_refused_or_answers_as_before_and_never_panics() {
+async fn damaged_store_is_rejected_or_returns_the_same_data_and_never_panics() {
     let mut ratifyd = Ratifyd::start(Config::new()).await;
-    let c = fill(&ratifyd).await;
+    let c = populate(&ratifyd).await;
     ratifyd.crash().await;
-    let before = ask(&c).await;
+    let before = read_all(&c).await;
     assert_eq!(ratifyd.terminate().await.code(), Some(0));
     let backup = tempfile::tempdir().unwrap();
     copy_dir(&ratifyd.data_dir(), backup.path());
     let seed = from_environment("TEST_SEED", 7);
     tally::seed("flipped bits", seed);
-    let (mut draw, mut refused, mut served) = (Draw::new(seed), 0, 0);
-    let mut wrong = Vec::new();
+    let mut draw = Draw::new(seed);
+    let mut rejected = 0;
+    let mut served = 0;
+    let mut failures = Vec::new();
     for _ in 0..from_environment("TEST_FLIPS", 60) {
         ratifyd.restore(backup.path());
-        let what = flip(&ratifyd.data_dir(), &mut draw);
-        let logged = ratifyd.log().len();
+        let flipped = flip_bit(&ratifyd.data_dir(), &mut draw);
+        let log_start = ratifyd.log().len();
         ratifyd.spawn();
-        match ratifyd.until_ready_or_ended().await {
-            Some(status) if status.code() == Some(1) => refused += 1,
-            Some(status) => wrong.push(format!("{what}: {status}")),
+        match ratifyd.until_ready_or_exited().await {
+            Some(status) if status.code() == Some(1) => rejected += 1,
+            Some(status) => failures.push(format!("{flipped}: {status}")),
             None => {
                 served += 1;
-                if ask(&c).await != before {
-                    wrong.push(format!("{what}: the answers are others"));
+                if read_all(&c).await != before {
+                    failures.push(format!("{flipped}: the responses changed"));
                 }
                 ratifyd.kill();
             }
         }
-        let log = ratifyd.log()[logged..].to_owned();
+        let log = ratifyd.log()[log_start..].to_owned();
         if let Some(line) = log.lines().find(|line| line.contains("panicked")) {
-            wrong.push(format!("{what}: {line}"));
+            failures.push(format!("{flipped}: {line}"));
         }
     }
-    println!("{refused} refused, {served} served");
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
-    assert!(refused > 0, "no damage was ever noticed");
+    println!("{rejected} rejected, {served} served");
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+    assert!(rejected > 0, "no damage was ever noticed");
 }
 
-/// A load that has ended, on a coordinator that still runs.
-async fn loaded(seed: u64) -> (Ratifyd, Load) {
+/// Starts a coordinator, and runs a short load. Returns the running coordinator and the stopped load.
+async fn start_and_run_load(seed: u64) -> (Ratifyd, Load) {
     let ratifyd = Ratifyd::start(Config::new()).await;
     let mut load = Load::start(ratifyd.raw(), Mix { seed, clients: 2, contested: 0, keep: None });
-    load.until_answered(200).await;
+    load.until_responses(200).await;
     load.stop().await;
     load.verify().await;
     (ratifyd, load)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_oracle_notices_a_store_that_was_emptied() {
-    let (mut ratifyd, load) = loaded(11).await;
+async fn oracle_detects_an_emptied_store() {
+    let (mut ratifyd, load) = start_and_run_load(11).await;
     ratifyd.kill();
     fs::remove_dir_all(ratifyd.data_dir()).unwrap();
     ratifyd.start_again().await;
-    assert!(!load.violations().await.is_empty(), "everything is gone, and nobody noticed");
+    assert!(!load.violations().await.is_empty(), "the oracle missed the loss of all data");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_oracle_notices_a_store_that_was_put_back() {
+async fn oracle_detects_a_rolled_back_store() {
     let mut ratifyd = Ratifyd::start(Config::new()).await;
-    fill(&ratifyd).await;
+    populate(&ratifyd).await;
     ratifyd.terminate().await;
     let backup = tempfile::tempdir().unwrap();
     copy_dir(&ratifyd.data_dir(), backup.path());
     ratifyd.start_again().await;
     let mut load = Load::start(ratifyd.raw(), Mix { seed: 13, clients: 2, contested: 0, keep: None });
-    load.until_answered(100).await;
+    load.until_responses(100).await;
     load.stop().await;
     ratifyd.kill();
     ratifyd.restore(backup.path());
     ratifyd.start_again().await;
-    assert!(!load.violations().await.is_empty(), "the newest answers are gone, and nobody noticed");
+    assert!(!load.violations().await.is_empty(), "the oracle missed the loss of the newest transactions");
 }

@@ -1,4 +1,6 @@
-//! A wall clock that jumps, before a start and under a running process: nothing but what is shown follows it.
+//! Makes the wall clock jump with libfaketime, before a start and in a running process.
+//!
+//! Only reported timestamps may follow the wall clock. A jump must not time out a transaction or expire an outcome.
 
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic, reason = "a failure here is a failed test")]
 
@@ -9,14 +11,15 @@ use ratified_crash::{
     job::{Api, JobSpec},
 };
 use ratified_tests::{
-    clock::FakeClock, config::Config, poll, process::Ratifyd, raw::Reply, session::Session, site::check_job,
+    clock::FakeClock, config::Config, deployment::check_job, poll, process::Ratifyd, raw::Reply, session::Session,
 };
 use serde_json::json;
 
 const HOUR: i64 = 3600;
 const DAY: i64 = 24 * HOUR;
 
-/// Everything that can expire does so soon, by the right clock.
+/// Returns a configuration in which outcomes expire after an hour, and the sweeps for timeouts and expiry run every
+/// second. A sweep that used the wall clock would therefore act right after a jump.
 fn config() -> Config {
     Config::new()
         .with("transaction_meta_persist_time_in_hour", 1)
@@ -25,9 +28,9 @@ fn config() -> Config {
         .with("timeout_sweep_interval_seconds", 1)
 }
 
-/// How far an instant of an answer is from now, in seconds.
-fn offset_of(answer: &Reply, member: &str) -> i64 {
-    let instant = humantime::parse_rfc3339(answer[member].as_str().unwrap()).unwrap();
+/// Returns how many seconds a timestamp in a response is ahead of the real time.
+fn offset_of(response: &Reply, field: &str) -> i64 {
+    let instant = humantime::parse_rfc3339(response[field].as_str().unwrap()).unwrap();
     let seconds = |duration: Duration| i64::try_from(duration.as_secs()).unwrap();
     match instant.duration_since(SystemTime::now()) {
         Ok(ahead) => seconds(ahead),
@@ -35,13 +38,14 @@ fn offset_of(answer: &Reply, member: &str) -> i64 {
     }
 }
 
-/// A transaction that is begun now, by the clock that was set, and ends at its own deadline: the sweeps have run behind it.
-async fn let_sweeps_run(c: &Session, n: u64, offset: i64) {
+/// Begins transaction `n` and waits for its timeout, which is longer than the sweep interval. Also checks that its
+/// begin time shows the clock's `offset`.
+async fn wait_for_sweeps(c: &Session, n: u64, offset: i64) {
     let begun = c.begin(n, json!({"timeoutMs": 1_200})).await.ok(201);
-    let shown = offset_of(&begun, "beginTime");
-    assert!((shown - offset).abs() < 60, "the clock was set off by {offset} s, what is shown by {shown} s");
+    let reported = offset_of(&begun, "beginTime");
+    assert!((reported - offset).abs() < 60, "the clock's offset is {offset} s, but the timestamp's is {reported} s");
     assert!(begun["deadlineInMs"].as_u64().is_some_and(|ms| ms <= 1_200), "{}", begun.text);
-    let ended = poll::until("its timeout", || async {
+    let ended = poll::until("the transaction to time out", || async {
         let txn = c.get(n).await.ok(200);
         (txn["state"] != "OPEN").then_some(txn)
     })
@@ -49,16 +53,16 @@ async fn let_sweeps_run(c: &Session, n: u64, offset: i64) {
     assert_eq!((&ended["state"], &ended["endReason"]), (&json!("ABORTED"), &json!("TIMEOUT")));
 }
 
-async fn check(c: &Session, what: &str) {
+async fn assert_states_unchanged(c: &Session, context: &str) {
     for (n, state) in [(1, "OPEN"), (2, "PREPARED"), (3, "PREPARED"), (4, "COMMITTED"), (5, "ABORTED")] {
-        assert_eq!(c.get(n).await.ok(200)["state"], state, "{what}: {n}");
+        assert_eq!(c.get(n).await.ok(200)["state"], state, "{context}: {n}");
     }
-    assert_eq!(c.commit(4, json!({})).await.ok(200)["replayed"], true, "{what}");
+    assert_eq!(c.commit(4, json!({})).await.ok(200)["replayed"], true, "{context}");
     c.keep_alive(1).await.ok(200);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_jump_of_the_coordinators_clock_ends_and_forgets_nothing() {
+async fn coordinator_clock_jump_aborts_no_transaction_and_expires_no_outcome() {
     let mut ratifyd = Ratifyd::stopped(&config());
     let clock = FakeClock::new(&ratifyd.side_dir().join("clock"));
     ratifyd.run_inside(clock.around());
@@ -74,13 +78,13 @@ async fn a_jump_of_the_coordinators_clock_ends_and_forgets_nothing() {
     let mut n = 10;
     for offset in [HOUR, -HOUR, 30 * DAY, -30 * DAY, 0] {
         clock.set(offset);
-        let_sweeps_run(&c, n, offset).await;
-        check(&c, &format!("a jump to {offset} s while it runs")).await;
+        wait_for_sweeps(&c, n, offset).await;
+        assert_states_unchanged(&c, &format!("a jump to {offset} s while it runs")).await;
         ratifyd.kill();
         clock.set(-offset);
         ratifyd.start_again().await;
-        let_sweeps_run(&c, n + 1, -offset).await;
-        check(&c, &format!("a start at {} s", -offset)).await;
+        wait_for_sweeps(&c, n + 1, -offset).await;
+        assert_states_unchanged(&c, &format!("a start at {} s", -offset)).await;
         n += 2;
     }
     assert_eq!(c.commit(2, json!({})).await.ok(200)["state"], "COMMITTED");
@@ -89,18 +93,19 @@ async fn a_jump_of_the_coordinators_clock_ends_and_forgets_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_pipeline_whose_clocks_jump_all_the_time_writes_every_record_once() {
+async fn job_writes_every_record_once_while_both_clocks_jump() {
     let dir = tempfile::tempdir().unwrap();
     let mut ratifyd = Ratifyd::stopped(&config());
-    let (theirs, ours) = (FakeClock::new(&dir.path().join("theirs")), FakeClock::new(&dir.path().join("ours")));
-    ratifyd.run_inside(theirs.around());
+    let coordinator_clock = FakeClock::new(&dir.path().join("theirs"));
+    let job_clock = FakeClock::new(&dir.path().join("ours"));
+    ratifyd.run_inside(coordinator_clock.around());
     ratifyd.start_again().await;
     for api in [Api::Named, Api::Engine] {
         let program = env!("CARGO_BIN_EXE_job");
         let job =
             JobSpec { records: 400, ..JobSpec::new(program, api, ratifyd.url(), dir.path(), &format!("{api:?}")) };
         // The job waits in each transaction until the clocks have jumped, so it cannot outrun the jumps.
-        let mut running = job.held_at("begun", 1).start_inside(&ours.around());
+        let mut running = job.held_at("begun", 1).start_inside(&job_clock.around());
         let mut offsets = [HOUR, -HOUR, 30 * DAY, -30 * DAY, 0].into_iter().cycle();
         let mut jumps = 0;
         let ended = loop {
@@ -108,8 +113,8 @@ async fn a_pipeline_whose_clocks_jump_all_the_time_writes_every_record_once() {
                 break ended;
             }
             let offset = offsets.next().unwrap();
-            theirs.set(offset);
-            ours.set(-offset);
+            coordinator_clock.set(offset);
+            job_clock.set(-offset);
             jumps += 1;
             running.hold_at("begun");
             running.resume();

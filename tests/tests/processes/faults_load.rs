@@ -1,7 +1,10 @@
-//! Storage errors at every place of a start: the load ends with code 3 and names what failed, or goes on where that is
-//! harmless; the next start finds everything.
+//! Injects storage errors while the coordinator starts and loads its store.
 //!
-//! `TEST_STRIDE` = 1 fails every single call; by default a sample, `TEST_SEED` says which.
+//! For each system call, the tests fail a later use in each round, until the startup no longer reaches the fault. The
+//! coordinator must exit with code 3 and name the failure, or serve normally if the error is harmless. The next start
+//! must find all data.
+//!
+//! By default the tests sample the uses, according to `TEST_SEED`. `TEST_STRIDE=1` fails every one.
 
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic, reason = "a failure here is a failed test")]
 
@@ -13,23 +16,23 @@ use std::{
 
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 use ratified_tests::{
-    answers::{ask, fill},
     around::Around,
     config::Config,
     fiu::{Errno, Times},
     from_environment,
-    process::{Ratifyd, one_line_of},
+    process::{Ratifyd, exit_message},
+    sample::{populate, read_all},
     session::Session,
     strace::Strace,
     tally,
 };
 use serde_json::json;
 
-/// What changes the disk, and what reads it. The last is so frequent that it is thinned out more.
+/// The system calls to fail, each with a factor for the stride. `read` is so frequent that it is sampled less.
 const CALLS: [(&str, u64); 7] =
     [("fsync", 1), ("fdatasync", 1), ("pwrite64", 1), ("openat", 1), ("renameat", 1), ("unlinkat", 1), ("read", 3)];
 
-/// Every file that a start may touch in this directory: those that are there, and those that it will make.
+/// Returns every path that a start may access: the existing ones, and the temporary files that it creates.
 fn paths(dir: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();
     walk(dir, &mut found);
@@ -48,73 +51,75 @@ fn walk(dir: &Path, found: &mut Vec<PathBuf>) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_start_that_meets_a_storage_error_says_so_and_the_next_one_finds_everything() {
-    let (stride, seed) = (from_environment("TEST_STRIDE", 6), from_environment("TEST_SEED", 61));
+async fn storage_error_at_startup_is_reported_and_the_next_start_finds_all_data() {
+    let stride = from_environment("TEST_STRIDE", 6);
+    let seed = from_environment("TEST_SEED", 61);
     tally::seed("storage errors while loading", seed);
     let mut rng = StdRng::seed_from_u64(seed);
     let mut ratifyd = Ratifyd::start(Config::new()).await;
-    let c = fill(&ratifyd).await;
+    let c = populate(&ratifyd).await;
     ratifyd.crash().await;
-    let before = ask(&c).await;
-    let kinds: Vec<_> = Errno::ALL.into_iter().flat_map(|errno| Times::ALL.map(|times| (errno, times))).collect();
-    let mut ends = BTreeMap::<(&str, &str), u64>::new();
-    for (call, thinned) in CALLS {
+    let before = read_all(&c).await;
+    let errors: Vec<_> = Errno::ALL.into_iter().flat_map(|errno| Times::ALL.map(|times| (errno, times))).collect();
+    let mut results = BTreeMap::<(&str, &str), u64>::new();
+    for (call, stride_factor) in CALLS {
         let mut nth = 1;
         loop {
             ratifyd.kill();
-            let (errno, times) = kinds[rng.random_range(0..kinds.len())];
+            let (errno, times) = errors[rng.random_range(0..errors.len())];
             let trace = ratifyd.side_dir().join("trace");
             let strace = Strace::watch(&trace, call, paths(&ratifyd.data_dir())).failing(call, errno, nth, times);
             ratifyd.run_inside(strace.around());
-            let what = format!("{call} {nth} {errno:?} {times:?}");
-            let logged = ratifyd.log().len();
+            let context = format!("{call} {nth} {errno:?} {times:?}");
+            let log_start = ratifyd.log().len();
             ratifyd.spawn();
-            let process = ratifyd.pid();
-            let end = match ratifyd.until_ready_or_ended().await {
+            let pid = ratifyd.pid();
+            let result = match ratifyd.until_ready_or_exited().await {
                 Some(status) => {
-                    let log = ratifyd.log()[logged..].to_owned();
-                    let line = one_line_of(&log);
-                    println!("{what}: {status}: {line}");
-                    // Before the directory is taken there is no load that could have failed.
+                    let log = ratifyd.log()[log_start..].to_owned();
+                    let line = exit_message(&log);
+                    println!("{context}: {status}: {line}");
+                    // Errors up to the locking of the directory precede the load, so they have their own messages.
                     let data = ratifyd.data_dir();
-                    let taking = [("list", ""), ("create the data directory", ""), ("open", "/LOCK")];
-                    let is_taking = |(action, file): (&str, &str)| {
+                    let lock_steps = [("list", ""), ("create the data directory", ""), ("open", "/LOCK")];
+                    let is_reported = |(action, file): (&str, &str)| {
                         line.starts_with(&format!("{action} {}{file}: ", data.display()))
                     };
-                    let is_taking = taking.into_iter().any(is_taking);
-                    assert!(is_taking || line.starts_with("the load failed: "), "{what}: {line}");
-                    assert_eq!(status.code(), Some(3), "{what}: {log}");
+                    let failed_to_lock = lock_steps.into_iter().any(is_reported);
+                    assert!(failed_to_lock || line.starts_with("the load failed: "), "{context}: {line}");
+                    assert_eq!(status.code(), Some(3), "{context}: {log}");
                     "ended"
                 }
                 None => {
-                    println!("{what}: served");
-                    assert_eq!(ask(&c).await, before, "{what}");
+                    println!("{context}: served");
+                    assert_eq!(read_all(&c).await, before, "{context}");
                     ratifyd.kill();
                     "served"
                 }
             };
-            let fired = strace.injected(process).await > 0;
-            *ends.entry((call, if fired { end } else { "not reached" })).or_default() += 1;
+            let fired = strace.injected(pid).await > 0;
+            *results.entry((call, if fired { result } else { "not reached" })).or_default() += 1;
             ratifyd.run_inside(Around::nothing());
             ratifyd.start_again().await;
-            assert_eq!(ask(&c).await, before, "{what}");
+            assert_eq!(read_all(&c).await, before, "{context}");
             if !fired {
-                assert_eq!(end, "served", "{what}");
+                assert_eq!(result, "served", "{context}");
                 break;
             }
-            nth += if stride == 1 { 1 } else { rng.random_range(1..2 * stride * thinned) };
+            nth += if stride == 1 { 1 } else { rng.random_range(1..2 * stride * stride_factor) };
         }
     }
-    println!("{ends:?}");
+    println!("{results:?}");
     for (call, _) in CALLS {
-        assert!(ends.get(&(call, "ended")).is_some_and(|n| *n > 0), "{call} never failed");
+        assert!(results.get(&(call, "ended")).is_some_and(|n| *n > 0), "{call} never failed");
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_first_start_that_meets_a_storage_error_is_no_obstacle_to_the_second() {
-    let (stride, seed) = (from_environment("TEST_STRIDE", 6), from_environment("TEST_SEED", 71));
-    tally::seed("storage errors while making a store", seed);
+async fn storage_error_at_the_first_start_does_not_prevent_the_second() {
+    let stride = from_environment("TEST_STRIDE", 6);
+    let seed = from_environment("TEST_SEED", 71);
+    tally::seed("storage errors while creating a store", seed);
     let mut rng = StdRng::seed_from_u64(seed);
     let mut failed = 0;
     for call in ["fsync", "fdatasync", "pwrite64", "mkdir", "rename"] {
@@ -126,15 +131,15 @@ async fn a_first_start_that_meets_a_storage_error_is_no_obstacle_to_the_second()
             let strace = strace.failing(call, errno, nth, Times::Once);
             ratifyd.run_inside(strace.around());
             ratifyd.spawn();
-            let process = ratifyd.pid();
-            let what = format!("{call} {nth} {errno:?}");
-            match ratifyd.until_ready_or_ended().await {
+            let pid = ratifyd.pid();
+            let context = format!("{call} {nth} {errno:?}");
+            match ratifyd.until_ready_or_exited().await {
                 Some(status) => {
-                    assert_eq!(status.code(), Some(3), "{what}: {}", ratifyd.log());
+                    assert_eq!(status.code(), Some(3), "{context}: {}", ratifyd.log());
                 }
                 None => ratifyd.kill(),
             }
-            if strace.injected(process).await == 0 {
+            if strace.injected(pid).await == 0 {
                 break;
             }
             failed += 1;
@@ -143,7 +148,7 @@ async fn a_first_start_that_meets_a_storage_error_is_no_obstacle_to_the_second()
             let c = Session::open(&ratifyd.raw(), "c", 1).await;
             c.begin(1, json!({})).await.ok(201);
             ratifyd.crash().await;
-            assert_eq!(c.commit(1, json!({})).await.ok(200)["state"], "COMMITTED", "{what}");
+            assert_eq!(c.commit(1, json!({})).await.ok(200)["state"], "COMMITTED", "{context}");
             nth += rng.random_range(1..2 * stride);
         }
     }

@@ -1,5 +1,6 @@
-//! SIGSTOP for longer than every timeout, of the coordinator, of the job, and of both: every record once, and who wakes up
-//! late is fenced.
+//! Suspends the coordinator, a job or both with SIGSTOP for longer than every timeout, like a long GC pause.
+//!
+//! Every record must be written once. A job that resumes after a successor took over, a zombie, must be fenced.
 
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic, reason = "a failure here is a failed test")]
 
@@ -9,67 +10,69 @@ use ratified_crash::{
 };
 use ratified_tests::{
     config::Config,
+    deployment::{Deployment, check_job},
     poll,
     process::Ratifyd,
-    site::{Site, check_job},
 };
 use rustix::process::Signal;
 use serde_json::Value;
 
-/// How long a transaction of these jobs may stay open; a call of theirs is given up after 200 ms.
+/// The transaction timeout of these jobs. Each of their requests times out after 200 ms.
 const TIMEOUT_MS: u64 = 1000;
 
-async fn site() -> Site {
+async fn deploy() -> Deployment {
     let ratifyd = Ratifyd::start(Config::new().with("timeout_sweep_interval_seconds", 1)).await;
-    Site::new(ratifyd, env!("CARGO_BIN_EXE_job")).await
+    Deployment::new(ratifyd, env!("CARGO_BIN_EXE_job")).await
 }
 
-/// Waits until calls were sent again and again: all that were under way have timed out.
-async fn until_asked_again(site: &Site) {
-    let before = site.proxy.calls();
-    poll::until_some("calls to be sent again", || (site.proxy.calls() >= before + 8).then_some(())).await;
+/// Waits until the jobs have retried several times, so that all earlier requests have timed out.
+async fn until_retried(deployment: &Deployment) {
+    let before = deployment.proxy.calls();
+    poll::until_some("requests to be retried", || (deployment.proxy.calls() >= before + 8).then_some(())).await;
 }
 
-/// The transactions of a job in this state, and why they ended.
-async fn txns(site: &Site, job: &JobSpec, state: &str) -> Vec<Value> {
+/// Lists a job's transactions in this state.
+async fn txns(deployment: &Deployment, job: &JobSpec, state: &str) -> Vec<Value> {
     let path = format!("/v1/txns?clientPrefix={}&state={state}", job.name);
-    site.ratifyd.raw().get(&path).await.ok(200)["items"].as_array().unwrap().clone()
+    deployment.ratifyd.raw().get(&path).await.ok(200)["items"].as_array().unwrap().clone()
 }
 
-/// Waits until the transaction that a suspended job had open has timed out. It stays ABORTING: the job has to remove what it
-/// staged.
-async fn until_timed_out(site: &Site, job: &JobSpec) {
+/// Waits until the open transaction of a suspended job has timed out. It stays `ABORTING` until the job removes its
+/// staged data.
+async fn until_timed_out(deployment: &Deployment, job: &JobSpec) {
     poll::until("the transaction of the suspended job to time out", || async {
-        let aborting = txns(site, job, "ABORTING").await;
+        let aborting = txns(deployment, job, "ABORTING").await;
         aborting.iter().any(|txn| txn["endReason"] == "TIMEOUT").then_some(())
     })
     .await;
 }
 
-fn impatient(job: &JobSpec) -> JobSpec {
+fn with_short_timeout(job: &JobSpec) -> JobSpec {
     JobSpec { timeout_ms: Some(TIMEOUT_MS), ..job.clone() }
 }
 
+/// Runs the job again, and asserts that it finishes.
 fn finish(job: &JobSpec) {
-    assert_eq!(impatient(job).run(), Ended::Finished, "{}", job.name);
+    assert_eq!(with_short_timeout(job).run(), Ended::Finished, "{}", job.name);
 }
 
-fn suspended(job: &JobSpec, (point, nth): (&str, u32)) -> Life {
-    impatient(job).run_to(point, nth).suspended()
+/// Starts the job, and suspends it when it passes a kill point for the `nth` time.
+fn suspended_at(job: &JobSpec, (point, nth): (&str, u32)) -> Life {
+    with_short_timeout(job).run_to(point, nth).suspended()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_coordinator_suspended_longer_than_every_timeout_is_waited_for() {
-    let site = site().await;
+async fn job_writes_every_record_once_after_the_coordinator_was_suspended() {
+    let deployment = deploy().await;
     for api in [Api::Named, Api::Engine] {
-        for place in [("begun", 2), ("pre-committed", 3), ("decided", 1)] {
-            let job = site.job(api, &format!("{api:?}-{}", place.0));
-            // The job stands still at the place for as long as it takes to suspend the coordinator.
-            let mut running = suspended(&job, place);
-            site.ratifyd.signal(Signal::STOP);
+        for point in [("begun", 2), ("pre-committed", 3), ("decided", 1)] {
+            let job = deployment.job(api, &format!("{api:?}-{}", point.0));
+            // Keep the job at this point until the coordinator is suspended.
+            let mut running = suspended_at(&job, point);
+            deployment.ratifyd.signal(Signal::STOP);
             running.resume();
-            until_asked_again(&site).await;
-            site.ratifyd.signal(Signal::CONT);
+            until_retried(&deployment).await;
+            deployment.ratifyd.signal(Signal::CONT);
             let ended = running.wait();
             println!("{}: {ended:?}", job.name);
             if ended == Ended::Failed {
@@ -82,13 +85,13 @@ async fn a_coordinator_suspended_longer_than_every_timeout_is_waited_for() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_job_suspended_until_its_transaction_has_timed_out_shows_none_of_it_and_writes_every_record_once() {
-    let site = site().await;
+async fn job_suspended_past_its_transaction_timeout_writes_every_record_once() {
+    let deployment = deploy().await;
     for api in [Api::Named, Api::Engine] {
-        for place in [("begun", 2), ("out.Write", 3), ("out.SyncFile", 4)] {
-            let job = site.job(api, &format!("{api:?}-{}", place.0));
-            let mut running = suspended(&job, place);
-            until_timed_out(&site, &job).await;
+        for point in [("begun", 2), ("out.Write", 3), ("out.SyncFile", 4)] {
+            let job = deployment.job(api, &format!("{api:?}-{}", point.0));
+            let mut running = suspended_at(&job, point);
+            until_timed_out(&deployment, &job).await;
             running.resume();
             let ended = running.wait();
             println!("{}: {ended:?}", job.name);
@@ -100,14 +103,15 @@ async fn a_job_suspended_until_its_transaction_has_timed_out_shows_none_of_it_an
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_prepared_transaction_outlives_a_suspended_job_and_is_finished_by_its_successor() {
-    let site = site().await;
-    let job = site.job(Api::Engine, "prepared");
-    let mut zombie = suspended(&job, ("prepared", 2));
-    // A transaction that is begun now times out while the other one is held.
-    let timer = site.job(Api::Named, "timer");
-    let mut timed = suspended(&timer, ("begun", 2));
-    until_timed_out(&site, &timer).await;
-    assert!(!txns(&site, &job, "PREPARED").await.is_empty(), "it is held");
+    let deployment = deploy().await;
+    let job = deployment.job(Api::Engine, "prepared");
+    let mut zombie = suspended_at(&job, ("prepared", 2));
+    // A second job serves as a timer. When its transaction has timed out, the prepared one is older than the timeout
+    // too.
+    let timer = deployment.job(Api::Named, "timer");
+    let mut timed = suspended_at(&timer, ("begun", 2));
+    until_timed_out(&deployment, &timer).await;
+    assert!(!txns(&deployment, &job, "PREPARED").await.is_empty(), "the prepared transaction timed out");
     assert_eq!(job.on_another_host().run(), Ended::Finished);
     check_job(&job, &job.name).await;
     zombie.resume();
@@ -120,24 +124,24 @@ async fn a_prepared_transaction_outlives_a_suspended_job_and_is_finished_by_its_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_job_and_its_coordinator_both_suspended_leave_the_work_to_a_successor_and_the_zombie_is_fenced() {
-    let site = site().await;
+async fn successor_finishes_and_fences_the_zombie_after_job_and_coordinator_were_suspended() {
+    let deployment = deploy().await;
     for api in [Api::Named, Api::Engine] {
-        for place in [("begun", 2), ("decided", 2), ("pre-committed", 2)] {
-            let job = site.job(api, &format!("both-{api:?}-{}", place.0));
-            let mut zombie = suspended(&job, place);
-            site.ratifyd.signal(Signal::STOP);
-            let mut successor = impatient(&job).on_another_host().start();
-            until_asked_again(&site).await;
-            site.ratifyd.signal(Signal::CONT);
+        for point in [("begun", 2), ("decided", 2), ("pre-committed", 2)] {
+            let job = deployment.job(api, &format!("both-{api:?}-{}", point.0));
+            let mut zombie = suspended_at(&job, point);
+            deployment.ratifyd.signal(Signal::STOP);
+            let mut successor = with_short_timeout(&job).on_another_host().start();
+            until_retried(&deployment).await;
+            deployment.ratifyd.signal(Signal::CONT);
             assert_eq!(successor.wait(), Ended::Finished, "{}", job.name);
             check_job(&job, &job.name).await;
             zombie.resume();
             assert_eq!(zombie.wait(), Ended::Failed, "{}", job.name);
             let log = zombie.log();
-            // What had timed out before the successor came is told so: that is the truth.
-            let says_why = ["was opened by a newer owner", "was superseded by attempt", "was aborted (TIMEOUT)"];
-            assert!(says_why.iter().any(|why| log.contains(why)), "{}: {log}", job.name);
+            // If the transaction timed out before the successor started, the timeout is the correct reason.
+            let reasons = ["was opened by a newer owner", "was superseded by attempt", "was aborted (TIMEOUT)"];
+            assert!(reasons.iter().any(|reason| log.contains(reason)), "{}: {log}", job.name);
             finish(&job);
             check_job(&job, &job.name).await;
         }

@@ -1,4 +1,7 @@
-//! The shipped alert rules, on the metrics of jobs that follow quiet and dead feeds. The jobs' clock is simulated.
+//! Evaluates the shipped alert rules on the metrics of jobs that read a streaming feed.
+//!
+//! A feed that is only quiet must raise no alert. A dead feed, whose connections keep closing or failing, must raise
+//! the outage alert. The jobs run on Tokio's paused clock.
 
 use std::{collections::BTreeMap, fs, path::Path, time::Duration};
 
@@ -9,14 +12,15 @@ use serde_json::{Value, json};
 
 use crate::outside::promtool;
 
-/// Together they span several reconnects after silence. The rules see each as one minute.
+/// The number of scrapes. Together they span several idle reconnects. The rules see each sample as one minute.
 const SAMPLES: usize = 20;
 const SAMPLE_PERIOD: Duration = Duration::from_secs(8);
 
 type Connect = fn() -> Pages;
 type Pages = BoxStream<'static, Result<Page<u64, u64>, Cause>>;
 
-/// The job's series, after its first connection has sent one event and later ones behave like `reconnect`.
+/// Runs a job, and returns its metrics as input series for `promtool`. The job's first connection delivers one event,
+/// and `reconnect` supplies the later connections.
 async fn scrape(name: &str, reconnect: fn() -> Pages) -> Vec<Value> {
     let recorder = PrometheusBuilder::new().build_recorder();
     let _recording = metrics::set_default_local_recorder(&recorder);
@@ -30,6 +34,7 @@ async fn scrape(name: &str, reconnect: fn() -> Pages) -> Vec<Value> {
         tokio::time::sleep(SAMPLE_PERIOD).await;
         for line in recorder.handle().render().lines().filter(|line| line.starts_with("ratified_")) {
             let (name, value) = line.rsplit_once(' ').unwrap();
+            // In promtool's notation, `_` is a sample from before the series existed.
             series.entry(name.to_owned()).or_insert_with(|| vec!["_".to_owned(); sample]).push(value.to_owned());
         }
     }
@@ -40,7 +45,7 @@ async fn scrape(name: &str, reconnect: fn() -> Pages) -> Vec<Value> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_dead_feed_pages_and_a_quiet_one_does_not() {
+async fn dead_feed_raises_an_alert_and_a_quiet_one_does_not() {
     let heartbeat = || stream::iter([Ok(Page::new(Vec::new(), None))]).boxed();
     let outage = json!([{"labels": r#"{alertname="RatifiedJobOutage"}"#, "value": 1}]);
     let feeds: [(&str, Connect, bool); 4] = [

@@ -1,4 +1,12 @@
-//! Whole jobs and coordinators as processes, which are killed, stopped and starved.
+//! Runs jobs and coordinators as real processes, and kills them, suspends them or makes their disks and clocks fail.
+//!
+//! * `crash_*` kill the coordinator or corrupt its store.
+//! * `faults_*` and `retry_faults` inject storage, clock, scheduling and network faults.
+//! * `catalogue_*` reproduce the cases of tests/failure-cases.md.
+//! * `backup_*` follow the manual's backup, restore and migration procedures.
+//! * `participants` kills the participants of a shared transaction.
+//! * `outside` and `feed_alerts` check the deployment files in examples/deploy.
+//! * `dashboard` and `ratify` test the operator's tools.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,

@@ -1,4 +1,6 @@
-//! What `examples/deploy` gives to those who run a coordinator: each file is looked at by the program that it is for.
+//! Checks the files in `examples/deploy`: the Prometheus alert rules, the Grafana dashboard and the systemd unit.
+//!
+//! The tests use `promtool` and `systemd-analyze`, and compare the files with a running coordinator.
 
 use std::{
     collections::BTreeSet,
@@ -11,55 +13,60 @@ use ratified_tests::{binary, config::Config, poll, process::Ratifyd, session::Se
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
+/// Returns the path of a file in `examples/deploy`.
 fn file(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../examples/deploy").join(name)
 }
 
+/// Reads a file in `examples/deploy`.
 fn text(name: &str) -> String {
     fs::read_to_string(file(name)).unwrap()
 }
 
-/// Runs a program of a Debian package.
+/// Runs a command. If it cannot be started, the panic names the Debian `package` to install.
 fn run(package: &str, command: &mut Command) -> Output {
-    let ended = command.output();
-    ended.unwrap_or_else(|e| panic!("{command:?}: {e}; install the package {package}, or run scripts/test downloads"))
+    let result = command.output();
+    result.unwrap_or_else(|error| {
+        panic!("{command:?}: {error}; install the package {package}, or run scripts/test downloads")
+    })
 }
 
-/// What it prints when it finds nothing wrong.
-fn passes(package: &str, command: &mut Command) -> String {
+/// Runs a command, asserts that it succeeds, and returns its stdout.
+fn stdout_of(package: &str, command: &mut Command) -> String {
     let output = run(package, command);
-    let said = String::from_utf8_lossy(&output.stdout).into_owned();
-    assert!(output.status.success(), "{command:?}: {said}{}", String::from_utf8_lossy(&output.stderr));
-    said
+    let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
+    assert!(output.status.success(), "{command:?}: {stdout}{}", String::from_utf8_lossy(&output.stderr));
+    stdout
 }
 
 pub(crate) fn promtool(arguments: &[&str], files: &[&Path]) -> String {
-    passes("prometheus", Command::new("promtool").args(arguments).args(files))
+    stdout_of("prometheus", Command::new("promtool").args(arguments).args(files))
 }
 
-/// The queries of the dashboard, as they are when somebody looks at it.
-fn queries() -> Vec<String> {
+/// Returns the dashboard's PromQL queries, with Grafana's interval variables substituted.
+fn grafana_queries() -> Vec<String> {
     let dashboard: Value = serde_json::from_str(&text("grafana.json")).unwrap();
     let panels = dashboard["panels"].as_array().unwrap().iter();
     let targets = panels.flat_map(|panel| panel["targets"].as_array().into_iter().flatten());
-    let started = &dashboard["annotations"]["list"][0];
-    let written = targets.chain([started]).map(|target| target["expr"].as_str().unwrap());
-    written.map(|query| query.replace("$__rate_interval", "5m").replace("$__interval", "5m")).collect()
+    let annotation = &dashboard["annotations"]["list"][0];
+    let expressions = targets.chain([annotation]).map(|target| target["expr"].as_str().unwrap());
+    expressions.map(|query| query.replace("$__rate_interval", "5m").replace("$__interval", "5m")).collect()
 }
 
 #[test]
-fn alerts_are_told_when_they_should_and_not_before() {
+fn alert_rules_pass_their_promtool_tests() {
     let tests = ["alerts_test.yml", "alerts_days_test.yml", "alerts_jobs_test.yml"];
     promtool(&["test", "rules"], &tests.map(file).each_ref().map(PathBuf::as_path));
-    let (rules, sick) = (text("alerts.yml"), tests.map(text).concat());
+    let rules = text("alerts.yml");
+    let test_files = tests.map(text).concat();
     let alerts: Vec<_> = rules.lines().filter_map(|line| line.trim().strip_prefix("- alert: ")).collect();
     assert!(alerts.len() >= 17, "{alerts:?}");
     for alert in alerts {
-        assert!(sick.contains(&format!("alertname=\"{alert}\"")), "{alert} is in no test");
+        assert!(test_files.contains(&format!("alertname=\"{alert}\"")), "{alert} is in no test");
     }
 }
 
-/// The panels that show one number.
+/// Returns the panels that show a single number.
 fn stat_panels() -> Vec<Value> {
     let dashboard: Value = serde_json::from_str(&text("grafana.json")).unwrap();
     dashboard["panels"].as_array().unwrap().iter().filter(|panel| panel["type"] == "stat").cloned().collect()
@@ -106,14 +113,14 @@ fn the_first_row_in_grafana_counts_stopped_jobs_and_coordinators() {
 }
 
 #[test]
-fn each_alert_names_a_command_that_ratify_takes() {
+fn each_alert_names_a_command_that_ratify_accepts() {
     let rules = text("alerts.yml");
     let commands: Vec<_> = rules.lines().filter_map(|line| line.trim().strip_prefix("run: ratify ")).collect();
     assert_eq!(commands.len() + rules.matches("run: JOB ").count(), rules.matches("- alert: ").count());
     for command in commands {
-        // What comes before --help is judged all the same.
+        // The arguments before `--help` are still validated.
         let mut ratify = Command::new(binary::ratify());
-        passes("", ratify.args(command.split(' ')).arg("--help"));
+        stdout_of("", ratify.args(command.split(' ')).arg("--help"));
     }
 }
 
@@ -130,44 +137,45 @@ fn each_alert_links_to_a_section_of_the_manual() {
     }
 }
 
-/// A coordinator of which each part has something to count.
-async fn busy() -> (Ratifyd, String) {
+/// Starts a coordinator and commits a transaction, so that all of its metrics exist. Returns it with its metrics page.
+async fn start_and_scrape() -> (Ratifyd, String) {
     let ratifyd = Ratifyd::start(Config::new()).await;
     let job = Session::open(&ratifyd.raw(), "orders.0", 1).await;
     job.begin(1, json!({})).await.ok(201);
     job.commit(1, json!({})).await.ok(200);
     let raw = ratifyd.raw();
-    // The disk is looked at by a task of its own.
-    let numbers = poll::until("the room of the disk", || async {
+    // A background task measures the disk, so this metric may appear later than the others.
+    let metrics = poll::until("the metric of free disk space", || async {
         let text = raw.get("/metrics").await.text;
         text.contains("ratified_disk_free_bytes").then_some(text)
     });
-    let numbers = numbers.await;
-    (ratifyd, numbers)
+    let metrics = metrics.await;
+    (ratifyd, metrics)
 }
 
 #[tokio::test]
-async fn every_number_that_is_watched_is_one_that_is_told() {
-    let (ratifyd, numbers) = busy().await;
-    let found = ratifyd.side_dir().join("metrics");
-    fs::write(&found, &numbers).unwrap();
-    let check = Command::new("sh").args(["-c", "promtool check metrics < \"$0\" 2>&1"]).arg(&found).output().unwrap();
+async fn every_metric_in_the_alerts_and_the_dashboard_is_exported() {
+    let (ratifyd, metrics) = start_and_scrape().await;
+    let metrics_file = ratifyd.side_dir().join("metrics");
+    fs::write(&metrics_file, &metrics).unwrap();
+    let check =
+        Command::new("sh").args(["-c", "promtool check metrics < \"$0\" 2>&1"]).arg(&metrics_file).output().unwrap();
     assert_eq!((check.status.code(), String::from_utf8_lossy(&check.stdout).as_ref()), (Some(0), ""));
 
-    let queries = queries();
+    let queries = grafana_queries();
     let rules = queries.iter().enumerate().map(|(n, query)| json!({"record": format!("panel:{n}"), "expr": query}));
     let rules = json!({"groups": [{"name": "dashboard", "rules": rules.collect::<Vec<_>>()}]});
-    let written = ratifyd.side_dir().join("rules.json");
-    fs::write(&written, rules.to_string()).unwrap();
-    promtool(&["check", "rules"], &[&written]);
+    let rules_file = ratifyd.side_dir().join("rules.json");
+    fs::write(&rules_file, rules.to_string()).unwrap();
+    promtool(&["check", "rules"], &[&rules_file]);
 
-    let told: BTreeSet<_> =
-        numbers.lines().filter_map(|line| line.strip_prefix("# HELP ")?.split(' ').next()).collect();
-    let watched = queries.join("\n") + &text("alerts.yml");
-    let words = watched.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
+    let exported: BTreeSet<_> =
+        metrics.lines().filter_map(|line| line.strip_prefix("# HELP ")?.split(' ').next()).collect();
+    let monitored = queries.join("\n") + &text("alerts.yml");
+    let words = monitored.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
     let names = words.filter(|word| word.starts_with("ratified_") || word.starts_with("process_"));
     // Exported only with a certificate or on etcd; the coordinator's own tests cover these.
-    let of_some = [
+    let conditional = [
         "ratified_certificate_expires_timestamp_seconds",
         "ratified_etcd_db_bytes",
         "ratified_etcd_problem",
@@ -177,8 +185,9 @@ async fn every_number_that_is_watched_is_one_that_is_told() {
         "ratified_partitions",
     ];
     let reference = text("../../docs/operations/monitoring.md");
-    for name in names.filter(|name| !of_some.contains(name)) {
-        if ["ratified_sdk_", "ratified_job_", "ratified_kafka_"].iter().any(|of_jobs| name.starts_with(of_jobs)) {
+    for name in names.filter(|name| !conditional.contains(name)) {
+        // Jobs export these, not the coordinator, so they are checked against the manual.
+        if ["ratified_sdk_", "ratified_job_", "ratified_kafka_"].iter().any(|prefix| name.starts_with(prefix)) {
             let short = name.trim_start_matches("ratified_sdk_");
             assert!(
                 ['`', '{'].iter().any(|end| reference.contains(&format!("`{short}{end}"))),
@@ -187,37 +196,42 @@ async fn every_number_that_is_watched_is_one_that_is_told() {
             continue;
         }
         let family = ["_bucket", "_sum", "_count"].iter().find_map(|suffix| name.strip_suffix(suffix));
-        assert!(told.contains(name) || family.is_some_and(|family| told.contains(family)), "{name} is not told");
+        assert!(
+            exported.contains(name) || family.is_some_and(|family| exported.contains(family)),
+            "{name} is not exported"
+        );
     }
 }
 
 #[test]
-fn the_unit_leaves_the_service_little() {
-    // Tenths of the exposure level.
+fn systemd_unit_has_a_low_exposure_level() {
+    // The threshold is in tenths, so the level may be at most 2.0.
     let mut analyze = Command::new("systemd-analyze");
-    let said =
-        passes("systemd", analyze.args(["security", "--offline=true", "--threshold=20"]).arg(file("ratifyd.service")));
-    assert!(said.contains("Overall exposure level for ratifyd.service: "), "{said}");
+    let stdout = stdout_of(
+        "systemd",
+        analyze.args(["security", "--offline=true", "--threshold=20"]).arg(file("ratifyd.service")),
+    );
+    assert!(stdout.contains("Overall exposure level for ratifyd.service: "), "{stdout}");
 }
 
-/// The calls of the groups, with those of the groups in them.
-fn group(name: &str) -> BTreeSet<String> {
-    let listed = passes("systemd", Command::new("systemd-analyze").args(["syscall-filter", name, "--no-pager"]));
+/// Returns the system calls in a systemd filter group such as `@system-service`, including its nested groups.
+fn syscall_group(name: &str) -> BTreeSet<String> {
+    let listed = stdout_of("systemd", Command::new("systemd-analyze").args(["syscall-filter", name, "--no-pager"]));
     let members =
         listed.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#') && *line != name);
     members
-        .flat_map(|member| if member.starts_with('@') { group(member) } else { [member.to_owned()].into() })
+        .flat_map(|member| if member.starts_with('@') { syscall_group(member) } else { [member.to_owned()].into() })
         .collect()
 }
 
 #[tokio::test]
-async fn the_unit_lets_every_system_call_through_that_the_coordinator_makes() {
+async fn systemd_unit_allows_every_system_call_of_the_coordinator() {
     let unit = text("ratifyd.service");
     let mut allowed = BTreeSet::new();
     for filter in unit.lines().filter_map(|line| line.strip_prefix("SystemCallFilter=")) {
         match filter.strip_prefix('~') {
-            Some(taken) => taken.split(' ').for_each(|name| allowed = &allowed - &group(name)),
-            None => filter.split(' ').for_each(|name| allowed.extend(group(name))),
+            Some(denied) => denied.split(' ').for_each(|name| allowed = &allowed - &syscall_group(name)),
+            None => filter.split(' ').for_each(|name| allowed.extend(syscall_group(name))),
         }
     }
     let mut ratifyd = Ratifyd::stopped(&Config::new());
@@ -230,10 +244,10 @@ async fn the_unit_lets_every_system_call_through_that_the_coordinator_makes() {
     assert_eq!(ratifyd.raw().get("/metrics").await.status, 200);
     assert_eq!(ratifyd.raw().post("/v1/backup", json!({})).await.status, 200);
     ratifyd.signal(Signal::HUP);
-    let process = ratifyd.pid();
+    let pid = ratifyd.pid();
     assert_eq!(ratifyd.terminate().await.code(), Some(0));
-    let made = strace.calls(process).await;
-    assert!(made.contains("fdatasync") && made.contains("accept4"), "{made:?}");
-    // What starts the process is systemd's to call, before the filter is in force.
-    assert_eq!(made.difference(&allowed).collect::<Vec<_>>(), Vec::<&String>::new());
+    let used = strace.calls(pid).await;
+    assert!(used.contains("fdatasync") && used.contains("accept4"), "{used:?}");
+    // The trace includes the calls that start the process. Under systemd, these run before the filter applies.
+    assert_eq!(used.difference(&allowed).collect::<Vec<_>>(), Vec::<&String>::new());
 }

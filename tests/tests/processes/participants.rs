@@ -1,5 +1,8 @@
-//! Two resources in processes of their own, one decision: one of them is killed at every step, the coordinator too, and
-//! both end up with the same outcome.
+//! Tests transactions whose participants run in separate processes.
+//!
+//! The test owns each transaction and decides it. A participant joins it, stages rows in a file sink, and applies the
+//! decision. Even if a participant or the coordinator is killed at any step, all participants must apply the same
+//! outcome. tests/src/participant.rs describes the commands and the output of a participant's process.
 
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a failure here is a failed test")]
 
@@ -29,8 +32,8 @@ use uuid::Uuid;
 
 const ROWS: u64 = 10;
 
-/// A coordinator, a stable address in front of it, and an owner of transactions.
-struct Site {
+/// A coordinator, a proxy that gives it a stable address, and the client that owns the transactions.
+struct Harness {
     ratifyd: Ratifyd,
     proxy: FaultProxy,
     dir: TempDir,
@@ -39,13 +42,13 @@ struct Site {
     epoch: Epoch,
 }
 
-impl Site {
+impl Harness {
     async fn new() -> Self {
         let ratifyd = Ratifyd::start(Config::new()).await;
         let proxy = FaultProxy::start(ratifyd.address(), pass());
         let delays = RetryDelays { first: Duration::from_millis(2), longest: Duration::from_millis(50) };
         let owner = CoordinatorApi::with_options(&proxy.url(), ApiOptions::default().delays(delays)).unwrap();
-        let mut site = Self {
+        let mut harness = Self {
             ratifyd,
             proxy,
             dir: tempfile::tempdir().unwrap(),
@@ -53,14 +56,15 @@ impl Site {
             client: "owner".parse().unwrap(),
             epoch: Epoch::FIRST,
         };
-        site.open_owner().await;
-        site
+        harness.open_owner().await;
+        harness
     }
 
+    /// Opens the client as a new owner, which fences the previous epoch.
     async fn open_owner(&mut self) {
-        let opening =
+        let request =
             OpenRequest { incarnation: Incarnation::new(Uuid::new_v4()), owner: None, create: true, generation: None };
-        self.epoch = self.owner.open(&self.client, &opening).await.unwrap().epoch;
+        self.epoch = self.owner.open(&self.client, &request).await.unwrap().epoch;
     }
 
     async fn begin(&self) -> TxnId {
@@ -88,21 +92,23 @@ impl Site {
         self.owner.get(&self.client, id, wait).await.unwrap().state.known().unwrap()
     }
 
-    fn start(&self, scene: &str, name: &str, dies_at: Option<&str>) -> Member {
-        let (program, name) = (env!("CARGO_BIN_EXE_job"), format!("{scene}.{name}"));
+    /// Starts a participant. If `dies_at` names a kill point, the process kills itself there.
+    fn start(&self, scenario: &str, name: &str, dies_at: Option<&str>) -> ParticipantProcess {
+        let program = env!("CARGO_BIN_EXE_job");
+        let name = format!("{scenario}.{name}");
         let spec = JobSpec::new(program, Api::New, self.proxy.url(), self.dir.path(), &name);
-        Member::start(&JobSpec { hold: dies_at.map(|point| (point.to_owned(), 1)), ..spec })
+        ParticipantProcess::start(&JobSpec { hold: dies_at.map(|point| (point.to_owned(), 1)), ..spec })
     }
 }
 
 /// A participant's process.
-struct Member {
+struct ParticipantProcess {
     child: Child,
     lines: Lines<BufReader<ChildStdout>>,
     dir: std::path::PathBuf,
 }
 
-impl Member {
+impl ParticipantProcess {
     fn start(spec: &JobSpec) -> Self {
         let dir = &spec.dir;
         std::fs::create_dir_all(dir).unwrap();
@@ -115,26 +121,27 @@ impl Member {
         Self { child, lines, dir: dir.to_owned() }
     }
 
-    /// What it says next; none once it has ended.
-    async fn hear(&mut self) -> Option<String> {
+    /// Returns the next line of output, or `None` if the process has exited.
+    async fn read_line(&mut self) -> Option<String> {
         timeout(poll::PATIENCE, self.lines.next_line()).await.unwrap().unwrap()
     }
 
-    async fn expect(&mut self, line: &str) {
-        assert_eq!(self.hear().await.as_deref(), Some(line), "{}", self.log());
+    async fn expect_line(&mut self, line: &str) {
+        assert_eq!(self.read_line().await.as_deref(), Some(line), "{}", self.log());
     }
 
-    async fn tell(&mut self, line: &str) {
-        // It may be dead already.
+    async fn send_line(&mut self, line: &str) {
+        // The process may already have killed itself.
         let _ = self.child.stdin.as_mut().unwrap().write_all(format!("{line}\n").as_bytes()).await;
     }
 
-    async fn join(&mut self, site: &Site, id: TxnId) {
-        self.tell(&format!("join {} {id} {} 0 {ROWS}", site.client, site.epoch)).await;
+    async fn join(&mut self, harness: &Harness, id: TxnId) {
+        self.send_line(&format!("join {} {id} {} 0 {ROWS}", harness.client, harness.epoch)).await;
     }
 
-    async fn expect_end(&mut self, killed: bool) {
-        assert_eq!(self.hear().await, None);
+    /// Asserts that the process exits without more output. `killed` is whether a signal must have ended it.
+    async fn expect_exit(&mut self, killed: bool) {
+        assert_eq!(self.read_line().await, None);
         let status = self.child.wait().await.unwrap();
         assert_eq!(status.code().is_none(), killed, "{status}: {}", self.log());
     }
@@ -143,180 +150,182 @@ impl Member {
         std::fs::read_to_string(self.dir.join("log")).unwrap()
     }
 
-    fn check(&self, outcome: Outcome, what: &str) {
+    fn check(&self, outcome: Outcome, context: &str) {
         let rows = if outcome == Outcome::Committed { ROWS } else { 0 };
-        check_exactly_once(&self.dir.join("out"), rows).unwrap_or_else(|why| panic!("{what}: {why}"));
+        check_exactly_once(&self.dir.join("out"), rows).unwrap_or_else(|message| panic!("{context}: {message}"));
     }
 }
 
-/// What is killed between the death of the participant and its next life.
+/// Whether the coordinator also crashes while the participant is down.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Meanwhile {
     Nothing,
     CoordinatorCrashes,
 }
 
-/// The first participant dies at a place; the owner decides as it must; the participant comes back.
-async fn die_at(site: &mut Site, place: &str, wanted: Outcome, meanwhile: Meanwhile) {
-    let scene = format!("{place}-{wanted:?}-{meanwhile:?}");
-    let mut second = site.start(&scene, "second", None);
-    second.expect("open 0 0").await;
-    let mut first = site.start(&scene, "first", Some(place));
-    first.expect("open 0 0").await;
-    let id = site.begin().await;
-    first.join(site, id).await;
-    second.join(site, id).await;
-    second.expect(&format!("flushed {id}")).await;
-    // An owner that has not heard of everybody gives the transaction up.
-    let has_flushed = first.hear().await == Some(format!("flushed {id}"));
-    let outcome = if has_flushed { wanted } else { Outcome::Aborted };
+/// Runs a transaction with two participants. The first dies at `point` and restarts after the decision. Both must apply
+/// the same outcome.
+async fn kill_participant_at(harness: &mut Harness, point: &str, planned: Outcome, meanwhile: Meanwhile) {
+    let scenario = format!("{point}-{planned:?}-{meanwhile:?}");
+    let mut second = harness.start(&scenario, "second", None);
+    second.expect_line("open 0 0").await;
+    let mut first = harness.start(&scenario, "first", Some(point));
+    first.expect_line("open 0 0").await;
+    let id = harness.begin().await;
+    first.join(harness, id).await;
+    second.join(harness, id).await;
+    second.expect_line(&format!("flushed {id}")).await;
+    // The owner may commit only if every participant has confirmed its flush.
+    let has_flushed = first.read_line().await == Some(format!("flushed {id}"));
+    let outcome = if has_flushed { planned } else { Outcome::Aborted };
     if meanwhile == Meanwhile::CoordinatorCrashes && !has_flushed {
-        site.ratifyd.crash().await;
+        harness.ratifyd.crash().await;
     }
-    site.decide(id, outcome).await;
-    first.expect_end(true).await;
+    harness.decide(id, outcome).await;
+    first.expect_exit(true).await;
     if meanwhile == Meanwhile::CoordinatorCrashes {
-        site.ratifyd.crash().await;
+        harness.ratifyd.crash().await;
     }
-    let mut first = site.start(&scene, "first", None);
-    assert!(first.hear().await.is_some_and(|line| line.starts_with("open ")), "{scene}: {}", first.log());
+    let mut first = harness.start(&scenario, "first", None);
+    assert!(first.read_line().await.is_some_and(|line| line.starts_with("open ")), "{scenario}: {}", first.log());
     let expected = if outcome == Outcome::Committed { TxnState::Committed } else { TxnState::Aborted };
-    assert_eq!(site.until_ended(id).await, expected, "{scene}: {}", first.log());
-    for member in [&mut first, &mut second] {
-        member.tell("idle").await;
-        member.expect("idle").await;
-        member.check(outcome, &scene);
+    assert_eq!(harness.until_ended(id).await, expected, "{scenario}: {}", first.log());
+    for participant in [&mut first, &mut second] {
+        participant.send_line("idle").await;
+        participant.expect_line("idle").await;
+        participant.check(outcome, &scenario);
     }
 }
 
-const BEFORE: [&str; 5] = ["noted", "joined", "out.Write", "out.SyncFile", "flushed"];
+/// The kill points before a participant confirms its flush to the owner.
+const POINTS_UNTIL_FLUSH: [&str; 5] = ["noted", "joined", "out.Write", "out.SyncFile", "flushed"];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_participant_killed_before_it_has_flushed_makes_everybody_abort() {
-    let mut site = Site::new().await;
+async fn participant_killed_before_confirming_its_flush_aborts_the_transaction_for_all() {
+    let mut harness = Harness::new().await;
     for meanwhile in [Meanwhile::Nothing, Meanwhile::CoordinatorCrashes] {
-        for place in BEFORE {
-            die_at(&mut site, place, Outcome::Committed, meanwhile).await;
+        for point in POINTS_UNTIL_FLUSH {
+            kill_participant_at(&mut harness, point, Outcome::Committed, meanwhile).await;
         }
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_participant_killed_while_it_applies_a_commit_applies_it_once_when_it_is_back() {
-    let mut site = Site::new().await;
+async fn participant_killed_while_applying_a_commit_applies_it_once_after_restart() {
+    let mut harness = Harness::new().await;
     for meanwhile in [Meanwhile::Nothing, Meanwhile::CoordinatorCrashes] {
-        for place in ["decided", "out.Rename.0", "out.Rename.1", "applied", "acknowledged"] {
-            die_at(&mut site, place, Outcome::Committed, meanwhile).await;
+        for point in ["decided", "out.Rename.0", "out.Rename.1", "applied", "acknowledged"] {
+            kill_participant_at(&mut harness, point, Outcome::Committed, meanwhile).await;
         }
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_participant_killed_while_it_applies_an_abort_leaves_nothing_when_it_is_back() {
-    let mut site = Site::new().await;
+async fn participant_killed_while_applying_an_abort_leaves_no_data_after_restart() {
+    let mut harness = Harness::new().await;
     for meanwhile in [Meanwhile::Nothing, Meanwhile::CoordinatorCrashes] {
-        for place in ["decided", "out.Remove", "applied", "acknowledged"] {
-            die_at(&mut site, place, Outcome::Aborted, meanwhile).await;
+        for point in ["decided", "out.Remove", "applied", "acknowledged"] {
+            kill_participant_at(&mut harness, point, Outcome::Aborted, meanwhile).await;
         }
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_waiting_participant_lives_through_restarts_of_the_coordinator() {
-    let mut site = Site::new().await;
-    let mut member = site.start("waits", "p", None);
-    member.expect("open 0 0").await;
-    let id = site.begin().await;
-    member.join(&site, id).await;
-    member.expect(&format!("flushed {id}")).await;
+async fn waiting_participant_survives_coordinator_restarts() {
+    let mut harness = Harness::new().await;
+    let mut participant = harness.start("waits", "p", None);
+    participant.expect_line("open 0 0").await;
+    let id = harness.begin().await;
+    participant.join(&harness, id).await;
+    participant.expect_line(&format!("flushed {id}")).await;
     for _ in 0..2 {
-        site.ratifyd.crash().await;
+        harness.ratifyd.crash().await;
     }
-    site.decide(id, Outcome::Committed).await;
-    assert_eq!(site.until_ended(id).await, TxnState::Committed);
-    member.tell("idle").await;
-    member.expect("idle").await;
-    member.check(Outcome::Committed, "after two restarts");
+    harness.decide(id, Outcome::Committed).await;
+    assert_eq!(harness.until_ended(id).await, TxnState::Committed);
+    participant.send_line("idle").await;
+    participant.expect_line("idle").await;
+    participant.check(Outcome::Committed, "after two restarts");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_successor_of_the_owner_ends_what_it_left_and_the_old_epoch_cannot_join() {
-    let mut site = Site::new().await;
-    let mut member = site.start("successor", "p", None);
-    member.expect("open 0 0").await;
-    let id = site.begin().await;
-    member.join(&site, id).await;
-    member.expect(&format!("flushed {id}")).await;
-    let old = site.epoch;
-    site.open_owner().await;
-    assert_eq!(site.until_ended(id).await, TxnState::Aborted);
-    let next = site.begin().await;
-    member.tell(&format!("join {} {next} {old} 0 {ROWS}", site.client)).await;
-    let refused = member.hear().await.unwrap();
-    assert!(refused.starts_with("refused the epoch given for client owner is not current"), "{refused}");
-    member.join(&site, next).await;
-    member.expect(&format!("flushed {next}")).await;
-    site.decide(next, Outcome::Committed).await;
-    member.tell("idle").await;
-    member.expect("idle").await;
-    member.check(Outcome::Committed, "after the old epoch was refused");
+async fn new_owner_aborts_the_open_transaction_and_the_old_epoch_cannot_join() {
+    let mut harness = Harness::new().await;
+    let mut participant = harness.start("successor", "p", None);
+    participant.expect_line("open 0 0").await;
+    let id = harness.begin().await;
+    participant.join(&harness, id).await;
+    participant.expect_line(&format!("flushed {id}")).await;
+    let old = harness.epoch;
+    harness.open_owner().await;
+    assert_eq!(harness.until_ended(id).await, TxnState::Aborted);
+    let next = harness.begin().await;
+    participant.send_line(&format!("join {} {next} {old} 0 {ROWS}", harness.client)).await;
+    let rejection = participant.read_line().await.unwrap();
+    assert!(rejection.starts_with("refused the epoch given for client owner is not current"), "{rejection}");
+    participant.join(&harness, next).await;
+    participant.expect_line(&format!("flushed {next}")).await;
+    harness.decide(next, Outcome::Committed).await;
+    participant.send_line("idle").await;
+    participant.expect_line("idle").await;
+    participant.check(Outcome::Committed, "after the old epoch was rejected");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nothing_can_be_joined_after_the_decision() {
-    let site = Site::new().await;
-    let mut member = site.start("late", "p", None);
-    member.expect("open 0 0").await;
-    let id = site.begin().await;
-    site.decide(id, Outcome::Committed).await;
-    member.join(&site, id).await;
-    let refused = member.hear().await.unwrap();
-    assert!(refused.starts_with(&format!("refused cannot join transaction {id} of owner")), "{refused}");
-    member.tell("idle").await;
-    member.expect("idle").await;
+async fn participant_cannot_join_a_decided_transaction() {
+    let harness = Harness::new().await;
+    let mut participant = harness.start("late", "p", None);
+    participant.expect_line("open 0 0").await;
+    let id = harness.begin().await;
+    harness.decide(id, Outcome::Committed).await;
+    participant.join(&harness, id).await;
+    let rejection = participant.read_line().await.unwrap();
+    assert!(rejection.starts_with(&format!("refused cannot join transaction {id} of owner")), "{rejection}");
+    participant.send_line("idle").await;
+    participant.expect_line("idle").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_retired_participant_stops_loudly_and_may_join_nothing() {
-    let site = Site::new().await;
-    let mut member = site.start("retired", "p", None);
-    member.expect("open 0 0").await;
-    let id = site.begin().await;
-    member.join(&site, id).await;
-    member.expect(&format!("flushed {id}")).await;
+async fn retired_participant_exits_with_an_error_and_cannot_join() {
+    let harness = Harness::new().await;
+    let mut participant = harness.start("retired", "p", None);
+    participant.expect_line("open 0 0").await;
+    let id = harness.begin().await;
+    participant.join(&harness, id).await;
+    participant.expect_line(&format!("flushed {id}")).await;
     let name: ParticipantName = "retired.p".parse().unwrap();
-    site.owner.retire(&name, &RetireRequest::new("test".to_owned().try_into().unwrap())).await.unwrap();
-    member.expect_end(false).await;
-    let why = "job: retired.p is retired and may have missed decisions";
-    assert!(member.log().contains(why), "{}", member.log());
-    // What was decided without it holds for it, too, once it is back.
-    site.decide(id, Outcome::Committed).await;
-    let mut member = site.start("retired", "p", None);
-    member.expect("open 1 0").await;
-    member.check(Outcome::Committed, "decided without it");
-    let next = site.begin().await;
-    member.join(&site, next).await;
-    let why = why.strip_prefix("job: ").unwrap();
-    let expected = format!("refused {why}; check its staged data, then run `ratify reinstate`");
-    assert_eq!(member.hear().await.unwrap(), expected);
+    harness.owner.retire(&name, &RetireRequest::new("test".to_owned().try_into().unwrap())).await.unwrap();
+    participant.expect_exit(false).await;
+    let message = "job: retired.p is retired and may have missed decisions";
+    assert!(participant.log().contains(message), "{}", participant.log());
+    // After a restart, the participant still applies a decision that was made while it was retired.
+    harness.decide(id, Outcome::Committed).await;
+    let mut participant = harness.start("retired", "p", None);
+    participant.expect_line("open 1 0").await;
+    participant.check(Outcome::Committed, "decided without it");
+    let next = harness.begin().await;
+    participant.join(&harness, next).await;
+    let message = message.strip_prefix("job: ").unwrap();
+    let expected = format!("refused {message}; check its staged data, then run `ratify reinstate`");
+    assert_eq!(participant.read_line().await.unwrap(), expected);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_commit_of_what_a_participant_has_lost_stops_it_with_the_name_of_the_transaction() {
-    let site = Site::new().await;
-    let mut member = site.start("lost", "p", None);
-    member.expect("open 0 0").await;
-    let id = site.begin().await;
-    member.join(&site, id).await;
-    member.expect(&format!("flushed {id}")).await;
-    member.child.kill().await.unwrap();
-    std::fs::remove_dir_all(member.dir.join("pending")).unwrap();
-    site.decide(id, Outcome::Committed).await;
-    let mut member = site.start("lost", "p", None);
-    member.expect("open 0 0").await;
-    member.expect_end(false).await;
-    let why = format!("{id} of owner is committed, but lost.p has no flushed data for it");
-    assert!(member.log().contains(&why), "{}", member.log());
-    let told = site.owner.get(&site.client, id, None).await.unwrap();
-    assert_eq!(told.state, TxnState::Committing, "nobody says that it was applied");
+async fn participant_that_lost_committed_data_exits_and_names_the_transaction() {
+    let harness = Harness::new().await;
+    let mut participant = harness.start("lost", "p", None);
+    participant.expect_line("open 0 0").await;
+    let id = harness.begin().await;
+    participant.join(&harness, id).await;
+    participant.expect_line(&format!("flushed {id}")).await;
+    participant.child.kill().await.unwrap();
+    std::fs::remove_dir_all(participant.dir.join("pending")).unwrap();
+    harness.decide(id, Outcome::Committed).await;
+    let mut participant = harness.start("lost", "p", None);
+    participant.expect_line("open 0 0").await;
+    participant.expect_exit(false).await;
+    let message = format!("{id} of owner is committed, but lost.p has no flushed data for it");
+    assert!(participant.log().contains(&message), "{}", participant.log());
+    let txn = harness.owner.get(&harness.client, id, None).await.unwrap();
+    assert_eq!(txn.state, TxnState::Committing, "the lost commit must stay unacknowledged");
 }

@@ -1,4 +1,5 @@
-//! The SDK through a network that loses, repeats, delays and damages: the true outcome every time, every record once.
+//! Runs jobs through a proxy that loses, repeats, delays and corrupts requests and responses. The SDK's retries must
+//! find the true outcome of every transaction, and write every record once.
 
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic, reason = "a failure here is a failed test")]
 
@@ -14,7 +15,8 @@ use ratified_tests::{
 };
 use serde_json::json;
 
-/// Runs a pipeline through a proxy with this policy and checks what came out.
+/// Runs a job through a proxy with this fault policy, and checks its output and its transactions. Returns the proxy,
+/// which has counted the faults.
 async fn run(api: Api, policy: Policy) -> FaultProxy {
     let ratifyd = Ratifyd::start(Config::new()).await;
     let proxy = FaultProxy::start(ratifyd.address(), policy);
@@ -22,10 +24,10 @@ async fn run(api: Api, policy: Policy) -> FaultProxy {
     let job = JobSpec { records: 40, ..JobSpec::new("", api, proxy.url(), dir.path(), "pipeline") };
     Workload::in_process(job.clone()).run_files().await.unwrap();
     check_exactly_once(&job.out(), job.records).unwrap();
-    // A late duplicate may still be on its way; whatever it is, it changes nothing that was decided.
+    // A late duplicate may still be in flight, but it cannot change a decided outcome.
     let raw = ratifyd.raw();
-    let live = raw.get("/v1/txns").await.ok(200);
-    assert_eq!(live["items"], json!([]), "nothing is left unfinished");
+    let unfinished = raw.get("/v1/txns").await.ok(200);
+    assert_eq!(unfinished["items"], json!([]), "a transaction is unfinished");
     let committed = raw.get("/v1/txns?state=COMMITTED").await.ok(200);
     assert_eq!(committed["items"].as_array().unwrap().len(), 4);
     assert_eq!(raw.get("/v1/txns?state=ABORTED").await.ok(200)["items"], json!([]));
@@ -33,7 +35,7 @@ async fn run(api: Api, policy: Policy) -> FaultProxy {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn any_mixture_of_faults_is_survived() {
+async fn jobs_write_every_record_once_under_mixed_network_faults() {
     let mut injected = std::collections::BTreeMap::<Fault, u64>::new();
     for seed in 1..=12 {
         let api = if seed % 2 == 0 { Api::Named } else { Api::Engine };
@@ -45,6 +47,9 @@ async fn any_mixture_of_faults_is_survived() {
     }
     println!("injected: {injected:?}");
     for fault in Fault::ALL {
-        assert!(injected.get(&fault).is_some_and(|count| *count >= 2), "{fault:?} hardly came: {injected:?}");
+        assert!(
+            injected.get(&fault).is_some_and(|count| *count >= 2),
+            "{fault:?} was injected too rarely: {injected:?}"
+        );
     }
 }

@@ -1,20 +1,20 @@
-//! What holds for every call: routes, media types, bodies, headers, and the order in which refusals come.
+//! Rules that apply to every endpoint: routing, content types, bodies, headers, and the precedence of errors.
 
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic, reason = "a failure here is a failed test")]
 
 use std::collections::BTreeSet;
 
 use ratified_tests::{
+    compare::summary,
     config::Config,
     process::Ratifyd,
     session::{Session, incarnation},
-    shape::in_short,
     strace::Strace,
 };
 use serde_json::json;
 
 #[tokio::test]
-async fn paths_that_do_not_exist_and_methods_they_do_not_take_have_codes_of_their_own() {
+async fn unknown_paths_and_unsupported_methods_have_distinct_error_codes() {
     let ratifyd = Ratifyd::start(Config::new()).await;
     let raw = ratifyd.raw();
     for path in [
@@ -29,7 +29,7 @@ async fn paths_that_do_not_exist_and_methods_they_do_not_take_have_codes_of_thei
         "/v1/preserver",
         "/v1/clients/c/txns/x/y/z",
     ] {
-        raw.get(path).await.refused("ROUTE_NOT_FOUND");
+        raw.get(path).await.rejected("ROUTE_NOT_FOUND");
     }
     let txn = "/v1/clients/c/txns/0190f2c4-7a61-7000-8000-000000000001";
     for (method, path, allowed) in [
@@ -41,29 +41,32 @@ async fn paths_that_do_not_exist_and_methods_they_do_not_take_have_codes_of_thei
         ("POST", "/v1/txns".to_owned(), "GET"),
         ("PATCH", "/v1".to_owned(), "GET"),
     ] {
-        let refused = raw.try_call(method, &path, None).await.unwrap().refused("METHOD_NOT_ALLOWED");
-        let allow = refused.header("allow").unwrap_or_default();
-        assert!(allow.split(", ").any(|m| m == allowed), "{method} {path}: {allow}");
+        let rejection = raw.try_call(method, &path, None).await.unwrap().rejected("METHOD_NOT_ALLOWED");
+        let allow = rejection.header("allow").unwrap_or_default();
+        assert!(allow.split(", ").any(|name| name == allowed), "{method} {path}: {allow}");
     }
 }
 
 #[tokio::test]
-async fn bodies_are_json_by_their_content_type_or_have_none() {
+async fn content_type_must_be_json_or_absent() {
     let ratifyd = Ratifyd::start(Config::new()).await;
     let c = Session::open(&ratifyd.raw(), "c", 1).await;
     let body = r#"{"epoch":1}"#;
-    for (n, kind) in [(1, "application/json"), (2, "application/json; charset=utf-8"), (3, "Application/JSON"), (4, "")]
+    for (n, content_type) in
+        [(1, "application/json"), (2, "application/json; charset=utf-8"), (3, "Application/JSON"), (4, "")]
     {
-        c.raw.bytes("PUT", &c.path(n), kind, body).await.ok(201);
+        c.raw.bytes("PUT", &c.path(n), content_type, body).await.ok(201);
     }
-    for kind in ["text/plain", "application/x-www-form-urlencoded", "application/problem+json", "application/jsonp"] {
-        c.raw.bytes("PUT", &c.path(5), kind, body).await.refused("UNSUPPORTED_MEDIA_TYPE");
+    for content_type in
+        ["text/plain", "application/x-www-form-urlencoded", "application/problem+json", "application/jsonp"]
+    {
+        c.raw.bytes("PUT", &c.path(5), content_type, body).await.rejected("UNSUPPORTED_MEDIA_TYPE");
     }
-    c.get(5).await.refused("TXN_NOT_FOUND");
+    c.get(5).await.rejected("TXN_NOT_FOUND");
 }
 
 #[tokio::test]
-async fn a_body_that_is_not_an_object_of_known_fields_is_malformed() {
+async fn body_must_be_a_json_object_with_known_fields() {
     let ratifyd = Ratifyd::start(Config::new()).await;
     let c = Session::open(&ratifyd.raw(), "c", 1).await;
     let bodies: [&[u8]; 10] = [
@@ -79,10 +82,10 @@ async fn a_body_that_is_not_an_object_of_known_fields_is_malformed() {
         b"{\"epoch\":1,\"epoch\":1}",
     ];
     for body in bodies {
-        c.raw.bytes("PUT", &c.path(1), "application/json", body).await.refused("INVALID_ARGUMENT");
+        c.raw.bytes("PUT", &c.path(1), "application/json", body).await.rejected("INVALID_ARGUMENT");
     }
-    c.get(1).await.refused("TXN_NOT_FOUND");
-    assert!(c.begin(1, json!({"bogus": 1})).await.refused("INVALID_ARGUMENT").detail().contains("bogus"));
+    c.get(1).await.rejected("TXN_NOT_FOUND");
+    assert!(c.begin(1, json!({"bogus": 1})).await.rejected("INVALID_ARGUMENT").detail().contains("bogus"));
 }
 
 #[tokio::test]
@@ -92,12 +95,13 @@ async fn an_absent_body_is_an_empty_object() {
     for n in 1..=2 {
         c.begin(n, json!({})).await.ok(201);
     }
-    let bare = async |n: u64, call: &str| c.raw.try_call("POST", &format!("{}/{call}", c.path(n)), None).await.unwrap();
-    assert!(bare(1, "abort").await.refused("INVALID_ARGUMENT").detail().contains("epoch"));
+    let post_without_body =
+        async |n: u64, call: &str| c.raw.try_call("POST", &format!("{}/{call}", c.path(n)), None).await.unwrap();
+    assert!(post_without_body(1, "abort").await.rejected("INVALID_ARGUMENT").detail().contains("epoch"));
     c.prepare(1, json!({})).await.ok(200);
-    assert_eq!(in_short(&bare(1, "commit").await), "200 COMMITTED");
+    assert_eq!(summary(&post_without_body(1, "commit").await), "200 COMMITTED");
     c.abort(2).await.ok(200);
-    assert_eq!(in_short(&bare(2, "abort").await), "200 ABORTED replayed");
+    assert_eq!(summary(&post_without_body(2, "abort").await), "200 ABORTED replayed");
 }
 
 #[tokio::test]
@@ -106,16 +110,17 @@ async fn null_is_the_same_as_absent() {
     let c = Session::open(&ratifyd.raw(), "c", 1).await;
     let nulls = json!({"timeoutMs": null, "requirePrepare": null, "participants": null, "labels": null});
     c.begin(1, nulls).await.ok(201);
-    assert_eq!(in_short(&c.begin(1, json!({})).await), "200 OPEN replayed");
+    assert_eq!(summary(&c.begin(1, json!({})).await), "200 OPEN replayed");
     c.prepare(1, json!({"checkpointId": null, "payload": null, "preparedTimeoutMs": null})).await.ok(200);
-    assert_eq!(in_short(&c.prepare(1, json!({})).await), "200 PREPARED replayed");
+    assert_eq!(summary(&c.prepare(1, json!({})).await), "200 PREPARED replayed");
 }
 
 #[tokio::test]
-async fn refusals_come_in_the_order_of_the_protocol() {
+async fn errors_follow_the_precedence_of_the_protocol() {
     let config =
         Config::new().with("max_open_per_client", 4).with("max_body_bytes", 1024).with("max_batch_body_bytes", 2048);
     let ratifyd = Ratifyd::start(config).await;
+    // Forgetting the client evicts the outcome of transaction 1.
     let old = Session::open(&ratifyd.raw(), "c", 1).await;
     old.begin(1, json!({})).await.ok(201);
     old.abort(1).await.ok(200);
@@ -125,38 +130,38 @@ async fn refusals_come_in_the_order_of_the_protocol() {
         c.begin(n, json!({"requirePrepare": true})).await.ok(201);
     }
     let garbage = "x".repeat(1025);
-    let unknown = c.path(9).replace("/c/", "/stranger/");
-    // path and method, before the body's size
-    c.raw.bytes("POST", "/v1/nowhere", "text/plain", garbage.clone()).await.refused("ROUTE_NOT_FOUND");
-    c.raw.bytes("POST", &c.path(9), "text/plain", garbage.clone()).await.refused("METHOD_NOT_ALLOWED");
-    // the body's size, before JSON
-    c.raw.bytes("PUT", &unknown, "application/json", garbage).await.refused("TOO_LARGE");
-    // JSON and fields, before the client
-    c.raw.put(&unknown, json!({"bogus": 1})).await.refused("INVALID_ARGUMENT");
-    // the client, before the epoch
-    c.raw.put(&unknown, json!({"epoch": 99})).await.refused("CLIENT_NOT_FOUND");
-    // a decided outcome, before the epoch
+    let unknown_client = c.path(9).replace("/c/", "/stranger/");
+    // Each request below has two problems. The path and the method are checked before the body's size.
+    c.raw.bytes("POST", "/v1/nowhere", "text/plain", garbage.clone()).await.rejected("ROUTE_NOT_FOUND");
+    c.raw.bytes("POST", &c.path(9), "text/plain", garbage.clone()).await.rejected("METHOD_NOT_ALLOWED");
+    // The body's size is checked before its syntax.
+    c.raw.bytes("PUT", &unknown_client, "application/json", garbage).await.rejected("TOO_LARGE");
+    // The fields are validated before the client is looked up.
+    c.raw.put(&unknown_client, json!({"bogus": 1})).await.rejected("INVALID_ARGUMENT");
+    // An unknown client takes precedence over a wrong epoch.
+    c.raw.put(&unknown_client, json!({"epoch": 99})).await.rejected("CLIENT_NOT_FOUND");
+    // So does a decided outcome.
     c.abort(5).await.ok(200);
-    assert_eq!(in_short(&old.commit(5, json!({"epoch": 99})).await), "OUTCOME_ABORTED (ABORTED)");
-    // evictedThrough, before the epoch
-    c.begin(1, json!({"epoch": 99})).await.refused("TXN_ID_TOO_OLD");
-    c.commit(1, json!({"epoch": 99})).await.refused("OUTCOME_EXPIRED");
-    // the epoch, before the state
-    c.commit(2, json!({"epoch": 1})).await.refused("FENCED");
-    c.begin(2, json!({"epoch": 99})).await.refused("EPOCH_UNKNOWN");
+    assert_eq!(summary(&old.commit(5, json!({"epoch": 99})).await), "OUTCOME_ABORTED (ABORTED)");
+    // So does an evicted outcome.
+    c.begin(1, json!({"epoch": 99})).await.rejected("TXN_ID_TOO_OLD");
+    c.commit(1, json!({"epoch": 99})).await.rejected("OUTCOME_EXPIRED");
+    // The epoch is checked before the transaction's state.
+    c.commit(2, json!({"epoch": 1})).await.rejected("FENCED");
+    c.begin(2, json!({"epoch": 99})).await.rejected("EPOCH_UNKNOWN");
     c.prepare(3, json!({})).await.ok(200);
-    c.prepare(3, json!({"epoch": 1, "checkpointId": 5})).await.refused("FENCED");
-    // the state, before the limits
+    c.prepare(3, json!({"epoch": 1, "checkpointId": 5})).await.rejected("FENCED");
+    // The epoch and the state are checked before the limits.
     for n in 6..=7 {
         c.begin(n, json!({})).await.ok(201);
     }
-    c.begin(8, json!({})).await.refused("TOO_MANY_OPEN");
-    c.begin(8, json!({"epoch": 1})).await.refused("FENCED");
-    assert_eq!(in_short(&c.begin(2, json!({})).await), "TXN_ID_REUSED (OPEN)");
+    c.begin(8, json!({})).await.rejected("TOO_MANY_OPEN");
+    c.begin(8, json!({"epoch": 1})).await.rejected("FENCED");
+    assert_eq!(summary(&c.begin(2, json!({})).await), "TXN_ID_REUSED (OPEN)");
 }
 
 #[tokio::test]
-async fn every_answer_names_the_same_store() {
+async fn every_response_identifies_the_same_store() {
     let ratifyd = Ratifyd::start(Config::new()).await;
     let c = Session::open(&ratifyd.raw(), "c", 1).await;
     let mut stores = BTreeSet::new();
@@ -178,11 +183,11 @@ async fn every_answer_names_the_same_store() {
     assert_eq!(stores.len(), 1, "{stores:?}");
     let (cluster, loads) = stores.first().unwrap().split_once('.').unwrap();
     assert_eq!(loads, "1");
-    assert!(cluster.len() == 36 && cluster.split('-').count() == 5, "{cluster} is a UUID");
+    assert!(cluster.len() == 36 && cluster.split('-').count() == 5, "{cluster} is not a UUID");
 }
 
 #[tokio::test]
-async fn version_health_and_numbers_are_told() {
+async fn version_health_and_metrics_are_served() {
     let ratifyd = Ratifyd::start(Config::new()).await;
     let c = Session::open(&ratifyd.raw(), "c", 1).await;
     c.begin(1, json!({})).await.ok(201);
@@ -202,19 +207,19 @@ async fn version_health_and_numbers_are_told() {
         "ratified_preserver_entries{state=\"COMMITTED\"} 1",
         "ratified_preserver_appends_total 1",
     ] {
-        assert!(metrics.text.lines().any(|l| l == line), "{line} is not in\n{}", metrics.text);
+        assert!(metrics.text.lines().any(|actual| actual == line), "{line} is not in\n{}", metrics.text);
     }
 }
 
 #[tokio::test]
-async fn the_openapi_document_names_every_call_and_every_code() {
+async fn openapi_document_lists_every_endpoint_and_error_code() {
     let ratifyd = Ratifyd::start(Config::new()).await;
     let document = ratifyd.raw().get("/openapi.json").await.ok(200);
-    let mut calls = BTreeSet::new();
+    let mut endpoints = BTreeSet::new();
     for (path, item) in document["paths"].as_object().unwrap() {
-        for method in item.as_object().unwrap().keys().filter(|k| ["get", "put", "post"].contains(&k.as_str())) {
+        for method in item.as_object().unwrap().keys().filter(|key| ["get", "put", "post"].contains(&key.as_str())) {
             let parts = path.split('/').map(|part| if part.starts_with('{') { "*" } else { part });
-            calls.insert(format!("{method} {}", parts.collect::<Vec<_>>().join("/")));
+            endpoints.insert(format!("{method} {}", parts.collect::<Vec<_>>().join("/")));
             for status in ["200", "400", "403", "405", "414", "429", "431"] {
                 assert!(item[method]["responses"].get(status).is_some(), "{method} {path}: {status}");
             }
@@ -259,31 +264,32 @@ async fn the_openapi_document_names_every_call_and_every_code() {
         "put /v1/clients/*/txns/*",
         "put /v1/clients/*/txns/*/participants/*",
     ];
-    assert_eq!(calls.iter().map(String::as_str).collect::<Vec<_>>(), expected);
+    assert_eq!(endpoints.iter().map(String::as_str).collect::<Vec<_>>(), expected);
     for code in ["OUTCOME_EXPIRED", "TXN_ID_TOO_OLD", "FENCED", "TRANSACTION_PRESERVER_CLOSED", "SHUTTING_DOWN"] {
-        assert!(document.text.contains(code), "{code} is documented");
+        assert!(document.text.contains(code), "{code} is undocumented");
     }
 }
 
 #[tokio::test]
-async fn full_queues_are_answered_with_overloaded_and_nothing_is_lost() {
+async fn full_queue_rejects_with_overloaded_and_the_retry_succeeds() {
     let config = Config::new().with("max_queue", 1).with("max_batch_requests", 1);
     let ratifyd = Ratifyd::start(config).await;
     let c = Session::open(&ratifyd.raw(), "c", 1).await;
     let mut next = 0;
-    let (mut begun, mut overloaded) = (Vec::new(), Vec::new());
+    let mut begun = Vec::new();
+    let mut overloaded = Vec::new();
     while overloaded.is_empty() {
         assert!(next < 10_000, "the queue never filled");
-        let flood: Vec<_> = (next..next + 64)
+        let requests: Vec<_> = (next..next + 64)
             .map(|n| {
                 let c = c.clone();
                 tokio::spawn(async move { (n, c.begin(n, json!({})).await) })
             })
             .collect();
         next += 64;
-        for call in flood {
+        for call in requests {
             let (n, reply) = call.await.unwrap();
-            match in_short(&reply).as_str() {
+            match summary(&reply).as_str() {
                 "201 OPEN" => begun.push(n),
                 "OVERLOADED" => overloaded.push(n),
                 other => panic!("{n}: {other}"),
@@ -294,29 +300,29 @@ async fn full_queues_are_answered_with_overloaded_and_nothing_is_lost() {
         }
     }
     for n in overloaded {
-        assert_eq!(in_short(&c.get(n).await), "TXN_NOT_FOUND");
-        assert_eq!(in_short(&c.begin(n, json!({})).await), "201 OPEN");
+        assert_eq!(summary(&c.get(n).await), "TXN_NOT_FOUND");
+        assert_eq!(summary(&c.begin(n, json!({})).await), "201 OPEN");
         c.abort(n).await.ok(200);
     }
 }
 
 #[tokio::test]
-async fn nothing_is_told_while_the_store_is_loaded() {
+async fn requests_are_rejected_while_the_store_is_loaded() {
     let mut ratifyd = Ratifyd::start(Config::new()).await;
     let c = Session::open(&ratifyd.raw(), "c", 1).await;
     ratifyd.kill();
-    // Every load syncs a copy of the last segment.
+    // Loading the store always syncs a copy of the last log segment, so blocking that sync pauses the startup.
     let strace = Strace::watch(&ratifyd.side_dir().join("trace"), "fdatasync", Vec::new());
     ratifyd.run_inside(strace.holding_before("fdatasync").around());
     ratifyd.spawn();
     ratifyd.until_listening().await;
 
-    c.raw.get("/v1/clients").await.refused("COORDINATOR_LOADING");
+    c.raw.get("/v1/clients").await.rejected("COORDINATOR_LOADING");
     let request = json!({"incarnation": incarnation(2)});
-    c.raw.post("/v1/clients/stranger/open", request.clone()).await.refused("COORDINATOR_LOADING");
+    c.raw.post("/v1/clients/stranger/open", request.clone()).await.rejected("COORDINATOR_LOADING");
 
     Strace::release(ratifyd.pid());
     ratifyd.until_ready().await;
     assert_eq!(c.raw.get("/v1/clients").await.ok(200)["items"][0]["clientName"], "c");
-    c.raw.post("/v1/clients/stranger/open", request).await.refused("CLIENT_NOT_FOUND");
+    c.raw.post("/v1/clients/stranger/open", request).await.rejected("CLIENT_NOT_FOUND");
 }

@@ -1,17 +1,21 @@
-//! Fencing: when the epoch is looked at, and what a stale owner is told.
+//! Tests fencing: which requests check the epoch, and which responses a stale owner gets.
+//!
+//! As with Kafka's producer epoch, each new owner of a client gets the next epoch.
 
 use ratified_tests::{
+    compare::summary,
     config::Config,
     process::Ratifyd,
     raw::Reply,
     session::{Session, id},
-    shape::in_short,
 };
 use serde_json::{Value, json};
 
-/// A client in its second epoch, with one transaction in each live state and one ended each way; all of epoch 1 but
-/// the OPEN one.
-async fn client() -> (Ratifyd, Session, Session) {
+/// Starts a coordinator, and returns it with the sessions of epoch 1 and epoch 2 of one client.
+///
+/// Epoch 1 began the transactions 1 to 6. The second `open` aborts 1. The others are `PREPARED` (2), `COMMITTING` (3),
+/// `ABORTING` (4), `COMMITTED` (5) and `ABORTED` (6). Transaction 7 is `OPEN` in epoch 2.
+async fn start_with_two_epochs() -> (Ratifyd, Session, Session) {
     let ratifyd = Ratifyd::start(Config::new()).await;
     let old = Session::open(&ratifyd.raw(), "c", 1).await;
     for n in 1..=6 {
@@ -27,8 +31,8 @@ async fn client() -> (Ratifyd, Session, Session) {
     (ratifyd, old, new)
 }
 
-/// The calls that look at the epoch, with this epoch.
-async fn with_epoch(c: &Session, n: u64, epoch: Value) -> Vec<(&'static str, Reply)> {
+/// Sends each request that checks the epoch. Returns the endpoints' names with their responses.
+async fn send_all_with_epoch(c: &Session, n: u64, epoch: Value) -> Vec<(&'static str, Reply)> {
     let body = json!({"epoch": epoch});
     let path = format!("{}/participants/q", c.path(n));
     vec![
@@ -42,49 +46,50 @@ async fn with_epoch(c: &Session, n: u64, epoch: Value) -> Vec<(&'static str, Rep
 }
 
 #[tokio::test]
-async fn a_smaller_epoch_is_fenced_and_told_who_holds_the_client() {
-    let (_ratifyd, _, new) = client().await;
-    for (call, reply) in with_epoch(&new, 7, json!(1)).await {
-        let refused = reply.refused("FENCED");
-        assert_eq!((&refused["currentEpoch"], &refused["owner"]), (&json!(2), &json!("owner 2")), "{call}");
+async fn older_epoch_is_fenced_and_the_error_names_the_current_owner() {
+    let (_ratifyd, _, new) = start_with_two_epochs().await;
+    for (endpoint, reply) in send_all_with_epoch(&new, 7, json!(1)).await {
+        let rejection = reply.rejected("FENCED");
+        assert_eq!((&rejection["currentEpoch"], &rejection["owner"]), (&json!(2), &json!("owner 2")), "{endpoint}");
     }
     assert_eq!(new.get(7).await.ok(200)["state"], "OPEN");
-    new.begin(8, json!({"epoch": 0})).await.refused("FENCED");
+    new.begin(8, json!({"epoch": 0})).await.rejected("FENCED");
 }
 
+/// Only a coordinator that has lost data can see an epoch that it has not issued.
 #[tokio::test]
-async fn a_larger_epoch_means_the_coordinator_has_forgotten() {
-    let (_ratifyd, _, new) = client().await;
-    for (_, reply) in with_epoch(&new, 7, json!(3)).await {
-        reply.refused("EPOCH_UNKNOWN");
-    }
-    assert_eq!(new.get(7).await.ok(200)["state"], "OPEN");
-}
-
-#[tokio::test]
-async fn a_missing_epoch_is_a_malformed_call_where_one_is_needed() {
-    let (_ratifyd, _, new) = client().await;
-    for (call, reply) in with_epoch(&new, 7, json!(null)).await {
-        let refused = reply.refused("INVALID_ARGUMENT");
-        assert!(refused.detail().contains("epoch"), "{call}: {}", refused.text);
+async fn newer_epoch_is_rejected_as_unknown() {
+    let (_ratifyd, _, new) = start_with_two_epochs().await;
+    for (_, reply) in send_all_with_epoch(&new, 7, json!(3)).await {
+        reply.rejected("EPOCH_UNKNOWN");
     }
     assert_eq!(new.get(7).await.ok(200)["state"], "OPEN");
 }
 
 #[tokio::test]
-async fn a_decided_outcome_is_told_to_every_epoch_whichever_was_asked_for() {
-    let (_ratifyd, _, new) = client().await;
+async fn missing_epoch_is_an_invalid_argument_where_one_is_required() {
+    let (_ratifyd, _, new) = start_with_two_epochs().await;
+    for (endpoint, reply) in send_all_with_epoch(&new, 7, json!(null)).await {
+        let rejection = reply.rejected("INVALID_ARGUMENT");
+        assert!(rejection.detail().contains("epoch"), "{endpoint}: {}", rejection.text);
+    }
+    assert_eq!(new.get(7).await.ok(200)["state"], "OPEN");
+}
+
+#[tokio::test]
+async fn decided_outcome_is_returned_for_any_epoch_and_any_request() {
+    let (_ratifyd, _, new) = start_with_two_epochs().await;
     for epoch in [json!(1), json!(2), json!(99), json!(null)] {
         let body = || json!({"epoch": epoch.clone()});
-        let mut told = Vec::new();
+        let mut summaries = Vec::new();
         for n in [3, 4, 5, 6] {
-            told.push(in_short(&new.commit(n, body()).await));
-            told.push(in_short(&new.post(n, "abort", body()).await));
-            told.push(in_short(&new.prepare(n, body()).await));
-            told.push(in_short(&new.begin(n, body()).await));
+            summaries.push(summary(&new.commit(n, body()).await));
+            summaries.push(summary(&new.post(n, "abort", body()).await));
+            summaries.push(summary(&new.prepare(n, body()).await));
+            summaries.push(summary(&new.begin(n, body()).await));
         }
         assert_eq!(
-            told,
+            summaries,
             [
                 "202 COMMITTING replayed",
                 "OUTCOME_COMMITTED (COMMITTING)",
@@ -109,57 +114,57 @@ async fn a_decided_outcome_is_told_to_every_epoch_whichever_was_asked_for() {
 }
 
 #[tokio::test]
-async fn commit_of_a_prepared_one_needs_no_epoch_but_a_given_one_must_be_current() {
-    let (_ratifyd, old, new) = client().await;
-    old.commit(2, json!({})).await.refused("FENCED");
-    new.commit(2, json!({"epoch": 3})).await.refused("EPOCH_UNKNOWN");
-    assert_eq!(in_short(&new.commit(2, json!({"epoch": null})).await), "202 COMMITTING");
+async fn commit_of_a_prepared_transaction_needs_no_epoch_but_rejects_a_wrong_one() {
+    let (_ratifyd, old, new) = start_with_two_epochs().await;
+    old.commit(2, json!({})).await.rejected("FENCED");
+    new.commit(2, json!({"epoch": 3})).await.rejected("EPOCH_UNKNOWN");
+    assert_eq!(summary(&new.commit(2, json!({"epoch": null})).await), "202 COMMITTING");
 }
 
 #[tokio::test]
 async fn the_new_owner_commits_what_the_old_one_prepared() {
-    let (_ratifyd, _, new) = client().await;
-    assert_eq!(in_short(&new.commit(2, json!({})).await), "202 COMMITTING");
+    let (_ratifyd, _, new) = start_with_two_epochs().await;
+    assert_eq!(summary(&new.commit(2, json!({})).await), "202 COMMITTING");
     assert_eq!(new.get(2).await.ok(200)["epoch"], 1);
 }
 
 #[tokio::test]
-async fn abort_of_a_prepared_one_needs_the_current_epoch() {
-    let (_ratifyd, old, new) = client().await;
-    old.abort(2).await.refused("FENCED");
-    new.post(2, "abort", json!({"epoch": null})).await.refused("INVALID_ARGUMENT");
+async fn abort_of_a_prepared_transaction_needs_the_current_epoch() {
+    let (_ratifyd, old, new) = start_with_two_epochs().await;
+    old.abort(2).await.rejected("FENCED");
+    new.post(2, "abort", json!({"epoch": null})).await.rejected("INVALID_ARGUMENT");
     assert_eq!(new.get(2).await.ok(200)["state"], "PREPARED");
-    assert_eq!(in_short(&new.abort(2).await), "202 ABORTING");
+    assert_eq!(summary(&new.abort(2).await), "202 ABORTING");
 }
 
 #[tokio::test]
 async fn a_slow_prepare_of_the_old_owner_leaves_no_orphan() {
-    let (_ratifyd, old, _) = client().await;
-    let refused = old.prepare(1, json!({})).await.refused("OUTCOME_ABORTED");
-    assert_eq!(refused["txn"]["endReason"], "FENCED");
-    old.begin(9, json!({})).await.refused("FENCED");
-    old.get(9).await.refused("TXN_NOT_FOUND");
+    let (_ratifyd, old, _) = start_with_two_epochs().await;
+    let rejection = old.prepare(1, json!({})).await.rejected("OUTCOME_ABORTED");
+    assert_eq!(rejection["txn"]["endReason"], "FENCED");
+    old.begin(9, json!({})).await.rejected("FENCED");
+    old.get(9).await.rejected("TXN_NOT_FOUND");
 }
 
 #[tokio::test]
 async fn acks_need_no_epoch() {
-    let (_ratifyd, old, _) = client().await;
-    assert_eq!(in_short(&old.ack(3, "p", "COMMITTED").await), "200 COMMITTED");
-    assert_eq!(in_short(&old.ack(4, "p", "ABORTED").await), "200 ABORTED");
+    let (_ratifyd, old, _) = start_with_two_epochs().await;
+    assert_eq!(summary(&old.ack(3, "p", "COMMITTED").await), "200 COMMITTED");
+    assert_eq!(summary(&old.ack(4, "p", "ABORTED").await), "200 ABORTED");
 }
 
 #[tokio::test]
-async fn an_absent_id_is_absent_to_every_epoch() {
-    let (_ratifyd, _, new) = client().await;
+async fn unknown_id_is_not_found_with_any_epoch() {
+    let (_ratifyd, _, new) = start_with_two_epochs().await;
     for epoch in [json!(1), json!(99), json!(null)] {
-        new.commit(9, json!({"epoch": epoch})).await.refused("TXN_NOT_FOUND");
-        new.post(9, "abort", json!({"epoch": epoch})).await.refused("TXN_NOT_FOUND");
-        new.prepare(9, json!({"epoch": epoch})).await.refused("TXN_NOT_FOUND");
+        new.commit(9, json!({"epoch": epoch})).await.rejected("TXN_NOT_FOUND");
+        new.post(9, "abort", json!({"epoch": epoch})).await.rejected("TXN_NOT_FOUND");
+        new.prepare(9, json!({"epoch": epoch})).await.rejected("TXN_NOT_FOUND");
     }
 }
 
 #[tokio::test]
-async fn of_many_that_open_at_once_exactly_one_owns_the_client() {
+async fn concurrent_opens_leave_exactly_one_owner() {
     let ratifyd = Ratifyd::start(Config::new()).await;
     let raw = ratifyd.raw();
     let opens = (1..=8).map(|n| {
@@ -170,12 +175,12 @@ async fn of_many_that_open_at_once_exactly_one_owns_the_client() {
     for open in opens.collect::<Vec<_>>() {
         sessions.push(open.await.unwrap());
     }
-    let mut epochs: Vec<_> = sessions.iter().map(|s| s.epoch).collect();
+    let mut epochs: Vec<_> = sessions.iter().map(|session| session.epoch).collect();
     epochs.sort_unstable();
     assert_eq!(epochs, (1..=8).collect::<Vec<_>>());
-    for s in &sessions {
-        let begun = s.begin(s.epoch, json!({})).await;
-        assert_eq!(in_short(&begun), if s.epoch == 8 { "201 OPEN" } else { "FENCED" });
+    for session in &sessions {
+        let begun = session.begin(session.epoch, json!({})).await;
+        assert_eq!(summary(&begun), if session.epoch == 8 { "201 OPEN" } else { "FENCED" });
     }
     assert_eq!(raw.get("/v1/txns").await.ok(200)["items"].as_array().unwrap().len(), 1);
     assert_eq!(raw.get("/v1/txns").await.ok(200)["items"][0]["txnId"], id(8));

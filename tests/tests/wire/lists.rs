@@ -1,33 +1,34 @@
-//! Listings: filters, order, pages.
+//! Tests the listings of transactions and clients: filters, order and pagination.
 
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic, reason = "a failure here is a failed test")]
 
 use ratified_tests::{
+    compare::normalize,
     config::Config,
     process::Ratifyd,
     raw::{Raw, Reply},
     session::{Session, id},
-    shape::shape,
 };
 use serde_json::{Value, json};
 
-/// What a listing of transactions names, as `client/n`.
-fn names(answer: &Reply) -> Vec<String> {
-    let items = answer["items"].as_array().unwrap();
-    let n = |t: &Value| u64::from_str_radix(&t["txnId"].as_str().unwrap()[24..], 16).unwrap();
-    items.iter().map(|t| format!("{}/{}", t["clientName"].as_str().unwrap(), n(t))).collect()
+/// Returns the transactions in a listing as `<client>/<number>`.
+fn txn_names(response: &Reply) -> Vec<String> {
+    let items = response["items"].as_array().unwrap();
+    let number = |txn: &Value| u64::from_str_radix(&txn["txnId"].as_str().unwrap()[24..], 16).unwrap();
+    items.iter().map(|txn| format!("{}/{}", txn["clientName"].as_str().unwrap(), number(txn))).collect()
 }
 
-fn clients(answer: &Reply) -> Vec<&str> {
-    answer["items"].as_array().unwrap().iter().map(|c| c["clientName"].as_str().unwrap()).collect()
+fn client_names(response: &Reply) -> Vec<&str> {
+    response["items"].as_array().unwrap().iter().map(|item| item["clientName"].as_str().unwrap()).collect()
 }
 
-/// Three clients with transactions in every state.
-async fn filled() -> (Ratifyd, Raw) {
+/// Starts a coordinator with three clients. The transactions 1 to 6 of each are `OPEN`, `PREPARED`, `COMMITTING`,
+/// `ABORTING`, `COMMITTED` and `ABORTED`.
+async fn start_with_transactions() -> (Ratifyd, Raw) {
     let ratifyd = Ratifyd::start(Config::new()).await;
     let raw = ratifyd.raw();
-    for (at, name) in ["job.0", "job.1", "other"].into_iter().enumerate() {
-        let c = Session::open(&raw, name, at as u64).await;
+    for (index, name) in ["job.0", "job.1", "other"].into_iter().enumerate() {
+        let c = Session::open(&raw, name, index as u64).await;
         for n in 1..=6 {
             c.begin(n, json!({"participants": if n <= 4 { vec!["p"] } else { vec![] }})).await.ok(201);
         }
@@ -41,8 +42,8 @@ async fn filled() -> (Ratifyd, Raw) {
 }
 
 #[tokio::test]
-async fn transactions_are_listed_live_unless_a_terminal_state_is_asked_for() {
-    let (_ratifyd, raw) = filled().await;
+async fn listing_has_unfinished_transactions_unless_a_terminal_state_is_requested() {
+    let (_ratifyd, raw) = start_with_transactions().await;
     for (query, expected) in [
         (
             "?clientPrefix=job.",
@@ -61,30 +62,30 @@ async fn transactions_are_listed_live_unless_a_terminal_state_is_asked_for() {
         ("?olderThanMs=600000", vec![]),
         ("?olderThanMs=0&client=other&state=OPEN", vec!["other/1"]),
     ] {
-        assert_eq!(names(&raw.get(&format!("/v1/txns{query}")).await.ok(200)), expected, "{query}");
+        assert_eq!(txn_names(&raw.get(&format!("/v1/txns{query}")).await.ok(200)), expected, "{query}");
     }
 }
 
 #[tokio::test]
-async fn the_clients_of_a_sink_are_its_name_and_a_number() {
-    let (_ratifyd, raw) = filled().await;
+async fn sink_filter_matches_clients_with_the_sink_name_and_a_worker_number() {
+    let (_ratifyd, raw) = start_with_transactions().await;
     Session::open(&raw, "job.x", 1).await;
-    assert_eq!(clients(&raw.get("/v1/clients?sink=job").await.ok(200)), ["job.0", "job.1"]);
-    assert_eq!(clients(&raw.get("/v1/clients?sink=job&pageSize=1").await.ok(200)), ["job.0"]);
-    assert_eq!(clients(&raw.get("/v1/clients?sink=other").await.ok(200)), [] as [&str; 0]);
-    raw.get("/v1/clients?sink=a%2Fb").await.refused("INVALID_ARGUMENT");
-    raw.get("/v1/clients?sink=job&prefix=job.").await.refused("INVALID_ARGUMENT");
+    assert_eq!(client_names(&raw.get("/v1/clients?sink=job").await.ok(200)), ["job.0", "job.1"]);
+    assert_eq!(client_names(&raw.get("/v1/clients?sink=job&pageSize=1").await.ok(200)), ["job.0"]);
+    assert_eq!(client_names(&raw.get("/v1/clients?sink=other").await.ok(200)), [] as [&str; 0]);
+    raw.get("/v1/clients?sink=a%2Fb").await.rejected("INVALID_ARGUMENT");
+    raw.get("/v1/clients?sink=job&prefix=job.").await.rejected("INVALID_ARGUMENT");
 }
 
 #[tokio::test]
-async fn pages_lead_on_until_the_token_is_absent() {
-    let (_ratifyd, raw) = filled().await;
+async fn pagination_continues_until_the_token_is_absent() {
+    let (_ratifyd, raw) = start_with_transactions().await;
     let mut all = Vec::new();
     let mut query = "?pageSize=5".to_owned();
     loop {
         let page = raw.get(&format!("/v1/txns{query}")).await.ok(200);
-        assert!(names(&page).len() <= 5);
-        all.extend(names(&page));
+        assert!(txn_names(&page).len() <= 5);
+        all.extend(txn_names(&page));
         let Some(token) = page["nextPageToken"].as_str() else { break };
         query = format!("?pageSize=5&pageToken={token}");
     }
@@ -95,39 +96,39 @@ async fn pages_lead_on_until_the_token_is_absent() {
 }
 
 #[tokio::test]
-async fn a_token_is_stable_under_inserts() {
-    let (_ratifyd, raw) = filled().await;
+async fn page_token_is_stable_under_inserts() {
+    let (_ratifyd, raw) = start_with_transactions().await;
     let first = raw.get("/v1/txns?pageSize=6").await.ok(200);
-    assert_eq!(names(&first).last().map(String::as_str), Some("job.1/2"));
+    assert_eq!(txn_names(&first).last().map(String::as_str), Some("job.1/2"));
     let token = first["nextPageToken"].as_str().unwrap();
     let early = Session::open(&raw, "a", 90).await;
     early.begin(1, json!({})).await.ok(201);
     let late = Session::open(&raw, "z", 91).await;
     late.begin(1, json!({})).await.ok(201);
     let rest = raw.get(&format!("/v1/txns?pageToken={token}")).await.ok(200);
-    assert_eq!(names(&rest), ["job.1/3", "job.1/4", "other/1", "other/2", "other/3", "other/4", "z/1"]);
+    assert_eq!(txn_names(&rest), ["job.1/3", "job.1/4", "other/1", "other/2", "other/3", "other/4", "z/1"]);
 }
 
 #[tokio::test]
 async fn clients_are_listed_by_name_with_counts() {
-    let (_ratifyd, raw) = filled().await;
-    assert_eq!(clients(&raw.get("/v1/clients").await.ok(200)), ["job.0", "job.1", "other"]);
-    let answer = raw.get("/v1/clients?prefix=oth").await.ok(200);
+    let (_ratifyd, raw) = start_with_transactions().await;
+    assert_eq!(client_names(&raw.get("/v1/clients").await.ok(200)), ["job.0", "job.1", "other"]);
+    let response = raw.get("/v1/clients?prefix=oth").await.ok(200);
     assert_eq!(
-        shape(&answer.json),
+        normalize(&response.json),
         json!({"items": [{"clientName": "other", "epoch": 1, "owner": "owner 2", "forgotten": false,
             "lastCommitted": {"txnId": id(5), "checkpointId": null, "endTime": "T", "endReason": "CLIENT"},
             "counts": {"OPEN": 1, "PREPARED": 1, "COMMITTING": 1, "COMMITTED": 1, "ABORTING": 1, "ABORTED": 1}}]})
     );
     let page = raw.get("/v1/clients?pageSize=2").await.ok(200);
-    assert_eq!(clients(&page), ["job.0", "job.1"]);
+    assert_eq!(client_names(&page), ["job.0", "job.1"]);
     let token = page["nextPageToken"].as_str().unwrap();
     let rest = raw.get(&format!("/v1/clients?pageSize=2&pageToken={token}")).await.ok(200);
-    assert_eq!((clients(&rest), rest.json.get("nextPageToken")), (vec!["other"], None));
+    assert_eq!((client_names(&rest), rest.json.get("nextPageToken")), (vec!["other"], None));
 }
 
 #[tokio::test]
-async fn page_sizes_are_coerced_into_their_bounds() {
+async fn page_size_is_clamped_to_its_limits() {
     let ratifyd = Ratifyd::start(Config::new().with("max_open_per_client", 2000)).await;
     let c = Session::open(&ratifyd.raw(), "c", 1).await;
     for from in [0, 1000] {
@@ -136,13 +137,13 @@ async fn page_sizes_are_coerced_into_their_bounds() {
         assert_eq!(c.batch(json!(begins), true).await.ok(200)["stoppedAt"], Value::Null);
     }
     for (query, expected) in [("", 50), ("?pageSize=0", 1), ("?pageSize=1000", 1000), ("?pageSize=1001", 1000)] {
-        assert_eq!(names(&c.raw.get(&format!("/v1/txns{query}")).await.ok(200)).len(), expected, "{query}");
+        assert_eq!(txn_names(&c.raw.get(&format!("/v1/txns{query}")).await.ok(200)).len(), expected, "{query}");
     }
 }
 
 #[tokio::test]
-async fn unknown_and_malformed_query_parameters_are_refused_by_name() {
-    let (_ratifyd, raw) = filled().await;
+async fn unknown_or_malformed_query_parameter_is_named_in_the_error() {
+    let (_ratifyd, raw) = start_with_transactions().await;
     for (path, name) in [
         ("/v1/txns?status=OPEN", "status"),
         ("/v1/txns?state=open", "state"),
@@ -158,15 +159,15 @@ async fn unknown_and_malformed_query_parameters_are_refused_by_name() {
         ("/v1/participants/p/decisions?cursor=1", "cursor"),
         ("/v1/preserver/job.0?pageSize=1", "pageSize"),
     ] {
-        let refused = raw.get(path).await.refused("INVALID_ARGUMENT");
-        assert!(refused.detail().contains(name), "{path}: {}", refused.text);
+        let rejection = raw.get(path).await.rejected("INVALID_ARGUMENT");
+        assert!(rejection.detail().contains(name), "{path}: {}", rejection.text);
     }
-    let refused = raw.post("/v1/clients/job.0/open?waitMs=1", json!({})).await.refused("INVALID_ARGUMENT");
-    assert!(refused.detail().contains("waitMs"), "{}", refused.text);
+    let rejection = raw.post("/v1/clients/job.0/open?waitMs=1", json!({})).await.rejected("INVALID_ARGUMENT");
+    assert!(rejection.detail().contains("waitMs"), "{}", rejection.text);
 }
 
 #[tokio::test]
-async fn a_tombstone_is_listed_as_forgotten() {
+async fn forgotten_client_is_listed_without_its_transactions() {
     let ratifyd = Ratifyd::start(Config::new()).await;
     let c = Session::open(&ratifyd.raw(), "c", 1).await;
     c.begin(1, json!({})).await.ok(201);

@@ -1,4 +1,8 @@
-//! The wire protocol, call by call, against a running `ratifyd`.
+//! Tests the coordinator's HTTP API, endpoint by endpoint, against a running `ratifyd` and without the SDK.
+//!
+//! Most tests open a client with `Session`, and number its transactions from 1. `Reply::ok(status)` and
+//! `Reply::rejected(code)` are assertions. `summary` reduces a response to text such as `200 COMMITTED replayed`, where
+//! `replayed` marks a retry that changed nothing. docs/reference/http-api.md describes the protocol.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,

@@ -1,50 +1,55 @@
-//! The outcome table: what every call is answered in every state. One row per call, one column per state.
+//! The outcome table: the response to each request in each state of a transaction.
+//!
+//! Each `*_in_every_state` test is one row, and lists its expected responses in the order of `STATES`. `replayed` marks
+//! a retry that changed nothing. An error code is followed by the state that the response reports, if any.
 
-use ratified_tests::{config::Config, process::Ratifyd, raw::Reply, session::Session, shape::in_short};
+use ratified_tests::{compare::summary, config::Config, process::Ratifyd, raw::Reply, session::Session};
 use serde_json::{Value, json};
 
-/// The columns.
+/// The columns of the table. An `absent` id was never begun. An `evicted` id is too old for its outcome to be known.
 const STATES: [&str; 9] =
     ["OPEN", "OPEN requirePrepare", "PREPARED", "COMMITTING", "COMMITTED", "ABORTING", "ABORTED", "absent", "evicted"];
-/// Ids up to here are below the client's `evictedThrough`.
+/// The client's `evictedThrough`: the coordinator reports all ids up to this one as expired.
 const EVICTED: u64 = 100;
 
-/// A coordinator with one client, and the ids its transactions are given.
+/// A coordinator with one client, and counters that give each cell of the table its own transaction id.
 struct Table {
     _ratifyd: Ratifyd,
     c: Session,
-    next: u64,
-    next_evicted: u64,
+    last_id: u64,
+    last_evicted_id: u64,
 }
 
 impl Table {
     async fn new() -> Self {
         let ratifyd = Ratifyd::start(Config::new()).await;
         let c = Session::open(&ratifyd.raw(), "c", 1).await;
+        // Forgetting the client evicts every id up to its newest one.
         c.begin(EVICTED, json!({})).await.ok(201);
         c.abort(EVICTED).await.ok(200);
         c.raw.post("/v1/clients/c/forget", json!({"reason": "test"})).await.ok(200);
         let c = Session::open(&c.raw, "c", 2).await;
-        Self { _ratifyd: ratifyd, c, next: EVICTED, next_evicted: 0 }
+        Self { _ratifyd: ratifyd, c, last_id: EVICTED, last_evicted_id: 0 }
     }
 
-    /// A transaction in this state. Where somebody still has to acknowledge, it is `p`.
-    async fn bring(&mut self, state: &str) -> u64 {
+    /// Returns the number of a new transaction in this state. Decided transactions have the participant `p`.
+    async fn create_in_state(&mut self, state: &str) -> u64 {
         if state == "evicted" {
-            self.next_evicted += 1;
-            return self.next_evicted;
+            self.last_evicted_id += 1;
+            return self.last_evicted_id;
         }
-        self.next += 1;
-        let (c, n) = (&self.c, self.next);
+        self.last_id += 1;
+        let c = &self.c;
+        let n = self.last_id;
         if state == "absent" {
             return n;
         }
-        let waits = matches!(state, "COMMITTING" | "COMMITTED" | "ABORTING" | "ABORTED");
-        let participants = if waits { vec!["p"] } else { vec![] };
+        let needs_participant = matches!(state, "COMMITTING" | "COMMITTED" | "ABORTING" | "ABORTED");
+        let participants = if needs_participant { vec!["p"] } else { vec![] };
         let body = json!({"participants": participants, "requirePrepare": state.ends_with("requirePrepare")});
         c.begin(n, body).await.ok(201);
         match state {
-            "PREPARED" => drop(c.prepare(n, prepare()).await.ok(200)),
+            "PREPARED" => drop(c.prepare(n, prepare_body()).await.ok(200)),
             "COMMITTING" | "COMMITTED" => drop(c.commit(n, json!({})).await.ok(202)),
             "ABORTING" | "ABORTED" => drop(c.abort(n).await.ok(202)),
             _ => {}
@@ -55,19 +60,19 @@ impl Table {
         n
     }
 
-    /// Makes the call in every state; the answers in short.
-    async fn row(&mut self, call: impl AsyncFn(&Session, u64) -> Reply) -> Vec<String> {
-        let mut answers = Vec::new();
+    /// Sends a request for a transaction in each of the `STATES`, and returns the summaries of the responses.
+    async fn row(&mut self, send: impl AsyncFn(&Session, u64) -> Reply) -> Vec<String> {
+        let mut summaries = Vec::new();
         for state in STATES {
-            let n = self.bring(state).await;
-            let reply = call(&self.c, n).await;
-            answers.push(in_short(&reply));
+            let n = self.create_in_state(state).await;
+            let reply = send(&self.c, n).await;
+            summaries.push(summary(&reply));
         }
-        answers
+        summaries
     }
 }
 
-fn prepare() -> Value {
+fn prepare_body() -> Value {
     json!({"checkpointId": 7, "payload": "aGFuZGxl"})
 }
 
@@ -112,8 +117,8 @@ async fn abort_in_every_state() {
 #[tokio::test]
 async fn an_abort_of_an_absent_id_stores_nothing() {
     let mut table = Table::new().await;
-    let n = table.bring("absent").await;
-    table.c.abort(n).await.refused("TXN_NOT_FOUND");
+    let n = table.create_in_state("absent").await;
+    table.c.abort(n).await.rejected("TXN_NOT_FOUND");
     table.c.begin(n, json!({})).await.ok(201);
     assert_eq!(table.c.commit(n, json!({})).await.ok(200)["state"], "COMMITTED");
 }
@@ -180,7 +185,7 @@ async fn begin_with_the_default_parameters_in_every_state() {
 async fn prepare_in_every_state() {
     let mut table = Table::new().await;
     assert_eq!(
-        table.row(async |c, n| c.prepare(n, prepare()).await).await,
+        table.row(async |c, n| c.prepare(n, prepare_body()).await).await,
         [
             "200 PREPARED",
             "200 PREPARED",
@@ -329,7 +334,7 @@ async fn preserver_lookup_in_every_state() {
 }
 
 #[tokio::test]
-async fn every_call_about_a_client_that_never_opened_is_client_not_found() {
+async fn every_request_for_an_unknown_client_gets_client_not_found() {
     let ratifyd = Ratifyd::start(Config::new()).await;
     let c = Session { raw: ratifyd.raw(), client: "stranger".to_owned(), epoch: 1 };
     for reply in [
@@ -347,6 +352,6 @@ async fn every_call_about_a_client_that_never_opened_is_client_not_found() {
         c.preserved(1).await,
         c.raw.post("/v1/clients/stranger/forget", json!({"reason": "test"})).await,
     ] {
-        let _ = reply.refused("CLIENT_NOT_FOUND");
+        let _ = reply.rejected("CLIENT_NOT_FOUND");
     }
 }

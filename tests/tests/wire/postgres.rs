@@ -1,4 +1,4 @@
-//! The other tests of this program, with the store in PostgreSQL.
+//! Runs the other protocol tests again, with each coordinator's store in PostgreSQL.
 
 use std::{env, process::Command};
 
@@ -12,8 +12,8 @@ fn every_protocol_test_passes_on_postgresql() {
     postgres.sql(&format!("CREATE ROLE {JOB_ROLE} LOGIN; GRANT CREATE ON DATABASE postgres TO {JOB_ROLE}"));
     let pooler = postgres.pooler("pool_mode = transaction");
     let mut tests = Command::new(env::current_exe().unwrap());
-    // This one holds the load in a sync of the local disk.
-    tests.args(["--skip", "nothing_is_told_while_the_store_is_loaded"]);
+    // This test blocks the startup in a sync of the local store, which a PostgreSQL store does not have.
+    tests.args(["--skip", "requests_are_rejected_while_the_store_is_loaded"]);
     tests.args(["--skip", "postgres::", "--test-threads", "8"]).env(POSTGRES_URL, pooler.url_as(JOB_ROLE));
     assert!(tests.status().unwrap().success());
     assert_eq!(postgres.sql("SELECT count(*) > 100 FROM pg_tables WHERE tablename = 'ratifyd_log'"), "t");

@@ -1,4 +1,6 @@
-//! A store with something of everything in it, and everything that can be asked about it.
+//! Sample data for tests that check that a restart or a fault leaves the coordinator's state unchanged.
+//!
+//! A test calls [`populate`] once, and compares the results of [`read_all`] before and after the fault.
 
 use std::collections::BTreeMap;
 
@@ -9,8 +11,9 @@ use crate::{
     session::{Session, id},
 };
 
-/// A client with transactions in every state, and one that was forgotten.
-pub async fn fill(ratifyd: &Ratifyd) -> Session {
+/// Creates the client `c` with a transaction in every state, a retired participant and a forgotten client. Returns the
+/// session of `c`, which is in epoch 2.
+pub async fn populate(ratifyd: &Ratifyd) -> Session {
     let raw = ratifyd.raw();
     Session::open(&raw, "c", 1).await;
     let c = Session::open(&raw, "c", 2).await;
@@ -37,8 +40,8 @@ pub async fn fill(ratifyd: &Ratifyd) -> Session {
     c
 }
 
-/// Everything that can be asked without changing anything.
-pub async fn ask(c: &Session) -> BTreeMap<String, Value> {
+/// Reads all data that [`populate`] created, and one unused id. Returns the responses by path or by participant name.
+pub async fn read_all(c: &Session) -> BTreeMap<String, Value> {
     let mut paths: Vec<_> = (1..=10)
         .flat_map(|n| [c.path(n), format!("/v1/preserver/c/{}", id(n)), c.path(n).replace("/c/", "/forgotten/")])
         .collect();
@@ -52,19 +55,19 @@ pub async fn ask(c: &Session) -> BTreeMap<String, Value> {
     ] {
         paths.push(path.to_owned());
     }
-    let mut answers = BTreeMap::new();
+    let mut responses = BTreeMap::new();
     for path in paths {
         let reply = c.raw.get(&path).await;
-        answers.insert(path, json!([reply.status, without_countdowns(reply.json)]));
+        responses.insert(path, json!([reply.status, without_countdowns(reply.json)]));
     }
     for participant in ["p", "q", "r"] {
         let reply = c.raw.get(&format!("/v1/participants/{participant}/decisions")).await.ok(200);
-        answers.insert(participant.to_owned(), reply["decisions"].clone());
+        responses.insert(participant.to_owned(), reply["decisions"].clone());
     }
-    answers
+    responses
 }
 
-/// Times stay; what counts down does not.
+/// Removes the fields that count down, because they differ between two reads. Timestamps are kept.
 pub fn without_countdowns(mut value: Value) -> Value {
     match &mut value {
         Value::Array(items) => items.iter_mut().for_each(|item| *item = without_countdowns(item.take())),
