@@ -9,9 +9,11 @@ use super::*;
 
 const TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Polls a standby's `open` for this many listings, of which each reading has two.
+/// Asserts that a standby's `open` keeps waiting while the coordinator serves `listings` more listing requests. The
+/// standby sends two for each check of the active copy.
 pub(crate) async fn assert_waits(coordinator: &TestCoordinator, listings: usize, opening: impl Future) {
-    let (until, mut opening) = (coordinator.count(Operation::Other) + listings, pin!(opening));
+    let until = coordinator.count(Operation::Other) + listings;
+    let mut opening = pin!(opening);
     while coordinator.count(Operation::Other) < until {
         assert!(timeout(Duration::from_millis(20), &mut opening).await.is_err(), "the standby has opened");
     }
@@ -71,7 +73,7 @@ async fn only_one_candidate_takes_a_closed_client() -> Test {
     client.close().await?;
     let mut slow = pin!(replica("a"));
     let held = cancel(&coordinator, Operation::Open, &mut slow).await;
-    assert_eq!(coordinator.count(Operation::Other), 2, "a closed client needs only one reading");
+    assert_eq!(coordinator.count(Operation::Other), 2, "a closed client needs only one check");
     let fast = tokio::spawn(replica("b")).await??;
     held.release().await;
     assert_waits(&coordinator, 2, slow).await;

@@ -75,7 +75,7 @@ async fn program(bug: Option<Bug>, process: &TestProcess, destination: &RefCell<
     Ok(txn.finish().await?)
 }
 
-/// The message of the failure.
+/// Runs `check_client` on the program. Returns the failure message, or `None` if it passes.
 async fn explore(bug: Option<Bug>) -> Option<String> {
     let test = check_client(
         async || Ok(RefCell::default()),
@@ -104,7 +104,7 @@ async fn each_bug_fails_at_its_schedule() {
     ] {
         let message = explore(Some(bug)).await.unwrap();
         assert!(message.contains(&format!("RATIFIED_SCHEDULE={schedule} cargo test")), "{bug:?}: {message}");
-        assert!(!message.contains("successor"), "{bug:?} is no mistake of overlapping copies: {message}");
+        assert!(!message.contains("successor"), "{bug:?} was blamed on overlapping copies: {message}");
     }
 }
 

@@ -1,4 +1,4 @@
-//! Jobs, own loops and engines through the same faults.
+//! Runs a `Job`, a `JobSink` in the program's own loop and an `EngineSink` through the network faults of `network.rs`.
 
 use ratified::{
     Barrier, CheckpointId, EngineSinkBuilder,
@@ -69,7 +69,7 @@ async fn an_engine_writes_each_record_once_and_waits_for_a_stopped_coordinator()
 }
 
 #[tokio::test]
-async fn check_job_takes_a_job_without_a_disk() -> Test {
+async fn check_job_accepts_a_job_without_a_disk() -> Test {
     let job = |sink| Job::named("orders").source(MemorySource::new(0..3)).sink(sink).state_in_destination();
     assert_eq!(check_job(job).await?.records, [0, 1, 2]);
     Ok(())

@@ -1,4 +1,4 @@
-//! The kit's own promises.
+//! Tests `TestCoordinator` itself: its fault injection, and the capture of its warnings.
 
 use std::{env, process::Command};
 

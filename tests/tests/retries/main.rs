@@ -1,6 +1,7 @@
-//! A retried commit gets its true outcome. These tests use only the public API and `TestCoordinator`, so you can copy them.
+//! Tests that a retried commit gets its true outcome. These tests use only the public API and `TestCoordinator`, so you
+//! can copy them.
 //!
-//! Dropping a client and opening its name again stands for a crash and a restart.
+//! Dropping a client and opening its name again simulates a crash and a restart.
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "test code")]
 
 mod crashes;
@@ -30,12 +31,12 @@ async fn open(coordinator: &TestCoordinator) -> Client {
     coordinator.client("orders").open().await.unwrap()
 }
 
-/// The same client on another host.
+/// Returns a builder for the same client on another host, which has its own pending directory.
 fn on_host(coordinator: &TestCoordinator, host: &str) -> ratified::ClientBuilder {
     coordinator.client("orders").pending_dir(coordinator.pending_dir().join(host))
 }
 
-/// Finishes the decided transactions, and describes all.
+/// Recovers the client's transactions, finishes the decided ones, and returns a description of each.
 async fn recover(client: &Client) -> Vec<String> {
     let mut found = Vec::new();
     for txn in client.recover().await.unwrap() {
@@ -54,7 +55,7 @@ async fn recover(client: &Client) -> Vec<String> {
     found
 }
 
-/// What a new process recovers after the coordinator has restarted too.
+/// Crashes the client and restarts the coordinator. Returns the transactions that a new process recovers.
 async fn after_restart(coordinator: &TestCoordinator, crashed: Client) -> Vec<String> {
     drop(crashed);
     coordinator.restart().await;

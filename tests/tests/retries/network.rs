@@ -18,7 +18,7 @@ const FAULTS: [NetworkFault; 8] = [
     NetworkFault::DeliverTwice,
 ];
 
-/// The next call of each operation meets all faults, one in each attempt.
+/// Makes the next call of each operation hit every fault, one per attempt.
 pub(crate) fn inject_all(coordinator: &TestCoordinator, operations: &[Operation]) {
     for operation in operations {
         for fault in FAULTS {

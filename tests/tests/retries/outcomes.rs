@@ -1,4 +1,6 @@
-//! One test for each row of the outcome table: what a commit or an abort gets in each state.
+//! One test for each row of the outcome table: the result of a commit or an abort in each state of a transaction.
+//!
+//! The preserver is the part of the coordinator that retains outcomes for retried requests.
 
 use std::time::Duration;
 
@@ -102,7 +104,7 @@ async fn a_known_outcome_is_not_forgotten() -> Test {
 }
 
 #[tokio::test]
-async fn an_unknown_client_does_not_start_anew() -> Test {
+async fn lost_store_is_reported_and_the_client_is_not_recreated() -> Test {
     let (coordinator, client) = start().await;
     let id = client.begin().await?.commit("a").await?.id();
     coordinator.lose_store().await;

@@ -1,4 +1,5 @@
-//! `check_client` finds a fenced copy that removes its successor's staged work, and passes programs that use locks.
+//! Tests that `check_client` detects a fenced copy of a program that removes its successor's staged work. A program
+//! that prevents this with a lock must pass.
 
 use std::{
     cell::{Cell, RefCell},
@@ -118,7 +119,7 @@ impl Shop {
     }
 }
 
-/// The number of runs, or the message of the failure.
+/// Runs `check_client` on a variant. Returns the number of runs, or the failure message.
 async fn explore(variant: Variant) -> Result<usize, String> {
     let runs = Cell::new(0);
     let test = check_client(
@@ -151,8 +152,8 @@ async fn assert_fails_at(variant: Variant, schedule: &str) {
 #[tokio::test]
 async fn a_program_whose_copies_wait_for_each_others_lock_passes() {
     let overlaps = explore(Variant::Locks).await.unwrap() - (1 + 4 * 12);
-    // It sends four requests. A second copy that starts at Commit waits for the lock, and a later one has no work left. Only
-    // the overlaps at Open and Begin therefore run.
+    // The program sends four requests. A second copy that starts at Commit waits for the lock, and a later one has no
+    // work left. Only the overlaps at Open and Begin therefore run.
     assert!((1..=2 * 4).contains(&overlaps), "{overlaps}");
 }
 

@@ -1,4 +1,6 @@
-//! A lost, damaged or restored pending directory or store, and payloads that cannot be stored.
+//! Tests a lost, damaged or restored store or pending directory, and payloads that cannot be stored.
+//!
+//! The store holds the coordinator's data. The pending directory holds the ids of a client's unfinished transactions.
 
 use std::{fs, process::Command};
 
@@ -17,7 +19,7 @@ async fn a_lost_pending_directory_loses_no_commit() -> Test {
 }
 
 #[tokio::test]
-async fn a_damaged_or_unusable_pending_directory_fences_nobody() -> Test {
+async fn damaged_or_unusable_pending_directory_does_not_fence_the_running_client() -> Test {
     let (coordinator, client) = start().await;
     let damaged = tempfile::tempdir()?;
     let file = damaged.path().join("orders.pending");
@@ -54,7 +56,7 @@ async fn the_largest_payloads_are_recovered_whole() -> Test {
 }
 
 #[tokio::test]
-async fn a_store_that_returns_to_a_snapshot_is_noticed() -> Test {
+async fn store_rolled_back_to_a_snapshot_is_detected() -> Test {
     let dir = tempfile::tempdir()?;
     let shell = |script| assert!(Command::new("sh").args(["-c", script]).current_dir(&dir).status().unwrap().success());
     let coordinator = TestCoordinator::start_with(|config| config.data_dir = dir.path().join("store")).await;
