@@ -1,7 +1,7 @@
 //! A deterministic simulation of the coordinator's real state machine and group commit. The disk, the clock and the
-//! network are simulated, and they fail.
+//! network are simulated: the disk and the network lose data, and the clock jumps.
 //!
-//! One seed is one run, in `run.rs`:
+//! Each seed determines one run. `run.rs` executes these steps:
 //!
 //! 1. The seed chooses the actors, the coordinator's limits and the fault rates (`faults/mix.rs`).
 //! 2. The actors start (`actors/mod.rs`), and one event queue drives them all (`model/scheduler.rs`).
@@ -22,9 +22,9 @@
 //! | [`defects`] | Deliberate bugs, which prove that the tests can fail |
 //!
 //! ```sh
-//! # The kept seeds, fresh seeds, and the defects of the model
+//! # Run the seeds in seeds.txt and some new ones, and check that each deliberate bug in this crate is found
 //! cargo test -p ratified-simulation
-//! # One seed with its trace
+//! # Run one seed and print its trace
 //! cargo run -p ratified-simulation -F programs --bin simulate -- --trace 42
 //! ```
 //!

@@ -1,4 +1,8 @@
-//! Instances of a group that is asked for outcomes (PIP-31). They answer anything, twice, late, and what nobody has asked.
+//! The members of a check-back group (PIP-31).
+//!
+//! A client can name a group when it prepares a transaction. If the transaction stays undecided, the coordinator issues
+//! numbered checks, and a member of the group responds with commit, abort or unknown. These simulated members misbehave
+//! on purpose: their responses are random, late, duplicated or unsolicited.
 
 use std::rc::Rc;
 
@@ -8,38 +12,39 @@ use ratified_protocol::{CheckRequest, Verdict};
 use super::{participant_name, random_client::SharedHistory, txn_request};
 use crate::model::world::World;
 
-/// Who is asked for what strangers prepare.
+/// The group that the random clients name in their `prepare` calls.
 pub const GROUP: &str = "g0";
 
-/// Starts an instance.
-pub fn start(world: &Rc<World>, gossip: &Rc<SharedHistory>) {
-    let proc = world.scheduler.borrow_mut().new_process();
-    world.killable.borrow_mut().insert(proc, ());
-    let (w, g) = (world.clone(), gossip.clone());
-    world.spawn(proc, async move { run(&w, &g).await });
+/// Starts one member of the group. It runs until the faults stop.
+pub fn start(world: &Rc<World>, history: &Rc<SharedHistory>) {
+    let process = world.new_killable_process();
+    world.spawn(process, respond_to_checks(world.clone(), history.clone()));
 }
 
-async fn run(world: &Rc<World>, gossip: &SharedHistory) {
+async fn respond_to_checks(world: Rc<World>, history: Rc<SharedHistory>) {
     while !world.is_healed.get() {
         let wait_ms = world.draw(|rng| *rng.pick(&[0, 15, 70]));
         let request = Request::Checks { group: participant_name(GROUP), most: Some(3), wait_ms };
-        if let Some(Answer::Checks(told)) = world.call_with_timeout(&request, wait_ms + 60).await {
-            for check in told.checks {
-                world.call_once(&txn_request(&check.client_name, check.txn_id, answer(world, check.number))).await;
+        if let Some(Answer::Checks(due)) = world.call_with_timeout(&request, wait_ms + 60).await {
+            for check in due.checks {
+                let call = random_check_response(&world, check.number);
+                world.call_once(&txn_request(&check.client_name, check.txn_id, call)).await;
             }
         }
-        let unasked = world.draw(|rng| if rng.coin() { gossip.pick_txn(rng) } else { None });
-        if let Some((client, id)) = unasked {
-            let number = world.draw(|rng| rng.between(0, 3));
-            world.call_once(&txn_request(&client, id, answer(world, number))).await;
+        // Half of the time, the member also responds to a check that it never received.
+        let unsolicited = world.draw(|rng| if rng.coin() { history.pick_txn(rng) } else { None });
+        if let Some((client, id)) = unsolicited {
+            let check_number = world.draw(|rng| rng.between(0, 3));
+            let call = random_check_response(&world, check_number);
+            world.call_once(&txn_request(&client, id, call)).await;
         }
         let pause = world.draw(|rng| rng.between(1, 40));
         world.sleep(pause).await;
     }
 }
 
-fn answer(world: &World, number: u64) -> TxnCall {
+fn random_check_response(world: &World, check_number: u64) -> TxnCall {
     use Verdict::{Abort, Commit, Unknown};
     let answer = world.draw(|rng| *rng.pick(&[Unknown, Unknown, Unknown, Commit, Abort]));
-    TxnCall::Check(CheckRequest { group: participant_name(GROUP), answer, number: Some(number), by: None })
+    TxnCall::Check(CheckRequest { group: participant_name(GROUP), answer, number: Some(check_number), by: None })
 }

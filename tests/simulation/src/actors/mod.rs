@@ -1,13 +1,13 @@
-//! The processes that call the coordinator.
+//! The actors: the simulated processes that call the coordinator.
 //!
-//! | Module | Actor |
-//! |---|---|
-//! | [`engine_job`] | A job under a checkpointing engine such as Flink, with several workers |
-//! | [`self_checkpointing_job`] | A job that stores its source position with each commit |
-//! | [`participant_name`] | A resource that polls for decisions, applies them and acknowledges them |
-//! | [`check_back_group`] | Producers whom the coordinator asks for the outcome of a prepared transaction |
-//! | [`operator`] | An operator who resolves transactions, retires participants and forgets clients |
-//! | [`random_client`] | A client that sends any request in any order |
+//! | Module | Actor | Names |
+//! |---|---|---|
+//! | [`engine_job`] | A job under a checkpointing engine such as Flink, with several workers | `j0.0` to `j1.2` |
+//! | [`self_checkpointing_job`] | A job that stores its source position with each commit | `s0.0`, `s1.0` |
+//! | [`participant`] | An external system that polls for decisions, applies and acknowledges them | `p0`, `p1` |
+//! | [`check_back_group`] | Producers that the coordinator queries for a prepared transaction's outcome | `g0` |
+//! | [`operator`] | An operator who resolves transactions, retires participants and forgets clients | |
+//! | [`random_client`] | A client that sends any request in any order | `r0`, `r1` |
 //!
 //! The jobs take their decisions from the SDK's real `runtime::decide`, and simulate only the I/O around it. All actors
 //! build their requests with `requests.rs` and send them through `rpc.rs`.
@@ -24,7 +24,7 @@ pub mod self_checkpointing_job;
 use std::rc::Rc;
 
 use self::{
-    engine_job::{EngineJob, Status},
+    engine_job::{EngineJob, MAX_PARALLELISM, Status},
     participant::Participant,
     random_client::SharedHistory,
     self_checkpointing_job::SelfCheckpointingJob,
@@ -38,7 +38,7 @@ pub use self::{
 };
 use crate::model::{scheduler::Event, world::World};
 
-/// Everybody in a run.
+/// The actors whose state the fault injection and the invariants need.
 #[derive(Debug, Default)]
 pub struct Actors {
     pub(crate) engine_jobs: Vec<Rc<EngineJob>>,
@@ -47,50 +47,65 @@ pub struct Actors {
 }
 
 impl World {
-    /// Puts everybody on the stage.
+    /// Starts the run's actors. Also schedules the coordinator's start, the first fault and the end of all faults.
     pub fn start_actors(self: &Rc<Self>) {
-        let jobs: Vec<_> = (0..self.mix.jobs).map(EngineJob::new).collect();
-        jobs.iter().for_each(|job| engine_job::start(self, job));
-        let self_jobs = (0..self.mix.self_jobs).map(|number| self_checkpointing_job::start(self, number)).collect();
-        let resources: Vec<_> = (0..self.mix.participants).map(Participant::new).collect();
-        for resource in self.responsive_participants(&resources) {
-            participant::start(self, resource);
+        let mut actors = Actors::default();
+        for number in 0..self.mix.jobs {
+            let job = EngineJob::new(number);
+            engine_job::start(self, &job);
+            actors.engine_jobs.push(job);
         }
-        let gossip = Rc::new(SharedHistory::default());
-        (0..self.mix.random_clients).for_each(|number| random_client::start(self, number, &gossip));
-        (0..self.mix.groups).for_each(|_| check_back_group::start(self, &gossip));
+        for number in 0..self.mix.self_jobs {
+            let job = self_checkpointing_job::start(self, number);
+            actors.self_checkpointing_jobs.push(job);
+        }
+        actors.participants = (0..self.mix.participants).map(Participant::new).collect();
+        for participant in self.responsive_participants(&actors.participants) {
+            participant::start(self, participant);
+        }
+        let history = Rc::new(SharedHistory::default());
+        for number in 0..self.mix.random_clients {
+            random_client::start(self, number, &history);
+        }
+        for _ in 0..self.mix.groups {
+            check_back_group::start(self, &history);
+        }
         if self.mix.operator {
             operator::start(self);
         }
-        *self.actors.borrow_mut() =
-            Actors { engine_jobs: jobs, self_checkpointing_jobs: self_jobs, participants: resources };
-        let mut kernel = self.scheduler.borrow_mut();
-        kernel.schedule_at(0, Event::StartCoordinator);
-        kernel.schedule_at(self.mix.heal_at, Event::Heal);
+        *self.actors.borrow_mut() = actors;
+
+        let mut scheduler = self.scheduler.borrow_mut();
+        scheduler.schedule_at(0, Event::StartCoordinator);
+        scheduler.schedule_at(self.mix.heal_at, Event::Heal);
         if self.mix.chaos_every_ms > 0 {
-            kernel.schedule_at(self.mix.chaos_every_ms, Event::InjectFault);
+            scheduler.schedule_at(self.mix.chaos_every_ms, Event::InjectFault);
         }
     }
 
-    /// The second resource may be one that stays silent for ever.
+    /// Returns the participants that run. With `Mix::stuck_participant`, the second one is never started.
     pub(crate) fn responsive_participants<'a>(
         &self,
-        resources: &'a [Rc<Participant>],
+        participants: &'a [Rc<Participant>],
     ) -> impl Iterator<Item = &'a Rc<Participant>> {
-        resources.iter().take(if self.mix.stuck_participant { 1 } else { 2 })
+        participants.iter().take(if self.mix.stuck_participant { 1 } else { 2 })
     }
 
-    /// Whether every job has ended.
+    /// Returns whether every job has finished or halted.
     pub fn have_jobs_ended(&self) -> bool {
-        let cast = self.actors.borrow();
-        let jobs = cast.engine_jobs.iter().all(|job| job.state.borrow().status != Status::Running);
-        jobs && cast.self_checkpointing_jobs.iter().all(|job| job.has_ended())
+        let actors = self.actors.borrow();
+        actors.engine_jobs.iter().all(|job| job.state.borrow().status != Status::Running)
+            && actors.self_checkpointing_jobs.iter().all(|job| job.has_ended())
     }
 
-    /// Clients of jobs that have ended, whatever became of them: their sinks will not answer any more.
+    /// Returns every client name that a job of this run can use.
     pub fn job_client_names(&self) -> Vec<String> {
-        let cast = self.actors.borrow();
-        let jobs = cast.engine_jobs.iter().flat_map(|job| (0..3).map(|slot| format!("{}.{slot}", job.sink_name)));
-        jobs.chain(cast.self_checkpointing_jobs.iter().map(|job| job.client_name())).collect()
+        let actors = self.actors.borrow();
+        let mut names = Vec::new();
+        for job in &actors.engine_jobs {
+            names.extend((0..MAX_PARALLELISM).map(|slot| format!("{}.{slot}", job.sink_name)));
+        }
+        names.extend(actors.self_checkpointing_jobs.iter().map(|job| job.client_name()));
+        names
     }
 }

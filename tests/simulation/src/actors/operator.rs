@@ -1,134 +1,141 @@
-//! Operators: they resolve, retire, reinstate and forget, now and then against the interest of a job.
+//! A simulated operator, who uses the coordinator's administrative actions:
+//!
+//! - *Resolve* forces the outcome of a prepared transaction.
+//! - *Retire* stops transactions from waiting for a participant's acknowledgement, and *reinstate* reverses that.
+//! - *Forget* reduces a client to a tombstone.
+//!
+//! While faults occur, the operator picks actions at random, even ones that harm a job ([`start`]). Afterwards it
+//! cleans up, so that every transaction can finish ([`start_cleanup`]).
 
 use std::rc::Rc;
 
 use ratified_core::{Act, Answer, ClientNames, Operate, Page, Request, TxnFilter};
 use ratified_protocol::{NameSet, Outcome, ShortText, Txn, TxnState};
 
-use super::participant_name;
+use super::{client_name, participant_name};
 use crate::model::world::World;
 
-fn operate(act: Act) -> Request {
+fn action_request(action: Act) -> Request {
     let reason = ShortText::try_from("drill".to_owned()).ok();
-    Request::Operate(Box::new(Operate::new(act, reason)))
+    Request::Operate(Box::new(Operate::new(action, reason)))
 }
 
-/// The same call without effect.
-fn tried(mut request: Request) -> Request {
+/// Turns an operator action into a dry run, which changes nothing.
+fn as_dry_run(mut request: Request) -> Request {
     if let Request::Operate(operate) = &mut request {
         operate.is_dry_run = true;
     }
     request
 }
 
-fn resolve(txn: &Txn, outcome: Outcome) -> Request {
-    operate(Act::Resolve { client: txn.client_name.clone(), txn_id: txn.txn_id, outcome, if_state: None })
+fn resolve_request(txn: &Txn, outcome: Outcome) -> Request {
+    action_request(Act::Resolve { client: txn.client_name.clone(), txn_id: txn.txn_id, outcome, if_state: None })
 }
 
-/// Starts an operator.
+fn list_prepared_request() -> Request {
+    let filter = TxnFilter { state: Some(TxnState::Prepared), ..TxnFilter::default() };
+    Request::Txns { filter, visible: NameSet::all(), page: Page::default() }
+}
+
+/// Starts an operator who takes random actions until the faults stop.
 pub fn start(world: &Rc<World>) {
-    let proc = world.scheduler.borrow_mut().new_process();
-    let w = world.clone();
-    world.spawn(proc, async move {
-        loop {
-            let pause = w.draw(|rng| rng.between(20, 250));
-            w.sleep(pause).await;
-            if w.is_healed.get() {
-                return;
-            }
-            act(&w).await;
-        }
-    });
+    let process = world.new_process();
+    world.spawn(process, take_random_actions(world.clone()));
 }
 
-async fn act(world: &Rc<World>) {
+async fn take_random_actions(world: Rc<World>) {
+    loop {
+        let pause = world.draw(|rng| rng.between(20, 250));
+        world.sleep(pause).await;
+        if world.is_healed.get() {
+            return;
+        }
+        take_random_action(&world).await;
+    }
+}
+
+async fn take_random_action(world: &Rc<World>) {
     match world.draw(|rng| rng.below(10)) {
-        0..=4 => resolve_some(world).await,
+        0..=4 => resolve_random_txn(world).await,
         5 | 6 => {
             let number = world.draw(|rng| rng.below(2));
             let participant = participant_name(&format!("p{number}"));
-            let request = if world.draw(|rng| rng.permille(400)) {
-                operate(Act::Retire(participant))
-            } else {
-                operate(Act::Reinstate(participant))
-            };
-            world.call_once(&request).await;
+            let should_retire = world.draw(|rng| rng.permille(400));
+            let action = if should_retire { Act::Retire(participant) } else { Act::Reinstate(participant) };
+            world.call_once(&action_request(action)).await;
         }
         7 => {
+            // The operator usually forgets a random client, and sometimes a job's client.
             let name = world.draw(|rng| *rng.pick(&["r0", "r1", "r0", "r1", "j0.1", "s0.0"]));
-            world.call_once(&operate(Act::Forget(super::client_name(name)))).await;
+            world.call_once(&action_request(Act::Forget(client_name(name)))).await;
         }
         _ => {
-            world
-                .call_once(&Request::Clients {
-                    names: ClientNames::All,
-                    visible: NameSet::all(),
-                    page: Page { size: Some(1), token: None },
-                })
-                .await;
+            let page = Page { size: Some(1), token: None };
+            world.call_once(&Request::Clients { names: ClientNames::All, visible: NameSet::all(), page }).await;
         }
     }
 }
 
-async fn resolve_some(world: &Rc<World>) {
-    let filter = TxnFilter { state: Some(TxnState::Prepared), ..TxnFilter::default() };
-    let Some(Answer::Txns(list)) =
-        world.call_once(&Request::Txns { filter, visible: NameSet::all(), page: Page::default() }).await
-    else {
-        return;
-    };
-    let count = list.items.len() as u64;
-    let Some(txn) = list.items.get(world.draw(|rng| rng.below(count)) as usize) else { return };
-    // Mostly strangers' transactions: a job that is meddled with halts, and then tests nothing more.
-    // A direct commit is prepared only briefly, so it is rarely met at all.
-    let of_job = !txn.client_name.as_str().starts_with(['r', 's']);
-    if of_job && !world.draw(|rng| rng.permille(60)) {
+/// Picks a prepared transaction, and may force a random outcome on it.
+async fn resolve_random_txn(world: &Rc<World>) {
+    let Some(Answer::Txns(prepared)) = world.call_once(&list_prepared_request()).await else { return };
+    let index = world.draw(|rng| rng.below(prepared.items.len() as u64)) as usize;
+    let Some(txn) = prepared.items.get(index) else { return };
+    // The operator usually spares engine jobs: a forced outcome can halt the job, which then tests nothing more. A
+    // self-checkpointing job (`s`) needs no such care, because its direct commits are prepared only briefly.
+    let is_engine_job = !txn.client_name.as_str().starts_with(['r', 's']);
+    if is_engine_job && !world.draw(|rng| rng.permille(60)) {
         return;
     }
     let outcome = world.draw(|rng| *rng.pick(&Outcome::ALL));
-    // An operator looks first, and then mostly acts.
-    world.call_once(&tried(resolve(txn, outcome))).await;
-    if world.draw(|rng| rng.permille(200)) {
+    world.call_once(&as_dry_run(resolve_request(txn, outcome))).await;
+    let stops_after_dry_run = world.draw(|rng| rng.permille(200));
+    if stops_after_dry_run {
         return;
     }
+    // A job that halts because of this transaction is then not reported as a violation.
     world.oracle.borrow_mut().mark_overridden((txn.client_name.clone(), txn.txn_id));
-    world.call_once(&resolve(txn, outcome)).await;
+    world.call_once(&resolve_request(txn, outcome)).await;
 }
 
-/// After the healing: takes back whom jobs need, declares the others gone, and resolves what nobody holds any more.
-pub fn start_cleanup(world: &Rc<World>, gone: Vec<String>) {
-    let proc = world.scheduler.borrow_mut().new_process();
-    let w = world.clone();
-    world.spawn(proc, async move {
-        retire(&w, gone).await;
-        while !w.have_jobs_ended() {
-            // A retirement that was on its way when faults stopped may still come in.
-            let back = operate(Act::Reinstate(participant_name("p0")));
-            let _ = w.call_with_retries(&back, None).await;
-            w.sleep(200).await;
-        }
-        w.check(w.check_outcomes_applied());
-        retire(&w, w.job_client_names()).await;
-        loop {
-            resolve_all(&w).await;
-            w.sleep(50).await;
-        }
-    });
+/// Starts the cleanup that follows the end of the faults:
+///
+/// 1. It retires `unneeded_participants`.
+/// 2. It keeps `p0` reinstated until all jobs have ended, because a job may need it.
+/// 3. It checks that the finished jobs have applied all their outcomes.
+/// 4. It retires the jobs' sinks, which send no more acknowledgements.
+/// 5. It aborts every transaction that is still prepared.
+pub fn start_cleanup(world: &Rc<World>, unneeded_participants: Vec<String>) {
+    let process = world.new_process();
+    world.spawn(process, clean_up(world.clone(), unneeded_participants));
 }
 
-async fn retire(world: &Rc<World>, names: Vec<String>) {
+async fn clean_up(world: Rc<World>, unneeded_participants: Vec<String>) {
+    retire_participants(&world, unneeded_participants).await;
+    while !world.have_jobs_ended() {
+        // One reinstatement is not enough, because a delayed request to retire `p0` may still arrive.
+        let reinstate = action_request(Act::Reinstate(participant_name("p0")));
+        let _ = world.call_with_retries(&reinstate, None).await;
+        world.sleep(200).await;
+    }
+    world.check(world.check_outcomes_applied());
+    retire_participants(&world, world.job_client_names()).await;
+    loop {
+        abort_prepared_txns(&world).await;
+        world.sleep(50).await;
+    }
+}
+
+async fn retire_participants(world: &Rc<World>, names: Vec<String>) {
     for name in names {
-        let request = operate(Act::Retire(participant_name(&name)));
+        let request = action_request(Act::Retire(participant_name(&name)));
         let _ = world.call_with_retries(&request, None).await;
     }
 }
 
-async fn resolve_all(world: &Rc<World>) {
-    let filter = TxnFilter { state: Some(TxnState::Prepared), ..TxnFilter::default() };
-    let answer =
-        world.call_with_retries(&Request::Txns { filter, visible: NameSet::all(), page: Page::default() }, None).await;
-    let Ok(Answer::Txns(list)) = answer else { return };
-    for txn in list.items {
-        let _ = world.call_with_retries(&resolve(&txn, Outcome::Aborted), None).await;
+async fn abort_prepared_txns(world: &Rc<World>) {
+    let Ok(Answer::Txns(prepared)) = world.call_with_retries(&list_prepared_request(), None).await else { return };
+    for txn in prepared.items {
+        let _ = world.call_with_retries(&resolve_request(&txn, Outcome::Aborted), None).await;
     }
 }

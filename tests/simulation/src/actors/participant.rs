@@ -1,4 +1,6 @@
-//! A resource that pulls decisions, applies and acknowledges them.
+//! A participant: an external system that takes part in other clients' transactions. It polls the coordinator for
+//! their commit and abort decisions, applies each one, and acknowledges it. A decided transaction finishes only when
+//! all of its participants have acknowledged it or are retired.
 
 use std::{cell::RefCell, collections::BTreeMap, rc::Rc};
 
@@ -11,80 +13,90 @@ use crate::{
     model::{scheduler::ProcessId, world::World},
 };
 
-/// A resource. What it has applied survives its own crashes.
+/// A participant's state, which survives restarts of its process.
 #[derive(Debug)]
 pub struct Participant {
-    /// Its name.
+    /// The name under which transactions register it.
     pub name: ParticipantName,
-    heard: RefCell<BTreeMap<TxnKey, Outcome>>,
-    proc: RefCell<Option<ProcessId>>,
+    /// Every outcome that it has received.
+    outcomes: RefCell<BTreeMap<TxnKey, Outcome>>,
+    /// Its process, or `None` before the first start.
+    process: RefCell<Option<ProcessId>>,
 }
 
 impl Participant {
-    /// A resource that is not running.
+    /// Creates the participant `p{number}` without starting it.
     pub fn new(number: u64) -> Rc<Self> {
         Rc::new(Self {
             name: participant_name(&format!("p{number}")),
-            heard: RefCell::default(),
-            proc: RefCell::default(),
+            outcomes: RefCell::default(),
+            process: RefCell::default(),
         })
     }
 
-    /// No participant hears both outcomes.
-    fn hear(&self, world: &World, key: &TxnKey, outcome: Outcome) {
-        let before = self.heard.borrow_mut().insert(key.clone(), outcome);
-        if before.is_some_and(|before| before != outcome) {
+    /// Records an outcome. Receiving both a commit and an abort for one transaction is a violation.
+    fn record_outcome(&self, world: &World, key: &TxnKey, outcome: Outcome) {
+        let previous = self.outcomes.borrow_mut().insert(key.clone(), outcome);
+        if previous.is_some_and(|previous| previous != outcome) {
             world.record_violation(|| format!("no participant hears both outcomes: {} of {key:?}", self.name));
         }
     }
 }
 
-/// Starts the resource, or starts it again after a crash.
-pub fn start(world: &Rc<World>, resource: &Rc<Participant>) {
-    let proc = world.scheduler.borrow_mut().new_process();
-    if let Some(before) = resource.proc.borrow_mut().replace(proc) {
-        world.kill(before);
+/// Starts the participant in a new process, and kills its previous process.
+pub fn start(world: &Rc<World>, participant: &Rc<Participant>) {
+    let process = world.new_process();
+    if let Some(previous) = participant.process.borrow_mut().replace(process) {
+        world.kill(previous);
     }
-    let (w, r) = (world.clone(), resource.clone());
-    world.spawn(proc, async move { serve(&w, &r).await });
+    world.spawn(process, poll_decisions(world.clone(), participant.clone()));
 }
 
-async fn serve(world: &Rc<World>, resource: &Rc<Participant>) {
+async fn poll_decisions(world: Rc<World>, participant: Rc<Participant>) {
     let mut cursor = None;
     loop {
         let wait_ms = world.draw(|rng| *rng.pick(&[0, 20, 60]));
-        let request = Request::Decisions { participant: resource.name.clone(), after: cursor.clone(), wait_ms };
-        let answer = world.call_with_timeout(&request, wait_ms + 90).await;
-        cursor = None;
-        if let Some(Answer::Decisions(answer)) = answer {
-            let mut failed = false;
-            for decision in answer.decisions {
+        // Only a fully successful round sets a new cursor. Without one, the next poll returns the unacknowledged
+        // decisions from the beginning.
+        let request = Request::Decisions { participant: participant.name.clone(), after: cursor.take(), wait_ms };
+        let response = world.call_with_timeout(&request, wait_ms + 90).await;
+        if let Some(Answer::Decisions(page)) = response {
+            let mut all_acknowledged = true;
+            for decision in page.decisions {
                 let key = (decision.client_name, decision.txn_id);
                 let outcome = decision.outcome.known().expect("an outcome of this version");
-                resource.hear(world, &key, outcome);
-                failed |= !acknowledge(world, resource, &key, outcome).await;
+                participant.record_outcome(&world, &key, outcome);
+                if !apply_and_acknowledge(&world, &participant, &key, outcome).await {
+                    all_acknowledged = false;
+                }
             }
-            // After a failed apply everything is asked for again.
-            cursor = (!failed).then_some(answer.cursor);
+            if all_acknowledged {
+                cursor = Some(page.cursor);
+            }
         }
         let pause = world.draw(|rng| rng.between(5, 60));
         world.sleep(pause).await;
     }
 }
 
-async fn acknowledge(world: &Rc<World>, resource: &Participant, key: &TxnKey, outcome: Outcome) -> bool {
-    if world.draw_fault(100) {
+/// Tries once to apply and acknowledge a decision. Returns `false` if it must be tried again.
+async fn apply_and_acknowledge(world: &Rc<World>, participant: &Participant, key: &TxnKey, outcome: Outcome) -> bool {
+    let has_apply_failed = world.draw_fault(100);
+    if has_apply_failed {
         return false;
     }
-    let request = txn_request(&key.0, key.1, TxnCall::Ack(resource.name.clone(), AckRequest { outcome }));
+    let (client, id) = key;
+    let request = txn_request(client, *id, TxnCall::Ack(participant.name.clone(), AckRequest { outcome }));
     match world.call_once(&request).await {
+        None => false,
+        Some(Answer::Problem(problem)) if problem.retryable => false,
+        // The transaction has finished and its outcome was removed, so it needs no acknowledgement.
+        Some(Answer::Problem(problem)) if problem.code == Code::OutcomeExpired => true,
+        // The coordinator must accept an acknowledgement of the outcome that it has reported.
         Some(Answer::Problem(problem)) => {
-            let ended = problem.retryable || problem.code == Code::OutcomeExpired;
-            if !ended {
-                world.record_violation(|| format!("an ack of the told outcome is taken: {key:?} {outcome} {problem}"));
-            }
-            ended && !problem.retryable
+            world.record_violation(|| format!("an ack of the told outcome is taken: {key:?} {outcome} {problem}"));
+            false
         }
-        answer => answer.is_some(),
+        Some(_) => true,
     }
 }

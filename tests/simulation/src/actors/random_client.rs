@@ -1,4 +1,7 @@
-//! A caller that keeps to no rule: any call, any id, any epoch, in any order. Only the oracle knows what it must hear.
+//! A fuzzing client. It sends any call, with any transaction id and epoch, in any order.
+//!
+//! It checks no response itself: the oracle, the simulation's reference model, does that. Purely random requests would
+//! nearly all be rejected, so the random clients share a history, and usually reuse its ids and epochs.
 
 use std::{cell::RefCell, rc::Rc};
 
@@ -12,47 +15,49 @@ use ratified_protocol::{
 use super::{check_back_group::GROUP, client_name, handle_payload, participant_name, txn_id_from_number, txn_number};
 use crate::model::{rng::Rng, world::World};
 
-/// What all strangers know of each other.
+/// The values that any random client has used so far, oldest first.
 #[derive(Debug, Default)]
 pub struct SharedHistory {
-    ids: RefCell<Vec<(ClientName, TxnId)>>,
+    /// The transactions for which a `begin` was sent, whether or not it succeeded.
+    txns: RefCell<Vec<(ClientName, TxnId)>>,
+    /// The epochs that `open` has returned.
     epochs: RefCell<Vec<(ClientName, Epoch)>>,
+    /// The incarnations sent so far. An incarnation is the idempotency key of an `open` request.
     incarnations: RefCell<Vec<Incarnation>>,
 }
 
 impl SharedHistory {
-    /// A transaction somebody has heard of.
+    /// Picks a transaction for which a `begin` was sent. Returns `None` if there is none yet.
     pub fn pick_txn(&self, rng: &mut Rng) -> Option<(ClientName, TxnId)> {
-        let ids = self.ids.borrow();
-        // The newest are the ones where something happens.
-        let among = if rng.coin() { ids.len().min(4) } else { ids.len() };
-        let back = rng.below(among as u64) as usize;
-        ids.get(ids.len().checked_sub(1 + back)?).cloned()
+        let txns = self.txns.borrow();
+        // Half of the picks are among the four newest, which are the most likely to be unfinished.
+        let candidates = if rng.coin() { txns.len().min(4) } else { txns.len() };
+        let from_end = rng.below(candidates as u64) as usize;
+        txns.iter().nth_back(from_end).cloned()
     }
 }
 
-/// Starts a stranger.
-pub fn start(world: &Rc<World>, number: u64, gossip: &Rc<SharedHistory>) {
-    let proc = world.scheduler.borrow_mut().new_process();
-    world.killable.borrow_mut().insert(proc, ());
-    let (w, g) = (world.clone(), gossip.clone());
+/// Starts a random client, which runs until the faults stop. There are only two client names, so the first and the
+/// third client fence each other.
+pub fn start(world: &Rc<World>, number: u64, history: &Rc<SharedHistory>) {
+    let process = world.new_killable_process();
     let name = client_name(&format!("r{}", number % 2));
-    world.spawn(proc, async move { run(&w, &name, &g).await });
+    world.spawn(process, send_random_requests(world.clone(), name, history.clone()));
 }
 
-async fn run(world: &Rc<World>, name: &ClientName, gossip: &SharedHistory) {
+async fn send_random_requests(world: Rc<World>, name: ClientName, history: Rc<SharedHistory>) {
     while !world.is_healed.get() {
-        let request = world.draw(|rng| any_request(rng, name, gossip, world.mix.participants));
-        let patience = world.draw(|rng| *rng.pick(&[0, 20, 90]));
-        let answer = world.call_with_timeout(&request, patience).await;
-        match (answer, &request) {
-            (Some(Answer::Open(open)), _) => {
-                gossip.epochs.borrow_mut().push((name.clone(), open.epoch));
+        let request = world.draw(|rng| random_request(rng, &name, &history, world.mix.participants));
+        let timeout_ms = world.draw(|rng| *rng.pick(&[0, 20, 90]));
+        let response = world.call_with_timeout(&request, timeout_ms).await;
+        match (response, &request) {
+            (Some(Answer::Open(opened)), _) => {
+                history.epochs.borrow_mut().push((name.clone(), opened.epoch));
             }
             (_, Request::Txn { client, txn_id, call: TxnCall::Begin(_), .. }) => {
                 let key = (client.clone(), *txn_id);
-                if gossip.ids.borrow().last() != Some(&key) {
-                    gossip.ids.borrow_mut().push(key);
+                if history.txns.borrow().last() != Some(&key) {
+                    history.txns.borrow_mut().push(key);
                 }
             }
             _ => {}
@@ -62,11 +67,12 @@ async fn run(world: &Rc<World>, name: &ClientName, gossip: &SharedHistory) {
     }
 }
 
-fn any_request(rng: &mut Rng, name: &ClientName, gossip: &SharedHistory, participants: u64) -> Request {
+fn random_request(rng: &mut Rng, name: &ClientName, history: &SharedHistory, participant_count: u64) -> Request {
     match rng.below(24) {
-        0 => open(rng, name, gossip),
+        0 => random_open(rng, name, history),
+        // These two query the preserver, which keeps the outcomes of finished transactions.
         1 => Request::Preserver { client: name.clone() },
-        2 => Request::PreserverLookup { client: name.clone(), txn_id: some_id(rng, name, gossip).1 },
+        2 => Request::PreserverLookup { client: name.clone(), txn_id: random_txn_id(rng, name, history) },
         3 => Request::Txns {
             filter: TxnFilter {
                 state: rng.coin().then(|| *rng.pick(&TxnState::ALL)),
@@ -76,49 +82,60 @@ fn any_request(rng: &mut Rng, name: &ClientName, gossip: &SharedHistory, partici
             visible: NameSet::all(),
             page: Page::default(),
         },
-        4 => batch(rng, name, gossip, participants),
+        4 => random_batch(rng, name, history, participant_count),
         5 => Request::Clients { names: ClientNames::All, visible: NameSet::all(), page: Page::default() },
         _ => {
-            if gossip.epochs.borrow().is_empty() {
-                return open(rng, name, gossip);
+            // No transaction can begin until an `open` has succeeded.
+            if history.epochs.borrow().is_empty() {
+                return random_open(rng, name, history);
             }
-            let (client, txn_id) = some_id(rng, name, gossip);
-            let call = any_call(rng, &client, txn_id, gossip, participants);
+            let (client, txn_id) = random_txn(rng, name, history);
+            let call = random_call(rng, &client, txn_id, history, participant_count);
             let wait_ms = *rng.pick(&[0, 0, 15, 70]);
             Request::Txn { client, txn_id, call, wait_ms }
         }
     }
 }
 
-fn open(rng: &mut Rng, name: &ClientName, gossip: &SharedHistory) -> Request {
-    let mut known = gossip.incarnations.borrow_mut();
-    let again = !known.is_empty() && rng.permille(400);
-    let incarnation = if again {
-        *rng.pick(&known)
+/// Builds an `open` request. It sometimes reuses an incarnation, which makes it a retried or outdated `open`.
+fn random_open(rng: &mut Rng, name: &ClientName, history: &SharedHistory) -> Request {
+    let mut used = history.incarnations.borrow_mut();
+    let incarnation = if !used.is_empty() && rng.permille(400) {
+        *rng.pick(&used)
     } else {
-        Incarnation::new(uuid::Uuid::from_u128(u128::from(rng.next()) | 1 << 120))
+        let new = Incarnation::new(uuid::Uuid::from_u128(u128::from(rng.next()) | 1 << 120));
+        used.push(new);
+        new
     };
-    if !again {
-        known.push(incarnation);
-    }
     let body = OpenRequest { incarnation, owner: None, create: !rng.permille(200), generation: None };
     Request::Open { client: name.clone(), body, by: None }
 }
 
-fn some_id(rng: &mut Rng, name: &ClientName, gossip: &SharedHistory) -> (ClientName, TxnId) {
-    let known = gossip.pick_txn(rng);
-    if let Some(key) = known.clone().filter(|_| rng.permille(750)) {
-        return key;
+/// Usually returns a transaction from the history, which may belong to another client. Otherwise returns an id of this
+/// client that is near a known id: mostly above it, and sometimes below.
+fn random_txn(rng: &mut Rng, name: &ClientName, history: &SharedHistory) -> (ClientName, TxnId) {
+    let known = history.pick_txn(rng);
+    if let Some(key) = &known
+        && rng.permille(750)
+    {
+        return key.clone();
     }
-    let newest = known.map_or(0, |(_, id)| txn_number(id));
-    let ahead = *rng.pick(&[1, 1, 1, 3, 60]);
-    let number = if rng.permille(100) { newest.saturating_sub(2).max(1) } else { newest + ahead };
+    let known_number = known.map_or(0, |(_, id)| txn_number(id));
+    let increment = *rng.pick(&[1, 1, 1, 3, 60]);
+    let number = if rng.permille(100) { known_number.saturating_sub(2).max(1) } else { known_number + increment };
     (name.clone(), txn_id_from_number(number))
 }
 
-fn some_epoch(rng: &mut Rng, name: &ClientName, gossip: &SharedHistory) -> Option<Epoch> {
-    let epochs = gossip.epochs.borrow();
-    let newest = epochs.iter().filter(|(c, _)| c == name).map(|(_, e)| *e).max().unwrap_or(Epoch::FIRST);
+fn random_txn_id(rng: &mut Rng, name: &ClientName, history: &SharedHistory) -> TxnId {
+    let (_, id) = random_txn(rng, name, history);
+    id
+}
+
+/// Usually returns the client's newest known epoch. Otherwise returns none, a fenced epoch, or one never issued.
+fn random_epoch(rng: &mut Rng, name: &ClientName, history: &SharedHistory) -> Option<Epoch> {
+    let epochs = history.epochs.borrow();
+    let client_epochs = epochs.iter().filter(|(client, _)| client == name).map(|(_, epoch)| *epoch);
+    let newest = client_epochs.max().unwrap_or(Epoch::FIRST);
     match rng.below(20) {
         0 => None,
         1 => Some(Epoch::new(newest.as_u64().saturating_sub(1))),
@@ -127,56 +144,73 @@ fn some_epoch(rng: &mut Rng, name: &ClientName, gossip: &SharedHistory) -> Optio
     }
 }
 
-fn some_participant(rng: &mut Rng, name: &ClientName, participants: u64) -> ParticipantName {
-    let number = rng.below(participants + 2);
-    if number >= participants { name.into() } else { participant_name(&format!("p{number}")) }
+/// Returns one of the run's participants, or the client's own name.
+fn random_participant(rng: &mut Rng, name: &ClientName, participant_count: u64) -> ParticipantName {
+    let number = rng.below(participant_count + 2);
+    if number >= participant_count { name.into() } else { participant_name(&format!("p{number}")) }
 }
 
-fn any_call(rng: &mut Rng, name: &ClientName, id: TxnId, gossip: &SharedHistory, participants: u64) -> TxnCall {
-    let epoch = some_epoch(rng, name, gossip);
+fn random_call(
+    rng: &mut Rng,
+    name: &ClientName,
+    id: TxnId,
+    history: &SharedHistory,
+    participant_count: u64,
+) -> TxnCall {
+    let epoch = random_epoch(rng, name, history);
     match rng.below(20) {
-        0..=4 => TxnCall::Begin(begin(rng, name, id, epoch, participants)),
-        5..=7 => TxnCall::Prepare(prepare(rng, id, epoch)),
-        8..=10 => TxnCall::Commit(commit(rng, id, epoch)),
+        0..=4 => TxnCall::Begin(random_begin(rng, name, id, epoch, participant_count)),
+        5..=7 => TxnCall::Prepare(random_prepare(rng, id, epoch)),
+        8..=10 => TxnCall::Commit(random_commit(rng, id, epoch)),
         11 | 12 => TxnCall::Abort(EpochRequest { epoch }),
         13 => TxnCall::KeepAlive(EpochRequest { epoch }),
         14 | 15 => TxnCall::Get,
-        16 => TxnCall::Register(some_participant(rng, name, participants), EpochRequest { epoch }),
+        16 => TxnCall::Register(random_participant(rng, name, participant_count), EpochRequest { epoch }),
         _ => {
             let outcome = *rng.pick(&Outcome::ALL);
-            TxnCall::Ack(some_participant(rng, name, participants), AckRequest { outcome })
+            TxnCall::Ack(random_participant(rng, name, participant_count), AckRequest { outcome })
         }
     }
 }
 
-fn begin(rng: &mut Rng, name: &ClientName, id: TxnId, epoch: Option<Epoch>, participants: u64) -> BeginRequest {
-    // Mostly as the id says, so that repeats are equal.
-    let draw = if rng.permille(50) { rng.next() } else { txn_number(id).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 20 };
-    let mut among = Rng::new(draw);
-    let count = among.below(3);
-    let names: Vec<_> = (0..count).map(|_| some_participant(&mut among, name, participants)).collect();
+/// Builds a `begin` request. Its parameters usually derive from the id, so that a second `begin` is an exact retry.
+/// Otherwise the request reuses the id with different parameters.
+fn random_begin(
+    rng: &mut Rng,
+    name: &ClientName,
+    id: TxnId,
+    epoch: Option<Epoch>,
+    participant_count: u64,
+) -> BeginRequest {
+    let seed = if rng.permille(50) { rng.next() } else { txn_number(id).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 20 };
+    let mut parameter_rng = Rng::new(seed);
+    let count = parameter_rng.below(3);
+    let participants: Vec<_> =
+        (0..count).map(|_| random_participant(&mut parameter_rng, name, participant_count)).collect();
     BeginRequest {
         epoch,
-        timeout_ms: (*among.pick(&[20, 60, 200, 700])).try_into().unwrap(),
-        require_prepare: among.permille(300),
-        participants: names.try_into().unwrap(),
+        timeout_ms: (*parameter_rng.pick(&[20, 60, 200, 700])).try_into().unwrap(),
+        require_prepare: parameter_rng.permille(300),
+        participants: participants.try_into().unwrap(),
         labels: Default::default(),
     }
 }
 
-fn prepare(rng: &mut Rng, id: TxnId, epoch: Option<Epoch>) -> PrepareRequest {
-    let timeout = txn_number(id).is_multiple_of(3);
+/// Builds a `prepare` request. Its parameters derive from the id, so that a second `prepare` is an exact retry. Rarely,
+/// the checkpoint id differs.
+fn random_prepare(rng: &mut Rng, id: TxnId, epoch: Option<Epoch>) -> PrepareRequest {
+    let number = txn_number(id);
     PrepareRequest {
         epoch,
         checkpoint_id: Some(CheckpointId::new(if rng.permille(30) { 99 } else { 7 })),
-        payload: txn_number(id).is_multiple_of(2).then(|| handle_payload(id)),
-        prepared_timeout_ms: timeout.then(|| 90.try_into().unwrap()),
-        check_back: (txn_number(id) % 5 < 2).then(|| check_back(id)),
+        payload: number.is_multiple_of(2).then(|| handle_payload(id)),
+        prepared_timeout_ms: number.is_multiple_of(3).then(|| 90.try_into().unwrap()),
+        check_back: (number % 5 < 2).then(|| check_back_settings(id)),
     }
 }
 
-/// As the id says, so that repeats are equal.
-fn check_back(id: TxnId) -> CheckBack {
+/// Returns the schedule on which the coordinator queries the check-back group for the transaction's outcome.
+fn check_back_settings(id: TxnId) -> CheckBack {
     CheckBack {
         after_ms: 20.try_into().unwrap(),
         every_ms: 45.try_into().unwrap(),
@@ -185,30 +219,38 @@ fn check_back(id: TxnId) -> CheckBack {
     }
 }
 
-fn commit(rng: &mut Rng, id: TxnId, epoch: Option<Epoch>) -> CommitRequest {
-    let bare = rng.permille(600);
+/// Builds a `commit` request. It may omit the epoch, and may carry a checkpoint id and a payload. Rarely, that payload
+/// differs from the prepared one.
+fn random_commit(rng: &mut Rng, id: TxnId, epoch: Option<Epoch>) -> CommitRequest {
+    let has_checkpoint = !rng.permille(600);
+    let omits_epoch = epoch.is_some() && rng.permille(200);
+    let mut payload = None;
+    if has_checkpoint && rng.coin() {
+        payload = Some(if rng.permille(30) { Payload::new(vec![1]) } else { handle_payload(id) });
+    }
     CommitRequest {
-        epoch: epoch.filter(|_| !rng.permille(200)),
-        checkpoint_id: (!bare).then(|| CheckpointId::new(7)),
-        payload: (!bare && rng.coin())
-            .then(|| if rng.permille(30) { Payload::new(vec![1]) } else { handle_payload(id) }),
+        epoch: if omits_epoch { None } else { epoch },
+        checkpoint_id: has_checkpoint.then(|| CheckpointId::new(7)),
+        payload,
     }
 }
 
-fn batch(rng: &mut Rng, name: &ClientName, gossip: &SharedHistory, participants: u64) -> Request {
+/// Builds a batch of calls. Consecutive calls usually address the same transaction.
+fn random_batch(rng: &mut Rng, name: &ClientName, history: &SharedHistory, participant_count: u64) -> Request {
     let count = rng.between(1, 5);
     let mut items = Vec::new();
-    let mut id = some_id(rng, name, gossip).1;
+    let mut id = random_txn_id(rng, name, history);
     for _ in 0..count {
         if rng.permille(300) {
-            id = some_id(rng, name, gossip).1;
+            id = random_txn_id(rng, name, history);
         }
-        let op = match any_call(rng, name, id, gossip, participants) {
+        let op = match random_call(rng, name, id, history, participant_count) {
             TxnCall::Begin(request) => BatchOp::Begin(request),
             TxnCall::Prepare(request) => BatchOp::Prepare(request),
             TxnCall::Commit(request) => BatchOp::Commit(request),
             TxnCall::Abort(request) => BatchOp::Abort(request),
             TxnCall::Ack(participant, request) => BatchOp::Ack(participant, request),
+            // A batch cannot contain a keep-alive or a registration.
             _ => BatchOp::Get,
         };
         items.push(Ok::<_, Problem>(BatchItem { txn_id: id, op }));

@@ -6,20 +6,18 @@ use ratified_protocol::{
     PrepareRequest, TxnId,
 };
 
-/// The id with this number; ids are ordered as their numbers.
-///
-/// # Panics
-/// The number needs more than 60 bits.
+/// Encodes a number as a transaction id, which is a UUIDv7. The ids sort in the order of their numbers.
 pub fn txn_id_from_number(number: u64) -> TxnId {
     let mut bytes = [0; 16];
     bytes[..6].copy_from_slice(&number.to_be_bytes()[..6]);
+    // These are the UUID's version and variant.
     bytes[6] = 0x70;
     bytes[8] = 0x80;
     bytes[14..].copy_from_slice(&number.to_be_bytes()[6..]);
     TxnId::from_bytes(bytes).unwrap()
 }
 
-/// See [`txn_id_from_number`].
+/// Returns the number that [`txn_id_from_number`] encoded in an id.
 pub fn txn_number(id: TxnId) -> u64 {
     let bytes = id.as_bytes();
     let mut number = [0; 8];
@@ -28,31 +26,31 @@ pub fn txn_number(id: TxnId) -> u64 {
     u64::from_be_bytes(number)
 }
 
-/// A client name.
+/// Parses a client name.
 ///
 /// # Panics
-/// The text is none.
+/// Panics if the name is invalid.
 pub fn client_name(text: &str) -> ClientName {
     text.parse().unwrap()
 }
 
-/// A participant name.
+/// Parses a participant name.
 ///
 /// # Panics
-/// The text is none.
+/// Panics if the name is invalid.
 pub fn participant_name(text: &str) -> ParticipantName {
     text.parse().unwrap()
 }
 
-/// A call about one transaction.
+/// Wraps a call on one transaction in a request that does not long-poll.
 pub fn txn_request(client: &ClientName, txn_id: TxnId, call: TxnCall) -> Request {
     Request::Txn { client: client.clone(), txn_id, call, wait_ms: 0 }
 }
 
-/// `begin` by this epoch, with these participants.
+/// Builds a `begin` call. Each of the `participants` must later acknowledge the outcome.
 ///
 /// # Panics
-/// The bounds of the protocol are broken.
+/// Panics if an argument is outside the protocol's limits.
 pub fn begin(epoch: Epoch, timeout_ms: u64, require_prepare: bool, participants: Vec<ParticipantName>) -> TxnCall {
     TxnCall::Begin(BeginRequest {
         epoch: Some(epoch),
@@ -63,10 +61,10 @@ pub fn begin(epoch: Epoch, timeout_ms: u64, require_prepare: bool, participants:
     })
 }
 
-/// `prepare` for a checkpoint.
+/// Builds a `prepare` call for a checkpoint. If `timeout_ms` is `None`, the prepared transaction never times out.
 ///
 /// # Panics
-/// The bounds of the protocol are broken.
+/// Panics if an argument is outside the protocol's limits.
 pub fn prepare(epoch: Epoch, checkpoint: u64, payload: Payload, timeout_ms: Option<u64>) -> TxnCall {
     TxnCall::Prepare(PrepareRequest {
         epoch: Some(epoch),
@@ -77,22 +75,25 @@ pub fn prepare(epoch: Epoch, checkpoint: u64, payload: Payload, timeout_ms: Opti
     })
 }
 
-/// `commit` of what is prepared.
+/// Builds a `commit` call for a prepared transaction. The epoch is optional, because any process that has restored
+/// the transaction from a checkpoint may commit it.
 pub fn commit(epoch: Option<Epoch>) -> TxnCall {
     TxnCall::Commit(CommitRequest { epoch, ..CommitRequest::default() })
 }
 
-/// `abort` by this epoch.
+/// Builds an `abort` call.
 pub fn abort(epoch: Epoch) -> TxnCall {
     TxnCall::Abort(EpochRequest { epoch: Some(epoch) })
 }
 
-/// `ack` of an outcome, by the client's own sink.
+/// Builds the `ack` call with which a client's sink confirms that it has applied an outcome. The sink is a
+/// participant with the same name as the client.
 pub fn ack_as_own_sink(client: &ClientName, outcome: Outcome) -> TxnCall {
     TxnCall::Ack(client.into(), AckRequest { outcome })
 }
 
-/// The handle of a transaction: enough for another process to finish it.
+/// Builds a transaction's handle: the data that another process needs to finish it. The simulated sink needs only
+/// the id.
 pub fn handle_payload(id: TxnId) -> Payload {
     Payload::new(id.as_bytes().to_vec())
 }

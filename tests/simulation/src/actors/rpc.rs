@@ -1,4 +1,5 @@
-//! How an actor calls the coordinator: one attempt with a timeout, or retries until a definite response arrives.
+//! The actors' client for the coordinator. A call is either one attempt with a timeout, or is retried until a definite
+//! response arrives: a success, or an error that is not retryable. This file also generates the ids that calls need.
 
 use std::rc::Rc;
 
@@ -10,20 +11,20 @@ use uuid::Uuid;
 use super::{txn_id_from_number, txn_number, txn_request};
 use crate::model::world::World;
 
-/// How long one attempt of a call waits for its answer.
-const ATTEMPT_MS: u64 = 90;
+/// How long one attempt waits for its response.
+const ATTEMPT_TIMEOUT_MS: u64 = 90;
 
-/// Why a call came to nothing.
+/// Why a retried call failed.
 #[derive(Debug, Clone)]
 pub enum CallError {
-    /// A definite answer.
+    /// The coordinator returned an error that is not retryable.
     Rejected(Box<Problem>),
-    /// No answer in time; what was asked may have happened.
+    /// No definite response arrived in time. The request may have taken effect.
     TimedOut,
 }
 
 impl CallError {
-    /// The code of a definite answer.
+    /// Returns the error code of a rejection. Returns `None` for a timeout or an unknown code.
     pub fn code(&self) -> Option<Code> {
         match self {
             Self::Rejected(problem) => problem.code.known(),
@@ -31,7 +32,7 @@ impl CallError {
         }
     }
 
-    /// As the SDK's client tells its runtime.
+    /// Converts this error to the one that the SDK's real client would return.
     pub fn into_api_error(self) -> ApiError {
         match self {
             Self::Rejected(problem) => ApiError::Refused(problem),
@@ -43,72 +44,75 @@ impl CallError {
 }
 
 impl World {
-    /// One attempt of one call. `None`: no answer came, it may have happened.
+    /// Sends a request once. Returns `None` on a timeout, in which case the request may have taken effect.
     pub async fn call_once(self: &Rc<Self>, request: &Request) -> Option<Answer> {
-        self.call_with_timeout(request, ATTEMPT_MS).await
+        self.call_with_timeout(request, ATTEMPT_TIMEOUT_MS).await
     }
 
-    /// As [`World::call_once`], with another patience.
-    pub async fn call_with_timeout(self: &Rc<Self>, request: &Request, patience_ms: u64) -> Option<Answer> {
-        let token = self.expect_reply();
-        let known = self.max_loads_seen.get();
-        self.send_request(token, request);
-        let deadline = self.now() + patience_ms;
+    /// Sends a request once, like [`World::call_once`], but with the given timeout.
+    pub async fn call_with_timeout(self: &Rc<Self>, request: &Request, timeout_ms: u64) -> Option<Answer> {
+        let call_id = self.expect_reply();
+        // Each start of the coordinator increments the store's load number. A reply must not carry a lower number than
+        // any actor had seen before the request was sent.
+        let min_loads = self.max_loads_seen.get();
+        self.send_request(call_id, request);
+        let deadline = self.now() + timeout_ms;
         loop {
-            if let Some(reply) = self.take_reply(token) {
-                if reply.loads > 0 && reply.loads < known {
-                    self.record_violation(|| format!("the store's loads went back from {known} to {}", reply.loads));
+            if let Some(reply) = self.take_reply(call_id) {
+                if reply.loads > 0 && reply.loads < min_loads {
+                    self.record_violation(|| {
+                        format!("the store's loads went back from {min_loads} to {}", reply.loads)
+                    });
                 }
-                self.max_loads_seen.set(known.max(reply.loads).max(self.max_loads_seen.get()));
-                return Some(reply.answer);
+                self.max_loads_seen.set(self.max_loads_seen.get().max(reply.loads));
+                return Some(reply.response);
             }
             if self.now() >= deadline {
-                self.cancel_reply(token);
+                self.cancel_reply(call_id);
                 return None;
             }
             self.park(deadline).await;
         }
     }
 
-    /// Asks until there is a definite answer, at most for so long.
+    /// Retries a request until a definite response arrives. If `retry_timeout_ms` is `None`, it retries forever.
     ///
     /// # Errors
-    /// A definite refusal, or none in time.
+    /// Fails if the coordinator returns an error that is not retryable, or if the retries time out.
     pub async fn call_with_retries(
         self: &Rc<Self>,
         request: &Request,
-        limit_ms: Option<u64>,
+        retry_timeout_ms: Option<u64>,
     ) -> Result<Answer, CallError> {
-        let until = limit_ms.map(|limit| self.now() + limit);
+        let deadline = retry_timeout_ms.map(|timeout| self.now() + timeout);
         loop {
             match self.call_once(request).await {
                 Some(Answer::Problem(problem)) if !problem.retryable => return Err(CallError::Rejected(problem)),
                 Some(Answer::Problem(_)) | None => {}
-                Some(answer) => return Ok(answer),
+                Some(response) => return Ok(response),
             }
-            if until.is_some_and(|until| self.now() >= until) {
+            if deadline.is_some_and(|deadline| self.now() >= deadline) {
                 return Err(CallError::TimedOut);
             }
-            let pause = self.draw(|rng| rng.between(1, 20));
-            self.sleep(pause).await;
+            let backoff = self.draw(|rng| rng.between(1, 20));
+            self.sleep(backoff).await;
         }
     }
 
-    /// A call about one transaction, until there is a definite answer; as the SDK's client tells its runtime.
+    /// Retries a call on one transaction, like [`World::call_with_retries`], and returns the transaction. The result
+    /// has the type that the SDK's real client returns.
     ///
     /// # Errors
-    /// A definite refusal, or no answer in time.
+    /// Fails if the coordinator returns an error that is not retryable, or if the retries time out.
     pub async fn call_txn(
         self: &Rc<Self>,
         (client, id): (&ClientName, TxnId),
-        request: TxnCall,
-        limit_ms: Option<u64>,
+        call: TxnCall,
+        retry_timeout_ms: Option<u64>,
     ) -> Result<Txn, ApiError> {
-        match self
-            .call_with_retries(&txn_request(client, id, request), limit_ms)
-            .await
-            .map_err(CallError::into_api_error)?
-        {
+        let request = txn_request(client, id, call);
+        let result = self.call_with_retries(&request, retry_timeout_ms).await;
+        match result.map_err(CallError::into_api_error)? {
             Answer::Txn(_, txn) => Ok(*txn),
             other => {
                 self.record_violation(|| format!("a call about {client}/{id} was answered {other:?}"));
@@ -117,16 +121,19 @@ impl World {
         }
     }
 
-    /// An incarnation never used before in this run.
+    /// Returns an incarnation that is unique within this run. An incarnation is the idempotency key of an `open`
+    /// request: it lets the coordinator distinguish a retry from a new owner.
     pub fn new_incarnation(&self) -> Incarnation {
         let number = self.scheduler.borrow_mut().next_unique_id();
         Incarnation::new(Uuid::from_u128(u128::from(number) << 64 | 0x8000_0000_0000_0000))
     }
 
-    /// An id above all of these, never drawn before in this run.
+    /// Returns a transaction id that is unique within this run, and greater than every id in `above`.
     pub fn new_txn_id(&self, above: impl IntoIterator<Item = Option<TxnId>>) -> TxnId {
-        let unique = self.scheduler.borrow_mut().next_unique_id() & 0xf_ffff;
-        let floor = above.into_iter().flatten().map(txn_number).max().unwrap_or_default();
-        txn_id_from_number(((floor >> 20) + 1) << 20 | unique)
+        // The low 20 bits make the id unique, and the high bits order it.
+        let low_bits = self.scheduler.borrow_mut().next_unique_id() & 0xf_ffff;
+        let greatest = above.into_iter().flatten().map(txn_number).max().unwrap_or_default();
+        let high_bits = (greatest >> 20) + 1;
+        txn_id_from_number(high_bits << 20 | low_bits)
     }
 }

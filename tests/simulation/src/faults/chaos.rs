@@ -1,6 +1,6 @@
-//! Injects process and clock faults at random times, and stops all faults at `Mix::heal_at`.
+//! Injects process and clock faults at random times, and stops all faults at the time `Mix::heal_at`.
 
-use std::{cell::RefCell, rc::Rc};
+use std::rc::Rc;
 
 use crate::{
     actors::{operator, participant},
@@ -11,65 +11,92 @@ use crate::{
 };
 
 impl World {
-    /// Chaos strikes once.
+    /// Picks one random fault, injects it if this run enables it, and schedules the next pick.
     pub fn inject_fault(self: &Rc<Self>) {
         if self.is_healed.get() {
             return;
         }
-        let processes = self.mix.process_faults;
         match self.draw(|rng| rng.below(10)) {
-            0 if self.mix.crash > 0 => self.stop_coordinator(false),
-            1 => self.stop_coordinator(true),
+            0 if self.mix.crash > 0 => self.crash_coordinator(),
+            1 => self.shut_down_coordinator(),
             2 | 3 if self.mix.clock_jumps => self.jump_clock(),
-            4 | 5 if processes => self.pick_killable().into_iter().for_each(|proc| self.kill(proc)),
-            6 | 7 if processes => {
+            4 | 5 if self.mix.process_faults => {
+                if let Some(process) = self.pick_killable() {
+                    self.kill(process);
+                }
+            }
+            6 | 7 if self.mix.process_faults => {
                 let millis = self.draw(|rng| rng.between(20, 900));
-                self.pick_killable().into_iter().for_each(|proc| self.scheduler.borrow_mut().freeze(proc, millis));
+                if let Some(process) = self.pick_killable() {
+                    self.scheduler.borrow_mut().freeze(process, millis);
+                }
             }
-            8 if processes => {
-                let cast = self.actors.borrow();
-                self.responsive_participants(&cast.participants)
-                    .for_each(|resource| participant::start(self, resource));
-            }
+            8 if self.mix.process_faults => self.restart_participants(),
             _ => {}
         }
         let pause = self.draw(|rng| rng.between(1, 2 * self.mix.chaos_every_ms));
         self.scheduler.borrow_mut().schedule_after(pause, Event::InjectFault);
     }
 
+    /// Picks a random running process that may be killed or frozen.
     fn pick_killable(&self) -> Option<ProcessId> {
-        let mut mortals = self.killable.borrow_mut();
-        mortals.retain(|proc, ()| self.scheduler.borrow().is_alive(*proc));
-        let index = self.draw(|rng| rng.below(mortals.len() as u64)) as usize;
-        mortals.keys().nth(index).copied()
+        let mut killable = self.killable.borrow_mut();
+        killable.retain(|process| self.scheduler.borrow().is_alive(*process));
+        let index = self.draw(|rng| rng.below(killable.len() as u64)) as usize;
+        killable.iter().nth(index).copied()
     }
 
-    /// Faults stop: from here everything must converge.
+    fn restart_participants(self: &Rc<Self>) {
+        let actors = self.actors.borrow();
+        for participant in self.responsive_participants(&actors.participants) {
+            participant::start(self, participant);
+        }
+    }
+
+    /// Stops all faults and repairs the environment. From here on, every job and transaction must be able to finish.
     pub fn heal(self: &Rc<Self>) {
         self.trace(|| "faults stop".to_owned());
         self.is_healed.set(true);
         {
-            let mut platter = self.disk.state();
-            platter.failures_left = 0;
-            platter.load_crash_point = None;
+            let mut disk = self.disk.state();
+            disk.failures_left = 0;
+            disk.load_crash_point = None;
         }
-        let cast = self.actors.borrow();
-        for job in &cast.engine_jobs {
-            let zombies = std::mem::take(&mut job.state.borrow_mut().zombies);
-            zombies.into_iter().for_each(|proc| self.kill(proc));
-        }
-        for job in &cast.self_checkpointing_jobs {
-            job.zombies().into_iter().for_each(|proc| self.kill(proc));
-        }
-        self.responsive_participants(&cast.participants).for_each(|resource| participant::start(self, resource));
+        self.kill_zombies();
+        self.restart_participants();
         self.scheduler.borrow_mut().schedule_after(1, Event::StartCoordinator);
-        let gone: RefCell<Vec<String>> = RefCell::new(vec!["r0".to_owned(), "r1".to_owned()]);
+        operator::start_cleanup(self, self.participants_to_retire());
+    }
+
+    /// Kills the job processes that were replaced but kept running.
+    fn kill_zombies(&self) {
+        let actors = self.actors.borrow();
+        for job in &actors.engine_jobs {
+            let zombies = std::mem::take(&mut job.state.borrow_mut().zombies);
+            for process in zombies {
+                self.kill(process);
+            }
+        }
+        for job in &actors.self_checkpointing_jobs {
+            for process in job.zombies() {
+                self.kill(process);
+            }
+        }
+    }
+
+    /// Returns the participants that no job needs. After the operator retires them, no transaction waits for their
+    /// acknowledgements.
+    fn participants_to_retire(&self) -> Vec<String> {
+        // The random clients name themselves as participants, and they stop when the faults stop.
+        let mut names = vec!["r0".to_owned(), "r1".to_owned()];
+        // A stuck `p1` stays, so that the run checks that it delays only its own transactions.
         if !self.mix.stuck_participant {
-            gone.borrow_mut().extend(["p1".to_owned(), "p2".to_owned(), "p3".to_owned()]);
+            names.extend(["p1".to_owned(), "p2".to_owned(), "p3".to_owned()]);
         }
+        // If `p0` runs, an engine job may need it.
         if self.mix.participants == 0 {
-            gone.borrow_mut().push("p0".to_owned());
+            names.push("p0".to_owned());
         }
-        operator::start_cleanup(self, gone.take());
+        names
     }
 }

@@ -1,6 +1,8 @@
-//! What a seed draws before its run begins: who takes part, under which limits, and which faults there are.
+//! The [`Mix`]: the configuration of one run, drawn from its seed. It sets the actors, the coordinator's limits and the
+//! fault rates.
 //!
-//! Each seed has its own mix ("swarm"): a run with every fault at once seldom gets far enough to be wrong.
+//! Each seed enables a different subset of the faults ("swarm testing"). A run with every fault at once seldom makes
+//! enough progress to expose a bug.
 
 use ratified_coordinator::{Periods, writer::Room};
 use ratified_core::Limits;
@@ -8,84 +10,85 @@ use ratified_runtime::UnnamedPolicy;
 
 use crate::{defects::model_defect::SeededDefect, model::rng::Rng};
 
-/// The mix of one run. Chances are per mille, times in milliseconds.
+/// The configuration of one run. Probabilities are per mille, and times are in simulated milliseconds.
 #[derive(Debug, Clone)]
 pub struct Mix {
-    /// Seeded defects, for the tests of this harness.
+    /// The deliberate bug that is active, if any. Tests use it to check the simulation itself.
     pub defect: SeededDefect,
-    /// The coordinator's bounds.
+    /// The coordinator's limits.
     pub limits: Limits,
-    /// What a batch takes.
+    /// The maximum number of requests and bytes in one batch of the group commit.
     pub batch_capacity: Room,
-    /// How often which sweep runs.
+    /// The intervals of the coordinator's sweeps, which abort timed-out transactions and remove old data.
     pub periods: Periods,
-    /// When faults stop.
+    /// The time at which all faults stop.
     pub heal_at: u64,
-    /// A message is lost.
+    /// The probability that a message is lost.
     pub loss: u64,
-    /// A message comes twice.
+    /// The probability that a message arrives twice.
     pub duplication: u64,
-    /// The longest ordinary delay of a message.
+    /// The maximum ordinary delay of a message.
     pub delay_ms: u64,
-    /// A message is delayed beyond every timeout.
+    /// The probability that a message is delayed beyond the caller's timeout.
     pub long_delay: u64,
-    /// The coordinator crashes, at each of its crash points.
+    /// The probability that the coordinator crashes, at each of its crash points.
     pub crash: u64,
-    /// A write or sync of the store fails.
+    /// The probability that a batch's write or sync fails.
     pub storage_error: u64,
-    /// How long the coordinator gathers requests.
+    /// The maximum time for which the coordinator waits to add more requests to a batch.
     pub batch_delay_ms: u64,
-    /// The longest sync.
+    /// The maximum duration of a sync.
     pub sync_ms: u64,
-    /// How often chaos strikes at all; 0 = never.
+    /// The mean interval between process and clock faults. 0 disables them.
     pub chaos_every_ms: u64,
-    /// Chaos moves a clock.
+    /// Whether the coordinator's clocks jump.
     pub clock_jumps: bool,
-    /// Chaos kills or freezes processes, or leaves them behind.
+    /// Whether actors are killed, frozen, or left running as zombies after they were replaced.
     pub process_faults: bool,
-    /// Jobs that checkpoint through an engine.
+    /// The number of jobs that run under a checkpointing engine.
     pub jobs: u64,
-    /// Records of each partition of a job.
+    /// The number of records in each source partition of a job.
     pub records: u64,
-    /// Jobs that keep their position in the coordinator.
+    /// The number of self-checkpointing jobs, which store their source position in the coordinator.
     pub self_jobs: u64,
-    /// The first of these commits directly.
+    /// Whether the first self-checkpointing job uses direct commit, in which its database decides each outcome.
     pub direct: bool,
-    /// Callers that keep to no rule.
+    /// The number of clients that send arbitrary requests.
     pub random_clients: u64,
-    /// Instances of a group that is asked for what strangers prepare.
+    /// The number of members in the check-back group, which decides some of the random clients' transactions.
     pub groups: u64,
-    /// Resources that pull decisions.
+    /// The number of participants that poll the coordinator for decisions.
     pub participants: u64,
-    /// A job's attempt is cancelled and started again, at each look of its engine.
+    /// The probability that an engine restarts its job for no reason, in each iteration of its loop.
     pub restarts: u64,
-    /// The sink refuses a write or a flush.
+    /// The probability that a write or flush in the sink fails.
     pub sink_failure: u64,
-    /// Operators resolve, retire and forget.
+    /// Whether an operator resolves transactions, retires participants and forgets clients while faults occur.
     pub operator: bool,
-    /// Jobs are restored from older checkpoints.
+    /// Whether engines sometimes restore an older checkpoint than the newest.
     pub rewinds: bool,
-    /// Prepared transactions of jobs time out.
+    /// Whether the prepared transactions of engine jobs have a timeout.
     pub prepared_timeouts: bool,
-    /// What becomes of a prepared transaction of a restored checkpoint that no snapshot names.
+    /// How a worker treats a prepared transaction that the restored checkpoint covers but no snapshot lists.
     pub unnamed: UnnamedPolicy,
-    /// Jobs number their attempts.
+    /// Whether workers open their clients with the attempt number as generation, which fences older attempts.
     pub generations: bool,
-    /// A participant stays silent for ever and is never retired.
+    /// Whether participant `p1` never runs, and the final cleanup does not retire it.
     pub stuck_participant: bool,
-    /// When a backup is taken, which is put back at the end.
+    /// The time at which a backup is taken, if any. The end of the run restores and checks it.
     pub backup_at: Option<u64>,
 }
 
 impl Mix {
-    /// The mix of a seed.
-    pub fn draw(rng: &mut Rng, faults: SeededDefect) -> Self {
-        let calm = rng.permille(60);
-        let level = |rng: &mut Rng, levels: &[u64]| if calm { 0 } else { *rng.pick(levels) };
-        let retention = *rng.pick(&[None, None, Some(400), Some(1500)]);
+    /// Draws a configuration. The fields are drawn in the order written, so reordering them changes every seed's run.
+    pub fn draw(rng: &mut Rng, defect: SeededDefect) -> Self {
+        // In a calm run, every configurable fault rate is 0.
+        let is_calm = rng.permille(60);
+        let fault_rate = |rng: &mut Rng, rates: &[u64]| if is_calm { 0 } else { *rng.pick(rates) };
+        let client_retention_ms = *rng.pick(&[None, None, Some(400), Some(1500)]);
         Self {
-            defect: faults,
-            limits: limits(rng, retention),
+            defect,
+            limits: draw_limits(rng, client_retention_ms),
             batch_capacity: Room { requests: *rng.pick(&[1, 2, 8, 64]), bytes: *rng.pick(&[64, 600, 1 << 20]) },
             periods: Periods {
                 timeouts_ms: *rng.pick(&[40, 150, 600]),
@@ -93,15 +96,15 @@ impl Mix {
                 gc_ms: *rng.pick(&[50, 300, 900]),
             },
             heal_at: *rng.pick(&[700, 1200, 2500]),
-            loss: level(rng, &[0, 0, 20, 80, 250]),
-            duplication: level(rng, &[0, 20, 80, 300]),
+            loss: fault_rate(rng, &[0, 0, 20, 80, 250]),
+            duplication: fault_rate(rng, &[0, 20, 80, 300]),
             delay_ms: *rng.pick(&[1, 3, 10, 60]),
-            long_delay: level(rng, &[0, 0, 5, 30, 80]),
-            crash: level(rng, &[0, 1, 3, 8, 25]),
-            storage_error: level(rng, &[0, 0, 0, 5, 30]),
+            long_delay: fault_rate(rng, &[0, 0, 5, 30, 80]),
+            crash: fault_rate(rng, &[0, 1, 3, 8, 25]),
+            storage_error: fault_rate(rng, &[0, 0, 0, 5, 30]),
             batch_delay_ms: *rng.pick(&[0, 1, 4, 12]),
             sync_ms: *rng.pick(&[1, 4, 15, 60]),
-            chaos_every_ms: level(rng, &[0, 20, 60, 200]),
+            chaos_every_ms: fault_rate(rng, &[0, 20, 60, 200]),
             clock_jumps: rng.coin(),
             process_faults: rng.coin(),
             jobs: *rng.pick(&[0, 1, 1, 2]),
@@ -109,32 +112,33 @@ impl Mix {
             self_jobs: *rng.pick(&[0, 0, 1, 2]),
             random_clients: *rng.pick(&[0, 0, 1, 2, 3]),
             participants: *rng.pick(&[0, 1, 2]),
-            restarts: level(rng, &[0, 0, 5, 30]),
-            sink_failure: level(rng, &[0, 4, 4, 30]),
+            restarts: fault_rate(rng, &[0, 0, 5, 30]),
+            sink_failure: fault_rate(rng, &[0, 4, 4, 30]),
             operator: rng.permille(400),
             rewinds: rng.permille(300),
             prepared_timeouts: rng.permille(100),
             stuck_participant: rng.permille(150),
-            // Looked at, not drawn, as below.
-            unnamed: *rng.clone().pick(&[UnnamedPolicy::LeaveAlone, UnnamedPolicy::Fail]),
-            generations: rng.clone().permille(300),
-            backup_at: *rng.clone().pick(&[None, Some(300), None, None, Some(600)]),
-            direct: {
-                let mut next = rng.clone();
-                next.next();
-                next.next();
-                next.coin()
-            },
-            groups: {
-                let mut next = rng.clone();
-                next.next();
-                if next.permille(250) { 2 } else { 0 }
-            },
+            unnamed: *peek(rng, 0).pick(&[UnnamedPolicy::LeaveAlone, UnnamedPolicy::Fail]),
+            generations: peek(rng, 0).permille(300),
+            backup_at: *peek(rng, 0).pick(&[None, Some(300), None, None, Some(600)]),
+            direct: peek(rng, 2).coin(),
+            groups: if peek(rng, 1).permille(250) { 2 } else { 0 },
         }
     }
 }
 
-fn limits(rng: &mut Rng, client_retention_ms: Option<u64>) -> Limits {
+/// Returns a copy of the generator, advanced by `skip` draws. A setting drawn from the copy does not shift any other
+/// draw, so adding one preserves the runs of the recorded seeds.
+fn peek(rng: &Rng, skip: usize) -> Rng {
+    let mut copy = rng.clone();
+    for _ in 0..skip {
+        copy.next();
+    }
+    copy
+}
+
+/// Draws the coordinator's limits. Most values are small, so that a short run reaches them.
+fn draw_limits(rng: &mut Rng, client_retention_ms: Option<u64>) -> Limits {
     let persist_count = *rng.pick(&[0, 1, 2, 3, 8]);
     Limits {
         persist_count,
@@ -149,7 +153,6 @@ fn limits(rng: &mut Rng, client_retention_ms: Option<u64>) -> Limits {
         max_waiting: *rng.pick(&[0, 1, 1000]),
         max_audit_records: 10_000,
         audit_retention_ms: 1_000_000,
-        // Looked at, not drawn: seeds go on meaning what they meant.
-        page: *rng.clone().pick(&[1, 2, 256, 256]),
+        page: *peek(rng, 0).pick(&[1, 2, 256, 256]),
     }
 }

@@ -1,6 +1,6 @@
-//! The failures that a correct coordinator must survive. They all stop at `Mix::heal_at`.
+//! The failures that a correct coordinator must survive. They all stop at the time `Mix::heal_at`.
 //!
-//! - [`mix`] chooses which faults a seed has, and how often they occur.
+//! - [`mix`] chooses which faults a run has, and how often they occur.
 //! - [`network`] loses, duplicates and delays messages.
 //! - [`chaos`] stops the coordinator, moves its clocks, and kills or freezes actors.
 //!

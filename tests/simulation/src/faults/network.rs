@@ -8,37 +8,39 @@ use crate::model::{
 };
 
 impl World {
-    /// Sends a request to the coordinator, as the network will have it.
-    pub fn send_request(&self, token: CallId, request: &Request) {
+    /// Sends a request to the coordinator. It arrives once, twice or never.
+    pub fn send_request(&self, call_id: CallId, request: &Request) {
         for delay in self.draw_delivery_delays() {
-            let envelope = Envelope { call_id: token, request: request.clone() };
+            let envelope = Envelope { call_id, request: request.clone() };
             self.scheduler.borrow_mut().schedule_after(delay, Event::RequestArrives(envelope));
         }
     }
 
-    /// Sends an answer to a caller, as the network will have it.
-    pub fn send_reply(&self, token: CallId, reply: &Reply) {
+    /// Sends a reply to a caller. It arrives once, twice or never.
+    pub fn send_reply(&self, call_id: CallId, reply: &Reply) {
         for delay in self.draw_delivery_delays() {
-            self.scheduler.borrow_mut().schedule_after(delay, Event::ReplyArrives(token, reply.clone()));
+            self.scheduler.borrow_mut().schedule_after(delay, Event::ReplyArrives(call_id, reply.clone()));
         }
     }
 
-    /// The delays after which copies of a message arrive.
+    /// Returns one delay for each copy of a message: none if it is lost, and two if it is duplicated.
     fn draw_delivery_delays(&self) -> impl Iterator<Item = u64> {
-        let mut delays = [None; 2];
+        let mut original = None;
+        let mut duplicate = None;
         if self.is_healed.get() {
-            delays[0] = Some(1);
+            original = Some(1);
         } else if !self.draw_fault(self.mix.loss) {
-            delays[0] = Some(self.draw_delay());
+            original = Some(self.draw_delay());
             if self.draw_fault(self.mix.duplication) {
-                delays[1] = Some(self.draw_delay());
+                duplicate = Some(self.draw_delay());
             }
         }
-        delays.into_iter().flatten()
+        original.into_iter().chain(duplicate)
     }
 
     fn draw_delay(&self) -> u64 {
         if self.draw_fault(self.mix.long_delay) {
+            // This exceeds the timeout of every attempt, so the message arrives after the caller has moved on.
             return self.draw(|rng| rng.between(300, 2000));
         }
         self.draw(|rng| rng.between(0, self.mix.delay_ms))

@@ -1,12 +1,14 @@
-//! The store double: a disk that loses what was not synced, and what only seemed to have survived.
+//! The coordinator's simulated store: a log of batches on a disk that loses unsynced writes in a crash.
 //!
-//! A batch is written whole or not at all. A crash keeps some prefix of the unsynced batches; those that survive were
-//! still never synced, so the next crash may take them, unless the load rewrote them as the store's contract demands. What
-//! came before a round of rewriting is given up when the round is done: what is there follows from the batches since.
+//! - A batch is written atomically. A crash keeps a random prefix of the unsynced batches.
+//! - A batch that survives a crash is readable but still not durable, like data in the page cache. A later sync does
+//!   not cover it, so the next crash may lose it. The `Store` contract therefore requires a load to rewrite it.
+//! - When a compaction finishes, the disk drops all earlier batches and rebuilds its contents from the rest. A record
+//!   that the compaction skipped is then lost, as in the real log.
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
 use ratified_coordinator::store::{Batch, Change, Claim, Store, StoreError, StoreStatus, Visit};
@@ -14,153 +16,177 @@ use ratified_coordinator::store::{Batch, Change, Claim, Store, StoreError, Store
 use super::rng::Rng;
 use crate::defects::model_defect::{ModelDefect, SeededDefect};
 
-/// Where a load is cut short.
+/// A point at which the coordinator can crash while it starts. A load reads the store, rewrites it, and then writes and
+/// syncs a load record, which counts the starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LoadCrashPoint {
-    /// After some of it was read; nothing was rewritten.
+    /// The entries were read, but not rewritten.
     Reading,
-    /// Everything was rewritten, but the load record was not written.
+    /// The entries were rewritten, but the load record was not written.
     Rewritten,
-    /// The load record was written, not synced.
+    /// The load record was written, but not synced.
     Written,
     /// The load record was synced.
     Synced,
 }
 
-type Map = BTreeMap<Vec<u8>, Vec<u8>>;
+/// The store's encoded keys and values.
+type Entries = BTreeMap<Vec<u8>, Vec<u8>>;
 
-/// As little that most runs see some rounds of rewriting.
+/// The extra bytes that the log may hold before it needs compaction. The value is small so that most runs compact.
 const SLACK_BYTES: u64 = 2000;
 
-/// The state of the disk, shared by the process that uses it and the world that breaks it.
+/// A batch that is written but not yet durable.
+#[derive(Debug)]
+struct TailBatch {
+    batch: Batch,
+    /// A synced batch stays in the tail while an unsynced batch precedes it.
+    is_synced: bool,
+}
+
+/// The disk's contents and its planned failures. The coordinator and the fault injection share it.
 #[derive(Debug, Default)]
 pub struct DiskState {
-    /// What no crash takes.
-    base: Map,
-    /// The batches that made it so, since the last round of rewriting began; a load leaves one that puts everything.
-    history: Vec<Batch>,
-    /// How often what came before a round was given up.
+    /// The entries that survive any crash.
+    durable_entries: Entries,
+    /// The batches that produce `durable_entries`. A compaction drops the oldest, and a load replaces all with one.
+    durable_batches: Vec<Batch>,
+    /// The number of finished compactions.
     pub compactions: u64,
-    /// Written after that, oldest first, and whether a sync reached it.
-    tail: Vec<(Batch, bool)>,
-    /// How much of the tail was there when the process started: syncing the file again does not reach it.
-    leftover: usize,
-    last_batch: u64,
-    /// Cut the next load here.
+    /// The batches written after `durable_batches`, oldest first.
+    tail: Vec<TailBatch>,
+    /// How many batches at the start of `tail` an earlier process wrote. A sync does not cover them.
+    inherited_batches: usize,
+    /// The number of the last batch that this process wrote, or 0 if it has written none.
+    last_batch_number: u64,
+    /// Where the next load crashes. The disk clears this field when the load reaches that point.
     pub load_crash_point: Option<LoadCrashPoint>,
-    /// So many writes and syncs succeed before ...
+    /// How many operations succeed before the planned failures begin.
     pub successes_before_failure: u64,
-    /// ... so many fail.
+    /// How many operations then fail with an I/O error. Loads, writes and syncs all count.
     pub failures_left: u64,
-    /// What the store was told wrongly.
+    /// Describes the last batch that was written out of sequence, which the `Store` contract forbids.
     pub contract_violation: Option<String>,
 }
 
-/// A handle on the disk.
+/// A handle to the disk. All clones share one [`DiskState`].
 #[derive(Debug, Clone)]
 pub struct Disk {
     state: Arc<Mutex<DiskState>>,
     status: Arc<StoreStatus>,
-    faults: SeededDefect,
+    defect: SeededDefect,
 }
 
 impl DiskState {
+    /// Makes the synced batches at the start of the tail durable.
     fn apply_synced(&mut self) {
-        let synced = self.tail.iter().take_while(|(_, synced)| *synced).count();
-        for (batch, _) in self.tail.drain(..synced) {
-            apply(&mut self.base, &batch);
-            let since = batch.rewritten_since;
-            self.history.push(batch);
-            if let Some(since) = since {
-                self.history.retain(|batch| batch.number >= since);
-                self.base.clear();
-                self.history.iter().for_each(|batch| apply(&mut self.base, batch));
+        let synced_count = self.tail.iter().take_while(|written| written.is_synced).count();
+        for TailBatch { batch, .. } in self.tail.drain(..synced_count) {
+            apply(&mut self.durable_entries, &batch);
+            let compacted_since = batch.rewritten_since;
+            self.durable_batches.push(batch);
+            if let Some(first_kept) = compacted_since {
+                // This batch finishes a compaction, so the batches from `first_kept` on must contain every record.
+                self.durable_batches.retain(|batch| batch.number >= first_kept);
+                self.durable_entries.clear();
+                for kept in &self.durable_batches {
+                    apply(&mut self.durable_entries, kept);
+                }
                 self.compactions += 1;
             }
         }
     }
 
-    /// Whether something that was never synced is there.
+    /// Returns whether the disk holds a batch that was never synced.
     pub fn has_unsynced(&self) -> bool {
-        self.tail.iter().any(|(_, synced)| !synced)
+        self.tail.iter().any(|written| !written.is_synced)
     }
 
-    /// What a crash may or may not take.
+    /// Returns the batches that a crash may lose, oldest first.
     pub fn unsynced(&self) -> impl Iterator<Item = &Batch> {
-        self.tail.iter().filter(|(_, synced)| !synced).map(|(batch, _)| batch)
+        self.tail.iter().filter(|written| !written.is_synced).map(|written| &written.batch)
     }
 }
 
-fn apply(map: &mut Map, batch: &Batch) {
+fn apply(entries: &mut Entries, batch: &Batch) {
     for change in &batch.changes {
         match &change.value {
-            Some(value) => map.insert(change.key.clone(), value.clone()),
-            None => map.remove(&change.key),
+            Some(value) => entries.insert(change.key.clone(), value.clone()),
+            None => entries.remove(&change.key),
         };
     }
 }
 
 impl Disk {
-    /// An empty disk.
-    pub fn new(faults: SeededDefect) -> Self {
+    /// Creates an empty disk. `defect` is the run's deliberate bug, which may be one of the disk.
+    pub fn new(defect: SeededDefect) -> Self {
         let status = StoreStatus::default();
         status.set_slack_bytes(SLACK_BYTES);
-        Self { state: Arc::default(), status: Arc::new(status), faults }
+        Self { state: Arc::default(), status: Arc::new(status), defect }
     }
 
-    /// The state of the disk.
-    pub fn state(&self) -> std::sync::MutexGuard<'_, DiskState> {
+    /// Locks and returns the disk's state.
+    pub fn state(&self) -> MutexGuard<'_, DiskState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// What no crash takes.
-    pub fn with_synced<R>(&self, look: impl FnOnce(&Map) -> R) -> R {
-        look(&self.state().base)
+    /// Calls `read` with the entries that survive any crash.
+    pub fn with_synced<R>(&self, read: impl FnOnce(&Entries) -> R) -> R {
+        read(&self.state().durable_entries)
     }
 
-    /// What a process that starts now would read.
-    pub fn readable_entries(&self) -> Map {
-        let platter = self.state();
-        let mut map = platter.base.clone();
-        platter.tail.iter().for_each(|(batch, _)| apply(&mut map, batch));
-        map
+    /// Returns the entries that a starting process would read, including unsynced writes.
+    pub fn readable_entries(&self) -> Entries {
+        let state = self.state();
+        let mut entries = state.durable_entries.clone();
+        for written in &state.tail {
+            apply(&mut entries, &written.batch);
+        }
+        entries
     }
 
-    /// The process dies: some suffix of what was never synced is gone. Returns how many batches were lost and how
-    /// many survived unsynced.
+    /// Simulates a crash, which loses a random suffix of the unsynced batches. Returns how many of them were lost and
+    /// how many survived, in that order.
     pub fn crash(&self, rng: &mut Rng) -> (usize, usize) {
-        let mut platter = self.state();
-        let all = platter.unsynced().count();
-        let kept = rng.below(all as u64 + 1) as usize;
-        let mut seen = 0;
-        platter.tail.retain(|(_, synced)| {
-            seen += usize::from(!synced);
-            *synced || seen <= kept
+        let mut state = self.state();
+        let unsynced_count = state.unsynced().count();
+        let survivors = rng.below(unsynced_count as u64 + 1) as usize;
+        let mut unsynced_seen = 0;
+        state.tail.retain(|written| {
+            if written.is_synced {
+                return true;
+            }
+            unsynced_seen += 1;
+            unsynced_seen <= survivors
         });
-        platter.apply_synced();
-        platter.leftover = platter.tail.len();
-        platter.last_batch = 0;
-        (all - kept, kept)
+        state.apply_synced();
+        state.inherited_batches = state.tail.len();
+        state.last_batch_number = 0;
+        (unsynced_count - survivors, survivors)
     }
 
-    fn cut_here(&self, cut: LoadCrashPoint) -> Result<(), StoreError> {
-        let mut platter = self.state();
-        if platter.load_crash_point == Some(cut) {
-            platter.load_crash_point = None;
+    /// Fails if the load is planned to crash at `point`.
+    fn crash_if_planned(&self, point: LoadCrashPoint) -> Result<(), StoreError> {
+        let mut state = self.state();
+        if state.load_crash_point == Some(point) {
+            state.load_crash_point = None;
             return Err(StoreError::indeterminate("load", "cut short"));
         }
         Ok(())
     }
 
-    fn fails(&self) -> Result<(), StoreError> {
-        let mut platter = self.state();
-        if platter.failures_left > 0 && platter.successes_before_failure > 0 {
-            platter.successes_before_failure -= 1;
-        } else if platter.failures_left > 0 {
-            platter.failures_left -= 1;
-            return Err(StoreError::indeterminate("write or sync", "input/output error"));
+    /// Fails if an I/O error is planned for this operation.
+    fn fail_if_planned(&self) -> Result<(), StoreError> {
+        let mut state = self.state();
+        if state.failures_left == 0 {
+            return Ok(());
         }
-        Ok(())
+        if state.successes_before_failure > 0 {
+            state.successes_before_failure -= 1;
+            return Ok(());
+        }
+        state.failures_left -= 1;
+        Err(StoreError::indeterminate("write or sync", "input/output error"))
     }
 }
 
@@ -170,44 +196,49 @@ impl Store for Disk {
     }
 
     fn load(&mut self, visit: &mut Visit<'_>) -> Result<(), StoreError> {
-        let map = self.readable_entries();
-        map.iter().try_for_each(|(key, value)| visit(key, value))?;
-        self.cut_here(LoadCrashPoint::Reading)?;
-        self.fails()?;
-        if !self.faults.is(ModelDefect::LoadNotRewritten) {
-            let mut platter = self.state();
-            let changes = map.iter().map(|(key, value)| Change { key: key.clone(), value: Some(value.clone()) });
-            platter.history = vec![Batch { changes: changes.collect(), ..Batch::default() }];
-            platter.base = map;
-            platter.tail.clear();
-            platter.leftover = 0;
+        let entries = self.readable_entries();
+        for (key, value) in &entries {
+            visit(key, value)?;
         }
-        self.cut_here(LoadCrashPoint::Rewritten)
+        self.crash_if_planned(LoadCrashPoint::Reading)?;
+        self.fail_if_planned()?;
+        if !self.defect.is(ModelDefect::LoadNotRewritten) {
+            // The coordinator acts on every visited entry, so the unsynced ones must become durable too.
+            let mut state = self.state();
+            let changes = entries.iter().map(|(key, value)| Change { key: key.clone(), value: Some(value.clone()) });
+            state.durable_batches = vec![Batch { changes: changes.collect(), ..Batch::default() }];
+            state.durable_entries = entries;
+            state.tail.clear();
+            state.inherited_batches = 0;
+        }
+        self.crash_if_planned(LoadCrashPoint::Rewritten)
     }
 
     fn write(&mut self, _claim: Claim, batch: Batch) -> Result<(), StoreError> {
-        self.fails()?;
-        let mut platter = self.state();
-        if platter.last_batch > 0 && batch.number != platter.last_batch + 1 {
-            platter.contract_violation = Some(format!("batch {} after {}", batch.number, platter.last_batch));
+        self.fail_if_planned()?;
+        let mut state = self.state();
+        if state.last_batch_number > 0 && batch.number != state.last_batch_number + 1 {
+            state.contract_violation = Some(format!("batch {} after {}", batch.number, state.last_batch_number));
         }
-        platter.last_batch = batch.number;
-        platter.tail.push((batch, false));
-        drop(platter);
-        self.cut_here(LoadCrashPoint::Written)
+        state.last_batch_number = batch.number;
+        state.tail.push(TailBatch { batch, is_synced: false });
+        drop(state);
+        self.crash_if_planned(LoadCrashPoint::Written)
     }
 
     fn sync(&mut self) -> Result<(), StoreError> {
-        self.fails()?;
-        if !self.faults.is(ModelDefect::SyncSkipped) {
-            let mut platter = self.state();
-            // The leftover of an earlier process looks clean to this one's sync.
-            let leftover = platter.leftover;
-            platter.tail.iter_mut().skip(leftover).for_each(|(_, synced)| *synced = true);
-            platter.apply_synced();
-            let bytes = platter.history.iter().map(Batch::bytes).sum::<usize>() as u64;
-            self.status.set_log_bytes(bytes, bytes);
+        self.fail_if_planned()?;
+        if !self.defect.is(ModelDefect::SyncSkipped) {
+            let mut state = self.state();
+            // The pages that an earlier process wrote appear clean, so this sync skips them.
+            let inherited = state.inherited_batches;
+            for written in state.tail.iter_mut().skip(inherited) {
+                written.is_synced = true;
+            }
+            state.apply_synced();
+            let log_bytes = state.durable_batches.iter().map(Batch::bytes).sum::<usize>() as u64;
+            self.status.set_log_bytes(log_bytes, log_bytes);
         }
-        self.cut_here(LoadCrashPoint::Synced)
+        self.crash_if_planned(LoadCrashPoint::Synced)
     }
 }

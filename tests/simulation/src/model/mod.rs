@@ -1,6 +1,6 @@
 //! The simulated environment. Everything runs on one thread, and all randomness comes from the seed.
 //!
-//! - [`world`] holds the state of one run, and executes its events.
+//! - [`world`] holds the state of one run, and executes its events. The other modules add methods to its `World`.
 //! - [`scheduler`] provides simulated time, processes and tasks.
 //! - [`coordinator`] runs the real state machine and group commit as a process that can crash.
 //! - [`disk`] is the coordinator's store. A crash may lose its unsynced writes.

@@ -1,18 +1,20 @@
-//! Chance, from a seed alone. Own code, so that a seed kept in a file means the same run after every update.
+//! The seeded random number generator.
+//!
+//! It is implemented here, so that no dependency update can change the run of a seed recorded in `seeds.txt`.
 
-/// SplitMix64: small, fast, and good enough to draw faults with.
+/// A SplitMix64 generator. It is small, fast, and random enough for fault injection.
 #[derive(Debug, Clone)]
 pub struct Rng(u64);
 
 impl Rng {
-    /// The sequence of this seed.
+    /// Creates the generator for a seed.
     pub fn new(seed: u64) -> Self {
         let mut rng = Self(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15));
         rng.next();
         rng
     }
 
-    /// The next 64 bits.
+    /// Returns the next 64 random bits.
     #[expect(clippy::should_implement_trait, reason = "an endless sequence needs no Option")]
     pub fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
@@ -22,31 +24,31 @@ impl Rng {
         z ^ (z >> 31)
     }
 
-    /// A number below `bound`; 0 when there is none.
+    /// Returns a number in `0..bound`. If `bound` is 0, returns 0 without advancing the generator.
     pub fn below(&mut self, bound: u64) -> u64 {
         if bound == 0 { 0 } else { self.next() % bound }
     }
 
-    /// A number from `low` to `high`, both possible.
+    /// Returns a number in `low..=high`.
     pub fn between(&mut self, low: u64, high: u64) -> u64 {
         low + self.below(high - low + 1)
     }
 
-    /// True this many times in a thousand.
+    /// Returns `true` with a probability of `chance` in 1,000. A chance of 0 does not advance the generator.
     pub fn permille(&mut self, chance: u64) -> bool {
         chance > 0 && self.below(1000) < chance
     }
 
-    /// True half of the time.
+    /// Returns `true` half of the time.
     pub fn coin(&mut self) -> bool {
         self.next() & (1 << 40) != 0
     }
 
-    /// One of these.
+    /// Returns a random element of `choices`.
     ///
     /// # Panics
-    /// There is none.
-    pub fn pick<'a, T>(&mut self, all: &'a [T]) -> &'a T {
-        &all[self.below(all.len() as u64) as usize]
+    /// Panics if `choices` is empty.
+    pub fn pick<'a, T>(&mut self, choices: &'a [T]) -> &'a T {
+        &choices[self.below(choices.len() as u64) as usize]
     }
 }

@@ -1,8 +1,11 @@
-//! Everything in one run, and how it goes on from event to event.
+//! The [`World`]: all state of one simulation run, and the dispatch of its events.
+//!
+//! Every simulated component holds the world and borrows the parts that it needs. The scheduler, the coordinator, the
+//! network and the actors each add their methods to `World` in their own files.
 
 use std::{
     cell::{Cell, RefCell},
-    collections::BTreeMap,
+    collections::BTreeSet,
     rc::Rc,
 };
 
@@ -16,42 +19,46 @@ use super::{
 use crate::{
     actors::Actors,
     coverage::probes::{Probe, Probes},
+    defects::model_defect::ModelDefect,
     faults::mix::Mix,
     invariants::Oracle,
 };
 
-/// One run.
+/// The state of one simulation run.
 #[derive(Debug)]
 pub struct World {
-    /// What the seed drew.
+    /// The run's configuration, drawn from its seed: the actors, limits and fault rates.
     pub mix: Mix,
-    /// Time and tasks.
+    /// Simulated time, processes and tasks.
     pub scheduler: RefCell<Scheduler>,
-    /// The coordinator.
+    /// The machine that runs the coordinator.
     pub coordinator: RefCell<CoordinatorHost>,
-    /// Its disk.
+    /// The coordinator's store.
     pub disk: Disk,
-    /// What is known to be true.
+    /// The reference model against which the coordinator is checked.
     pub oracle: RefCell<Oracle>,
-    /// The resource the jobs write to.
+    /// The destination that the jobs write to.
     pub sink: RefCell<Sink>,
-    /// Paths taken.
+    /// Counters of the rare paths that this run has taken.
     pub probes: RefCell<Probes>,
-    /// Processes that chaos may kill or freeze, with what to do when one dies.
-    pub killable: RefCell<BTreeMap<ProcessId, ()>>,
-    /// Everybody in the run.
+    /// The processes that fault injection may kill or freeze.
+    pub killable: RefCell<BTreeSet<ProcessId>>,
+    /// The jobs and participants.
     pub actors: RefCell<Actors>,
-    /// The greatest start of the store that anybody has seen.
+    /// The highest load number that any actor has received in a reply. The store increments it at every start.
     pub max_loads_seen: Cell<u64>,
-    /// Whether faults have stopped.
+    /// Whether faults have stopped for the rest of the run.
     pub is_healed: Cell<bool>,
+    /// The first invariant violation.
     violation: RefCell<Option<String>>,
+    /// A fingerprint of the run so far. Two runs of one seed must produce the same value.
     trace_hash: Cell<u64>,
+    /// Whether to print the trace.
     verbose: bool,
 }
 
 impl World {
-    /// An empty world with this mix.
+    /// Creates a world at time 0, with an empty disk and no actors.
     pub fn new(mix: Mix, rng: Rng, verbose: bool) -> Rc<Self> {
         let disk = Disk::new(mix.defect);
         Rc::new(Self {
@@ -72,77 +79,84 @@ impl World {
         })
     }
 
-    /// Milliseconds since the run began.
+    /// Returns the simulated milliseconds since the run began.
     pub fn now(&self) -> u64 {
         self.scheduler.borrow().now()
     }
 
-    /// Asks chance.
-    pub fn draw<R>(&self, ask: impl FnOnce(&mut Rng) -> R) -> R {
-        ask(&mut self.scheduler.borrow_mut().rng)
+    /// Draws from the run's only random number generator. An added, removed or reordered draw changes the rest of
+    /// the run, and with it the meaning of every recorded seed.
+    pub fn draw<R>(&self, sample: impl FnOnce(&mut Rng) -> R) -> R {
+        sample(&mut self.scheduler.borrow_mut().rng)
     }
 
-    /// Whether a fault of this chance strikes now; none does after the healing.
+    /// Decides whether a fault with a probability of `permille` in 1,000 occurs. Returns `false` once faults have
+    /// stopped.
     pub fn draw_fault(&self, permille: u64) -> bool {
         !self.is_healed.get() && self.draw(|rng| rng.permille(permille))
     }
 
-    /// A rare path was taken.
+    /// Returns whether this deliberate bug is active. A test activates one to prove that the invariants detect it.
+    pub fn has_defect(&self, defect: ModelDefect) -> bool {
+        self.mix.defect.is(defect)
+    }
+
+    /// Records that the run took a rare path.
     pub fn hit_probe(&self, probe: Probe) {
         self.probes.borrow_mut().hit(probe);
     }
 
-    /// A line of the trace, when somebody reads it.
+    /// Prints a line of the trace. The line is built only in verbose runs.
     pub fn trace(&self, line: impl FnOnce() -> String) {
         if self.verbose {
             println!("{:>7} {}", self.now(), line());
         }
     }
 
-    /// Takes part in the hash of the trace.
+    /// Mixes a value into the run's fingerprint.
     pub fn add_to_hash(&self, value: u64) {
         let mixed = (self.trace_hash.get() ^ value).wrapping_mul(0x0100_0000_01b3);
         self.trace_hash.set(mixed ^ (mixed >> 29));
     }
 
-    /// The hash of the trace so far.
+    /// Returns the run's fingerprint so far.
     pub fn trace_hash(&self) -> u64 {
         self.trace_hash.get()
     }
 
-    /// An invariant does not hold; the first one counts.
-    pub fn record_violation(&self, what: impl FnOnce() -> String) {
+    /// Records an invariant violation, which fails the run. Only the first one is kept.
+    pub fn record_violation(&self, describe: impl FnOnce() -> String) {
         let mut violation = self.violation.borrow_mut();
         if violation.is_none() {
-            let what = format!("at {} ms: {}", self.now(), what());
-            self.trace(|| format!("VIOLATION {what}"));
-            *violation = Some(what);
+            let message = format!("at {} ms: {}", self.now(), describe());
+            self.trace(|| format!("VIOLATION {message}"));
+            *violation = Some(message);
         }
     }
 
-    /// As [`World::record_violation`], for a check.
-    pub fn check(&self, verdict: Result<(), String>) {
-        if let Err(what) = verdict {
-            self.record_violation(|| what);
+    /// Records a violation if `result` is an error.
+    pub fn check(&self, result: Result<(), String>) {
+        if let Err(message) = result {
+            self.record_violation(|| message);
         }
     }
 
-    /// What does not hold, if anything.
+    /// Returns the run's first violation, if there is one.
     pub fn violation(&self) -> Option<String> {
         self.violation.borrow().clone()
     }
 
-    /// Carries out the next event. False when there is none.
+    /// Advances time to the next event and executes it. Returns `false` if the queue is empty.
     pub fn run_next_event(self: &Rc<Self>) -> bool {
         let Some(event) = self.scheduler.borrow_mut().pop_event() else { return false };
         self.add_to_hash(self.now());
         match event {
-            Event::Timer(task, number) => self.fire_timer(task, number),
+            Event::Timer(task, poll_count) => self.fire_timer(task, poll_count),
             Event::Wake(task) => self.poll_task(task),
             Event::RequestArrives(envelope) => self.receive_request(envelope),
-            Event::ReplyArrives(token, reply) => self.deliver_reply(token, reply),
-            Event::WriterTurn(number) => self.run_writer_turn(number),
-            Event::SyncEnded(number) => self.on_sync_ended(number),
+            Event::ReplyArrives(call_id, reply) => self.deliver_reply(call_id, reply),
+            Event::WriterTurn(turn_number) => self.run_writer_turn(turn_number),
+            Event::SyncEnded(sync_number) => self.on_sync_ended(sync_number),
             Event::StartCoordinator => self.start_coordinator(),
             Event::InjectFault => self.inject_fault(),
             Event::Heal => self.heal(),

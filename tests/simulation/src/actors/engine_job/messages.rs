@@ -1,4 +1,4 @@
-//! What an engine and its workers tell each other.
+//! The messages between a simulated engine and its workers, and the contents of the engine's checkpoints.
 
 use std::{collections::BTreeMap, rc::Rc};
 
@@ -7,64 +7,68 @@ use ratified_runtime::RuntimeError;
 
 use crate::invariants::TxnKey;
 
-/// A prepared transaction, as a snapshot lists it; each is valid alone.
+/// The offset of the next record to read, by source partition.
+pub type SourcePositions = BTreeMap<u64, u64>;
+
+/// An element of a worker's snapshot: one prepared transaction. It is self-contained, so after a restore any worker
+/// can commit it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Element {
-    /// Whose: the slot is carried, never derived again.
+    /// The client that began the transaction. It is stored, because the restoring worker may have another client.
     pub client: ClientName,
-    /// Which one.
+    /// The transaction's id.
     pub txn_id: TxnId,
-    /// The checkpoint it was prepared for.
+    /// The checkpoint for which the transaction was prepared.
     pub checkpoint: u64,
 }
 
-/// A completed checkpoint.
+/// A completed checkpoint: the merged snapshots of all workers.
 #[derive(Debug, Clone)]
 pub struct Checkpoint {
-    /// Its number.
+    /// The checkpoint's number.
     pub id: u64,
-    /// Where each partition stood.
-    pub positions: BTreeMap<u64, u64>,
-    /// What was not finished.
+    /// Where the source resumes after a restore.
+    pub positions: SourcePositions,
+    /// The transactions that were prepared but not finished. A restore must commit them.
     pub elements: Vec<Element>,
 }
 
-/// What the engine tells a worker.
+/// A message from the engine to a worker. Each number is a checkpoint id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Command {
-    /// Take part in a checkpoint.
+    /// The worker must prepare its open transaction and report a snapshot.
     Barrier(u64),
-    /// A checkpoint has completed.
+    /// The checkpoint has completed, so the worker must commit the transactions that it covers.
     Completed(u64),
-    /// A checkpoint has failed.
+    /// The checkpoint has timed out.
     Aborted(u64),
-    /// Stop.
+    /// The worker must shut down.
     Close,
 }
 
-/// What a worker tells the engine.
+/// A message from a worker to the engine.
 #[derive(Debug, Clone)]
 pub enum Report {
-    /// It is open.
+    /// The worker has finished its recovery, and is ready to write.
     Opened,
-    /// Its part of a checkpoint.
-    Snapshot(u64, BTreeMap<u64, u64>, Vec<Element>),
-    /// It has stopped.
+    /// The worker's part of a checkpoint: the checkpoint id, its source positions and its unfinished transactions.
+    Snapshot(u64, SourcePositions, Vec<Element>),
+    /// The worker has stopped with an error.
     Failed(Failure),
-    /// It has closed.
+    /// The worker has shut down after [`Command::Close`].
     Closed,
 }
 
-/// Why a worker stopped.
+/// Why a worker failed.
 #[derive(Debug, Clone)]
 pub enum Failure {
-    /// The runtime's end.
+    /// The SDK's runtime returned an error.
     Runtime(Rc<RuntimeError>),
-    /// While it opened another owner did, and has written.
+    /// During this worker's recovery, a newer worker fenced it and wrote to the sink.
     Superseded,
-    /// The sink refused a write or a flush.
+    /// A write or flush in the sink failed.
     Sink,
-    /// The sink has neither the data nor the marker of a committed transaction.
+    /// The sink has neither the staged rows nor the commit marker of this committed transaction.
     LostBySink(TxnKey),
 }
 

@@ -6,6 +6,9 @@
 //! 4. The engine reports the completed checkpoint ([`messages`]), and the workers commit. That notification may be
 //!    lost, duplicated or late.
 //! 5. After a failure, the engine starts another attempt. The old workers may keep running as zombies.
+//!
+//! A rewind is an attempt that restores an older checkpoint than the newest, or none. The SDK must reject it if later
+//! output is already committed.
 
 pub mod messages;
 pub mod recovery;
@@ -18,9 +21,9 @@ use std::{
 };
 
 use ratified_protocol::{ClientName, TxnId};
-use ratified_runtime::{RuntimeError, Worker as Place};
+use ratified_runtime::{RuntimeError, Worker as WorkerAssignment};
 
-use self::messages::{Checkpoint, Command, Element, Failure, Report};
+use self::messages::{Checkpoint, Command, Element, Failure, Report, SourcePositions};
 use crate::{
     coverage::probes::Probe,
     model::{
@@ -29,156 +32,194 @@ use crate::{
     },
 };
 
-/// Partitions of a job's source.
+/// The number of partitions in each job's source.
 pub const PARTITIONS: u64 = 2;
-/// Checkpoints an engine keeps.
-const RETAINED: usize = 3;
+/// The maximum number of workers in one attempt.
+pub const MAX_PARALLELISM: u64 = 3;
+/// The number of completed checkpoints that the engine keeps.
+const RETAINED_CHECKPOINTS: usize = 3;
+/// How long the engine waits for all workers of an attempt to finish their recovery.
+const OPEN_TIMEOUT_MS: u64 = 3000;
+/// How long the engine waits for all snapshots of a checkpoint.
+const CHECKPOINT_TIMEOUT_MS: u64 = 500;
 
-/// Where a job stands.
+/// The status of a job.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Status {
-    /// It runs.
+    /// The job is running or restarting.
     Running,
-    /// Everything is committed.
+    /// The job has committed all source records.
     Done,
-    /// It has stopped, loudly.
+    /// The job has failed permanently, with this message.
     Halted(String),
 }
 
-/// How the engine reaches a worker.
+/// The engine's handle to one worker.
 #[derive(Debug, Clone)]
 pub struct WorkerHandle {
-    /// Its process.
+    /// The worker's process.
     pub process: ProcessId,
-    /// Its main task.
+    /// The task that reads the inbox.
     pub task: TaskId,
-    /// What it was told.
+    /// The commands that the worker has not yet handled.
     pub inbox: Rc<RefCell<VecDeque<Command>>>,
 }
 
-/// A job.
+impl WorkerHandle {
+    /// Adds a command to the inbox and wakes the worker.
+    fn deliver(&self, world: &World, command: Command) {
+        self.inbox.borrow_mut().push_back(command);
+        world.wake(self.task);
+    }
+}
+
+/// One job, shared by its engine and its workers.
 #[derive(Debug)]
 pub struct EngineJob {
-    /// Its number.
+    /// The job's number, from 0.
     pub number: u64,
-    /// The name of its sink.
+    /// The name of the job's sink. The worker with index `i` owns the client `{sink_name}.{i}`.
     pub sink_name: String,
-    /// What the engine knows.
+    /// The engine's state.
     pub state: RefCell<EngineState>,
 }
 
-/// What the engine knows.
+/// The engine's state, which survives all attempts.
 #[derive(Debug)]
 pub struct EngineState {
-    /// Where it stands.
+    /// The job's status.
     pub status: Status,
-    /// Completed checkpoints, oldest first.
-    pub retained: Vec<Checkpoint>,
-    /// The attempt that counts.
+    /// The retained completed checkpoints, oldest first.
+    pub checkpoints: Vec<Checkpoint>,
+    /// The number of the current attempt.
     pub attempt: u64,
-    /// Workers of that attempt.
+    /// The workers of the current attempt.
     pub workers: Vec<WorkerHandle>,
-    /// Workers of earlier ones that may live on.
+    /// The workers of earlier attempts that were not killed.
     pub zombies: Vec<ProcessId>,
-    /// Whether any attempt lived on after it was given up.
+    /// Whether the engine ever abandoned an attempt without killing or closing its workers.
     pub had_zombies: bool,
-    /// Whether it was ever restored from anything but the newest checkpoint.
+    /// Whether any attempt was a rewind.
     pub was_rewound: bool,
-    reports: VecDeque<(u64, u64, Report)>,
-    next_checkpoint: u64,
+    /// The reports that the engine has not yet handled.
+    reports: VecDeque<QueuedReport>,
+    next_checkpoint_id: u64,
+    /// The number of workers in the current attempt, or 0 before the first.
     parallelism: u64,
-    has_completed: bool,
-    master: Option<TaskId>,
+    has_completed_checkpoint: bool,
+    engine_task: Option<TaskId>,
+}
+
+impl EngineState {
+    fn newest_checkpoint_id(&self) -> Option<u64> {
+        self.checkpoints.last().map(|checkpoint| checkpoint.id)
+    }
+}
+
+/// A report with its sender.
+#[derive(Debug)]
+struct QueuedReport {
+    attempt: u64,
+    worker_index: u64,
+    report: Report,
 }
 
 impl EngineJob {
-    /// A job that has not started.
+    /// Creates the job `j{number}` without starting it.
     pub fn new(number: u64) -> Rc<Self> {
         let state = EngineState {
             status: Status::Running,
-            retained: Vec::new(),
+            checkpoints: Vec::new(),
             attempt: 0,
             workers: Vec::new(),
             zombies: Vec::new(),
             had_zombies: false,
             was_rewound: false,
             reports: VecDeque::new(),
-            next_checkpoint: 1,
+            next_checkpoint_id: 1,
             parallelism: 0,
-            has_completed: false,
-            master: None,
+            has_completed_checkpoint: false,
+            engine_task: None,
         };
         Rc::new(Self { number, sink_name: format!("j{number}"), state: RefCell::new(state) })
     }
 
-    /// A worker reports.
-    pub fn report(&self, world: &World, attempt: u64, index: u64, report: Report) {
+    /// Queues a worker's report and wakes the engine.
+    pub fn report(&self, world: &World, attempt: u64, worker_index: u64, report: Report) {
         let mut state = self.state.borrow_mut();
-        state.reports.push_back((attempt, index, report));
-        if let Some(master) = state.master {
-            world.wake(master);
+        state.reports.push_back(QueuedReport { attempt, worker_index, report });
+        if let Some(engine_task) = state.engine_task {
+            world.wake(engine_task);
         }
     }
 
-    /// Whether this attempt, restored from this checkpoint, is the one that counts.
+    /// Returns whether `attempt` is the current attempt, and `restored` is the newest checkpoint.
     pub fn is_current(&self, attempt: u64, restored: Option<u64>) -> bool {
         let state = self.state.borrow();
-        state.attempt == attempt && state.retained.last().map(|c| c.id) == restored
+        state.attempt == attempt && state.newest_checkpoint_id() == restored
     }
 
-    fn halt(&self, why: String) {
-        self.state.borrow_mut().status = Status::Halted(why);
+    fn pop_report(&self) -> Option<QueuedReport> {
+        self.state.borrow_mut().reports.pop_front()
+    }
+
+    fn has_killed_worker(&self, world: &World) -> bool {
+        self.state.borrow().workers.iter().any(|worker| !world.scheduler.borrow().is_alive(worker.process))
     }
 }
 
-/// Starts the engine of a job.
+/// Starts a job's engine.
 pub fn start(world: &Rc<World>, job: &Rc<EngineJob>) {
-    let proc = world.scheduler.borrow_mut().new_process();
-    let (w, j) = (world.clone(), job.clone());
-    let task = world.spawn(proc, async move { run(&w, &j).await });
-    job.state.borrow_mut().master = Some(task);
+    let process = world.new_process();
+    let task = world.spawn(process, run_engine(world.clone(), job.clone()));
+    job.state.borrow_mut().engine_task = Some(task);
 }
 
 /// How an attempt ended.
-enum End {
+enum AttemptResult {
+    /// All workers closed at the end of the source.
     Done,
+    /// A worker reported this failure. `None` means that a worker was killed or opened too slowly, or that the engine
+    /// restarted the job at random.
     Failed(Option<Failure>),
 }
 
-async fn run(world: &Rc<World>, job: &Rc<EngineJob>) {
-    let mut older = false;
+/// Runs one attempt after another, until the job finishes or halts.
+async fn run_engine(world: Rc<World>, job: Rc<EngineJob>) {
+    let mut retry_rewind = false;
     loop {
-        let restored = choose(world, job, older);
-        let newest = job.state.borrow().retained.last().map(|c| c.id);
-        let is_rewind = restored.as_ref().map(|c| c.id) != newest;
-        job.state.borrow_mut().was_rewound |= is_rewind;
-        launch(world, job, restored.as_ref());
-        let process_faults = u64::from(world.mix.process_faults);
-        if world.draw_fault(60 * process_faults) {
-            // Two starts at once: the first one lives on.
-            abandon(world, job, true);
-            world.hit_probe(Probe::ZombieAttempt);
+        let restored = choose_checkpoint(&world, &job, retry_rewind);
+        let restored_id = restored.as_ref().map(|checkpoint| checkpoint.id);
+        let is_rewind = restored_id != job.state.borrow().newest_checkpoint_id();
+        if is_rewind {
+            job.state.borrow_mut().was_rewound = true;
+        }
+        start_workers(&world, &job, restored.as_ref());
+        if world.mix.process_faults && world.draw_fault(60) {
+            // The engine starts the job twice, and the workers of the first start keep running.
+            abandon_as_zombies(&world, &job);
             continue;
         }
-        let end = attempt(world, job, is_rewind.then(|| restored.as_ref().map(|c| c.id))).await;
-        match end {
-            End::Done => {
-                job.state.borrow_mut().status = Status::Done;
-                abandon(world, job, false);
-                return;
-            }
-            End::Failed(failure) => {
-                older = is_rewind && !failure.as_ref().is_some_and(is_refused_rewind);
-                let zombie = world.draw_fault(300 * process_faults);
-                world.probes.borrow_mut().add(Probe::ZombieAttempt, u64::from(zombie));
-                abandon(world, job, zombie);
-                if let Some(why) = failure.and_then(|f| judge(world, job, &f, is_rewind)) {
-                    world.trace(|| format!("job {} halts: {why}", job.sink_name));
-                    world.hit_probe(Probe::JobHalted);
-                    job.halt(why);
-                    return;
-                }
-            }
+
+        let AttemptResult::Failed(failure) = run_attempt(&world, &job, restored_id, is_rewind).await else {
+            job.state.borrow_mut().status = Status::Done;
+            stop_workers(&world, &job);
+            return;
+        };
+        // A rewind that failed for an unrelated reason is tried again. A rejected one is given up.
+        retry_rewind = is_rewind && !failure.as_ref().is_some_and(is_rewind_rejection);
+        if world.mix.process_faults && world.draw_fault(300) {
+            abandon_as_zombies(&world, &job);
+        } else {
+            stop_workers(&world, &job);
+        }
+        if let Some(failure) = failure
+            && let Some(reason) = halt_reason(&world, &job, &failure, is_rewind)
+        {
+            world.trace(|| format!("job {} halts: {reason}", job.sink_name));
+            world.hit_probe(Probe::JobHalted);
+            job.state.borrow_mut().status = Status::Halted(reason);
+            return;
         }
         world.hit_probe(Probe::JobRestarted);
         let pause = world.draw(|rng| rng.between(1, 40));
@@ -186,107 +227,126 @@ async fn run(world: &Rc<World>, job: &Rc<EngineJob>) {
     }
 }
 
-/// The checkpoint to restore: the newest, or by an operator's order an older one, or none.
-fn choose(world: &World, job: &EngineJob, older: bool) -> Option<Checkpoint> {
+/// Returns the checkpoint to restore, or `None` to start from the beginning. This is usually the newest checkpoint,
+/// but a simulated operator may pick any retained one, or none.
+fn choose_checkpoint(world: &World, job: &EngineJob, retry_rewind: bool) -> Option<Checkpoint> {
     let state = job.state.borrow();
-    let newest = state.retained.last().cloned();
-    if older || (world.mix.rewinds && world.draw_fault(150)) {
-        let among = state.retained.len() as u64 + 1;
-        let index = world.draw(|rng| rng.below(among)) as usize;
-        return state.retained.get(index).cloned();
+    if retry_rewind || (world.mix.rewinds && world.draw_fault(150)) {
+        // The extra index selects no checkpoint.
+        let choices = state.checkpoints.len() as u64 + 1;
+        let index = world.draw(|rng| rng.below(choices)) as usize;
+        return state.checkpoints.get(index).cloned();
     }
-    newest
+    state.checkpoints.last().cloned()
 }
 
-fn launch(world: &Rc<World>, job: &Rc<EngineJob>, restored: Option<&Checkpoint>) {
-    let parallelism = world.draw(|rng| rng.between(1, 3));
-    let (attempt, first_start) = {
-        let mut state = job.state.borrow_mut();
-        state.attempt += 1;
-        state.reports.clear();
-        if state.parallelism != 0 && state.parallelism != parallelism {
-            world.hit_probe(Probe::JobRescaled);
-        }
-        state.parallelism = parallelism;
-        (state.attempt, !state.has_completed)
-    };
-    let mut elements: Vec<Vec<Element>> = vec![Vec::new(); parallelism as usize];
-    for element in restored.into_iter().flat_map(|c| &c.elements) {
-        // An engine may give a handle to any worker.
-        let index = world.draw(|rng| rng.below(parallelism)) as usize;
-        elements[index].push(element.clone());
+/// Begins a new attempt with a random number of workers, and distributes the restored checkpoint among them.
+fn start_workers(world: &Rc<World>, job: &Rc<EngineJob>, restored: Option<&Checkpoint>) {
+    let parallelism = world.draw(|rng| rng.between(1, MAX_PARALLELISM));
+    let mut state = job.state.borrow_mut();
+    state.attempt += 1;
+    state.reports.clear();
+    if state.parallelism != 0 && state.parallelism != parallelism {
+        world.hit_probe(Probe::JobRescaled);
     }
-    let mut links = Vec::new();
-    for (index, elements) in (0..parallelism).zip(elements) {
-        let positions = (0..PARTITIONS)
-            .filter(|p| p % parallelism == index)
-            .map(|p| (p, restored.and_then(|c| c.positions.get(&p)).copied().unwrap_or_default()));
-        let start = worker::WorkerConfig {
+    state.parallelism = parallelism;
+    let attempt = state.attempt;
+    let is_first_start = !state.has_completed_checkpoint;
+    drop(state);
+
+    let mut elements_by_worker: Vec<Vec<Element>> = vec![Vec::new(); parallelism as usize];
+    if let Some(checkpoint) = restored {
+        for element in &checkpoint.elements {
+            // An engine may assign a restored transaction to any worker.
+            let index = world.draw(|rng| rng.below(parallelism)) as usize;
+            elements_by_worker[index].push(element.clone());
+        }
+    }
+    let restored_position =
+        |partition| restored.and_then(|checkpoint| checkpoint.positions.get(&partition)).copied().unwrap_or_default();
+    let mut workers = Vec::new();
+    for (index, elements) in (0..parallelism).zip(elements_by_worker) {
+        let partitions = (0..PARTITIONS).filter(|partition| partition % parallelism == index);
+        let config = worker::WorkerConfig {
             attempt,
-            assignment: Place::new(index as u32, parallelism as u32).unwrap(),
-            restored: restored.map(|c| c.id),
-            is_first_start: first_start,
+            assignment: WorkerAssignment::new(index as u32, parallelism as u32).unwrap(),
+            restored: restored.map(|checkpoint| checkpoint.id),
+            is_first_start,
             elements,
-            positions: positions.collect(),
+            positions: partitions.map(|partition| (partition, restored_position(partition))).collect(),
         };
-        links.push(worker::spawn(world, job, start));
+        workers.push(worker::spawn(world, job, config));
     }
-    job.state.borrow_mut().workers = links;
+    job.state.borrow_mut().workers = workers;
 }
 
-/// Leaves an attempt: its workers are killed, told to close, or live on as zombies.
-fn abandon(world: &World, job: &EngineJob, as_zombies: bool) {
-    let links = std::mem::take(&mut job.state.borrow_mut().workers);
-    job.state.borrow_mut().had_zombies |= as_zombies;
-    for link in links {
-        let closes = world.draw_fault(500);
-        if as_zombies || closes {
-            job.state.borrow_mut().zombies.push(link.process);
+/// Ends the current attempt. Each worker is either killed or sent [`Command::Close`].
+fn stop_workers(world: &World, job: &EngineJob) {
+    let workers = std::mem::take(&mut job.state.borrow_mut().workers);
+    for worker in workers {
+        let closes_gracefully = world.draw_fault(500);
+        if closes_gracefully {
+            // The worker runs until it handles the command, so it must be killed when the faults stop.
+            job.state.borrow_mut().zombies.push(worker.process);
+            worker.deliver(world, Command::Close);
         } else {
-            world.kill(link.process);
-        }
-        if closes && !as_zombies {
-            link.inbox.borrow_mut().push_back(Command::Close);
-            world.wake(link.task);
+            world.kill(worker.process);
         }
     }
 }
 
-fn is_refused_rewind(failure: &Failure) -> bool {
+/// Ends the current attempt, but leaves its workers running.
+fn abandon_as_zombies(world: &World, job: &EngineJob) {
+    world.hit_probe(Probe::ZombieAttempt);
+    let mut state = job.state.borrow_mut();
+    state.had_zombies = true;
+    for worker in std::mem::take(&mut state.workers) {
+        // The result is unused, but the recorded seeds depend on one draw per worker, as in `stop_workers`.
+        world.draw_fault(500);
+        state.zombies.push(worker.process);
+    }
+}
+
+/// Returns whether the SDK rejected the restored checkpoint because the committed output is ahead of it.
+fn is_rewind_rejection(failure: &Failure) -> bool {
     let Failure::Runtime(error) = failure else { return false };
     matches!(**error, RuntimeError::Rewound { .. } | RuntimeError::SinkAhead { .. })
 }
 
-/// Why a failure is the end of the job; `None` if another attempt may help. A job may only halt for a reason.
-fn judge(world: &World, job: &EngineJob, failure: &Failure, is_rewind: bool) -> Option<String> {
+/// Returns why a failure halts the job, or `None` if another attempt may succeed. A halt is a violation unless an
+/// event of this run justifies it, such as a rewind or an operator action.
+fn halt_reason(world: &World, job: &EngineJob, failure: &Failure, is_rewind: bool) -> Option<String> {
     let state = job.state.borrow();
     let oracle = world.oracle.borrow();
-    let is_listed = |client: &ClientName, id: TxnId| {
-        let mut listed = state.retained.iter().flat_map(|checkpoint| &checkpoint.elements);
-        listed.any(|element| element.client == *client && element.txn_id == id)
+    let is_checkpointed = |client: &ClientName, id: TxnId| {
+        let mut elements = state.checkpoints.iter().flat_map(|checkpoint| &checkpoint.elements);
+        elements.any(|element| element.client == *client && element.txn_id == id)
     };
-    let (why, legitimate) = match failure {
+    let (reason, is_justified) = match failure {
         Failure::Sink | Failure::Superseded => return None,
         Failure::LostBySink(key) => (format!("{key:?} is lost by the sink"), false),
-        Failure::Runtime(_) if is_rewind && is_refused_rewind(failure) => return None,
+        // The next attempt can still restore the newest checkpoint.
+        Failure::Runtime(_) if is_rewind && is_rewind_rejection(failure) => return None,
         Failure::Runtime(error) => {
-            let legitimate = match &**error {
+            let is_justified = match &**error {
+                // The committed output is ahead of the newest checkpoint.
                 RuntimeError::Rewound { .. } | RuntimeError::SinkAhead { .. } => {
                     state.was_rewound || oracle.has_overridden_txn(&job.sink_name)
                 }
-                RuntimeError::TxnAborted { client, txn_id, .. } if is_listed(client, *txn_id) => {
-                    let was_meddled = oracle.was_overridden(&(client.clone(), *txn_id));
-                    was_meddled || state.was_rewound || world.mix.prepared_timeouts
+                // A completed checkpoint lists a transaction that cannot be committed.
+                RuntimeError::TxnAborted { client, txn_id, .. } if is_checkpointed(client, *txn_id) => {
+                    let was_overridden = oracle.was_overridden(&(client.clone(), *txn_id));
+                    was_overridden || state.was_rewound || world.mix.prepared_timeouts
                 }
                 RuntimeError::TxnExpired { client, txn_id } | RuntimeError::TxnNotFound { client, txn_id }
-                    if is_listed(client, *txn_id) =>
+                    if is_checkpointed(client, *txn_id) =>
                 {
                     oracle.was_evicted(&(client.clone(), *txn_id))
                 }
                 RuntimeError::ClientUnknown { .. } => oracle.has_forgotten_client(&job.sink_name),
-                // What an attempt that lives on prepares late is in no snapshot.
+                // No snapshot lists a prepared transaction. A zombie that prepares late can cause this.
                 RuntimeError::Unnamed { .. } => state.had_zombies || state.was_rewound,
-                // What is in no completed checkpoint is written again.
+                // No completed checkpoint lists the transaction, so the next attempt writes its records again.
                 RuntimeError::TxnAborted { .. }
                 | RuntimeError::TxnExpired { .. }
                 | RuntimeError::TxnNotFound { .. } => {
@@ -298,133 +358,139 @@ fn judge(world: &World, job: &EngineJob, failure: &Failure, is_rewind: bool) -> 
                 | RuntimeError::TooManyPrepared { .. } => return None,
                 _ => false,
             };
-            (error.to_string(), legitimate)
+            (error.to_string(), is_justified)
         }
     };
     drop(oracle);
-    if !legitimate {
-        world.record_violation(|| format!("a job halts only for a reason: {} {why}", job.sink_name));
+    if !is_justified {
+        world.record_violation(|| format!("a job halts only for a reason: {} {reason}", job.sink_name));
     }
-    Some(why)
+    Some(reason)
 }
 
-/// A checkpoint on its way.
-struct Pending {
+/// A checkpoint that waits for the workers' snapshots.
+struct PendingCheckpoint {
     id: u64,
-    parts: BTreeMap<u64, (BTreeMap<u64, u64>, Vec<Element>)>,
-    until: u64,
+    /// The snapshots received so far, by worker index.
+    snapshots: BTreeMap<u64, (SourcePositions, Vec<Element>)>,
+    deadline: u64,
 }
 
-async fn attempt(world: &Rc<World>, job: &Rc<EngineJob>, rewind_to: Option<Option<u64>>) -> End {
-    let attempt = job.state.borrow().attempt;
-    let workers = job.state.borrow().workers.len();
-    let interval = world.draw(|rng| rng.between(15, 70));
-    let mut opened = 0;
-    let mut closing = 0;
-    let mut pending: Option<Pending> = None;
-    let mut next_at = world.now() + interval;
-    let give_up = world.now() + 3000;
+/// Handles the workers' reports and takes periodic checkpoints, until the attempt ends.
+async fn run_attempt(
+    world: &Rc<World>,
+    job: &Rc<EngineJob>,
+    restored_id: Option<u64>,
+    is_rewind: bool,
+) -> AttemptResult {
+    let current_attempt = job.state.borrow().attempt;
+    let worker_count = job.state.borrow().workers.len();
+    let checkpoint_interval = world.draw(|rng| rng.between(15, 70));
+    let mut opened_count = 0;
+    let mut closed_count = 0;
+    let mut pending: Option<PendingCheckpoint> = None;
+    let mut next_checkpoint_at = world.now() + checkpoint_interval;
+    let open_deadline = world.now() + OPEN_TIMEOUT_MS;
     loop {
-        while let Some((of, index, report)) = pop(job) {
-            if of != attempt {
+        while let Some(QueuedReport { attempt, worker_index, report }) = job.pop_report() {
+            if attempt != current_attempt {
                 continue;
             }
             match report {
-                Report::Opened => opened += 1,
-                Report::Closed => closing += 1,
-                Report::Failed(failure) => return End::Failed(Some(failure)),
+                Report::Opened => opened_count += 1,
+                Report::Closed => closed_count += 1,
+                Report::Failed(failure) => return AttemptResult::Failed(Some(failure)),
                 Report::Snapshot(id, positions, elements) => {
-                    if let Some(p) = pending.as_mut().filter(|p| p.id == id) {
-                        p.parts.insert(index, (positions, elements));
+                    if let Some(checkpoint) = &mut pending
+                        && checkpoint.id == id
+                    {
+                        checkpoint.snapshots.insert(worker_index, (positions, elements));
                     }
                 }
             }
-            if opened == workers {
-                // The history beyond a restored checkpoint is given up only now.
-                if let Some(to) = rewind_to {
-                    forget_beyond(world, job, to);
-                }
+            // The later checkpoints are kept until every worker has accepted the rewind. From then on, each report
+            // repeats the discard, which also removes the checkpoints that this attempt has completed.
+            if is_rewind && opened_count == worker_count {
+                discard_checkpoints_after(world, job, restored_id);
             }
         }
-        if closing == workers {
-            return End::Done;
+        if closed_count == worker_count {
+            return AttemptResult::Done;
         }
-        let dead = job.state.borrow().workers.iter().any(|link| !world.scheduler.borrow().is_alive(link.process));
-        if dead || (opened < workers && world.now() > give_up) || world.draw_fault(world.mix.restarts) {
-            return End::Failed(None);
+        let has_open_timed_out = opened_count < worker_count && world.now() > open_deadline;
+        if job.has_killed_worker(world) || has_open_timed_out || world.draw_fault(world.mix.restarts) {
+            return AttemptResult::Failed(None);
         }
-        if pending.as_ref().is_some_and(|p| p.parts.len() == workers) {
-            if let Some(p) = pending.take() {
-                complete(world, job, p);
-            }
-            next_at = world.now() + interval;
-        } else if pending.as_ref().is_some_and(|p| world.now() >= p.until) {
-            let id = pending.take().map_or(0, |p| p.id);
-            notify(world, job, Command::Aborted(id));
-            next_at = world.now() + interval;
-        } else if pending.is_none() && opened == workers && closing == 0 && world.now() >= next_at {
-            pending = Some(trigger(world, job));
+
+        let are_all_running = opened_count == worker_count && closed_count == 0;
+        if let Some(checkpoint) = pending.take_if(|checkpoint| checkpoint.snapshots.len() == worker_count) {
+            complete_checkpoint(world, job, checkpoint);
+            next_checkpoint_at = world.now() + checkpoint_interval;
+        } else if let Some(checkpoint) = pending.take_if(|checkpoint| world.now() >= checkpoint.deadline) {
+            notify_workers(world, job, Command::Aborted(checkpoint.id));
+            next_checkpoint_at = world.now() + checkpoint_interval;
+        } else if pending.is_none() && are_all_running && world.now() >= next_checkpoint_at {
+            pending = Some(trigger_checkpoint(world, job));
         }
-        let wake_at = pending.as_ref().map_or(next_at.max(world.now() + 1), |p| p.until);
+        let wake_at = match &pending {
+            Some(checkpoint) => checkpoint.deadline,
+            None => next_checkpoint_at.max(world.now() + 1),
+        };
+        // A killed worker sends no report, so the engine also wakes up periodically.
         world.park(wake_at.min(world.now() + 100)).await;
     }
 }
 
-fn pop(job: &EngineJob) -> Option<(u64, u64, Report)> {
-    job.state.borrow_mut().reports.pop_front()
-}
-
-fn forget_beyond(world: &World, job: &EngineJob, restored: Option<u64>) {
+/// Discards the checkpoints that are newer than `restored_id`, or all of them if that is `None`.
+fn discard_checkpoints_after(world: &World, job: &EngineJob, restored_id: Option<u64>) {
     let mut state = job.state.borrow_mut();
-    let before = state.retained.len();
-    state.retained.retain(|c| Some(c.id) <= restored);
-    if state.retained.len() < before {
+    let count_before = state.checkpoints.len();
+    state.checkpoints.retain(|checkpoint| Some(checkpoint.id) <= restored_id);
+    if state.checkpoints.len() < count_before {
         world.hit_probe(Probe::RewindAccepted);
     }
 }
 
-fn trigger(world: &Rc<World>, job: &Rc<EngineJob>) -> Pending {
-    let id = {
-        let mut state = job.state.borrow_mut();
-        state.next_checkpoint += 1;
-        state.next_checkpoint - 1
-    };
-    notify(world, job, Command::Barrier(id));
-    Pending { id, parts: BTreeMap::new(), until: world.now() + 500 }
+/// Starts the next checkpoint by sending a barrier to every worker.
+fn trigger_checkpoint(world: &Rc<World>, job: &Rc<EngineJob>) -> PendingCheckpoint {
+    let id = job.state.borrow().next_checkpoint_id;
+    job.state.borrow_mut().next_checkpoint_id += 1;
+    notify_workers(world, job, Command::Barrier(id));
+    PendingCheckpoint { id, snapshots: BTreeMap::new(), deadline: world.now() + CHECKPOINT_TIMEOUT_MS }
 }
 
-fn complete(world: &Rc<World>, job: &Rc<EngineJob>, pending: Pending) {
-    let mut checkpoint = Checkpoint { id: pending.id, positions: BTreeMap::new(), elements: Vec::new() };
-    for (positions, elements) in pending.parts.into_values() {
+/// Stores a checkpoint and notifies the workers. Closes them once the source is exhausted and all their transactions
+/// have finished.
+fn complete_checkpoint(world: &Rc<World>, job: &Rc<EngineJob>, pending: PendingCheckpoint) {
+    let id = pending.id;
+    let mut checkpoint = Checkpoint { id, positions: BTreeMap::new(), elements: Vec::new() };
+    for (positions, elements) in pending.snapshots.into_values() {
         checkpoint.positions.extend(positions);
         checkpoint.elements.extend(elements);
     }
-    let id = checkpoint.id;
-    let at_end = checkpoint.positions.values().all(|p| *p == world.mix.records);
-    let finished = at_end && checkpoint.elements.is_empty();
+    let is_source_exhausted = checkpoint.positions.values().all(|position| *position == world.mix.records);
+    let is_job_finished = is_source_exhausted && checkpoint.elements.is_empty();
     world.trace(|| format!("job {} checkpoint {id} complete: {checkpoint:?}", job.sink_name));
     let mut state = job.state.borrow_mut();
-    state.retained.push(checkpoint);
-    let surplus = state.retained.len().saturating_sub(RETAINED);
-    state.retained.drain(..surplus);
-    state.has_completed = true;
+    state.checkpoints.push(checkpoint);
+    let surplus = state.checkpoints.len().saturating_sub(RETAINED_CHECKPOINTS);
+    state.checkpoints.drain(..surplus);
+    state.has_completed_checkpoint = true;
     drop(state);
-    notify(world, job, Command::Completed(id));
-    if finished {
-        notify(world, job, Command::Close);
+    notify_workers(world, job, Command::Completed(id));
+    if is_job_finished {
+        notify_workers(world, job, Command::Close);
     }
 }
 
-/// Tells the workers of the attempt; notifications get lost, come late, twice and out of order, barriers and the
-/// order to stop do not.
-fn notify(world: &Rc<World>, job: &Rc<EngineJob>, command: Command) {
-    let links = job.state.borrow().workers.clone();
-    let reliable = matches!(command, Command::Barrier(_) | Command::Close);
-    for link in links {
-        if reliable {
-            // In the order in which they were sent, also by a process that was frozen meanwhile.
-            link.inbox.borrow_mut().push_back(command);
-            world.wake(link.task);
+/// Sends a command to every worker of the current attempt. `Barrier` and `Close` arrive once and in order, even at a
+/// frozen worker. `Completed` and `Aborted` may be lost, duplicated, delayed and reordered.
+fn notify_workers(world: &Rc<World>, job: &Rc<EngineJob>, command: Command) {
+    let workers = job.state.borrow().workers.clone();
+    let is_reliable = matches!(command, Command::Barrier(_) | Command::Close);
+    for worker in workers {
+        if is_reliable {
+            worker.deliver(world, command);
             continue;
         }
         if world.draw_fault(world.mix.loss) {
@@ -432,14 +498,14 @@ fn notify(world: &Rc<World>, job: &Rc<EngineJob>, command: Command) {
         }
         let copies = if world.draw_fault(world.mix.duplication) { 2 } else { 1 };
         for _ in 0..copies {
-            let late = world.draw_fault(100);
-            let delay = if late { world.draw(|rng| rng.between(20, 300)) } else { 0 };
-            let (w, to) = (world.clone(), link.clone());
-            world.spawn(link.process, async move {
-                w.sleep(delay).await;
-                to.inbox.borrow_mut().push_back(command);
-                w.wake(to.task);
-            });
+            let is_late = world.draw_fault(100);
+            let delay = if is_late { world.draw(|rng| rng.between(20, 300)) } else { 0 };
+            world.spawn(worker.process, deliver_after_delay(world.clone(), worker.clone(), command, delay));
         }
     }
+}
+
+async fn deliver_after_delay(world: Rc<World>, worker: WorkerHandle, command: Command, delay: u64) {
+    world.sleep(delay).await;
+    worker.deliver(&world, command);
 }

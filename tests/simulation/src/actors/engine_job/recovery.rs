@@ -1,5 +1,15 @@
-//! How a worker under an engine opens: raise the epochs, look, check, finish what is unfinished. What is done with what it
-//! finds the SDK's runtime decides.
+//! The recovery that a worker runs before it writes. Each worker slot has one client at the coordinator, and a client's
+//! epoch fences its earlier owners, like the producer epoch of a Kafka transactional id.
+//!
+//! 1. The worker opens its own client, which raises the epoch. After a scale-down, it also opens the clients of the
+//!    removed slots that it inherits.
+//! 2. It reads the state of those clients from the coordinator and the sink.
+//! 3. It fails if the committed output is ahead of the restored checkpoint.
+//! 4. It commits the checkpoint's transactions, and aborts those that were prepared after the checkpoint.
+//! 5. It removes the staged rows of aborted transactions.
+//!
+//! The SDK's real `runtime::decide` makes the decisions, and its `of_*` functions interpret the coordinator's
+//! responses. This file simulates the I/O. Each `ModelDefect` branch is a deliberate bug that the invariants must find.
 
 use std::{collections::BTreeMap, rc::Rc};
 
@@ -20,103 +30,118 @@ use super::{
     messages::Failure,
     worker::{RETRY_TIMEOUT_MS, Worker},
 };
-use crate::{actors::CallError, coverage::probes::Probe, defects::model_defect::ModelDefect, invariants::TxnKey};
+use crate::{
+    actors::{CallError, abort},
+    coverage::probes::Probe,
+    defects::model_defect::ModelDefect,
+    invariants::TxnKey,
+};
 
-/// Opens; returns once everything that an earlier owner left is finished.
+/// Fences earlier owners of the worker's clients, and finishes the transactions that they left.
 ///
 /// # Errors
-/// Another owner, a checkpoint that must not be restored, or a checkpointed transaction that cannot be committed.
-pub async fn open(worker: &Rc<Worker>) -> Result<(), Failure> {
+/// Fails if another worker competes for a client, if the checkpoint must not be restored, or if one of its
+/// transactions cannot be committed.
+pub async fn recover(worker: &Rc<Worker>) -> Result<(), Failure> {
     for _ in 0..MAX_LOOKS {
-        if look(worker).await? == RecoveryPass::Done {
+        if run_recovery_pass(worker).await? == RecoveryPass::Done {
             return Ok(());
         }
     }
     Err(RuntimeError::Contended { client: worker.client.clone() }.into())
 }
 
-/// Whether a look came to its end.
+/// The result of a recovery pass, or of one of its steps.
 #[derive(Debug, PartialEq, Eq)]
 pub enum RecoveryPass {
-    /// It did.
+    /// The pass or step completed.
     Done,
-    /// Somebody committed what was to be aborted: everything must be looked at again.
+    /// Another process committed a transaction that this pass planned to abort. The plan is outdated, so recovery must
+    /// start again.
     Retry,
 }
 
-/// A client whose epoch was raised.
-struct Raised {
+/// A client that this worker has opened, and therefore owns.
+struct OpenedClient {
     client: ClientName,
-    answer: OpenAnswer,
+    response: OpenAnswer,
 }
 
-async fn look(worker: &Rc<Worker>) -> Result<RecoveryPass, Failure> {
-    let has = |fault| worker.world.mix.defect.is(fault);
+/// Runs the five steps once.
+async fn run_recovery_pass(worker: &Rc<Worker>) -> Result<RecoveryPass, Failure> {
     let is_first_start = worker.config.is_first_start;
-    let known = clients(worker).await?;
-    let mut to_raise = to_raise(&worker.sink_name, worker.config.assignment, &known, is_first_start).unwrap();
-    if has(ModelDefect::NoTakeOver) {
-        to_raise.truncate(1);
+    let known_clients = list_clients(worker).await?;
+    // The worker's own client comes first.
+    let mut to_open = to_raise(&worker.sink_name, worker.config.assignment, &known_clients, is_first_start).unwrap();
+    if worker.world.has_defect(ModelDefect::NoTakeOver) {
+        to_open.truncate(1);
     }
-    let mut raised = Vec::new();
-    for one in to_raise {
-        raised.push(raise(worker, one).await?);
+    let mut opened_clients = Vec::new();
+    for target in to_open {
+        opened_clients.push(open_client(worker, target).await?);
     }
-    let findings = find(worker, &raised).await?;
-    note_own(worker, &raised[0], &findings.owned[0]);
-    if !has(ModelDefect::RewindNotRejected) {
-        check_restore(&worker.rules, &findings).inspect_err(|_| worker.world.hit_probe(Probe::RewindRejected))?;
+
+    let findings = read_state(worker, &opened_clients).await?;
+    set_epoch_and_newest_id(worker, &opened_clients[0], &findings.owned[0]);
+
+    if !worker.world.has_defect(ModelDefect::RewindNotRejected)
+        && let Err(error) = check_restore(&worker.recovery_rules, &findings)
+    {
+        worker.world.hit_probe(Probe::RewindRejected);
+        return Err(error.into());
     }
-    if let Err(error) = check_sink(&worker.rules, &findings, is_first_start) {
-        return Err(if is_overtaken(worker, &raised) { Failure::Superseded } else { error.into() });
+    if let Err(error) = check_sink(&worker.recovery_rules, &findings, is_first_start) {
+        // A worker that was fenced during its recovery finds its successor's rows, so this error is expected.
+        return Err(if is_fenced(worker, &opened_clients) { Failure::Superseded } else { error.into() });
     }
-    let commands = plan(&worker.rules, &findings)?;
+
+    let commands = plan(&worker.recovery_rules, &findings)?;
     worker.state.borrow_mut().unclaimed.clear();
     for command in commands {
-        if carry_out(worker, &raised, &findings, command).await? == RecoveryPass::Retry {
+        if execute_command(worker, &opened_clients, &findings, command).await? == RecoveryPass::Retry {
             return Ok(RecoveryPass::Retry);
         }
     }
-    for one in &raised {
-        clean_up(worker, &one.client).await?;
+
+    for opened in &opened_clients {
+        remove_aborted_rows(worker, &opened.client).await?;
     }
     Ok(RecoveryPass::Done)
 }
 
-/// Every client of the sink that is not forgotten.
-async fn clients(worker: &Worker) -> Result<Vec<(Slot, ClientItem)>, Failure> {
-    let mut items = Vec::new();
+/// Lists the clients of the job's sink with their slots, except forgotten clients. The small pages test pagination.
+async fn list_clients(worker: &Worker) -> Result<Vec<(Slot, ClientItem)>, Failure> {
+    let mut clients = Vec::new();
     let mut token = None;
     loop {
         let names = ClientNames::From(format!("{}.", worker.job.sink_name));
         let request = Request::Clients { names, visible: NameSet::all(), page: Page { size: Some(2), token } };
-        let answer = worker.world.call_with_retries(&request, Some(RETRY_TIMEOUT_MS)).await;
-        let Answer::Clients(list) = of_client(&worker.client, answer.map_err(CallError::into_api_error))? else {
-            return Ok(items);
-        };
-        items.extend(list.items.into_iter().filter_map(|item| of_sink(&worker.sink_name, item)));
-        token = list.next_page_token;
+        let result = worker.world.call_with_retries(&request, Some(RETRY_TIMEOUT_MS)).await;
+        let response = of_client(&worker.client, result.map_err(CallError::into_api_error))?;
+        let Answer::Clients(page) = response else { return Ok(clients) };
+        clients.extend(page.items.into_iter().filter_map(|item| of_sink(&worker.sink_name, item)));
+        token = page.next_page_token;
         if token.is_none() {
-            return Ok(items);
+            return Ok(clients);
         }
     }
 }
 
-/// Raises the epoch of a client: whoever held it before is fenced from here on.
-async fn raise(worker: &Worker, one: ToRaise) -> Result<Raised, Failure> {
-    let ToRaise { client, may_create, .. } = one;
+/// Opens a client. The coordinator raises its epoch, which fences the previous owner.
+async fn open_client(worker: &Worker, target: ToRaise) -> Result<OpenedClient, Failure> {
+    let ToRaise { client, may_create, .. } = target;
     let attempt = worker.config.attempt;
     let body = OpenRequest {
         owner: ShortText::try_from(format!("{}#{attempt}", worker.client)).ok(),
         create: may_create,
+        // With a generation, a late worker of an old attempt cannot fence a newer attempt.
         generation: worker.world.mix.generations.then(|| Generation::new(attempt)),
         ..OpenRequest::new(worker.incarnation)
     };
     let request = Request::Open { client: client.clone(), body, by: None };
-    let answer =
-        worker.world.call_with_retries(&request, Some(RETRY_TIMEOUT_MS)).await.map_err(CallError::into_api_error);
-    match of_client(&client, answer) {
-        Ok(Answer::Open(answer)) => Ok(Raised { client, answer: *answer }),
+    let result = worker.world.call_with_retries(&request, Some(RETRY_TIMEOUT_MS)).await;
+    match of_client(&client, result.map_err(CallError::into_api_error)) {
+        Ok(Answer::Open(response)) => Ok(OpenedClient { client, response: *response }),
         Ok(other) => {
             worker.world.record_violation(|| format!("open of {client} was answered {other:?}"));
             Err(RuntimeError::Contended { client }.into())
@@ -130,32 +155,38 @@ async fn raise(worker: &Worker, one: ToRaise) -> Result<Raised, Failure> {
     }
 }
 
-/// Looked for with the epochs raised: nothing that an older owner begins can be missed.
-async fn find(worker: &Worker, raised: &[Raised]) -> Result<Findings, Failure> {
-    let clients = clients(worker).await?;
+/// Reads the state of the coordinator and the sink, from which the SDK plans the recovery. This runs after the clients
+/// are opened, so an earlier owner cannot begin a transaction that the read misses.
+async fn read_state(worker: &Worker, opened_clients: &[OpenedClient]) -> Result<Findings, Failure> {
+    let clients = list_clients(worker).await?;
+    // Without a restored checkpoint, the SDK checks that no other run of the job has left prepared transactions.
     let has_prepared = clients.iter().any(|(_, item)| item.count(TxnState::Prepared) > 0);
-    let from_nothing = matches!(worker.rules, Rules::Engine { restored: None, .. });
-    let prepared = if from_nothing && has_prepared { prepared(worker).await? } else { Vec::new() };
+    let has_no_checkpoint = matches!(worker.recovery_rules, Rules::Engine { restored: None, .. });
+    let prepared = if has_no_checkpoint && has_prepared { list_prepared_txns(worker).await? } else { Vec::new() };
     let sink = worker.world.sink.borrow();
-    let owned = raised.iter().map(|Raised { client, answer }| OwnedClient {
-        client: client.clone(),
-        unfinished: unfinished_of(&answer.unfinished),
-        newest: answer.newest_txn_id,
-        visible: Some(sink.visible(client)),
-        staged: sink.staged(client),
-    });
-    let owned = owned.collect();
+    let owned = opened_clients
+        .iter()
+        .map(|OpenedClient { client, response }| OwnedClient {
+            client: client.clone(),
+            unfinished: unfinished_of(&response.unfinished),
+            newest: response.newest_txn_id,
+            visible: Some(sink.visible(client)),
+            staged: sink.staged(client),
+        })
+        .collect();
     Ok(Findings { clients: clients.iter().map(|(_, item)| Found::of(item)).collect(), prepared, owned })
 }
 
-/// An owner that was overtaken while it opened stops on what its successor has written.
-fn is_overtaken(worker: &Worker, raised: &[Raised]) -> bool {
+/// Returns whether another worker has since opened one of these clients, according to the reference model.
+fn is_fenced(worker: &Worker, opened_clients: &[OpenedClient]) -> bool {
     let oracle = worker.world.oracle.borrow();
-    raised.iter().any(|one| oracle.client(&one.client).is_some_and(|client| client.epoch > one.answer.epoch))
+    opened_clients
+        .iter()
+        .any(|opened| oracle.client(&opened.client).is_some_and(|current| current.epoch > opened.response.epoch))
 }
 
-/// Everything PREPARED of the sink, with the runs that began it.
-async fn prepared(worker: &Worker) -> Result<Vec<Labelled>, Failure> {
+/// Lists the prepared transactions of the job's sink, each with the label of the run that began it.
+async fn list_prepared_txns(worker: &Worker) -> Result<Vec<Labelled>, Failure> {
     let client_prefix = Some(format!("{}.", worker.job.sink_name));
     let filter = TxnFilter { state: Some(TxnState::Prepared), client_prefix, ..TxnFilter::default() };
     let mut prepared = Vec::new();
@@ -163,113 +194,135 @@ async fn prepared(worker: &Worker) -> Result<Vec<Labelled>, Failure> {
     loop {
         let request =
             Request::Txns { filter: filter.clone(), visible: NameSet::all(), page: Page { size: Some(2), token } };
-        let answer = worker.world.call_with_retries(&request, Some(RETRY_TIMEOUT_MS)).await;
-        let answer = of_client(&worker.client, answer.map_err(CallError::into_api_error))?;
-        let Answer::Txns(list) = answer else { return Ok(prepared) };
-        prepared.extend(list.items.into_iter().filter_map(|txn| Labelled::of(&worker.sink_name, txn)));
-        token = list.next_page_token;
+        let result = worker.world.call_with_retries(&request, Some(RETRY_TIMEOUT_MS)).await;
+        let response = of_client(&worker.client, result.map_err(CallError::into_api_error))?;
+        let Answer::Txns(page) = response else { return Ok(prepared) };
+        prepared.extend(page.items.into_iter().filter_map(|txn| Labelled::of(&worker.sink_name, txn)));
+        token = page.next_page_token;
         if token.is_none() {
             return Ok(prepared);
         }
     }
 }
 
-/// The epoch that it writes with, and above which ids it does.
-fn note_own(worker: &Worker, own: &Raised, found: &OwnedClient) {
+/// Stores the epoch of the worker's own client, and the greatest transaction id that the checkpoint, the sink or the
+/// coordinator knows for it.
+fn set_epoch_and_newest_id(worker: &Worker, own: &OpenedClient, found: &OwnedClient) {
     let mut state = worker.state.borrow_mut();
-    state.epoch = own.answer.epoch;
-    if worker.world.mix.defect.is(ModelDefect::IdsRestart) {
+    state.epoch = own.response.epoch;
+    if worker.world.has_defect(ModelDefect::IdsRestart) {
         return;
     }
-    let named = worker.config.elements.iter().filter(|element| element.client == own.client);
-    let met = named.map(|element| element.txn_id).chain(found.visible.iter().flatten().chain(&found.staged).copied());
-    state.newest_txn_id = met.chain(newest_of(&own.answer)).chain(state.newest_txn_id).max();
+    let own_elements = worker.config.elements.iter().filter(|element| element.client == own.client);
+    let in_checkpoint = own_elements.map(|element| element.txn_id).max();
+    let in_sink = found.visible.iter().flatten().chain(&found.staged).copied().max();
+    let at_coordinator = newest_of(&own.response);
+    state.newest_txn_id = state.newest_txn_id.max(in_checkpoint).max(in_sink).max(at_coordinator);
 }
 
-async fn carry_out(
+/// Executes one command of the SDK's recovery plan.
+async fn execute_command(
     worker: &Worker,
-    raised: &[Raised],
+    opened_clients: &[OpenedClient],
     findings: &Findings,
     command: Command,
 ) -> Result<RecoveryPass, Failure> {
-    let has = |fault| worker.world.mix.defect.is(fault);
+    let world = &worker.world;
     match command {
-        Command::Commit((id, client)) => commit(worker, findings, (client, id)).await?,
-        Command::Apply(_) if has(ModelDefect::OpenSkipsCommitting) => {}
+        Command::Commit((id, client)) => commit_restored_txn(worker, findings, (client, id)).await?,
+        Command::Apply(_) if world.has_defect(ModelDefect::OpenSkipsCommitting) => {}
+        // The coordinator has decided to commit, but the sink has not acknowledged that.
         Command::Apply((id, client)) => {
-            worker.world.hit_probe(Probe::FinishedCommitting);
+            world.hit_probe(Probe::FinishedCommitting);
             worker.finish_commit(&(client, id), Course::decided(&TxnState::Committing.into())).await?;
         }
+        // The coordinator has decided to abort, but the sink has not acknowledged that.
         Command::Remove((id, client)) => {
-            worker.world.hit_probe(Probe::FinishedAborting);
-            remove(worker, &(client, id)).await?;
+            world.hit_probe(Probe::FinishedAborting);
+            apply_abort(worker, &(client, id)).await?;
         }
-        Command::LeaveAlone((id, client)) if !has(ModelDefect::AbortsUnnamed) => {
-            worker.world.hit_probe(Probe::LeftPrepared);
+        // Another worker may have restored this prepared transaction, and then commits it.
+        Command::LeaveAlone((id, client)) if !world.has_defect(ModelDefect::AbortsUnnamed) => {
+            world.hit_probe(Probe::LeftPrepared);
             worker.state.borrow_mut().unclaimed.push((client, id));
         }
         Command::Abort((id, client)) | Command::LeaveAlone((id, client)) => {
-            worker.world.hit_probe(Probe::AbortedUncheckpointed);
-            let raised = raised.iter().find(|one| one.client == client);
-            let (key, epoch) = ((client, id), raised.map_or(Epoch::FIRST, |one| one.answer.epoch));
-            // An attempt that no longer counts, or that was restored from an older checkpoint, may decide against the job.
+            world.hit_probe(Probe::AbortedUncheckpointed);
+            let opened = opened_clients.iter().find(|opened| opened.client == client);
+            let epoch = opened.map_or(Epoch::FIRST, |opened| opened.response.epoch);
+            let key = (client, id);
+            // A zombie or a rewound attempt may abort a transaction that a newer checkpoint lists. The mark keeps the
+            // resulting halt of the job from being reported as a violation.
             if !worker.job.is_current(worker.config.attempt, worker.config.restored) {
-                worker.world.oracle.borrow_mut().mark_overridden(key.clone());
+                world.oracle.borrow_mut().mark_overridden(key.clone());
             }
-            return abort(worker, &key, epoch).await;
+            return abort_txn(worker, &key, epoch).await;
         }
     }
     Ok(RecoveryPass::Done)
 }
 
-/// What the restored checkpoint names; given up if the policy says so, which no job of this simulation wants.
-async fn commit(worker: &Worker, findings: &Findings, key: TxnKey) -> Result<(), Failure> {
-    if key.0 != worker.client {
+/// Commits a transaction of the restored checkpoint, which may belong to another worker's client.
+async fn commit_restored_txn(worker: &Worker, findings: &Findings, key: TxnKey) -> Result<(), Failure> {
+    let (client, _) = &key;
+    if *client != worker.client {
         worker.world.hit_probe(Probe::CommittedForOther);
     }
     match worker.request_commit(&key).await {
-        Ok(course) => worker.finish_commit(&key, course).await,
-        Err(Failure::Runtime(error)) if is_given_up(worker, findings, &error, &key) => Ok(()),
+        Ok(next_step) => worker.finish_commit(&key, next_step).await,
+        Err(Failure::Runtime(error)) if may_skip_lost_txn(worker, findings, &error, &key) => Ok(()),
         Err(failure) => Err(failure),
     }
 }
 
-fn is_given_up(worker: &Worker, findings: &Findings, error: &RuntimeError, (client, id): &TxnKey) -> bool {
-    let skipped = [(ModelDefect::SkipOnAborted, Lost::Aborted), (ModelDefect::SkipOnExpired, Lost::Expired)];
-    let skipped = skipped.into_iter().filter(|(fault, _)| worker.world.mix.defect.is(*fault));
-    let policies: BTreeMap<_, _> = skipped.map(|(_, lost)| (lost, LostPolicy::Skip)).collect();
-    let last = findings.clients.iter().find(|one| one.client == *client).and_then(|one| one.last_committed);
-    given_up(&worker.rules, &policies, error, *id, last).is_some()
+/// Returns whether the job's policy allows it to continue without a transaction that it failed to commit. Skipping
+/// loses records, so only deliberate bugs set such a policy here.
+fn may_skip_lost_txn(worker: &Worker, findings: &Findings, error: &RuntimeError, (client, id): &TxnKey) -> bool {
+    let mut policies = BTreeMap::new();
+    if worker.world.has_defect(ModelDefect::SkipOnAborted) {
+        policies.insert(Lost::Aborted, LostPolicy::Skip);
+    }
+    if worker.world.has_defect(ModelDefect::SkipOnExpired) {
+        policies.insert(Lost::Expired, LostPolicy::Skip);
+    }
+    let found = findings.clients.iter().find(|found| found.client == *client);
+    let last_committed = found.and_then(|found| found.last_committed);
+    given_up(&worker.recovery_rules, &policies, error, *id, last_committed).is_some()
 }
 
-/// Has a transaction decided for abort, and removes it from the sink.
+/// Aborts a transaction at the coordinator and in the sink. Returns [`RecoveryPass::Retry`] if it is already committed.
 ///
 /// # Errors
-/// A refusal other than that it is committed.
-pub async fn abort(worker: &Worker, key: &TxnKey, epoch: Epoch) -> Result<RecoveryPass, Failure> {
+/// Fails if the coordinator rejects the abort for any other reason, or rejects the acknowledgement.
+pub async fn abort_txn(worker: &Worker, key: &TxnKey, epoch: Epoch) -> Result<RecoveryPass, Failure> {
     let (client, id) = key;
-    if of_abort(client, *id, worker.world.call_txn((client, *id), crate::actors::abort(epoch), None).await)?.is_none() {
+    let result = worker.world.call_txn((client, *id), abort(epoch), None).await;
+    let is_committed = of_abort(client, *id, result)?.is_none();
+    if is_committed {
         return Ok(RecoveryPass::Retry);
     }
-    remove(worker, key).await?;
+    apply_abort(worker, key).await?;
     Ok(RecoveryPass::Done)
 }
 
-async fn remove(worker: &Worker, key: &TxnKey) -> Result<(), Failure> {
-    let aborted = worker.world.sink.borrow_mut().abort(key);
-    worker.world.check(aborted);
+/// Removes an aborted transaction's staged rows, and acknowledges the abort.
+async fn apply_abort(worker: &Worker, key: &TxnKey) -> Result<(), Failure> {
+    let result = worker.world.sink.borrow_mut().abort(key);
+    worker.world.check(result);
     worker.acknowledge(key, Outcome::Aborted).await
 }
 
-/// What is staged in the sink and aborted is removed; what nothing accounts for is left alone.
-async fn clean_up(worker: &Worker, client: &ClientName) -> Result<(), Failure> {
-    let found = worker.world.sink.borrow().staged(client);
-    for id in found {
-        let txn = of_look_up(client, worker.world.call_txn((client, id), TxnCall::Get, Some(RETRY_TIMEOUT_MS)).await)?;
+/// Removes a client's staged rows if the coordinator reports their transaction as aborted. The rows of a transaction
+/// that the coordinator does not know stay in place.
+async fn remove_aborted_rows(worker: &Worker, client: &ClientName) -> Result<(), Failure> {
+    let staged_ids = worker.world.sink.borrow().staged(client);
+    for id in staged_ids {
+        let result = worker.world.call_txn((client, id), TxnCall::Get, Some(RETRY_TIMEOUT_MS)).await;
+        let txn = of_look_up(client, result)?;
         if staged(txn.as_ref().map(|txn| &txn.state)) == Staged::Remove {
             worker.world.hit_probe(Probe::StagedCleaned);
-            let aborted = worker.world.sink.borrow_mut().abort(&(client.clone(), id));
-            worker.world.check(aborted);
+            let removed = worker.world.sink.borrow_mut().abort(&(client.clone(), id));
+            worker.world.check(removed);
         }
     }
     Ok(())

@@ -1,5 +1,12 @@
-//! A worker of a job under an engine. What it does is what the SDK's runtime decides; here it is carried out against the
-//! simulated coordinator and sink.
+//! One worker of a job under a checkpointing engine. After its [`recovery`], it runs a two-phase commit:
+//!
+//! 1. It begins a transaction at the first record, and stages records in the sink. A second task sends keep-alives.
+//! 2. At a checkpoint barrier, it prepares the transaction, and reports a snapshot of its unfinished transactions.
+//! 3. When the checkpoint completes, a third task, the committer, finishes each transaction that it covers: it commits
+//!    at the coordinator, commits in the sink, and acknowledges the outcome.
+//!
+//! The SDK's real `runtime::decide` makes the decisions, and its `of_*` functions interpret the coordinator's
+//! responses. This file simulates the I/O. Each `ModelDefect` branch is a deliberate bug that the invariants must find.
 
 use std::{
     cell::RefCell,
@@ -10,7 +17,7 @@ use std::{
 use ratified_core::TxnCall;
 use ratified_protocol::{BeginRequest, CheckpointId, ClientName, Epoch, EpochRequest, Incarnation, Outcome, TxnId};
 use ratified_runtime::{
-    Barrier, RuntimeError, SinkName, UnnamedPolicy, Worker as Place,
+    Barrier, RuntimeError, SinkName, UnnamedPolicy, Worker as WorkerAssignment,
     runtime::decide::{
         Barriers, Course, Endings, KeptAlive, RUN_LABEL, Rules, Share, Unclaimed, of_ack, of_keep_alive, of_txn,
         unclaimed,
@@ -19,200 +26,202 @@ use ratified_runtime::{
 
 use super::{
     EngineJob, WorkerHandle,
-    messages::{Command, Element, Failure, Report},
+    messages::{Command, Element, Failure, Report, SourcePositions},
     recovery,
 };
 use crate::{
-    actors::{ack_as_own_sink, begin, client_name, commit, handle_payload, participant_name, prepare},
+    actors::{
+        abort, ack_as_own_sink, begin, client_name, commit, handle_payload, participant_name, prepare,
+        txn_id_from_number, txn_number,
+    },
     coverage::probes::Probe,
     defects::model_defect::ModelDefect,
     invariants::TxnKey,
     model::{
+        rng::Rng,
         scheduler::TaskId,
         sink::{CommitResult, Row},
         world::World,
     },
 };
 
-/// How long open, begin and prepare keep asking.
+/// How long a job retries calls such as `open`, `begin` and `prepare`. Commits and acknowledgements have no limit.
 pub const RETRY_TIMEOUT_MS: u64 = 1500;
 
-/// How often an OPEN transaction is renewed.
+/// The interval between keep-alives for the open transaction.
 const KEEP_ALIVE_MS: u64 = 80;
-/// How many transactions may wait for a completed checkpoint.
+/// The maximum number of prepared transactions that wait for a completed checkpoint.
 const MAX_PREPARED: usize = 6;
 
-/// How a worker is started.
+/// The parameters with which the engine starts a worker.
 #[derive(Debug, Clone)]
 pub struct WorkerConfig {
-    /// Of which attempt.
+    /// The number of the attempt that the worker belongs to.
     pub attempt: u64,
-    /// Which of the workers.
-    pub assignment: Place,
-    /// The restored checkpoint.
+    /// The worker's index, also called its slot, and the number of workers.
+    pub assignment: WorkerAssignment,
+    /// The id of the restored checkpoint, or `None` if the job starts from the beginning.
     pub restored: Option<u64>,
-    /// Whether unknown clients may be made.
+    /// Whether the job has never completed a checkpoint. The worker may then create its client.
     pub is_first_start: bool,
-    /// The handles of the restored checkpoint that this worker was given.
+    /// The worker's share of the restored checkpoint's transactions, which it must commit.
     pub elements: Vec<Element>,
-    /// Where its partitions begin.
-    pub positions: BTreeMap<u64, u64>,
+    /// The worker's source partitions and their start offsets.
+    pub positions: SourcePositions,
 }
 
-/// What a worker's tasks share.
+/// The mutable state that a worker's tasks share.
 #[derive(Debug)]
 pub struct WorkerState {
-    /// The epoch of its own client.
+    /// The epoch of the worker's own client. Recovery sets it.
     pub epoch: Epoch,
-    /// What is prepared and in no completed checkpoint.
+    /// The barriers so far, and the prepared transactions that no completed checkpoint covers yet.
     pub barriers: Barriers<Element>,
-    /// What is to be committed.
-    endings: Endings<Element>,
-    /// What `open` left to whoever has restored its handle.
+    /// The transactions that a completed checkpoint covers, until the committer has finished them.
+    commit_queue: Endings<Element>,
+    /// The prepared transactions that recovery left alone, because another worker may have restored them.
     pub unclaimed: Vec<TxnKey>,
-    /// The transaction being written.
+    /// The transaction that receives new records, if one has begun.
     pub open_txn: Option<TxnId>,
-    /// Ids must be drawn above this.
+    /// The greatest transaction id known for the worker's client. The next id must be greater.
     pub newest_txn_id: Option<TxnId>,
-    /// Why nothing goes on.
+    /// The failure of a background task. The main task stops when it sees one.
     pub fatal_error: Option<Failure>,
-    committer: Option<TaskId>,
+    committer_task: Option<TaskId>,
 }
 
-/// A worker.
+/// One worker of one attempt.
 #[derive(Debug)]
 pub struct Worker {
-    /// Everything.
+    /// The simulation.
     pub world: Rc<World>,
-    /// Its job.
+    /// The job that the worker belongs to.
     pub job: Rc<EngineJob>,
-    /// How it was started.
+    /// The parameters from the engine.
     pub config: WorkerConfig,
-    /// Its own client.
+    /// The client under which the worker begins transactions: `{sink_name}.{slot}`.
     pub client: ClientName,
-    /// The name of its sink.
+    /// The name of the job's sink.
     pub sink_name: SinkName,
-    /// How it goes on.
-    pub rules: Rules,
-    /// Drawn for this open.
+    /// The restored checkpoint and the job's policies, from which the SDK plans the recovery.
+    pub recovery_rules: Rules,
+    /// Identifies this worker in its `open` requests, so that a retry does not count as a new owner.
     pub incarnation: Incarnation,
-    /// What its tasks share.
+    /// The state that the worker's tasks share.
     pub state: RefCell<WorkerState>,
     inbox: Rc<RefCell<VecDeque<Command>>>,
 }
 
-fn rules(world: &World, job: &EngineJob, start: &WorkerConfig) -> Rules {
+fn recovery_rules(world: &World, job: &EngineJob, config: &WorkerConfig) -> Rules {
     Rules::Engine {
-        restored: start.restored.map(CheckpointId::new),
-        named: start.elements.iter().map(|element| (element.txn_id, element.client.clone())).collect(),
-        share: Share::of(start.assignment),
+        restored: config.restored.map(CheckpointId::new),
+        named: config.elements.iter().map(|element| (element.txn_id, element.client.clone())).collect(),
+        share: Share::of(config.assignment),
         unnamed: world.mix.unnamed,
         run: Some(job.sink_name.clone()),
         accept_rewind: false,
     }
 }
 
-/// Starts a worker in a process of its own.
+/// Starts a worker in its own process.
 ///
 /// # Panics
-/// The job's sink has no name.
-pub fn spawn(world: &Rc<World>, job: &Rc<EngineJob>, start: WorkerConfig) -> WorkerHandle {
-    let proc = world.scheduler.borrow_mut().new_process();
+/// Panics if the job's sink name is invalid.
+pub fn spawn(world: &Rc<World>, job: &Rc<EngineJob>, config: WorkerConfig) -> WorkerHandle {
+    let process = world.new_killable_process();
     let inbox = Rc::new(RefCell::new(VecDeque::new()));
-    let slot = start.assignment.slot();
-    let incarnation = if world.mix.defect.is(ModelDefect::IncarnationPerHost) {
+    let slot = config.assignment.slot();
+    let incarnation = if world.has_defect(ModelDefect::IncarnationPerHost) {
         Incarnation::new(uuid::Uuid::from_u128(1 + u128::from(slot.as_u32())))
     } else {
         world.new_incarnation()
     };
-    let restored = start.restored.map(CheckpointId::new);
+    let restored = config.restored.map(CheckpointId::new);
     let worker = Rc::new(Worker {
         client: client_name(&format!("{}.{}", job.sink_name, slot.as_u32())),
         sink_name: job.sink_name.parse().unwrap(),
-        rules: rules(world, job, &start),
+        recovery_rules: recovery_rules(world, job, &config),
         incarnation,
         state: RefCell::new(WorkerState {
             epoch: Epoch::new(0),
             barriers: Barriers::restored(restored, MAX_PREPARED),
-            endings: Endings::default(),
+            commit_queue: Endings::default(),
             unclaimed: Vec::new(),
             open_txn: None,
             newest_txn_id: None,
             fatal_error: None,
-            committer: None,
+            committer_task: None,
         }),
         inbox: inbox.clone(),
         world: world.clone(),
         job: job.clone(),
-        config: start,
+        config,
     });
-    let task = world.spawn(proc, async move {
-        let failure = worker.run().await.err();
-        let report = failure.map_or(Report::Closed, Report::Failed);
+    let task = world.spawn(process, async move {
+        let report = match worker.run().await {
+            Ok(()) => Report::Closed,
+            Err(failure) => Report::Failed(failure),
+        };
         worker.world.trace(|| format!("worker {} of attempt {}: {report:?}", worker.client, worker.config.attempt));
         worker.report(report);
     });
-    world.killable.borrow_mut().insert(proc, ());
-    WorkerHandle { process: proc, task, inbox }
+    WorkerHandle { process, task, inbox }
 }
 
 impl Worker {
-    /// Tells the engine.
+    /// Sends a report to the engine.
     pub fn report(&self, report: Report) {
         self.job.report(&self.world, self.config.attempt, self.config.assignment.slot().as_u32().into(), report);
     }
 
-    fn has(&self, fault: ModelDefect) -> bool {
-        self.world.mix.defect.is(fault)
-    }
-
+    /// Recovers, starts the background tasks, and processes records until the worker closes or fails.
     async fn run(self: &Rc<Self>) -> Result<(), Failure> {
-        // Some start late, perhaps after the attempt was given up.
-        let late = self.world.draw_fault(50);
-        let wait = self.world.draw(|rng| if late { rng.between(50, 900) } else { rng.below(5) });
-        self.world.sleep(wait).await;
-        recovery::open(self).await?;
+        // Some workers start late, possibly after the engine has abandoned their attempt.
+        let is_late = self.world.draw_fault(50);
+        let delay = self.world.draw(|rng| if is_late { rng.between(50, 900) } else { rng.below(5) });
+        self.world.sleep(delay).await;
+        recovery::recover(self).await?;
         self.report(Report::Opened);
-        let committer = self.clone();
-        let task =
-            self.world.spawn(self.world.current_process(), async move { committer.commit_in_background().await });
-        self.state.borrow_mut().committer = Some(task);
-        let keeper = self.clone();
-        self.world.spawn(self.world.current_process(), async move { keeper.keep_alive().await });
-        self.work().await
+        let process = self.world.current_process();
+        let committer_task = self.world.spawn(process, self.clone().run_committer());
+        self.state.borrow_mut().committer_task = Some(committer_task);
+        self.world.spawn(process, self.clone().send_keep_alives());
+        self.run_main_loop().await
     }
 
-    async fn work(self: &Rc<Self>) -> Result<(), Failure> {
+    /// Handles the engine's commands, and writes records whenever the inbox is empty.
+    async fn run_main_loop(self: &Rc<Self>) -> Result<(), Failure> {
         let mut positions = self.config.positions.clone();
         loop {
-            self.check()?;
+            self.check_fatal_error()?;
             let command = self.inbox.borrow_mut().pop_front();
             match command {
                 Some(Command::Barrier(checkpoint)) => self.pre_commit(checkpoint, &positions).await?,
-                Some(Command::Completed(checkpoint)) => self.completed(checkpoint),
-                Some(Command::Aborted(checkpoint)) => self.aborted(checkpoint).await?,
+                Some(Command::Completed(checkpoint)) => self.on_checkpoint_completed(checkpoint),
+                Some(Command::Aborted(checkpoint)) => self.on_checkpoint_aborted(checkpoint).await?,
                 Some(Command::Close) => return self.close().await,
-                None => self.write_some(&mut positions).await?,
+                None => self.write_next_record(&mut positions).await?,
             }
         }
     }
 
-    fn check(&self) -> Result<(), Failure> {
+    /// Fails if a background task has failed.
+    fn check_fatal_error(&self) -> Result<(), Failure> {
         match &self.state.borrow().fatal_error {
             Some(failure) => Err(failure.clone()),
             None => Ok(()),
         }
     }
 
-    async fn write_some(&self, positions: &mut BTreeMap<u64, u64>) -> Result<(), Failure> {
-        let end = self.world.mix.records;
-        let next = positions.iter().find(|(_, position)| **position < end).map(|(p, position)| (*p, *position));
-        let Some((partition, index)) = next else {
+    /// Stages the next source record in the sink. At the end of the source, waits for a command instead.
+    async fn write_next_record(&self, positions: &mut SourcePositions) -> Result<(), Failure> {
+        let next = positions.iter().find(|(_, offset)| **offset < self.world.mix.records);
+        let Some((&partition, &index)) = next else {
             self.world.park(self.world.now() + 50).await;
             return Ok(());
         };
         self.state.borrow().barriers.may_write()?;
-        let id = self.begun().await?;
+        let id = self.ensure_open_txn().await?;
         if self.world.draw_fault(self.world.mix.sink_failure) {
             return Err(Failure::Sink);
         }
@@ -225,181 +234,202 @@ impl Worker {
         Ok(())
     }
 
-    /// The OPEN transaction; begun lazily, at the first record.
-    async fn begun(&self) -> Result<TxnId, Failure> {
+    /// Returns the open transaction, and begins one if there is none.
+    async fn ensure_open_txn(&self) -> Result<TxnId, Failure> {
         if let Some(id) = self.state.borrow().open_txn {
             return Ok(id);
         }
         let newest = self.state.borrow().newest_txn_id;
-        let id = if self.has(ModelDefect::IdsRestart) {
-            crate::actors::txn_id_from_number(1 + newest.map_or(0, crate::actors::txn_number))
+        let id = if self.world.has_defect(ModelDefect::IdsRestart) {
+            txn_id_from_number(1 + newest.map_or(0, txn_number))
         } else {
             self.world.new_txn_id([newest])
         };
         self.state.borrow_mut().newest_txn_id = Some(id);
         let epoch = self.state.borrow().epoch;
+        // The worker's own sink is always a participant. The second job also has an external one.
         let mut participants = vec![(&self.client).into()];
         if self.job.number == 1 && self.world.mix.participants > 0 {
             participants.push(participant_name("p0"));
         }
-        let mut request = begin(epoch, 250, true, participants);
-        if let TxnCall::Begin(BeginRequest { labels, .. }) = &mut request {
+        let mut call = begin(epoch, 250, true, participants);
+        // The label lets a restart without a checkpoint recognize this job's own prepared transactions.
+        if let TxnCall::Begin(BeginRequest { labels, .. }) = &mut call {
             *labels = BTreeMap::from([(RUN_LABEL.to_owned(), self.job.sink_name.clone())]).try_into().unwrap();
         }
-        // A resource that only pulls may have been declared gone: without it the job cannot go on as configured.
-        self.about(id, request, Some(RETRY_TIMEOUT_MS)).await?;
+        // This fails if an operator has retired `p0`, because the job cannot run as configured without it.
+        self.call_own_txn(id, call).await?;
         self.state.borrow_mut().open_txn = Some(id);
         Ok(id)
     }
 
-    /// A call about a transaction that it writes.
-    async fn about(&self, id: TxnId, request: TxnCall, limit_ms: Option<u64>) -> Result<(), Failure> {
-        of_txn(&self.client, id, self.world.call_txn((&self.client, id), request, limit_ms).await)?;
+    /// Sends a call on a transaction of the worker's own client, and retries it for up to [`RETRY_TIMEOUT_MS`].
+    async fn call_own_txn(&self, id: TxnId, call: TxnCall) -> Result<(), Failure> {
+        let result = self.world.call_txn((&self.client, id), call, Some(RETRY_TIMEOUT_MS)).await;
+        of_txn(&self.client, id, result)?;
         Ok(())
     }
 
-    /// Flush, then prepare. Any error is sticky.
-    async fn pre_commit(self: &Rc<Self>, checkpoint: u64, positions: &BTreeMap<u64, u64>) -> Result<(), Failure> {
+    /// Handles a barrier: prepares the open transaction and reports a snapshot. Any error stops the worker, because a
+    /// later checkpoint would otherwise skip the records of the failed transaction.
+    async fn pre_commit(self: &Rc<Self>, checkpoint: u64, positions: &SourcePositions) -> Result<(), Failure> {
         let barrier = Barrier::checkpoint(CheckpointId::new(checkpoint));
+        // The SDK rejects a barrier that is out of order.
         self.state.borrow().barriers.may_draw(barrier)?;
-        let open = self.state.borrow().open_txn;
-        if let Some(id) = open {
-            match self.prepare(checkpoint, id).await {
-                Err(failure) if !self.has(ModelDefect::PreCommitErrorNotSticky) => return Err(failure),
-                _ => self.state.borrow_mut().open_txn = None,
+        let open_txn = self.state.borrow().open_txn;
+        if let Some(id) = open_txn {
+            let result = self.flush_and_prepare(checkpoint, id).await;
+            if !self.world.has_defect(ModelDefect::PreCommitErrorNotSticky) {
+                result?;
             }
+            self.state.borrow_mut().open_txn = None;
         }
         self.state.borrow_mut().barriers.drawn(barrier);
-        self.check()?;
+        self.check_fatal_error()?;
         self.report(Report::Snapshot(checkpoint, positions.clone(), self.snapshot()));
         Ok(())
     }
 
-    /// All that is not finished to its end.
+    /// Returns every transaction that is prepared but not finished, including those that are being committed.
     fn snapshot(&self) -> Vec<Element> {
         let state = self.state.borrow();
-        let ending = state.endings.unfinished().filter(|_| !self.has(ModelDefect::SnapshotWithoutDecided));
-        let mut elements: Vec<_> = ending.chain(state.barriers.uncovered()).cloned().collect();
-        if self.has(ModelDefect::SnapshotNewestOnly) {
+        let mut elements = Vec::new();
+        if !self.world.has_defect(ModelDefect::SnapshotWithoutDecided) {
+            elements.extend(state.commit_queue.unfinished().cloned());
+        }
+        elements.extend(state.barriers.uncovered().cloned());
+        if self.world.has_defect(ModelDefect::SnapshotNewestOnly) {
             elements.drain(..elements.len().saturating_sub(1));
         }
         elements
     }
 
-    async fn prepare(self: &Rc<Self>, checkpoint: u64, id: TxnId) -> Result<(), Failure> {
-        if self.world.draw_fault(self.world.mix.sink_failure) {
+    async fn flush_and_prepare(self: &Rc<Self>, checkpoint: u64, id: TxnId) -> Result<(), Failure> {
+        let has_flush_failed = self.world.draw_fault(self.world.mix.sink_failure);
+        if has_flush_failed {
             return Err(Failure::Sink);
         }
         let epoch = self.state.borrow().epoch;
-        let timeout = self.world.mix.prepared_timeouts.then_some(400);
-        self.about(id, prepare(epoch, checkpoint, handle_payload(id), timeout), Some(RETRY_TIMEOUT_MS)).await?;
+        let timeout_ms = self.world.mix.prepared_timeouts.then_some(400);
+        self.call_own_txn(id, prepare(epoch, checkpoint, handle_payload(id), timeout_ms)).await?;
         let element = Element { client: self.client.clone(), txn_id: id, checkpoint };
         self.state.borrow_mut().barriers.prepared(id, CheckpointId::new(checkpoint), element);
         Ok(())
     }
 
-    /// Late, repeated, skipped and reordered notifications are fine.
-    fn completed(self: &Rc<Self>, checkpoint: u64) {
-        let covered_by = if self.has(ModelDefect::CommitAboveCheckpoint) { u64::MAX } else { checkpoint };
+    /// Passes the transactions that a completed checkpoint covers to the committer. A checkpoint also covers all
+    /// earlier ones, so lost, late and repeated notifications are harmless.
+    fn on_checkpoint_completed(self: &Rc<Self>, checkpoint: u64) {
+        let commit_up_to =
+            if self.world.has_defect(ModelDefect::CommitAboveCheckpoint) { u64::MAX } else { checkpoint };
         let mut state = self.state.borrow_mut();
-        let covered = state.barriers.completed(CheckpointId::new(covered_by));
-        self.world.probes.borrow_mut().add(Probe::CommittedSeveral, u64::from(covered.len() > 1));
+        let covered = state.barriers.completed(CheckpointId::new(commit_up_to));
+        if covered.len() > 1 {
+            self.world.hit_probe(Probe::CommittedSeveral);
+        }
         for element in covered {
-            state.endings.enqueue(element.txn_id, element);
+            state.commit_queue.enqueue(element.txn_id, element);
         }
-        if let Some(committer) = state.committer {
-            self.world.wake(committer);
+        if let Some(committer_task) = state.committer_task {
+            self.world.wake(committer_task);
         }
-        let left = std::mem::take(&mut state.unclaimed);
-        let settler = self.clone();
+        let unclaimed_txns = std::mem::take(&mut state.unclaimed);
+        let worker = self.clone();
         self.world.spawn(self.world.current_process(), async move {
-            if let Err(failure) = settler.settle(left).await {
-                settler.state.borrow_mut().fatal_error.get_or_insert(failure);
+            if let Err(failure) = worker.check_unclaimed(unclaimed_txns).await {
+                worker.state.borrow_mut().fatal_error.get_or_insert(failure);
             }
         });
     }
 
-    /// What no snapshot of this worker names: every worker has opened, whoever has its handle has ended it by now.
-    async fn settle(&self, left: Vec<TxnKey>) -> Result<(), Failure> {
+    /// Checks the prepared transactions that recovery left to other workers. A completed checkpoint proves that every
+    /// worker has recovered, so a transaction that is still prepared is in no snapshot. The job's policy then decides
+    /// whether the worker fails.
+    async fn check_unclaimed(&self, txns: Vec<TxnKey>) -> Result<(), Failure> {
         if self.world.mix.unnamed == UnnamedPolicy::LeaveAlone {
             return Ok(());
         }
-        let mut unnamed = Vec::new();
-        for (client, id) in left {
-            let looked_up = self.world.call_txn((&client, id), TxnCall::Get, None).await;
-            let state = match of_txn(&client, id, looked_up) {
+        let mut orphans = Vec::new();
+        for (client, id) in txns {
+            let result = self.world.call_txn((&client, id), TxnCall::Get, None).await;
+            let state = match of_txn(&client, id, result) {
                 Ok(txn) => Some(txn.state),
                 Err(RuntimeError::TxnExpired { .. } | RuntimeError::TxnNotFound { .. }) => None,
                 Err(error) => return Err(error.into()),
             };
             if unclaimed(self.world.mix.unnamed, state.as_ref()) == Unclaimed::Fail {
-                unnamed.push((client, id));
+                orphans.push((client, id));
             }
         }
         let restored = self.config.restored.map(CheckpointId::new);
-        if unnamed.is_empty() { Ok(()) } else { Err(RuntimeError::Unnamed { restored, txns: unnamed }.into()) }
+        if orphans.is_empty() { Ok(()) } else { Err(RuntimeError::Unnamed { restored, txns: orphans }.into()) }
     }
 
-    /// A failed checkpoint ends nothing.
-    async fn aborted(&self, checkpoint: u64) -> Result<(), Failure> {
-        if self.has(ModelDefect::CheckpointAbortedAborts) {
+    /// Ignores an aborted checkpoint. Its transactions stay prepared, and the next completed checkpoint covers them.
+    async fn on_checkpoint_aborted(&self, checkpoint: u64) -> Result<(), Failure> {
+        if self.world.has_defect(ModelDefect::CheckpointAbortedAborts) {
             self.abort_prepared(|element| element.checkpoint == checkpoint).await?;
         }
         Ok(())
     }
 
+    /// Tries to abort the open transaction. Prepared transactions stay, because a completed checkpoint may list them.
     async fn close(self: &Rc<Self>) -> Result<(), Failure> {
-        let open = self.state.borrow_mut().open_txn.take();
-        if self.has(ModelDefect::CloseAbortsPrepared) {
+        let open_txn = self.state.borrow_mut().open_txn.take();
+        if self.world.has_defect(ModelDefect::CloseAbortsPrepared) {
             self.abort_prepared(|_| true).await?;
         }
-        if let Some(id) = open {
+        if let Some(id) = open_txn {
             let epoch = self.state.borrow().epoch;
-            let _ = self.about(id, crate::actors::abort(epoch), Some(RETRY_TIMEOUT_MS)).await;
+            // If this fails, the transaction's timeout or the client's next `open` aborts it.
+            let _ = self.call_own_txn(id, abort(epoch)).await;
         }
         Ok(())
     }
 
-    /// For seeded faults: aborts what the worker itself has prepared.
-    async fn abort_prepared(&self, is_meant: impl Fn(&Element) -> bool) -> Result<(), Failure> {
-        let (epoch, elements) = (self.state.borrow().epoch, self.snapshot());
-        for element in elements.into_iter().filter(is_meant) {
+    /// Aborts the worker's prepared transactions that match `should_abort`. Only deliberate bugs call this.
+    async fn abort_prepared(&self, should_abort: impl Fn(&Element) -> bool) -> Result<(), Failure> {
+        let epoch = self.state.borrow().epoch;
+        for element in self.snapshot().into_iter().filter(should_abort) {
             let key = (element.client, element.txn_id);
-            recovery::abort(self, &key, epoch).await?;
+            recovery::abort_txn(self, &key, epoch).await?;
         }
         Ok(())
     }
 
-    async fn commit_in_background(self: Rc<Self>) {
+    /// Finishes the transactions in the commit queue, one at a time and oldest first.
+    async fn run_committer(self: Rc<Self>) {
         while self.state.borrow().fatal_error.is_none() {
-            let next = self.state.borrow().endings.first().cloned();
-            let Some(element) = next else {
+            let oldest = self.state.borrow().commit_queue.first().cloned();
+            let Some(element) = oldest else {
+                // The next completed checkpoint wakes this task.
                 self.world.park(self.world.now() + 10_000).await;
                 continue;
             };
-            let finished = self.finish_commit(&(element.client, element.txn_id), Course::Decide).await;
+            let result = self.finish_commit(&(element.client, element.txn_id), Course::Decide).await;
             let mut state = self.state.borrow_mut();
-            match finished {
-                Ok(()) => state.endings.finished(element.txn_id),
+            match result {
+                Ok(()) => state.commit_queue.finished(element.txn_id),
                 Err(failure) => state.fatal_error = Some(failure),
             }
         }
     }
 
-    /// Decision, sink.commit, ack: each to the end before the next.
+    /// Runs the remaining steps of a commit, starting at `next_step`: commit at the coordinator, commit in the sink,
+    /// acknowledge. Each step must succeed before the next one starts.
     ///
     /// # Errors
-    /// A definite refusal, or a loss by the sink.
-    pub async fn finish_commit(&self, key: &TxnKey, mut course: Course) -> Result<(), Failure> {
+    /// Fails if the coordinator rejects a call, or if the sink has lost the transaction's rows.
+    pub async fn finish_commit(&self, key: &TxnKey, mut next_step: Course) -> Result<(), Failure> {
         loop {
-            course = match course {
+            next_step = match next_step {
                 Course::Decide => self.request_commit(key).await?,
                 Course::Apply(_) => {
-                    if self.has(ModelDefect::AckBeforeSinkCommit) {
+                    if self.world.has_defect(ModelDefect::AckBeforeSinkCommit) {
                         self.acknowledge(key, Outcome::Committed).await?;
                     }
-                    self.sink_commit(key).await?;
-                    course.applied()
+                    self.commit_in_sink(key).await?;
+                    next_step.applied()
                 }
                 Course::Acknowledge => {
                     self.acknowledge(key, Outcome::Committed).await?;
@@ -410,41 +440,45 @@ impl Worker {
         }
     }
 
-    /// Has a transaction decided for commit.
+    /// Commits a prepared transaction at the coordinator, and returns the next step for [`Worker::finish_commit`].
     ///
     /// # Errors
-    /// A definite refusal.
+    /// Fails if the coordinator rejects the commit.
     pub async fn request_commit(&self, key: &TxnKey) -> Result<Course, Failure> {
-        if self.has(ModelDefect::SinkCommitBeforeDecision) {
-            self.sink_commit(key).await?;
-        }
-        let with_epoch = key.0 == self.client && self.world.draw(crate::model::rng::Rng::coin);
-        let mut epoch = with_epoch.then(|| self.state.borrow().epoch);
-        if self.has(ModelDefect::CommitWithOldEpoch) {
-            epoch = Some(Epoch::FIRST);
+        if self.world.has_defect(ModelDefect::SinkCommitBeforeDecision) {
+            self.commit_in_sink(key).await?;
         }
         let (client, id) = key;
-        let decided = of_txn(client, *id, self.world.call_txn((client, *id), commit(epoch), None).await)?;
-        Ok(Course::decided(&decided.state))
+        // The epoch is optional for a prepared transaction, so the worker tests both forms on its own client.
+        let sends_epoch = *client == self.client && self.world.draw(Rng::coin);
+        let mut epoch = sends_epoch.then(|| self.state.borrow().epoch);
+        if self.world.has_defect(ModelDefect::CommitWithOldEpoch) {
+            epoch = Some(Epoch::FIRST);
+        }
+        let result = self.world.call_txn((client, *id), commit(epoch), None).await;
+        let txn = of_txn(client, *id, result)?;
+        Ok(Course::decided(&txn.state))
     }
 
-    async fn sink_commit(&self, key: &TxnKey) -> Result<(), Failure> {
+    /// Makes a transaction's rows visible, and retries until the sink responds. Checks that no row is duplicated.
+    async fn commit_in_sink(&self, key: &TxnKey) -> Result<(), Failure> {
         loop {
             let pause = self.world.draw(|rng| rng.below(6));
             self.world.sleep(pause).await;
-            // The answer of the sink may be lost: before or after it has happened.
-            if self.world.draw_fault(40) {
+            let is_request_lost = self.world.draw_fault(40);
+            if is_request_lost {
                 continue;
             }
-            let committed = self.world.sink.borrow_mut().commit(key);
-            if self.world.draw_fault(40) {
+            let result = self.world.sink.borrow_mut().commit(key);
+            let is_response_lost = self.world.draw_fault(40);
+            if is_response_lost {
                 continue;
             }
-            let twice = self.world.sink.borrow().find_duplicate();
-            if let Some(row) = twice {
+            let duplicate = self.world.sink.borrow().find_duplicate();
+            if let Some(row) = duplicate {
                 self.world.record_violation(|| format!("every record is visible exactly once: {row:?} is twice"));
             }
-            return match committed {
+            return match result {
                 Ok(CommitResult::Published) => Ok(()),
                 Ok(CommitResult::AlreadyPublished) => {
                     self.world.hit_probe(Probe::SinkAlreadyCommitted);
@@ -455,33 +489,34 @@ impl Worker {
         }
     }
 
-    /// Tells the coordinator that the sink has applied the outcome.
+    /// Notifies the coordinator that the sink has applied the outcome.
     ///
     /// # Errors
-    /// A refusal, which must not be.
+    /// Fails if the coordinator rejects the acknowledgement, which is also a violation.
     pub async fn acknowledge(&self, key: &TxnKey, outcome: Outcome) -> Result<(), Failure> {
         let (client, id) = key;
-        of_ack(self.world.call_txn((client, *id), ack_as_own_sink(client, outcome), None).await).map_err(|error| {
+        let result = self.world.call_txn((client, *id), ack_as_own_sink(client, outcome), None).await;
+        if let Err(error) = of_ack(result) {
             self.world.record_violation(|| format!("an ack of the told outcome is taken: {key:?} {outcome} {error}"));
-            error.into()
-        })
+            return Err(error.into());
+        }
+        Ok(())
     }
 
-    async fn keep_alive(self: Rc<Self>) {
+    /// Periodically extends the open transaction's timeout. A rejection fails the worker.
+    async fn send_keep_alives(self: Rc<Self>) {
         loop {
             self.world.sleep(KEEP_ALIVE_MS).await;
-            let (open, epoch) = {
-                let state = self.state.borrow();
-                (state.open_txn, state.epoch)
-            };
-            let Some(id) = open else { continue };
+            let Some(id) = self.state.borrow().open_txn else { continue };
+            let epoch = self.state.borrow().epoch;
             while self.state.borrow().open_txn == Some(id) {
-                let request = TxnCall::KeepAlive(EpochRequest { epoch: Some(epoch) });
-                let answer = self.world.call_txn((&self.client, id), request, Some(KEEP_ALIVE_MS)).await;
-                match of_keep_alive(&self.client, id, answer) {
+                let call = TxnCall::KeepAlive(EpochRequest { epoch: Some(epoch) });
+                let result = self.world.call_txn((&self.client, id), call, Some(KEEP_ALIVE_MS)).await;
+                match of_keep_alive(&self.client, id, result) {
                     Ok(KeptAlive::Renewed) => break,
+                    // The result is unknown. Waiting for another interval could let the transaction time out.
                     Ok(KeptAlive::AskAgain) => {}
-                    // A refusal of what is no longer OPEN tells nothing.
+                    // The main task has prepared or closed the transaction meanwhile, so the rejection is irrelevant.
                     Err(_) if self.state.borrow().open_txn != Some(id) => break,
                     Err(error) => {
                         self.state.borrow_mut().fatal_error.get_or_insert(error.into());

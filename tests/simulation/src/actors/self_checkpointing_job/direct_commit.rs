@@ -1,4 +1,14 @@
-//! Direct commit for the self-checkpointing job: a destination that decides, and the steps that the runtime takes with it.
+//! Direct commit for the self-checkpointing job. A database without a prepare step decides each outcome, and the
+//! coordinator only records it. The job also stages its rows in the simulated sink, which must follow that outcome.
+//!
+//! 1. The job writes its rows and a commit marker in one open database transaction.
+//! 2. It prepares the transaction at the coordinator, with a payload that names the database as the deciding sink.
+//! 3. It commits in the database. This is the decision.
+//! 4. Without a confirmation, it settles the outcome: it rolls back the database transaction if that is still open,
+//!    and then reads the marker.
+//! 5. It commits at the coordinator, which stores the source position.
+//!
+//! After a crash, the next instance of the job settles the unfinished transactions in the same way.
 
 use std::{
     cell::RefCell,
@@ -16,15 +26,15 @@ use ratified_runtime::{
 
 use super::StopReason;
 use crate::{
-    actors::prepare,
+    actors,
     coverage::probes::Probe,
     defects::model_defect::ModelDefect,
     invariants::{CheckResult, TxnKey},
     model::world::World,
 };
 
-/// How long a job waits for the response to its commit in the destination.
-const RESPONSE_MS: u64 = 30;
+/// How long the job waits for the database to confirm a commit.
+const COMMIT_TIMEOUT_MS: u64 = 30;
 
 /// A database with ordinary transactions and no prepare step. A killed job's transaction stays open.
 #[derive(Debug, Default)]
@@ -32,71 +42,80 @@ pub struct Destination(RefCell<Tables>);
 
 #[derive(Debug, Default)]
 struct Tables {
-    open: BTreeMap<TxnId, Range<u64>>,
+    /// The open transactions, each with the offsets of the source records that it has written.
+    open_txns: BTreeMap<TxnId, Range<u64>>,
+    /// The commit markers: the ids of the committed transactions.
     markers: BTreeSet<TxnId>,
-    /// The committed source records are `0..rows`.
-    rows: u64,
+    /// The committed source records are `0..row_count`.
+    row_count: u64,
 }
 
 impl Destination {
-    /// Opens a transaction with these source records and its marker.
+    /// Opens a transaction that contains these source records and its own commit marker.
     pub(super) fn write(&self, id: TxnId, rows: Range<u64>) {
-        self.0.borrow_mut().open.insert(id, rows);
+        self.0.borrow_mut().open_txns.insert(id, rows);
     }
 
+    /// Commits a transaction, unless it was rolled back. Fails if its rows leave a gap or duplicate committed ones.
     fn commit(&self, id: TxnId) -> CheckResult {
         let mut tables = self.0.borrow_mut();
-        let Some(rows) = tables.open.remove(&id) else { return Ok(()) };
-        if rows.start != tables.rows {
-            return Err(format!("every record is committed exactly once: {rows:?} follows 0..{}", tables.rows));
+        let Some(rows) = tables.open_txns.remove(&id) else { return Ok(()) };
+        if rows.start != tables.row_count {
+            return Err(format!("every record is committed exactly once: {rows:?} follows 0..{}", tables.row_count));
         }
-        tables.rows = rows.end;
+        tables.row_count = rows.end;
         tables.markers.insert(id);
         Ok(())
     }
 
     fn roll_back(&self, id: TxnId) {
-        self.0.borrow_mut().open.remove(&id);
+        self.0.borrow_mut().open_txns.remove(&id);
     }
 
-    fn marker(&self, id: TxnId) -> Outcome {
+    /// Reads the commit marker. A missing marker proves an abort only if the transaction is no longer open.
+    fn outcome_from_marker(&self, id: TxnId) -> Outcome {
         if self.0.borrow().markers.contains(&id) { Outcome::Committed } else { Outcome::Aborted }
     }
 
-    /// The staged member may apply only the destination's outcome.
+    /// Checks that the outcome that the staged sink applies is the one that the database has decided.
     pub(super) fn check_same_outcome(&self, key: &TxnKey, applied: Outcome) -> CheckResult {
-        let found = self.marker(key.1);
-        if found == applied { Ok(()) } else { Err(format!("the members agree: {key:?} is {found} and {applied}")) }
+        let (_, id) = key;
+        let decided = self.outcome_from_marker(*id);
+        if decided == applied { Ok(()) } else { Err(format!("the members agree: {key:?} is {decided} and {applied}")) }
     }
 
+    /// Checks that the database has committed exactly `records` source records.
     pub(crate) fn check_has_all_records(&self, records: u64) -> CheckResult {
-        let rows = self.0.borrow().rows;
-        if rows == records {
+        let row_count = self.0.borrow().row_count;
+        if row_count == records {
             Ok(())
         } else {
-            Err(format!("every record is committed exactly once: {rows} of {records}"))
+            Err(format!("every record is committed exactly once: {row_count} of {records}"))
         }
     }
 }
 
-/// Prepares at the coordinator, commits in the destination, and records the outcome. After an abort, the next `open`
-/// removes the staged data.
+/// Runs steps 2 to 5 for one transaction. If it aborts, the job restarts, and the next instance removes the staged
+/// rows.
 pub(super) async fn commit(
     world: &Rc<World>,
     destination: &Rc<Destination>,
     key: &TxnKey,
     request: CommitRequest,
 ) -> Result<(), StopReason> {
-    let ((client, id), epoch) = (key, request.epoch.unwrap());
-    let payload = with_decider(&request.payload.unwrap());
-    let call = prepare(epoch, request.checkpoint_id.unwrap().as_u64(), payload.clone(), None);
-    let is_prepared =
-        world.mix.defect.is(ModelDefect::DecidesUnprepared) || world.call_txn((client, *id), call, None).await.is_ok();
-    if !is_prepared && !world.mix.defect.is(ModelDefect::FailedPrepareIgnored) {
-        destination.roll_back(*id);
-        return Err(StopReason::Restart);
+    let (client, id) = key;
+    let epoch = request.epoch.unwrap();
+    let payload = add_deciding_sink(&request.payload.unwrap());
+    let prepare = actors::prepare(epoch, request.checkpoint_id.unwrap().as_u64(), payload.clone(), None);
+    if !world.has_defect(ModelDefect::DecidesUnprepared) {
+        let prepared = world.call_txn((client, *id), prepare, None).await;
+        if prepared.is_err() && !world.has_defect(ModelDefect::FailedPrepareIgnored) {
+            destination.roll_back(*id);
+            return Err(StopReason::Restart);
+        }
     }
-    if !decide(world, destination, *id).await {
+    let is_confirmed = commit_in_destination(world, destination, *id).await;
+    if !is_confirmed {
         if settle(world, destination, *id).await == Outcome::Aborted {
             world.hit_probe(Probe::DirectErrorAborted);
             return Err(StopReason::Restart);
@@ -104,90 +123,115 @@ pub(super) async fn commit(
         world.hit_probe(Probe::DirectErrorCommitted);
     }
     let request = CommitRequest { payload: Some(payload), ..request };
-    match of_txn(client, *id, world.call_txn((client, *id), TxnCall::Commit(request), None).await) {
+    let result = world.call_txn((client, *id), TxnCall::Commit(request), None).await;
+    match of_txn(client, *id, result) {
         Ok(_) => Ok(()),
-        Err(RuntimeError::TxnAborted { .. }) => Err(contradicted(world, key, Probe::DirectUnrecorded)),
+        Err(RuntimeError::TxnAborted { .. }) => Err(halt_on_conflict(world, key, Probe::DirectUnrecorded)),
         Err(_) => Err(StopReason::Restart),
     }
 }
 
-/// Turns a payload of version 1 into one of version 2.
-fn with_decider(staged: &Payload) -> Payload {
-    let (header, parts) = staged.as_bytes().split_at(6);
-    Payload::new([&[2], &header[1..], b"\x02\0\0\0db", parts].concat())
+/// Names the sink `db` as the one that decides. This converts a version 1 payload to version 2, which has the
+/// length-prefixed name after the six-byte header. The header's first byte is the version.
+fn add_deciding_sink(payload: &Payload) -> Payload {
+    let (header, body) = payload.as_bytes().split_at(6);
+    Payload::new([&[2], &header[1..], b"\x02\0\0\0db", body].concat())
 }
 
-/// Sends the commit, which outlives the job's process. Returns whether the job has received a confirmation.
-async fn decide(world: &Rc<World>, destination: &Rc<Destination>, id: TxnId) -> bool {
-    let longest = if world.draw_fault(150) { 20 * RESPONSE_MS } else { RESPONSE_MS };
-    let delay = world.draw(|rng| rng.below(longest));
-    if world.draw_fault(50) {
-        // The destination's own timeout.
+/// Sends the commit to the database. Returns whether the job has received a confirmation. Without one, the commit may
+/// have happened, or may still happen.
+async fn commit_in_destination(world: &Rc<World>, destination: &Rc<Destination>, id: TxnId) -> bool {
+    let is_slow = world.draw_fault(150);
+    let max_delay = if is_slow { 20 * COMMIT_TIMEOUT_MS } else { COMMIT_TIMEOUT_MS };
+    let delay = world.draw(|rng| rng.below(max_delay));
+    let has_database_timed_out = world.draw_fault(50);
+    if has_database_timed_out {
         destination.roll_back(id);
     }
-    if !world.draw_fault(world.mix.loss) {
-        let (server, w, destination) = (world.scheduler.borrow_mut().new_process(), world.clone(), destination.clone());
-        world.spawn(server, async move {
-            w.sleep(delay).await;
-            w.check(destination.commit(id));
-        });
+    let is_request_lost = world.draw_fault(world.mix.loss);
+    if !is_request_lost {
+        // The commit runs in its own process, so it continues if the job is killed.
+        let database_process = world.new_process();
+        world.spawn(database_process, commit_after_delay(world.clone(), destination.clone(), id, delay));
     }
-    world.sleep(delay.min(RESPONSE_MS) + 1).await;
-    destination.marker(id) == Outcome::Committed && !world.draw_fault(100)
+    world.sleep(delay.min(COMMIT_TIMEOUT_MS) + 1).await;
+    if destination.outcome_from_marker(id) != Outcome::Committed {
+        return false;
+    }
+    let is_response_lost = world.draw_fault(100);
+    !is_response_lost
 }
 
+async fn commit_after_delay(world: Rc<World>, destination: Rc<Destination>, id: TxnId, delay: u64) {
+    world.sleep(delay).await;
+    world.check(destination.commit(id));
+}
+
+/// Determines the final outcome of a transaction in the database.
 async fn settle(world: &Rc<World>, destination: &Destination, id: TxnId) -> Outcome {
-    // An outage of the destination only delays it.
-    let longest = if world.draw_fault(100) { 400 } else { 5 };
-    let pause = world.draw(|rng| rng.below(longest));
+    // A database outage only delays the result.
+    let max_pause = if world.draw_fault(100) { 400 } else { 5 };
+    let pause = world.draw(|rng| rng.below(max_pause));
     world.sleep(pause).await;
-    let has = |fault| world.mix.defect.is(fault);
-    if !has(ModelDefect::MarkerReadEarly) {
+    // The rollback comes first, so that a delayed commit cannot succeed after the marker was read.
+    if !world.has_defect(ModelDefect::MarkerReadEarly) {
         destination.roll_back(id);
     }
-    if has(ModelDefect::AbortPresumed) {
+    if world.has_defect(ModelDefect::AbortPresumed) {
         Outcome::Aborted
-    } else if has(ModelDefect::CommitPresumed) {
+    } else if world.has_defect(ModelDefect::CommitPresumed) {
         Outcome::Committed
     } else {
-        destination.marker(id)
+        destination.outcome_from_marker(id)
     }
 }
 
-/// Settles the direct commits that earlier owners have left.
+/// Settles the direct commits that earlier instances of the job left unfinished.
 pub(super) async fn recover(
     world: &Rc<World>,
     destination: &Destination,
     opened: &OpenAnswer,
 ) -> Result<(), StopReason> {
     for txn in &opened.unfinished {
-        if txn.payload.as_ref().is_none_or(|payload| deciding_sink(payload.as_bytes()).is_none()) {
+        let is_direct = txn.payload.as_ref().is_some_and(|payload| deciding_sink(payload.as_bytes()).is_some());
+        if !is_direct {
             continue;
         }
         let key = (txn.client_name.clone(), txn.txn_id);
-        match settlement(txn.state.known(), settle(world, destination, txn.txn_id).await) {
-            Settlement::RecordCommit => record_at_open(world, &key, opened.epoch).await?,
+        let outcome = settle(world, destination, txn.txn_id).await;
+        match settlement(txn.state.known(), outcome) {
+            Settlement::RecordCommit => record_recovered_commit(world, &key, opened.epoch).await?,
+            // The job's ordinary recovery runs next, and finishes the transactions of these two arms.
             Settlement::Aborted if txn.state == TxnState::Prepared => world.hit_probe(Probe::DirectAbortedAtOpen),
             Settlement::Aborted | Settlement::Committed => {}
-            Settlement::Missing => return Err(contradicted(world, &key, Probe::DirectMissing)),
-            Settlement::Unrecorded => return Err(contradicted(world, &key, Probe::DirectUnrecorded)),
+            // The coordinator has a commit that the database lacks.
+            Settlement::Missing => return Err(halt_on_conflict(world, &key, Probe::DirectMissing)),
+            // The database has a commit that the coordinator has aborted.
+            Settlement::Unrecorded => return Err(halt_on_conflict(world, &key, Probe::DirectUnrecorded)),
         }
     }
     Ok(())
 }
 
-/// The job then opens again, because its position has moved.
-async fn record_at_open(world: &Rc<World>, (client, id): &TxnKey, epoch: Epoch) -> Result<(), StopReason> {
-    let is_recorded = world.call_txn((client, *id), crate::actors::commit(Some(epoch)), None).await.is_ok();
-    world.probes.borrow_mut().add(Probe::DirectRecordedAtOpen, is_recorded.into());
-    if is_recorded && world.mix.defect.is(ModelDefect::PositionFromOpen) { Ok(()) } else { Err(StopReason::Restart) }
+/// Records at the coordinator a commit that only the database has. The job must then restart, because this commit
+/// advances the source position beyond the one that `open` returned.
+async fn record_recovered_commit(world: &Rc<World>, (client, id): &TxnKey, epoch: Epoch) -> Result<(), StopReason> {
+    let result = world.call_txn((client, *id), actors::commit(Some(epoch)), None).await;
+    if result.is_ok() {
+        world.hit_probe(Probe::DirectRecordedAtOpen);
+        if world.has_defect(ModelDefect::PositionFromOpen) {
+            return Ok(());
+        }
+    }
+    Err(StopReason::Restart)
 }
 
-/// Only an operator can make the coordinator contradict the destination.
-fn contradicted(world: &World, key: &TxnKey, how: Probe) -> StopReason {
-    world.hit_probe(how);
+/// Halts the job because the coordinator and the database have different outcomes. That is a violation, unless an
+/// operator forced the coordinator's outcome.
+fn halt_on_conflict(world: &World, key: &TxnKey, conflict: Probe) -> StopReason {
+    world.hit_probe(conflict);
     if !world.oracle.borrow().was_overridden(key) {
-        world.record_violation(|| format!("the coordinator has the destination's outcome: {key:?} is {how:?}"));
+        world.record_violation(|| format!("the coordinator has the destination's outcome: {key:?} is {conflict:?}"));
     }
-    StopReason::Halt(format!("{how:?}"))
+    StopReason::Halt(format!("{conflict:?}"))
 }

@@ -1,7 +1,15 @@
-//! A job without an engine. It commits straight from OPEN, and the commit stores its source position.
+//! A job without a checkpointing engine. Each commit stores the job's source position in the coordinator.
 //!
-//! The SDK's runtime takes the decisions, and this file executes them against the simulated coordinator and sink. A job
-//! with a [`Destination`] lets that database decide each outcome instead: see [`direct_commit`].
+//! A supervisor runs one instance of the job after another. Each instance does the following:
+//!
+//! 1. It opens the job's client, which fences earlier instances, and finishes the transactions that they left.
+//! 2. It resumes the source at the position in the last commit.
+//! 3. It begins a transaction and stages a few records in the sink.
+//! 4. It commits at the coordinator, without a prepare. One durable write stores the decision and the new position.
+//! 5. It publishes the records in the sink, acknowledges the outcome, and continues with step 3.
+//!
+//! The SDK's real `runtime::decide` makes the decisions, and its `of_*` functions interpret the coordinator's
+//! responses. In a job with a [`Destination`], that database decides each outcome instead: see [`direct_commit`].
 
 pub mod direct_commit;
 
@@ -27,35 +35,37 @@ use crate::{
     defects::model_defect::ModelDefect,
     invariants::TxnKey,
     model::{
-        scheduler::ProcessId,
+        scheduler::{ProcessId, TaskId},
         sink::{CommitResult, Row},
         world::World,
     },
 };
 
-/// A job that keeps its position in the coordinator.
+/// The state that all instances of a job share with their supervisor.
 #[derive(Debug)]
 pub struct SelfCheckpointingJob {
     pub(crate) number: u64,
     pub(crate) client: ClientName,
-    /// The sink that decides. The world's sink is then the second, staged member.
+    /// The database that decides each outcome, if the job uses direct commit. The job still writes to the world's sink.
     pub(crate) destination: Option<Rc<Destination>>,
-    /// Why it has stopped for good; `Some(None)` = it is done.
+    /// `None` while the job runs, `Some(None)` once it has finished, and `Some(Some(reason))` once it has halted.
     pub(crate) ended: RefCell<Option<Option<String>>>,
+    /// Whether any instance has opened the client. Only a first start may create it.
     has_opened: Cell<bool>,
+    /// The instances that the supervisor has replaced without killing them.
     zombies: RefCell<Vec<ProcessId>>,
 }
 
-/// Why an instance stopped.
+/// Why an instance stopped before the end of its source.
 #[derive(Debug)]
 pub(super) enum StopReason {
-    /// A new instance may go on.
+    /// A new instance can continue the job.
     Restart,
-    /// Nobody may.
+    /// The job has failed permanently, with this message.
     Halt(String),
 }
 
-/// Starts the job and whoever restarts it.
+/// Creates the job `s{number}` and starts its supervisor.
 pub fn start(world: &Rc<World>, number: u64) -> Rc<SelfCheckpointingJob> {
     let job = Rc::new(SelfCheckpointingJob {
         number,
@@ -65,34 +75,23 @@ pub fn start(world: &Rc<World>, number: u64) -> Rc<SelfCheckpointingJob> {
         has_opened: Cell::new(false),
         zombies: RefCell::default(),
     });
-    let proc = world.scheduler.borrow_mut().new_process();
-    let (w, j) = (world.clone(), job.clone());
-    world.spawn(proc, async move { supervise(&w, &j).await });
+    let process = world.new_process();
+    world.spawn(process, supervise(world.clone(), job.clone()));
     job
 }
 
-async fn supervise(world: &Rc<World>, job: &Rc<SelfCheckpointingJob>) {
-    while job.ended.borrow().is_none() {
-        let proc = world.scheduler.borrow_mut().new_process();
-        world.killable.borrow_mut().insert(proc, ());
-        let stopped = Rc::new(Cell::new(false));
-        let (w, j, s) = (world.clone(), job.clone(), stopped.clone());
-        let supervisor = world.current_task();
-        world.spawn(proc, async move {
-            match run(&w, &j).await {
-                Ok(()) => *j.ended.borrow_mut() = Some(None),
-                Err(StopReason::Halt(why)) => *j.ended.borrow_mut() = Some(Some(why)),
-                Err(StopReason::Restart) => {}
-            }
-            s.set(true);
-            w.wake(supervisor);
-        });
-        let patience = world.now() + world.draw(|rng| rng.between(400, 3000));
-        while !stopped.get() && world.scheduler.borrow().is_alive(proc) {
+/// Starts a new instance whenever the previous one stops, is killed or is presumed dead, until the job ends.
+async fn supervise(world: Rc<World>, job: Rc<SelfCheckpointingJob>) {
+    while !job.has_ended() {
+        let process = world.new_killable_process();
+        let has_stopped = Rc::new(Cell::new(false));
+        world.spawn(process, run_instance(world.clone(), job.clone(), has_stopped.clone(), world.current_task()));
+        let presume_dead_at = world.now() + world.draw(|rng| rng.between(400, 3000));
+        while !has_stopped.get() && world.scheduler.borrow().is_alive(process) {
             world.park(world.now() + 60).await;
-            // Taken for dead although it lives: two instances at once.
-            if world.now() > patience && world.mix.process_faults && !world.is_healed.get() {
-                job.zombies.borrow_mut().push(proc);
+            // The supervisor wrongly presumes the instance dead, so two instances run at once.
+            if world.now() > presume_dead_at && world.mix.process_faults && !world.is_healed.get() {
+                job.zombies.borrow_mut().push(process);
                 break;
             }
         }
@@ -100,65 +99,92 @@ async fn supervise(world: &Rc<World>, job: &Rc<SelfCheckpointingJob>) {
     }
 }
 
-async fn run(world: &Rc<World>, job: &SelfCheckpointingJob) -> Result<(), StopReason> {
+/// Runs one instance, and notifies the supervisor when it stops.
+async fn run_instance(
+    world: Rc<World>,
+    job: Rc<SelfCheckpointingJob>,
+    has_stopped: Rc<Cell<bool>>,
+    supervisor: TaskId,
+) {
+    match process_source(&world, &job).await {
+        Ok(()) => *job.ended.borrow_mut() = Some(None),
+        Err(StopReason::Halt(reason)) => *job.ended.borrow_mut() = Some(Some(reason)),
+        Err(StopReason::Restart) => {}
+    }
+    has_stopped.set(true);
+    world.wake(supervisor);
+}
+
+/// Recovers, and then commits one transaction after another until the source is exhausted.
+async fn process_source(world: &Rc<World>, job: &SelfCheckpointingJob) -> Result<(), StopReason> {
     let is_first_start = !job.has_opened.get();
-    let opened = open(world, job).await?;
+    let opened = open_client(world, job).await?;
     let epoch = opened.epoch;
-    let mut newest = newest_of(&opened);
+    let mut newest_id = newest_of(&opened);
     if let Some(destination) = &job.destination {
         direct_commit::recover(world, destination, &opened).await?;
     }
-    finish(world, job, &opened, is_first_start).await?;
+    finish_earlier_txns(world, job, &opened, is_first_start).await?;
+
     let resumed = Progress::resumed(opened.last_committed.as_ref());
-    let mut progress = resumed.map_err(|error| unfounded(world, job, &error))?;
-    world.probes.borrow_mut().add(Probe::ResumedFromLastCommitted, u64::from(progress.position().is_some()));
-    let mut position = read_to(&progress);
+    let mut progress = resumed.map_err(|error| halt_with_violation(world, job, &error))?;
+    if progress.position().is_some() {
+        world.hit_probe(Probe::ResumedFromLastCommitted);
+    }
+    let mut position = committed_position(&progress);
     while position < world.mix.records {
-        let id = world.new_txn_id([newest]);
-        newest = Some(id);
-        position = interval(world, job, epoch, id, position).await?;
+        let id = world.new_txn_id([newest_id]);
+        newest_id = Some(id);
+        position = begin_and_write(world, job, epoch, id, position).await?;
         let key = (job.client.clone(), id);
-        let is_decided = decide(world, job, &key, epoch, &progress, position).await?;
+        let is_committed = commit_with_position(world, job, &key, epoch, &progress, position).await?;
         progress.decided(&position.to_be_bytes());
-        if is_decided {
-            apply(world, job, &key).await?;
+        if is_committed {
+            apply_commit(world, job, &key).await?;
         }
     }
     Ok(())
 }
 
-fn read_to(progress: &Progress) -> u64 {
+/// Decodes the source offset of the last commit. Returns 0 if there is no commit yet.
+fn committed_position(progress: &Progress) -> u64 {
     progress.position().and_then(|bytes| bytes.try_into().ok()).map_or(0, u64::from_be_bytes)
 }
 
-/// What earlier instances left.
-async fn finish(
+/// Finishes the transactions that earlier instances left, by executing the SDK's recovery plan.
+async fn finish_earlier_txns(
     world: &Rc<World>,
     job: &SelfCheckpointingJob,
     opened: &OpenAnswer,
     is_first_start: bool,
 ) -> Result<(), StopReason> {
-    let (visible, staged) = {
-        let sink = world.sink.borrow();
-        (Some(sink.visible(&job.client)), sink.staged(&job.client))
+    let owned = OwnedClient {
+        client: job.client.clone(),
+        unfinished: unfinished_of(&opened.unfinished),
+        newest: opened.newest_txn_id,
+        visible: Some(world.sink.borrow().visible(&job.client)),
+        staged: world.sink.borrow().staged(&job.client),
     };
-    let unfinished = unfinished_of(&opened.unfinished);
-    let owned = OwnedClient { client: job.client.clone(), unfinished, newest: opened.newest_txn_id, visible, staged };
     let findings = Findings { owned: vec![owned], ..Findings::default() };
     let rules = Rules::LastCommit;
-    let commands = check_sink(&rules, &findings, is_first_start).and_then(|()| plan(&rules, &findings));
-    for command in commands.map_err(|error| refused(world, job, opened.epoch, &error))? {
+    let commands = check_sink(&rules, &findings, is_first_start)
+        .and_then(|()| plan(&rules, &findings))
+        .map_err(|error| stop_after_failed_recovery(world, job, opened.epoch, &error))?;
+    for command in commands {
         match command {
-            Command::Apply(_) if world.mix.defect.is(ModelDefect::OpenSkipsCommitting) => {}
-            Command::Apply((id, client)) => apply(world, job, &(client, id)).await?,
-            Command::Remove((id, client)) => remove(world, job, &(client, id)).await?,
+            Command::Apply(_) if world.has_defect(ModelDefect::OpenSkipsCommitting) => {}
+            Command::Apply((id, client)) => apply_commit(world, job, &(client, id)).await?,
+            Command::Remove((id, client)) => apply_abort(world, job, &(client, id)).await?,
+            // Only a direct commit prepares, so only such a job can find a prepared transaction to abort.
             Command::Abort((id, client)) if job.destination.is_some() => {
-                match of_abort(&client, id, world.call_txn((&client, id), abort(opened.epoch), None).await) {
-                    Ok(Some(_)) => remove(world, job, &(client, id)).await?,
-                    Ok(None) if world.mix.defect.is(ModelDefect::PositionFromOpen) => {
-                        apply(world, job, &(client, id)).await?
+                let result = world.call_txn((&client, id), abort(opened.epoch), None).await;
+                match of_abort(&client, id, result) {
+                    Ok(Some(_)) => apply_abort(world, job, &(client, id)).await?,
+                    Ok(None) if world.has_defect(ModelDefect::PositionFromOpen) => {
+                        apply_commit(world, job, &(client, id)).await?
                     }
-                    // It is committed or has a newer owner, so the position must be read again.
+                    // The transaction is committed (`None`), or the client has a newer owner. In both cases the
+                    // position must be read again.
                     Ok(None) | Err(_) => return Err(StopReason::Restart),
                 }
             }
@@ -168,26 +194,36 @@ async fn finish(
     Ok(())
 }
 
-async fn remove(world: &Rc<World>, job: &SelfCheckpointingJob, key: &TxnKey) -> Result<(), StopReason> {
-    job.destination.iter().for_each(|destination| world.check(destination.check_same_outcome(key, Outcome::Aborted)));
-    let aborted = world.sink.borrow_mut().abort(key);
-    world.check(aborted);
+/// Removes an aborted transaction's staged rows, and acknowledges the abort.
+async fn apply_abort(world: &Rc<World>, job: &SelfCheckpointingJob, key: &TxnKey) -> Result<(), StopReason> {
+    if let Some(destination) = &job.destination {
+        world.check(destination.check_same_outcome(key, Outcome::Aborted));
+    }
+    let result = world.sink.borrow_mut().abort(key);
+    world.check(result);
     acknowledge(world, key, Outcome::Aborted).await
 }
 
-/// An owner that was overtaken while it opened finds what its successor has written, and stops; others may only for a reason.
-fn refused(world: &World, job: &SelfCheckpointingJob, epoch: Epoch, error: &RuntimeError) -> StopReason {
-    let current = world.oracle.borrow().client(&job.client).map(|client| client.epoch);
-    if current > Some(epoch) { StopReason::Restart } else { unfounded(world, job, error) }
+/// Handles a failed recovery check. An instance that was fenced while it opened finds its successor's rows in the sink,
+/// so its failure is expected. For any other instance, the failure is a violation.
+fn stop_after_failed_recovery(
+    world: &World,
+    job: &SelfCheckpointingJob,
+    epoch: Epoch,
+    error: &RuntimeError,
+) -> StopReason {
+    let is_fenced = world.oracle.borrow().client(&job.client).is_some_and(|client| client.epoch > epoch);
+    if is_fenced { StopReason::Restart } else { halt_with_violation(world, job, error) }
 }
 
-/// A job may stop for good only for a reason.
-fn unfounded(world: &World, job: &SelfCheckpointingJob, error: &RuntimeError) -> StopReason {
+/// Halts the job, and records a violation because no injected fault justifies the error.
+fn halt_with_violation(world: &World, job: &SelfCheckpointingJob, error: &RuntimeError) -> StopReason {
     world.record_violation(|| format!("{} halts only for a reason: {error}", job.client));
     StopReason::Halt(error.to_string())
 }
 
-async fn open(world: &Rc<World>, job: &SelfCheckpointingJob) -> Result<OpenAnswer, StopReason> {
+/// Opens the job's client. The coordinator raises its epoch, which fences earlier instances.
+async fn open_client(world: &Rc<World>, job: &SelfCheckpointingJob) -> Result<OpenAnswer, StopReason> {
     let request = Request::Open {
         client: job.client.clone(),
         body: OpenRequest {
@@ -198,41 +234,44 @@ async fn open(world: &Rc<World>, job: &SelfCheckpointingJob) -> Result<OpenAnswe
         },
         by: None,
     };
-    let answer = world.call_with_retries(&request, Some(RETRY_TIMEOUT_MS)).await;
-    match of_client(&job.client, answer.map_err(CallError::into_api_error)) {
-        Ok(Answer::Open(answer)) => {
+    let result = world.call_with_retries(&request, Some(RETRY_TIMEOUT_MS)).await;
+    match of_client(&job.client, result.map_err(CallError::into_api_error)) {
+        Ok(Answer::Open(opened)) => {
             job.has_opened.set(true);
-            Ok(*answer)
+            Ok(*opened)
         }
+        // The client can be unknown only if an operator or the retention limit made the coordinator forget it.
         Err(error @ RuntimeError::ClientUnknown { .. }) => {
-            let forgotten = world.oracle.borrow().was_forgotten(&job.client);
-            if forgotten {
+            let was_forgotten = world.oracle.borrow().was_forgotten(&job.client);
+            if was_forgotten {
                 Err(StopReason::Halt("its client was forgotten".to_owned()))
             } else {
-                Err(unfounded(world, job, &error))
+                Err(halt_with_violation(world, job, &error))
             }
         }
         _ => Err(StopReason::Restart),
     }
 }
 
-/// Begins, writes some rows and flushes. Returns where the source stands then.
-async fn interval(
+/// Begins a transaction, and writes a few records from the source offset `start`. Returns the next offset to read.
+async fn begin_and_write(
     world: &Rc<World>,
     job: &SelfCheckpointingJob,
     epoch: Epoch,
     id: TxnId,
-    from: u64,
+    start: u64,
 ) -> Result<u64, StopReason> {
-    let absent = world.mix.defect.is(ModelDefect::NotAParticipant);
-    let participants = if absent { Vec::new() } else { vec![(&job.client).into()] };
+    // The job's sink is a participant, so the coordinator keeps the transaction until the sink has applied its outcome.
+    let participants =
+        if world.has_defect(ModelDefect::NotAParticipant) { Vec::new() } else { vec![(&job.client).into()] };
     let request = txn_request(&job.client, id, begin(epoch, 300, false, participants));
     match world.call_with_retries(&request, Some(RETRY_TIMEOUT_MS)).await {
         Ok(Answer::Txn(_, txn)) if txn.state == TxnState::Open => {}
         _ => return Err(StopReason::Restart),
     }
-    let to = (from + world.draw(|rng| rng.between(1, 4))).min(world.mix.records);
-    for index in from..to {
+    let count = world.draw(|rng| rng.between(1, 4));
+    let end = (start + count).min(world.mix.records);
+    for index in start..end {
         let pause = world.draw(|rng| rng.between(0, 10));
         world.sleep(pause).await;
         if world.draw_fault(world.mix.sink_failure) {
@@ -241,12 +280,15 @@ async fn interval(
         let row = Row { job: 100 + job.number, partition: 0, index };
         world.sink.borrow_mut().write(&(job.client.clone(), id), &[row]);
     }
-    job.destination.iter().for_each(|destination| destination.write(id, from..to));
-    Ok(to)
+    if let Some(destination) = &job.destination {
+        destination.write(id, start..end);
+    }
+    Ok(end)
 }
 
-/// One durable write decides and stores the position. False: a seeded fault reads on without the answer.
-async fn decide(
+/// Commits the transaction together with the source position. Returns whether the commit is confirmed. Only a
+/// deliberate bug returns `false`, which makes the job continue without a confirmation.
+async fn commit_with_position(
     world: &Rc<World>,
     job: &SelfCheckpointingJob,
     key: &TxnKey,
@@ -254,7 +296,8 @@ async fn decide(
     progress: &Progress,
     position: u64,
 ) -> Result<bool, StopReason> {
-    let handle = Some(key.1.as_bytes().to_vec());
+    let (client, id) = key;
+    let handle = Some(id.as_bytes().to_vec());
     let payload = progress.payload(Slot::new(0), handle, &position.to_be_bytes());
     let commit = CommitRequest {
         epoch: Some(epoch),
@@ -262,31 +305,32 @@ async fn decide(
         payload: payload.map_err(|error| StopReason::Halt(error.to_string()))?,
     };
     if let Some(destination) = &job.destination {
-        return direct_commit::commit(world, destination, key, commit).await.map(|()| true);
+        direct_commit::commit(world, destination, key, commit).await?;
+        return Ok(true);
     }
-    let (client, id) = key;
-    if world.mix.defect.is(ModelDefect::CommitNotAwaited) {
-        let answer = world.call_once(&txn_request(client, *id, TxnCall::Commit(commit))).await;
-        return Ok(matches!(answer, Some(Answer::Txn(..))));
+    if world.has_defect(ModelDefect::CommitNotAwaited) {
+        let response = world.call_once(&txn_request(client, *id, TxnCall::Commit(commit))).await;
+        return Ok(matches!(response, Some(Answer::Txn(..))));
     }
-    match of_txn(client, *id, world.call_txn((client, *id), TxnCall::Commit(commit), None).await) {
+    let result = world.call_txn((client, *id), TxnCall::Commit(commit), None).await;
+    match of_txn(client, *id, result) {
         Ok(_) => Ok(true),
-        Err(_) if world.mix.defect.is(ModelDefect::RejectionIsSuccess) => Ok(false),
+        Err(_) if world.has_defect(ModelDefect::RejectionIsSuccess) => Ok(false),
         Err(_) => Err(StopReason::Restart),
     }
 }
 
-/// What is decided, to its end.
-async fn apply(world: &Rc<World>, job: &SelfCheckpointingJob, key: &TxnKey) -> Result<(), StopReason> {
-    if world.mix.defect.is(ModelDefect::AckBeforeSinkCommit) {
+/// Publishes a committed transaction in the sink, and then acknowledges it. The SDK's `Course` names the next step.
+async fn apply_commit(world: &Rc<World>, job: &SelfCheckpointingJob, key: &TxnKey) -> Result<(), StopReason> {
+    if world.has_defect(ModelDefect::AckBeforeSinkCommit) {
         acknowledge(world, key, Outcome::Committed).await?;
     }
-    let mut course = Course::Apply(Acked::NotYet);
+    let mut next_step = Course::Apply(Acked::NotYet);
     loop {
-        course = match course {
+        next_step = match next_step {
             Course::Apply(_) => {
-                sink_commit(world, job, key).await?;
-                course.applied()
+                commit_in_sink(world, job, key).await?;
+                next_step.applied()
             }
             Course::Acknowledge => {
                 acknowledge(world, key, Outcome::Committed).await?;
@@ -297,46 +341,52 @@ async fn apply(world: &Rc<World>, job: &SelfCheckpointingJob, key: &TxnKey) -> R
     }
 }
 
-async fn sink_commit(world: &Rc<World>, job: &SelfCheckpointingJob, key: &TxnKey) -> Result<(), StopReason> {
+/// Makes a transaction's rows visible, and checks that none is lost or duplicated.
+async fn commit_in_sink(world: &Rc<World>, job: &SelfCheckpointingJob, key: &TxnKey) -> Result<(), StopReason> {
     let pause = world.draw(|rng| rng.below(8));
     world.sleep(pause).await;
-    job.destination.iter().for_each(|destination| world.check(destination.check_same_outcome(key, Outcome::Committed)));
-    let committed = world.sink.borrow_mut().commit(key);
-    let twice = world.sink.borrow().find_duplicate();
-    if let Some(row) = twice {
+    if let Some(destination) = &job.destination {
+        world.check(destination.check_same_outcome(key, Outcome::Committed));
+    }
+    let result = world.sink.borrow_mut().commit(key);
+    let duplicate = world.sink.borrow().find_duplicate();
+    if let Some(row) = duplicate {
         world.record_violation(|| format!("every record is visible exactly once: {row:?} is twice"));
     }
-    match committed {
+    match result {
         Ok(CommitResult::Published) => {}
         Ok(CommitResult::AlreadyPublished) => world.hit_probe(Probe::SinkAlreadyCommitted),
-        Err(what) => {
-            world.record_violation(|| format!("{}: what was decided is staged or visible: {what}", job.client));
-            return Err(StopReason::Halt(what));
+        Err(error) => {
+            world.record_violation(|| format!("{}: what was decided is staged or visible: {error}", job.client));
+            return Err(StopReason::Halt(error));
         }
     }
     Ok(())
 }
 
+/// Notifies the coordinator that the sink has applied the outcome. A rejection is a violation.
 async fn acknowledge(world: &Rc<World>, key: &TxnKey, outcome: Outcome) -> Result<(), StopReason> {
     let (client, id) = key;
-    of_ack(world.call_txn((client, *id), ack_as_own_sink(client, outcome), None).await).map_err(|error| {
+    let result = world.call_txn((client, *id), ack_as_own_sink(client, outcome), None).await;
+    if let Err(error) = of_ack(result) {
         world.record_violation(|| format!("an ack of the told outcome is taken: {key:?} {outcome} {error}"));
-        StopReason::Restart
-    })
+        return Err(StopReason::Restart);
+    }
+    Ok(())
 }
 
 impl SelfCheckpointingJob {
-    /// Whether it is done, or has stopped for good.
+    /// Returns whether the job has finished or halted.
     pub fn has_ended(&self) -> bool {
         self.ended.borrow().is_some()
     }
 
-    /// The name of its client.
+    /// Returns the name of the job's client.
     pub fn client_name(&self) -> String {
         self.client.to_string()
     }
 
-    /// Instances that live on although others took their place.
+    /// Returns the instances that were replaced but may still be running.
     pub fn zombies(&self) -> Vec<ProcessId> {
         self.zombies.borrow().clone()
     }

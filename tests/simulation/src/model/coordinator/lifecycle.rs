@@ -1,4 +1,8 @@
-//! How the coordinator starts and ends: loads that are cut short, power cuts, stops in good order, clocks that jump.
+//! Starts and stops the simulated coordinator, and makes its clocks jump.
+//!
+//! A start runs the real `load`, which rebuilds the state machine from the disk and may itself crash. Every exit and
+//! every failed load schedules another start. A probe is a coverage counter: here, the probes record how far the
+//! coordinator's work had progressed at each crash.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -20,54 +24,60 @@ use crate::{
     model::{disk::LoadCrashPoint, scheduler::Event, world::World},
 };
 
+const LOAD_CRASH_POINTS: [LoadCrashPoint; 4] =
+    [LoadCrashPoint::Reading, LoadCrashPoint::Rewritten, LoadCrashPoint::Written, LoadCrashPoint::Synced];
+
 impl World {
-    /// What is left of a process that ended: the disk.
-    pub(super) fn handle_exit(self: &Rc<Self>, up: &CoordinatorProcess) {
-        let mut kernel = self.scheduler.borrow_mut();
-        let (lost, survived) = self.disk.crash(&mut kernel.rng);
-        let wait = if self.is_healed.get() { 1 } else { kernel.rng.between(1, 120) };
-        kernel.schedule_after(wait, Event::StartCoordinator);
-        drop(kernel);
+    /// Handles the exit of the process: the disk may lose unsynced batches, and a restart is scheduled.
+    pub(super) fn handle_exit(self: &Rc<Self>, process: &CoordinatorProcess) {
+        let (lost, survived) = self.draw(|rng| self.disk.crash(rng));
+        let downtime = if self.is_healed.get() { 1 } else { self.draw(|rng| rng.between(1, 120)) };
+        self.scheduler.borrow_mut().schedule_after(downtime, Event::StartCoordinator);
         self.trace(|| format!("coordinator down, {lost} batches lost, {survived} survived unsynced"));
+
+        let unwritten = &process.next_batch;
+        let unsynced = &process.in_flight_batch;
         let mut probes = self.probes.borrow_mut();
-        probes.add(Probe::C00DecisionNotWritten, up.next_batch.decisions);
-        let point = if survived > 0 { Probe::C01DecisionSurvived } else { Probe::C01DecisionLost };
-        probes.add(point, up.in_flight_batch.decisions);
-        probes.add(Probe::C07OutcomesNotFlushed, up.in_flight_batch.max_outcomes_per_client());
-        probes.add(Probe::C10TerminalUnsynced, up.in_flight_batch.terminated);
-        probes.add(Probe::C14EvictionUnsynced, up.in_flight_batch.evicted + up.next_batch.evicted);
+        probes.add(Probe::C00DecisionNotWritten, unwritten.decisions);
+        let decision_probe = if survived > 0 { Probe::C01DecisionSurvived } else { Probe::C01DecisionLost };
+        probes.add(decision_probe, unsynced.decisions);
+        probes.add(Probe::C07OutcomesNotFlushed, unsynced.max_outcomes_per_client());
+        probes.add(Probe::C10TerminalUnsynced, unsynced.terminated);
+        probes.add(Probe::C14EvictionUnsynced, unsynced.evicted + unwritten.evicted);
         self.oracle.borrow_mut().record_crash(&mut probes);
     }
 
-    /// Starts the coordinator: the real load, cut short at times.
+    /// Loads the coordinator from the disk and checks the recovered state. Does nothing if it is already running.
     pub fn start_coordinator(self: &Rc<Self>) {
         if self.coordinator.borrow().process.is_some() {
             return;
         }
-        let cut = self.draw_fault(self.mix.crash.saturating_mul(4)).then(|| {
-            let cuts =
-                [LoadCrashPoint::Reading, LoadCrashPoint::Rewritten, LoadCrashPoint::Written, LoadCrashPoint::Synced];
-            self.draw(|rng| *rng.pick(&cuts))
-        });
-        self.disk.state().load_crash_point = cut;
-        let had_tail = self.disk.state().has_unsynced();
+        // A load has four crash points, and one draw covers all of them.
+        let will_crash = self.draw_fault(self.mix.crash.saturating_mul(4));
+        let planned_crash = if will_crash { Some(self.draw(|rng| *rng.pick(&LOAD_CRASH_POINTS))) } else { None };
+        self.disk.state().load_crash_point = planned_crash;
+        let had_unsynced = self.disk.state().has_unsynced();
         let clock = SimClock::default();
         let mut disk = self.disk.clone();
         let nonce = LoadNonce::new(Uuid::from_u128(self.scheduler.borrow_mut().next_unique_id().into()));
-        let drawn = Drawn { cluster_id: CLUSTER_ID, nonce };
-        let loaded = match load(&mut disk, self.mix.limits, self.mix.batch_capacity, &clock, drawn) {
+        let ids = Drawn { cluster_id: CLUSTER_ID, nonce };
+        let loaded = match load(&mut disk, self.mix.limits, self.mix.batch_capacity, &clock, ids) {
             Ok(loaded) => loaded,
-            Err(error) => return self.load_failed(cut, had_tail, &error.to_string()),
+            Err(error) => return self.handle_failed_load(planned_crash, had_unsynced, &error.to_string()),
         };
-        self.probes.borrow_mut().add(Probe::LoadedUnsyncedTail, u64::from(had_tail));
+        if had_unsynced {
+            self.hit_probe(Probe::LoadedUnsyncedTail);
+        }
+
+        let machine = loaded.pipeline.machine();
         let mut probes = self.probes.borrow_mut();
-        let mut oracle = self.oracle.borrow_mut();
-        let verdict = oracle.check_recovery(loaded.pipeline.machine(), &self.disk, clock.now(), &mut probes);
-        drop((probes, oracle));
-        self.check(verdict);
-        self.check(ratified_core::check_all(loaded.pipeline.machine()));
+        let result = self.oracle.borrow_mut().check_recovery(machine, &self.disk, clock.now(), &mut probes);
+        drop(probes);
+        self.check(result);
+        self.check(ratified_core::check_all(machine));
+
         self.trace(|| format!("coordinator up, load {}", loaded.history.store_id().newest_loads()));
-        let up = CoordinatorProcess {
+        let process = CoordinatorProcess {
             sweeps: Sweeps::new(self.mix.periods, clock.now().uptime),
             pipeline: loaded.pipeline,
             clock,
@@ -80,13 +90,16 @@ impl World {
             next_batch: BatchStats::default(),
             in_flight_batch: BatchStats::default(),
         };
-        self.schedule_writer_turn(&up);
-        self.coordinator.borrow_mut().process = Some(up);
+        self.schedule_writer_turn(&process);
+        self.coordinator.borrow_mut().process = Some(process);
     }
 
-    fn load_failed(&self, cut: Option<LoadCrashPoint>, had_tail: bool, error: &str) {
-        let still_there = self.disk.state().load_crash_point.is_some();
-        match cut.filter(|_| !still_there) {
+    /// Treats a failed load as a crash and schedules another start. A load may fail only by an injected fault.
+    fn handle_failed_load(&self, planned_crash: Option<LoadCrashPoint>, had_unsynced: bool, error: &str) {
+        // The disk clears the crash point when the load reaches it. If it is still set, the load failed earlier.
+        let failed_earlier = self.disk.state().load_crash_point.is_some();
+        let crashed_at = if failed_earlier { None } else { planned_crash };
+        match crashed_at {
             Some(LoadCrashPoint::Reading) => self.hit_probe(Probe::C17LoadRead),
             Some(LoadCrashPoint::Rewritten) => self.hit_probe(Probe::C17LoadRewritten),
             Some(LoadCrashPoint::Written) => self.hit_probe(Probe::C17LoadWritten),
@@ -94,51 +107,60 @@ impl World {
             None if error.contains("input/output") => self.hit_probe(Probe::C18LoadFailed),
             None => self.record_violation(|| format!("a load was refused: {error}")),
         }
-        let mut kernel = self.scheduler.borrow_mut();
-        let (lost, _) = self.disk.crash(&mut kernel.rng);
-        kernel.schedule_after(5, Event::StartCoordinator);
-        drop(kernel);
-        self.probes.borrow_mut().add(Probe::UnsyncedTailVanished, u64::from(had_tail && lost > 0));
+        let (lost, _) = self.draw(|rng| self.disk.crash(rng));
+        self.scheduler.borrow_mut().schedule_after(5, Event::StartCoordinator);
+        if had_unsynced && lost > 0 {
+            self.hit_probe(Probe::UnsyncedTailVanished);
+        }
     }
-}
 
-impl World {
-    /// Chaos for the coordinator: power off, or a stop in good order.
-    pub fn stop_coordinator(self: &Rc<Self>, graceful: bool) {
-        self.with_coordinator(|up| {
-            if graceful {
-                self.hit_probe(Probe::GracefulStop);
-                self.drain_pipeline(up)?;
-                let uptime = Meta::Uptime(up.clock.now().uptime);
-                self.write_batch(up, &[uptime])?;
-                self.drain_pipeline(up)?;
-                let waiting = up.pipeline.take_waiting();
-                let parked =
-                    waiting.into_iter().filter_map(|ticket| up.pending.remove(&ticket)).map(|(token, _)| token);
-                let queued = std::mem::take(&mut up.inbox).into_iter().map(|arrival| arrival.envelope.call_id);
-                parked.chain(queued).for_each(|token| self.reject(token, Code::ShuttingDown));
+    /// Kills the coordinator, as a power failure does.
+    pub fn crash_coordinator(self: &Rc<Self>) {
+        self.with_coordinator(|_| Err(ExitReason::Crash));
+    }
+
+    /// Shuts the coordinator down gracefully. It syncs all applied changes, stores its uptime, and rejects the
+    /// requests that still wait. A crash can interrupt the shutdown.
+    pub fn shut_down_coordinator(self: &Rc<Self>) {
+        self.with_coordinator(|process| {
+            self.hit_probe(Probe::GracefulStop);
+            self.drain_pipeline(process)?;
+            let uptime = Meta::Uptime(process.uptime());
+            self.write_batch(process, &[uptime])?;
+            self.drain_pipeline(process)?;
+            for ticket in process.pipeline.take_waiting() {
+                if let Some((call_id, _)) = process.pending.remove(&ticket) {
+                    self.reject(call_id, Code::ShuttingDown);
+                }
             }
+            for queued in std::mem::take(&mut process.inbox) {
+                self.reject(queued.envelope.call_id, Code::ShuttingDown);
+            }
+            // Everything is synced, so this exit loses nothing.
             Err(ExitReason::Crash)
         });
     }
 
-    fn drain_pipeline(&self, up: &mut CoordinatorProcess) -> Result<(), ExitReason> {
-        self.write_batch(up, &[])?;
-        while up.pipeline.is_in_flight() {
-            self.finish_sync(up)?;
-            self.release_replies(up)?;
-            self.write_batch(up, &[])?;
+    /// Writes and syncs batches until none is left, without advancing time.
+    fn drain_pipeline(&self, process: &mut CoordinatorProcess) -> Result<(), ExitReason> {
+        self.write_batch(process, &[])?;
+        while process.pipeline.is_in_flight() {
+            self.finish_sync(process)?;
+            self.release_replies(process)?;
+            self.write_batch(process, &[])?;
         }
         Ok(())
     }
 
-    /// Chaos for the clocks: the wall clock jumps both ways, a suspended machine's monotonic one only ahead.
+    /// Makes the coordinator's clocks jump. The wall clock moves in either direction. The monotonic clock only moves
+    /// forward, as it does when a machine resumes from suspension.
     pub fn jump_clock(&self) {
-        let (wall, ahead) = self.draw(|rng| (rng.between(0, 20_000_000) as i64 - 10_000_000, rng.between(0, 900)));
-        let mut node = self.coordinator.borrow_mut();
-        node.wall_skew += wall;
-        if let Some(up) = &mut node.process {
-            up.clock_skew_ms += ahead;
+        let wall_jump_ms = self.draw(|rng| rng.between(0, 20_000_000)) as i64 - 10_000_000;
+        let monotonic_jump_ms = self.draw(|rng| rng.between(0, 900));
+        let mut host = self.coordinator.borrow_mut();
+        host.wall_skew_ms += wall_jump_ms;
+        if let Some(process) = &mut host.process {
+            process.clock_skew_ms += monotonic_jump_ms;
         }
         self.hit_probe(Probe::ClockJumped);
     }

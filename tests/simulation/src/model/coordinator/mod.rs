@@ -1,7 +1,16 @@
-//! The coordinator as a simulated process: the real pipeline, load and sweep schedule, on a disk and clock that fail.
+//! The coordinator as a simulated process. It runs the real state machine and group commit (`Pipeline`) on a simulated
+//! disk and clock, and passes every state change, batch and response to the oracle, the reference model, for checking.
 //!
-//! There is a crash point between any two of its actions. Production syncs on a separate thread. Here the end of a sync
-//! is an event, so requests are also applied while a sync is in flight. `lifecycle.rs` starts and stops the process.
+//! Requests wait in an inbox. Each turn of the writer loop then does the following:
+//!
+//! 1. It runs the sweeps that are due. These are periodic passes that abort timed-out transactions and remove old data.
+//! 2. It applies waiting requests until the batch is full. Applying one request or sweep is called a step.
+//! 3. It sends the responses that depend only on durable state.
+//! 4. It writes the batch and starts a sync, unless one is in flight. When the sync ends, 3 and 4 run again.
+//!
+//! The process may crash between any two of these actions. Production syncs on a separate thread. Here the end of a
+//! sync is an event, so requests are also applied while a sync is in flight. `lifecycle.rs` starts and stops the
+//! process.
 
 mod lifecycle;
 
@@ -21,11 +30,12 @@ use ratified_protocol::{Code, Problem, WallTime};
 use uuid::Uuid;
 
 use super::{
+    rng::Rng,
     scheduler::{CallId, Envelope, Event, Reply},
     world::World,
 };
 use crate::{
-    coverage::probes::Probe,
+    coverage::{probes::Probe, rare_paths},
     defects::model_defect::ModelDefect,
     invariants::{BatchStats, PendingRequest},
 };
@@ -33,367 +43,409 @@ use crate::{
 /// The cluster id of every simulated store.
 const CLUSTER_ID: Uuid = Uuid::from_u128(0x5eed);
 
-/// What every request is taken to weigh.
+/// The body size that every step counts against the batch's byte limit.
 const REQUEST_BYTES: usize = 40;
 
-/// A clock that the world moves.
+/// The wall-clock time at which every run begins, in Unix milliseconds.
+const WALL_CLOCK_START_MS: i64 = 1_700_000_000_000;
+
+/// The coordinator's clock. The simulation sets it before each action of the process.
 #[derive(Debug, Default)]
 pub struct SimClock {
-    monotonic: AtomicU64,
-    offset: AtomicU64,
-    wall: AtomicU64,
+    /// The time since this process started.
+    monotonic_ms: AtomicU64,
+    /// The uptime of earlier processes, as loaded from the store.
+    earlier_uptime_ms: AtomicU64,
+    wall_ms: AtomicU64,
 }
 
 impl Clock for SimClock {
     fn now(&self) -> Now {
-        let uptime = self.monotonic.load(Ordering::Relaxed) + self.offset.load(Ordering::Relaxed);
-        let wall = WallTime::from_unix_millis(self.wall.load(Ordering::Relaxed));
+        let uptime = self.monotonic_ms.load(Ordering::Relaxed) + self.earlier_uptime_ms.load(Ordering::Relaxed);
+        let wall = WallTime::from_unix_millis(self.wall_ms.load(Ordering::Relaxed));
         Now { uptime: Uptime::from_millis(uptime), wall }
     }
 
     fn resume(&self, from: Uptime) {
-        self.offset.fetch_add(from.as_millis(), Ordering::Relaxed);
+        self.earlier_uptime_ms.fetch_add(from.as_millis(), Ordering::Relaxed);
     }
 }
 
+/// A request in the inbox.
 #[derive(Debug)]
-struct Arrival {
-    now: Now,
+struct QueuedRequest {
+    arrived_at: Now,
     envelope: Envelope,
 }
 
-/// A coordinator that serves.
+/// A running coordinator. A crash loses all of this state.
 #[derive(Debug)]
 pub struct CoordinatorProcess {
-    /// The rules of group commit, and the state machine behind them.
+    /// The real group commit, which owns the state machine.
     pub pipeline: Pipeline,
     sweeps: Sweeps,
     clock: SimClock,
+    /// The simulated time at which the process started.
     started_at: u64,
-    /// How far this process's monotonic clock has run ahead of the others'.
+    /// How far this process's monotonic clock has jumped ahead of simulated time.
     clock_skew_ms: u64,
+    /// The proof of store ownership that each write carries.
     claim: Claim,
-    inbox: VecDeque<Arrival>,
+    /// The requests that have arrived but are not yet applied.
+    inbox: VecDeque<QueuedRequest>,
+    /// The requests that are applied but have no response yet. The pipeline identifies each by its ticket.
     pending: BTreeMap<Ticket, (CallId, PendingRequest)>,
+    /// The number of the sync in flight, if there is one.
     sync_number: Option<u64>,
+    /// Statistics of the batch being filled, for the coverage counters.
     next_batch: BatchStats,
+    /// Statistics of the batch being synced.
     in_flight_batch: BatchStats,
 }
 
-/// The coordinator's host.
+/// The machine that runs the coordinator. This state survives a crash of the process.
 #[derive(Debug, Default)]
 pub struct CoordinatorHost {
-    /// The process, while there is one.
+    /// The process. `None` while it is down, and while `with_coordinator` runs one of its actions.
     pub process: Option<CoordinatorProcess>,
+    /// The number of the writer turn scheduled last. Turns with other numbers are cancelled.
     turn_number: u64,
+    /// The time of that turn, or `None` once it has run.
     turn_at: Option<u64>,
-    next_ticket: u64,
-    wall_skew: i64,
+    last_ticket: u64,
+    /// How far the wall clock has jumped from simulated time.
+    wall_skew_ms: i64,
 }
 
-/// Why a coordinator ends.
+/// Why the coordinator's process exits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ExitReason {
-    /// The machine lost power.
+    /// The process stops at once, as in a power failure.
     Crash,
-    /// The store failed: everybody is told what is known, then the process exits.
+    /// A write or sync failed. The process sends an error to every waiting caller, and then exits.
     StorageFailure,
 }
 
 impl CoordinatorProcess {
-    /// A request that has waited this long, although no wait is that long.
+    /// Returns an applied request that has waited more than `millis` for its response, if there is one.
     pub fn overdue_request(&self, millis: u64) -> Option<&Request> {
-        let overdue = |asked: &&PendingRequest| self.uptime().millis_since(asked.arrived_at.uptime) > millis;
-        self.pending.values().map(|(_, asked)| asked).find(overdue).map(|asked| &asked.request)
+        self.pending
+            .values()
+            .map(|(_, pending)| pending)
+            .find(|pending| self.uptime().millis_since(pending.arrived_at.uptime) > millis)
+            .map(|pending| &pending.request)
     }
 
-    /// The coordinator's own time.
+    /// Returns the coordinator's uptime, which continues across restarts.
     pub fn uptime(&self) -> Uptime {
         self.clock.now().uptime
     }
 }
 
 impl World {
-    fn set_clock(&self, up: &CoordinatorProcess, wall_skew: i64) {
-        let elapsed = self.now() - up.started_at + up.clock_skew_ms;
-        up.clock.monotonic.store(elapsed, Ordering::Relaxed);
-        let wall = (1_700_000_000_000 + self.now() as i64 + wall_skew).max(0) as u64;
-        up.clock.wall.store(wall, Ordering::Relaxed);
+    /// Sets the process's clock to the simulated time plus the jumps so far.
+    fn set_clock(&self, process: &CoordinatorProcess, wall_skew_ms: i64) {
+        let elapsed = self.now() - process.started_at + process.clock_skew_ms;
+        process.clock.monotonic_ms.store(elapsed, Ordering::Relaxed);
+        let wall = (WALL_CLOCK_START_MS + self.now() as i64 + wall_skew_ms).max(0) as u64;
+        process.clock.wall_ms.store(wall, Ordering::Relaxed);
     }
 
-    /// Runs the process for one action, and buries it if that ends it.
-    fn with_coordinator(self: &Rc<Self>, act: impl FnOnce(&mut CoordinatorProcess) -> Result<(), ExitReason>) {
-        let mut node = self.coordinator.borrow_mut();
-        let Some(mut up) = node.process.take() else { return };
-        self.set_clock(&up, node.wall_skew);
-        drop(node);
-        match act(&mut up) {
+    /// Runs one action of the process, unless the coordinator is down. If the action fails, the process exits.
+    fn with_coordinator(self: &Rc<Self>, action: impl FnOnce(&mut CoordinatorProcess) -> Result<(), ExitReason>) {
+        // The process is taken out of the host, so that the action can borrow the host.
+        let mut host = self.coordinator.borrow_mut();
+        let Some(mut process) = host.process.take() else { return };
+        self.set_clock(&process, host.wall_skew_ms);
+        drop(host);
+        match action(&mut process) {
             Ok(()) => {
-                self.schedule_writer_turn(&up);
-                self.coordinator.borrow_mut().process = Some(up);
+                self.schedule_writer_turn(&process);
+                self.coordinator.borrow_mut().process = Some(process);
             }
-            Err(ExitReason::Crash) => self.handle_exit(&up),
+            Err(ExitReason::Crash) => self.handle_exit(&process),
             Err(ExitReason::StorageFailure) => {
-                self.report_storage_failure(&mut up);
-                self.handle_exit(&up);
+                self.report_storage_failure(&mut process);
+                self.handle_exit(&process);
             }
         }
     }
 
-    fn schedule_writer_turn(&self, up: &CoordinatorProcess) {
-        let has_room = up.pipeline.room_left().requests > 0;
-        let wait = if has_room && !up.inbox.is_empty() {
-            self.draw(|rng| rng.between(0, self.mix.batch_delay_ms))
-        } else if has_room {
-            let wake_at = up.sweeps.wake_at(up.pipeline.machine().next_deadline());
-            wake_at.millis_since(up.uptime()).max(1)
-        } else {
+    /// Schedules the next writer turn: after the batching delay if requests are waiting, and otherwise for the next
+    /// sweep. A turn that is already scheduled earlier stays in place.
+    fn schedule_writer_turn(&self, process: &CoordinatorProcess) {
+        if process.pipeline.room_left().requests == 0 {
+            // The batch is full. This function runs again when the sync in flight ends.
             return;
+        }
+        let delay = if process.inbox.is_empty() {
+            let wake_at = process.sweeps.wake_at(process.pipeline.machine().next_deadline());
+            wake_at.millis_since(process.uptime()).max(1)
+        } else {
+            self.draw(|rng| rng.between(0, self.mix.batch_delay_ms))
         };
-        let mut node = self.coordinator.borrow_mut();
-        let at = self.now() + wait;
-        if node.turn_at.is_none_or(|planned| at < planned || planned < self.now()) {
-            node.turn_number += 1;
-            node.turn_at = Some(at);
-            let number = node.turn_number;
-            self.scheduler.borrow_mut().schedule_at(at, Event::WriterTurn(number));
+        let mut host = self.coordinator.borrow_mut();
+        let turn_at = self.now() + delay;
+        let is_already_scheduled = host.turn_at.is_some_and(|planned| (self.now()..=turn_at).contains(&planned));
+        if !is_already_scheduled {
+            host.turn_number += 1;
+            host.turn_at = Some(turn_at);
+            self.scheduler.borrow_mut().schedule_at(turn_at, Event::WriterTurn(host.turn_number));
         }
     }
 
+    /// Crashes the process here, with the run's crash probability.
     fn crash_point(&self) -> Result<(), ExitReason> {
         if self.draw_fault(self.mix.crash) { Err(ExitReason::Crash) } else { Ok(()) }
     }
 
-    /// A request reaches the coordinator's host.
+    /// Adds a request to the inbox. While the coordinator is down, the request is either rejected or dropped.
     pub fn receive_request(self: &Rc<Self>, envelope: Envelope) {
         if self.coordinator.borrow().process.is_none() {
-            if self.draw(super::rng::Rng::coin) {
+            if self.draw(Rng::coin) {
                 self.reject(envelope.call_id, Code::CoordinatorLoading);
             }
             return;
         }
-        self.with_coordinator(|up| {
-            up.inbox.push_back(Arrival { now: up.clock.now(), envelope });
+        self.with_coordinator(|process| {
+            process.inbox.push_back(QueuedRequest { arrived_at: process.clock.now(), envelope });
             Ok(())
         });
     }
 
-    fn reject(&self, token: CallId, code: Code) {
-        let answer = Answer::Problem(Box::new(Problem::new(code, "")));
-        self.send_reply(token, &Reply { loads: 0, answer });
+    /// Sends an error response that does not come from the state machine.
+    fn reject(&self, call_id: CallId, code: Code) {
+        let response = Answer::Problem(Box::new(Problem::new(code, "")));
+        self.send_reply(call_id, &Reply { loads: 0, response });
     }
 
-    /// The writer takes a turn.
-    pub fn run_writer_turn(self: &Rc<Self>, number: u64) {
-        if self.coordinator.borrow().turn_number != number {
+    /// Runs one turn of the writer loop, unless another turn has replaced this one.
+    pub fn run_writer_turn(self: &Rc<Self>, turn_number: u64) {
+        if self.coordinator.borrow().turn_number != turn_number {
             return;
         }
         self.coordinator.borrow_mut().turn_at = None;
-        self.with_coordinator(|up| {
+        self.with_coordinator(|process| {
             self.crash_point()?;
-            self.sweep(up)?;
-            self.step_arrivals(up)?;
-            self.release_replies(up)?;
-            self.write_batch(up, &[])
+            self.run_due_sweeps(process)?;
+            self.apply_queued_requests(process)?;
+            self.release_replies(process)?;
+            self.write_batch(process, &[])
         });
     }
 
-    fn sweep(&self, up: &mut CoordinatorProcess) -> Result<(), ExitReason> {
-        if up.pipeline.room_left().requests == 0 {
+    fn run_due_sweeps(&self, process: &mut CoordinatorProcess) -> Result<(), ExitReason> {
+        if process.pipeline.room_left().requests == 0 {
             return Ok(());
         }
-        let now = up.inbox.front().map_or_else(|| up.clock.now(), |oldest| oldest.now);
-        let deadline = up.pipeline.machine().next_deadline();
-        for sweep in up.sweeps.take_due(now.uptime, deadline) {
-            if now.uptime < up.uptime() {
+        // Sweeps use the arrival time of the oldest queued request. Otherwise a sweep could abort a transaction whose
+        // commit arrived before the deadline and is still in the inbox.
+        let now = process.inbox.front().map_or_else(|| process.clock.now(), |oldest| oldest.arrived_at);
+        let deadline = process.pipeline.machine().next_deadline();
+        for sweep in process.sweeps.take_due(now.uptime, deadline) {
+            if now.uptime < process.uptime() {
                 self.hit_probe(Probe::SweepAtArrivalTime);
             }
-            self.step(up, now, Input::Sweep(sweep))?;
+            self.step(process, now, Input::Sweep(sweep))?;
         }
         Ok(())
     }
 
-    fn step_arrivals(&self, up: &mut CoordinatorProcess) -> Result<(), ExitReason> {
-        while !up.inbox.is_empty() {
-            if up.pipeline.room_left().requests == 0 {
+    /// Applies requests from the inbox, each at its arrival time, until the inbox is empty or the batch is full.
+    fn apply_queued_requests(&self, process: &mut CoordinatorProcess) -> Result<(), ExitReason> {
+        while !process.inbox.is_empty() {
+            if process.pipeline.room_left().requests == 0 {
                 self.hit_probe(Probe::BatchFull);
                 break;
             }
-            let Some(Arrival { now, envelope }) = up.inbox.pop_front() else { break };
-            let ticket = {
-                let mut node = self.coordinator.borrow_mut();
-                node.next_ticket += 1;
-                Ticket(node.next_ticket)
-            };
-            let Envelope { call_id: token, request } = envelope;
-            up.pending.insert(
-                ticket,
-                (token, PendingRequest { request: request.clone(), arrived_at: now, has_changed_state: false }),
-            );
-            self.step(up, now, Input::Request { ticket, request })?;
+            let Some(QueuedRequest { arrived_at, envelope }) = process.inbox.pop_front() else { break };
+            let ticket = self.next_ticket();
+            let Envelope { call_id, request } = envelope;
+            let pending = PendingRequest { request: request.clone(), arrived_at, has_changed_state: false };
+            process.pending.insert(ticket, (call_id, pending));
+            self.step(process, arrived_at, Input::Request { ticket, request })?;
         }
         Ok(())
     }
 
-    fn step(&self, up: &mut CoordinatorProcess, now: Now, input: Input) -> Result<(), ExitReason> {
+    fn next_ticket(&self) -> Ticket {
+        let mut host = self.coordinator.borrow_mut();
+        host.last_ticket += 1;
+        Ticket(host.last_ticket)
+    }
+
+    /// Applies one request or sweep to the state machine, and checks the resulting changes.
+    fn step(&self, process: &mut CoordinatorProcess, now: Now, input: Input) -> Result<(), ExitReason> {
         self.crash_point()?;
-        if up.pipeline.is_in_flight() {
+        if process.pipeline.is_in_flight() {
             self.hit_probe(Probe::SteppedWhileSyncing);
         }
-        if self.oracle.borrow().has_deadline_passed_in_queue(now.uptime, up.uptime(), &input) {
+        if self.oracle.borrow().has_deadline_passed_in_queue(now.uptime, process.uptime(), &input) {
             self.hit_probe(Probe::ArrivedBeforeDeadline);
         }
-        let before = up.pipeline.machine().revision();
-        let stats = *up.pipeline.machine().stats();
-        self.trace(|| format!("step at {} {}", now.uptime.as_millis(), brief(&input)));
-        if up.pipeline.step(now, input.clone(), REQUEST_BYTES).is_err() {
+        let revision_before = process.pipeline.machine().revision();
+        let stats_before = *process.pipeline.machine().stats();
+        self.trace(|| format!("step at {} {}", now.uptime.as_millis(), describe_input(&input)));
+        if process.pipeline.step(now, input.clone(), REQUEST_BYTES).is_err() {
             self.record_violation(|| "a record could not be written down".to_owned());
         }
-        let machine = up.pipeline.machine();
+        let machine = process.pipeline.machine();
         self.add_to_hash(machine.revision().0);
-        if machine.revision() != before {
+        if machine.revision() != revision_before {
             if let Input::Request { ticket, .. } = &input
-                && let Some((_, asked)) = up.pending.get_mut(ticket)
+                && let Some((_, pending)) = process.pending.get_mut(ticket)
             {
-                asked.has_changed_state = true;
+                pending.has_changed_state = true;
             }
+            // These are the state machine's own consistency checks. The oracle's independent checks follow.
             self.check(ratified_core::check_all(machine));
         }
         let mut probes = self.probes.borrow_mut();
-        let stepped = self.oracle.borrow_mut().check_step(now, &input, machine, &mut probes);
-        crate::coverage::rare_paths::count_step(&mut probes, &stats, machine.stats());
+        let result = self.oracle.borrow_mut().check_step(now, &input, machine, &mut probes);
+        rare_paths::count_step(&mut probes, &stats_before, machine.stats());
         drop(probes);
-        match stepped {
-            Ok(marks) => up.next_batch.add(marks),
-            Err(what) => self.record_violation(|| what),
+        match result {
+            Ok(step_stats) => process.next_batch.add(step_stats),
+            Err(violation) => self.record_violation(|| violation),
         }
-        for sweep in up.pipeline.take_again() {
-            up.sweeps.again(sweep);
+        // A sweep that reached its work limit continues in the next turn.
+        for sweep in process.pipeline.take_again() {
+            process.sweeps.again(sweep);
         }
         Ok(())
     }
 
-    /// Closes the batch and writes it; the sync ends later.
-    fn write_batch(&self, up: &mut CoordinatorProcess, meta: &[Meta]) -> Result<(), ExitReason> {
-        if up.next_batch.steps > 0 {
+    /// Seals the batch with the extra `meta` records, writes it, and starts its sync. Does nothing if there is nothing
+    /// to write, or if another batch is in flight.
+    fn write_batch(&self, process: &mut CoordinatorProcess, meta: &[Meta]) -> Result<(), ExitReason> {
+        if process.next_batch.steps > 0 {
             self.crash_point()?;
         }
-        let Ok(batch) = up.pipeline.seal_with(meta) else {
+        let Ok(batch) = process.pipeline.seal_with(meta) else {
             self.record_violation(|| "a batch could not be written down".to_owned());
             return Ok(());
         };
         let Some(batch) = batch else { return Ok(()) };
         self.trace(|| format!("batch {} with {} changes", batch.number, batch.changes.len()));
-        let verdict = self.oracle.borrow_mut().check_batch(&batch, up.pipeline.machine());
-        self.check(verdict);
-        up.in_flight_batch = std::mem::take(&mut up.next_batch);
-        self.probes.borrow_mut().add(Probe::BatchShared, u64::from(up.in_flight_batch.steps > 1));
-        self.probes
-            .borrow_mut()
-            .add(Probe::FlushCoalesced, u64::from(up.in_flight_batch.max_outcomes_per_client() > 1));
-        self.probes.borrow_mut().add(Probe::CompactionFinished, u64::from(batch.rewritten_since.is_some()));
+        let result = self.oracle.borrow_mut().check_batch(&batch, process.pipeline.machine());
+        self.check(result);
+        process.in_flight_batch = std::mem::take(&mut process.next_batch);
+        if process.in_flight_batch.steps > 1 {
+            self.hit_probe(Probe::BatchShared);
+        }
+        if process.in_flight_batch.max_outcomes_per_client() > 1 {
+            self.hit_probe(Probe::FlushCoalesced);
+        }
+        if batch.rewritten_since.is_some() {
+            self.hit_probe(Probe::CompactionFinished);
+        }
         self.crash_point()?;
         self.plan_storage_error();
-        if self.disk.clone().write(up.claim, batch).is_err() {
+        if self.disk.clone().write(process.claim, batch).is_err() {
             self.hit_probe(Probe::C18WriteFailed);
             return Err(ExitReason::StorageFailure);
         }
         self.crash_point()?;
-        if self.mix.defect.is(ModelDefect::ReleasedBeforeSync) {
-            up.pipeline.synced();
+        if self.has_defect(ModelDefect::ReleasedBeforeSync) {
+            process.pipeline.synced();
         }
-        let number = self.scheduler.borrow_mut().next_unique_id();
-        up.sync_number = Some(number);
+        let sync_number = self.scheduler.borrow_mut().next_unique_id();
+        process.sync_number = Some(sync_number);
         let sync_ms = self.draw(|rng| rng.between(1, self.mix.sync_ms));
-        self.scheduler.borrow_mut().schedule_after(sync_ms, Event::SyncEnded(number));
+        self.scheduler.borrow_mut().schedule_after(sync_ms, Event::SyncEnded(sync_number));
         Ok(())
     }
 
+    /// Sometimes makes the disk fail, beginning with the next write or with its sync. The failures can last into the
+    /// next load.
     fn plan_storage_error(&self) {
         if self.draw_fault(self.mix.storage_error) {
-            let (skip, failing) = self.draw(|rng| (rng.below(2), rng.between(1, 3)));
-            let mut platter = self.disk.state();
-            platter.successes_before_failure = skip;
-            platter.failures_left = failing;
+            let mut disk = self.disk.state();
+            disk.successes_before_failure = self.draw(|rng| rng.below(2));
+            disk.failures_left = self.draw(|rng| rng.between(1, 3));
         }
     }
 
-    /// The sync ends.
-    pub fn on_sync_ended(self: &Rc<Self>, number: u64) {
-        self.with_coordinator(|up| {
-            if up.sync_number != Some(number) {
+    /// Finishes a sync, sends the responses that waited for it, and writes the next batch.
+    pub fn on_sync_ended(self: &Rc<Self>, sync_number: u64) {
+        self.with_coordinator(|process| {
+            // The event may belong to an earlier process.
+            if process.sync_number != Some(sync_number) {
                 return Ok(());
             }
-            self.finish_sync(up)?;
-            self.release_replies(up)?;
-            self.write_batch(up, &[])
+            self.finish_sync(process)?;
+            self.release_replies(process)?;
+            self.write_batch(process, &[])
         });
     }
 
-    fn finish_sync(&self, up: &mut CoordinatorProcess) -> Result<(), ExitReason> {
-        up.sync_number = None;
-        if self.disk.clone().sync().is_err() && !self.mix.defect.is(ModelDefect::FailedSyncIgnored) {
+    /// Syncs the disk, and notifies the pipeline that the batch in flight is durable.
+    fn finish_sync(&self, process: &mut CoordinatorProcess) -> Result<(), ExitReason> {
+        process.sync_number = None;
+        if self.disk.clone().sync().is_err() && !self.has_defect(ModelDefect::FailedSyncIgnored) {
             self.hit_probe(Probe::C18SyncFailed);
             return Err(ExitReason::StorageFailure);
         }
         self.oracle.borrow_mut().record_sync();
+        let synced_batch = std::mem::take(&mut process.in_flight_batch);
         if self.draw_fault(self.mix.crash) {
-            self.probes.borrow_mut().add(Probe::C02SyncedNotReleased, up.in_flight_batch.decisions);
-            up.in_flight_batch = BatchStats::default();
+            // The batch is durable, but no caller has received its response.
+            self.probes.borrow_mut().add(Probe::C02SyncedNotReleased, synced_batch.decisions);
             return Err(ExitReason::Crash);
         }
-        up.in_flight_batch = BatchStats::default();
-        up.pipeline.synced();
+        process.pipeline.synced();
         Ok(())
     }
 
-    /// Lets go what may be told.
-    fn release_replies(&self, up: &mut CoordinatorProcess) -> Result<(), ExitReason> {
-        let released = up.pipeline.take_released();
-        let mut told = 0;
-        for one in released {
-            let Release::Reply(ticket, answer) = one else { continue };
-            let Some((token, asked)) = up.pending.remove(&ticket) else {
+    /// Checks and sends the responses that the pipeline has released. The process may crash between two of them.
+    fn release_replies(&self, process: &mut CoordinatorProcess) -> Result<(), ExitReason> {
+        let mut has_sent_reply = false;
+        for release in process.pipeline.take_released() {
+            // The other kinds are log lines.
+            let Release::Reply(ticket, response) = release else { continue };
+            let Some((call_id, pending)) = process.pending.remove(&ticket) else {
                 self.record_violation(|| format!("{ticket:?} was answered twice"));
                 continue;
             };
-            if told > 0 && self.draw_fault(self.mix.crash) {
+            if has_sent_reply && self.draw_fault(self.mix.crash) {
                 self.hit_probe(Probe::C13RepliesLost);
                 return Err(ExitReason::Crash);
             }
-            told += 1;
-            if up.pipeline.is_in_flight() {
+            has_sent_reply = true;
+            if process.pipeline.is_in_flight() {
                 self.hit_probe(Probe::RepliedWhileSyncing);
             }
-            self.trace(|| format!("tell {ticket:?} {}", brief_answer(&answer)));
+            self.trace(|| format!("tell {ticket:?} {}", describe_response(&response)));
             let mut probes = self.probes.borrow_mut();
-            let verdict = self.oracle.borrow_mut().check_response(&asked, &answer, &mut probes);
+            let result = self.oracle.borrow_mut().check_response(&pending, &response, &mut probes);
             drop(probes);
-            self.check(verdict);
+            self.check(result);
             self.add_to_hash(ticket.0);
-            self.send_reply(token, &Reply { loads: up.claim.loads, answer });
+            self.send_reply(call_id, &Reply { loads: process.claim.loads, response });
         }
         Ok(())
     }
 
-    fn report_storage_failure(&self, up: &mut CoordinatorProcess) {
-        let closed = up.pipeline.fail();
-        for (ticket, code) in closed {
-            let Some((token, asked)) = up.pending.remove(&ticket) else { continue };
+    /// Sends an error to every waiting caller, after a failed write or sync.
+    fn report_storage_failure(&self, process: &mut CoordinatorProcess) {
+        for (ticket, code) in process.pipeline.fail() {
+            let Some((call_id, pending)) = process.pending.remove(&ticket) else { continue };
+            // This code promises the caller that its decision is durable despite the failure.
             if code == Code::TransactionPreserverClosed {
                 self.hit_probe(Probe::PreserverClosedReported);
-                let verdict = self.oracle.borrow().check_preserver_closed(&asked);
-                self.check(verdict);
+                let result = self.oracle.borrow().check_preserver_closed(&pending);
+                self.check(result);
             }
-            self.reject(token, code);
+            self.reject(call_id, code);
         }
-        for arrival in std::mem::take(&mut up.inbox) {
-            self.reject(arrival.envelope.call_id, Code::StorageUnavailable);
+        for queued in std::mem::take(&mut process.inbox) {
+            self.reject(queued.envelope.call_id, Code::StorageUnavailable);
         }
     }
 }
 
-fn brief(input: &Input) -> String {
+/// Formats an input for the trace.
+fn describe_input(input: &Input) -> String {
     match input {
         Input::Sweep(sweep) => format!("{sweep:?}"),
         Input::Request { ticket, request } => match request {
@@ -403,12 +455,13 @@ fn brief(input: &Input) -> String {
     }
 }
 
-fn brief_answer(answer: &Answer) -> String {
-    match answer {
+/// Formats a response for the trace.
+fn describe_response(response: &Answer) -> String {
+    match response {
         Answer::Txn(success, txn) => {
             format!("{success:?} {} {} replayed {} {:?}", txn.txn_id, txn.state, txn.replayed, txn.end_reason)
         }
         Answer::Problem(problem) => format!("{} {}", problem.code, problem.detail),
-        answer => format!("{answer:?}"),
+        response => format!("{response:?}"),
     }
 }
