@@ -1,4 +1,7 @@
-//! Seeds each defect that a test has to catch, and checks that the test fails.
+//! Checks that the project's tests catch deliberate bugs.
+//!
+//! `defects.toml` lists the bugs, and names a test for each one that the simulation cannot detect. This program
+//! activates each such bug in a copy of the workspace, and requires the named test to fail.
 
 use std::process::ExitCode;
 

@@ -1,20 +1,28 @@
-//! Searches every order of everything, and says how large that was.
+//! Model-checks the coordinator's state machine: explores every order of events for one and for two transactions, and
+//! prints the number of states. Fails if a property is violated or an expected state is never reached.
+//!
+//! Usage: `check [QUEUED_STEPS CRASHES TICKS EVICTIONS]`. The four numbers replace the default bounds of the search.
 
 use std::{process::ExitCode, time::Instant};
 
 use ratified_simulation::model_checking::StateSpace;
 
+const THREADS: usize = 2;
+
 fn main() -> ExitCode {
-    let numbers: Vec<u8> = std::env::args().skip(1).filter_map(|n| n.parse().ok()).collect();
-    let mut holds = true;
+    let bounds: Vec<u8> = std::env::args().skip(1).filter_map(|arg| arg.parse().ok()).collect();
+    let mut all_passed = true;
     for (name, mut space) in [("prepared", StateSpace::one_prepared_txn()), ("two", StateSpace::two_txns())] {
-        if let [queue, crashes, ticks, evictions] = numbers[..] {
-            (space.max_queued_steps, space.crashes, space.ticks, space.evictions) = (queue, crashes, ticks, evictions);
+        if let [queued_steps, crashes, ticks, evictions] = bounds[..] {
+            space.max_queued_steps = queued_steps;
+            space.crashes = crashes;
+            space.ticks = ticks;
+            space.evictions = evictions;
         }
-        let began = Instant::now();
-        let found = space.search(2);
-        println!("{name}: {} states, {:.1} s, {found:?}", found.states, began.elapsed().as_secs_f64());
-        holds &= found.broken.is_none() && found.unreached.is_empty();
+        let started = Instant::now();
+        let result = space.search(THREADS);
+        println!("{name}: {} states, {:.1} s, {result:?}", result.states, started.elapsed().as_secs_f64());
+        all_passed &= result.broken.is_none() && result.unreached.is_empty();
     }
-    if holds { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    if all_passed { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }

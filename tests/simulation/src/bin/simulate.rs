@@ -1,4 +1,7 @@
-//! Runs seeds: many of them, or one with its trace.
+//! Runs the simulation for a range of seeds, or for one seed with its trace. Fails if a run violates an invariant.
+//!
+//! A probe counts how often the runs take one rare path. The line `cold:` lists the probes that no run reached.
+//! `--fault` activates one deliberate bug by name, to see whether the simulation finds it.
 #![allow(clippy::unwrap_used, reason = "a test harness: a failure here is a failed test")]
 
 use std::process::ExitCode;
@@ -35,21 +38,23 @@ struct Args {
 
 fn main() -> ExitCode {
     let args = Args::parse();
-    let faults = SeededDefect::all().find(|fault| fault.name() == args.fault).unwrap_or_default();
+    let defect = SeededDefect::all().find(|defect| defect.name() == args.fault).unwrap_or_default();
     if let Some(seed) = args.trace {
-        let outcome = run(seed, faults, true);
-        println!("{} events, {:?}", outcome.events, outcome.violation);
-        return if outcome.violation.is_some() { ExitCode::FAILURE } else { ExitCode::SUCCESS };
+        let result = run(seed, defect, true);
+        println!("{} events, {:?}", result.events, result.violation);
+        return if result.violation.is_some() { ExitCode::FAILURE } else { ExitCode::SUCCESS };
     }
-    let all = run_campaign(args.base..args.base.saturating_add(args.seeds), faults, args.threads);
-    println!("{} runs, {} events, {:.0} runs a minute", all.runs, all.events, all.runs_per_minute());
+    let campaign = run_campaign(args.base..args.base.saturating_add(args.seeds), defect, args.threads);
+    println!("{} runs, {} events, {:.0} runs a minute", campaign.runs, campaign.events, campaign.runs_per_minute());
     if args.probes {
-        Probe::ALL.iter().for_each(|probe| println!("{:>9} {probe:?}", all.probes.count(*probe)));
+        for probe in Probe::ALL {
+            println!("{:>9} {probe:?}", campaign.probes.count(*probe));
+        }
     }
-    println!("cold: {:?}", all.probes.never_hit());
-    match all.failure {
-        Some((seed, what)) => {
-            println!("seed {seed}: {what}");
+    println!("cold: {:?}", campaign.probes.never_hit());
+    match campaign.failure {
+        Some((seed, violation)) => {
+            println!("seed {seed}: {violation}");
             ExitCode::FAILURE
         }
         None => ExitCode::SUCCESS,

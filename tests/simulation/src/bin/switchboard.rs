@@ -1,5 +1,8 @@
-//! Prints which tests find which seeded defect, as a table for the documentation. Those of the state machine are there
-//! when it runs in the copy of the workspace in which they are seeded.
+//! Activates each deliberate bug in turn, and prints a Markdown table of how the simulation and model checking find it.
+//! Fails if neither finds a bug.
+//!
+//! The bugs of the coordinator's state machine exist only in an edited copy of the workspace. To include them, start
+//! this program through the `seeded` program.
 
 use std::process::ExitCode;
 
@@ -22,19 +25,27 @@ struct Args {
 
 fn main() -> ExitCode {
     let args = Args::parse();
-    // A defect may well run into an assertion of the state machine; that is a finding, not news.
+    // A defect may trip an assertion of the state machine. That counts as finding it, so the panic is not printed.
     std::panic::set_hook(Box::new(|_| {}));
-    let mut missed = 0;
+    let mut all_found = true;
     println!("| defect | found by | seed | steps | seen as |\n|---|---|---|---|---|");
-    for fault in SeededDefect::all().filter(|fault| fault.name().contains(&args.only)) {
-        let found = search::find_defect(fault, args.seeds, args.threads);
-        missed += u32::from(found.simulation.is_none() && found.model_checking.is_none());
+    for defect in SeededDefect::all().filter(|defect| defect.name().contains(&args.only)) {
+        let found = search::find_defect(defect, args.seeds, args.threads);
         let seed = found.simulation.as_ref().map_or_else(|| "-".to_owned(), |(seed, _)| seed.to_string());
         let steps = found.model_checking.as_ref().map_or_else(|| "-".to_owned(), |(steps, _)| steps.to_string());
-        let seen = found.simulation.as_ref().or(None).map(|(_, what)| what.clone());
-        let seen = seen.or(found.model_checking.as_ref().map(|(_, what)| what.clone())).unwrap_or_default();
-        let seen: String = seen.split(": ").filter(|part| !part.starts_with("at ")).take(1).collect();
-        println!("| {} | {} | {seed} | {steps} | {seen} |", fault.name(), found.found_by());
+        let invariant = match (&found.simulation, &found.model_checking) {
+            (Some((_, violation)), _) | (None, Some((_, violation))) => invariant_name(violation),
+            (None, None) => {
+                all_found = false;
+                ""
+            }
+        };
+        println!("| {} | {} | {seed} | {steps} | {invariant} |", defect.name(), found.found_by());
     }
-    if missed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    if all_found { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+/// Extracts the invariant from a message such as `at 120 ms: INVARIANT: DETAILS`.
+fn invariant_name(violation: &str) -> &str {
+    violation.split(": ").find(|part| !part.starts_with("at ")).unwrap_or_default()
 }
