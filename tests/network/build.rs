@@ -1,4 +1,4 @@
-//! Lets the libraries that look `getrandom` up at run time find this package's own: see src/model/entropy.rs.
+//! Exports the seeded `getrandom` of src/model/entropy.rs, so that libraries which resolve it at run time find it.
 
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");

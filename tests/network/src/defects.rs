@@ -1,27 +1,31 @@
-//! Seeded mistakes: the harness must find each of them, or it would not find a real one.
+//! Deliberate bugs that a run can switch on. `tests/canaries.rs` checks that the simulation detects them, because a
+//! simulation that misses these would also miss real ones.
 
-/// What is done wrong on purpose.
+/// The deliberate bug of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SeededDefect {
-    /// Nothing.
+    /// No bug.
     None,
-    /// The sink shows what is only staged.
+    /// The sink publishes records that are staged but not committed.
     PublishesStaged,
-    /// The coordinator answers before the sync.
+    /// The coordinator responds before its write is synced.
     RepliesBeforeSync,
-    /// The coordinator's load acts on what it read without making it durable first (KAFKA-21349).
+    /// The coordinator serves the state that it loaded without making it durable first (KAFKA-21349).
     LoadNotRewritten,
-    /// A participant acknowledges before it has applied.
+    /// A participant acknowledges a decision before applying it.
     AcksBeforeApplied,
-    /// The sink does not recognise that it has committed before.
+    /// The sink does not recognise a retried commit, and publishes its records again.
     CommitsTwice,
-    /// The engine starts an attempt while an older one is still opening. Not among those that must be found: what it used to
-    /// lose is refused by `open` as unnamed, and an engine that numbers its attempts fences the late one.
+    /// The engine starts an attempt while an older one is still opening.
+    ///
+    /// It is not in [`Self::ALL`], because the SDK guards against the loss: `open` fails with `RuntimeError::Unnamed`
+    /// if no snapshot names a transaction that was prepared for the restored checkpoint. An engine that numbers its
+    /// attempts also fences the older one.
     SupersededAttemptOpens,
 }
 
 impl SeededDefect {
-    /// Every mistake that must be found.
+    /// The bugs that the simulation must detect.
     pub const ALL: [Self; 5] = [
         Self::PublishesStaged,
         Self::RepliesBeforeSync,

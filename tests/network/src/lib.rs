@@ -7,7 +7,7 @@
 //! 2. The coordinator (`model/coordinator.rs`) and each of the [`actors`] start on hosts of their own.
 //! 3. Hosts crash and restart, links drop or delay messages, disks fail, and jobs start twice (`faults/chaos.rs`).
 //! 4. Each HTTP response must agree with all earlier ones (`invariants/responses.rs`). The sink must apply only one
-//!    outcome per transaction, and show no record twice (`invariants/sink.rs`).
+//!    outcome per transaction, and publish no record twice (`invariants/sink.rs`).
 //! 5. The faults stop. Every actor must then finish, with each record visible once (`invariants/convergence.rs`).
 //!
 //! | Module | Contents |

@@ -1,4 +1,7 @@
-//! Runs seeds: many of them, some twice, or one with its trace.
+//! The command that runs the network simulation: a range of seeds, or one seed with its trace.
+//!
+//! For a range, this program starts itself with `--only` for each seed and parses the report that the child prints.
+//! It can run a seed twice and compare the two reports, which checks that the simulation is deterministic.
 
 use std::{
     collections::BTreeMap,
@@ -12,107 +15,122 @@ use ratified_network::{
     run::{RunResult, run},
 };
 
-/// Tries to make the whole write a record twice, or not at all.
+/// Simulates a coordinator and its clients under faults, and checks that no record is lost or duplicated.
 #[derive(Debug, Parser)]
 struct Args {
-    /// How many seeds.
+    /// The size of the range of seeds.
     #[arg(long, default_value_t = 300)]
     seeds: u64,
     /// The first seed.
     #[arg(long, default_value_t = 0)]
     base: u64,
-    /// Every how-manieth seed: for several processes side by side.
+    /// Run only every n-th seed, so that several processes can share a range.
     #[arg(long, default_value_t = 1)]
     step: u64,
-    /// Run every so-manieth seed twice, and compare the traces; 0: none.
+    /// Run the seeds that are multiples of this number twice, and compare the traces. 0 repeats none.
     #[arg(long, default_value_t = 1)]
     again: u64,
-    /// Run this seed alone and print its trace.
+    /// Run only this seed and print its trace.
     #[arg(long)]
     trace: Option<u64>,
-    /// Run this seed alone and print what came of it, for the process that compares.
+    /// Run only this seed and print its report for the parent process.
     #[arg(long, hide = true)]
     only: Option<u64>,
 }
 
-/// What came of a seed, as its process has printed it.
+/// A [`RunResult`] as parsed from the output of a child process.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-struct Printed {
+struct Report {
     violation: Option<String>,
     hash: String,
     lines: String,
     counts: BTreeMap<String, u64>,
 }
 
-/// Runs a seed in a process of its own. Tokio has counters for a whole process, of tasks and of the seeds of its random
-/// numbers: a second run in the same process would not be the same.
-fn run_apart(seed: u64) -> Printed {
-    let program = std::env::current_exe().expect("this program");
-    let output = Command::new(program).args(["--only", &seed.to_string()]).output().expect("this program again");
-    let mut printed = Printed::default();
+/// Runs a seed in a new process. Tokio takes task ids and the seeds of its random numbers from process-wide counters,
+/// so a second run in the same process would differ.
+fn run_in_child_process(seed: u64) -> Report {
+    let program = std::env::current_exe().expect("the path of this program");
+    let output = Command::new(program).args(["--only", &seed.to_string()]).output().expect("the child process starts");
+    let mut report = Report::default();
     for line in String::from_utf8_lossy(&output.stdout).lines() {
         match line.split_once(' ') {
-            Some(("violation", what)) => printed.violation = Some(what.to_owned()),
-            Some(("hash", hash)) => hash.clone_into(&mut printed.hash),
-            Some(("lines", lines)) => lines.clone_into(&mut printed.lines),
+            Some(("violation", message)) => report.violation = Some(message.to_owned()),
+            Some(("hash", hash)) => hash.clone_into(&mut report.hash),
+            Some(("lines", lines)) => lines.clone_into(&mut report.lines),
             Some(("count", rest)) => {
-                let (count, what) = rest.split_once(' ').expect("a count and what it is of");
-                printed.counts.insert(what.to_owned(), count.parse().expect("a count"));
+                let (count, event) = rest.split_once(' ').expect("a count and an event name");
+                report.counts.insert(event.to_owned(), count.parse().expect("a count"));
             }
             _ => {}
         }
     }
-    if printed.hash.is_empty() {
-        let said = String::from_utf8_lossy(&output.stderr).into_owned();
-        printed.violation = Some(format!("its process ended with {}: {said}", output.status));
+    // Every report has a hash, so the child died before it printed one.
+    if report.hash.is_empty() {
+        let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
+        report.violation = Some(format!("its process ended with {}: {stderr}", output.status));
     }
-    printed
+    report
 }
 
-fn print(outcomes: &RunResult) {
-    if let Some(violation) = &outcomes.violation {
+/// Prints a result in the format that [`run_in_child_process`] parses.
+fn print_report(result: &RunResult) {
+    if let Some(violation) = &result.violation {
         println!("violation {}", violation.replace('\n', " "));
     }
-    println!("hash {}\nlines {}", outcomes.hash, outcomes.lines);
-    for (what, count) in &outcomes.counts {
-        println!("count {count} {what}");
+    println!("hash {}\nlines {}", result.hash, result.lines);
+    for (event, count) in &result.counts {
+        println!("count {count} {event}");
+    }
+}
+
+/// Returns why a seed failed: a violation in either run, or a difference between the runs.
+fn find_failure(first: &Report, second: Option<Report>) -> Option<String> {
+    match (&first.violation, second) {
+        (Some(violation), _) => Some(violation.clone()),
+        (None, Some(second)) if second.violation.is_some() => second.violation,
+        (None, Some(second)) if *first != second => {
+            Some(format!("two runs differ: {} and {} lines", first.lines, second.lines))
+        }
+        _ => None,
     }
 }
 
 fn main() -> ExitCode {
     let args = Args::parse();
     if let Some(seed) = args.trace {
-        let outcomes = run(seed, SeededDefect::None, true);
-        println!("{outcomes:#?}");
-        return if outcomes.violation.is_some() { ExitCode::FAILURE } else { ExitCode::SUCCESS };
+        let result = run(seed, SeededDefect::None, true);
+        println!("{result:#?}");
+        return if result.violation.is_some() { ExitCode::FAILURE } else { ExitCode::SUCCESS };
     }
     if let Some(seed) = args.only {
-        print(&run(seed, SeededDefect::None, false));
+        print_report(&run(seed, SeededDefect::None, false));
         return ExitCode::SUCCESS;
     }
-    let began = Instant::now();
-    let (mut seeds, mut runs, mut failed, mut counts) = (0_u64, 0_u64, 0_u64, BTreeMap::<String, u64>::new());
+    let started = Instant::now();
+    let mut seeds = 0_u64;
+    let mut runs = 0_u64;
+    let mut failed = 0_u64;
+    let mut counts = BTreeMap::<String, u64>::new();
     for seed in (args.base..args.base + args.seeds).step_by(args.step.max(1) as usize) {
-        let first = run_apart(seed);
-        let again = (args.again > 0 && seed.is_multiple_of(args.again)).then(|| run_apart(seed));
-        (seeds, runs) = (seeds + 1, runs + 1 + u64::from(again.is_some()));
-        let problem = match (&first.violation, again) {
-            (Some(violation), _) => Some(violation.clone()),
-            (None, Some(again)) if again.violation.is_some() => again.violation,
-            (None, Some(again)) if first != again => {
-                Some(format!("two runs differ: {} and {} lines", first.lines, again.lines))
-            }
-            _ => None,
-        };
-        if let Some(problem) = problem {
+        let first = run_in_child_process(seed);
+        let runs_twice = args.again > 0 && seed.is_multiple_of(args.again);
+        let second = runs_twice.then(|| run_in_child_process(seed));
+        seeds += 1;
+        runs += if runs_twice { 2 } else { 1 };
+        if let Some(failure) = find_failure(&first, second) {
             failed += 1;
-            println!("seed {seed}: {problem}");
+            println!("seed {seed}: {failure}");
             println!("  again: cargo run -p ratified-network -- --trace {seed}");
         }
-        first.counts.into_iter().for_each(|(what, count)| *counts.entry(what).or_default() += count);
+        for (event, count) in first.counts {
+            *counts.entry(event).or_default() += count;
+        }
     }
-    counts.iter().for_each(|(what, count)| println!("count {count:>8} {what}"));
-    let seconds = began.elapsed().as_secs_f64();
+    for (event, count) in &counts {
+        println!("count {count:>8} {event}");
+    }
+    let seconds = started.elapsed().as_secs_f64();
     println!(
         "{runs} runs of {seeds} seeds in {seconds:.1} s, {:.0} a minute, {failed} seeds failed",
         runs as f64 * 60.0 / seconds.max(1e-9)

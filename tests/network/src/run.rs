@@ -1,4 +1,6 @@
-//! One seed from beginning to end, and many of them.
+//! Runs one seed: creates the hosts, advances time step by step while injecting faults, and checks the final state.
+//!
+//! The run has two phases. Faults occur until the network "heals". All actors must then finish within a time limit.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -17,47 +19,51 @@ use crate::{
     },
 };
 
-/// Length of a step, in simulated milliseconds.
+/// The length of a step, in simulated milliseconds.
 const TICK_MS: u64 = 5;
-/// How long everything has to converge after the healing, in simulated milliseconds.
+/// How long the actors have to finish after the faults stop, in simulated milliseconds.
 const CONVERGENCE_MS: u64 = 60_000;
 
-/// What came of a seed.
+/// The result of one seed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RunResult {
-    /// What must not have happened.
+    /// The first violated invariant. `None` if the seed passed.
     pub violation: Option<String>,
     /// The hash of the trace.
     pub hash: u64,
-    /// How many lines it has.
+    /// The number of lines in the trace.
     pub lines: u64,
-    /// What happened how often.
+    /// How often each kind of event occurred.
     pub counts: BTreeMap<&'static str, u64>,
 }
 
-/// Runs one seed, on a thread of its own: std and `rand` keep randomness for each thread.
-pub fn run(seed: u64, mistake: SeededDefect, verbose: bool) -> RunResult {
+/// Runs one seed, and prints its trace if `verbose`. A panic counts as a violation.
+///
+/// The run gets a new thread, because std and `rand` seed their randomness once per thread.
+pub fn run(seed: u64, defect: SeededDefect, verbose: bool) -> RunResult {
     let thread = std::thread::Builder::new().name(format!("seed {seed}"));
     let running = thread.spawn(move || {
         seed_thread(seed);
         set_thread_time(0);
         align_task_ids();
-        run_here(seed, mistake, verbose)
+        simulate(seed, defect, verbose)
     });
     match running.expect("a thread").join() {
-        Ok(outcomes) => outcomes,
+        Ok(result) => result,
         Err(panic) => {
-            let what = panic.downcast_ref::<String>().cloned();
-            let what = what.or_else(|| panic.downcast_ref::<&str>().map(|what| (*what).to_owned()));
-            let violation = Some(format!("panic: {}", what.unwrap_or_default()));
+            let message = match panic.downcast_ref::<String>() {
+                Some(formatted) => formatted.as_str(),
+                None => panic.downcast_ref::<&str>().copied().unwrap_or_default(),
+            };
+            let violation = Some(format!("panic: {message}"));
             RunResult { violation, hash: 0, lines: 0, counts: BTreeMap::new() }
         }
     }
 }
 
-fn run_here(seed: u64, mistake: SeededDefect, verbose: bool) -> RunResult {
+fn simulate(seed: u64, defect: SeededDefect, verbose: bool) -> RunResult {
     let mut rng = Rng::new(seed);
-    let world = WorldState::new(Rng::new(rng.next_u64()), mistake, JobVariant::draw(&mut rng), verbose);
+    let world = WorldState::new(Rng::new(rng.next_u64()), defect, JobVariant::draw(&mut rng), verbose);
     let mut sim = Builder::new()
         .rng_seed(rng.next_u64())
         .tick_duration(Duration::from_millis(TICK_MS))
@@ -67,7 +73,7 @@ fn run_here(seed: u64, mistake: SeededDefect, verbose: bool) -> RunResult {
         .enable_random_order()
         .simulation_duration(Duration::from_secs(600))
         .build();
-    populate(&mut sim, &world);
+    add_hosts(&mut sim, &world);
     let mut chaos = Chaos::new(world.clone(), rng);
     let end_ms = chaos.heal_at_ms() + CONVERGENCE_MS;
     loop {
@@ -77,6 +83,7 @@ fn run_here(seed: u64, mistake: SeededDefect, verbose: bool) -> RunResult {
             world.record_violation(format!("a host failed: {error}"));
         }
         let now = world.now_ms();
+        // The convergence check decodes the whole disk, so it does not run at every step.
         let is_over = now >= end_ms || (world.is_healed() && now.is_multiple_of(100) && has_converged(&world));
         if world.violation().is_some() || is_over {
             break;
@@ -92,7 +99,8 @@ fn run_here(seed: u64, mistake: SeededDefect, verbose: bool) -> RunResult {
     RunResult { violation: world.violation(), hash, lines, counts }
 }
 
-fn populate(sim: &mut Sim<'_>, world: &World) {
+/// Registers each host's program. Turmoil calls the closure at the first start and after each crash.
+fn add_hosts(sim: &mut Sim<'_>, world: &World) {
     let shared = world.clone();
     sim.host(COORDINATOR, move || {
         let world = shared.clone();

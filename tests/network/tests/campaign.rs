@@ -1,18 +1,18 @@
-//! Many seeds, each run in a process of its own, and some again: a seed has to repeat what it did. Two processes share the seeds,
-//! one for each core.
+//! Runs many seeds of the network simulation, and some of them twice to check that they are deterministic. Two
+//! simulator processes share the seeds, one for each core.
 
 use std::{
     collections::BTreeMap,
     process::{Command, Stdio},
 };
 
-/// How many seeds the gate runs; `RATIFIED_NET_SEEDS` asks for more.
+/// How many seeds CI runs. `RATIFIED_NET_SEEDS` overrides it.
 const SEEDS: u64 = 30;
-/// Every so-manieth is run twice.
-const AGAIN: u64 = 5;
+/// The seeds that are multiples of this run twice.
+const RUN_TWICE_EVERY: u64 = 5;
 
-/// What must have happened at least once in every hundred seeds: a fault that never strikes proves nothing.
-const MUST_HAPPEN: [&str; 30] = [
+/// The events that must occur at least once per hundred seeds. A fault that never occurs tests nothing.
+const REQUIRED_EVENTS: [&str; 30] = [
     "answers replaced",
     "answers silenced",
     "applies failed",
@@ -46,34 +46,37 @@ const MUST_HAPPEN: [&str; 30] = [
 ];
 
 #[test]
-fn whatever_the_network_does_every_record_is_visible_once_and_every_answer_agrees() {
+fn records_are_published_once_and_responses_stay_consistent_under_faults() {
     let seeds = std::env::var("RATIFIED_NET_SEEDS").map_or(SEEDS, |seeds| seeds.parse().expect("a number of seeds"));
     let start = |base: u64| {
         Command::new(env!("CARGO_BIN_EXE_ratified-network"))
             .args(["--base", &base.to_string(), "--seeds", &(seeds - base).to_string(), "--step", "2"])
-            .args(["--again", &AGAIN.to_string()])
+            .args(["--again", &RUN_TWICE_EVERY.to_string()])
             .stdout(Stdio::piped())
             .spawn()
             .expect("the simulator")
     };
     let running = [start(0), start(1)];
     let mut counts = BTreeMap::<String, u64>::new();
-    let mut is_good = true;
+    let mut all_passed = true;
     for process in running {
         let output = process.wait_with_output().expect("the simulator's output");
-        is_good &= output.status.success();
+        all_passed &= output.status.success();
         for line in String::from_utf8_lossy(&output.stdout).lines() {
             match line.strip_prefix("count ").and_then(|rest| rest.trim().split_once(' ')) {
-                Some((count, what)) => {
-                    *counts.entry(what.to_owned()).or_default() += count.parse::<u64>().expect("a count")
+                Some((count, event)) => {
+                    *counts.entry(event.to_owned()).or_default() += count.parse::<u64>().expect("a count")
                 }
                 None => println!("{line}"),
             }
         }
     }
-    counts.iter().for_each(|(what, count)| println!("{count:>8} {what}"));
-    assert!(is_good, "the failed seeds are named above, each with the command that runs it again");
-    let never: Vec<_> =
-        MUST_HAPPEN.iter().filter(|what| counts.get(**what).copied().unwrap_or(0) < (seeds / 100).max(1)).collect();
-    assert!(never.is_empty(), "these hardly ever happened: {never:?}");
+    for (event, count) in &counts {
+        println!("{count:>8} {event}");
+    }
+    assert!(all_passed, "the failed seeds are named above, each with the command that runs it again");
+    let min_count = (seeds / 100).max(1);
+    let too_rare: Vec<_> =
+        REQUIRED_EVENTS.iter().filter(|event| counts.get(**event).copied().unwrap_or(0) < min_count).collect();
+    assert!(too_rare.is_empty(), "these events occurred too rarely: {too_rare:?}");
 }

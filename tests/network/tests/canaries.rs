@@ -1,16 +1,16 @@
-//! Each seeded mistake is found: a harness that finds none of them would find nothing.
+//! Checks that the simulation detects each deliberate bug. Otherwise its passing seeds would prove nothing.
 
 use ratified_network::{defects::SeededDefect, run::run};
 
-/// How many seeds may pass before a mistake is found.
+/// One of this many seeds must detect each bug.
 const SEEDS: u64 = 60;
 
 #[test]
-fn every_seeded_mistake_is_found() {
-    for mistake in SeededDefect::ALL {
-        let found = (0..SEEDS).find_map(|seed| Some((seed, run(seed, mistake, false).violation?)));
-        let (seed, what) = found.unwrap_or_else(|| panic!("{mistake:?} is not found by {SEEDS} seeds"));
-        assert_eq!(run(seed, SeededDefect::None, false).violation, None, "seed {seed} fails without any mistake");
-        println!("{mistake:?}: seed {seed}: {what}");
+fn every_seeded_defect_is_detected() {
+    for defect in SeededDefect::ALL {
+        let found = (0..SEEDS).find_map(|seed| Some((seed, run(seed, defect, false).violation?)));
+        let (seed, violation) = found.unwrap_or_else(|| panic!("{defect:?} is not found by {SEEDS} seeds"));
+        assert_eq!(run(seed, SeededDefect::None, false).violation, None, "seed {seed} also fails without the defect");
+        println!("{defect:?}: seed {seed}: {violation}");
     }
 }

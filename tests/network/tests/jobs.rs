@@ -1,8 +1,11 @@
 //! The seeds of the job simulation that CI runs. `scripts/campaign jobs` runs more.
+//!
+//! `job-seeds.txt` lists regression seeds, which once found a bug. Each entry has patterns for the trace lines that
+//! prove that the seed still reaches the bug's scenario.
 
 use std::process::Command;
 
-/// A kept seed that no longer reaches its fault is replaced by one of this many later seeds.
+/// How many later seeds to try when a regression seed does not reach its scenario.
 const MAX_REPLACEMENTS: u64 = 300;
 
 /// Returns the output of a run that has passed.
@@ -18,20 +21,26 @@ fn jobs_match_the_model_under_every_valid_pair_of_choices() {
     simulate(&["--seeds", "200"]);
 }
 
-/// Whether the line has these parts in order. `*` separates them.
-fn matches(line: &str, pattern: &str) -> bool {
-    pattern.split('*').try_fold(line, |rest, part| Some(rest.split_once(part.trim())?.1)).is_some()
+/// Returns whether the line contains the pattern's parts in order. `*` separates them.
+fn line_matches(line: &str, pattern: &str) -> bool {
+    let mut rest = line;
+    for part in pattern.split('*') {
+        let Some((_, after)) = rest.split_once(part.trim()) else { return false };
+        rest = after;
+    }
+    true
 }
 
-/// Whether the trace has a line for each pattern in order. A pattern after `!` must match no line between its neighbours.
-fn reaches(trace: &[&str], patterns: &[&str]) -> bool {
+/// Returns whether the trace has a line for each pattern, in order. A pattern that starts with `!` must match no line
+/// between the lines of its neighbours.
+fn trace_matches(trace: &[&str], patterns: &[&str]) -> bool {
     let forbidden: Vec<_> = patterns.iter().map_while(|pattern| pattern.strip_prefix('!')).collect();
     let Some((next, later)) = patterns[forbidden.len()..].split_first() else { return true };
     for (index, line) in trace.iter().enumerate() {
-        if matches(line, next) && reaches(&trace[index + 1..], later) {
+        if line_matches(line, next) && trace_matches(&trace[index + 1..], later) {
             return true;
         }
-        if forbidden.iter().any(|pattern| matches(line, pattern)) {
+        if forbidden.iter().any(|pattern| line_matches(line, pattern)) {
             break;
         }
     }
@@ -39,21 +48,21 @@ fn reaches(trace: &[&str], patterns: &[&str]) -> bool {
 }
 
 #[test]
-fn the_seeds_that_found_faults_still_reach_them_and_pass() {
+fn regression_seeds_still_reach_their_scenario_and_pass() {
     for entry in include_str!("../job-seeds.txt").split("\n\n").filter(|entry| !entry.starts_with('#')) {
         let lines: Vec<_> = entry.lines().collect();
         let [rule, arguments, patterns @ ..] = &lines[..] else { panic!("incomplete entry: {entry}") };
         let ["--trace", seed, "--choices", choices] = arguments.split(' ').collect::<Vec<_>>()[..] else {
             panic!("not replay arguments: {arguments}")
         };
-        let kept: u64 = seed.parse().unwrap();
-        let found = (kept..=kept + MAX_REPLACEMENTS).find(|seed| {
+        let saved_seed: u64 = seed.parse().unwrap();
+        let found = (saved_seed..=saved_seed + MAX_REPLACEMENTS).find(|seed| {
             let trace = simulate(&["--trace", &seed.to_string(), "--choices", choices]);
-            reaches(&Vec::from_iter(trace.lines()), patterns)
+            trace_matches(&Vec::from_iter(trace.lines()), patterns)
         });
         let found = found.unwrap_or_else(|| panic!("no seed reaches the fault of this entry:\n{entry}"));
-        if found != kept {
-            println!("{rule}: replace seed {kept} with {found} in job-seeds.txt");
+        if found != saved_seed {
+            println!("{rule}: replace seed {saved_seed} with {found} in job-seeds.txt");
         }
     }
 }

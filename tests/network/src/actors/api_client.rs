@@ -1,5 +1,8 @@
-//! A client that uses the coordinator directly, with participants that pull: every way to end a transaction, by one caller
-//! or two that race, at once or after a crash.
+//! A client that calls the coordinator's API directly, without a sink.
+//!
+//! It ends its transactions in every possible way: by commit or abort, with or without a prepare, near a timeout, with
+//! two racing requests, and after a crash. The hosts `p-0` and `p-1` are the transactions' participants, which poll for
+//! the decisions. The client checks nothing itself: `invariants/responses.rs` checks each response that it receives.
 
 use std::time::Duration;
 
@@ -15,17 +18,26 @@ use uuid::Uuid;
 use crate::model::world::{Host, World, coordinator_api};
 
 const CLIENT: &str = "ledger";
+/// How many transactions the client starts in a run.
 const TRANSACTIONS: usize = 8;
 
-/// What the client keeps on its own disk.
+/// The client's durable state, which survives crashes of its host.
 #[derive(Debug, Default)]
 pub struct ApiClientState {
-    drawn: Vec<(TxnId, bool)>,
+    /// Each transaction is recorded before its first request is sent.
+    txns: Vec<RecordedTxn>,
     has_opened: bool,
-    /// Whether every transaction is known to have come to its end.
+    /// Whether the client has seen all its transactions finish.
     pub is_done: bool,
 }
 
+#[derive(Debug, Clone)]
+struct RecordedTxn {
+    id: TxnId,
+    is_finished: bool,
+}
+
+/// The client from one `open` until its next error or crash.
 struct Session {
     world: World,
     coordinator: CoordinatorApi,
@@ -33,11 +45,12 @@ struct Session {
     epoch: Epoch,
 }
 
-/// Runs sessions until everything is ended.
+/// Runs one session after another until all transactions are finished.
 pub async fn run(world: World, host: Host) {
     while !world.api_client().is_done {
-        if let Err(error) = session(&world, host).await {
-            // Its own older duplicates may be in the way; a refusal that never may come is the oracle's to judge.
+        if let Err(error) = run_session(&world, host).await {
+            // An error is no violation here, because a late duplicate of the client's own request can cause one. The
+            // oracle catches the errors that must never occur.
             let code = error.code().map_or_else(|| "no answer".to_owned(), |code| format!("{code:?}"));
             world.trace(format!("ledger fails: {code}"));
             world.sleep_up_to(200).await;
@@ -46,7 +59,7 @@ pub async fn run(world: World, host: Host) {
     std::future::pending::<()>().await;
 }
 
-async fn session(world: &World, host: Host) -> Result<(), ApiError> {
+async fn run_session(world: &World, host: Host) -> Result<(), ApiError> {
     let coordinator = coordinator_api(world, host);
     let client: ClientName = CLIENT.parse().expect("a name");
     let create = !world.api_client().has_opened;
@@ -54,26 +67,29 @@ async fn session(world: &World, host: Host) -> Result<(), ApiError> {
     let epoch = coordinator.open(&client, &request).await?.epoch;
     world.api_client().has_opened = true;
     let session = Session { world: world.clone(), coordinator, client, epoch };
-    session.settle().await?;
-    while world.api_client().drawn.len() < TRANSACTIONS {
-        session.one().await?;
+    session.finish_all().await?;
+    while world.api_client().txns.len() < TRANSACTIONS {
+        session.run_random_txn().await?;
         world.sleep_up_to(150).await;
     }
-    session.settle().await?;
+    session.finish_all().await?;
     world.api_client().is_done = true;
     Ok(())
 }
 
 impl Session {
-    fn end(&self, id: TxnId) {
-        self.world.api_client().drawn.iter_mut().filter(|(drawn, _)| *drawn == id).for_each(|(_, ended)| *ended = true);
+    fn mark_finished(&self, id: TxnId) {
+        let mut state = self.world.api_client();
+        for txn in state.txns.iter_mut().filter(|txn| txn.id == id) {
+            txn.is_finished = true;
+        }
     }
 
-    /// Brings to an end whatever has none.
-    async fn settle(&self) -> Result<(), ApiError> {
-        let open: Vec<_> =
-            self.world.api_client().drawn.iter().filter(|(_, ended)| !ended).map(|(id, _)| *id).collect();
-        for id in open {
+    /// Decides each recorded transaction that has no outcome, and waits until all of them are finished.
+    async fn finish_all(&self) -> Result<(), ApiError> {
+        let unfinished: Vec<_> =
+            self.world.api_client().txns.iter().filter(|txn| !txn.is_finished).map(|txn| txn.id).collect();
+        for id in unfinished {
             loop {
                 match self.coordinator.get(&self.client, id, Some(Duration::from_secs(1))).await {
                     Ok(txn) if txn.state.is_terminal() => break,
@@ -81,27 +97,29 @@ impl Session {
                         self.commit(id, None).await?
                     }
                     Ok(txn) if txn.state.outcome().is_none() => self.abort(id).await?,
+                    // The transaction is decided, but a participant has yet to acknowledge it.
                     Ok(_) => {}
-                    // The oracle knows whether it had begun.
+                    // The `begin` may never have arrived. The oracle reports a violation if it had succeeded.
                     Err(error) if error.code() == Some(Code::TxnNotFound) => break,
                     Err(error) => return Err(error),
                 }
             }
-            self.end(id);
+            self.mark_finished(id);
         }
         Ok(())
     }
 
-    async fn one(&self) -> Result<(), ApiError> {
+    /// Begins a transaction, and follows one of nine random plans for it.
+    async fn run_random_txn(&self) -> Result<(), ApiError> {
         let id = TxnId::try_from(Uuid::now_v7()).expect("a UUIDv7");
-        self.world.api_client().drawn.push((id, false));
+        self.world.api_client().txns.push(RecordedTxn { id, is_finished: false });
         let plan = self.world.random_below(9);
         self.world.trace(format!("ledger {} plan {plan}", self.world.short_id(id)));
         if plan == 8 {
-            return self.batch(id).await;
+            return self.run_as_one_batch(id).await;
         }
-        let begun = self.begin_request(if plan == 5 { 300 } else { 4000 });
-        self.coordinator.begin(&self.client, id, &begun).await?;
+        let request = self.begin_request(if plan == 5 { 300 } else { 4000 });
+        self.coordinator.begin(&self.client, id, &request).await?;
         if self.world.random_below(3) == 0 {
             self.coordinator.register(&self.client, id, &participant(1), self.epoch).await?;
         }
@@ -116,29 +134,32 @@ impl Session {
                 self.prepare(id, None).await?;
                 self.abort(id).await?;
             }
-            4 => self.race(id).await?,
+            4 => self.race_commit_and_abort(id).await?,
             5 => {
-                // Its deadline is not far off.
+                // The commit races with the transaction's short timeout.
                 self.world.sleep_up_to(600).await;
                 self.commit(id, Some(self.epoch)).await?;
             }
             6 => {
+                // The commit races with the timeout of the prepared state.
                 self.prepare(id, Some(300)).await?;
                 self.world.sleep_up_to(600).await;
                 self.commit(id, None).await?;
             }
+            // The transaction stays open, until its timeout or `finish_all` aborts it.
             _ => {}
         }
         Ok(())
     }
 
+    /// Returns a request that names `p-0` as a participant, and half of the time also `p-1`.
     fn begin_request(&self, timeout_ms: u64) -> BeginRequest {
         let names: Vec<_> = (0..=self.world.random_below(2)).map(participant).collect();
         BeginRequest {
             epoch: Some(self.epoch),
             timeout_ms: serde_json::from_value(timeout_ms.into()).expect("a timeout"),
             require_prepare: false,
-            participants: ParticipantSet::try_from(names).expect("few"),
+            participants: ParticipantSet::try_from(names).expect("at most two participants"),
             labels: Default::default(),
         }
     }
@@ -146,27 +167,29 @@ impl Session {
     async fn prepare(&self, id: TxnId, timeout_ms: Option<u64>) -> Result<(), ApiError> {
         let prepared_timeout_ms = timeout_ms.map(|ms| serde_json::from_value(ms.into()).expect("a timeout"));
         let request = PrepareRequest { epoch: Some(self.epoch), prepared_timeout_ms, ..Default::default() };
-        is_ended(self.coordinator.prepare(&self.client, id, &request).await)
+        accept_any_outcome(self.coordinator.prepare(&self.client, id, &request).await)
     }
 
+    /// Commits a transaction. A prepared one needs no `epoch`.
     async fn commit(&self, id: TxnId, epoch: Option<Epoch>) -> Result<(), ApiError> {
         let request = CommitRequest { epoch, ..Default::default() };
-        is_ended(self.coordinator.commit(&self.client, id, &request, None).await)
+        accept_any_outcome(self.coordinator.commit(&self.client, id, &request, None).await)
     }
 
     async fn abort(&self, id: TxnId) -> Result<(), ApiError> {
         let request = EpochRequest { epoch: Some(self.epoch) };
-        is_ended(self.coordinator.abort(&self.client, id, &request, Some(Duration::from_millis(200))).await)
+        accept_any_outcome(self.coordinator.abort(&self.client, id, &request, Some(Duration::from_millis(200))).await)
     }
 
-    /// Two callers want the opposite: one decision, and the loser is told the truth.
-    async fn race(&self, id: TxnId) -> Result<(), ApiError> {
+    /// Sends a commit and an abort at once. Only one may win, and both responses must report its outcome.
+    async fn race_commit_and_abort(&self, id: TxnId) -> Result<(), ApiError> {
         self.world.count("races");
         let (committed, aborted) = tokio::join!(self.commit(id, Some(self.epoch)), self.abort(id));
         committed.and(aborted)
     }
 
-    async fn batch(&self, id: TxnId) -> Result<(), ApiError> {
+    /// Begins, prepares, commits and reads a transaction in one ordered batch request.
+    async fn run_as_one_batch(&self, id: TxnId) -> Result<(), ApiError> {
         self.world.count("batch calls");
         let epoch = Some(self.epoch);
         let ops = [
@@ -184,9 +207,9 @@ fn participant(number: u64) -> ParticipantName {
     format!("p-{number}").parse().expect("a name")
 }
 
-/// To be told the other outcome, or the state it is in, is an answer.
-fn is_ended(answer: Result<Txn, ApiError>) -> Result<(), ApiError> {
-    match answer {
+/// Treats the error that a transaction already has an outcome as a success. Races and timeouts cause it on purpose.
+fn accept_any_outcome(response: Result<Txn, ApiError>) -> Result<(), ApiError> {
+    match response {
         Err(error) => match error.code() {
             Some(Code::OutcomeCommitted | Code::OutcomeAborted) => Ok(()),
             _ => Err(error),
@@ -195,9 +218,9 @@ fn is_ended(answer: Result<Txn, ApiError>) -> Result<(), ApiError> {
     }
 }
 
-/// The outcome that every participant of a transaction must have applied: what was told.
+/// Returns each of the client's transactions with the outcome that the coordinator reported for it, if any.
 pub fn reported_outcomes(world: &World) -> Vec<(TxnId, Option<Outcome>)> {
     let client: ClientName = CLIENT.parse().expect("a name");
-    let drawn = world.api_client().drawn.clone();
-    drawn.into_iter().map(|(id, _)| (id, world.oracle().outcome(&(client.clone(), id)))).collect()
+    let txns = world.api_client().txns.clone();
+    txns.into_iter().map(|txn| (txn.id, world.oracle().outcome(&(client.clone(), txn.id)))).collect()
 }

@@ -1,9 +1,13 @@
-//! A rescaling job on an engine. The engine itself is taken to be sound: it stores a completed checkpoint once, and only
-//! its newest attempt's, and it starts no attempt while an older one may still be opening. What it tells the sinks may be
-//! lost or late, and attempts it has given up may live on.
+//! A job under a checkpointing engine such as Flink. Each attempt restarts from the last completed checkpoint, with one
+//! to three workers that each have an [`EngineSink`].
 //!
-//! The last condition is needed: whoever opens last owns the sink, and an overtaken attempt that opens late aborts what
-//! is prepared for a checkpoint it has not heard of. [`SeededDefect::SupersededAttemptOpens`] shows it.
+//! The engine's notifications to the sinks may be lost or late, and the workers of a failed attempt may keep running as
+//! zombies. The simulation assumes that the engine is otherwise correct:
+//!
+//! - It stores a completed checkpoint once, and only for its newest attempt.
+//! - It starts no attempt while an older one may still be opening. The attempt that opens last owns the sink, so a
+//!   superseded one could abort transactions that were prepared for a checkpoint which it does not know.
+//!   [`SeededDefect::SupersededAttemptOpens`] breaks this rule.
 
 use std::time::Duration;
 
@@ -28,33 +32,41 @@ use crate::{
 
 /// The name of the job in the sink.
 pub const JOB: &str = "engine";
-/// A place that no source has: what is written there must never be seen.
-const STALE: u64 = 1_000_000;
+/// An offset beyond the end of the source. Only zombies write it, so it must never be published.
+const STALE_OFFSET: u64 = 1_000_000;
 
-/// What the engine remembers.
+/// The engine's own state, which survives crashes of the job's hosts.
 #[derive(Debug, Default)]
 pub struct EngineJobState {
-    attempt: u64,
+    newest_attempt: u64,
+    /// The id of the last checkpoint that was started, whether or not it completed.
     newest_checkpoint: u64,
-    completed: Completed,
-    opening: Option<Host>,
-    /// Whether all records are in a completed checkpoint that is committed to the end.
+    last_completed: CompletedCheckpoint,
+    /// The host on which an attempt is opening its sinks, if any.
+    opening_on: Option<Host>,
+    /// Whether a completed checkpoint covers all records, and all its transactions are committed.
     pub is_done: bool,
 }
 
 #[derive(Debug, Clone, Default)]
-struct Completed {
+struct CompletedCheckpoint {
+    /// 0 until the first checkpoint completes.
     id: u64,
+    /// The offset of the next record to read.
     offset: u64,
+    /// The serialized [`SnapshotElement`]s of all workers, which describe their prepared transactions.
     elements: Vec<Vec<u8>>,
 }
 
-/// A host dies, and with it the attempt that may have been opening there.
+/// Lets the engine start a new attempt if the crashed host was opening one.
 pub fn on_host_crash(world: &World, host: Host) {
     let mut engine = world.engine_job();
-    engine.opening = engine.opening.filter(|opening| *opening != host);
+    if engine.opening_on == Some(host) {
+        engine.opening_on = None;
+    }
 }
 
+/// One execution of the job, from a restored checkpoint until it finishes or fails.
 struct Attempt {
     world: World,
     number: u64,
@@ -65,22 +77,23 @@ struct Attempt {
 /// Runs attempts whenever the job is placed on this host, until it is done.
 pub async fn run(world: World, host: Host) {
     loop {
-        let is_busy = world.engine_job().opening.is_some() && world.defect != SeededDefect::SupersededAttemptOpens;
-        if world.placement(JOB) != host || world.engine_job().is_done || is_busy {
+        let must_wait_for_open =
+            world.engine_job().opening_on.is_some() && world.defect != SeededDefect::SupersededAttemptOpens;
+        if world.placement(JOB) != host || world.engine_job().is_done || must_wait_for_open {
             tokio::time::sleep(Duration::from_millis(100)).await;
             continue;
         }
-        let (number, from) = {
+        let (number, checkpoint) = {
             let mut engine = world.engine_job();
-            engine.attempt += 1;
-            engine.opening = Some(host);
-            (engine.attempt, engine.completed.clone())
+            engine.newest_attempt += 1;
+            engine.opening_on = Some(host);
+            (engine.newest_attempt, engine.last_completed.clone())
         };
-        world.trace(format!("{host} attempt {number} from checkpoint {} at {}", from.id, from.offset));
-        if let Err(error) = attempt(&world, host, number, from).await {
+        world.trace(format!("{host} attempt {number} from checkpoint {} at {}", checkpoint.id, checkpoint.offset));
+        if let Err(error) = run_attempt(&world, host, number, checkpoint).await {
             world.trace(format!("{host} attempt {number} fails: {}", error_variant_name(&error)));
-            // An attempt that was overtaken may be told anything; the newest one must be able to go on.
-            if is_unexpected(&error) && world.engine_job().attempt == number {
+            // A superseded attempt may fail with any error. The newest one may fail only because of a fault.
+            if is_unexpected(&error) && world.engine_job().newest_attempt == number {
                 world.record_violation(format!("{host} attempt {number}: {error}"));
             }
         }
@@ -88,30 +101,35 @@ pub async fn run(world: World, host: Host) {
     }
 }
 
-async fn attempt(world: &World, host: Host, number: u64, from: Completed) -> Result<(), RuntimeError> {
+async fn run_attempt(
+    world: &World,
+    host: Host,
+    number: u64,
+    checkpoint: CompletedCheckpoint,
+) -> Result<(), RuntimeError> {
     world.count("engine attempts");
     let parallelism = 1 + world.random_below(3) as u32;
-    let mut dealt = vec![Vec::new(); parallelism as usize];
-    for bytes in &from.elements {
+    // As in a rescale, any new worker may inherit any element of the checkpoint.
+    let mut elements_by_worker = vec![Vec::new(); parallelism as usize];
+    for bytes in &checkpoint.elements {
         let element = SnapshotElement::from_bytes(bytes)?;
-        dealt[world.random_below(u64::from(parallelism)) as usize].push(element);
+        let worker = world.random_below(u64::from(parallelism)) as usize;
+        elements_by_worker[worker].push(element);
     }
-    let opens = dealt.into_iter().zip(0..).map(|(elements, index)| {
+    let opens = elements_by_worker.into_iter().zip(0..).map(|(elements, index)| {
         let snapshot = Snapshot::from_elements(elements);
-        builder(world, host, from.id == 0, Worker::new(index, parallelism).expect("a worker")).open(
-            name(),
-            Some(CheckpointId::new(from.id)),
-            [snapshot],
-        )
+        let worker = Worker::new(index, parallelism).expect("a worker");
+        let builder = sink_builder(world, host, checkpoint.id == 0, worker);
+        builder.open(sink_name(), Some(CheckpointId::new(checkpoint.id)), [snapshot])
     });
     let mut workers = Vec::new();
-    let opened = join_all(opens).await;
-    world.engine_job().opening = None;
-    for opened in opened {
-        workers.push(opened?);
+    let open_results = join_all(opens).await;
+    world.engine_job().opening_on = None;
+    for result in open_results {
+        workers.push(result?);
     }
-    let mut attempt = Attempt { world: world.clone(), number, offset: from.offset, workers };
-    match attempt.work().await {
+    let mut attempt = Attempt { world: world.clone(), number, offset: checkpoint.offset, workers };
+    match attempt.process_records().await {
         Ok(()) => {
             for worker in attempt.workers {
                 worker.close().await?;
@@ -119,17 +137,22 @@ async fn attempt(world: &World, host: Host, number: u64, from: Completed) -> Res
             Ok(())
         }
         Err(error) => {
-            attempt.give_up();
+            attempt.maybe_leave_zombies();
             Err(error)
         }
     }
 }
 
-fn name() -> SinkName {
+fn sink_name() -> SinkName {
     JOB.parse().expect("a name")
 }
 
-fn builder(world: &World, host: Host, is_first: bool, worker: Worker) -> EngineSinkBuilder<MemorySink<Record>> {
+fn sink_builder(
+    world: &World,
+    host: Host,
+    is_first_start: bool,
+    worker: Worker,
+) -> EngineSinkBuilder<MemorySink<Record>> {
     EngineSinkBuilder::new(sink::output_sink(world), coordinator_api(world, host))
         .pending(PendingDisk { world: world.clone(), host })
         .owner(owner_name(host))
@@ -139,25 +162,27 @@ fn builder(world: &World, host: Host, is_first: bool, worker: Worker) -> EngineS
         .close_deadline(Duration::from_secs(1))
         .batch_records(2)
         .max_pending(2)
-        .first_start(is_first)
+        .first_start(is_first_start)
         .on_point(chaos::crash_at_points(world, host))
 }
 
 impl Attempt {
-    async fn work(&mut self) -> Result<(), RuntimeError> {
+    /// Writes the remaining records to random workers, with a checkpoint after every one to four records.
+    async fn process_records(&mut self) -> Result<(), RuntimeError> {
         while self.offset < RECORDS {
-            for _ in 0..=self.world.random_below(4).min(RECORDS - self.offset - 1) {
+            let record_count = (1 + self.world.random_below(4)).min(RECORDS - self.offset);
+            for _ in 0..record_count {
                 let worker = self.world.random_below(self.workers.len() as u64) as usize;
                 self.workers[worker].write(Record(JOB, self.offset)).await?;
                 self.offset += 1;
             }
             self.world.sleep_up_to(200).await;
-            if !self.checkpoint(self.offset == RECORDS).await? {
+            if !self.take_checkpoint(self.offset == RECORDS).await? {
                 return Ok(());
             }
         }
-        // Whatever was not told is told at the end; what an attempt before this one left was finished by `open`.
-        let newest = self.world.engine_job().completed.id;
+        // A final notification makes up for lost ones. `open` has already finished earlier attempts' transactions.
+        let newest = self.world.engine_job().last_completed.id;
         for worker in &mut self.workers {
             worker.checkpoint_completed(CheckpointId::new(newest))?;
         }
@@ -165,12 +190,14 @@ impl Attempt {
             worker.flush_commits().await?;
         }
         let mut engine = self.world.engine_job();
-        engine.is_done |= engine.attempt == self.number && engine.completed.offset == RECORDS;
+        if engine.newest_attempt == self.number && engine.last_completed.offset == RECORDS {
+            engine.is_done = true;
+        }
         Ok(())
     }
 
-    /// One checkpoint over all workers; `false`: this attempt was overtaken.
-    async fn checkpoint(&mut self, is_last: bool) -> Result<bool, RuntimeError> {
+    /// Takes a checkpoint of all workers, which may be declined. Returns `false` if this attempt has been superseded.
+    async fn take_checkpoint(&mut self, is_last: bool) -> Result<bool, RuntimeError> {
         let number = {
             let mut engine = self.world.engine_job();
             engine.newest_checkpoint += 1;
@@ -179,26 +206,29 @@ impl Attempt {
         let id = CheckpointId::new(number);
         let is_savepoint = self.world.draw_fault_one_in(6);
         let barrier = if is_savepoint { Barrier::savepoint(id) } else { Barrier::checkpoint(id) };
-        let drawn = join_all(self.workers.iter_mut().map(|worker| worker.pre_commit(barrier))).await;
+        let snapshots = join_all(self.workers.iter_mut().map(|worker| worker.pre_commit(barrier))).await;
         let mut elements = Vec::new();
-        for snapshot in drawn {
+        for snapshot in snapshots {
             let snapshot = Snapshot::from_bytes(&snapshot?.to_bytes())?;
             elements.extend(snapshot.elements().iter().map(SnapshotElement::to_bytes));
         }
         if !is_last && self.world.draw_fault_one_in(5) {
             self.world.count("checkpoints declined");
-            self.workers.iter_mut().try_for_each(|worker| worker.checkpoint_aborted(id))?;
+            for worker in &mut self.workers {
+                worker.checkpoint_aborted(id)?;
+            }
             return Ok(true);
         }
         {
             let mut engine = self.world.engine_job();
-            if engine.attempt != self.number {
+            if engine.newest_attempt != self.number {
                 return Ok(false);
             }
-            engine.completed = Completed { id: number, offset: self.offset, elements };
+            engine.last_completed = CompletedCheckpoint { id: number, offset: self.offset, elements };
         }
         self.world.trace(format!("checkpoint {number} completes at {}", self.offset));
         for worker in &mut self.workers {
+            // An engine need not notify the completion of a savepoint. The next checkpoint then commits both.
             if is_savepoint || self.world.draw_fault_one_in(4) {
                 self.world.count("notifications lost");
             } else {
@@ -208,33 +238,34 @@ impl Attempt {
         Ok(true)
     }
 
-    /// The engine gives the attempt up; now and then its workers do not hear of it.
-    fn give_up(&mut self) {
+    /// Sometimes keeps the workers of a failed attempt running, as if the engine's cancellation had not reached them.
+    fn maybe_leave_zombies(&mut self) {
         if !self.world.draw_fault_one_in(2) {
             return;
         }
         for worker in std::mem::take(&mut self.workers) {
             self.world.count("zombie workers");
-            tokio::spawn(live_on(self.world.clone(), worker));
+            tokio::spawn(run_zombie(self.world.clone(), worker));
         }
     }
 }
 
-async fn live_on(world: World, mut worker: EngineSink<MemorySink<Record>>) {
+/// Makes a late call on a worker of a failed attempt. Errors are expected, and the invariants catch any harm.
+async fn run_zombie(world: World, mut worker: EngineSink<MemorySink<Record>>) {
     world.sleep_up_to(1500).await;
     match world.random_below(4) {
         0 => {
-            let newest = CheckpointId::new(world.engine_job().completed.id);
+            let newest = CheckpointId::new(world.engine_job().last_completed.id);
             drop(worker.checkpoint_completed(newest));
             world.sleep_up_to(1500).await;
         }
         1 => {
-            drop(worker.write(Record(JOB, STALE)).await);
+            drop(worker.write(Record(JOB, STALE_OFFSET)).await);
             world.sleep_up_to(500).await;
         }
         2 => {
-            drop(worker.write(Record(JOB, STALE)).await);
-            drop(worker.pre_commit(Barrier::checkpoint(CheckpointId::new(STALE))).await);
+            drop(worker.write(Record(JOB, STALE_OFFSET)).await);
+            drop(worker.pre_commit(Barrier::checkpoint(CheckpointId::new(STALE_OFFSET))).await);
         }
         _ => drop(worker.close().await),
     }

@@ -19,17 +19,18 @@ use ratified_runtime::{
 
 use crate::model::world::Host;
 
-/// Who a host is.
+/// Returns the name under which a host opens a client.
 fn owner_name(host: Host) -> ShortText {
     ShortText::try_from(host.to_owned()).expect("a short text")
 }
 
-/// How long an OPEN transaction lives without its owner.
+/// Returns the time after which the coordinator aborts an open transaction whose owner has gone silent.
 fn transaction_timeout() -> TimeoutMs {
     serde_json::from_value(1500.into()).expect("a timeout")
 }
 
-/// The variant's name. The rest can hold the process id, which differs from run to run.
+/// Returns only the name of the error's variant, for the trace. Its fields can hold the process id, which differs from
+/// run to run.
 fn error_variant_name(error: &RuntimeError) -> String {
     let text = format!("{error:?}");
     text.split([' ', '(', '{']).next().unwrap_or_default().to_owned()

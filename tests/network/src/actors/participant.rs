@@ -1,4 +1,7 @@
-//! A participant that pulls its decisions, applies them to a disk of its own and acknowledges.
+//! A participant: a service that must apply the outcome of each transaction in which it takes part.
+//!
+//! It polls the coordinator for decisions, applies each one durably, and then acknowledges it. The coordinator repeats
+//! a decision until it is acknowledged, so a crash at any point must not lose one.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -10,48 +13,49 @@ use crate::{
     model::world::{Host, World, coordinator_api},
 };
 
-/// What participants have applied, by participant and transaction.
+/// The outcome that each participant has applied for each transaction.
 pub type AppliedOutcomes = BTreeMap<(Host, TxnKey), Outcome>;
 
-/// Pulls for ever.
+/// Polls for decisions until the host crashes.
 pub async fn run(world: World, host: Host) {
     let coordinator = coordinator_api(&world, host);
     let name: ParticipantName = host.parse().expect("a name");
-    let mut after = None;
+    let mut cursor = None;
     loop {
-        let answer = coordinator.decisions(&name, Some(Duration::from_millis(700)), after.as_deref()).await;
-        let Ok(answer) = answer else {
+        let response = coordinator.decisions(&name, Some(Duration::from_millis(700)), cursor.as_deref()).await;
+        let Ok(response) = response else {
             world.sleep_up_to(100).await;
             continue;
         };
-        let mut is_complete = true;
-        for decision in answer.decisions {
+        let mut applied_all = true;
+        for decision in response.decisions {
             let outcome = decision.outcome.known().expect("an outcome of this version");
             if world.draw_fault_one_in(10) {
                 world.count("applies failed");
-                is_complete = false;
+                applied_all = false;
                 continue;
             }
             let acknowledges_first = world.defect == SeededDefect::AcksBeforeApplied;
             if !acknowledges_first {
                 apply(&world, host, &decision, outcome).await;
             }
-            die_now_and_then(&world, host).await;
+            maybe_crash(&world, host).await;
             let acked = coordinator.ack(&decision.client_name, decision.txn_id, &name, outcome).await;
             if let Err(error) = acked {
                 world.record_violation(format!("{host} may not acknowledge {}: {error}", decision.txn_id));
             }
-            die_now_and_then(&world, host).await;
+            maybe_crash(&world, host).await;
             if acknowledges_first {
                 apply(&world, host, &decision, outcome).await;
             }
         }
-        after = is_complete.then_some(answer.cursor);
+        // Without a cursor, the next poll returns the skipped decisions again.
+        cursor = applied_all.then_some(response.cursor);
     }
 }
 
-/// A crash between applying and acknowledging, or right behind both.
-async fn die_now_and_then(world: &World, host: Host) {
+/// Sometimes crashes the host. The sleep keeps the participant from continuing before the crash takes effect.
+async fn maybe_crash(world: &World, host: Host) {
     if world.draw_fault_one_in(20) {
         world.count("participants killed");
         world.request_crash(host);
@@ -62,9 +66,9 @@ async fn die_now_and_then(world: &World, host: Host) {
 async fn apply(world: &World, host: Host, decision: &Decision, outcome: Outcome) {
     world.sleep_up_to(60).await;
     let key = (decision.client_name.clone(), decision.txn_id);
-    let before = world.oracle().applied.insert((host, key), outcome);
+    let earlier = world.oracle().applied.insert((host, key), outcome);
     world.trace(format!("{host} applies {outcome:?} of {}", world.short_id(decision.txn_id)));
-    if before.is_some_and(|before| before != outcome) {
+    if earlier.is_some_and(|earlier| earlier != outcome) {
         world.record_violation(format!("{host} heard both outcomes of {}", decision.txn_id));
     }
 }

@@ -1,4 +1,7 @@
-//! A job that checkpoints itself, on whichever host it is placed; sometimes on two at once.
+//! A job without an engine: it takes its own checkpoints, and stores its source position with each commit.
+//!
+//! It runs on the host where it is placed. After a failover the old host keeps running too, until the coordinator
+//! fences it. Depending on the seed, the job uses `Job::named` with dead letters, or the lower-level `Job::new`.
 
 use std::time::Duration;
 
@@ -20,17 +23,18 @@ use crate::{
     },
 };
 
-/// The name of the job in the sink, and its client.
+/// The job's name, in the sink and as a client of the coordinator.
 pub const JOB: &str = "split";
 const CHECKPOINT_RECORDS: u64 = 3;
 const CHECKPOINT_INTERVAL: Duration = Duration::from_millis(250);
 const BATCH_RECORDS: usize = 3;
 
-/// What is known of the job outside of it.
+/// The job's progress, which survives crashes of its hosts.
 #[derive(Debug, Default)]
 pub struct SelfCheckpointingJobState {
+    /// Whether an attempt has opened the job's client. Later attempts do not declare a first start.
     has_opened: bool,
-    /// Whether a run came to the end of the source.
+    /// Whether an attempt has reached the end of the source.
     pub is_done: bool,
 }
 
@@ -41,51 +45,58 @@ pub async fn run(world: World, host: Host) {
             tokio::time::sleep(Duration::from_millis(100)).await;
             continue;
         }
-        let is_first = !world.self_checkpointing_job().has_opened;
-        match attempt(&world, host, is_first).await {
+        let is_first_start = !world.self_checkpointing_job().has_opened;
+        match run_attempt(&world, host, is_first_start).await {
             Ok(position) => {
                 world.trace(format!("{host} has read to {position}"));
                 world.self_checkpointing_job().is_done = position == RECORDS;
             }
-            Err(error) => judge(&world, host, is_first, &error),
+            Err(error) => check_error(&world, host, is_first_start, &error),
         }
         world.sleep_up_to(150).await;
     }
 }
 
-async fn attempt(world: &World, host: Host, is_first: bool) -> Result<u64, JobError> {
+/// Runs the job once, and returns its final source position.
+async fn run_attempt(world: &World, host: Host, is_first_start: bool) -> Result<u64, JobError> {
     world.count("split job starts");
-    let source = SimSource { world: world.clone(), next: 0 };
+    let source = SimSource { world: world.clone(), next_offset: 0 };
     if world.job_variant.is_named() {
-        run_named(world, host, is_first, source).await
+        run_named(world, host, is_first_start, source).await
     } else {
-        run_unsupervised(world, host, is_first, source).await
+        run_unsupervised(world, host, is_first_start, source).await
     }
 }
 
-async fn run_named(world: &World, host: Host, is_first: bool, source: SimSource) -> Result<u64, JobError> {
+async fn run_named(world: &World, host: Host, is_first_start: bool, source: SimSource) -> Result<u64, JobError> {
     let shared = world.clone();
     let job = Job::named(JOB)
         .source(CustomSource::new(source))
-        .parse(|place| bad_records::parse(*place))
+        .parse(|offset| bad_records::parse(*offset))
         .sink(sink::output_sink(world))
         .dead_letters_with(sink::dead_letter_sink(world), bad_records::to_record)
         .coordinator_api(coordinator_api(world, host))
-        .sink_options(move |options| configure(options, &shared, host, is_first))
+        .sink_options(move |options| configure_sink(options, &shared, host, is_first_start))
         .checkpoint_records(CHECKPOINT_RECORDS)
         .checkpoint_interval(CHECKPOINT_INTERVAL)
         .batch_records(BATCH_RECORDS)
         .stop_on_signals(false);
     let summary = job.run().await.map_err(|error| error.job_error().expect("a valid configuration").clone())?;
-    (0..summary.restarts).for_each(|_| world.count("named job reopens"));
+    for _ in 0..summary.restarts {
+        world.count("named job reopens");
+    }
     Ok(summary.last_attempt::<u64>().expect("a report").position)
 }
 
-async fn run_unsupervised(world: &World, host: Host, is_first: bool, source: SimSource) -> Result<u64, JobError> {
-    let sink =
-        configure(JobSinkBuilder::new(sink::output_sink(world), coordinator_api(world, host)), world, host, is_first);
-    let transform = |place: u64, emit: &mut Vec<Record>| {
-        emit.push(Record(JOB, place));
+async fn run_unsupervised(world: &World, host: Host, is_first_start: bool, source: SimSource) -> Result<u64, JobError> {
+    let sink = configure_sink(
+        JobSinkBuilder::new(sink::output_sink(world), coordinator_api(world, host)),
+        world,
+        host,
+        is_first_start,
+    );
+    let transform = |offset: u64, emit: &mut Vec<Record>| {
+        emit.push(Record(JOB, offset));
         Ok::<_, Cause>(())
     };
     let job = Job::new(JOB.parse().expect("a name"), source, transform, sink)
@@ -96,7 +107,7 @@ async fn run_unsupervised(world: &World, host: Host, is_first: bool, source: Sim
     Ok(job.run().await?.position)
 }
 
-fn configure<S>(options: JobSinkBuilder<S>, world: &World, host: Host, is_first: bool) -> JobSinkBuilder<S> {
+fn configure_sink<S>(options: JobSinkBuilder<S>, world: &World, host: Host, is_first_start: bool) -> JobSinkBuilder<S> {
     options
         .pending(PendingDisk { world: world.clone(), host })
         .owner(owner_name(host))
@@ -105,33 +116,35 @@ fn configure<S>(options: JobSinkBuilder<S>, world: &World, host: Host, is_first:
         .close_deadline(Duration::from_secs(1))
         .batch_records(2)
         .max_pending(2)
-        .first_start(is_first)
+        .first_start(is_first_start)
         .on_point(chaos::crash_at_points(world, host))
 }
 
-fn judge(world: &World, host: Host, was_first: bool, error: &JobError) {
-    world.trace(format!("{host} fails: {}", kind(error)));
-    let is_never = match error {
-        JobError::Runtime(RuntimeError::ClientUnknown { .. }) => !was_first,
+/// Traces the error of an attempt, and records a violation if no injected fault can explain it.
+fn check_error(world: &World, host: Host, was_first_start: bool, error: &JobError) {
+    world.trace(format!("{host} fails: {}", error_for_trace(error)));
+    let is_violation = match error {
+        JobError::Runtime(RuntimeError::ClientUnknown { .. }) => !was_first_start,
         JobError::Runtime(error) => is_unexpected(error),
         _ => true,
     };
-    if is_never {
+    if is_violation {
         world.record_violation(format!("{host}: {error}"));
     }
 }
 
-/// A short form of an error, for the trace.
-fn kind(error: &JobError) -> String {
+/// Returns a description of the error that is the same in every run of a seed.
+fn error_for_trace(error: &JobError) -> String {
     match error {
         JobError::Runtime(error) => error_variant_name(error),
         other => other.to_string(),
     }
 }
 
+/// A source whose records are their own offsets, from 0 up to [`RECORDS`].
 struct SimSource {
     world: World,
-    next: u64,
+    next_offset: u64,
 }
 
 #[async_trait]
@@ -141,40 +154,42 @@ impl Source for SimSource {
 
     async fn seek(&mut self, position: Option<&u64>) -> Result<(), Cause> {
         self.world.self_checkpointing_job().has_opened = true;
-        self.next = position.copied().unwrap_or_default();
-        self.world.trace(format!("split goes on from {}", self.next));
+        self.next_offset = position.copied().unwrap_or_default();
+        self.world.trace(format!("split goes on from {}", self.next_offset));
         Ok(())
     }
 
     async fn read(&mut self, max_records: usize) -> Result<Read<u64>, Cause> {
         self.world.sleep_up_to(150).await;
+        // Only `Job::named` recovers from a source's errors.
         if self.world.job_variant.is_named() && self.world.draw_fault_one_in(30) {
             self.world.count("source outages");
             return Err(Cause::temporary("the source is down"));
         }
-        if self.next == RECORDS {
+        if self.next_offset == RECORDS {
             return Ok(Read::End);
         }
-        let count = self.world.random_below(max_records as u64 + 1).min(RECORDS - self.next);
+        let count = self.world.random_below(max_records as u64 + 1).min(RECORDS - self.next_offset);
         if count == 0 {
             return Ok(Read::Idle);
         }
-        let places = self.next..self.next + count;
-        self.next += count;
-        Ok(Read::Records(places.collect()))
+        let offsets = self.next_offset..self.next_offset + count;
+        self.next_offset += count;
+        Ok(Read::Records(offsets.collect()))
     }
 
     fn position(&self) -> u64 {
-        self.next
+        self.next_offset
     }
 
     fn capabilities(&self) -> SourceCapabilities {
         SourceCapabilities::default().can_rewind(self.world.job_variant.can_rewind())
     }
 
+    /// A real source may delete acknowledged records, so all of them must be published by now.
     async fn acknowledge(&mut self, position: &u64) -> Result<(), Cause> {
         let visible = bad_records::visible_offsets(&self.world);
-        if !(0..*position).all(|place| visible.contains(&place)) {
+        if !(0..*position).all(|offset| visible.contains(&offset)) {
             self.world.record_violation(format!("the source is acknowledged to {position}, visible are {visible:?}"));
         }
         Ok(())

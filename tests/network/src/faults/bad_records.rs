@@ -1,4 +1,6 @@
-//! The split job's bad records: which they are, how the sink rejects them, and where they must end.
+//! The self-checkpointing job's bad records, which must end up in its dead-letter sink instead of its output.
+//!
+//! They have fixed offsets. An "unreadable" one fails to parse, and the sink rejects a "forbidden" one.
 
 use ratified_runtime::{BoxError, SinkError, job::DeadLetter};
 
@@ -11,12 +13,13 @@ use crate::{
     },
 };
 
-/// The reasons of dead letters. They also take the place of the job's name in the dead-letter sink's records.
+// The reasons of dead letters. In the dead-letter sink, a record has its reason in place of the job's name.
 const UNREADABLE: &str = "unreadable";
 const FORBIDDEN: &str = "forbidden";
+/// Any other reason, which no dead letter may have.
 const UNEXPLAINED: &str = "unexplained";
 
-/// The API of a run's split job.
+/// Which job API the self-checkpointing job uses in a run.
 #[derive(Debug, Clone, Copy)]
 pub enum JobVariant {
     /// `Job::new`, without bad records.
@@ -33,14 +36,14 @@ pub enum JobVariant {
 /// How the sink reports a bad record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RejectionPoint {
-    /// `write` names its index.
+    /// `write` fails with the record's index.
     AtWrite,
-    /// `pre_commit` fails without a scope, so the job must search for it.
+    /// `pre_commit` fails without naming the record, so the job must search for it.
     AtPreCommit,
 }
 
 impl JobVariant {
-    /// Three runs in four use `Job::named`.
+    /// Draws a variant. Three runs in four use `Job::named`.
     pub fn draw(rng: &mut Rng) -> Self {
         if rng.one_in(4) {
             return Self::Unsupervised;
@@ -51,44 +54,47 @@ impl JobVariant {
         }
     }
 
-    /// Whether the job runs under `Job::named`.
+    /// Returns whether the job runs under `Job::named`.
     pub fn is_named(self) -> bool {
         matches!(self, Self::Named { .. })
     }
 
-    /// Whether the source declares that it can rewind.
+    /// Returns whether the source declares that it can rewind.
     pub fn can_rewind(self) -> bool {
         matches!(self, Self::Named { can_rewind: true, .. })
     }
 }
 
-/// Where an input of a named job belongs: in the output, or in the dead letters under its reason.
-fn destination(place: u64) -> &'static str {
-    match place {
+/// Returns the job's name for a good record, and the dead-letter reason for a bad one.
+fn destination(offset: u64) -> &'static str {
+    match offset {
         3 | 10 | 11 | 20 => UNREADABLE,
         5 | 12 | 13 | 23 => FORBIDDEN,
         _ => JOB,
     }
 }
 
-/// The named job's first step.
+/// Turns a source offset into a record, as the parse step of `Job::named`.
 ///
 /// # Errors
 /// The input is unreadable.
-pub fn parse(place: u64) -> Result<Record, BoxError> {
-    if destination(place) == UNREADABLE { Err(UNREADABLE.into()) } else { Ok(Record(JOB, place)) }
+pub fn parse(offset: u64) -> Result<Record, BoxError> {
+    if destination(offset) == UNREADABLE { Err(UNREADABLE.into()) } else { Ok(Record(JOB, offset)) }
 }
 
-/// The sink's check of its records in this call.
+/// Validates the records of a `write` or `pre_commit` call on behalf of the sink.
 ///
 /// # Errors
-/// One of them is forbidden, and the run's sink reports that in this call.
-pub fn reject_forbidden(world: &World, call: RejectionPoint, records: &[Record]) -> Result<(), SinkError> {
-    let is_checked = matches!(world.job_variant, JobVariant::Named { rejection_point, .. } if rejection_point == call);
-    let found =
-        records.iter().position(|Record(job, place)| is_checked && *job == JOB && destination(*place) == FORBIDDEN);
-    let Some(index) = found else { return Ok(()) };
-    if call == RejectionPoint::AtWrite {
+/// A record is forbidden, and `current_call` is this run's rejection point.
+pub fn reject_forbidden(world: &World, current_call: RejectionPoint, records: &[Record]) -> Result<(), SinkError> {
+    let is_checked =
+        matches!(world.job_variant, JobVariant::Named { rejection_point, .. } if rejection_point == current_call);
+    if !is_checked {
+        return Ok(());
+    }
+    let is_forbidden = |Record(job, offset): &Record| *job == JOB && destination(*offset) == FORBIDDEN;
+    let Some(index) = records.iter().position(is_forbidden) else { return Ok(()) };
+    if current_call == RejectionPoint::AtWrite {
         world.count("records rejected at write");
         Err(SinkError::invalid_record(FORBIDDEN).at_record(index))
     } else {
@@ -97,27 +103,27 @@ pub fn reject_forbidden(world: &World, call: RejectionPoint, records: &[Record])
     }
 }
 
-/// A dead letter as its reason and the place of its input.
+/// Converts a dead letter into a record of its reason and the offset of its input.
 pub fn to_record(letter: &DeadLetter) -> Record {
     let reason = [UNREADABLE, FORBIDDEN].into_iter().find(|reason| letter.reason.contains(reason));
-    // The job also converts a sample letter, which has no place and is never written.
+    // The job also converts a sample letter, which has no offset and is never written.
     Record(reason.unwrap_or(UNEXPLAINED), letter.content.parse().unwrap_or(RECORDS))
 }
 
-/// The inputs that are visible as output or as dead letters.
+/// Returns the offsets that are published, as output or as dead letters.
 pub fn visible_offsets(world: &World) -> Vec<u64> {
     let output = world.sink().visible_offsets(JOB);
     let letters = world.dead_letters();
     [output, letters.visible_offsets(UNREADABLE), letters.visible_offsets(FORBIDDEN)].concat()
 }
 
-/// Every input is visible exactly where it belongs.
+/// Checks that each input is published exactly once: a good one as output, and a bad one as a dead letter.
 pub fn check_final_state(world: &World) {
-    let belongs_in = |place| if world.job_variant.is_named() { destination(place) } else { JOB };
+    let belongs_in = |offset| if world.job_variant.is_named() { destination(offset) } else { JOB };
     for name in [JOB, UNREADABLE, FORBIDDEN, UNEXPLAINED] {
         let visible =
             if name == JOB { world.sink().visible_offsets(name) } else { world.dead_letters().visible_offsets(name) };
-        let expected: Vec<_> = (0..RECORDS).filter(|place| belongs_in(*place) == name).collect();
+        let expected: Vec<_> = (0..RECORDS).filter(|offset| belongs_in(*offset) == name).collect();
         if visible != expected {
             world.record_violation(format!(
                 "the visible records of kind {name} are {visible:?} instead of {expected:?}"

@@ -1,4 +1,7 @@
-//! What goes wrong: drawn from the seed, step by step, until the healing.
+//! Injects the faults that strike from outside a host: crashes, network faults, disk errors and job failovers.
+//!
+//! The main loop calls [`Chaos::step`] before each step of the simulation. Crashes and network faults are repaired
+//! after a random time. After three to eight simulated seconds the run "heals", and no more faults occur.
 
 use std::time::Duration;
 
@@ -14,28 +17,32 @@ use crate::{
     },
 };
 
-/// Latency of a link that has recovered.
-const USUAL_MS: u64 = 15;
+/// The latency of a repaired link.
+const NORMAL_LATENCY_MS: u64 = 15;
 
-/// How long a fault lasts.
+/// The action that ends a fault.
 enum Repair {
-    Bounce(Host),
+    /// Restarts a crashed host.
+    Restart(Host),
+    /// Restores the link between a host and the coordinator.
     Link(Host),
 }
 
-/// The faults of one run.
+/// The fault schedule of one run.
 pub struct Chaos {
     world: World,
     rng: Rng,
     heal_at_ms: u64,
-    pause_ms: u64,
-    next_ms: u64,
+    /// The time between two faults ranges from half of this to twice this.
+    fault_interval_ms: u64,
+    next_fault_ms: u64,
+    /// Each pending repair, after the time in milliseconds at which it is due.
     repairs: Vec<(u64, Repair)>,
-    down: Vec<Host>,
+    crashed_hosts: Vec<Host>,
 }
 
-/// The hook that lets a host die at a point of the runtime, after the runtime has passed it and before any answer can
-/// reach it.
+/// Returns a hook that sometimes crashes the host at a [`Point`] of the SDK's commit protocol. The crash comes after
+/// the runtime has passed the point, and before any further response can reach it.
 pub fn crash_at_points(world: &World, host: Host) -> impl Fn(Point) + Send + Sync + 'static {
     let world = world.clone();
     move |point| {
@@ -55,19 +62,27 @@ pub fn crash_at_points(world: &World, host: Host) -> impl Fn(Point) + Send + Syn
 }
 
 impl Chaos {
-    /// Faults from the beginning to the healing.
+    /// Draws how frequent the faults of a run are, and when they stop.
     pub fn new(world: World, mut rng: Rng) -> Self {
         let heal_at_ms = rng.between(3000, 8000);
-        let pause_ms = rng.pick(&[150, 300, 600, 1200]);
-        Self { world, rng, heal_at_ms, pause_ms, next_ms: 0, repairs: Vec::new(), down: Vec::new() }
+        let fault_interval_ms = rng.pick(&[150, 300, 600, 1200]);
+        Self {
+            world,
+            rng,
+            heal_at_ms,
+            fault_interval_ms,
+            next_fault_ms: 0,
+            repairs: Vec::new(),
+            crashed_hosts: Vec::new(),
+        }
     }
 
-    /// When everything is healed.
+    /// Returns the time at which the faults stop.
     pub fn heal_at_ms(&self) -> u64 {
         self.heal_at_ms
     }
 
-    /// Does what is due at this moment.
+    /// Performs the requested crashes, and the repairs and faults that are due.
     pub fn step(&mut self, sim: &mut Sim<'_>) {
         let now = self.world.now_ms();
         for host in self.world.take_crash_requests() {
@@ -76,21 +91,22 @@ impl Chaos {
         if now >= self.heal_at_ms && !self.world.is_healed() {
             self.heal(sim);
         }
-        let (due, later) = std::mem::take(&mut self.repairs).into_iter().partition(|(at, _)| *at <= now);
+        let repairs = std::mem::take(&mut self.repairs);
+        let (due, later): (Vec<_>, Vec<_>) = repairs.into_iter().partition(|(due_ms, _)| *due_ms <= now);
         self.repairs = later;
-        let due: Vec<(u64, Repair)> = due;
         for (_, repair) in due {
             self.repair(sim, repair);
         }
-        if now >= self.next_ms && !self.world.is_healed() {
-            self.next_ms = now + self.rng.between(self.pause_ms / 2, self.pause_ms * 2);
-            self.fault(sim);
+        if now >= self.next_fault_ms && !self.world.is_healed() {
+            self.next_fault_ms = now + self.rng.between(self.fault_interval_ms / 2, self.fault_interval_ms * 2);
+            self.inject_fault(sim);
         }
     }
 
-    fn fault(&mut self, sim: &mut Sim<'_>) {
+    fn inject_fault(&mut self, sim: &mut Sim<'_>) {
         let host = self.rng.pick(&CLIENT_HOSTS);
-        let what = match self.rng.below(11) {
+        // The arms that do not return break the host's link to the coordinator, and share the repair below.
+        let link_fault = match self.rng.below(11) {
             0 | 1 => {
                 self.crash(sim, COORDINATOR);
                 return;
@@ -100,7 +116,7 @@ impl Chaos {
                 return;
             }
             3 => {
-                // The power goes: the other side is not told that its connections are gone.
+                // A power loss. The partition keeps the other side from noticing that its connections are gone.
                 sim.partition(host, COORDINATOR);
                 let victim = if self.rng.one_in(2) { host } else { COORDINATOR };
                 self.crash(sim, victim);
@@ -127,13 +143,14 @@ impl Chaos {
                 "latency spikes"
             }
             9 => {
-                let (job, homes) = self.rng.pick(&[
+                // A failover moves a job to the other of its two hosts.
+                let (job, [first, second]) = self.rng.pick(&[
                     (self_checkpointing_job::JOB, ["split-a", "split-b"]),
                     (engine_job::JOB, ["engine-a", "engine-b"]),
                 ]);
-                let home = homes[usize::from(self.world.placement(job) == homes[0])];
-                self.world.trace(format!("{job} is placed on {home}"));
-                self.world.place(job, home);
+                let new_host = if self.world.placement(job) == first { second } else { first };
+                self.world.trace(format!("{job} is placed on {new_host}"));
+                self.world.place(job, new_host);
                 self.world.count("failovers");
                 return;
             }
@@ -143,14 +160,14 @@ impl Chaos {
                 return;
             }
         };
-        self.world.count(what);
-        self.world.trace(format!("{what}: {host}"));
-        let lasts_ms = self.rng.pick(&[100, 400, 900, 2500]);
-        self.repairs.push((self.world.now_ms() + lasts_ms, Repair::Link(host)));
+        self.world.count(link_fault);
+        self.world.trace(format!("{link_fault}: {host}"));
+        let duration_ms = self.rng.pick(&[100, 400, 900, 2500]);
+        self.repairs.push((self.world.now_ms() + duration_ms, Repair::Link(host)));
     }
 
     fn crash(&mut self, sim: &mut Sim<'_>, host: Host) {
-        if self.down.contains(&host) {
+        if self.crashed_hosts.contains(&host) {
             return;
         }
         self.world.count(if host == COORDINATOR { "coordinator crashes" } else { "other crashes" });
@@ -158,42 +175,47 @@ impl Chaos {
         if host == COORDINATOR {
             let (lost, kept) = self.world.disk().crash(&mut self.rng);
             self.world.trace(format!("{host} crashes, {lost} batches lost, {kept} kept by chance"));
-            (0..lost).for_each(|_| self.world.count("unsynced batches lost"));
-            (0..kept).for_each(|_| self.world.count("unsynced batches kept"));
+            for _ in 0..lost {
+                self.world.count("unsynced batches lost");
+            }
+            for _ in 0..kept {
+                self.world.count("unsynced batches kept");
+            }
         } else {
             self.world.trace(format!("{host} crashes"));
             pending_store::on_host_crash(&self.world, host);
             engine_job::on_host_crash(&self.world, host);
         }
-        self.down.push(host);
-        let lasts_ms = self.rng.pick(&[20, 100, 400, 1500]);
-        self.repairs.push((self.world.now_ms() + lasts_ms, Repair::Bounce(host)));
+        self.crashed_hosts.push(host);
+        let duration_ms = self.rng.pick(&[20, 100, 400, 1500]);
+        self.repairs.push((self.world.now_ms() + duration_ms, Repair::Restart(host)));
     }
 
     fn repair(&mut self, sim: &mut Sim<'_>, repair: Repair) {
         match repair {
-            Repair::Bounce(host) => {
+            Repair::Restart(host) => {
                 self.world.trace(format!("{host} comes back"));
-                self.down.retain(|down| *down != host);
+                self.crashed_hosts.retain(|crashed| *crashed != host);
                 sim.bounce(host);
             }
             Repair::Link(host) => {
                 self.world.trace(format!("{host} is reached again"));
                 sim.release(host, COORDINATOR);
                 sim.repair(host, COORDINATOR);
-                sim.set_link_latency(host, COORDINATOR, Duration::from_millis(USUAL_MS));
+                sim.set_link_latency(host, COORDINATOR, Duration::from_millis(NORMAL_LATENCY_MS));
             }
         }
     }
 
+    /// Stops the faults and repairs all links. Crashed hosts still restart at their scheduled time.
     fn heal(&mut self, sim: &mut Sim<'_>) {
         self.world.trace("everything heals");
         self.world.heal();
         for host in CLIENT_HOSTS {
             self.repair(sim, Repair::Link(host));
         }
-        self.repairs.retain(|(_, repair)| matches!(repair, Repair::Bounce(_)));
-        // A disk that has failed once in this process stays failed: the process has to go.
+        self.repairs.retain(|(_, repair)| matches!(repair, Repair::Restart(_)));
+        // A coordinator cannot recover from a disk error while it runs, so it has to restart.
         if self.world.disk().successes_before_failure.take().is_some() {
             self.crash(sim, COORDINATOR);
         }

@@ -7,21 +7,19 @@ use ratified_runtime::Outcome;
 use crate::{
     actors::{api_client, engine_job},
     faults::bad_records,
-    model::{
-        disk,
-        world::{RECORDS, World},
-    },
+    model::world::{RECORDS, World},
 };
 
-/// Whether all actors are done and no transaction is unfinished.
+/// Returns whether all actors are done and no transaction is unfinished.
 pub fn has_converged(world: &World) -> bool {
     world.self_checkpointing_job().is_done
         && world.engine_job().is_done
         && world.api_client().is_done
-        && unfinished(world).is_empty()
+        && unfinished_txns(world).is_empty()
 }
 
-/// Everything read is visible once, everything begun is ended, and every participant did what everybody was told.
+/// Checks that each record is published once, that all transactions are finished, and that the participants applied
+/// the outcomes which the coordinator reported.
 pub fn check_final_state(world: &World) {
     bad_records::check_final_state(world);
     let visible = world.sink().visible_offsets(engine_job::JOB);
@@ -29,30 +27,35 @@ pub fn check_final_state(world: &World) {
         world.record_violation(format!("of {} are visible {visible:?}", engine_job::JOB));
     }
     if !has_converged(world) {
-        let jobs = (world.self_checkpointing_job().is_done, world.engine_job().is_done, world.api_client().is_done);
+        let done_flags =
+            (world.self_checkpointing_job().is_done, world.engine_job().is_done, world.api_client().is_done);
         world.record_violation(format!(
-            "it does not come to rest; split, engine and ledger done: {jobs:?}, live: {:?}",
-            unfinished(world)
+            "it does not come to rest; split, engine and ledger done: {done_flags:?}, live: {:?}",
+            unfinished_txns(world)
         ));
     }
-    let told: BTreeMap<_, _> = api_client::reported_outcomes(world).into_iter().collect();
+    let reported: BTreeMap<_, _> = api_client::reported_outcomes(world).into_iter().collect();
     let applied = world.oracle().applied.clone();
     for ((host, (_, id)), outcome) in &applied {
-        if told.get(id).copied().flatten().is_some_and(|told| told != *outcome) {
+        if let Some(Some(reported_outcome)) = reported.get(id)
+            && reported_outcome != outcome
+        {
             world.record_violation(format!("{host} has applied {outcome} of {id}, which was told otherwise"));
         }
     }
-    // The first participant is in every transaction.
-    for (id, outcome) in told.iter().filter_map(|(id, outcome)| Some((id, (*outcome)?))) {
-        let has_applied = applied.iter().any(|((host, (_, of)), what)| *host == "p-0" && of == id && *what == outcome);
-        if !has_applied && outcome == Outcome::Committed {
+    // `p-0` takes part in every transaction of the API client, so it must have applied each commit.
+    for (id, outcome) in &reported {
+        let Some(outcome @ Outcome::Committed) = outcome else { continue };
+        let has_applied = applied.iter().any(|((host, (_, applied_id)), applied_outcome)| {
+            *host == "p-0" && applied_id == id && applied_outcome == outcome
+        });
+        if !has_applied {
             world.record_violation(format!("p-0 has never applied {outcome} of {id}"));
         }
     }
 }
 
-/// What is left of live transactions on the coordinator's disk.
-fn unfinished(world: &World) -> Vec<String> {
-    let platter: &disk::DiskState = &world.disk();
-    platter.unfinished_txns()
+/// Describes the unfinished transactions on the coordinator's disk.
+fn unfinished_txns(world: &World) -> Vec<String> {
+    world.disk().unfinished_txns()
 }

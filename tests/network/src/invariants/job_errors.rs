@@ -1,14 +1,15 @@
 //! The errors with which a job may fail. Any other error is a violation.
 
-use ratified_runtime::RuntimeError;
+use ratified_runtime::{ApiError, RuntimeError};
 
-/// Errors that no fault of a run may lead to.
+/// Returns whether no injected fault can explain the error. Faults can fence a job, abort its transaction, fail its
+/// sink or make the coordinator unreachable. They never replace the coordinator's store or misconfigure the job.
 pub fn is_unexpected(error: &RuntimeError) -> bool {
     use RuntimeError as E;
     match error {
         E::OpenIncomplete { cause, .. } => is_unexpected(cause),
         E::Coordinator(error) => {
-            matches!(error, ratified_runtime::ApiError::StoreChanged { .. } | ratified_runtime::ApiError::Setup(_))
+            matches!(error, ApiError::StoreChanged { .. } | ApiError::Setup(_))
         }
         E::Fenced { .. } | E::TxnAborted { .. } | E::Sink { .. } | E::Unflushed { .. } | E::Interrupted => false,
         _ => true,

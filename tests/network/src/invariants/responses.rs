@@ -1,4 +1,13 @@
-//! The oracle of answers: whatever the coordinator has told anybody, it must never contradict.
+//! Checks that the coordinator never contradicts an earlier response, even after a crash.
+//!
+//! The [`Oracle`] records everything that the coordinator has reported to any host. The simulated transport creates a
+//! [`SentRequest`] for each request, and passes it the response. These rules apply:
+//!
+//! - A transaction has one outcome, and never becomes undecided again.
+//! - The coordinator does not forget a transaction that began, or a client that opened.
+//! - An epoch, the number that fences a client's earlier processes, goes to one process only and never decreases.
+//!
+//! Responses can arrive out of order. A rule about order therefore uses only what was known when the request was sent.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,72 +19,80 @@ use crate::{
     model::world::{Host, World},
 };
 
-/// A transaction's name for ever.
+/// Identifies a transaction among those of all clients.
 pub type TxnKey = (ClientName, TxnId);
 
-/// What was told.
+/// The facts that the coordinator has reported so far.
 #[derive(Debug, Default)]
 pub struct Oracle {
     outcomes: BTreeMap<TxnKey, Outcome>,
     begun: BTreeSet<TxnKey>,
     opened: BTreeSet<ClientName>,
-    epochs: BTreeMap<(ClientName, u64), String>,
-    greatest: BTreeMap<ClientName, u64>,
-    /// What pulling participants have applied.
+    /// The incarnation that received each epoch of each client. An incarnation is the random id in an `open` request.
+    epoch_holders: BTreeMap<(ClientName, u64), String>,
+    highest_epochs: BTreeMap<ClientName, u64>,
+    /// The outcomes that the polling participants have applied.
     pub applied: AppliedOutcomes,
 }
 
 impl Oracle {
-    /// The outcome that was told of a transaction.
+    /// Returns the outcome of a transaction, if a response has reported one.
     pub fn outcome(&self, key: &TxnKey) -> Option<Outcome> {
         self.outcomes.get(key).copied()
     }
 
-    /// Every transaction whose begin was acknowledged.
+    /// Returns the transactions for which a request has succeeded, which proves that they began.
     pub fn begun(&self) -> &BTreeSet<TxnKey> {
         &self.begun
     }
 
-    fn told(&mut self, key: TxnKey, outcome: Outcome) -> Result<(), String> {
-        let known = *self.outcomes.entry(key.clone()).or_insert(outcome);
-        if known == outcome { Ok(()) } else { Err(format!("{} of {} was told {known}, now {outcome}", key.1, key.0)) }
+    /// Records a reported outcome. Fails if the opposite one was reported earlier.
+    fn record_outcome(&mut self, key: TxnKey, outcome: Outcome) -> Result<(), String> {
+        let earlier = *self.outcomes.entry(key.clone()).or_insert(outcome);
+        if earlier != outcome {
+            let (client, id) = key;
+            return Err(format!("{id} of {client} was told {earlier}, now {outcome}"));
+        }
+        Ok(())
     }
 }
 
-/// A request, and what was known when it was sent.
+/// A request, and what the oracle knew when it was sent.
 pub struct SentRequest {
     host: Host,
     method: String,
     path: String,
+    /// The client in the path, if any.
     client: Option<ClientName>,
+    /// The transaction in the path, if any.
     key: Option<TxnKey>,
+    /// Only an `open` request has one.
     incarnation: Option<String>,
-    outcome: Option<Outcome>,
+    known_outcome: Option<Outcome>,
     was_begun: bool,
     was_opened: bool,
-    least_epoch: u64,
-    /// What each operation of a call over many clients asks, as if it were asked alone.
+    highest_known_epoch: u64,
+    /// For `/v1/batch`, each of its operations as if it were a request of its own.
     operations: Vec<SentRequest>,
 }
 
 impl SentRequest {
-    /// Takes down a request that is about to be sent.
+    /// Records a request that is about to be sent.
     pub fn new(world: &World, host: Host, request: &reqwest::Request) -> Self {
         let body = request.body().and_then(reqwest::Body::as_bytes).unwrap_or_default();
         let body: Value = serde_json::from_slice(body).unwrap_or_default();
-        Self::about(world, host, request.method().as_str(), request.url().path(), &body)
+        Self::from_parts(world, host, request.method().as_str(), request.url().path(), &body)
     }
 
-    fn about(world: &World, host: Host, method: &str, path: &str, body: &Value) -> Self {
-        let operations = body["operations"].as_array().filter(|_| path == "/v1/batch").into_iter().flatten();
-        let alone = |operation: &Value| {
-            let member = |name: &str| operation[name].as_str().unwrap_or_default();
-            let path = format!("/v1/clients/{}/txns/{}/{}", member("clientName"), member("txnId"), member("op"));
-            Self::about(world, host, "GATHERED", &path, &Value::Null)
+    fn from_parts(world: &World, host: Host, method: &str, path: &str, body: &Value) -> Self {
+        let operations = match body["operations"].as_array() {
+            Some(operations) if path == "/v1/batch" => {
+                operations.iter().map(|operation| Self::from_batch_operation(world, host, operation)).collect()
+            }
+            _ => Vec::new(),
         };
-        let operations = operations.map(alone).collect();
-        let parts: Vec<&str> = path.split('/').collect();
-        let (client, id) = match parts.as_slice() {
+        let segments: Vec<&str> = path.split('/').collect();
+        let (client, id) = match segments.as_slice() {
             ["", "v1", "clients", client, "txns", id, ..] => {
                 (client.parse::<ClientName>().ok(), id.parse::<TxnId>().ok())
             }
@@ -83,15 +100,16 @@ impl SentRequest {
             _ => (None, None),
         };
         let key = client.clone().zip(id);
-        let answers = world.oracle();
+        let oracle = world.oracle();
+        let highest_epoch = client.as_ref().and_then(|client| oracle.highest_epochs.get(client));
         Self {
             host,
             method: method.to_owned(),
             incarnation: body["incarnation"].as_str().map(str::to_owned),
-            outcome: key.as_ref().and_then(|key| answers.outcome(key)),
-            was_begun: key.as_ref().is_some_and(|key| answers.begun.contains(key)),
-            was_opened: client.as_ref().is_some_and(|client| answers.opened.contains(client)),
-            least_epoch: client.as_ref().and_then(|client| answers.greatest.get(client)).copied().unwrap_or_default(),
+            known_outcome: key.as_ref().and_then(|key| oracle.outcome(key)),
+            was_begun: key.as_ref().is_some_and(|key| oracle.begun.contains(key)),
+            was_opened: client.as_ref().is_some_and(|client| oracle.opened.contains(client)),
+            highest_known_epoch: highest_epoch.copied().unwrap_or_default(),
             path: path.to_owned(),
             client,
             key,
@@ -99,48 +117,57 @@ impl SentRequest {
         }
     }
 
-    /// Judges its answer.
-    pub fn check_response(self, world: &World, status: u16, body: &[u8]) {
-        self.told(world, status, &serde_json::from_slice(body).unwrap_or_default());
+    /// Gives an operation of a batch a path like that of a single request. Its method only marks it in the trace.
+    fn from_batch_operation(world: &World, host: Host, operation: &Value) -> Self {
+        let field = |name: &str| operation[name].as_str().unwrap_or_default();
+        let path = format!("/v1/clients/{}/txns/{}/{}", field("clientName"), field("txnId"), field("op"));
+        Self::from_parts(world, host, "GATHERED", &path, &Value::Null)
     }
 
-    fn told(self, world: &World, status: u16, body: &Value) {
-        let shown = match &self.key {
+    /// Traces the response to this request, adds its facts to the oracle, and records any violation.
+    pub fn check_response(self, world: &World, status: u16, body: &[u8]) {
+        self.check_json_response(world, status, &serde_json::from_slice(body).unwrap_or_default());
+    }
+
+    fn check_json_response(self, world: &World, status: u16, body: &Value) {
+        let short_path = match &self.key {
             Some((_, id)) => self.path.replace(&id.to_string(), &world.short_id(*id)),
             None => self.path.clone(),
         };
-        let what = body["code"].as_str().or(body["state"].as_str()).unwrap_or_default();
-        world.trace(format!("{} {} {shown} -> {status} {what}", self.host, self.method));
-        if let Err(violation) = self.judge(world, status, body) {
+        let code_or_state = body["code"].as_str().or(body["state"].as_str()).unwrap_or_default();
+        world.trace(format!("{} {} {short_path} -> {status} {code_or_state}", self.host, self.method));
+        if let Err(violation) = self.check_against_oracle(world, status, body) {
             world.record_violation(violation);
         }
-        for (operation, result) in self.operations.into_iter().zip(body["results"].as_array().into_iter().flatten()) {
+        let Some(results) = body["results"].as_array() else { return };
+        for (operation, result) in self.operations.into_iter().zip(results) {
             world.count("calls gathered");
             let status = result["status"].as_u64().and_then(|status| u16::try_from(status).ok()).unwrap_or_default();
-            operation.told(world, status, result.get("txn").unwrap_or(&result["problem"]));
+            operation.check_json_response(world, status, result.get("txn").unwrap_or(&result["problem"]));
         }
     }
 
-    fn judge(&self, world: &World, status: u16, body: &Value) -> Result<(), String> {
-        let mut answers = world.oracle();
-        let mut facts = Vec::new();
-        collect(body, &mut facts);
-        for (key, state) in &facts {
+    fn check_against_oracle(&self, world: &World, status: u16, body: &Value) -> Result<(), String> {
+        let mut oracle = world.oracle();
+        let mut states = Vec::new();
+        collect_txn_states(body, &mut states);
+        for (key, state) in &states {
             if let Some(outcome) = state.outcome() {
-                answers.told(key.clone(), outcome)?;
+                oracle.record_outcome(key.clone(), outcome)?;
             } else if self.key.as_ref() == Some(key)
-                && let Some(outcome) = self.outcome
+                && let Some(outcome) = self.known_outcome
             {
-                return Err(format!("{} of {} was {outcome}, now {state:?}", key.1, key.0));
+                let (client, id) = key;
+                return Err(format!("{id} of {client} was {outcome}, now {state:?}"));
             }
         }
         if (200..300).contains(&status) {
-            self.judge_success(&mut answers, body)?;
+            self.check_success(&mut oracle, body)?;
         }
         match (body["code"].as_str().unwrap_or_default(), &self.key) {
             ("TXN_NOT_FOUND", Some(key)) if self.was_begun => Err(format!("{key:?} had begun, now it is not found")),
             ("CLIENT_NOT_FOUND", _) if self.was_opened => Err(format!("{:?} had been opened", self.client)),
-            // Nothing of a run is old enough to be evicted.
+            // A run is too short for anything to expire, and the actors send only valid requests.
             ("OUTCOME_EXPIRED" | "TXN_ID_TOO_OLD" | "EPOCH_UNKNOWN" | "INVALID_ARGUMENT" | "TXN_ID_REUSED", _) => {
                 Err(format!("{} {}: {body}", self.method, self.path))
             }
@@ -148,44 +175,52 @@ impl SentRequest {
         }
     }
 
-    fn judge_success(&self, answers: &mut Oracle, body: &Value) -> Result<(), String> {
+    fn check_success(&self, oracle: &mut Oracle, body: &Value) -> Result<(), String> {
         let Some(client) = &self.client else { return Ok(()) };
         if let Some(key) = &self.key {
-            answers.begun.insert(key.clone());
+            oracle.begun.insert(key.clone());
         }
         if let Some(id) = body["lastCommitted"]["txnId"].as_str().and_then(|id| id.parse().ok()) {
-            answers.told((client.clone(), id), Outcome::Committed)?;
+            oracle.record_outcome((client.clone(), id), Outcome::Committed)?;
         }
+        // The remaining rules apply only to the response to `open`.
         let (Some(incarnation), Some(epoch)) = (&self.incarnation, body["epoch"].as_u64()) else { return Ok(()) };
-        answers.opened.insert(client.clone());
-        let holder = answers.epochs.entry((client.clone(), epoch)).or_insert_with(|| incarnation.clone());
+        oracle.opened.insert(client.clone());
+        let holder = oracle.epoch_holders.entry((client.clone(), epoch)).or_insert_with(|| incarnation.clone());
         if holder != incarnation {
             return Err(format!("epoch {epoch} of {client} was given to two owners"));
         }
-        let greatest = answers.greatest.entry(client.clone()).or_default();
-        *greatest = epoch.max(*greatest);
-        if epoch < self.least_epoch {
-            return Err(format!("epoch {epoch} of {client} after {}", self.least_epoch));
+        let highest = oracle.highest_epochs.entry(client.clone()).or_default();
+        *highest = epoch.max(*highest);
+        if epoch < self.highest_known_epoch {
+            return Err(format!("epoch {epoch} of {client} after {}", self.highest_known_epoch));
         }
         Ok(())
     }
 }
 
-/// Every statement about a transaction, wherever in an answer it is.
-fn collect(value: &Value, facts: &mut Vec<(TxnKey, TxnState)>) {
+/// Collects the state of each transaction that a JSON response describes, at any depth.
+fn collect_txn_states(value: &Value, states: &mut Vec<(TxnKey, TxnState)>) {
     match value {
-        Value::Object(members) => {
-            let text = |name: &str| members.get(name).and_then(Value::as_str);
-            let key = text("clientName").and_then(|c| c.parse().ok()).zip(text("txnId").and_then(|id| id.parse().ok()));
-            let state = text("state").or(text("outcome")).map(|state| Value::from(state.to_owned()));
-            if let (Some(key), Some(state)) = (key, state)
-                && let Ok(state) = serde_json::from_value(state)
+        Value::Object(fields) => {
+            let text = |name: &str| fields.get(name).and_then(Value::as_str);
+            let client = text("clientName").and_then(|name| name.parse().ok());
+            let id = text("txnId").and_then(|id| id.parse().ok());
+            if let Some(key) = client.zip(id)
+                && let Some(state) = text("state").or(text("outcome"))
+                && let Ok(state) = serde_json::from_value(Value::from(state.to_owned()))
             {
-                facts.push((key, state));
+                states.push((key, state));
             }
-            members.values().for_each(|member| collect(member, facts));
+            for field in fields.values() {
+                collect_txn_states(field, states);
+            }
         }
-        Value::Array(items) => items.iter().for_each(|item| collect(item, facts)),
+        Value::Array(items) => {
+            for item in items {
+                collect_txn_states(item, states);
+            }
+        }
         _ => {}
     }
 }

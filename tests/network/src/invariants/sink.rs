@@ -1,4 +1,8 @@
-//! What must hold at each call of the sink: it applies only a reported outcome, never both, and shows no record twice.
+//! Checks each call that the SDK makes on the sink. The hooks in `model/sink.rs` run these checks.
+//!
+//! - The SDK commits or aborts a transaction in the sink only after the coordinator has reported that outcome.
+//! - The sink never receives both outcomes of a transaction.
+//! - The sink publishes no record twice, and none that a zombie worker wrote.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +11,7 @@ use ratified_runtime::{Outcome, TxnContext};
 use crate::{
     defects::SeededDefect,
     model::{
-        sink::{SinkHooks, txn_key},
+        sink::{Record, SinkHooks, txn_key},
         world::RECORDS,
     },
 };
@@ -48,13 +52,15 @@ impl SinkHooks {
         }
     }
 
-    pub(crate) fn check_visible(&self, newest: &TxnContext) {
+    /// Checks all published records, after the sink has published those of `last_txn`.
+    pub(crate) fn check_visible(&self, last_txn: &TxnContext) {
         let mut seen = BTreeSet::new();
         for record in self.state().memory.visible() {
             if !seen.insert(record) {
-                self.world.record_violation(format!("{record:?} is visible twice after {}", newest.txn_id));
+                self.world.record_violation(format!("{record:?} is visible twice after {}", last_txn.txn_id));
             }
-            if record.1 >= RECORDS {
+            let Record(_, offset) = record;
+            if offset >= RECORDS {
                 self.world.record_violation(format!("{record:?} of an attempt that was given up is visible"));
             }
         }

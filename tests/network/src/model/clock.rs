@@ -9,11 +9,12 @@ use std::cell::Cell;
 pub const START_UNIX_MS: u64 = 1_700_000_000_000;
 
 thread_local! {
+    /// `None` on threads that use the real clocks.
     static ELAPSED_MS: Cell<Option<u64>> = const { Cell::new(None) };
     static MS_PER_READING: Cell<u64> = const { Cell::new(0) };
 }
 
-/// From now on, this thread's clocks stand at this many milliseconds after the start of the run.
+/// Sets this thread's clocks to `elapsed_ms` after the start of the run. They stay there until the next call.
 pub fn set_thread_time(elapsed_ms: u64) {
     ELAPSED_MS.set(Some(elapsed_ms));
 }
@@ -28,7 +29,7 @@ pub fn with_racing_clock<T>(work: impl FnOnce() -> T) -> T {
     result
 }
 
-fn simulated(clock: libc::clockid_t) -> Option<libc::timespec> {
+fn simulated_time(clock: libc::clockid_t) -> Option<libc::timespec> {
     let start_ms = if matches!(clock, libc::CLOCK_REALTIME | libc::CLOCK_REALTIME_COARSE) { START_UNIX_MS } else { 0 };
     let elapsed_ms = ELAPSED_MS.get()?;
     ELAPSED_MS.set(Some(elapsed_ms + MS_PER_READING.get()));
@@ -43,11 +44,11 @@ fn simulated(clock: libc::clockid_t) -> Option<libc::timespec> {
 #[allow(unsafe_code, reason = "the standard library has no safe way to replace its clocks")]
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn clock_gettime(clock: libc::clockid_t, time: *mut libc::timespec) -> libc::c_int {
-    let Some(now) = simulated(clock) else {
+    let Some(now) = simulated_time(clock) else {
         // SAFETY: the system call has the same contract as this function.
         return unsafe { libc::syscall(libc::SYS_clock_gettime, clock, time) } as libc::c_int;
     };
-    // SAFETY: the caller vouches for `time`.
+    // SAFETY: the caller guarantees that `time` is valid for writing.
     unsafe { time.write(now) };
     0
 }

@@ -1,5 +1,8 @@
-//! The coordinator as a simulated process: the real router, the real load and the real pipeline of group commit. Only the
-//! threads of its writer are tasks here, and the clock is the world's.
+//! The coordinator as a simulated process, with the real HTTP router, store loading and group commit pipeline.
+//!
+//! The real coordinator's writer applies requests and syncs them in batches, on two threads. The `Writer` in this file
+//! does the same with tasks, on the simulated clock and disk. It also runs the sweeps, which are the periodic scans for
+//! timeouts and expired outcomes.
 
 use std::{
     collections::BTreeMap,
@@ -33,57 +36,63 @@ use super::{
 };
 use crate::defects::SeededDefect;
 
-const ROOM: Room = Room { requests: 8, bytes: 1 << 20 };
-const PERIODS: Periods = Periods { timeouts_ms: 1000, expiry_ms: 300_000, gc_ms: 300_000 };
+const BATCH_CAPACITY: Room = Room { requests: 8, bytes: 1 << 20 };
+const SWEEP_PERIODS: Periods = Periods { timeouts_ms: 1000, expiry_ms: 300_000, gc_ms: 300_000 };
 
-/// Uptime goes on from what is on disk; wall time is the world's.
+/// The clock of one coordinator process. Its uptime continues from the value in the store.
 struct SimClock {
     world: World,
+    /// The simulated time at which this process began to load.
     started_ms: u64,
-    offset_ms: AtomicU64,
+    earlier_uptime_ms: AtomicU64,
 }
 
 impl Clock for SimClock {
     fn now(&self) -> Now {
         let now_ms = self.world.now_ms();
-        let uptime = Uptime::from_millis(now_ms - self.started_ms).plus_millis(self.offset_ms.load(Ordering::SeqCst));
+        let earlier_uptime_ms = self.earlier_uptime_ms.load(Ordering::SeqCst);
+        let uptime = Uptime::from_millis(now_ms - self.started_ms).plus_millis(earlier_uptime_ms);
         Now { uptime, wall: WallTime::from_unix_millis(START_UNIX_MS + now_ms) }
     }
 
     fn resume(&self, from: Uptime) {
-        self.offset_ms.fetch_add(from.as_millis(), Ordering::SeqCst);
+        self.earlier_uptime_ms.fetch_add(from.as_millis(), Ordering::SeqCst);
     }
 }
 
+/// Creates the coordinator's HTTP side, which rejects requests until [`run_writer`] has loaded the store.
 pub(crate) fn new_frontend() -> Frontend {
     let mut config = Config::local("not-used");
     config.server_names = vec!["coordinator".parse().expect("a DNS name")];
     // The first metrics recorder of a process calibrates its clock for 200 ms.
-    with_racing_clock(|| Frontend::new(&config)).expect("no rights are kept")
+    with_racing_clock(|| Frontend::new(&config)).expect("the configuration names no token file")
 }
 
-/// Runs until it is crashed; asks to be when its store fails, as the real one exits.
+/// Runs the coordinator until its host crashes.
 pub async fn run(world: World) {
     let frontend = new_frontend();
     let listener = turmoil::net::TcpListener::bind("0.0.0.0:7117").await.expect("a free port");
-    tokio::spawn(serve(listener, frontend.router()));
+    tokio::spawn(serve_http(listener, frontend.router()));
+    // Requests that arrive during this delay find the coordinator still loading.
     world.sleep_up_to(200).await;
     run_writer(frontend, world).await;
 }
 
 /// Loads the store, and handles the requests that reach the frontend's router.
+///
+/// If the store fails, this requests a crash of the host, because the real coordinator exits.
 pub(crate) async fn run_writer(frontend: Frontend, world: World) {
-    let clock = Arc::new(SimClock { world: world.clone(), started_ms: world.now_ms(), offset_ms: AtomicU64::new(0) });
+    let clock =
+        Arc::new(SimClock { world: world.clone(), started_ms: world.now_ms(), earlier_uptime_ms: AtomicU64::new(0) });
     let mut disk = Disk(world.clone());
     let nonce = LoadNonce::new(Uuid::from_u128(world.now_ms().into()));
     let drawn = Drawn { cluster_id: Uuid::from_bytes([7; 16]), nonce };
-    match load(&mut disk, Limits::default(), ROOM, clock.as_ref(), drawn) {
+    match load(&mut disk, Limits::default(), BATCH_CAPACITY, clock.as_ref(), drawn) {
         Ok(loaded) => {
             world.trace(format!("coordinator load {}", loaded.history.store_id().newest_loads()));
             let inbox = Arc::new(Inbox::new(clock.clone(), 100, 1 << 20));
             frontend.open(inbox.clone(), loaded.history);
-            let sweeps = Sweeps::new(PERIODS, clock.now().uptime);
-            let (replies, next_ticket) = (BTreeMap::new(), 0);
+            let sweeps = Sweeps::new(SWEEP_PERIODS, clock.now().uptime);
             let writer = Writer {
                 world: world.clone(),
                 pipeline: loaded.pipeline,
@@ -91,15 +100,16 @@ pub(crate) async fn run_writer(frontend: Frontend, world: World) {
                 inbox,
                 sweeps,
                 clock,
-                replies,
-                next_ticket,
+                replies: BTreeMap::new(),
+                next_ticket: 0,
                 disk,
-                synced: Arc::default(),
+                sync_result: Arc::default(),
             };
             writer.run().await;
         }
         Err(error) => {
             world.trace(format!("coordinator load failed: {error}"));
+            // Only an injected disk error may fail the load.
             if !error.to_string().contains("input/output error") {
                 world.record_violation(format!("the load is refused: {error}"));
             }
@@ -112,7 +122,7 @@ pub(crate) async fn run_writer(frontend: Frontend, world: World) {
     std::future::pending::<()>().await;
 }
 
-async fn serve(listener: turmoil::net::TcpListener, router: Router) {
+async fn serve_http(listener: turmoil::net::TcpListener, router: Router) {
     let mut builder = http1::Builder::new();
     builder.timer(TokioTimer::new()).header_read_timeout(Duration::from_secs(2));
     loop {
@@ -123,7 +133,7 @@ async fn serve(listener: turmoil::net::TcpListener, router: Router) {
     }
 }
 
-/// As the coordinator's own writer, with tasks for threads.
+/// Applies queued requests, writes them in batches, and responds once their batch is synced.
 struct Writer {
     world: World,
     pipeline: Pipeline,
@@ -131,15 +141,16 @@ struct Writer {
     inbox: Arc<Inbox>,
     sweeps: Sweeps,
     clock: Arc<SimClock>,
+    /// Where to send the response to each request in the pipeline.
     replies: BTreeMap<Ticket, oneshot::Sender<Result<Answer, Code>>>,
     next_ticket: u64,
     disk: Disk,
-    /// How the sync ended, if one did since this was last looked at.
-    synced: Arc<Mutex<Option<Result<(), StoreError>>>>,
+    /// The sync task leaves its result here, and the writer takes it in its next turn.
+    sync_result: Arc<Mutex<Option<Result<(), StoreError>>>>,
 }
 
 impl Writer {
-    /// Until the store fails; then everybody who waits is told so.
+    /// Runs until the store fails, and then fails all waiting requests.
     async fn run(mut self) {
         let Err(error) = self.serve().await;
         self.world.trace(format!("coordinator: {error}"));
@@ -151,15 +162,15 @@ impl Writer {
 
     async fn serve(&mut self) -> Result<std::convert::Infallible, StoreError> {
         loop {
-            self.release();
-            let room = self.pipeline.room_left();
-            let turn = self.inbox.take(room);
-            let synced = self.synced.lock().expect("no panic").take();
-            if let Some(synced) = synced {
-                synced?;
+            self.send_released();
+            let capacity = self.pipeline.room_left();
+            let turn = self.inbox.take(capacity);
+            let sync_result = self.sync_result.lock().expect("no panic").take();
+            if let Some(sync_result) = sync_result {
+                sync_result?;
                 self.pipeline.synced();
             }
-            if room.requests > 0 {
+            if capacity.requests > 0 {
                 let deadline = self.pipeline.machine().next_deadline();
                 for sweep in self.sweeps.take_due(turn.sweep_at.uptime, deadline) {
                     self.pipeline.step(turn.sweep_at, Input::Sweep(sweep), 0)?;
@@ -173,23 +184,25 @@ impl Writer {
                 let input = Input::Request { ticket, request: arrival.request };
                 self.pipeline.step(arrival.now, input, arrival.bytes)?;
             }
-            self.release();
-            self.hand_over()?;
+            self.send_released();
+            self.write_batch()?;
             if is_idle {
-                self.wait().await;
+                self.wait_for_work().await;
             }
         }
     }
 
-    async fn wait(&self) {
+    /// Waits for a request, the end of a sync or the next sweep.
+    async fn wait_for_work(&self) {
         let wake_at = self.sweeps.wake_at(self.pipeline.machine().next_deadline());
-        // Without room no sweep runs: the end of the sync is what comes next.
-        let patience =
-            if self.pipeline.room_left().requests > 0 { wake_at.millis_since(self.clock.now().uptime) } else { 60_000 };
-        let _ = tokio::time::timeout(Duration::from_millis(patience.max(1)), self.inbox.changed()).await;
+        // No sweep can run while the batch is full, so only the end of the sync matters then.
+        let has_capacity = self.pipeline.room_left().requests > 0;
+        let timeout_ms = if has_capacity { wake_at.millis_since(self.clock.now().uptime) } else { 60_000 };
+        let _ = tokio::time::timeout(Duration::from_millis(timeout_ms.max(1)), self.inbox.changed()).await;
     }
 
-    fn hand_over(&mut self) -> Result<(), StoreError> {
+    /// Writes the next batch and spawns its sync, unless there is nothing to write or a sync is in flight.
+    fn write_batch(&mut self) -> Result<(), StoreError> {
         let Some(batch) = self.pipeline.seal()? else { return Ok(()) };
         self.world.count("batches");
         self.disk.write(self.claim, batch)?;
@@ -200,8 +213,10 @@ impl Writer {
             self.world.count("killed before the sync");
             self.world.request_crash(COORDINATOR);
         }
-        let (world, inbox, mut disk) = (self.world.clone(), self.inbox.clone(), self.disk.clone());
-        let ended = self.synced.clone();
+        let world = self.world.clone();
+        let inbox = self.inbox.clone();
+        let mut disk = self.disk.clone();
+        let sync_result = self.sync_result.clone();
         tokio::spawn(async move {
             if world.draw_fault_one_in(30) {
                 world.count("slow syncs");
@@ -209,16 +224,18 @@ impl Writer {
             } else {
                 world.sleep_up_to(12).await;
             }
-            *ended.lock().expect("no panic") = Some(disk.sync());
+            *sync_result.lock().expect("no panic") = Some(disk.sync());
+            // Wakes the writer.
             inbox.call();
         });
         Ok(())
     }
 
-    fn release(&mut self) {
+    /// Sends the responses that the pipeline has released, and schedules unfinished sweeps for the next turn.
+    fn send_released(&mut self) {
         for release in self.pipeline.take_released() {
-            if let Release::Reply(ticket, answer) = release {
-                self.reply(ticket, Ok(answer));
+            if let Release::Reply(ticket, response) = release {
+                self.reply(ticket, Ok(response));
             }
         }
         for sweep in self.pipeline.take_again() {
@@ -226,9 +243,9 @@ impl Writer {
         }
     }
 
-    fn reply(&mut self, ticket: Ticket, answer: Result<Answer, Code>) {
+    fn reply(&mut self, ticket: Ticket, response: Result<Answer, Code>) {
         if let Some(reply) = self.replies.remove(&ticket) {
-            let _ = reply.send(answer);
+            let _ = reply.send(response);
         }
     }
 }

@@ -1,5 +1,10 @@
-//! The coordinator's disk: what was not synced may be lost at a crash, and what survived it unsynced may vanish at the
-//! next one, unless the load wrote it anew. What came before a round of rewriting is given up when the round is done.
+//! The coordinator's simulated store: a log of batches that survives the coordinator's process.
+//!
+//! - A crash may lose batches that were written but not synced.
+//! - An unsynced batch that survives one crash is still not durable. The next crash may lose it, unless the coordinator
+//!   rewrote it while loading.
+//! - When a compaction finishes, the disk deletes all batches from before its start. A record that the compaction
+//!   missed is then lost.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -9,86 +14,104 @@ use ratified_core::Record;
 use super::{entropy::Rng, world::World};
 use crate::defects::SeededDefect;
 
-type Map = BTreeMap<Vec<u8>, Vec<u8>>;
+/// Encoded keys and their values.
+type Entries = BTreeMap<Vec<u8>, Vec<u8>>;
 
-/// As little that a run sees some rounds of rewriting.
+/// The extra bytes that the log may hold before it needs a compaction. It is small, so that a run has several.
 const SLACK_BYTES: u64 = 4000;
 
-/// The state of the disk.
+/// The contents of the disk.
 #[derive(Debug, Default)]
 pub struct DiskState {
-    /// What no crash takes.
-    base: Map,
-    /// The batches that made it so, since the last round of rewriting began; a load leaves one that puts everything.
-    history: Vec<Batch>,
+    /// The entries that survive any crash.
+    durable: Entries,
+    /// The batches that produce `durable`. A load replaces them with one batch of all entries.
+    durable_batches: Vec<Batch>,
     status: Arc<StoreStatus>,
-    /// Written after that, oldest first, and whether a sync reached it.
-    tail: Vec<(Batch, bool)>,
-    /// How much of the tail an earlier process wrote: this one's syncs do not reach it.
-    leftover: usize,
-    last_batch: u64,
-    /// So many writes and syncs succeed before one fails.
+    /// The batches written after `durable_batches`, oldest first.
+    tail: Vec<TailBatch>,
+    /// How many batches at the start of `tail` an earlier process wrote. This process's syncs do not cover them.
+    inherited_batches: usize,
+    /// The number of the last batch that this process wrote, or 0 before the first.
+    last_batch_number: u64,
+    /// An injected fault: after this many successful operations, every load, write and sync fails.
     pub successes_before_failure: Option<u64>,
 }
 
+#[derive(Debug)]
+struct TailBatch {
+    batch: Batch,
+    is_synced: bool,
+}
+
 impl DiskState {
+    /// Moves the synced batches at the start of the tail to the durable state.
     fn apply_synced(&mut self) {
-        let synced = self.tail.iter().take_while(|(_, synced)| *synced).count();
-        for (batch, _) in self.tail.drain(..synced) {
-            apply(&mut self.base, &batch);
-            let since = batch.rewritten_since;
-            self.history.push(batch);
-            if let Some(since) = since {
-                self.history.retain(|batch| batch.number >= since);
-                self.base.clear();
-                self.history.iter().for_each(|batch| apply(&mut self.base, batch));
+        let synced_count = self.tail.iter().take_while(|written| written.is_synced).count();
+        for TailBatch { batch, .. } in self.tail.drain(..synced_count) {
+            apply(&mut self.durable, &batch);
+            let compacted_since = batch.rewritten_since;
+            self.durable_batches.push(batch);
+            if let Some(first_kept) = compacted_since {
+                self.durable_batches.retain(|batch| batch.number >= first_kept);
+                self.durable.clear();
+                for batch in &self.durable_batches {
+                    apply(&mut self.durable, batch);
+                }
             }
         }
-        let bytes = self.history.iter().map(Batch::bytes).sum::<usize>() as u64;
+        let bytes = self.durable_batches.iter().map(Batch::bytes).sum::<usize>() as u64;
         self.status.set_log_bytes(bytes, bytes);
         self.status.set_slack_bytes(SLACK_BYTES);
     }
 
-    fn readable(&self) -> Map {
-        let mut map = self.base.clone();
-        self.tail.iter().for_each(|(batch, _)| apply(&mut map, batch));
-        map
+    /// Returns the entries that a load would read, including those that are not durable.
+    fn readable_entries(&self) -> Entries {
+        let mut entries = self.durable.clone();
+        for written in &self.tail {
+            apply(&mut entries, &written.batch);
+        }
+        entries
     }
 
-    /// The process dies: some suffix of what was never synced is gone. Tells how many batches were lost, and how many
-    /// survived by chance.
+    /// Simulates a crash, which loses a random suffix of the unsynced batches. Returns how many of them were lost, and
+    /// how many survived.
     pub fn crash(&mut self, rng: &mut Rng) -> (u64, u64) {
-        let all = self.tail.iter().filter(|(_, synced)| !synced).count() as u64;
-        let kept = rng.below(all + 1);
-        let mut seen = 0;
-        self.tail.retain(|(_, synced)| {
-            seen += u64::from(!synced);
-            *synced || seen <= kept
+        let unsynced = self.tail.iter().filter(|written| !written.is_synced).count() as u64;
+        let kept = rng.below(unsynced + 1);
+        let mut unsynced_seen = 0;
+        self.tail.retain(|written| {
+            if written.is_synced {
+                return true;
+            }
+            unsynced_seen += 1;
+            unsynced_seen <= kept
         });
         self.apply_synced();
-        self.leftover = self.tail.len();
-        self.last_batch = 0;
+        self.inherited_batches = self.tail.len();
+        self.last_batch_number = 0;
         self.successes_before_failure = None;
-        (all - kept, kept)
+        (unsynced - kept, kept)
     }
 
-    /// The live transactions a process that starts now would find.
+    /// Returns the client, id and state of each unfinished transaction that a load would find.
     pub fn unfinished_txns(&self) -> Vec<String> {
-        let entries = self.readable();
-        let live = entries.iter().filter_map(|(key, value)| match codec::decode(key, value) {
-            Ok(codec::Entry::Record(Record::Transaction(client, id, header))) => {
-                Some(format!("{client} {id} {:?}", header.state))
+        let entries = self.readable_entries();
+        let unfinished = entries.iter().filter_map(|(key, value)| match codec::decode(key, value) {
+            Ok(codec::Entry::Record(Record::Transaction(client, id, txn))) => {
+                Some(format!("{client} {id} {:?}", txn.state))
             }
             _ => None,
         });
-        live.collect()
+        unfinished.collect()
     }
 
-    fn fails(&mut self) -> Result<(), StoreError> {
+    /// Counts one operation, and fails it if the injected fault is due.
+    fn fail_if_due(&mut self) -> Result<(), StoreError> {
         match &mut self.successes_before_failure {
             Some(0) => Err(StoreError::indeterminate("write or sync", "input/output error")),
-            Some(left) => {
-                *left -= 1;
+            Some(remaining) => {
+                *remaining -= 1;
                 Ok(())
             }
             None => Ok(()),
@@ -96,16 +119,16 @@ impl DiskState {
     }
 }
 
-fn apply(map: &mut Map, batch: &Batch) {
+fn apply(entries: &mut Entries, batch: &Batch) {
     for change in &batch.changes {
         match &change.value {
-            Some(value) => map.insert(change.key.clone(), value.clone()),
-            None => map.remove(&change.key),
+            Some(value) => entries.insert(change.key.clone(), value.clone()),
+            None => entries.remove(&change.key),
         };
     }
 }
 
-/// The disk as the coordinator uses it.
+/// The coordinator's [`Store`] on top of the run's [`DiskState`].
 #[derive(Clone)]
 pub struct Disk(pub World);
 
@@ -115,35 +138,40 @@ impl Store for Disk {
     }
 
     fn load(&mut self, visit: &mut Visit<'_>) -> Result<(), StoreError> {
-        let map = self.0.disk().readable();
-        map.iter().try_for_each(|(key, value)| visit(key, value))?;
-        let mut platter = self.0.disk();
-        platter.fails()?;
+        let entries = self.0.disk().readable_entries();
+        for (key, value) in &entries {
+            visit(key, value)?;
+        }
+        let mut disk = self.0.disk();
+        disk.fail_if_due()?;
         if self.0.defect != SeededDefect::LoadNotRewritten {
-            let changes = map.iter().map(|(key, value)| Change { key: key.clone(), value: Some(value.clone()) });
-            platter.history = vec![Batch { changes: changes.collect(), ..Batch::default() }];
-            platter.base = map;
-            platter.tail.clear();
-            platter.leftover = 0;
+            // The coordinator is about to serve these entries, so they must become durable first.
+            let changes = entries.iter().map(|(key, value)| Change { key: key.clone(), value: Some(value.clone()) });
+            disk.durable_batches = vec![Batch { changes: changes.collect(), ..Batch::default() }];
+            disk.durable = entries;
+            disk.tail.clear();
+            disk.inherited_batches = 0;
         }
         Ok(())
     }
 
     fn write(&mut self, _claim: Claim, batch: Batch) -> Result<(), StoreError> {
-        let mut platter = self.0.disk();
-        platter.fails()?;
-        assert!(platter.last_batch == 0 || batch.number == platter.last_batch + 1, "batch {}", batch.number);
-        platter.last_batch = batch.number;
-        platter.tail.push((batch, false));
+        let mut disk = self.0.disk();
+        disk.fail_if_due()?;
+        assert!(disk.last_batch_number == 0 || batch.number == disk.last_batch_number + 1, "batch {}", batch.number);
+        disk.last_batch_number = batch.number;
+        disk.tail.push(TailBatch { batch, is_synced: false });
         Ok(())
     }
 
     fn sync(&mut self) -> Result<(), StoreError> {
-        let mut platter = self.0.disk();
-        platter.fails()?;
-        let leftover = platter.leftover;
-        platter.tail.iter_mut().skip(leftover).for_each(|(_, synced)| *synced = true);
-        platter.apply_synced();
+        let mut disk = self.0.disk();
+        disk.fail_if_due()?;
+        let inherited = disk.inherited_batches;
+        for written in disk.tail.iter_mut().skip(inherited) {
+            written.is_synced = true;
+        }
+        disk.apply_synced();
         Ok(())
     }
 }

@@ -1,21 +1,22 @@
-//! Randomness that can be repeated.
+//! Makes all randomness of a run depend on its seed.
 //!
-//! The order of hash maps, the jitter of retries and the choice of `select!` come from the operating system's
-//! `getrandom`; this package brings its own, seeded for each thread. What it is not: a source of secrets.
+//! The simulation's own choices come from an [`Rng`]. The order of hash maps, the jitter of retries and the choice of
+//! `select!` come from the C library's `getrandom`, so this file replaces that function with one that is seeded per
+//! thread. Neither is suitable for secrets.
 
 use std::{cell::Cell, io::Read};
 
-/// A small generator, and all the randomness of a run.
+/// A SplitMix64 random number generator.
 #[derive(Debug, Clone)]
 pub struct Rng(u64);
 
 impl Rng {
-    /// A generator of this seed.
+    /// Creates a generator from a seed.
     pub fn new(seed: u64) -> Self {
         Self(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ 0x5851_f42d_4c95_7f2d)
     }
 
-    /// The next number.
+    /// Returns the next random number.
     pub fn next_u64(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut mixed = self.0;
@@ -24,63 +25,61 @@ impl Rng {
         mixed ^ (mixed >> 31)
     }
 
-    /// A number below `sides`.
-    pub fn below(&mut self, sides: u64) -> u64 {
-        self.next_u64() % sides.max(1)
+    /// Returns a number in `0..bound`, or 0 if that range is empty.
+    pub fn below(&mut self, bound: u64) -> u64 {
+        self.next_u64() % bound.max(1)
     }
 
-    /// A number from `from` to below `to`.
+    /// Returns a number in `from..to`.
     pub fn between(&mut self, from: u64, to: u64) -> u64 {
         from + self.below(to - from)
     }
 
-    /// True once in so many.
-    pub fn one_in(&mut self, sides: u64) -> bool {
-        self.below(sides) == 0
+    /// Returns true with a probability of one in `odds`.
+    pub fn one_in(&mut self, odds: u64) -> bool {
+        self.below(odds) == 0
     }
 
-    /// One of them.
-    pub fn pick<T: Copy>(&mut self, from: &[T]) -> T {
-        from[self.below(from.len() as u64) as usize]
+    /// Returns a random element of `choices`.
+    pub fn pick<T: Copy>(&mut self, choices: &[T]) -> T {
+        choices[self.below(choices.len() as u64) as usize]
     }
 }
 
 thread_local! {
-    static SEEDED: Cell<Option<u64>> = const { Cell::new(None) };
+    /// `None` on threads that use real randomness.
+    static THREAD_RNG_STATE: Cell<Option<u64>> = const { Cell::new(None) };
 }
 
-/// From here on this thread draws the randomness of this seed. Must come before anything else on the thread draws:
-/// std keeps the keys of hash maps, and `rand` its generator, once per thread.
+/// Seeds `getrandom` on this thread. Call it before the thread uses any randomness, because std creates its hash keys,
+/// and `rand` its generator, only once per thread.
 pub fn seed_thread(seed: u64) {
-    SEEDED.set(Some(seed));
+    THREAD_RNG_STATE.set(Some(seed));
 }
 
 fn fill(buffer: &mut [u8]) {
-    let Some(seed) = SEEDED.get() else {
+    let Some(state) = THREAD_RNG_STATE.get() else {
         let mut urandom = std::fs::File::open("/dev/urandom").expect("the system's randomness");
         urandom.read_exact(buffer).expect("the system's randomness");
         return;
     };
-    let mut rng = Rng(seed);
-    buffer.chunks_mut(8).for_each(|chunk| {
+    let mut rng = Rng(state);
+    for chunk in buffer.chunks_mut(8) {
         let bytes = rng.next_u64().to_le_bytes();
         chunk.copy_from_slice(&bytes[..chunk.len()]);
-    });
-    SEEDED.set(Some(rng.0));
+    }
+    THREAD_RNG_STATE.set(Some(rng.0));
 }
 
-/// Stands in for the C library's: std and the `getrandom` crate find this one first.
+/// Replaces the C library's function, which std and the `getrandom` crate call.
 ///
 /// # Safety
-/// As of the C library's: `buffer` must be valid for writing `length` bytes.
-#[allow(
-    unsafe_code,
-    reason = "the one symbol that all sources of randomness end in; there is no safe way to replace it"
-)]
+/// `buffer` must be valid for writing `length` bytes.
+#[allow(unsafe_code, reason = "all sources of randomness call this symbol, and there is no safe way to replace it")]
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn getrandom(buffer: *mut u8, length: usize, _flags: u32) -> isize {
     if length > 0 {
-        // SAFETY: the caller vouches for `buffer` and `length`; any bytes are valid as u8 once they are written.
+        // SAFETY: the caller guarantees that `buffer` holds `length` bytes, and `write_bytes` initializes them.
         let bytes = unsafe {
             std::ptr::write_bytes(buffer, 0, length);
             std::slice::from_raw_parts_mut(buffer, length)
@@ -90,12 +89,17 @@ pub unsafe extern "C" fn getrandom(buffer: *mut u8, length: usize, _flags: u32) 
     length.cast_signed()
 }
 
-/// Brings the process-wide counter of tokio's task ids to a multiple of 64. A runtime that goes down drops its tasks
-/// shard by shard, and the shard is the id modulo a small power of two: the order in which a crashed host's connections
-/// close would depend on how many tasks earlier runs made.
+/// Spawns empty tasks until tokio's next task id, which is process-wide, is a multiple of 64.
+///
+/// A runtime that shuts down drops its tasks shard by shard, and a task's shard is its id modulo a small power of two.
+/// Without this, the order in which a crashed host's connections close would depend on earlier runs in the process.
 pub fn align_task_ids() {
     let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
-    while runtime.block_on(async { tokio::spawn(async {}).id().to_string() }).parse::<u64>().expect("a number") % 64
-        != 63
-    {}
+    loop {
+        let id = runtime.block_on(async { tokio::spawn(async {}).id().to_string() });
+        let id: u64 = id.parse().expect("a number");
+        if id % 64 == 63 {
+            break;
+        }
+    }
 }

@@ -1,4 +1,7 @@
-//! The jobs' own disks: what a `begin` made durable stays, the rest may be undone by a crash, and a whole disk may be lost.
+//! The jobs' simulated local disks. The SDK records a transaction's id there before it begins the transaction, so that
+//! a restarted job can finish it.
+//!
+//! Only `begin` and `begin_at_least_once` sync. A crash may undo all later changes, or lose the host's whole disk.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -10,30 +13,32 @@ use ratified_runtime::{
 
 use super::world::{Host, World};
 
-/// The disks of all hosts.
+/// The pending logs of all hosts, one for each client on a host.
 #[derive(Debug, Default)]
-pub struct PendingDisks(BTreeMap<(Host, ClientName), Log>);
+pub struct PendingDisks(BTreeMap<(Host, ClientName), LogState>);
 
 #[derive(Debug, Default)]
-struct Log {
+struct LogState {
+    /// The contents at the last sync.
     durable: PendingContents,
     current: PendingContents,
 }
 
 /// The disk of one host.
 pub struct PendingDisk {
-    /// Where everything is.
+    /// The shared state of the run, which holds the disk's contents.
     pub world: World,
-    /// Whose disk.
+    /// The host that owns the disk.
     pub host: Host,
 }
 
+/// A handle to one entry of [`PendingDisks`].
 struct OpenLog {
     world: World,
     key: (Host, ClientName),
 }
 
-/// A host dies.
+/// Applies a crash to the host's disk, which loses everything, its unsynced changes, or nothing.
 pub fn on_host_crash(world: &World, host: Host) {
     if world.draw_fault_one_in(8) {
         world.count("job disks lost");
@@ -55,20 +60,20 @@ impl PendingStore for PendingDisk {
 }
 
 impl OpenLog {
-    fn with<T>(&self, change: impl FnOnce(&mut Log) -> T) -> T {
-        change(self.world.pending_disks().0.entry(self.key.clone()).or_default())
+    fn with_log<T>(&self, access: impl FnOnce(&mut LogState) -> T) -> T {
+        access(self.world.pending_disks().0.entry(self.key.clone()).or_default())
     }
 }
 
 #[async_trait]
 impl PendingLog for OpenLog {
     fn contents(&self) -> PendingContents {
-        self.with(|log| log.current.clone())
+        self.with_log(|log| log.current.clone())
     }
 
     async fn begin(&self, id: TxnId) -> Result<(), PendingError> {
         self.world.sleep_up_to(6).await;
-        self.with(|log| {
+        self.with_log(|log| {
             log.current.entries.entry(id).or_default();
             log.durable = log.current.clone();
         });
@@ -77,7 +82,7 @@ impl PendingLog for OpenLog {
 
     async fn begin_at_least_once(&self, id: TxnId) -> Result<(), PendingError> {
         self.world.sleep_up_to(6).await;
-        self.with(|log| {
+        self.with_log(|log| {
             log.current.at_least_once.insert(id);
             log.durable = log.current.clone();
         });
@@ -85,12 +90,12 @@ impl PendingLog for OpenLog {
     }
 
     async fn attach(&self, id: TxnId, handle: Vec<u8>) -> Result<(), PendingError> {
-        self.with(|log| log.current.entries.insert(id, Some(handle)));
+        self.with_log(|log| log.current.entries.insert(id, Some(handle)));
         Ok(())
     }
 
     async fn remove(&self, id: TxnId) -> Result<(), PendingError> {
-        self.with(|log| {
+        self.with_log(|log| {
             log.current.entries.remove(&id);
             log.current.at_least_once.remove(&id);
         });
@@ -98,7 +103,7 @@ impl PendingLog for OpenLog {
     }
 
     async fn note_store(&self, store: MetStore) -> Result<(), PendingError> {
-        self.with(|log| log.current.store = Some(store));
+        self.with_log(|log| log.current.store = Some(store));
         Ok(())
     }
 }

@@ -1,5 +1,7 @@
-//! The jobs' sink: a [`MemorySink`] that outlives every host, with hooks that delay and fail its calls and report
-//! violations.
+//! The jobs' sink: a [`MemorySink`] that outlives every host, with hooks that delay and fail its calls.
+//!
+//! The sink stages a transaction's records when the job writes them, and publishes them at the commit. The hooks also
+//! run the checks of `invariants/sink.rs`.
 
 use std::{collections::BTreeSet, sync::Mutex};
 
@@ -16,37 +18,38 @@ use crate::{
     invariants::responses::TxnKey,
 };
 
-/// Longest a call of the sink takes, in simulated milliseconds.
-const CALL_MS: u64 = 12;
+/// The bound of the random delay before and after a call takes effect, in simulated milliseconds.
+const MAX_DELAY_MS: u64 = 12;
 
-/// One record: the job it is of, and its place in that job's source.
+/// A record: the name of its job, and its offset in that job's source.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Record(pub &'static str, pub u64);
 
-/// What is durable in a sink.
+/// The durable state of a sink.
 #[derive(Debug, Default)]
 pub struct SinkState {
     pub(crate) memory: MemorySink<Record>,
+    /// The transactions that the sink has aborted, none of which it may commit later.
     pub(crate) aborted: Mutex<BTreeSet<TxnKey>>,
 }
 
 impl SinkState {
-    /// The places of a job's visible records, ascending.
+    /// Returns the offsets of a job's published records, in ascending order.
     pub fn visible_offsets(&self, job: &str) -> Vec<u64> {
         let records = self.memory.visible().into_iter();
-        let mut places: Vec<_> =
-            records.filter(|Record(owner, _)| *owner == job).map(|Record(_, place)| place).collect();
-        places.sort_unstable();
-        places
+        let mut offsets: Vec<_> =
+            records.filter(|Record(owner, _)| *owner == job).map(|Record(_, offset)| offset).collect();
+        offsets.sort_unstable();
+        offsets
     }
 }
 
-/// The sink of all jobs' output.
+/// Returns the sink that receives the output of all jobs.
 pub fn output_sink(world: &World) -> MemorySink<Record> {
     SinkHooks { world: world.clone(), is_dead_letters: false }.into_sink()
 }
 
-/// A separate sink for dead letters, which fails independently.
+/// Returns the separate sink for dead letters, which fails independently.
 pub fn dead_letter_sink(world: &World) -> MemorySink<Record> {
     SinkHooks { world: world.clone(), is_dead_letters: true }.into_sink()
 }
@@ -65,7 +68,7 @@ pub(crate) fn txn_key(txn: &TxnContext) -> TxnKey {
 impl MemoryHooks<Record> for SinkHooks {
     async fn before(&self, call: SinkCall<'_>) -> Result<(), SinkError> {
         let world = &self.world;
-        world.sleep_up_to(CALL_MS).await;
+        world.sleep_up_to(MAX_DELAY_MS).await;
         if world.draw_fault_one_in(25) {
             world.count("sink failures");
             return Err(if world.random_below(2) == 0 {
@@ -84,9 +87,9 @@ impl MemoryHooks<Record> for SinkHooks {
     }
 
     fn check_records(&self, call: SinkCall<'_>, records: &[Record]) -> Result<(), SinkError> {
-        let report =
+        let rejection_point =
             if call.method == SinkMethod::Write { RejectionPoint::AtWrite } else { RejectionPoint::AtPreCommit };
-        bad_records::reject_forbidden(&self.world, report, records)
+        bad_records::reject_forbidden(&self.world, rejection_point, records)
     }
 
     async fn after(&self, call: SinkCall<'_>, error: Option<&SinkError>) -> Result<(), SinkError> {
@@ -102,7 +105,7 @@ impl MemoryHooks<Record> for SinkHooks {
             }
             _ => {}
         }
-        world.sleep_up_to(CALL_MS).await;
+        world.sleep_up_to(MAX_DELAY_MS).await;
         if world.draw_fault_one_in(25) {
             world.count("sink answers lost");
             return Err(SinkError::indeterminate("the answer is lost"));
@@ -124,7 +127,7 @@ impl SinkHooks {
         self.state().memory.with_contents(|contents| contents.is_committed(txn))
     }
 
-    /// This sink does not fence: a replaced writer can stage a transaction again after its abort.
+    /// Lets a superseded writer stage a transaction again after its abort, as a sink without fencing does.
     fn allow_late_staging(&self, txn: &TxnContext) {
         self.state().memory.with_contents(|contents| {
             contents.staged.entry(txn_key(txn)).or_default();

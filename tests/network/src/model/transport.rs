@@ -1,5 +1,7 @@
-//! The SDK's way to the coordinator: reqwest's types over a hyper client on simulated sockets. A tap shows the oracle
-//! every answer, byte for byte as the SDK reads it.
+//! Carries the SDK's HTTP requests to the coordinator, with a hyper client on simulated sockets.
+//!
+//! It injects two faults: late duplicates of requests, and lost or replaced responses. It also passes each complete
+//! response of the coordinator, byte for byte, to the consistency checks in `invariants/responses.rs`.
 
 use std::{
     future::Future,
@@ -59,7 +61,7 @@ impl Write for Socket {
     }
 }
 
-/// Connects by host name.
+/// Opens simulated connections by host name.
 #[derive(Clone)]
 pub struct Connector;
 
@@ -88,39 +90,41 @@ pub struct SimTransport {
 }
 
 impl SimTransport {
-    /// A transport without connections.
+    /// Creates a transport with an empty connection pool.
     pub fn new(world: World, host: Host) -> Self {
         Self { world, host, client: Client::builder(TokioExecutor::new()).build(Connector) }
     }
 
-    /// A copy of the request that arrives later, as if a network had kept it; nobody waits for its answer, the oracle
-    /// reads it all the same.
-    fn duplicate(&self, request: &reqwest::Request) {
+    /// Sends a copy of the request after a delay, as a network may. The SDK never sees the response, but the task reads
+    /// it to its end so that it is checked.
+    fn send_late_duplicate(&self, request: &reqwest::Request) {
         let Some(copy) = request.try_clone() else { return };
         self.world.count("requests duplicated");
-        let (world, host, client) = (self.world.clone(), self.host, self.client.clone());
+        let world = self.world.clone();
+        let host = self.host;
+        let client = self.client.clone();
         tokio::spawn(async move {
             world.sleep_up_to(2500).await;
-            let late = Self { world, host, client };
-            if let Ok(Ok(mut response)) = tokio::time::timeout(Duration::from_secs(5), late.send(copy)).await {
+            let transport = Self { world, host, client };
+            if let Ok(Ok(mut response)) = tokio::time::timeout(Duration::from_secs(5), transport.send(copy)).await {
                 while let Ok(Some(_)) = response.chunk().await {}
             }
         });
     }
 
     async fn send(&self, request: reqwest::Request) -> Result<reqwest::Response, Cause> {
-        let question = SentRequest::new(&self.world, self.host, &request);
+        let sent_request = SentRequest::new(&self.world, self.host, &request);
         let request: http::Request<reqwest::Body> = request.try_into().map_err(|e: reqwest::Error| Cause::new(e))?;
         let response = self.client.request(request).await.map_err(Cause::new)?;
         let (parts, body) = response.into_parts();
-        let tap = Tap {
+        let checked_body = CheckedBody {
             body,
-            kept: Vec::new(),
+            received: Vec::new(),
             status: parts.status.as_u16(),
-            question: Some(question),
+            sent_request: Some(sent_request),
             world: self.world.clone(),
         };
-        let response = http::Response::from_parts(parts, reqwest::Body::wrap(tap));
+        let response = http::Response::from_parts(parts, reqwest::Body::wrap(checked_body));
         Ok(reqwest::Response::from(response))
     }
 }
@@ -129,37 +133,39 @@ impl SimTransport {
 impl HttpTransport for SimTransport {
     async fn execute(&self, request: reqwest::Request) -> Result<reqwest::Response, Cause> {
         if self.world.draw_fault_one_in(15) {
-            self.duplicate(&request);
+            self.send_late_duplicate(&request);
         }
         let mut response = self.send(request).await?;
         if self.world.draw_fault_one_in(40) {
-            // It arrived and was carried out; its answer is lost, or something that is no answer comes instead.
+            // The coordinator has handled the request, but the SDK gets an error or a proxy's page instead.
             while let Ok(Some(_)) = response.chunk().await {}
             self.world.count("answers replaced");
             return match self.world.random_below(3) {
                 0 => Err(Cause::new("connection reset")),
-                1 => Ok(instead(502, "<html>bad gateway</html>")),
-                _ => Ok(instead(200, "<html>welcome to the hotel</html>")),
+                1 => Ok(foreign_response(502, "<html>bad gateway</html>")),
+                _ => Ok(foreign_response(200, "<html>welcome to the hotel</html>")),
             };
         }
         Ok(response)
     }
 }
 
-fn instead(status: u16, body: &'static str) -> reqwest::Response {
+/// Returns a response that does not come from the coordinator.
+fn foreign_response(status: u16, body: &'static str) -> reqwest::Response {
     http::Response::builder().status(status).body(body).expect("a response").into()
 }
 
-/// Passes a body on and shows it to the oracle once it is complete.
-struct Tap {
+/// A response body that keeps a copy of its bytes, and checks the response once the body is complete.
+struct CheckedBody {
     body: Incoming,
-    kept: Vec<u8>,
+    received: Vec<u8>,
     status: u16,
-    question: Option<SentRequest>,
+    /// `None` once the response has been checked.
+    sent_request: Option<SentRequest>,
     world: World,
 }
 
-impl Body for Tap {
+impl Body for CheckedBody {
     type Data = Bytes;
     type Error = hyper::Error;
 
@@ -167,12 +173,13 @@ impl Body for Tap {
         let polled = Pin::new(&mut self.body).poll_frame(cx);
         match &polled {
             Poll::Ready(Some(Ok(frame))) => {
-                let data = frame.data_ref().map(|data| data.to_vec()).unwrap_or_default();
-                self.kept.extend(data);
+                if let Some(data) = frame.data_ref() {
+                    self.received.extend_from_slice(data);
+                }
             }
             Poll::Ready(None) => {
-                if let Some(question) = self.question.take() {
-                    question.check_response(&self.world, self.status, &self.kept);
+                if let Some(sent_request) = self.sent_request.take() {
+                    sent_request.check_response(&self.world, self.status, &self.received);
                 }
             }
             _ => {}

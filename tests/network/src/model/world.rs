@@ -1,4 +1,7 @@
-//! What the hosts of one run share: time, rng, the trace, what is durable, and what went wrong.
+//! The state that all hosts of one run share: the time, the random generator, the trace and the first violation.
+//!
+//! A crash drops all tasks of a host, so everything that must survive one is also here: the disks, the sinks and the
+//! actors' progress.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -21,40 +24,44 @@ use crate::{
     invariants::responses::Oracle,
 };
 
-/// A host by its name.
+/// The name of a simulated host.
 pub type Host = &'static str;
 
 /// The host of the coordinator.
 pub const COORDINATOR: Host = "coordinator";
-/// All other hosts.
+/// The hosts of the [actors](crate::actors).
 pub const CLIENT_HOSTS: [Host; 7] = ["split-a", "split-b", "engine-a", "engine-b", "ledger", "p-0", "p-1"];
 /// How many records each job's source has.
 pub const RECORDS: u64 = 24;
 
-/// The state that belongs to no part alone.
+/// The bookkeeping of the simulation itself.
 #[derive(Debug)]
-struct Core {
+struct RunState {
     rng: Rng,
     now_ms: u64,
-    hash: u64,
-    lines: u64,
+    /// The FNV-1a hash of the trace so far.
+    trace_hash: u64,
+    trace_lines: u64,
+    /// Whether to print the trace.
     verbose: bool,
-    ids: BTreeMap<TxnId, usize>,
+    /// Numbers the transactions in the order in which the trace first mentions them.
+    short_ids: BTreeMap<TxnId, usize>,
     counts: BTreeMap<&'static str, u64>,
     violation: Option<String>,
     crash_requests: BTreeSet<Host>,
+    /// The host on which each job should run.
     placement: BTreeMap<&'static str, Host>,
     is_healed: bool,
 }
 
-/// The world; see [`World`].
+/// The shared state of a run. Each part has its own lock, which is not reentrant.
 #[derive(Debug)]
 pub struct WorldState {
-    /// What is done wrong on purpose.
+    /// The deliberate bug of this run, if any.
     pub defect: SeededDefect,
-    /// The API of the split job.
+    /// Which job API the self-checkpointing job uses.
     pub job_variant: JobVariant,
-    core: Mutex<Core>,
+    run_state: Mutex<RunState>,
     disk: Mutex<DiskState>,
     oracle: Mutex<Oracle>,
     sink: SinkState,
@@ -65,23 +72,23 @@ pub struct WorldState {
     api_client: Mutex<ApiClientState>,
 }
 
-/// Shared by all hosts of a run and the harness around them; all of them are on one thread.
+/// A handle to the shared state. The hosts and the main loop each have one, and all run on the same thread.
 pub type World = Arc<WorldState>;
 
 impl WorldState {
-    /// A world before its first moment.
-    pub fn new(rng: Rng, mistake: SeededDefect, variant: JobVariant, verbose: bool) -> World {
+    /// Creates the state at time 0.
+    pub fn new(rng: Rng, defect: SeededDefect, job_variant: JobVariant, verbose: bool) -> World {
         let placement = BTreeMap::from([("split", "split-a"), ("engine", "engine-a")]);
         Arc::new(Self {
-            defect: mistake,
-            job_variant: variant,
-            core: Mutex::new(Core {
+            defect,
+            job_variant,
+            run_state: Mutex::new(RunState {
                 rng,
                 now_ms: 0,
-                hash: 0xcbf2_9ce4_8422_2325,
-                lines: 0,
+                trace_hash: 0xcbf2_9ce4_8422_2325,
+                trace_lines: 0,
                 verbose,
-                ids: BTreeMap::new(),
+                short_ids: BTreeMap::new(),
                 counts: BTreeMap::new(),
                 violation: None,
                 crash_requests: BTreeSet::new(),
@@ -99,164 +106,165 @@ impl WorldState {
         })
     }
 
-    fn core(&self) -> MutexGuard<'_, Core> {
-        self.core.lock().expect("no panic")
+    fn run_state(&self) -> MutexGuard<'_, RunState> {
+        self.run_state.lock().expect("no panic")
     }
 
-    /// The coordinator's disk.
+    /// Locks the coordinator's disk.
     pub fn disk(&self) -> MutexGuard<'_, DiskState> {
         self.disk.lock().expect("no panic")
     }
 
-    /// Everything the coordinator has told.
+    /// Locks the record of everything that the coordinator has reported.
     pub fn oracle(&self) -> MutexGuard<'_, Oracle> {
         self.oracle.lock().expect("no panic")
     }
 
-    /// The sink.
+    /// Returns the sink of the jobs' output.
     pub fn sink(&self) -> &SinkState {
         &self.sink
     }
 
-    /// The split job's dead-letter sink.
+    /// Returns the self-checkpointing job's dead-letter sink.
     pub fn dead_letters(&self) -> &SinkState {
         &self.dead_letters
     }
 
-    /// The jobs' own disks.
+    /// Locks the jobs' local disks.
     pub fn pending_disks(&self) -> MutexGuard<'_, PendingDisks> {
         self.pending_disks.lock().expect("no panic")
     }
 
-    /// The job that checkpoints itself.
+    /// Locks the progress of the self-checkpointing job.
     pub fn self_checkpointing_job(&self) -> MutexGuard<'_, SelfCheckpointingJobState> {
         self.self_checkpointing_job.lock().expect("no panic")
     }
 
-    /// The job on an engine.
+    /// Locks the state of the checkpointing engine.
     pub fn engine_job(&self) -> MutexGuard<'_, EngineJobState> {
         self.engine_job.lock().expect("no panic")
     }
 
-    /// Transactions with pulling participants.
+    /// Locks the state of the client that calls the API directly.
     pub fn api_client(&self) -> MutexGuard<'_, ApiClientState> {
         self.api_client.lock().expect("no panic")
     }
 
-    /// Milliseconds since the beginning of the run, to the tick.
+    /// Returns the milliseconds from the start of the run to the start of the current step.
     pub fn now_ms(&self) -> u64 {
-        self.core().now_ms
+        self.run_state().now_ms
     }
 
-    /// Time goes on.
+    /// Advances the simulated time, including this thread's system clocks.
     pub fn set_now_ms(&self, now_ms: u64) {
-        self.core().now_ms = now_ms;
+        self.run_state().now_ms = now_ms;
         set_thread_time(now_ms);
     }
 
-    /// Whether no more faults come.
+    /// Returns whether the faults have stopped.
     pub fn is_healed(&self) -> bool {
-        self.core().is_healed
+        self.run_state().is_healed
     }
 
-    /// No more faults come.
+    /// Stops the faults for the rest of the run.
     pub fn heal(&self) {
-        self.core().is_healed = true;
+        self.run_state().is_healed = true;
     }
 
-    /// A number below `sides`.
-    pub fn random_below(&self, sides: u64) -> u64 {
-        self.core().rng.below(sides)
+    /// Returns a random number in `0..bound`.
+    pub fn random_below(&self, bound: u64) -> u64 {
+        self.run_state().rng.below(bound)
     }
 
-    /// True once in so many, and never after the healing: for faults.
-    pub fn draw_fault_one_in(&self, sides: u64) -> bool {
-        let mut core = self.core();
-        !core.is_healed && core.rng.one_in(sides)
+    /// Returns whether to inject a fault: with a probability of one in `odds`, and never after [`heal`](Self::heal).
+    pub fn draw_fault_one_in(&self, odds: u64) -> bool {
+        let mut run_state = self.run_state();
+        !run_state.is_healed && run_state.rng.one_in(odds)
     }
 
-    /// Lets simulated time pass, at most this long.
+    /// Sleeps for a random simulated time below `max_ms`.
     pub async fn sleep_up_to(&self, max_ms: u64) {
-        let pause = self.random_below(max_ms);
-        tokio::time::sleep(Duration::from_millis(pause)).await;
+        let delay_ms = self.random_below(max_ms);
+        tokio::time::sleep(Duration::from_millis(delay_ms)).await;
     }
 
-    /// A line of the trace; only what is the same in every run of a seed may be in it.
+    /// Adds a line to the trace. The line must be the same in every run of a seed.
     pub fn trace(&self, line: impl AsRef<str>) {
-        let mut core = self.core();
-        let line = format!("{:>6} {}", core.now_ms, line.as_ref());
+        let mut run_state = self.run_state();
+        let line = format!("{:>6} {}", run_state.now_ms, line.as_ref());
         for byte in line.bytes() {
-            core.hash = (core.hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3);
+            run_state.trace_hash = (run_state.trace_hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3);
         }
-        core.lines += 1;
-        if core.verbose {
+        run_state.trace_lines += 1;
+        if run_state.verbose {
             println!("{line}");
         }
     }
 
-    /// The hash of the trace, and how many lines it has.
+    /// Returns the hash of the trace and its number of lines.
     pub fn trace_hash_and_lines(&self) -> (u64, u64) {
-        let core = self.core();
-        (core.hash, core.lines)
+        let run_state = self.run_state();
+        (run_state.trace_hash, run_state.trace_lines)
     }
 
-    /// A short name for an id. The trace gets the id itself once, so that real time or randomness in it fails every
-    /// comparison of two runs.
+    /// Returns a short name such as `t3` for a transaction id.
+    ///
+    /// The first call traces the full id. If real time or real randomness leaks into an id, two runs then differ.
     pub fn short_id(&self, id: TxnId) -> String {
-        let mut core = self.core();
-        let next = core.ids.len();
-        let number = *core.ids.entry(id).or_insert(next);
-        drop(core);
+        let mut run_state = self.run_state();
+        let next = run_state.short_ids.len();
+        let number = *run_state.short_ids.entry(id).or_insert(next);
+        drop(run_state);
         if number == next {
             self.trace(format!("t{number} is {id}"));
         }
         format!("t{number}")
     }
 
-    /// Counts something that happened.
-    pub fn count(&self, what: &'static str) {
-        *self.core().counts.entry(what).or_default() += 1;
+    /// Counts an event. `tests/campaign.rs` uses the counts to check that each kind of fault occurs.
+    pub fn count(&self, event: &'static str) {
+        *self.run_state().counts.entry(event).or_default() += 1;
     }
 
-    /// What happened how often.
+    /// Returns how often each event has occurred.
     pub fn counts(&self) -> BTreeMap<&'static str, u64> {
-        self.core().counts.clone()
+        self.run_state().counts.clone()
     }
 
-    /// Something that must never happen did; the first stays.
-    pub fn record_violation(&self, what: impl Into<String>) {
-        let what = what.into();
-        self.trace(format!("VIOLATION {what}"));
-        self.core().violation.get_or_insert(what);
+    /// Traces a violated invariant. The first one becomes the result of the run.
+    pub fn record_violation(&self, message: impl Into<String>) {
+        let message = message.into();
+        self.trace(format!("VIOLATION {message}"));
+        self.run_state().violation.get_or_insert(message);
     }
 
-    /// What must never have happened.
+    /// Returns the first violation, if any.
     pub fn violation(&self) -> Option<String> {
-        self.core().violation.clone()
+        self.run_state().violation.clone()
     }
 
-    /// Asks the harness to crash a host after this moment.
+    /// Requests a crash of the host before the next step.
     pub fn request_crash(&self, host: Host) {
-        self.core().crash_requests.insert(host);
+        self.run_state().crash_requests.insert(host);
     }
 
-    /// Who is to be crashed.
+    /// Removes and returns the hosts whose crash was requested.
     pub fn take_crash_requests(&self) -> BTreeSet<Host> {
-        std::mem::take(&mut self.core().crash_requests)
+        std::mem::take(&mut self.run_state().crash_requests)
     }
 
-    /// Where a job is to run.
+    /// Returns the host on which a job should run.
     pub fn placement(&self, job: &str) -> Host {
-        self.core().placement[job]
+        self.run_state().placement[job]
     }
 
-    /// A job is to run elsewhere; nobody tells the host it has run on.
+    /// Moves a job to another host. The previous host is not notified, so both may run the job for a while.
     pub fn place(&self, job: &'static str, host: Host) {
-        self.core().placement.insert(job, host);
+        self.run_state().placement.insert(job, host);
     }
 }
 
-/// The coordinator as seen from a host.
+/// Returns the SDK's API client for a host, with timeouts that are short enough to expire during a run.
 pub fn coordinator_api(world: &World, host: Host) -> CoordinatorApi {
     let delays = RetryDelays { first: Duration::from_millis(20), longest: Duration::from_millis(300) };
     let options = ApiOptions::default()
