@@ -1,4 +1,6 @@
-//! Answers as the SDK reads them: of a later version, of a proxy, or of anybody.
+//! Fuzzes how the SDK reads HTTP responses, which may come from a newer coordinator, a proxy or an unrelated server.
+//!
+//! A coordinator identifies its store in two headers of each response. The SDK accepts no success without them.
 
 use std::{cell::RefCell, fmt::Debug, sync::Arc, time::Duration};
 
@@ -16,24 +18,24 @@ const ID: &str = "0190f2c4-7a61-7c3e-9d0a-0d0f6b1c2e3f";
 const STATUSES: [u16; 16] = [200, 201, 202, 301, 400, 401, 403, 404, 408, 409, 410, 422, 429, 499, 500, 503];
 
 thread_local! {
-    // Its clock stands still, so that what is asked again costs no time.
+    // The clock is paused, so that the SDK's retries take no real time.
     static RUNTIME: RefCell<Runtime> = RefCell::new(
         Builder::new_current_thread().enable_time().start_paused(true).build().expect("a runtime"),
     );
 }
 
-/// Says the same to everybody.
-struct Says {
+/// A transport that returns the same response to every request.
+struct FixedResponse {
     status: u16,
-    is_signed: bool,
+    has_store_headers: bool,
     body: Vec<u8>,
 }
 
 #[async_trait]
-impl HttpTransport for Says {
+impl HttpTransport for FixedResponse {
     async fn execute(&self, _request: reqwest::Request) -> Result<reqwest::Response, Cause> {
         let mut response = http::Response::builder().status(self.status);
-        if self.is_signed {
+        if self.has_store_headers {
             response = response.header(STORE_HEADER, "09090909-0909-0909-0909-090909090909.3");
             response = response.header(LOAD_HEADER, "6ba7b8109dad41d180b400c04fd430c8");
         }
@@ -41,58 +43,63 @@ impl HttpTransport for Says {
     }
 }
 
-/// A byte for the status and whether the answer names its store, and its body.
+/// Passes a response to the SDK's client, and its body to each response type's decoder.
+///
+/// The input is one byte of options and then the body. Bits 0 to 3 select the status. Bit 4 omits the store headers.
 pub fn answers(data: &[u8]) {
-    let Some((plan, body)) = data.split_first() else { return };
-    let (status, is_signed) = (STATUSES[usize::from(plan & 15)], plan & 16 == 0);
-    RUNTIME.with_borrow(|runtime| runtime.block_on(asked(status, is_signed, body)));
-    read::<Txn>(body);
-    read::<Problem>(body);
-    read::<OpenAnswer>(body);
-    read::<ManyAnswer>(body);
-    read::<DecisionsAnswer>(body);
-    read::<ParticipantAnswer>(body);
-    read::<PreservedOutcome>(body);
-    read::<PreserverAnswer>(body);
-    read::<List<ClientItem>>(body);
+    let Some((options, body)) = data.split_first() else { return };
+    let status = STATUSES[usize::from(options & 15)];
+    let has_store_headers = options & 16 == 0;
+    RUNTIME.with_borrow(|runtime| runtime.block_on(check_get(status, has_store_headers, body)));
+    check_round_trip::<Txn>(body);
+    check_round_trip::<Problem>(body);
+    check_round_trip::<OpenAnswer>(body);
+    check_round_trip::<ManyAnswer>(body);
+    check_round_trip::<DecisionsAnswer>(body);
+    check_round_trip::<ParticipantAnswer>(body);
+    check_round_trip::<PreservedOutcome>(body);
+    check_round_trip::<PreserverAnswer>(body);
+    check_round_trip::<List<ClientItem>>(body);
 }
 
-/// What is read, unknown words included, is the same when it is written again.
-fn read<T: DeserializeOwned + Serialize + PartialEq + Debug>(body: &[u8]) {
-    let Ok(answer) = serde_json::from_slice::<T>(body) else { return };
-    let again = serde_json::to_vec(&answer).expect("what was read can be written");
-    assert_eq!(serde_json::from_slice::<T>(&again).expect("what was written is read"), answer);
+/// Checks that a decoded value survives encoding and decoding, including any enum values that this version lacks.
+fn check_round_trip<T: DeserializeOwned + Serialize + PartialEq + Debug>(body: &[u8]) {
+    let Ok(decoded) = serde_json::from_slice::<T>(body) else { return };
+    let encoded = serde_json::to_vec(&decoded).expect("a decoded value encodes");
+    assert_eq!(serde_json::from_slice::<T>(&encoded).expect("an encoded value decodes"), decoded);
 }
 
-async fn asked(status: u16, is_signed: bool, body: &[u8]) {
-    let (client, id): (ClientName, TxnId) = (CLIENT.parse().expect("a name"), ID.parse().expect("an id"));
+/// Reads a transaction from a server that gives this response, and checks how the SDK classifies the response.
+async fn check_get(status: u16, has_store_headers: bool, body: &[u8]) {
+    let client: ClientName = CLIENT.parse().expect("a name");
+    let id: TxnId = ID.parse().expect("an id");
     let options = ApiOptions::default().call_deadline(Duration::from_secs(1)).gather(false);
-    let transport = Arc::new(Says { status, is_signed, body: body.to_vec() });
+    let transport = Arc::new(FixedResponse { status, has_store_headers, body: body.to_vec() });
     let coordinator = CoordinatorApi::with_transport("http://localhost", options, transport).expect("a URL");
-    let comes_again = status >= 500 || matches!(status, 408 | 429);
+    let is_retryable = status >= 500 || matches!(status, 408 | 429);
     match coordinator.get(&client, id, None).await {
         Ok(txn) => {
-            assert!(is_signed && (200..300).contains(&status), "{status} is a success");
-            assert_eq!((&txn.client_name, txn.txn_id), (&client, id), "an answer about something else");
-            let is_known = ["COMMITTING", "COMMITTED", "ABORTING", "ABORTED"].contains(&txn.state.as_str());
-            assert_eq!(txn.state.outcome().is_some(), is_known, "{}", txn.state.as_str());
+            assert!(has_store_headers && (200..300).contains(&status), "{status} was treated as a success");
+            assert_eq!((&txn.client_name, txn.txn_id), (&client, id), "the response describes another transaction");
+            let is_decided = ["COMMITTING", "COMMITTED", "ABORTING", "ABORTED"].contains(&txn.state.as_str());
+            assert_eq!(txn.state.outcome().is_some(), is_decided, "{}", txn.state.as_str());
         }
         Err(ApiError::Refused(problem)) => {
-            assert!(status >= 300 && !comes_again, "{status} is final: {problem}");
+            assert!(status >= 300 && !is_retryable, "{status} was treated as a final error: {problem}");
             assert_eq!(problem.code.known().map_or(problem.status, Code::status), status);
             assert!(problem.txn.is_none_or(|txn| (&txn.client_name, txn.txn_id) == (&client, id)));
         }
-        Err(ApiError::NotTheCoordinator { status: told, .. }) => {
-            assert_eq!(told, status);
-            assert!(status >= 300 && !comes_again, "{status} is final");
+        Err(ApiError::NotTheCoordinator { status: reported_status, .. }) => {
+            assert_eq!(reported_status, status);
+            assert!(status >= 300 && !is_retryable, "{status} was treated as a final error");
         }
-        Err(ApiError::StoreChanged { .. }) => assert!(is_signed && status == 409),
+        Err(ApiError::StoreChanged { .. }) => assert!(has_store_headers && status == 409),
         Err(ApiError::Unanswered { .. }) => {}
         Err(error) => panic!("{error}"),
     }
 }
 
-/// Answers of this version, of a later one, and of a proxy.
+/// Returns responses from this version of the coordinator, from a newer one, and from a proxy.
 pub fn answer_seeds() -> Vec<Vec<u8>> {
     let txn = |state: &str, reason: &str| {
         format!(
@@ -105,25 +112,25 @@ pub fn answer_seeds() -> Vec<Vec<u8>> {
             txn("ABORTED", "FENCED")
         )
     };
-    let of = |plan: u8, text: String| [vec![plan], text.into_bytes()].concat();
+    let with_options = |options: u8, text: String| [vec![options], text.into_bytes()].concat();
     vec![
-        of(0, txn("COMMITTED", "CLIENT")),
-        of(16, txn("OPEN", "CLIENT")),
-        of(0, txn("ARCHIVED", "CHECK_BACK")),
-        of(9, problem(409, "OUTCOME_ABORTED")),
-        of(9, problem(409, "STORE_CHANGED")),
-        of(13, problem(499, "NOT_YET_INVENTED")),
-        of(5, problem(401, "UNAUTHENTICATED")),
-        of(23, "<html>no such page</html>".to_owned()),
-        of(15, problem(503, "COORDINATOR_LOADING")),
-        of(
+        with_options(0, txn("COMMITTED", "CLIENT")),
+        with_options(16, txn("OPEN", "CLIENT")),
+        with_options(0, txn("ARCHIVED", "CHECK_BACK")),
+        with_options(9, problem(409, "OUTCOME_ABORTED")),
+        with_options(9, problem(409, "STORE_CHANGED")),
+        with_options(13, problem(499, "NOT_YET_INVENTED")),
+        with_options(5, problem(401, "UNAUTHENTICATED")),
+        with_options(23, "<html>no such page</html>".to_owned()),
+        with_options(15, problem(503, "COORDINATOR_LOADING")),
+        with_options(
             0,
             format!(
                 r#"{{"epoch":8,"previousEpoch":7,"previousOwner":"o","unfinished":[{}],"lastCommitted":null,"newestTxnId":"{ID}","evictedThrough":null,"acceptedFrom":["09090909-0909-0909-0909-090909090909.3"]}}"#,
                 txn("PREPARED", "CLIENT")
             ),
         ),
-        of(
+        with_options(
             0,
             format!(
                 r#"{{"results":[{{"status":200,"txn":{}}},{{"status":404,"problem":{}}}]}}"#,
@@ -131,7 +138,7 @@ pub fn answer_seeds() -> Vec<Vec<u8>> {
                 problem(404, "TXN_NOT_FOUND")
             ),
         ),
-        of(
+        with_options(
             0,
             format!(
                 r#"{{"decisions":[{{"clientName":"{CLIENT}","txnId":"{ID}","outcome":"POSTPONED","payload":"aGk="}}],"cursor":"1"}}"#

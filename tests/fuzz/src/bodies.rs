@@ -1,4 +1,4 @@
-//! Bodies of requests, and the items of a batch.
+//! Fuzzes the coordinator's decoders of JSON request bodies, including the operations inside a batch request.
 
 use std::fmt::Debug;
 
@@ -10,66 +10,69 @@ use ratified_protocol::{
 use serde::Serialize;
 use serde_json::Value;
 
-/// The same bytes as the body of every call.
+/// Decodes the input as the body of each type of request.
 pub fn bodies(data: &[u8]) {
-    body::<OpenRequest>(data);
-    body::<BeginRequest>(data);
-    body::<EpochRequest>(data);
-    body::<PrepareRequest>(data);
-    body::<CommitRequest>(data);
-    body::<AckRequest>(data);
-    body::<ResolveRequest>(data);
-    body::<AcceptRequest>(data);
-    body::<ForgetRequest>(data);
-    body::<RetireRequest>(data);
-    body::<ReinstateRequest>(data);
-    body::<EmptyRequest>(data);
-    batch(data);
-    many(data);
+    check_body::<OpenRequest>(data);
+    check_body::<BeginRequest>(data);
+    check_body::<EpochRequest>(data);
+    check_body::<PrepareRequest>(data);
+    check_body::<CommitRequest>(data);
+    check_body::<AckRequest>(data);
+    check_body::<ResolveRequest>(data);
+    check_body::<AcceptRequest>(data);
+    check_body::<ForgetRequest>(data);
+    check_body::<RetireRequest>(data);
+    check_body::<ReinstateRequest>(data);
+    check_body::<EmptyRequest>(data);
+    check_client_batch(data);
+    check_multi_client_batch(data);
 }
 
-/// The items of a batch are kept as they came and read one by one: only what an item means can be compared. (A number
-/// that no item takes, 1e20 for one, may even change when it is written as it came.)
-fn batch(data: &[u8]) {
-    let Ok(taken) = decode_body::<BatchRequest>(data) else { return };
-    refuses_more::<BatchRequest>(data);
-    taken.operations.into_iter().for_each(item);
-}
-
-/// What is read in one pass is what it is when each operation is read as a value.
-fn many(data: &[u8]) {
-    let Ok(taken) = ManyItem::parse_all(data) else { return };
-    let whole = decode_body::<ManyRequest>(data).expect("what was read once is read again");
-    assert_eq!(taken, whole.operations.into_iter().map(ManyItem::parse).collect::<Vec<_>>());
-}
-
-fn body<T: RequestBody + Serialize + PartialEq + Debug>(data: &[u8]) {
-    let Ok(taken) = decode_body::<T>(data) else { return };
-    let again = serde_json::to_vec(&taken).expect("what was read can be written");
-    assert_eq!(decode_body::<T>(&again).expect("what was written is read"), taken);
-    refuses_more::<T>(data);
-}
-
-fn refuses_more<T: RequestBody>(data: &[u8]) {
-    if let Ok(Value::Object(mut members)) = serde_json::from_slice(data) {
-        members.insert("no such member".to_owned(), Value::Null);
-        let more = serde_json::to_vec(&members).expect("JSON");
-        assert!(decode_body::<T>(&more).is_err(), "an unknown member is taken");
-    } else {
-        assert!(data.is_empty(), "something that is no object is taken");
+/// Checks a batch of one client's operations. The batch keeps them as raw JSON, which need not survive a round trip: a
+/// number such as 1e20, which no operation accepts, may change. So this compares only the parsed operations.
+fn check_client_batch(data: &[u8]) {
+    let Ok(decoded) = decode_body::<BatchRequest>(data) else { return };
+    check_unknown_field_is_rejected::<BatchRequest>(data);
+    for operation in decoded.operations {
+        check_batch_item(operation);
     }
 }
 
-fn item(value: Value) {
-    let Ok(taken) = BatchItem::parse(value.clone()) else { return };
-    let again = BatchRequest::new(std::slice::from_ref(&taken), true).operations.remove(0);
-    assert_eq!(BatchItem::parse(again).expect("what was written is read"), taken);
-    let Value::Object(mut members) = value else { panic!("something that is no object is taken") };
-    members.insert("no such member".to_owned(), Value::Null);
-    assert!(BatchItem::parse(Value::Object(members)).is_err(), "an unknown member is taken");
+/// Checks that the single-pass parser of a multi-client batch agrees with parsing each operation separately.
+fn check_multi_client_batch(data: &[u8]) {
+    let Ok(decoded) = ManyItem::parse_all(data) else { return };
+    let request = decode_body::<ManyRequest>(data).expect("both parsers accept the body");
+    assert_eq!(decoded, request.operations.into_iter().map(ManyItem::parse).collect::<Vec<_>>());
 }
 
-/// One of each.
+fn check_body<T: RequestBody + Serialize + PartialEq + Debug>(data: &[u8]) {
+    let Ok(decoded) = decode_body::<T>(data) else { return };
+    let encoded = serde_json::to_vec(&decoded).expect("a decoded value encodes");
+    assert_eq!(decode_body::<T>(&encoded).expect("an encoded value decodes"), decoded);
+    check_unknown_field_is_rejected::<T>(data);
+}
+
+/// Adds an unknown field to an accepted body, which must be either an object or empty.
+fn check_unknown_field_is_rejected<T: RequestBody>(data: &[u8]) {
+    if let Ok(Value::Object(mut fields)) = serde_json::from_slice(data) {
+        fields.insert("no such member".to_owned(), Value::Null);
+        let extended = serde_json::to_vec(&fields).expect("JSON");
+        assert!(decode_body::<T>(&extended).is_err(), "an unknown field was accepted");
+    } else {
+        assert!(data.is_empty(), "JSON that is not an object was accepted");
+    }
+}
+
+fn check_batch_item(value: Value) {
+    let Ok(decoded) = BatchItem::parse(value.clone()) else { return };
+    let encoded = BatchRequest::new(std::slice::from_ref(&decoded), true).operations.remove(0);
+    assert_eq!(BatchItem::parse(encoded).expect("an encoded value decodes"), decoded);
+    let Value::Object(mut fields) = value else { panic!("JSON that is not an object was accepted") };
+    fields.insert("no such member".to_owned(), Value::Null);
+    assert!(BatchItem::parse(Value::Object(fields)).is_err(), "an unknown field was accepted");
+}
+
+/// Returns valid request bodies. Each batch also appears in its multi-client form.
 pub fn body_seeds() -> Vec<Vec<u8>> {
     let id = "0190f2c4-7a61-7c3e-9d0a-0d0f6b1c2e3f";
     let texts = [
@@ -91,6 +94,6 @@ pub fn body_seeds() -> Vec<Vec<u8>> {
             r#"{{"operations":[{{"op":"commit","txnId":"{id}","checkpointId":7}},{{"op":"abort","txnId":"{id}","epoch":2}}]}}"#
         ),
     ];
-    let many = texts.clone().map(|text| text.replace(r#"{"op""#, r#"{"clientName":"a.0","op""#));
-    texts.into_iter().chain(many).map(String::into_bytes).collect()
+    let with_client_names = texts.clone().map(|text| text.replace(r#"{"op""#, r#"{"clientName":"a.0","op""#));
+    texts.into_iter().chain(with_client_names).map(String::into_bytes).collect()
 }

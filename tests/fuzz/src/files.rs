@@ -1,4 +1,7 @@
-//! Files as the source of a job: what is read does not depend on where reading began.
+//! Fuzzes the readers of a job's input files: lines and CSV.
+//!
+//! A restarted job resumes a file from a saved position. It must then read the same records as a reader that started
+//! at the beginning.
 
 use std::{cell::RefCell, fs, path::Path};
 
@@ -6,66 +9,75 @@ use ratified_runtime::job::{BadRow, CsvSource, FilePosition, LineReader, Read, R
 use tempfile::TempDir;
 use tokio::runtime::{Builder, Runtime};
 
-struct Place {
+/// The resources that all inputs on a thread reuse.
+struct Scratch {
     dir: TempDir,
     runtime: Runtime,
 }
 
 thread_local! {
-    static PLACE: RefCell<Place> = RefCell::new(Place {
+    static SCRATCH: RefCell<Scratch> = RefCell::new(Scratch {
         dir: tempfile::tempdir().expect("a directory"),
         runtime: Builder::new_current_thread().build().expect("a runtime"),
     });
 }
 
-type AnyRow = Result<Row<Vec<String>>, BadRow>;
+type RowResult = Result<Row<Vec<String>>, BadRow>;
 
-/// A byte that says where to begin anew and what the bounds are, and the content of a file.
+/// Reads a file from its start and from a saved position. The input is one byte of options and then the file.
+///
+/// Bits 0 to 2 select the record at which to resume. Bit 3 selects a small record size limit, taken from bits 4 to 7.
 pub fn files(data: &[u8]) {
-    let Some((&plan, content)) = data.split_first() else { return };
-    PLACE.with_borrow(|Place { dir, runtime }| {
+    let Some((&options, content)) = data.split_first() else { return };
+    SCRATCH.with_borrow(|Scratch { dir, runtime }| {
         let path = dir.path().join("input");
         fs::write(&path, content).expect("the file is written");
-        let (again, limit) = (usize::from(plan & 7), if plan & 8 == 0 { 1000 } else { 4 + usize::from(plan >> 4) });
-        lines(&path, again, limit);
-        runtime.block_on(rows(&path, again, limit));
+        let resume_at = usize::from(options & 7);
+        let max_bytes = if options & 8 == 0 { 1000 } else { 4 + usize::from(options >> 4) };
+        check_lines(&path, resume_at, max_bytes);
+        runtime.block_on(check_csv_rows(&path, resume_at, max_bytes));
     });
 }
 
-fn lines(path: &Path, again: usize, limit: usize) {
-    let Ok(mut whole) = LineReader::open(path, &FilePosition::default(), limit) else { return };
-    let (mut read, mut positions) = (Vec::new(), vec![whole.position()]);
-    while let Some(line) = whole.next_line().expect("a file that can be opened can be read") {
-        assert_eq!(line.number, read.len() as u64 + 1);
-        assert!(line.bytes.len() <= limit && line.is_whole == (line.length <= limit as u64));
-        read.push(line);
-        positions.push(whole.position());
+fn check_lines(path: &Path, resume_at: usize, max_bytes: usize) {
+    let Ok(mut reader) = LineReader::open(path, &FilePosition::default(), max_bytes) else { return };
+    let mut lines = Vec::new();
+    // The position before each line, and then the end.
+    let mut positions = vec![reader.position()];
+    while let Some(line) = reader.next_line().expect("a file that opens is readable") {
+        assert_eq!(line.number, lines.len() as u64 + 1);
+        assert!(line.bytes.len() <= max_bytes && line.is_whole == (line.length <= max_bytes as u64));
+        lines.push(line);
+        positions.push(reader.position());
     }
-    let again = again.min(read.len());
-    let mut rest = LineReader::open(path, &positions[again], limit).expect("it can be opened again");
-    for line in &read[again..] {
-        assert_eq!(rest.next_line().expect("it can be read again").as_ref(), Some(line));
+    let resume_at = resume_at.min(lines.len());
+    let mut resumed = LineReader::open(path, &positions[resume_at], max_bytes).expect("the file opens again");
+    for line in &lines[resume_at..] {
+        assert_eq!(resumed.next_line().expect("the file is readable again").as_ref(), Some(line));
     }
-    assert_eq!(rest.next_line().expect("it can be read again"), None);
-    assert_eq!(Some(&rest.position()), positions.last());
+    assert_eq!(resumed.next_line().expect("the file is readable again"), None);
+    assert_eq!(Some(&resumed.position()), positions.last());
 }
 
-async fn rows(path: &Path, again: usize, limit: usize) {
-    let new = || CsvSource::<Vec<String>>::new(path).max_record_bytes(limit).max_record_lines(1 + again as u64 % 3);
-    let Some(read) = rows_from(new(), None).await else { return };
-    let ends = |row: &AnyRow| row.as_ref().map_or_else(|bad| bad.end, |row| row.end);
-    let Some(last) = read.get(again.min(read.len().saturating_sub(1))) else { return };
-    let rest = rows_from(new(), Some(&ends(last))).await.expect("it can be read again");
-    assert_eq!(rest, read[(again + 1).min(read.len())..]);
-    assert!(read.iter().map(|row| ends(row).offset).is_sorted_by(|one, next| one < next));
+async fn check_csv_rows(path: &Path, resume_after: usize, max_bytes: usize) {
+    // The same bits also vary how many lines a quoted field may span.
+    let max_lines = 1 + resume_after as u64 % 3;
+    let new_source = || CsvSource::<Vec<String>>::new(path).max_record_bytes(max_bytes).max_record_lines(max_lines);
+    let Some(rows) = read_rows(new_source(), None).await else { return };
+    let end_of = |row: &RowResult| row.as_ref().map_or_else(|bad| bad.end, |row| row.end);
+    let Some(last_read) = rows.get(resume_after.min(rows.len().saturating_sub(1))) else { return };
+    let remaining = read_rows(new_source(), Some(&end_of(last_read))).await.expect("the file is readable again");
+    assert_eq!(remaining, rows[(resume_after + 1).min(rows.len())..]);
+    assert!(rows.iter().map(|row| end_of(row).offset).is_sorted_by(|earlier, later| earlier < later));
 }
 
-async fn rows_from(mut source: CsvSource<Vec<String>>, from: Option<&FilePosition>) -> Option<Vec<AnyRow>> {
+/// Reads from a position until the end of the file, or until a record stops the source. `None` if the seek fails.
+async fn read_rows(mut source: CsvSource<Vec<String>>, from: Option<&FilePosition>) -> Option<Vec<RowResult>> {
     source.seek(from).await.ok()?;
-    let mut all = Vec::new();
+    let mut all_rows = Vec::new();
     loop {
         match source.read(1).await {
-            Ok(Read::Records(rows)) => all.extend(rows),
+            Ok(Read::Records(rows)) => all_rows.extend(rows),
             Ok(_) => break,
             Err(error) => {
                 assert!(error.to_string().contains("the record that starts in line"), "{error}");
@@ -73,10 +85,10 @@ async fn rows_from(mut source: CsvSource<Vec<String>>, from: Option<&FilePositio
             }
         }
     }
-    Some(all)
+    Some(all_rows)
 }
 
-/// Files as people's are.
+/// Returns files with common quirks: quoted newlines, byte order marks, CR line ends, stray quotes and UTF-16.
 pub fn file_seeds() -> Vec<Vec<u8>> {
     [
         &b"\x01id,name\n1,anna\n2,\"b,\n\"\"b\"\"\"\n\n3,eve\n"[..],

@@ -1,7 +1,11 @@
-//! What a fuzzer calls: each decoder of the project, with what must hold whatever bytes it is given. Nothing panics, what
-//! is taken means the same when it is written again, and unknown versions are refused.
+//! Fuzz targets for the project's decoders. A target takes arbitrary bytes, and checks that:
 //!
-//! `fuzz/` drives the same functions with libFuzzer; the tests of this package drive them with mutations of valid inputs.
+//! - The decoder does not panic.
+//! - An accepted value is the same after it is encoded and decoded again.
+//! - The decoder rejects unknown format versions.
+//!
+//! `fuzz/` runs the targets with libFuzzer. This package's tests run them on mutations of valid inputs, which each
+//! target's `*_seeds` function returns.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,
@@ -34,7 +38,7 @@ pub use position::{position, position_seeds};
 pub use snapshot::{snapshot, snapshot_seeds};
 pub use store::{store_entry, store_seeds};
 
-/// A decoder to be tried: its name, what must hold, and valid inputs to begin with.
+/// A fuzz target: its name, the function that checks one input, and the function that returns its seed inputs.
 pub type Target = (&'static str, fn(&[u8]), fn() -> Vec<Vec<u8>>);
 
 /// Every target.

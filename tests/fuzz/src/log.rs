@@ -1,4 +1,5 @@
-//! The coordinator's log: header blocks and batches.
+//! Fuzzes the file format of the coordinator's local log. A log segment is a header block followed by batches of
+//! changes, and each has a checksum that depends on the store's key.
 
 use ratified_coordinator::store::{
     Batch, Change,
@@ -15,30 +16,35 @@ use uuid::Uuid;
 const KEY: Key = Key::new([9; 16]);
 const CLUSTER: Uuid = Uuid::from_bytes([7; 16]);
 
-/// A header block, or a batch.
+/// Decodes the input as a segment's header block, and as a batch.
 pub fn log(data: &[u8]) {
     if let Ok(header) = decode_header(&KEY, CLUSTER, data) {
-        let again = encode_header(&KEY, &header);
-        assert_eq!(again.len(), HEADER_BLOCK);
-        assert_eq!(again[..72], data[..72], "one header, two blocks");
+        let encoded = encode_header(&KEY, &header);
+        assert_eq!(encoded.len(), HEADER_BLOCK);
+        assert_eq!(encoded[..72], data[..72], "the header has two encodings");
     }
-    let Some(read) = read_batch(&KEY, data) else { return };
-    assert_eq!(read.bytes % SECTOR, 0);
-    let own = |(key, value): (&[u8], Option<&[u8]>)| Change { key: key.to_vec(), value: value.map(<[u8]>::to_vec) };
-    let changes: Vec<_> = read.changes().map(own).collect();
-    let batch = Batch { number: read.number, changes, rewritten_since: None };
-    let place = Place { number: read.number, oldest: read.oldest, before: Chain::default() };
-    let mut again = Vec::new();
-    match read.kind {
-        Kind::Changes => drop(encode_batch(&KEY, &place, &batch.changes, &mut again)),
-        Kind::EndOfSegment => encode_end(&KEY, &place, &mut again),
+    let Some(decoded) = read_batch(&KEY, data) else { return };
+    assert_eq!(decoded.bytes % SECTOR, 0);
+    let to_change =
+        |(key, value): (&[u8], Option<&[u8]>)| Change { key: key.to_vec(), value: value.map(<[u8]>::to_vec) };
+    let changes: Vec<_> = decoded.changes().map(to_change).collect();
+    let batch = Batch { number: decoded.number, changes, rewritten_since: None };
+    let place = Place { number: decoded.number, oldest: decoded.oldest, before: Chain::default() };
+    let mut encoded = Vec::new();
+    match decoded.kind {
+        Kind::Changes => drop(encode_batch(&KEY, &place, &batch.changes, &mut encoded)),
+        Kind::EndOfSegment => encode_end(&KEY, &place, &mut encoded),
     }
-    assert_eq!(encoded_bytes(&batch), read.bytes);
-    assert_eq!(read_batch(&KEY, &again).map(|again| again.check), Some(read.check), "one batch, two checks");
-    assert_eq!(read_batch(&Key::new([8; 16]), data), None, "a batch of another store is taken");
+    assert_eq!(encoded_bytes(&batch), decoded.bytes);
+    assert_eq!(
+        read_batch(&KEY, &encoded).map(|reread| reread.check),
+        Some(decoded.check),
+        "the batch has two checksums"
+    );
+    assert_eq!(read_batch(&Key::new([8; 16]), data), None, "another store's batch was accepted");
 }
 
-/// A header block, a batch and an end.
+/// Returns a header block, a batch, and the marker that ends a segment.
 pub fn log_seeds() -> Vec<Vec<u8>> {
     let header = SegmentHeader { cluster_id: CLUSTER, first: 17, bytes: 65_536, chain: Chain::new([3; 16]) };
     let place = Place { number: 17, oldest: 1, before: Chain::new([5; 16]) };
@@ -46,7 +52,8 @@ pub fn log_seeds() -> Vec<Vec<u8>> {
         Change { key: b"key".to_vec(), value: Some(b"value".to_vec()) },
         Change { key: b"gone".to_vec(), value: None },
     ];
-    let (mut batch, mut end) = (Vec::new(), Vec::new());
+    let mut batch = Vec::new();
+    let mut end = Vec::new();
     encode_batch(&KEY, &place, &changes, &mut batch);
     encode_end(&KEY, &place, &mut end);
     vec![encode_header(&KEY, &header), batch, end]

@@ -1,33 +1,40 @@
-//! Which store a caller knows, and which one answers: the texts of `Ratified-Store`, `Ratified-Load` and `Ratified-Known`.
+//! Fuzzes the parsers of the HTTP headers with which a client detects that the coordinator's store was replaced.
+//!
+//! - `Ratified-Store` has the store's id, and how often the store, or each of its partitions, has been loaded.
+//! - `Ratified-Load` has the random nonce of the current load.
+//! - `Ratified-Known` has the store and the load that the client last saw.
 
 use std::{fmt::Display, str::FromStr};
 
 use ratified_protocol::{KnownStore, LoadNonce, StoreId};
 
-/// The same text as the value of each header.
+/// Parses the input as the value of each header.
 pub fn names(data: &[u8]) {
     let Ok(text) = std::str::from_utf8(data) else { return };
-    spelled::<LoadNonce>(text);
-    if let Some(id) = spelled::<StoreId>(text) {
+    parse_canonical::<LoadNonce>(text);
+    if let Some(id) = parse_canonical::<StoreId>(text) {
         let parts: Vec<_> = id.parts().collect();
-        assert!(parts.iter().map(|(partition, _)| *partition).is_sorted_by(|one, next| one < next), "a pair twice");
+        assert!(
+            parts.iter().map(|(partition, _)| *partition).is_sorted_by(|earlier, later| earlier < later),
+            "partitions repeat or are out of order"
+        );
         assert_eq!(parts.iter().map(|(_, loads)| *loads).max(), Some(id.newest_loads()));
         assert!(!text.contains(['+', ' ']) && text.bytes().all(|byte| !byte.is_ascii_uppercase()));
     }
-    if let Some(known) = spelled::<KnownStore>(text) {
+    if let Some(known) = parse_canonical::<KnownStore>(text) {
         assert_eq!(known.store.parts().count(), 1, "one nonce for several loads");
         assert_eq!(format!("{}.{}", known.store, known.nonce), text);
     }
 }
 
-/// What is taken has one spelling: the one that it came in.
-fn spelled<T: FromStr + Display>(text: &str) -> Option<T> {
-    let read = text.parse::<T>().ok()?;
-    assert_eq!(read.to_string(), text, "one store, two spellings");
-    Some(read)
+/// Parses the text, and checks that an accepted value prints as exactly that text.
+fn parse_canonical<T: FromStr + Display>(text: &str) -> Option<T> {
+    let parsed = text.parse::<T>().ok()?;
+    assert_eq!(parsed.to_string(), text, "the value has two spellings");
+    Some(parsed)
 }
 
-/// One of each, whole and in partitions.
+/// Returns a value of each header, for stores with and without partitions.
 pub fn name_seeds() -> Vec<Vec<u8>> {
     [
         "09090909-0909-0909-0909-090909090909.3",

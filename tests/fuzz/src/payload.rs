@@ -1,11 +1,16 @@
-//! A job's commit payload, as the runtime and the coordinator read it.
+//! Fuzzes the readers of a job's commit payload: the bytes with its source position that a job stores with a commit.
+//!
+//! The runtime resumes from the payload, and the coordinator describes it to operators. A payload of version 2 belongs
+//! to a direct commit, in which the sink's own commit decides the outcome, and it names that sink.
 
 use ratified_protocol::{EndReason, LastCommitted, Payload, WallTime, deciding_sink, describe_position};
 use ratified_runtime::runtime::decide::Progress;
 
-/// Both readers must agree on who decides. Otherwise the runtime would abort a direct commit without settling it.
+/// Checks that both readers agree on whether a sink decides the transaction. Otherwise the runtime would abort a direct
+/// commit without checking its outcome in the sink.
 pub fn payload(data: &[u8]) {
-    let (sink, described) = (deciding_sink(data), describe_position(data));
+    let sink = deciding_sink(data);
+    let described = describe_position(data);
     assert!(sink.is_none() || data.first() == Some(&2), "a payload of another version names a deciding sink");
     assert!(described.is_none_or(|text| text.len() < 300), "a described position is unbounded");
     let txn_id = "0190f2c4-7a61-7c3e-9d0a-0d0f6b1c2e3f".parse().expect("an id");
@@ -17,9 +22,12 @@ pub fn payload(data: &[u8]) {
     }
 }
 
-/// Version 1 with and without a handle, and version 2 with and without a lineage.
+/// Returns payloads of version 1 with and without a handle, and of version 2 with and without a lineage. A handle
+/// identifies the sink's staged output, and a lineage names the commit's predecessors.
 pub fn payload_seeds() -> Vec<Vec<u8>> {
-    let (sink, handle, lineage) = ("table é".as_bytes(), &b"\"h\""[..], &br#"{"version":1}"#[..]);
+    let sink = "table é".as_bytes();
+    let handle = &b"\"h\""[..];
+    let lineage = &br#"{"version":1}"#[..];
     let position = &b"\x02\x0f\x0a\x02at\x0e\x03\xac\x02\x0d\x04\x03\x10\x10"[..];
     let encode = |version: u8, kind: u8, parts: &[&[u8]]| {
         let mut payload = vec![version, kind, 0, 0, 0, 0];

@@ -1,4 +1,5 @@
-//! The file of a client's pending transactions.
+//! Fuzzes the reader of a client's pending file. The SDK appends each transaction's id to this local file before it
+//! begins the transaction. A crash can tear the last append, so the reader ignores an invalid tail.
 
 use ratified_runtime::{
     ClientName, TxnId,
@@ -9,20 +10,20 @@ fn client() -> ClientName {
     "job.0".parse().expect("a name")
 }
 
-/// A whole file.
+/// Reads the input as a whole file.
 pub fn pending_file(data: &[u8]) {
-    let Ok(read) = inspect::read(data, &client()) else { return };
+    let Ok(parsed) = inspect::read(data, &client()) else { return };
     let versions = [Some(&b"RATIFPND\x01"[..]), Some(&b"RATIFPND\x02"[..])];
-    assert!(versions.contains(&data.get(..9)), "a file of another version is taken");
-    assert!(read.end <= data.len(), "more is taken than there is");
-    // A tail that was cut must not come back, nor take anything with it.
-    assert_eq!(inspect::read(&data[..read.end], &client()).expect("the good part"), read);
-    let again = inspect::read(&read.rewritten, &client()).expect("what was written is read");
-    assert_eq!((again.end, &again.rewritten), (read.rewritten.len(), &read.rewritten));
-    assert_eq!(again.contents, read.contents);
+    assert!(versions.contains(&data.get(..9)), "a file of an unknown version was accepted");
+    assert!(parsed.end <= data.len(), "the valid prefix is longer than the file");
+    // Truncating the invalid tail must not change what the file contains.
+    assert_eq!(inspect::read(&data[..parsed.end], &client()).expect("the valid prefix is readable"), parsed);
+    let reread = inspect::read(&parsed.rewritten, &client()).expect("a rewritten file is readable");
+    assert_eq!((reread.end, &reread.rewritten), (parsed.rewritten.len(), &parsed.rewritten));
+    assert_eq!(reread.contents, parsed.contents);
 }
 
-/// Files of different lengths, with and without a tail that was never synced.
+/// Returns an empty file, a file with each kind of entry, and one with a torn tail.
 pub fn pending_seeds() -> Vec<Vec<u8>> {
     let id =
         |last| TxnId::from_bytes([1, 2, 3, 4, 5, 6, 0x70, 8, 0x90, 10, 11, 12, 13, 14, 15, last]).expect("a UUIDv7");

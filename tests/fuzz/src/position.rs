@@ -1,4 +1,6 @@
-//! Positions of sources as they are stored.
+//! Fuzzes the binary encoding in which a job stores its source position with each commit.
+//!
+//! A position can be any serde type. The types here mean nothing, and only cover much of serde's data model.
 
 use std::collections::BTreeMap;
 
@@ -37,16 +39,16 @@ struct Position {
     inner: Inner,
 }
 
-/// A stored position, of a type that has everything.
+/// Decodes the input as a stored position.
 pub fn position(data: &[u8]) {
-    let Ok(read) = decode_position::<Position>(data) else { return };
-    assert_eq!(data.first(), Some(&2), "a position of another version is taken");
-    // What cannot be told apart is refused where it would be written.
-    let Ok(again) = encode_position(&read) else { return };
-    assert_eq!(decode_position::<Position>(&again), Ok(read));
+    let Ok(decoded) = decode_position::<Position>(data) else { return };
+    assert_eq!(data.first(), Some(&2), "a position of an unknown version was accepted");
+    // The encoder rejects a value that would not decode to itself.
+    let Ok(encoded) = encode_position(&decoded) else { return };
+    assert_eq!(decode_position::<Position>(&encoded), Ok(decoded));
 }
 
-/// A full one and an empty one.
+/// Returns a position that uses every variant, and a minimal one.
 pub fn position_seeds() -> Vec<Vec<u8>> {
     let places = [
         Place::Start,
@@ -58,5 +60,5 @@ pub fn position_seeds() -> Vec<Vec<u8>> {
     let loose = Loose::List(vec![Loose::Number(f64::INFINITY), Loose::Text("t".to_owned()), Loose::Flag(true)]);
     let full = Position { places, loose, inner: Inner { next: u64::MAX, unit: () } };
     let empty = Position { places: BTreeMap::new(), loose: Loose::Flag(false), inner: Inner { next: 0, unit: () } };
-    [full, empty].iter().map(|position| encode_position(position).expect("it is exact")).collect()
+    [full, empty].iter().map(|position| encode_position(position).expect("the seed encodes")).collect()
 }

@@ -1,4 +1,5 @@
-//! Keys and values of the coordinator's store.
+//! Fuzzes the decoder of the keys and values in the coordinator's store. The first byte of a key is the kind of record,
+//! and the first byte of a value is its format version.
 
 use bytes::Bytes;
 use ratified_coordinator::store::codec::{Entry, Meta, decode, encode_meta, encode_write};
@@ -12,29 +13,34 @@ use ratified_protocol::{
 };
 use uuid::Uuid;
 
-/// The first byte of the keys of clients, and the newest version of what is behind them; of all else there is one.
-const CLIENT: u8 = 2;
-const NEWEST_CLIENT: u8 = 4;
+/// The first byte of a client record's key.
+const CLIENT_KEY_PREFIX: u8 = 2;
+/// Only client records have more than one format version.
+const NEWEST_CLIENT_VERSION: u8 = 4;
 
-/// One length byte, a key of that length, and the value.
+/// Decodes one entry. The input is a length byte, a key of that length, and then the value.
 pub fn store_entry(data: &[u8]) {
     let Some((length, rest)) = data.split_first() else { return };
     let Some((key, value)) = rest.split_at_checked(usize::from(*length)) else { return };
     let Ok(entry) = decode(key, value) else { return };
-    let newest = if key.first() == Some(&CLIENT) { NEWEST_CLIENT } else { 1 };
-    assert!(value.first().is_some_and(|version| (1..=newest).contains(version)), "an unknown version is taken");
-    assert!(matches!(key.first(), Some(1..=8)), "a key of an unknown kind is taken");
-    let again = encode(&entry);
-    assert_eq!(again.0, key, "one record, two keys");
-    assert_eq!(decode(&again.0, &again.1).expect("what was written is read"), entry);
+    let newest_version = if key.first() == Some(&CLIENT_KEY_PREFIX) { NEWEST_CLIENT_VERSION } else { 1 };
+    assert!(
+        value.first().is_some_and(|version| (1..=newest_version).contains(version)),
+        "an unknown version was accepted"
+    );
+    assert!(matches!(key.first(), Some(1..=8)), "a key of an unknown kind was accepted");
+    let (encoded_key, encoded_value) = encode(&entry);
+    assert_eq!(encoded_key, key, "the record has two keys");
+    assert_eq!(decode(&encoded_key, &encoded_value).expect("an encoded value decodes"), entry);
 }
 
+/// Returns the entry's key and value.
 fn encode(entry: &Entry) -> (Vec<u8>, Vec<u8>) {
     let change = match entry {
         Entry::Meta(meta) => encode_meta(meta),
         Entry::Record(record) => encode_write(&Write::Put(record.clone())),
     };
-    let change = change.expect("what was read can be written");
+    let change = change.expect("a decoded value encodes");
     (change.key, change.value.expect("a value"))
 }
 
@@ -51,7 +57,7 @@ fn records() -> Vec<Record> {
         end_time: WallTime::from_unix_millis(1_700_000_000_000),
         end_reason: EndReason::Client,
     };
-    let body = ClientRecord {
+    let client_record = ClientRecord {
         epoch: Epoch::new(7),
         incarnations: vec![Incarnation::new(Uuid::from_bytes([5; 16])); 2],
         owner: Some("host:1".to_owned().try_into().expect("a short text")),
@@ -65,7 +71,7 @@ fn records() -> Vec<Record> {
         origin: Origin::Opened,
         written: Uptime::from_millis(70_000),
     };
-    let header = TransactionRecord {
+    let txn_record = TransactionRecord {
         state: TxnState::Committing,
         epoch: Epoch::new(7),
         timeout_ms: TimeoutMs::DEFAULT,
@@ -89,26 +95,27 @@ fn records() -> Vec<Record> {
         ended: Uptime::from_millis(6),
         termination: 200,
     };
-    let about = ParticipantRecord { retired: true, reason: Some("gone".to_owned().try_into().expect("a short text")) };
+    let participant_record =
+        ParticipantRecord { retired: true, reason: Some("gone".to_owned().try_into().expect("a short text")) };
     vec![
-        Record::Client(client.clone(), body),
-        Record::Transaction(client.clone(), id(), header),
+        Record::Client(client.clone(), client_record),
+        Record::Transaction(client.clone(), id(), txn_record),
         Record::Outcome(client.clone(), id(), outcome),
         Record::Payload(client.clone(), id(), Bytes::from_static(b"handle")),
         Record::Ack(client, id(), participant.clone()),
-        Record::Participant(participant, about),
+        Record::Participant(participant, participant_record),
     ]
 }
 
-/// One of each.
+/// Returns one entry of each kind of record and metadata.
 pub fn store_seeds() -> Vec<Vec<u8>> {
     let meta = [Meta::Format(1), Meta::ClusterId(Uuid::from_bytes([7; 16])), Meta::Loads(3), Meta::Batch(300)];
-    let others =
+    let more_meta =
         [Meta::Uptime(Uptime::from_millis(9)), Meta::History(vec![(3, LoadNonce::new(Uuid::from_bytes([8; 16])))])];
-    let entries = records().into_iter().map(Entry::Record).chain(meta.into_iter().chain(others).map(Entry::Meta));
-    let pack = |entry: Entry| {
+    let entries = records().into_iter().map(Entry::Record).chain(meta.into_iter().chain(more_meta).map(Entry::Meta));
+    let to_input = |entry: Entry| {
         let (key, value) = encode(&entry);
         [&[u8::try_from(key.len()).expect("a short key")][..], &key, &value].concat()
     };
-    entries.map(pack).collect()
+    entries.map(to_input).collect()
 }
