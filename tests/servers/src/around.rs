@@ -1,4 +1,4 @@
-//! What a process under test is run inside: a tracer, a preloaded library, a limit, another clock.
+//! Wraps the command of a process under test, for example in a tracer, a resource limit or a fake clock.
 
 use std::{
     ffi::{OsStr, OsString},
@@ -6,34 +6,35 @@ use std::{
     process::Command,
 };
 
-/// A program that runs the process under test, and variables for it. Whatever is put around it, the process keeps the
-/// id that was spawned, so that signals reach it.
+/// An optional wrapper program, and environment variables, for a process under test. The process always keeps the id
+/// of the spawned child, so that signals reach it.
 #[derive(Debug, Clone, Default)]
 pub struct Around {
+    /// The wrapper and its arguments. Empty if the process runs directly.
     program: Vec<OsString>,
     environment: Vec<(OsString, OsString)>,
 }
 
 impl Around {
-    /// Nothing at all.
+    /// Runs the process directly.
     pub fn nothing() -> Self {
         Self::default()
     }
 
-    /// This program and its arguments, to which the process and its own arguments are appended; it must become it, by
-    /// `exec`.
+    /// Runs the process under this program and its arguments, to which the process's command line is appended. The
+    /// wrapper must `exec` the process.
     pub fn program(words: impl IntoIterator<Item = impl Into<OsString>>) -> Self {
         Self { program: words.into_iter().map(Into::into).collect(), ..Self::default() }
     }
 
-    /// The same with a variable set.
+    /// Adds an environment variable.
     #[must_use]
     pub fn with(mut self, name: impl Into<OsString>, value: impl Into<OsString>) -> Self {
         self.environment.push((name.into(), value.into()));
         self
     }
 
-    /// The command that runs this program inside.
+    /// Returns the command that runs `program` under this wrapper.
     pub fn command(&self, program: &Path) -> Command {
         let mut words = self.program.iter().map(OsString::as_os_str).chain([program.as_os_str()]);
         let mut command = Command::new(words.next().unwrap_or(OsStr::new("")));
@@ -42,14 +43,14 @@ impl Around {
     }
 }
 
-/// A file that a Debian package brings.
+/// Returns the first of `paths` that exists. They are the possible locations of a file from this Debian package.
 ///
 /// # Panics
-/// When none of the places has it: `scripts/test` installs the package.
-pub fn needed(package: &str, places: &[&str]) -> PathBuf {
-    let found = places.iter().map(Path::new).find(|path| path.exists());
+/// When none exists. `scripts/test` installs the package.
+pub fn needed(package: &str, paths: &[&str]) -> PathBuf {
+    let found = paths.iter().map(Path::new).find(|path| path.exists());
     let found = found.unwrap_or_else(|| {
-        panic!("{places:?} is not there; install the package {package}, or run scripts/test downloads")
+        panic!("none of {paths:?} exists; install the package {package}, or run scripts/test downloads")
     });
     found.to_owned()
 }

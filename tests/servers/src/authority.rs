@@ -1,4 +1,4 @@
-//! A certificate authority of a test's own.
+//! A throwaway certificate authority, for tests that use TLS.
 
 use std::{
     fs::{self, OpenOptions},
@@ -9,13 +9,13 @@ use std::{
 
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, SanType, date_time_ymd};
 
-/// Signs certificates that trust nobody else has.
+/// A self-signed authority with a new key. Only the test that created it trusts it.
 pub struct Authority {
     issuer: Issuer<'static, KeyPair>,
     certificate: String,
 }
 
-/// A certificate and its key as files in PEM.
+/// The PEM files of a certificate and its private key.
 #[derive(Debug, Clone)]
 pub struct Identity {
     /// The certificate.
@@ -25,7 +25,7 @@ pub struct Identity {
 }
 
 impl Authority {
-    /// An authority of this name. Two of one name are two authorities.
+    /// Creates an authority with this common name. Each call generates a new key, even for the same name.
     pub fn new(name: &str) -> Self {
         let mut params = params(name, &[]);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -34,23 +34,23 @@ impl Authority {
         Self { issuer: Issuer::new(params, key), certificate }
     }
 
-    /// Its own certificate, in PEM.
+    /// Returns the authority's certificate as PEM.
     pub fn certificate(&self) -> &str {
         &self.certificate
     }
 
-    /// Writes its own certificate to this file, which may be there.
+    /// Writes the authority's certificate to this file, replacing any existing one.
     pub fn write(&self, file: &Path) {
         fs::write(file, &self.certificate).unwrap();
     }
 
-    /// Signs a certificate with this common name and these alternative names: URIs, IP addresses and DNS names. It ends
-    /// with the year 2049. Its files, `<name>.pem` and `<name>.key`, may be there.
-    pub fn issue(&self, directory: &Path, name: &str, alternative: &[&str]) -> Identity {
-        self.sign(directory, name, &params(name, alternative))
+    /// Signs a certificate that is valid through 2049, and writes or replaces `<name>.pem` and `<name>.key`. `name` is
+    /// the common name. The alternative names may be URIs, IP addresses or DNS names.
+    pub fn issue(&self, directory: &Path, name: &str, alternative_names: &[&str]) -> Identity {
+        self.sign(directory, name, &params(name, alternative_names))
     }
 
-    /// Signs a client certificate without a common name, as etcd's JSON gateway requires when authentication is enabled.
+    /// Signs a client certificate without a common name, as etcd's JSON gateway requires with authentication enabled.
     pub fn issue_without_common_name(&self, directory: &Path, name: &str) -> Identity {
         let mut params = params(name, &[]);
         params.distinguished_name.remove(DnType::CommonName);
@@ -70,12 +70,12 @@ impl Authority {
     }
 }
 
-fn params(name: &str, alternative: &[&str]) -> CertificateParams {
+fn params(name: &str, alternative_names: &[&str]) -> CertificateParams {
     let mut params = CertificateParams::default();
     params.distinguished_name.push(DnType::CommonName, name);
     params.not_before = date_time_ymd(2020, 1, 1);
     params.not_after = date_time_ymd(2050, 1, 1);
-    params.subject_alt_names = alternative
+    params.subject_alt_names = alternative_names
         .iter()
         .map(|name| match name.parse() {
             Ok(address) => SanType::IpAddress(address),

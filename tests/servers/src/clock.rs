@@ -1,4 +1,4 @@
-//! A wall clock of a process of its own, which may jump while it runs: libfaketime.
+//! Gives a child process its own wall clock with libfaketime. A test can make the clock jump while the process runs.
 
 use std::{
     fs,
@@ -10,14 +10,14 @@ use crate::{
     tally,
 };
 
-/// A wall clock that is off by so much. The monotonic clock stays the machine's, as when somebody sets the time.
+/// A wall clock with an adjustable offset. The monotonic clock is unaffected, as when an operator sets the time.
 #[derive(Debug, Clone)]
 pub struct FakeClock {
     file: PathBuf,
 }
 
 impl FakeClock {
-    /// A clock that is right, until it is set; kept in this file.
+    /// Creates a clock with an offset of 0, which it stores in `file`.
     ///
     /// # Panics
     /// When the file cannot be written.
@@ -27,13 +27,13 @@ impl FakeClock {
         clock
     }
 
-    /// Puts the clock around a process.
+    /// Returns the environment that makes a process use this clock.
     ///
     /// # Panics
     /// When libfaketime is not installed.
     pub fn around(&self) -> Around {
-        let machine = format!("/usr/lib/{}-linux-gnu/faketime/libfaketimeMT.so.1", std::env::consts::ARCH);
-        let library = needed("faketime", &[&machine, "/usr/lib/faketime/libfaketimeMT.so.1"]);
+        let multiarch_path = format!("/usr/lib/{}-linux-gnu/faketime/libfaketimeMT.so.1", std::env::consts::ARCH);
+        let library = needed("faketime", &[&multiarch_path, "/usr/lib/faketime/libfaketimeMT.so.1"]);
         Around::nothing()
             .with("LD_PRELOAD", library)
             .with("FAKETIME_TIMESTAMP_FILE", &self.file)
@@ -42,7 +42,7 @@ impl FakeClock {
             .with("DONT_FAKE_MONOTONIC", "1")
     }
 
-    /// Sets it off by so many seconds, for running processes too.
+    /// Sets the offset from the real time. Running processes see the jump at once.
     ///
     /// # Panics
     /// When the file cannot be written.
@@ -51,17 +51,17 @@ impl FakeClock {
         tally::fault("clock jump");
     }
 
-    /// Removes what the library leaves behind of a process that was killed: another one may get its number.
+    /// Removes the library's semaphore and shared memory of a killed process, because a later process may reuse its id.
     pub fn forget(process: u32) {
         for name in ["sem.faketime_sem_", "faketime_shm_"] {
             let _ = fs::remove_file(format!("/dev/shm/{name}{process}"));
         }
     }
 
-    /// The file is replaced, so that nobody reads half of it.
+    /// Replaces the file atomically, so that no process reads a partial offset.
     fn write(&self, offset_seconds: i64) {
-        let unfinished = self.file.with_extension("unfinished");
-        fs::write(&unfinished, format!("{offset_seconds:+}s\n")).unwrap();
-        fs::rename(unfinished, &self.file).unwrap();
+        let temporary = self.file.with_extension("unfinished");
+        fs::write(&temporary, format!("{offset_seconds:+}s\n")).unwrap();
+        fs::rename(temporary, &self.file).unwrap();
     }
 }

@@ -1,4 +1,6 @@
-//! A proxy of bytes that cuts connections, or keeps back what goes one way: for servers of any protocol.
+//! A TCP proxy for any protocol that simulates network faults: it cuts connections, delays bytes or loses responses.
+//!
+//! The proxy does not parse the protocol. It selects a request by a text in its bytes, which must arrive in one read.
 
 use std::{
     io::{Read, Write},
@@ -12,8 +14,10 @@ use std::{
 pub use crate::proxy::Side;
 use crate::proxy::{Connection, Relay};
 
-/// Forwards bytes between its callers and a server, and cuts all connections when one side has sent so many bytes, or at
-/// once; or carries nothing one way for a while. It ends with the process.
+/// The byte budget of a side for which no cut is scheduled.
+const UNLIMITED: u64 = u64::MAX;
+
+/// Forwards bytes between callers and a server until a test injects a fault. It runs until the process exits.
 #[derive(Debug)]
 pub struct Cutter {
     relay: Relay,
@@ -22,27 +26,36 @@ pub struct Cutter {
 
 #[derive(Debug, Default)]
 struct Shared {
-    /// How many bytes callers, and the server, may still send; `u64::MAX`: any number.
-    allowances: [AtomicU64; 2],
-    /// What does not get through, and how many troubles there have been.
-    trouble: Mutex<(u64, Trouble)>,
-    delivered: Condvar,
-    stopped: AtomicU64,
+    /// How many more bytes each [`Side`] may send before all connections are cut.
+    byte_budgets: [AtomicU64; 2],
+    rule: Mutex<CurrentRule>,
+    /// Wakes the threads that hold bytes.
+    rule_changed: Condvar,
+    /// How many chunks have been held or lost. A chunk is the result of one read.
+    blocked_chunks: AtomicU64,
 }
 
-/// What does not get through.
 #[derive(Debug, Default)]
-enum Trouble {
+struct CurrentRule {
+    /// Increases each time a test sets a rule.
+    version: u64,
+    rule: Rule,
+}
+
+/// Which bytes the proxy does not forward.
+#[derive(Debug, Default)]
+enum Rule {
     #[default]
-    None,
-    /// Everything behind the first piece of a caller that has this text.
-    From(String),
-    /// What these sides send on connections whose callers have sent this text since; on all if it is empty.
-    On { sides: &'static [Side], whose: String, is_lost: bool },
+    PassAll,
+    /// Turns into a hold on all callers as soon as one of them sends this text.
+    HoldFrom(String),
+    /// Holds or loses the bytes of `sides`, on each connection whose caller has sent `trigger` under this rule. An
+    /// empty trigger selects all connections.
+    Block { sides: &'static [Side], trigger: String, is_lost: bool },
 }
 
 impl Cutter {
-    /// A proxy in front of this address that cuts nothing yet.
+    /// Starts a proxy for `server` on a free port, without any fault.
     ///
     /// # Panics
     /// When it cannot listen.
@@ -50,28 +63,27 @@ impl Cutter {
         Self::start_at(Relay::ANY_PORT, server)
     }
 
-    /// The same at an address of one's choice, for servers that tell their clients where to connect.
+    /// Starts a proxy at a given address, for a server that advertises that address to its clients.
     ///
     /// # Panics
     /// When it cannot listen there.
     pub fn start_at(address: SocketAddr, server: SocketAddr) -> Self {
-        let shared = Arc::new(Shared { allowances: [u64::MAX; 2].map(AtomicU64::new), ..Shared::default() });
+        let shared = Arc::new(Shared { byte_budgets: [UNLIMITED; 2].map(AtomicU64::new), ..Shared::default() });
         let serving = shared.clone();
         Self { relay: Relay::listen(address, move |connection| serving.serve(connection, server)), shared }
     }
 
-    /// Where callers connect.
+    /// Returns the address for callers.
     pub fn address(&self) -> SocketAddr {
         self.relay.address()
     }
 
-    /// Cuts every connection as soon as this side has sent so many bytes from now on, on all connections together. Later
-    /// connections pass.
+    /// Cuts every connection once `side` has sent `bytes` more bytes, over all connections. Later connections work.
     pub fn cut_after(&self, side: Side, bytes: u64) {
-        self.shared.allowances[side as usize].store(bytes, Ordering::SeqCst);
+        self.shared.byte_budgets[side as usize].store(bytes, Ordering::SeqCst);
     }
 
-    /// Cuts every connection now. Later connections pass.
+    /// Cuts every connection at once. Later connections work.
     ///
     /// # Panics
     /// When a connection has panicked.
@@ -79,7 +91,7 @@ impl Cutter {
         self.relay.cut();
     }
 
-    /// Refuses callers, as where nothing listens, and cuts every connection.
+    /// Stops listening, so that callers get "connection refused", and cuts every connection.
     ///
     /// # Panics
     /// When a connection has panicked.
@@ -87,126 +99,130 @@ impl Cutter {
         self.relay.close();
     }
 
-    /// Takes callers again after [`close`](Self::close).
+    /// Listens again after [`close`](Self::close).
     ///
     /// # Panics
-    /// When somebody else has taken the address.
+    /// When another process has taken the address.
     pub fn reopen(&self) {
         self.relay.reopen();
     }
 
-    /// Keeps from the server what callers send, from the first piece on that has this text: a network that is slow.
+    /// Holds everything that callers send, starting with the first chunk that contains `text`, as a slow network would.
     ///
     /// # Panics
     /// When a connection has panicked.
     pub fn hold_from(&self, text: &str) {
-        self.shared.set(Trouble::From(text.to_owned()));
+        self.shared.set_rule(Rule::HoldFrom(text.to_owned()));
     }
 
-    /// Keeps back what these sides send, as a network that carries nothing that way: on connections whose callers send this
-    /// text from now on; on all of them if it is empty.
+    /// Holds everything that `sides` send, as a network partition would. A connection is affected once its caller sends
+    /// the text `trigger`. An empty trigger affects all connections at once.
     ///
     /// # Panics
     /// When a connection has panicked.
-    pub fn hold(&self, sides: &'static [Side], whose: &str) {
-        self.shared.set(Trouble::On { sides, whose: whose.to_owned(), is_lost: false });
+    pub fn hold(&self, sides: &'static [Side], trigger: &str) {
+        self.shared.set_rule(Rule::Block { sides, trigger: trigger.to_owned(), is_lost: false });
     }
 
-    /// Cuts a connection instead of passing on the answer to a request that has this text: what it asks for is done, and
-    /// nobody hears of it.
+    /// Forwards each request that contains `trigger`, but cuts its connection instead of forwarding the response.
     ///
     /// # Panics
     /// When a connection has panicked.
-    pub fn lose_answers(&self, to: &str) {
-        self.shared.set(Trouble::On { sides: &[Side::Server], whose: to.to_owned(), is_lost: true });
+    pub fn lose_answers(&self, trigger: &str) {
+        self.shared.set_rule(Rule::Block { sides: &[Side::Server], trigger: trigger.to_owned(), is_lost: true });
     }
 
-    /// Whether something is kept from the server.
+    /// Returns whether a hold or loss is in force. After [`hold_from`](Self::hold_from), that means its text was sent.
     ///
     /// # Panics
     /// When a connection has panicked.
     pub fn is_holding(&self) -> bool {
-        matches!(self.shared.trouble().1, Trouble::On { .. })
+        matches!(self.shared.current_rule().rule, Rule::Block { .. })
     }
 
-    /// How many pieces were kept back, or lost, so far.
+    /// Returns how many chunks of bytes have been held or lost so far.
     pub fn stopped(&self) -> u64 {
-        self.shared.stopped.load(Ordering::SeqCst)
+        self.shared.blocked_chunks.load(Ordering::SeqCst)
     }
 
-    /// Delivers what was kept back, and keeps back and loses nothing more.
+    /// Delivers the held bytes, and ends all holds and losses.
     ///
     /// # Panics
     /// When a connection has panicked.
     pub fn deliver(&self) {
-        self.shared.set(Trouble::None);
+        self.shared.set_rule(Rule::PassAll);
     }
 
-    /// Whether the cut that was asked for has happened. Takes back what was asked for.
+    /// Returns whether the cut that [`cut_after`](Self::cut_after) scheduled has happened, and cancels it if not.
     pub fn has_cut(&self) -> bool {
-        let left = self.shared.allowances.iter().map(|allowance| allowance.swap(u64::MAX, Ordering::SeqCst));
-        left.collect::<Vec<_>>() == [u64::MAX; 2]
+        // A cut resets its budget.
+        let remaining = self.shared.byte_budgets.each_ref().map(|budget| budget.swap(UNLIMITED, Ordering::SeqCst));
+        remaining == [UNLIMITED; 2]
     }
 }
 
 impl Shared {
     fn serve(&self, connection: &Connection, server: SocketAddr) {
-        let named = AtomicU64::new(0);
+        let triggered_version = AtomicU64::new(0);
         connection.splice(server, |side, from, to| {
-            copy(from, to, |piece| {
-                self.admits(side, piece, &named) && self.spend(connection, side, piece.len() as u64)
+            copy(from, to, |chunk| {
+                self.apply_rule(side, chunk, &triggered_version)
+                    && self.spend_budget(connection, side, chunk.len() as u64)
             });
         });
     }
 
-    fn trouble(&self) -> MutexGuard<'_, (u64, Trouble)> {
-        self.trouble.lock().unwrap()
+    fn current_rule(&self) -> MutexGuard<'_, CurrentRule> {
+        self.rule.lock().unwrap()
     }
 
-    fn set(&self, next: Trouble) {
-        let mut trouble = self.trouble();
-        *trouble = (trouble.0 + 1, next);
-        drop(trouble);
-        self.delivered.notify_all();
+    fn set_rule(&self, rule: Rule) {
+        let mut current = self.current_rule();
+        current.version += 1;
+        current.rule = rule;
+        drop(current);
+        self.rule_changed.notify_all();
     }
 
-    /// Returns when the piece gets through; `false` if it never does. `named` is the last trouble under which the caller of
-    /// this connection has sent the text that it is about.
-    fn admits(&self, side: Side, piece: &[u8], named: &AtomicU64) -> bool {
-        let has = |text: &str| text.is_empty() || piece.windows(text.len()).any(|window| window == text.as_bytes());
-        let mut trouble = self.trouble();
-        if let Trouble::From(text) = &trouble.1
+    /// Blocks while the rule holds the chunk. Returns `false` if the chunk is lost.
+    ///
+    /// `triggered_version` is the version of the last rule whose trigger this connection's caller has sent.
+    fn apply_rule(&self, side: Side, chunk: &[u8], triggered_version: &AtomicU64) -> bool {
+        let contains =
+            |text: &str| text.is_empty() || chunk.windows(text.len()).any(|window| window == text.as_bytes());
+        let mut current = self.current_rule();
+        if let Rule::HoldFrom(text) = &current.rule
             && side == Side::Caller
-            && has(text)
+            && contains(text)
         {
-            trouble.1 = Trouble::On { sides: &[Side::Caller], whose: String::new(), is_lost: false };
+            current.rule = Rule::Block { sides: &[Side::Caller], trigger: String::new(), is_lost: false };
         }
-        let number = trouble.0;
-        let Trouble::On { sides, whose, is_lost } = &trouble.1 else { return true };
-        if side == Side::Caller && has(whose) {
-            named.store(number, Ordering::SeqCst);
+        let version = current.version;
+        let Rule::Block { sides, trigger, is_lost } = &current.rule else { return true };
+        if side == Side::Caller && contains(trigger) {
+            triggered_version.store(version, Ordering::SeqCst);
         }
-        let is_concerned = whose.is_empty() || named.load(Ordering::SeqCst) == number;
-        if !is_concerned || !sides.contains(&side) {
+        let is_triggered = trigger.is_empty() || triggered_version.load(Ordering::SeqCst) == version;
+        if !is_triggered || !sides.contains(&side) {
             return true;
         }
-        self.stopped.fetch_add(1, Ordering::SeqCst);
+        self.blocked_chunks.fetch_add(1, Ordering::SeqCst);
         if *is_lost {
             return false;
         }
-        drop(self.delivered.wait_while(trouble, |trouble| trouble.0 == number).unwrap());
+        drop(self.rule_changed.wait_while(current, |current| current.version == version).unwrap());
         true
     }
 
-    /// Whether the bytes may pass.
-    fn spend(&self, connection: &Connection, side: Side, bytes: u64) -> bool {
-        let allowance = &self.allowances[side as usize];
-        let spent = allowance.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| match left {
-            u64::MAX => None,
-            left => Some(left.saturating_sub(bytes)),
+    /// Subtracts `bytes` from the side's budget. If that uses it up, cuts all connections and returns `false`.
+    fn spend_budget(&self, connection: &Connection, side: Side, bytes: u64) -> bool {
+        let budget = &self.byte_budgets[side as usize];
+        let previous = budget.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |remaining| match remaining {
+            UNLIMITED => None,
+            remaining => Some(remaining.saturating_sub(bytes)),
         });
-        if spent.is_ok_and(|left| left <= bytes) {
-            allowance.store(u64::MAX, Ordering::SeqCst);
+        if previous.is_ok_and(|remaining| remaining <= bytes) {
+            budget.store(UNLIMITED, Ordering::SeqCst);
             connection.cut_all();
             return false;
         }
@@ -214,6 +230,7 @@ impl Shared {
     }
 }
 
+/// Copies chunks until either socket closes, or `may_pass` rejects one.
 fn copy(mut from: &TcpStream, mut to: &TcpStream, may_pass: impl Fn(&[u8]) -> bool) {
     let mut buffer = [0; 4096];
     while let Ok(bytes @ 1..) = from.read(&mut buffer) {

@@ -26,7 +26,8 @@ pub struct Debezium {
 }
 
 impl Debezium {
-    /// Captures a table into the topic `PREFIX.TABLE`, and returns after its snapshot. With a registry, the values are Avro.
+    /// Captures a table into the topic `PREFIX.TABLE`, and returns after its snapshot. With a registry, the values
+    /// are Avro.
     ///
     /// # Panics
     /// If it cannot be installed or started.
@@ -52,7 +53,8 @@ impl Debezium {
         let dir = tempfile::tempdir().unwrap();
         fs::write(dir.path().join("worker.properties"), worker).unwrap();
         fs::write(dir.path().join("connector.properties"), connector).unwrap();
-        let (log, mut java) = (dir.path().join("log"), Command::new("java"));
+        let log = dir.path().join("log");
+        let mut java = Command::new("java");
         java.args(["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx300m", "-cp"]);
         java.arg(format!("{0}/classes:{0}/*", jars.display())).arg("org.apache.kafka.connect.cli.ConnectStandalone");
         java.args(["worker.properties", "connector.properties"]).current_dir(&dir);

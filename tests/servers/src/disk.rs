@@ -1,4 +1,4 @@
-//! A disk so small that it fills up.
+//! A small file system, for tests of a full disk.
 
 use std::{
     path::{Path, PathBuf},
@@ -7,16 +7,16 @@ use std::{
 
 use tempfile::TempDir;
 
-/// A file system of its own in memory, of a fixed size; it is gone when dropped.
+/// A tmpfs of a fixed size, which is unmounted when dropped.
 ///
-/// Mounting needs root, or a `sudo` that asks for nothing.
+/// Mounting needs root, or `sudo` without a password.
 #[derive(Debug)]
 pub struct SmallDisk {
     dir: TempDir,
 }
 
 impl SmallDisk {
-    /// One of so many bytes, rounded up to pages.
+    /// Mounts a file system of `bytes` bytes, rounded up to whole pages.
     ///
     /// # Panics
     /// When it cannot be mounted.
@@ -28,7 +28,7 @@ impl SmallDisk {
         Self { dir }
     }
 
-    /// Where it is mounted.
+    /// Returns the mount point.
     pub fn path(&self) -> PathBuf {
         self.dir.path().to_owned()
     }
@@ -36,11 +36,12 @@ impl SmallDisk {
 
 impl Drop for SmallDisk {
     fn drop(&mut self) {
-        // Lazily: whoever still has a file open there keeps it until it ends.
+        // The unmount is lazy, because a process may still have a file open there.
         as_root("umount", &["-l"], self.dir.path());
     }
 }
 
+/// Runs the program directly, and then through `sudo` if that fails. Returns whether either succeeded.
 fn as_root(program: &str, arguments: &[&str], path: &Path) -> bool {
     let run = |command: &mut Command| command.args(arguments).arg(path).status().is_ok_and(|status| status.success());
     run(&mut Command::new(program)) || run(Command::new("sudo").args(["-n", program]))

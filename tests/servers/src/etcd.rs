@@ -1,4 +1,4 @@
-//! etcd from the distribution's packages (Debian: `etcd-server` and `etcd-client`).
+//! Runs a local etcd cluster, from the distribution's packages (Debian: `etcd-server` and `etcd-client`).
 
 mod operator;
 mod security;
@@ -18,37 +18,39 @@ use tempfile::TempDir;
 
 use crate::process::{http_status, lasting_port, signal, wait_for};
 
-/// How often other ports are tried when somebody else has taken one that was chosen.
+/// How many times to try new ports, because another process may take one before etcd binds it.
 const PORT_ATTEMPTS: u32 = 5;
 const CERTIFICATE: &str = "server.crt";
 const KEY: &str = "server.key";
-/// Before a command is given again that was refused: each is a process.
-const PAUSE: Duration = Duration::from_millis(100);
+/// The delay before retrying a failed `etcdctl` command. Each attempt starts a process, so it is not free.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// A cluster of members that can be killed, paused, and started again on the same data and ports. Anybody on this host may
-/// read and write. All of them are killed when dropped; their logs are printed if the test fails.
+/// A cluster whose members can be killed, paused, and restarted on the same data and ports. By default it has no
+/// authentication. Dropping it kills the members, and prints their log if the test has failed.
 #[derive(Debug)]
 pub struct Etcd {
     dir: TempDir,
+    /// Additional arguments for each member.
     arguments: Vec<String>,
     /// The certificates and credentials that `etcdctl` needs.
     ctl_arguments: Vec<String>,
-    /// The same for a coordinator, as `key=value`.
+    /// The certificates and credentials that a coordinator needs, as `key=value`.
     settings: Vec<String>,
-    /// Whether a terminal's Ctrl-C is kept from the members.
-    is_apart: bool,
+    /// If set, a terminal's Ctrl-C does not reach the members.
+    has_own_process_groups: bool,
     members: Vec<Member>,
 }
 
 #[derive(Debug)]
 struct Member {
     name: String,
-    /// For callers, for the other members, and for questions about its health.
+    /// The client port, the peer port and the health check port.
     ports: [u16; 3],
-    /// How many disks it has had before this one.
-    disk: u32,
-    /// Whether it joins members that are there, as opposed to beginning with them.
-    joins: bool,
+    /// Part of the data directory's name. Increasing it gives the member an empty disk.
+    disk_number: u32,
+    /// Whether it starts with `--initial-cluster-state existing`.
+    joins_existing_cluster: bool,
+    /// `None` while the member is down.
     child: Option<Child>,
 }
 
@@ -66,7 +68,7 @@ impl Member {
     }
 
     fn data(&self, dir: &Path) -> PathBuf {
-        dir.join(format!("{}-{}", self.name, self.disk))
+        dir.join(format!("{}-{}", self.name, self.disk_number))
     }
 
     fn id(&self) -> u32 {
@@ -75,12 +77,12 @@ impl Member {
 }
 
 impl Etcd {
-    /// Whether the programs are there to start one.
+    /// Returns whether `etcd` and `etcdctl` are installed.
     pub fn is_installed() -> bool {
         ["etcd", "etcdctl"].iter().all(|program| Command::new(program).arg("--help").output().is_ok())
     }
 
-    /// A new, empty cluster of so many members, running.
+    /// Starts an empty cluster with this many members.
     ///
     /// # Panics
     /// When etcd is not installed, or does not start.
@@ -88,31 +90,31 @@ impl Etcd {
         Self::start_with(members, &[])
     }
 
-    /// A new, empty cluster whose members have these further arguments (`--quota-backend-bytes=2097152`), running.
+    /// Starts an empty cluster whose members get additional arguments, such as `--quota-backend-bytes=2097152`.
     ///
     /// # Panics
     /// When etcd is not installed, or does not start.
     pub fn start_with(members: usize, arguments: &[&str]) -> Self {
-        Self::with(arguments).start_new(members)
+        Self::without_members(arguments).start_new(members)
     }
 
-    /// As [`Etcd::start_with`], for a program that goes on for a while when it is interrupted: Ctrl-C does not end the members
-    /// with it. It has to end them.
+    /// Like [`Etcd::start_with`], but Ctrl-C does not reach the members. This is for a program that still needs etcd
+    /// after an interrupt, and then stops it by dropping the cluster.
     ///
     /// # Panics
     /// When etcd is not installed, or does not start.
     pub fn start_apart(members: usize, arguments: &[&str]) -> Self {
-        let mut etcd = Self::with(arguments);
-        etcd.is_apart = true;
+        let mut etcd = Self::without_members(arguments);
+        etcd.has_own_process_groups = true;
         etcd.start_new(members)
     }
 
-    /// A new, empty cluster of so many members that speak TLS to callers, running. See [`Etcd::certificate`].
+    /// Starts an empty cluster that serves clients over TLS. See [`Etcd::certificate`].
     ///
     /// # Panics
     /// When etcd is not installed, or does not start.
     pub fn start_with_tls(members: usize) -> Self {
-        let mut etcd = Self::with(&[]);
+        let mut etcd = Self::without_members(&[]);
         let mut command = Command::new("openssl");
         command.args(["req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes"]);
         command.args(["-subj", "/CN=127.0.0.1", "-addext", "subjectAltName=IP:127.0.0.1", "-days", "2"]);
@@ -120,142 +122,149 @@ impl Etcd {
         let dir = etcd.dir.path();
         output_of(command.current_dir(dir)).unwrap();
         let arguments = [("cert", CERTIFICATE), ("key", KEY)];
-        etcd.arguments = arguments.map(|(what, file)| format!("--{what}-file={}", dir.join(file).display())).into();
+        etcd.arguments = arguments.map(|(kind, file)| format!("--{kind}-file={}", dir.join(file).display())).into();
         etcd.start_new(members)
     }
 
-    /// One without members.
-    fn with(arguments: &[&str]) -> Self {
+    /// Creates the cluster's directory, and starts nothing.
+    fn without_members(arguments: &[&str]) -> Self {
         let dir = tempfile::Builder::new().prefix("ratified-etcd-").tempdir().unwrap();
         let arguments = arguments.iter().map(|&argument| argument.to_owned()).collect();
-        Self { dir, arguments, ctl_arguments: Vec::new(), settings: Vec::new(), is_apart: false, members: Vec::new() }
+        Self {
+            dir,
+            arguments,
+            ctl_arguments: Vec::new(),
+            settings: Vec::new(),
+            has_own_process_groups: false,
+            members: Vec::new(),
+        }
     }
 
     fn start_new(mut self, members: usize) -> Self {
         assert!(Self::is_installed(), "etcd is not installed: apt-get install etcd-server etcd-client");
         for attempt in 0..PORT_ATTEMPTS {
-            let new = |number| Member {
+            let new_member = |number| Member {
                 name: format!("m{number}"),
                 ports: [lasting_port(), lasting_port(), lasting_port()],
-                disk: attempt,
-                joins: false,
+                disk_number: attempt,
+                joins_existing_cluster: false,
                 child: None,
             };
-            self.members = (0..members).map(new).collect();
+            self.members = (0..members).map(new_member).collect();
             if self.start_all() {
                 return self;
             }
         }
-        panic!("it does not start\n{}", self.log());
+        panic!("etcd did not start\n{}", self.log());
     }
 
-    /// Where a member takes calls, also while it does not run.
+    /// Returns a member's client address, which stays the same across restarts.
     pub fn address(&self, member: usize) -> SocketAddr {
         self.members[member].client()
     }
 
-    /// The URLs of all members, joined by commas.
+    /// Returns the client URLs of all members, joined by commas.
     pub fn endpoints(&self) -> String {
         let urls: Vec<_> = self.members.iter().map(|member| self.client_url(member)).collect();
         urls.join(",")
     }
 
-    /// The certificate of the members, which has signed itself, as a PEM file; see [`Etcd::start_with_tls`].
+    /// Returns the PEM file of the self-signed certificate that [`Etcd::start_with_tls`] creates.
     pub fn certificate(&self) -> PathBuf {
         self.dir.path().join(CERTIFICATE)
     }
 
-    /// SIGKILL to a member.
+    /// Kills a member with SIGKILL.
     ///
     /// # Panics
-    /// When it does not run.
+    /// When the member is not running.
     pub fn kill(&mut self, member: usize) {
         let mut child = self.members[member].child.take().expect("the member runs");
         child.kill().unwrap();
         child.wait().unwrap();
     }
 
-    /// Starts a member on the data it has, and waits until it answers: there has to be a majority.
+    /// Restarts a member on its data, and waits until it is healthy. That needs a running majority.
     ///
     /// # Panics
-    /// When it runs already, or does not start.
+    /// When the member is already running, or does not start.
     pub fn start_again(&mut self, member: usize) {
         self.launch(member);
         self.wait_until_healthy(member);
     }
 
-    /// Starts a member on the data it has, and does not wait: for those that are no majority until others run.
+    /// Restarts a member on its data without waiting. Use it when several members must start to form a majority.
     ///
     /// # Panics
-    /// When it runs already.
+    /// When the member is already running.
     pub fn launch(&mut self, member: usize) {
-        assert!(self.members[member].child.is_none(), "it runs already");
+        assert!(self.members[member].child.is_none(), "the member is already running");
         self.members[member].child = Some(self.spawn(member));
     }
 
-    /// Waits until a member carries out calls.
+    /// Waits until a member passes its health check.
     ///
     /// # Panics
-    /// When it ends, or does not come to it.
+    /// When the member exits, or the wait times out.
     pub fn wait_until_healthy(&mut self, member: usize) {
-        assert!(self.becomes_healthy(member), "it ended at once\n{}", self.log());
+        assert!(self.becomes_healthy(member), "the member exited while starting\n{}", self.log());
     }
 
-    /// SIGSTOP to a member: it holds its connections, and does nothing.
+    /// Freezes a member with SIGSTOP. Its connections stay open.
     ///
     /// # Panics
-    /// When it does not run.
+    /// When the member is not running.
     pub fn pause(&self, member: usize) {
         signal(self.members[member].id(), Signal::STOP);
     }
 
-    /// SIGCONT to a member.
+    /// Resumes a paused member with SIGCONT.
     ///
     /// # Panics
-    /// When it does not run.
+    /// When the member is not running.
     pub fn resume(&self, member: usize) {
         signal(self.members[member].id(), Signal::CONT);
     }
 
-    /// Which member leads, as far as one of those that answer knows.
+    /// Returns the first member that reports being the leader, if any.
     pub fn leader(&self) -> Option<usize> {
         (0..self.members.len()).find(|&member| {
-            // endpoint, id, version, size, is leader, ...
-            let told = self.try_ctl_at(&[member], &["endpoint", "status", "--command-timeout=2s"]);
-            told.is_ok_and(|line| line.split(", ").nth(4) == Some("true"))
+            // The columns are: endpoint, id, version, size, is leader, ...
+            let output = self.try_ctl_at(&[member], &["endpoint", "status", "--command-timeout=2s"]);
+            output.is_ok_and(|line| line.split(", ").nth(4) == Some("true"))
         })
     }
 
-    /// What `etcdctl` says to these arguments, asked of all members.
+    /// Runs `etcdctl` with all members as its endpoints, and returns its output.
     ///
     /// # Panics
     /// When it fails.
     pub fn ctl(&self, arguments: &[&str]) -> String {
-        self.try_ctl(arguments).unwrap_or_else(|why| panic!("etcdctl {arguments:?}: {why}"))
+        self.try_ctl(arguments).unwrap_or_else(|error| panic!("etcdctl {arguments:?}: {error}"))
     }
 
-    /// The same.
+    /// Like [`Etcd::ctl`], but returns a failure.
     ///
     /// # Errors
-    /// What it complains of.
+    /// The stderr of `etcdctl`.
     pub fn try_ctl(&self, arguments: &[&str]) -> Result<String, String> {
-        self.try_ctl_at(&self.all(), arguments)
+        self.try_ctl_at(&self.all_members(), arguments)
     }
 
-    /// What `etcdctl` says to these arguments, asked of these members.
+    /// Runs `etcdctl` with these members as its endpoints, and returns its output.
     ///
     /// # Errors
-    /// What it complains of.
+    /// The stderr of `etcdctl`.
     pub fn try_ctl_at(&self, members: &[usize], arguments: &[&str]) -> Result<String, String> {
-        output_of(&mut self.command(members, arguments))
+        output_of(&mut self.ctl_command(members, arguments))
     }
 
-    /// Gives a command until it is carried out.
-    fn insist(&self, members: &[usize], arguments: &[&str]) -> String {
-        wait_for(&format!("etcdctl {arguments:?}"), || self.try_ctl_at(members, arguments).ok().or_else(pause))
+    /// Retries an `etcdctl` command until it succeeds.
+    fn ctl_until_ok(&self, members: &[usize], arguments: &[&str]) -> String {
+        wait_for(&format!("etcdctl {arguments:?}"), || self.try_ctl_at(members, arguments).ok().or_else(retry_later))
     }
 
-    fn command(&self, members: &[usize], arguments: &[&str]) -> Command {
+    fn ctl_command(&self, members: &[usize], arguments: &[&str]) -> Command {
         let urls: Vec<_> = members.iter().map(|&member| self.client_url(&self.members[member])).collect();
         let mut command = Command::new("etcdctl");
         command.arg(format!("--endpoints={}", urls.join(","))).args(arguments).env("ETCDCTL_API", "3");
@@ -263,26 +272,26 @@ impl Etcd {
         command
     }
 
-    fn all(&self) -> Vec<usize> {
+    fn all_members(&self) -> Vec<usize> {
         (0..self.members.len()).collect()
     }
 
-    /// What the members wrote to their logs.
+    /// Returns the log that all members share.
     pub fn log(&self) -> String {
         fs::read_to_string(self.dir.path().join("log")).unwrap_or_default()
     }
 
-    /// The version of the program.
+    /// Returns the installed version of etcd.
     ///
     /// # Panics
     /// When it is not installed.
     pub fn version() -> String {
-        let told = output_of(Command::new("etcd").arg("--version")).unwrap();
-        let number = told.lines().next().and_then(|line| line.strip_prefix("etcd Version: "));
-        number.unwrap_or_else(|| panic!("it does not tell its version: {told}")).to_owned()
+        let output = output_of(Command::new("etcd").arg("--version")).unwrap();
+        let number = output.lines().next().and_then(|line| line.strip_prefix("etcd Version: "));
+        number.unwrap_or_else(|| panic!("no version in the output of etcd --version: {output}")).to_owned()
     }
 
-    /// The scheme of the client URLs.
+    /// Returns the scheme of the client URLs.
     pub fn scheme(&self) -> &'static str {
         if self.arguments.iter().any(|argument| argument.starts_with("--cert-file")) { "https" } else { "http" }
     }
@@ -291,6 +300,7 @@ impl Etcd {
         format!("{}://{}", self.scheme(), member.client())
     }
 
+    /// Starts all members, and returns whether they became healthy. Kills them if not.
     fn start_all(&mut self) -> bool {
         for member in 0..self.members.len() {
             self.launch(member);
@@ -302,9 +312,9 @@ impl Etcd {
         healthy
     }
 
-    /// Whether it came to carry out calls, as opposed to having ended.
+    /// Waits until the member is healthy. Returns `false` if it exits instead.
     fn becomes_healthy(&mut self, member: usize) -> bool {
-        let healthy = wait_for("etcd to answer", || match self.runs(member) {
+        let healthy = wait_for("etcd to become healthy", || match self.is_running(member) {
             false => Some(false),
             true => self.is_healthy(member).then_some(true),
         });
@@ -314,13 +324,13 @@ impl Etcd {
         healthy
     }
 
-    /// Whether a member that was started has not ended.
-    fn runs(&mut self, member: usize) -> bool {
+    /// Returns whether a started member has not exited.
+    fn is_running(&mut self, member: usize) -> bool {
         let child = self.members[member].child.as_mut().expect("the member was started");
         child.try_wait().unwrap().is_none()
     }
 
-    /// Whether a member carries out calls now, and none of them has an alarm.
+    /// Returns whether the member serves requests, and no member has raised an alarm.
     fn is_healthy(&self, member: usize) -> bool {
         http_status(self.members[member].health(), "GET", "/health") == Some(200)
     }
@@ -328,17 +338,18 @@ impl Etcd {
     fn spawn(&self, number: usize) -> Child {
         let member = &self.members[number];
         let log = File::options().create(true).append(true).open(self.dir.path().join("log")).unwrap();
-        let (client_url, peer_url) = (self.client_url(member), member.peer_url());
+        let client_url = self.client_url(member);
+        let peer_url = member.peer_url();
         let mut command = Command::new("etcd");
         command.args(["--name", &member.name, "--data-dir"]).arg(member.data(self.dir.path()));
         command.args(["--listen-client-urls", &client_url, "--advertise-client-urls", &client_url]);
         command.args(["--listen-peer-urls", &peer_url, "--initial-advertise-peer-urls", &peer_url]);
         command.arg(format!("--listen-metrics-urls=http://{}", member.health()));
         command.args(["--initial-cluster", &self.initial_cluster()]);
-        command.args(["--initial-cluster-state", if member.joins { "existing" } else { "new" }]);
+        command.args(["--initial-cluster-state", if member.joins_existing_cluster { "existing" } else { "new" }]);
         command.args(["--logger=zap", "--log-level=warn", "--bcrypt-cost=4"]);
         command.args(&self.arguments).current_dir(self.dir.path());
-        if self.is_apart {
+        if self.has_own_process_groups {
             command.process_group(0);
         }
         let output = log.try_clone().unwrap();
@@ -369,12 +380,13 @@ impl Drop for Etcd {
     }
 }
 
-fn pause<T>() -> Option<T> {
-    thread::sleep(PAUSE);
+/// Sleeps and returns `None`, which makes [`wait_for`] try again.
+fn retry_later<T>() -> Option<T> {
+    thread::sleep(RETRY_DELAY);
     None
 }
 
-/// What a program prints, or what it complains of. It reads nothing unless it is given something.
+/// Runs a command, and returns its stdout on success or its stderr on failure. Its stdin is closed by default.
 fn output_of(command: &mut Command) -> Result<String, String> {
     let output = command.output().map_err(|e| e.to_string())?;
     let text = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).trim_end().to_owned();

@@ -18,7 +18,7 @@ use std::{
 
 pub use rustix::process::Signal;
 
-use crate::process::{PATIENCE, STEP, http_status, signal};
+use crate::process::{PATIENCE, POLL_INTERVAL, http_status, signal};
 
 /// How much of the log a failed test prints.
 const LOG_LINES: usize = 200;
@@ -229,7 +229,7 @@ impl Launcher {
             if let Some(address) = poll(self)? {
                 return Ok(address);
             }
-            thread::sleep(STEP);
+            thread::sleep(POLL_INTERVAL);
         }
         Err(LaunchError::TimedOut)
     }

@@ -1,9 +1,9 @@
-//! Real servers for the tests, one module per server. Each is started in a temporary directory, on a free port of the
-//! loopback interface, and is gone when its value is dropped.
+//! Real servers for the tests, one module per server. Each starts in a temporary directory, on a free loopback port,
+//! and stops when its value is dropped.
 //!
 //! [`launcher`] runs coordinators, and [`proxy`] has the proxies.
 //!
-//! Calls block for as long as a server needs to start or to end: in an asynchronous test, use several threads.
+//! Calls block while a server starts or stops, so an asynchronous test needs a multi-threaded runtime.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,

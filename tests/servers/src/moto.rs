@@ -1,4 +1,5 @@
-//! moto from the PyPI package `moto[server]`: another reading of S3, which forgets everything when it ends.
+//! Runs moto, from the PyPI package `moto[server]`. It is a second S3 implementation besides SeaweedFS, and keeps its
+//! data only in memory.
 
 use std::{
     fs::{self, File},
@@ -24,7 +25,7 @@ pub struct Moto {
 }
 
 impl Moto {
-    /// A new, empty server, running.
+    /// Starts an empty server.
     ///
     /// # Panics
     /// When it is not installed, or does not start.
@@ -36,18 +37,18 @@ impl Moto {
                 return Self { dir, port, child };
             }
         }
-        panic!("it does not start\n{}", log_in(&dir));
+        panic!("moto did not start\n{}", read_log(&dir));
     }
 
-    /// Where S3 is spoken.
+    /// Returns the address of the S3 endpoint.
     pub fn address(&self) -> SocketAddr {
         SocketAddr::from((Ipv4Addr::LOCALHOST, self.port))
     }
 
-    /// Makes a bucket.
+    /// Creates a bucket.
     ///
     /// # Panics
-    /// When that is refused.
+    /// When the server rejects the request.
     pub fn make_bucket(&self, bucket: &str) {
         s3::make_bucket(self.address(), bucket);
     }
@@ -68,14 +69,14 @@ fn try_start(dir: &TempDir, port: u16) -> Result<Child, ExitStatus> {
     let output = log.try_clone().unwrap();
     let mut child = command.stdin(Stdio::null()).stdout(output).stderr(log).spawn().unwrap();
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
-    wait_for("moto to answer", || match child.try_wait().unwrap() {
+    wait_for("moto to respond", || match child.try_wait().unwrap() {
         Some(status) => Some(Err(status)),
         None => http_status(address, "GET", "/").map(|_| Ok(())),
     })?;
     Ok(child)
 }
 
-fn log_in(dir: &TempDir) -> String {
+fn read_log(dir: &TempDir) -> String {
     fs::read_to_string(dir.path().join("log")).unwrap_or_default()
 }
 
@@ -84,7 +85,7 @@ impl Drop for Moto {
         let _ = self.child.kill();
         let _ = self.child.wait();
         if std::thread::panicking() {
-            let log = log_in(&self.dir);
+            let log = read_log(&self.dir);
             let lines: Vec<_> = log.lines().collect();
             eprintln!("--- log of moto ---\n{}", lines[lines.len().saturating_sub(60)..].join("\n"));
         }

@@ -1,4 +1,5 @@
-//! PostgreSQL from the distribution's package (Debian: `postgresql`).
+//! Runs a local PostgreSQL server from the distribution's package (Debian: `postgresql`), optionally with a standby or
+//! PgBouncer. As in PostgreSQL's manual, a "cluster" is one server's data directory.
 
 use std::{
     collections::BTreeMap,
@@ -20,15 +21,17 @@ use crate::{
     shared_memory::Segment,
 };
 
-/// How often another port is tried when somebody else has taken the one that was chosen.
+/// How many times to try a new port, because another process may take one before PostgreSQL binds it.
 const PORT_ATTEMPTS: u32 = 5;
 
-/// A cluster that can be killed and started again on the same data and port. [`SUPERUSER`] is its superuser, without a password;
-/// connections are possible from this host only. It is killed when dropped; its log is printed if the test fails.
+/// A server that can be killed and restarted on the same data and port. It accepts only local connections, and its
+/// [`SUPERUSER`] has no password. Dropping it kills the server, and prints its log if the test has failed.
 #[derive(Debug)]
 pub struct Postgres {
+    /// The directory of `initdb`, `postgres` and the other programs.
     programs: PathBuf,
     dir: TempDir,
+    /// The user that runs the server if the test runs as root, which PostgreSQL does not allow.
     user: Option<User>,
     port: u16,
     settings: BTreeMap<String, String>,
@@ -41,12 +44,12 @@ pub const SUPERUSER: &str = "tester";
 pub const JOB_ROLE: &str = "job";
 
 impl Postgres {
-    /// Whether the programs are there to start one.
+    /// Returns whether PostgreSQL's server programs are installed.
     pub fn is_installed() -> bool {
-        found_binaries().is_some_and(|programs| programs.join("initdb").is_file())
+        find_binaries().is_some_and(|programs| programs.join("initdb").is_file())
     }
 
-    /// A new cluster with 64 prepared transactions, running.
+    /// Starts a new cluster that allows 64 prepared transactions.
     ///
     /// # Panics
     /// When PostgreSQL is not installed, or does not start.
@@ -54,8 +57,7 @@ impl Postgres {
         Self::start_with(&[])
     }
 
-    /// A new cluster with these settings of `postgresql.conf`, running. Durability is as configured by default: what is
-    /// committed is synced.
+    /// Starts a new cluster with these `postgresql.conf` settings. Commits are synced, as they are by default.
     ///
     /// # Panics
     /// When PostgreSQL is not installed, or does not start.
@@ -80,9 +82,9 @@ impl Postgres {
         if let Some(user) = user {
             user.own(dir.path());
         }
-        let mut all: BTreeMap<_, _> = [("max_prepared_transactions", "64"), ("max_connections", "100")].into();
-        all.extend(settings.iter().copied());
-        let settings = all.into_iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
+        let mut merged: BTreeMap<_, _> = [("max_prepared_transactions", "64"), ("max_connections", "100")].into();
+        merged.extend(settings.iter().copied());
+        let settings = merged.into_iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
         let mut postgres = Self { programs, dir, user, port: 0, settings, child: None };
         postgres.init();
         postgres.start_on_any_port();
@@ -94,34 +96,34 @@ impl Postgres {
         self.settings.insert(key.to_owned(), value.to_owned());
     }
 
-    /// Where it listens, also while it does not run.
+    /// Returns the server's address, which stays the same across restarts.
     pub fn address(&self) -> SocketAddr {
         SocketAddr::from((Ipv4Addr::LOCALHOST, self.port))
     }
 
-    /// The URL of the database that is always there.
+    /// Returns the URL of the default database, `postgres`.
     pub fn url(&self) -> String {
         self.url_at(self.address())
     }
 
-    /// The same URL by way of another address, a proxy's for example.
+    /// Returns the default database's URL with another address, such as a proxy's.
     pub fn url_at(&self, address: SocketAddr) -> String {
         format!("postgresql://{SUPERUSER}@{address}/postgres?sslmode=disable")
     }
 
-    /// Runs statements in the database that is always there, each in its own transaction, and returns what they answer:
-    /// one line per row, columns separated by `|`.
+    /// Runs statements in the default database, each in its own transaction. Returns one line per result row, with `|`
+    /// between the columns.
     ///
     /// # Panics
     /// When one fails.
     pub fn sql(&self, statements: &str) -> String {
-        self.try_sql(statements).unwrap_or_else(|why| panic!("{statements}: {why}"))
+        self.try_sql(statements).unwrap_or_else(|error| panic!("{statements}: {error}"))
     }
 
-    /// As [`sql`](Self::sql).
+    /// Like [`sql`](Self::sql), but returns a failure.
     ///
     /// # Errors
-    /// What the server said.
+    /// The error message that `psql` printed.
     ///
     /// # Panics
     /// When the client cannot be run.
@@ -135,10 +137,10 @@ impl Postgres {
         if output.status.success() { Ok(text(output.stdout)) } else { Err(text(output.stderr)) }
     }
 
-    /// SIGKILL to the postmaster and everything it has started, as a power cut does to processes.
+    /// Kills the postmaster and all its children with SIGKILL, so that none of them can clean up.
     ///
     /// # Panics
-    /// When it does not run.
+    /// When the server is not running.
     pub fn kill(&mut self) {
         let mut child = self.child.take().expect("the server runs");
         pause(child.id());
@@ -146,21 +148,21 @@ impl Postgres {
         let segments = Segment::mapped_by(children.iter().copied().chain([child.id()]));
         kill_family(child.id());
         child.wait().unwrap();
-        // Shared memory is free for the next start only when nobody uses it any longer.
-        wait_for("the server's processes to end", || children.iter().all(|id| !is_alive(*id)).then_some(()));
+        // The next start fails while any old process is still attached to the shared memory.
+        wait_for("the server's processes to exit", || children.iter().all(|id| !is_alive(*id)).then_some(()));
         segments.iter().for_each(Segment::remove);
     }
 
-    /// Starts it on the data it has, and waits until it takes connections.
+    /// Restarts the server on its data, and waits until it accepts connections.
     ///
     /// # Panics
-    /// When it runs already, or does not start.
+    /// When the server is already running, or does not start.
     pub fn start_again(&mut self) {
-        assert!(self.child.is_none(), "it runs already");
-        self.try_start().unwrap_or_else(|status| panic!("it ended at once: {status}\n{}", self.log()));
+        assert!(self.child.is_none(), "the server is already running");
+        self.try_start().unwrap_or_else(|status| panic!("PostgreSQL exited while starting: {status}\n{}", self.log()));
     }
 
-    /// Kills it and starts it again.
+    /// Kills the server and restarts it.
     pub fn crash(&mut self) {
         self.kill();
         self.start_again();
@@ -173,7 +175,7 @@ impl Postgres {
         self.child.take().expect("the server runs").wait().unwrap();
     }
 
-    /// A stopped copy of this stopped cluster, with its replication slots, as from a disk snapshot.
+    /// Returns a stopped copy of this stopped cluster, with its replication slots, as from a disk snapshot.
     pub fn duplicate(&self) -> Self {
         assert!(self.child.is_none(), "stop the server first");
         let dir = tempfile::Builder::new().prefix("ratified-pg-").tempdir().unwrap();
@@ -186,11 +188,11 @@ impl Postgres {
             settings: self.settings.clone(),
             child: None,
         };
-        copy(&self.data(), &other.data(), self.user).unwrap();
+        copy_cluster(&self.data(), &other.data(), self.user).unwrap();
         other
     }
 
-    /// A running standby that streams from this server asynchronously.
+    /// Starts a standby that streams from this server asynchronously.
     pub fn standby(&self) -> Self {
         let dir = tempfile::Builder::new().prefix("ratified-pg-").tempdir().unwrap();
         self.give(dir.path());
@@ -227,13 +229,13 @@ impl Postgres {
         assert_eq!(standby.sql("SELECT pg_promote()"), "t");
     }
 
-    /// The URL of whichever of this server and its standby is the primary.
+    /// Returns a URL with both this server and its standby, which connects to the current primary.
     pub fn url_with(&self, standby: &Self) -> String {
         let hosts = format!("{},{}", self.address(), standby.address());
         format!("postgresql://{SUPERUSER}@{hosts}/postgres?sslmode=disable&target_session_attrs=read-write")
     }
 
-    /// The SQL that recreates the default database with its rows.
+    /// Returns the SQL that recreates the default database with its rows.
     pub fn dump(&self) -> String {
         self.pg_dump(&[])
     }
@@ -244,40 +246,40 @@ impl Postgres {
         String::from_utf8(output.stdout).unwrap()
     }
 
-    /// A client program of the server's version, such as `pgbench`.
+    /// Returns the command for a client program of the server's version, such as `pgbench`.
     pub fn program(name: &str) -> Command {
         Command::new(binaries().join(name))
     }
 
-    /// The SQL that creates the tables and types of the default database.
+    /// Returns the SQL that creates the tables and types of the default database.
     pub fn schema(&self) -> String {
         self.pg_dump(&["--schema-only", "--no-publications"])
     }
 
-    /// The number of rows of a table or parenthesized query, and a checksum that ignores their order.
+    /// Returns the number of rows of a table or parenthesized query, and a checksum that ignores their order.
     pub fn checksum(&self, rows: &str) -> String {
         self.sql(&format!("SELECT count(*), sum(hashtextextended(whole::text, 0)) FROM {rows} AS whole"))
     }
 
-    /// Whether it runs.
+    /// Returns whether the server has been started, and not stopped since.
     pub fn is_running(&self) -> bool {
         self.child.is_some()
     }
 
-    /// What the server wrote to its log.
+    /// Returns the server's log.
     pub fn log(&self) -> String {
         fs::read_to_string(self.dir.path().join("log")).unwrap_or_default()
     }
 
-    /// The directory of the cluster, for files that must be near it; the server's user may write there.
+    /// Returns the directory that contains the data directory. The server's user can read and write files in it.
     pub fn dir(&self) -> &Path {
         self.dir.path()
     }
 
-    /// Makes a directory that the server may use as a tablespace.
+    /// Creates a directory that the server may use as a tablespace.
     ///
     /// # Panics
-    /// When it cannot be made.
+    /// When the directory cannot be created.
     pub fn make_dir(&self, name: &str) -> PathBuf {
         let dir = self.dir.path().join(name);
         fs::create_dir_all(&dir).unwrap();
@@ -285,24 +287,24 @@ impl Postgres {
         dir
     }
 
-    /// Makes a directory the server's.
+    /// Makes the server's user the owner of a file or directory.
     ///
     /// # Panics
-    /// When it cannot be given away.
-    pub fn give(&self, dir: &Path) {
+    /// When `chown` fails.
+    pub fn give(&self, path: &Path) {
         if let Some(user) = self.user {
-            user.own(dir);
+            user.own(path);
         }
     }
 
-    /// Has it speak TLS, with a certificate of its own for this host, and starts it again. Returns the certificate, which
-    /// has signed itself, as PEM.
+    /// Enables TLS with a self-signed certificate for 127.0.0.1, and restarts. Returns the certificate as PEM.
     ///
     /// # Panics
-    /// When it cannot be made.
+    /// When `openssl` fails.
     pub fn speak_tls(&mut self) -> Vec<u8> {
-        let (certificate, key) = (self.dir.path().join("server.crt"), self.dir.path().join("server.key"));
-        let mut command = self.run("openssl".into());
+        let certificate = self.dir.path().join("server.crt");
+        let key = self.dir.path().join("server.key");
+        let mut command = self.command_as_user("openssl".into());
         command.args(["req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes"]);
         command.args(["-subj", "/CN=127.0.0.1", "-addext", "subjectAltName=IP:127.0.0.1", "-days", "2"]);
         command
@@ -327,7 +329,8 @@ impl Postgres {
     /// When PgBouncer is not installed, or does not start.
     pub fn pooler(&self, settings: &str) -> Pooler {
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, lasting_port()));
-        let (port, server_port) = (address.port(), self.port);
+        let port = address.port();
+        let server_port = self.port;
         fs::write(self.dir().join("users"), format!("\"{SUPERUSER}\" \"secret\"\n\"{JOB_ROLE}\" \"secret\"\n"))
             .unwrap();
         let config = format!(
@@ -336,14 +339,14 @@ impl Postgres {
         );
         let file = self.dir().join(format!("pooler-{port}.ini"));
         fs::write(&file, config).unwrap();
-        let program = crate::s3::found_program("pgbouncer").unwrap_or_else(|| "/usr/sbin/pgbouncer".into());
-        let child = self.run(program).arg("-q").arg(file).stdin(Stdio::null()).spawn();
+        let program = crate::s3::find_program("pgbouncer").unwrap_or_else(|| "/usr/sbin/pgbouncer".into());
+        let child = self.command_as_user(program).arg("-q").arg(file).stdin(Stdio::null()).spawn();
         let pooler = Pooler { address, child: child.expect("PgBouncer is not installed: apt-get install pgbouncer") };
         wait_for("PgBouncer to listen", || TcpStream::connect(address).ok());
         pooler
     }
 
-    /// The server's version, as it tells it.
+    /// Returns the output of `postgres --version`.
     ///
     /// # Panics
     /// When PostgreSQL is not installed.
@@ -352,12 +355,13 @@ impl Postgres {
         String::from_utf8_lossy(&output.stdout).trim().to_owned()
     }
 
-    /// Makes the files of the cluster. `initdb` takes a second, and makes the same each time: what it has made once is copied.
+    /// Creates the data directory. `initdb` takes a second and always gives the same result, so its output is cached in
+    /// the target directory.
     fn init(&self) {
         let name = format!("{} {}", self.programs.display(), self.version())
             .replace(|c: char| !c.is_ascii_alphanumeric(), "-");
-        let kept = target().join("test-clusters").join(name);
-        if copy(&kept, &self.data(), self.user).is_ok() {
+        let cached = target().join("test-clusters").join(name);
+        if copy_cluster(&cached, &self.data(), self.user).is_ok() {
             return;
         }
         let _ = fs::remove_dir_all(self.data());
@@ -366,8 +370,8 @@ impl Postgres {
         command.args(["--username", SUPERUSER, "--pgdata"]).arg(self.data());
         let output = command.output().unwrap();
         assert!(output.status.success(), "initdb: {}", String::from_utf8_lossy(&output.stderr));
-        // Where it cannot be kept it is made each time.
-        let _ = keep(&self.data(), &kept);
+        // If caching fails, the next cluster just runs `initdb` again.
+        let _ = cache_cluster(&self.data(), &cached);
     }
 
     fn start_on_any_port(&mut self) {
@@ -377,7 +381,7 @@ impl Postgres {
                 return;
             }
         }
-        panic!("it does not start\n{}", self.log());
+        panic!("PostgreSQL did not start\n{}", self.log());
     }
 
     fn try_start(&mut self) -> Result<(), ExitStatus> {
@@ -389,42 +393,43 @@ impl Postgres {
             command.arg("-c").arg(format!("{key}={value}"));
         }
         let mut child = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log).spawn().unwrap();
-        let ended = wait_for("the server to take connections", || match child.try_wait().unwrap() {
+        let started = wait_for("the server to accept connections", || match child.try_wait().unwrap() {
             Some(status) => Some(Err(status)),
-            None => self.takes_connections().then_some(Ok(())),
+            None => self.accepts_connections().then_some(Ok(())),
         });
-        if ended.is_ok() {
+        if started.is_ok() {
             self.child = Some(child);
         }
-        ended
+        started
     }
 
-    /// Says who connects and to what, and then goodbye, as a client does: a server that is not ready yet refuses.
-    fn takes_connections(&self) -> bool {
-        let hello = format!("\0\x03\0\0user\0{SUPERUSER}\0database\0postgres\0\0");
-        let length = u32::try_from(hello.len() + 4).unwrap().to_be_bytes();
-        let goodbye = b"X\0\0\0\x04";
-        let ask = || {
+    /// Sends a `StartupMessage` and a `Terminate`, as a client would. A ready server responds with an authentication
+    /// message (`R`), and one that is still starting with an error.
+    fn accepts_connections(&self) -> bool {
+        let startup = format!("\0\x03\0\0user\0{SUPERUSER}\0database\0postgres\0\0");
+        let length = u32::try_from(startup.len() + 4).unwrap().to_be_bytes();
+        let terminate = b"X\0\0\0\x04";
+        let try_connect = || {
             let mut stream = UnixStream::connect(self.dir.path().join(format!(".s.PGSQL.{}", self.port)))?;
             stream.set_read_timeout(Some(Duration::from_secs(5)))?;
-            stream.write_all(&[&length[..], hello.as_bytes(), goodbye].concat())?;
-            let mut answer = Vec::new();
-            stream.read_to_end(&mut answer)?;
-            Ok::<_, io::Error>(answer.starts_with(b"R"))
+            stream.write_all(&[&length[..], startup.as_bytes(), terminate].concat())?;
+            let mut response = Vec::new();
+            stream.read_to_end(&mut response)?;
+            Ok::<_, io::Error>(response.starts_with(b"R"))
         };
-        ask().unwrap_or(false)
+        try_connect().unwrap_or(false)
     }
 
     fn command(&self, program: &str) -> Command {
-        self.run(self.programs.join(program))
+        self.command_as_user(self.programs.join(program))
     }
 
-    fn run(&self, program: PathBuf) -> Command {
+    fn command_as_user(&self, program: PathBuf) -> Command {
         let mut command = Command::new(program);
         if let Some(user) = self.user {
             user.run(&mut command);
         }
-        // The user may not be allowed to be where the test is.
+        // The server's user may have no access to the test's working directory.
         command.current_dir(self.dir.path()).env("LC_ALL", "C");
         command
     }
@@ -455,12 +460,12 @@ pub struct Pooler {
 }
 
 impl Pooler {
-    /// The URL of the pooled database.
+    /// Returns the superuser's URL of the pooled database.
     pub fn url(&self) -> String {
         self.url_as(SUPERUSER)
     }
 
-    /// The same for another role.
+    /// Returns the URL of the pooled database for this role.
     pub fn url_as(&self, role: &str) -> String {
         format!("postgresql://{role}:secret@{}/postgres?sslmode=disable", self.address)
     }
@@ -473,41 +478,46 @@ impl Drop for Pooler {
     }
 }
 
-/// Copies the files of a cluster; they become this user's, and nobody else's.
-fn copy(from: &Path, to: &Path, user: Option<User>) -> io::Result<()> {
+/// Copies a data directory recursively. The copy belongs to `user`, and no other user can access it.
+fn copy_cluster(from: &Path, to: &Path, user: Option<User>) -> io::Result<()> {
     let entries = fs::read_dir(from)?;
     DirBuilder::new().mode(0o700).create(to)?;
     for entry in entries {
         let entry = entry?;
-        let (from, to) = (entry.path(), to.join(entry.file_name()));
+        let from = entry.path();
+        let to = to.join(entry.file_name());
         if entry.file_type()?.is_dir() {
-            copy(&from, &to, user)?;
+            copy_cluster(&from, &to, user)?;
         } else {
             fs::copy(&from, &to)?;
-            user.into_iter().for_each(|user| user.own(&to));
+            if let Some(user) = user {
+                user.own(&to);
+            }
         }
     }
-    user.into_iter().for_each(|user| user.own(to));
+    if let Some(user) = user {
+        user.own(to);
+    }
     Ok(())
 }
 
-/// Keeps the files of a new cluster for others. Of several that do so at once the first one is heard.
-fn keep(data: &Path, kept: &Path) -> io::Result<()> {
-    let beside = kept.parent().unwrap();
-    // Only in a target directory that is there: a program that was copied elsewhere makes none.
-    let _ = fs::create_dir(beside);
-    let making = tempfile::Builder::new().prefix("making-").tempdir_in(beside)?;
-    let whole = making.path().join("data");
-    copy(data, &whole, None)?;
-    fs::rename(whole, kept)
+/// Saves a new data directory in the cache, atomically. If several tests do so at once, the first rename wins.
+fn cache_cluster(data: &Path, cached: &Path) -> io::Result<()> {
+    let cache_dir = cached.parent().unwrap();
+    // Not `create_dir_all`: a test program that was copied elsewhere must not create a target directory.
+    let _ = fs::create_dir(cache_dir);
+    let staging = tempfile::Builder::new().prefix("making-").tempdir_in(cache_dir)?;
+    let complete_copy = staging.path().join("data");
+    copy_cluster(data, &complete_copy, None)?;
+    fs::rename(complete_copy, cached)
 }
 
-/// Where the programs are: `PGBIN`, or the newest version that the Debian packages have installed.
+/// Returns the directory of the programs: `PGBIN`, or else the newest version that the Debian packages have installed.
 fn binaries() -> PathBuf {
-    found_binaries().expect("PostgreSQL is not installed: apt-get install postgresql, or set PGBIN")
+    find_binaries().expect("PostgreSQL is not installed: apt-get install postgresql, or set PGBIN")
 }
 
-fn found_binaries() -> Option<PathBuf> {
+fn find_binaries() -> Option<PathBuf> {
     if let Some(dir) = env::var_os("PGBIN") {
         return Some(dir.into());
     }

@@ -1,5 +1,5 @@
-//! What all servers need: a port, patience, a question over HTTP, an unprivileged user, and a way to end a whole family of
-//! processes.
+//! Helpers for running server processes: polling with a timeout, free ports, HTTP health checks, an unprivileged user
+//! and signals.
 
 use std::{
     fs,
@@ -16,28 +16,29 @@ use rustix::process::{Pid, Signal, geteuid, kill_process};
 
 use crate::proxy::Request;
 
-/// How long anything may take before the test gives up. Generous: it is never waited out on the good path.
+/// The timeout of any wait in a test. It can be generous, because only a failing test waits that long.
 pub const PATIENCE: Duration = Duration::from_secs(60);
 
-pub(crate) const STEP: Duration = Duration::from_millis(5);
+/// The interval between two polls.
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Looks again and again until there is an answer.
+/// Calls `poll` until it returns a value.
 ///
 /// # Panics
-/// When [`PATIENCE`] is over; `what` says what was waited for.
-pub fn wait_for<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
-    let end = Instant::now() + PATIENCE;
+/// When [`PATIENCE`] has passed. The message includes `description`, such as "the server to start".
+pub fn wait_for<T>(description: &str, mut poll: impl FnMut() -> Option<T>) -> T {
+    let deadline = Instant::now() + PATIENCE;
     loop {
-        if let Some(found) = look() {
+        if let Some(found) = poll() {
             return found;
         }
-        assert!(Instant::now() < end, "waited {PATIENCE:?} in vain: {what}");
-        thread::sleep(STEP);
+        assert!(Instant::now() < deadline, "timed out after {PATIENCE:?} waiting for: {description}");
+        thread::sleep(POLL_INTERVAL);
     }
 }
 
-/// A port that nothing listens on. Somebody else may take it before the server does: whoever starts the server must be
-/// ready to try another one.
+/// Returns a port that nothing listens on. Another process may take it before the server does, so the caller must be
+/// ready to try another port.
 ///
 /// # Panics
 /// When there is none.
@@ -45,32 +46,39 @@ pub fn free_port() -> u16 {
     TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap().local_addr().unwrap().port()
 }
 
-/// A free port for a server that restarts on it. Until this process exits, neither an outgoing connection nor another
-/// caller of this function in any process gets the port.
+/// Returns a free port for a server that restarts on it. Until this process exits, neither an outgoing connection nor
+/// another caller of this function in any process gets the port.
 ///
 /// # Panics
 /// When there is none.
 pub fn lasting_port() -> u16 {
     static NEXT: AtomicU32 = AtomicU32::new(0);
     const FIRST: u32 = 10_000;
+    // The ports lie below the ephemeral range, from which outgoing connections get theirs.
     let range = fs::read_to_string("/proc/sys/net/ipv4/ip_local_port_range").unwrap_or_default();
     let end = range.split_whitespace().next().and_then(|low| low.parse().ok()).unwrap_or(32_768).max(FIRST + 1);
-    // Test programs that run at once begin at different places.
-    let begin = std::process::id().wrapping_mul(7919);
-    let candidates =
-        (0..end - FIRST).map(|_| FIRST + begin.wrapping_add(NEXT.fetch_add(1, Ordering::Relaxed)) % (end - FIRST));
+    // Test programs that run at once begin at different ports.
+    let first_offset = std::process::id().wrapping_mul(7919);
+    let candidates = (0..end - FIRST)
+        .map(|_| FIRST + first_offset.wrapping_add(NEXT.fetch_add(1, Ordering::Relaxed)) % (end - FIRST));
     let mut ports = candidates.filter_map(|port| u16::try_from(port).ok());
     ports.find(|port| reserve(*port)).expect("a port is free")
 }
 
+/// Reserves a free TCP port until this process exits, and returns whether that succeeded.
+///
 /// The UDP port of the same number is the lock. Unlike a file, it needs no shared directory and no cleanup.
 fn reserve(port: u16) -> bool {
     let address = (Ipv4Addr::LOCALHOST, port);
-    let lock = UdpSocket::bind(address).ok().filter(|_| TcpListener::bind(address).is_ok());
-    lock.map(std::mem::forget).is_some()
+    let Ok(lock) = UdpSocket::bind(address) else { return false };
+    if TcpListener::bind(address).is_err() {
+        return false;
+    }
+    std::mem::forget(lock);
+    true
 }
 
-/// Asks for this path by this method; the status, or `None` if there was no answer.
+/// Sends an HTTP request without a body. Returns the status, or `None` if no response arrived.
 pub(crate) fn http_status(address: SocketAddr, method: &str, path: &str) -> Option<u16> {
     let stream = TcpStream::connect(address).ok()?;
     stream.set_read_timeout(Some(PATIENCE)).ok()?;
@@ -80,7 +88,7 @@ pub(crate) fn http_status(address: SocketAddr, method: &str, path: &str) -> Opti
     Some(request.send_on(&stream).ok()?.status)
 }
 
-/// A user that is not root, for servers that refuse to run as root.
+/// A user that is not root, for servers that cannot run as root.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct User {
     uid: u32,
@@ -88,7 +96,7 @@ pub struct User {
 }
 
 impl User {
-    /// The first of these users that exists, if this process is root's; otherwise none is needed.
+    /// Returns the first of these users that exists. Returns `None` if this process is not root, and so needs none.
     ///
     /// # Panics
     /// When none exists.
@@ -105,36 +113,37 @@ impl User {
         Some(names.iter().find_map(find).unwrap_or_else(|| panic!("none of the users {names:?} exists")))
     }
 
-    /// Lets a command run as this user.
+    /// Makes a command run as this user.
     pub fn run(self, command: &mut Command) {
         command.uid(self.uid).gid(self.gid);
     }
 
-    /// Makes a directory this user's.
+    /// Makes this user the owner of a file or directory.
     ///
     /// # Panics
-    /// When it cannot be given away.
-    pub fn own(self, dir: &Path) {
-        chown(dir, Some(self.uid), Some(self.gid)).unwrap();
+    /// When `chown` fails.
+    pub fn own(self, path: &Path) {
+        chown(path, Some(self.uid), Some(self.gid)).unwrap();
     }
 }
 
-/// SIGKILL to a process and all its children, so that none of them does anything more: the parent is stopped first and
-/// cannot start another child.
+/// Kills a process and its direct children with SIGKILL. It stops the parent first, so that no new child can escape.
 pub fn kill_family(parent: u32) {
     signal(parent, Signal::STOP);
-    children_of(parent).into_iter().for_each(|child| signal(child, Signal::KILL));
+    for child in children_of(parent) {
+        signal(child, Signal::KILL);
+    }
     signal(parent, Signal::KILL);
 }
 
-/// The processes that this one has started and that have not ended.
+/// Returns the ids of a process's direct children.
 pub fn children_of(parent: u32) -> Vec<u32> {
     let Ok(processes) = fs::read_dir("/proc") else { return Vec::new() };
     let ids = processes.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok());
     ids.filter(|id| parent_of(*id) == Some(parent)).collect()
 }
 
-/// Whether a process is there and has not ended.
+/// Returns whether a process exists and is not a zombie.
 pub fn is_alive(id: u32) -> bool {
     let stat = fs::read_to_string(format!("/proc/{id}/stat")).unwrap_or_default();
     // The state follows the name in parentheses.
@@ -146,22 +155,22 @@ fn parent_of(id: u32) -> Option<u32> {
     stat.rsplit_once(") ")?.1.split(' ').nth(1)?.parse().ok()
 }
 
-/// SIGSTOP: the process holds what it has, and does nothing.
+/// Freezes a process with SIGSTOP. It keeps its connections and locks.
 pub fn pause(id: u32) {
     signal(id, Signal::STOP);
 }
 
-/// SIGCONT, after [`pause`].
+/// Resumes a process with SIGCONT, after [`pause`].
 pub fn resume(id: u32) {
     signal(id, Signal::CONT);
 }
 
-/// SIGTERM: the process is asked to end.
+/// Sends SIGTERM, without waiting for the process to exit.
 pub fn terminate(id: u32) {
     signal(id, Signal::TERM);
 }
 
-/// A process that has just ended needs no signal.
+/// Sends a signal. Errors are ignored, because the process may have just exited.
 pub(crate) fn signal(id: u32, signal: Signal) {
     if let Some(pid) = i32::try_from(id).ok().and_then(Pid::from_raw) {
         let _ = kill_process(pid, signal);

@@ -1,4 +1,4 @@
-//! Running a program as a user does.
+//! Runs a program, such as an example, the way a user would, and parses its output.
 
 use std::{
     env,
@@ -11,12 +11,13 @@ use std::{
 
 use crate::tally;
 
-/// Longest run. Reached only by one that hangs.
-const PATIENCE: Duration = Duration::from_secs(300);
+/// Only a program that hangs runs this long.
+const RUN_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// Runs it to its end, in this directory.
+/// Runs a program in `dir` until it exits, and returns its output. Panics if it hangs.
 pub fn run(exe: &str, dir: &Path, args: &[&str]) -> Output {
-    let (stdout, stderr) = (dir.join("stdout.log"), dir.join("stderr.log"));
+    let stdout = dir.join("stdout.log");
+    let stderr = dir.join("stderr.log");
     let mut child = Command::new(exe)
         .args(args)
         .current_dir(dir)
@@ -25,42 +26,44 @@ pub fn run(exe: &str, dir: &Path, args: &[&str]) -> Output {
         .stderr(File::create(&stderr).unwrap())
         .spawn()
         .unwrap();
-    let begun = Instant::now();
+    let started = Instant::now();
     let status = loop {
         if let Some(status) = child.try_wait().unwrap() {
             break status;
         }
-        if begun.elapsed() > PATIENCE {
+        if started.elapsed() > RUN_TIMEOUT {
             child.kill().unwrap();
             child.wait().unwrap();
             panic!("{exe} {args:?} hangs: {}", std::fs::read_to_string(&stderr).unwrap());
         }
-        // Only how often is looked; nothing depends on it.
+        // This is only the polling interval. No result depends on it.
         thread::sleep(Duration::from_millis(20));
     };
     Output { status, stdout: std::fs::read(&stdout).unwrap(), stderr: std::fs::read(&stderr).unwrap() }
 }
 
-/// The target directory, in which servers and what is kept for them may be.
+/// Returns Cargo's target directory, which also holds downloaded servers and their caches.
 pub(crate) fn target() -> PathBuf {
     env::var_os("CARGO_TARGET_DIR")
         .map_or_else(|| concat!(env!("CARGO_MANIFEST_DIR"), "/../../target").into(), PathBuf::from)
 }
 
-/// What it printed.
+/// Returns a program's stdout followed by its stderr.
 pub fn text(output: &Output) -> String {
     let stderr = String::from_utf8_lossy(&output.stderr);
     format!("{}\n{stderr}", String::from_utf8_lossy(&output.stdout))
 }
 
-/// The numbers in the line of a table that starts with this name.
+/// Returns the numbers that follow `name` in the first line of a printed table that starts with it.
 pub fn numbers(text: &str, name: &str) -> Vec<u64> {
     let line = text.lines().find(|line| line.trim_start().starts_with(name));
     let rest = line.unwrap_or_else(|| panic!("no line {name:?} in\n{text}")).trim_start().strip_prefix(name).unwrap();
     rest.split_whitespace().map_while(|word| word.parse().ok()).collect()
 }
 
-/// So many kills of a drill, for the count of `scripts/test`.
+/// Adds the kills of a crash test to the fault counts that `scripts/test` reports.
 pub fn note_kills(kills: usize) {
-    (0..kills).for_each(|_| tally::fault("SIGKILL drill"));
+    for _ in 0..kills {
+        tally::fault("SIGKILL drill");
+    }
 }

@@ -47,8 +47,10 @@ impl Registry {
         let home = target().join("registry");
         let is_installed = Command::new(format!("{SCRIPTS}/fetch")).arg(&home).status().unwrap().success();
         assert!(is_installed, "cannot install Apicurio Registry; it needs JDK 17 and Maven");
-        let (dir, port) = (tempfile::tempdir().unwrap(), lasting_port());
-        let (log, mut java) = (dir.path().join("log"), Command::new("java"));
+        let dir = tempfile::tempdir().unwrap();
+        let port = lasting_port();
+        let log = dir.path().join("log");
+        let mut java = Command::new("java");
         java.args(["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx256m", "-Dregistry.enable.sentry=false"]);
         java.args(["-Dquarkus.http.host=127.0.0.1", &format!("-Dquarkus.http.port={port}")]);
         java.arg(format!("-Djava.io.tmpdir={}", dir.path().display())).arg("-jar").arg(home.join("registry.jar"));
@@ -82,13 +84,15 @@ impl Registry {
     /// # Panics
     /// If it does not start.
     pub fn gateway(&self) -> Gateway {
-        let (dir, authority) = (tempfile::tempdir().unwrap(), Authority::new("registry"));
+        let dir = tempfile::tempdir().unwrap();
+        let authority = Authority::new("registry");
         let identity = authority.issue(dir.path(), "gateway", &["127.0.0.1"]);
         authority.write(&dir.path().join("ca.pem"));
         let mut command = Command::new(python());
         command.arg(format!("{SCRIPTS}/gateway.py")).arg(dir.path()).arg(format!("127.0.0.1:{}", self.0.port));
         command.args([identity.certificate, identity.key]).stdout(Stdio::piped()).stderr(Stdio::null());
-        let (mut child, mut port) = (command.spawn().unwrap(), String::new());
+        let mut child = command.spawn().unwrap();
+        let mut port = String::new();
         BufReader::new(child.stdout.take().unwrap()).read_line(&mut port).unwrap();
         Gateway(Server { child, port: port.trim().parse().unwrap(), dir })
     }
@@ -118,7 +122,7 @@ impl Gateway {
             .unwrap();
     }
 
-    /// The requests that have met an outage.
+    /// Returns the number of requests that the proxy has failed during outages.
     pub fn refused(&self) -> usize {
         fs::read_to_string(self.0.dir.path().join("refused")).map_or(0, |lines| lines.lines().count())
     }

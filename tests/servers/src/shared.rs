@@ -53,16 +53,19 @@ pub(crate) struct Detached {
     pub(crate) ports: Vec<u16>,
 }
 
-/// The home and the ports of this run's server, which is started if necessary.
+/// Returns the directory and the ports of this run's server, and starts it if necessary.
 #[allow(clippy::zombie_processes, reason = "the watchdog outlives this process")]
 pub(crate) fn join(name: &str, start: impl FnOnce() -> Detached) -> (Home, Vec<u16>) {
     let run = env::var("NEXTEST_RUN_ID").unwrap_or_else(|_| std::process::id().to_string());
     let dir = target().join(format!("shared-{name}"));
     fs::create_dir_all(&dir).unwrap();
-    let (users, announcement) = (dir.join("users.lock"), dir.join(run));
-    let (using, starting) = (File::create(&users).unwrap(), File::create(dir.join("start.lock")).unwrap());
-    using.lock_shared().unwrap();
-    starting.lock().unwrap();
+    let users = dir.join("users.lock");
+    // This file has the running server's ports and directory.
+    let announcement = dir.join(run);
+    let users_lock = File::create(&users).unwrap();
+    let start_lock = File::create(dir.join("start.lock")).unwrap();
+    users_lock.lock_shared().unwrap();
+    start_lock.lock().unwrap();
     let (path, ports) = find(&announcement).unwrap_or_else(|| {
         let Detached { id, dir, ports } = start();
         let listed: Vec<_> = ports.iter().map(u16::to_string).collect();
@@ -72,11 +75,11 @@ pub(crate) fn join(name: &str, start: impl FnOnce() -> Detached) -> (Home, Vec<u
         watchdog.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).process_group(0).spawn().unwrap();
         (dir, ports)
     });
-    starting.unlock().unwrap();
-    (Home::Shared { path, _lock: using }, ports)
+    start_lock.unlock().unwrap();
+    (Home::Shared { path, _lock: users_lock }, ports)
 }
 
-/// The announced server, unless it was killed along with the test that started it.
+/// Returns the announced server, unless it was killed along with the test that started it.
 fn find(announcement: &Path) -> Option<(PathBuf, Vec<u16>)> {
     let text = fs::read_to_string(announcement).ok()?;
     let (ports, path) = text.split_once('\n')?;

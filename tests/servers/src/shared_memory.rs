@@ -1,4 +1,5 @@
-//! Removes the shared memory of killed processes. The kernel keeps it until a reboot, and allows 4,096 System V segments.
+//! Removes the shared memory of killed processes. The kernel keeps it until a reboot, and allows only 4,096 System V
+//! segments.
 
 use std::{collections::BTreeSet, fs, path::PathBuf, process::Command};
 

@@ -1,22 +1,22 @@
-//! A ledger of the faults that a run of the suite really injected, so that the gate can see that it did.
+//! Records the faults that the tests actually injected, so that CI can check that they occurred.
 //!
 //! `TEST_TALLY` names a file; each fault appends one line to it, `fault <kind>`, and each seed `seed <test> <seed>`.
 //! `scripts/test` sums them up. Without the variable nothing is written.
 
 use std::{fmt::Display, fs::File, io::Write, path::Path};
 
-/// One fault of this kind was injected, and it was seen to be.
+/// Records one fault of this kind. Call it only after confirming that the fault took effect.
 ///
 /// # Panics
-/// When the ledger cannot be written.
+/// When the file cannot be written.
 pub fn fault(kind: &str) {
     record(&format!("fault {kind}"));
 }
 
-/// Prints what the random choices of a test follow from, so that they can be repeated.
+/// Prints and records the seed of a test's random choices, so that a failure can be reproduced.
 ///
 /// # Panics
-/// When the ledger cannot be written.
+/// When the file cannot be written.
 pub fn seed(test: &str, seed: impl Display) {
     println!("{test}: seed {seed}");
     record(&format!("seed {test}: {seed}"));
@@ -28,7 +28,7 @@ fn record(line: &str) {
     }
 }
 
-/// Many test processes append at once: a line is one write, so none is torn.
+/// Appends the line in a single write, so that lines from concurrent test processes do not interleave.
 fn append(path: &Path, line: &str) {
     let mut file = File::options().create(true).append(true).open(path).unwrap();
     file.write_all(format!("{line}\n").as_bytes()).unwrap();

@@ -1,4 +1,4 @@
-//! What an operator does to etcd, and what may make it necessary.
+//! Operator actions on a test etcd cluster: replacing a member, restoring a snapshot, and managing its quota.
 
 use std::{
     fs::{self, File},
@@ -6,72 +6,76 @@ use std::{
     process::Command,
 };
 
-use super::{Etcd, output_of, pause};
+use super::{Etcd, output_of, retry_later};
 use crate::process::wait_for;
 
-/// What fills the store, and with how much at a time: by default etcd takes 1.5 MiB.
-const FILLER: &str = "filler/";
+/// The prefix of the keys that [`Etcd::fill`] writes.
+const FILLER_PREFIX: &str = "filler/";
+/// The size of each value, just below etcd's default request limit of 1.5 MiB.
 const FILLER_BYTES: usize = 1_400_000;
 
 impl Etcd {
-    /// A member that does not run has lost its disk: it is taken out, and joins the others as a new one. They have to be a
-    /// majority.
+    /// Replaces a stopped member, as after the loss of its disk: removes it from the cluster, and adds it again with an
+    /// empty data directory. The other members must form a majority.
     ///
     /// # Panics
-    /// When it runs, or cannot join.
+    /// When the member is running, or cannot join.
     pub fn replace_disk(&mut self, member: usize) {
-        assert!(self.members[member].child.is_none(), "it runs");
+        assert!(self.members[member].child.is_none(), "the member is still running");
         let others: Vec<_> = (0..self.members.len()).filter(|&other| other != member).collect();
-        let (name, url) = (self.members[member].name.clone(), self.members[member].peer_url());
-        let list = self.insist(&others, &["member", "list"]);
-        // id, status, name, URL for the other members, ...
+        let name = self.members[member].name.clone();
+        let url = self.members[member].peer_url();
+        let list = self.ctl_until_ok(&others, &["member", "list"]);
+        // The columns are: id, status, name, peer URL, ...
         let line = list.lines().find(|line| line.split(", ").nth(3) == Some(url.as_str()));
         let id = line.and_then(|line| line.split(", ").next()).expect("the member is known").to_owned();
-        let knows = |what: &str| Some(self.try_ctl_at(&others, &["member", "list"]).ok()?.contains(what));
-        // The others have to agree that they are a majority with the new member, too: asked too early, they refuse. An answer
-        // that does not come in time says nothing.
+        let list_contains = |text: &str| Some(self.try_ctl_at(&others, &["member", "list"]).ok()?.contains(text));
+        // etcd rejects a membership change until it is sure to keep its quorum. A command that times out may still have
+        // taken effect. So each loop ignores the command's result, and checks the member list instead.
         wait_for("the member to be removed", || {
             let _ = self.try_ctl_at(&others, &["member", "remove", &id]);
-            if knows(&id) == Some(false) { Some(()) } else { pause() }
+            if list_contains(&id) == Some(false) { Some(()) } else { retry_later() }
         });
         wait_for("the member to be added", || {
             let _ = self.try_ctl_at(&others, &["member", "add", &name, &format!("--peer-urls={url}")]);
-            if knows(&url) == Some(true) { Some(()) } else { pause() }
+            if list_contains(&url) == Some(true) { Some(()) } else { retry_later() }
         });
         fs::remove_dir_all(self.members[member].data(self.dir.path())).unwrap();
-        self.members[member].disk += 1;
-        self.members[member].joins = true;
+        self.members[member].disk_number += 1;
+        self.members[member].joins_existing_cluster = true;
         self.launch(member);
-        self.let_catch_up(member);
+        self.wait_for_catch_up(member);
     }
 
-    /// Waits until a member that has joined carries out calls. It does all again that the others still have in their logs, and did
-    /// not become smaller with them: where they were full once it is so now, and says it for all of them. An operator has to give
-    /// its room back, too.
-    fn let_catch_up(&mut self, member: usize) {
+    /// Waits until a new member is healthy.
+    ///
+    /// The member replays the Raft log, which does not include the others' defragmentation. If the cluster was once
+    /// full, the new member therefore exceeds its quota and raises the alarm for the whole cluster. It then needs its
+    /// own defragmentation.
+    fn wait_for_catch_up(&mut self, member: usize) {
         wait_for("the new member to catch up", || {
-            assert!(self.runs(member), "it ended\n{}", self.log());
+            assert!(self.is_running(member), "the member exited\n{}", self.log());
             if self.is_healthy(member) {
                 return Some(());
             }
-            self.shrink(member);
-            pause()
+            self.defragment(member);
+            retry_later()
         });
-        // It may have become too large with the last that it did again.
-        self.shrink(member);
+        // The last replayed entries may have exceeded the quota again.
+        self.defragment(member);
         self.wait_until_healthy(member);
     }
 
-    /// Gives the room of a member back, if it can; nobody is full any more then.
-    fn shrink(&self, member: usize) {
+    /// Tries to defragment a member and to clear the cluster's alarms.
+    fn defragment(&self, member: usize) {
         let _ = self.try_ctl_at(&[member], &["defrag", "--command-timeout=30s"]);
         let _ = self.try_ctl(&["alarm", "disarm"]);
     }
 
-    /// Writes what is there to a file that [`restore`](Self::restore) takes.
+    /// Saves a snapshot, and returns its path for [`restore`](Self::restore).
     ///
     /// # Panics
-    /// When it cannot.
+    /// When `etcdctl` fails.
     pub fn snapshot(&self) -> PathBuf {
         let path = self.dir.path().join("snapshot.db");
         let _ = fs::remove_file(&path);
@@ -79,16 +83,15 @@ impl Etcd {
         path
     }
 
-    /// Puts all members back to a snapshot, as an operator does after a disaster: what was written since is gone. All of
-    /// them run afterwards.
+    /// Restores all members from a snapshot and starts them, as in a disaster recovery. Later writes are lost.
     ///
     /// # Panics
-    /// When they cannot be put back.
+    /// When they cannot be restored.
     pub fn restore(&mut self, snapshot: &Path) {
         self.restore_as(snapshot, "etcd-cluster");
     }
 
-    /// As [`Etcd::restore`], with the `--initial-cluster-token` from which etcd derives its cluster ID.
+    /// Like [`Etcd::restore`], with the `--initial-cluster-token` from which etcd derives its cluster ID.
     ///
     /// # Panics
     /// When they cannot be restored.
@@ -100,8 +103,8 @@ impl Etcd {
         }
         let cluster = self.initial_cluster();
         for member in &mut self.members {
-            member.disk += 1;
-            member.joins = false;
+            member.disk_number += 1;
+            member.joins_existing_cluster = false;
             let mut command = Command::new("etcdctl");
             command.args(["snapshot", "restore"]).arg(snapshot).args(["--name", &member.name]);
             command.arg("--data-dir").arg(member.data(self.dir.path()));
@@ -109,11 +112,11 @@ impl Etcd {
             command.args(["--initial-cluster-token", token]);
             output_of(command.env("ETCDCTL_API", "3")).unwrap();
         }
-        assert!(self.start_all(), "it does not start\n{}", self.log());
+        assert!(self.start_all(), "etcd did not start\n{}", self.log());
     }
 
-    /// Writes until the store is full, which needs a small `--quota-backend-bytes`: nothing but what deletes is written from
-    /// then on, until somebody [makes room](Self::make_room).
+    /// Writes until etcd exceeds its quota, which needs a small `--quota-backend-bytes`. etcd then rejects all writes
+    /// except deletes, until the test [frees the space](Self::make_room).
     ///
     /// # Panics
     /// When it does not become full.
@@ -123,34 +126,35 @@ impl Etcd {
         let mut number = 0;
         wait_for("etcd to be full", || {
             number += 1;
-            let mut command = self.command(&self.all(), &["put", &format!("{FILLER}{number}")]);
-            let refused = output_of(command.stdin(File::open(&path).unwrap())).err()?;
-            refused.contains("database space exceeded").then_some(())
+            let mut command = self.ctl_command(&self.all_members(), &["put", &format!("{FILLER_PREFIX}{number}")]);
+            let error = output_of(command.stdin(File::open(&path).unwrap())).err()?;
+            error.contains("database space exceeded").then_some(())
         });
     }
 
-    /// What an operator does when etcd is full: deletes, lets it forget its history, gives the room back, and says so.
+    /// Recovers from [`fill`](Self::fill): deletes its keys, compacts, defragments, and clears the alarm.
     ///
     /// # Panics
-    /// When it cannot.
+    /// When `etcdctl` keeps failing.
     pub fn make_room(&self) {
-        self.insist(&self.all(), &["del", FILLER, "--prefix"]);
+        self.ctl_until_ok(&self.all_members(), &["del", FILLER_PREFIX, "--prefix"]);
         self.compact();
-        self.insist(&self.all(), &["defrag", "--command-timeout=30s"]);
-        self.insist(&self.all(), &["alarm", "disarm"]);
+        self.ctl_until_ok(&self.all_members(), &["defrag", "--command-timeout=30s"]);
+        self.ctl_until_ok(&self.all_members(), &["alarm", "disarm"]);
     }
 
-    /// Lets it forget what was before now. Somebody else may do so at the same time.
+    /// Compacts etcd's history up to the current revision. A concurrent compaction is not an error.
     ///
     /// # Panics
-    /// When it cannot.
+    /// When `etcdctl` keeps failing.
     pub fn compact(&self) {
-        let head = self.insist(&self.all(), &["get", "nothing", "--write-out=json"]);
+        // Every response has the current revision in its header, even for a missing key.
+        let response = self.ctl_until_ok(&self.all_members(), &["get", "nothing", "--write-out=json"]);
         let revision =
-            head.split_once("\"revision\":").map(|(_, rest)| rest.split([',', '}']).next().unwrap_or_default());
-        let revision = revision.unwrap_or_else(|| panic!("no revision: {head}"));
-        wait_for("the history to be cut", || match self.try_ctl(&["compaction", "--physical", revision]) {
-            Err(why) if !why.contains("has been compacted") => pause(),
+            response.split_once("\"revision\":").map(|(_, rest)| rest.split([',', '}']).next().unwrap_or_default());
+        let revision = revision.unwrap_or_else(|| panic!("no revision: {response}"));
+        wait_for("the compaction", || match self.try_ctl(&["compaction", "--physical", revision]) {
+            Err(error) if !error.contains("has been compacted") => retry_later(),
             _ => Some(()),
         });
     }

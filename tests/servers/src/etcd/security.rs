@@ -11,13 +11,13 @@ impl Etcd {
     /// The lifetime of a token of [`Etcd::start_secured`].
     pub const TOKEN_TTL: Duration = Duration::from_secs(5);
 
-    /// A running cluster that requires a client certificate from `authority` and a login. It issues JWTs, which expire
+    /// Starts a cluster that requires a client certificate from `authority` and a login. It issues JWTs, which expire
     /// even while they are in use. See [`Etcd::settings`].
     ///
     /// # Panics
     /// When etcd is not installed, or does not start.
     pub fn start_secured(members: usize, authority: &Authority) -> Self {
-        Self::with(&[]).secure(members, authority)
+        Self::without_members(&[]).secure(members, authority)
     }
 
     /// Combines [`Etcd::start_secured`] and [`Etcd::start_apart`].
@@ -25,8 +25,8 @@ impl Etcd {
     /// # Panics
     /// When etcd is not installed, or does not start.
     pub fn start_secured_apart(members: usize, arguments: &[&str]) -> Self {
-        let mut etcd = Self::with(arguments);
-        etcd.is_apart = true;
+        let mut etcd = Self::without_members(arguments);
+        etcd.has_own_process_groups = true;
         etcd.secure(members, &Authority::new("etcd CA"))
     }
 
@@ -94,7 +94,7 @@ impl Etcd {
     fn administer(&self, command: &str) {
         let arguments: Vec<_> = command.split(' ').collect();
         crate::process::wait_for(command, || match self.try_ctl(&arguments) {
-            Err(error) if !error.contains("already exists") => super::pause(),
+            Err(error) if !error.contains("already exists") => super::retry_later(),
             _ => Some(()),
         });
     }

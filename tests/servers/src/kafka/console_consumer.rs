@@ -1,6 +1,7 @@
-//! Kafka's own console consumer as the judge of what is visible.
+//! Reads a topic's committed records with Kafka's own console consumer, as a check that is independent of the SDK.
 //!
-//! It reads for ever. What it logs of its fetches tells when it has read everything, so nothing is guessed from silence.
+//! The consumer never exits by itself. Its debug log of fetches shows when it has reached the end of every partition,
+//! so no idle timeout has to guess that.
 
 use std::{
     collections::BTreeMap,
@@ -12,46 +13,46 @@ use std::{
 
 use crate::process::terminate;
 
-/// How long it may read without getting any further: longer than a transaction stays open that nobody ends.
-const PATIENCE: Duration = Duration::from_secs(180);
-/// Separators that no test writes: of what is told of a record, of records, and in the place of nothing.
-const FIELD: char = '\u{1f}';
-const RECORD: char = '\u{1e}';
-const NONE: &str = "\u{1d}";
-const LOGGED: [&str; 3] = [
+/// How long the consumer may make no progress. It is longer than the timeout of an abandoned transaction.
+const STALL_TIMEOUT: Duration = Duration::from_secs(180);
+// The consumer's output uses control characters that no test writes.
+const FIELD_SEPARATOR: char = '\u{1f}';
+const RECORD_SEPARATOR: char = '\u{1e}';
+const NULL_LITERAL: &str = "\u{1d}";
+const LOG_OPTIONS: [&str; 3] = [
     "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn",
     "-Dorg.slf4j.simpleLogger.log.org.apache.kafka.clients.consumer.internals.AbstractFetch=debug",
     "-Dorg.slf4j.simpleLogger.log.org.apache.kafka.clients.consumer.internals.ConsumerRebalanceListenerInvoker=info",
 ];
 
-/// What a consumer sees of a record.
+/// A record as the consumer read it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Record {
     /// The number of its partition.
     pub partition: u32,
-    /// Its place there.
+    /// Its offset in that partition.
     pub offset: u64,
     /// Milliseconds since 1970.
     pub timestamp_ms: i64,
-    /// `name:value`, with commas between them; empty without any.
+    /// Comma-separated `name:value` pairs. Empty if it has no headers.
     pub headers: String,
     /// Its key, if it has one.
     pub key: Option<String>,
-    /// Its value; none is a tombstone.
+    /// Its value. `None` is a tombstone.
     pub value: Option<String>,
 }
 
-/// Runs it to the end of a topic.
+/// Runs the consumer until it has read the whole topic.
 pub(super) fn consume(mut java: Command, brokers: &str, topic: &str) -> Vec<Record> {
-    java.args(LOGGED).arg("org.apache.kafka.tools.consumer.ConsoleConsumer");
+    java.args(LOG_OPTIONS).arg("org.apache.kafka.tools.consumer.ConsoleConsumer");
     java.args(["--bootstrap-server", brokers, "--topic", topic, "--from-beginning"]);
     java.args(["--isolation-level", "read_committed"]);
-    for shown in ["timestamp", "partition", "offset", "headers", "key"] {
-        java.args(["--formatter-property", &format!("print.{shown}=true")]);
+    for field in ["timestamp", "partition", "offset", "headers", "key"] {
+        java.args(["--formatter-property", &format!("print.{field}=true")]);
     }
-    java.args(["--formatter-property", &format!("key.separator={FIELD}")]);
-    java.args(["--formatter-property", &format!("line.separator={RECORD}")]);
-    java.args(["--formatter-property", &format!("null.literal={NONE}")]);
+    java.args(["--formatter-property", &format!("key.separator={FIELD_SEPARATOR}")]);
+    java.args(["--formatter-property", &format!("line.separator={RECORD_SEPARATOR}")]);
+    java.args(["--formatter-property", &format!("null.literal={NULL_LITERAL}")]);
     let mut child = java.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     let mut stdout = child.stdout.take().unwrap();
     let printed = thread::spawn(move || {
@@ -59,45 +60,47 @@ pub(super) fn consume(mut java: Command, brokers: &str, topic: &str) -> Vec<Reco
         stdout.read_to_end(&mut printed).unwrap();
         printed
     });
-    let (mut progress, mut since) = (Progress::default(), Instant::now());
+    let mut progress = Progress::default();
+    let mut last_progress = Instant::now();
     let mut lines = BufReader::new(child.stderr.take().unwrap()).lines();
     while !progress.is_complete() {
         let Some(Ok(line)) = lines.next() else {
-            panic!("the consumer of {topic} ended by itself: {:?}", progress.last)
+            panic!("the consumer of {topic} exited early: {:?}", progress.last_line)
         };
-        if progress.learn(&line) {
-            since = Instant::now();
+        if progress.update(&line) {
+            last_progress = Instant::now();
         }
-        if since.elapsed() > PATIENCE {
+        if last_progress.elapsed() > STALL_TIMEOUT {
             child.kill().unwrap();
-            panic!("the consumer of {topic} does not get to its end: {progress:?}");
+            panic!("the consumer of {topic} stalled before the end: {progress:?}");
         }
     }
-    // Asked to end, it prints what it has read first.
+    // On SIGTERM the consumer prints the records that it has read. Draining its log keeps it from blocking.
     terminate(child.id());
     lines.for_each(drop);
     child.wait().unwrap();
     let printed = String::from_utf8_lossy(&printed.join().unwrap()).into_owned();
-    let mut records: Vec<_> = printed.split_terminator(RECORD).map(parse).collect();
+    let mut records: Vec<_> = printed.split_terminator(RECORD_SEPARATOR).map(parse).collect();
     records.sort_by_key(|record| (record.partition, record.offset));
     records
 }
 
-/// How far it is, by what it logs.
+/// The consumer's progress, parsed from its log.
 #[derive(Debug, Default)]
 struct Progress {
+    /// The number of assigned partitions. `None` before the assignment.
     partitions: Option<usize>,
-    /// Where it reads on, by partition.
+    /// The next offset to fetch from each partition.
     positions: BTreeMap<String, u64>,
-    /// Where the log ends, transactions that are still open included.
-    ends: BTreeMap<String, u64>,
-    last: String,
+    /// The end of each partition, including open transactions.
+    high_watermarks: BTreeMap<String, u64>,
+    last_line: String,
 }
 
 impl Progress {
-    /// Whether a line says something new.
-    fn learn(&mut self, line: &str) -> bool {
-        line.clone_into(&mut self.last);
+    /// Parses a log line, and returns whether it shows progress.
+    fn update(&mut self, line: &str) -> bool {
+        line.clone_into(&mut self.last_line);
         if let Some(assigned) = after(line, "Adding newly assigned partitions: [") {
             self.partitions = Some(assigned.split(", ").count());
             return true;
@@ -106,26 +109,32 @@ impl Progress {
             return false;
         };
         let number = |name| after(line, name)?.split([',', '}']).next()?.parse().ok();
-        let of_positions = number("at position FetchPosition{offset=").map(|offset| (&mut self.positions, offset));
-        let known = of_positions.or_else(|| number("highWatermark=").map(|end| (&mut self.ends, end)));
-        known.is_some_and(|(known, offset)| known.insert(partition.to_owned(), offset) != Some(offset))
+        let (offsets, offset) = if let Some(position) = number("at position FetchPosition{offset=") {
+            (&mut self.positions, position)
+        } else if let Some(high_watermark) = number("highWatermark=") {
+            (&mut self.high_watermarks, high_watermark)
+        } else {
+            return false;
+        };
+        let previous = offsets.insert(partition.to_owned(), offset);
+        previous != Some(offset)
     }
 
     fn is_complete(&self) -> bool {
-        self.partitions == Some(self.ends.len()) && self.ends == self.positions
+        self.partitions == Some(self.high_watermarks.len()) && self.high_watermarks == self.positions
     }
 }
 
-fn after<'a>(line: &'a str, words: &str) -> Option<&'a str> {
-    line.split_once(words).map(|(_, rest)| rest)
+fn after<'a>(line: &'a str, marker: &str) -> Option<&'a str> {
+    line.split_once(marker).map(|(_, rest)| rest)
 }
 
-/// `CreateTime:17|Partition:0|Offset:3|NO_HEADERS|key|value`
+/// Parses `CreateTime:17|Partition:0|Offset:3|NO_HEADERS|key|value`, where `|` stands for the field separator.
 fn parse(printed: &str) -> Record {
-    let fields: Vec<_> = printed.splitn(6, FIELD).collect();
+    let fields: Vec<_> = printed.splitn(6, FIELD_SEPARATOR).collect();
     let [timestamp, partition, offset, headers, key, value] = fields[..] else { panic!("not a record: {printed:?}") };
     let number = |field: &str| field.rsplit_once(':').unwrap().1.to_owned();
-    let text = |field: &str| (field != NONE).then(|| field.to_owned());
+    let text = |field: &str| (field != NULL_LITERAL).then(|| field.to_owned());
     Record {
         partition: number(partition).parse().unwrap(),
         offset: number(offset).parse().unwrap(),
@@ -141,35 +150,35 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_consumer_is_done_when_it_asks_for_the_end_of_every_partition() {
+    fn consumer_is_done_when_it_fetches_at_every_high_watermark() {
         let mut progress = Progress::default();
         assert!(!progress.is_complete());
-        let mut learn = |line: &str| {
-            progress.learn(line);
+        let mut update = |line: &str| {
+            progress.update(line);
             progress.is_complete()
         };
-        assert!(!learn("[main] INFO C - [Consumer groupId=g] Adding newly assigned partitions: [t-0, t-1]"));
-        let asks = |partition, offset| {
+        assert!(!update("[main] INFO C - [Consumer groupId=g] Adding newly assigned partitions: [t-0, t-1]"));
+        let fetch_request = |partition, offset| {
             format!(
                 "Added read_committed fetch request for partition t-{partition} at position FetchPosition{{offset={offset}, offsetEpoch=Optional[0]"
             )
         };
-        let gets = |partition, end| {
+        let fetch_response = |partition, end| {
             format!(
                 "Fetch read_committed at offset 0 for partition t-{partition} returned fetch data PartitionData(partitionIndex=0, errorCode=0, highWatermark={end}, lastStableOffset=0"
             )
         };
-        assert!(!learn(&asks(0, 0)));
-        assert!(!learn(&asks(1, 0)));
-        assert!(!learn(&gets(0, 10)));
-        assert!(!learn(&gets(1, 0)));
-        assert!(!learn(&asks(0, 9)));
-        assert!(learn(&asks(0, 10)));
-        assert!(!learn(&gets(1, 2)));
+        assert!(!update(&fetch_request(0, 0)));
+        assert!(!update(&fetch_request(1, 0)));
+        assert!(!update(&fetch_response(0, 10)));
+        assert!(!update(&fetch_response(1, 0)));
+        assert!(!update(&fetch_request(0, 9)));
+        assert!(update(&fetch_request(0, 10)));
+        assert!(!update(&fetch_response(1, 2)));
     }
 
     #[test]
-    fn a_printed_record_is_read_with_what_it_lacks() {
+    fn printed_record_parses_without_headers_or_key() {
         let record = parse("CreateTime:17\u{1f}Partition:1\u{1f}Offset:3\u{1f}NO_HEADERS\u{1f}\u{1d}\u{1f}a\u{1f}b");
         let expected = Record {
             partition: 1,

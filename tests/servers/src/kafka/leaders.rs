@@ -4,7 +4,7 @@ use std::io;
 
 use super::{
     Kafka,
-    topics::{TIMEOUT_MS, ask, header},
+    topics::{TIMEOUT_MS, header, send},
 };
 
 const ELECT_LEADERS: i16 = 43;
@@ -23,7 +23,7 @@ impl Kafka {
         request.push(PREFERRED);
         request.extend(ALL_TOPICS.to_be_bytes());
         request.extend(TIMEOUT_MS.to_be_bytes());
-        check(&ask(self.address(node), &request)?, 8)
+        check(&send(self.address(node), &request)?, 8)
     }
 
     /// Starts to move each partition `i` of a topic to the nodes `replicas[i]`. The request goes to `node`.
@@ -48,7 +48,7 @@ impl Kafka {
             request.push(NO_TAGS);
         }
         request.extend([NO_TAGS; 2]);
-        let response = ask(self.address(node), &request)?;
+        let response = send(self.address(node), &request)?;
         check(&response, 9)?;
         // Up to the first error, each partition takes eight bytes: its index, a code, an empty message and no tags.
         let first_code = 19 + topic.len();

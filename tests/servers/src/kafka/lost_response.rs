@@ -92,7 +92,7 @@ fn forward_requests(state: &Mutex<State>, mut from: &TcpStream, mut to: &TcpStre
                 from.write_all(&response)?;
                 continue;
             }
-            // The last byte says whether to commit.
+            // The last byte is 0 for an abort.
             END_TXN if state.is_stored && request.ends_with(&[0]) => {
                 state.text = None;
                 state.has_met_abort = true;

@@ -1,7 +1,8 @@
-//! Kafka, from the jars that `scripts/test` fetches: one node, or a cluster, each a broker and a controller.
+//! Runs a local Kafka node or cluster, from the jars that `scripts/test` fetches. Each node is both a broker and a
+//! KRaft controller.
 
+mod console_consumer;
 mod hanging;
-mod judge;
 mod late_end;
 mod leaders;
 mod lost_response;
@@ -20,7 +21,7 @@ use std::{
 use rustix::process::Signal;
 
 pub use self::{
-    judge::Record,
+    console_consumer::Record,
     late_end::LateEnd,
     lost_response::LostResponse,
     topics::{Operation, Resource},
@@ -33,43 +34,50 @@ use crate::{
     proxy::Meter,
 };
 
-/// Name and password of the one who may log in, see [`Kafka::login_address`].
+/// The user name and password for [`Kafka::login_address`].
 pub const LOGIN: [&str; 2] = ["shop", "open sesame"];
 
+/// How many times to try new ports, because another process may take one before Kafka binds it.
 const PORT_ATTEMPTS: u32 = 5;
-/// What a node says when it serves.
-const STARTED: &str = "Kafka Server started";
-/// What a new node's metadata begins with, below its data directory.
+/// A node logs this once it serves requests.
+const STARTED_MESSAGE: &str = "Kafka Server started";
+/// The file with a new node's initial metadata, relative to its data directory.
 const BOOTSTRAP: &str = "__cluster_metadata-0/00000000000000000000-0000000000.checkpoint";
-/// The same beside the jars, where `scripts/kafka-jars` keeps it.
-const KEPT_BOOTSTRAP: &str = "bootstrap.checkpoint";
-/// A start is most of what a test needs of the machine: a compiler and a collector that are cheap at once.
-const FRUGAL: [&str; 3] = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx256m"];
+/// The copy of that file that `scripts/kafka-jars` saves next to the jars.
+const CACHED_BOOTSTRAP: &str = "bootstrap.checkpoint";
+/// JVM options that favour a cheap start over peak speed, because the start takes most of a test's CPU time.
+const LIGHT_JVM: [&str; 3] = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx256m"];
 const QUIET: [&str; 2] =
     ["-Dorg.slf4j.simpleLogger.defaultLogLevel=warn", "-Dorg.slf4j.simpleLogger.log.kafka.server.KafkaRaftServer=info"];
 
-/// Nodes that can be killed, stopped, paused, and started again on the same data and ports. Anybody on this host may read and write.
-/// They are killed when dropped; their logs are printed if the test fails.
+/// A cluster whose nodes can be killed, stopped, paused, and restarted on the same data and ports. Its client listener
+/// has no authentication. Dropping it kills the nodes, and prints their logs if the test has failed.
 ///
-/// A node starts in a few seconds of processor time: tests that do it no harm should [share](Self::shared) one, and name their topics apart.
+/// Starting a node takes several seconds of CPU time. A test that does not disturb the broker should use the
+/// [shared](Self::shared) one, with unique topic names.
 #[derive(Debug)]
 pub struct Kafka {
     dir: Home,
     cluster_id: String,
-    /// Further lines of `server.properties`.
+    /// Additional lines of `server.properties`.
     settings: Vec<String>,
+    /// The JVM options.
     jvm: &'static [&'static str],
     nodes: Vec<Node>,
 }
 
+/// The ports and the process of one node.
 #[derive(Debug)]
 struct Node {
     client: u16,
     controller: u16,
-    /// Where it listens for those who come through a proxy, and where they connect.
+    /// The listener to which a proxy forwards.
     behind_proxy: u16,
+    /// The port that this listener advertises, on which a test starts the proxy.
     proxy: u16,
+    /// The SASL listener.
     login: u16,
+    /// `None` while the node is down, and for the shared broker.
     child: Option<Child>,
 }
 
@@ -85,19 +93,19 @@ impl Node {
 }
 
 impl Kafka {
-    /// Whether Java and the jars are there to start one.
+    /// Returns whether Java and the jars are installed.
     pub fn is_installed() -> bool {
-        found_jars().is_some() && Command::new("java").arg("-version").output().is_ok()
+        find_jars().is_some() && Command::new("java").arg("-version").output().is_ok()
     }
 
-    /// Fetches the jars that are missing, as `scripts/test` does, with Maven. Whether one can be started now.
+    /// Fetches missing jars with Maven, as `scripts/test` does. Returns whether Kafka is then installed.
     pub fn install() -> bool {
         let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../../scripts/kafka-jars");
-        let fetched = Command::new(script).arg(place_of_jars()).status();
+        let fetched = Command::new(script).arg(jars_dir()).status();
         fetched.is_ok_and(|status| status.success()) && Self::is_installed()
     }
 
-    /// One node, empty and running.
+    /// Starts one empty node.
     ///
     /// # Panics
     /// When it is not installed, or does not start.
@@ -105,7 +113,7 @@ impl Kafka {
         Self::cluster(1)
     }
 
-    /// So many nodes, empty and running. With three, topics have three replicas, two of which have to be in sync.
+    /// Starts an empty cluster. With three nodes, topics have three replicas, two of which must be in sync.
     ///
     /// # Panics
     /// As [`start`](Self::start).
@@ -113,23 +121,23 @@ impl Kafka {
         Self::start_with(nodes, &[])
     }
 
-    /// Nodes with these further lines in their `server.properties`: `message.max.bytes=2000`.
+    /// Starts a cluster with additional lines in `server.properties`, such as `message.max.bytes=2000`.
     ///
     /// # Panics
     /// As [`start`](Self::start).
     pub fn start_with(nodes: usize, settings: &[&str]) -> Self {
-        Self::launched(nodes, settings, &FRUGAL)
+        Self::start_with_jvm(nodes, settings, &LIGHT_JVM)
     }
 
-    /// Nodes whose speed is measured: with the compiler and the memory that Kafka's own scripts give them.
+    /// Starts a cluster for a benchmark, with the JIT compiler and the heap size that Kafka's own scripts use.
     ///
     /// # Panics
     /// As [`start`](Self::start).
     pub fn start_for_figures(nodes: usize, settings: &[&str]) -> Self {
-        Self::launched(nodes, settings, &["-XX:+UseG1GC", "-Xmx1g", "-Xms1g"])
+        Self::start_with_jvm(nodes, settings, &["-XX:+UseG1GC", "-Xmx1g", "-Xms1g"])
     }
 
-    fn launched(nodes: usize, settings: &[&str], jvm: &'static [&'static str]) -> Self {
+    fn start_with_jvm(nodes: usize, settings: &[&str], jvm: &'static [&'static str]) -> Self {
         let settings: Vec<_> = settings.iter().map(|&line| line.to_owned()).collect();
         let mut log = String::new();
         for _ in 0..PORT_ATTEMPTS {
@@ -137,37 +145,41 @@ impl Kafka {
             let nodes = (0..nodes).map(|_| Node::new()).collect();
             let mut kafka =
                 Self { dir: Home::Own(dir), cluster_id: random_id(), settings: settings.clone(), jvm, nodes };
-            (0..kafka.nodes.len()).for_each(|node| kafka.format(node));
-            (0..kafka.nodes.len()).for_each(|node| kafka.launch(node));
-            if (0..kafka.nodes.len()).all(|node| kafka.comes_to_serve(node)) {
+            for node in 0..kafka.nodes.len() {
+                kafka.format(node);
+            }
+            for node in 0..kafka.nodes.len() {
+                kafka.launch(node);
+            }
+            if (0..kafka.nodes.len()).all(|node| kafka.wait_until_serving(node)) {
                 return kafka;
             }
             log = (0..kafka.nodes.len()).map(|node| kafka.log(node)).collect();
         }
-        panic!("Kafka does not start\n{log}");
+        panic!("Kafka did not start\n{log}");
     }
 
-    /// Where its clients connect, also while it does not run: the value of `bootstrap.servers`.
+    /// Returns the value for `bootstrap.servers`, which stays the same across restarts.
     pub fn brokers(&self) -> String {
         let addresses: Vec<_> = (0..self.nodes.len()).map(|node| self.address(node).to_string()).collect();
         addresses.join(",")
     }
 
-    /// Where clients of one node connect.
+    /// Returns the client address of one node.
     pub fn address(&self, node: usize) -> SocketAddr {
         local(self.nodes[node].client)
     }
 
-    /// Where clients of one node connect that log in as [`LOGIN`]: by SASL's PLAIN, without TLS.
+    /// Returns the address of a node's listener that requires SASL/PLAIN with [`LOGIN`], without TLS.
     pub fn login_address(&self, node: usize) -> SocketAddr {
         local(self.nodes[node].login)
     }
 
-    /// A proxy in front of a node, once. Whoever has its address as `bootstrap.servers` reaches that node through it alone,
-    /// and the other nodes of a cluster only through theirs.
+    /// Starts a fault-injecting proxy for a node. A client with its address in `bootstrap.servers` reaches every node
+    /// only through that node's proxy.
     ///
     /// # Panics
-    /// When there is one already.
+    /// When the node has a proxy already.
     pub fn cutter(&self, node: usize) -> Cutter {
         let Node { proxy, behind_proxy, .. } = self.nodes[node];
         Cutter::start_at(local(proxy), local(behind_proxy))
@@ -182,65 +194,67 @@ impl Kafka {
         Meter::start_at(local(proxy), local(behind_proxy), std::time::Duration::ZERO)
     }
 
-    /// SIGKILL.
+    /// Kills a node with SIGKILL.
     ///
     /// # Panics
-    /// When it does not run.
+    /// When the node is not running.
     pub fn kill(&mut self, node: usize) {
         let mut child = self.nodes[node].child.take().expect("the node runs");
         child.kill().unwrap();
         child.wait().unwrap();
     }
 
-    /// SIGTERM, and waits for its end: before that, others lead what it has led, if they can.
+    /// Sends SIGTERM and waits for the controlled shutdown, in which other nodes take over as leaders if they can.
     ///
     /// # Panics
-    /// When it does not run, or does not end.
+    /// When the node is not running, or does not exit.
     pub fn stop(&mut self, node: usize) {
         let child = self.nodes[node].child.as_mut().expect("the node runs");
         terminate(child.id());
-        wait_for("Kafka to end", || child.try_wait().unwrap());
+        wait_for("Kafka to exit", || child.try_wait().unwrap());
         self.nodes[node].child = None;
     }
 
-    /// Starts it on the data it has, and waits until it serves: there has to be a majority.
+    /// Restarts a node on its data, and waits until it serves requests. That needs a running majority.
     ///
     /// # Panics
-    /// When it runs already, or does not start.
+    /// When the node is already running, or does not start.
     pub fn start_again(&mut self, node: usize) {
         self.launch(node);
-        assert!(self.comes_to_serve(node), "it ended at once\n{}", self.log(node));
+        assert!(self.wait_until_serving(node), "the node exited while starting\n{}", self.log(node));
     }
 
-    /// SIGSTOP: it holds its connections, and does nothing.
+    /// Freezes a node with SIGSTOP. Its connections stay open.
     ///
     /// # Panics
-    /// When it does not run.
+    /// When the node is not running.
     pub fn pause(&self, node: usize) {
         signal(self.nodes[node].id(), Signal::STOP);
     }
 
-    /// SIGCONT, after [`pause`](Self::pause).
+    /// Resumes a [paused](Self::pause) node with SIGCONT.
     ///
     /// # Panics
-    /// When it does not run.
+    /// When the node is not running.
     pub fn resume(&self, node: usize) {
         signal(self.nodes[node].id(), Signal::CONT);
     }
 
-    /// Makes a topic with these settings (`("cleanup.policy", "compact")`); every node has a replica. It can be written to
-    /// when this returns.
+    /// Creates a topic with a replica on every node, and waits until it accepts writes. An example of a setting is
+    /// `("cleanup.policy", "compact")`.
     ///
     /// # Panics
-    /// When that is refused, or not all nodes run.
+    /// When Kafka rejects the request, or a node is down.
     pub fn create_topic(&self, topic: &str, partitions: u32, settings: &[(&str, &str)]) {
         let replicas = self.nodes.len();
-        let made = topics::create(self.address(0), topic, partitions, replicas, settings);
-        made.unwrap_or_else(|why| panic!("the topic {topic} is not made: {why}"));
-        let dirs = (0..partitions)
-            .flat_map(|partition| (0..replicas).map(move |node| (node, partition)))
-            .map(|(node, partition)| self.data(node).join(format!("{topic}-{partition}")));
-        dirs.for_each(|dir| wait_for("a partition to be made", || dir.is_dir().then_some(())));
+        let created = topics::create(self.address(0), topic, partitions, replicas, settings);
+        created.unwrap_or_else(|error| panic!("cannot create the topic {topic}: {error}"));
+        for partition in 0..partitions {
+            for node in 0..replicas {
+                let dir = self.data(node).join(format!("{topic}-{partition}"));
+                wait_for("a partition to be created", || dir.is_dir().then_some(()));
+            }
+        }
     }
 
     /// Allows a user these operations on all resources whose names start with `prefix`.
@@ -248,29 +262,31 @@ impl Kafka {
     /// # Panics
     /// If the broker has no authorizer.
     pub fn allow(&self, user: &str, resource: Resource, prefix: &str, operations: &[Operation]) {
-        operations.iter().for_each(|operation| topics::allow(self.address(0), user, resource, prefix, *operation));
+        for operation in operations {
+            topics::allow(self.address(0), user, resource, prefix, *operation);
+        }
     }
 
-    /// What Kafka's own console consumer reads of a topic from its beginning, as `read_committed`, partition by partition in
-    /// the order of the offsets. It ends where the log does, once no transaction is open in it.
+    /// Reads a whole topic with Kafka's console consumer in `read_committed` mode, and so waits for open transactions
+    /// to end. Returns the records sorted by partition and offset.
     ///
     /// # Panics
-    /// When it does not get there.
+    /// When the consumer does not reach the end of the topic.
     pub fn consume_committed(&self, topic: &str) -> Vec<Record> {
         let mut command = self.java();
-        command.args(FRUGAL);
-        judge::consume(command, &self.brokers(), topic)
+        command.args(LIGHT_JVM);
+        console_consumer::consume(command, &self.brokers(), topic)
     }
 
-    /// What a node wrote to its log.
+    /// Returns a node's log since its last start.
     pub fn log(&self, node: usize) -> String {
         fs::read_to_string(self.dir.path().join(format!("{node}.log"))).unwrap_or_default()
     }
 
-    /// The version of the jars.
+    /// Returns the version of the jars.
     ///
     /// # Panics
-    /// When they are not there.
+    /// When the jars are missing.
     pub fn version() -> String {
         let names = fs::read_dir(jars()).unwrap().filter_map(|entry| entry.ok()?.file_name().into_string().ok());
         let mut versions =
@@ -278,37 +294,40 @@ impl Kafka {
         versions.next().expect("kafka-clients is among the jars")
     }
 
-    /// A node's data directory.
+    /// Returns a node's data directory.
     pub fn data(&self, node: usize) -> PathBuf {
         self.dir.path().join(format!("{node}.data"))
     }
 
-    /// Java, with everything it needs but the name of a program.
+    /// Returns a `java` command with Kafka's class path, to which the caller adds the main class.
     fn java(&self) -> Command {
         let mut command = java();
         command.current_dir(self.dir.path());
         command
     }
 
-    /// As `kafka-storage format` leaves a data directory.
+    /// Writes the files that `kafka-storage format` would write, without starting a JVM for each node.
     fn format(&self, node: usize) {
         let data = self.data(node);
         let bootstrap = data.join(BOOTSTRAP);
         fs::create_dir_all(bootstrap.parent().unwrap()).unwrap();
         fs::write(bootstrap, bootstrap_records()).unwrap();
-        let (cluster_id, directory_id) = (&self.cluster_id, random_id());
+        let cluster_id = &self.cluster_id;
+        let directory_id = random_id();
         let meta = format!("version=1\ncluster.id={cluster_id}\nnode.id={node}\ndirectory.id={directory_id}\n");
         fs::write(data.join("meta.properties"), meta).unwrap();
     }
 
     fn launch(&mut self, node: usize) {
-        assert!(self.nodes[node].child.is_none(), "it runs already");
+        assert!(self.nodes[node].child.is_none(), "the node is already running");
         let path = |kind| self.dir.path().join(format!("{node}.{kind}"));
         let voters: Vec<_> = self.nodes.iter().map(|node| node.controller).collect();
         let mut properties = properties(node, &self.nodes[node], &voters, &self.data(node));
-        self.settings.iter().for_each(|line| properties += &format!("{line}\n"));
+        for line in &self.settings {
+            properties += &format!("{line}\n");
+        }
         fs::write(path("properties"), properties).unwrap();
-        // Of one start only, so that its end is not taken for another one's.
+        // The log is truncated, so that an earlier start's `STARTED_MESSAGE` does not count for this one.
         let log = File::create(path("log")).unwrap();
         let mut command = self.java();
         command.args(self.jvm).args(QUIET).arg("kafka.Kafka").arg(path("properties"));
@@ -317,18 +336,18 @@ impl Kafka {
         self.nodes[node].child = Some(child);
     }
 
-    /// Whether it came to serve, as opposed to having ended.
-    fn comes_to_serve(&mut self, node: usize) -> bool {
+    /// Waits until the node serves requests. Returns `false` if it exits instead.
+    fn wait_until_serving(&mut self, node: usize) -> bool {
         let log = self.dir.path().join(format!("{node}.log"));
         let child = self.nodes[node].child.as_mut().expect("the node runs");
-        let serves = wait_for("Kafka to serve", || match child.try_wait().unwrap() {
+        let is_serving = wait_for("Kafka to serve", || match child.try_wait().unwrap() {
             Some(_) => Some(false),
-            None => fs::read_to_string(&log).unwrap_or_default().contains(STARTED).then_some(true),
+            None => fs::read_to_string(&log).unwrap_or_default().contains(STARTED_MESSAGE).then_some(true),
         });
-        if !serves {
+        if !is_serving {
             self.nodes[node].child = None;
         }
-        serves
+        is_serving
     }
 }
 
@@ -351,13 +370,14 @@ fn local(port: u16) -> SocketAddr {
     SocketAddr::from((Ipv4Addr::LOCALHOST, port))
 }
 
-/// A node that starts soon, does little by itself, and takes a killed one's place after three seconds: one that is busy may take
-/// longer than one for a heartbeat.
+/// Returns a `server.properties` for a quick start and little background work. A killed node loses its partitions after
+/// three seconds. The timeout is no shorter because a busy node may need more than one second for a heartbeat.
 fn properties(id: usize, node: &Node, controllers: &[u16], data: &Path) -> String {
     let Node { client, controller, behind_proxy, proxy, login, .. } = node;
     let [name, password] = LOGIN;
     let voters: Vec<_> = controllers.iter().enumerate().map(|(id, port)| format!("{id}@127.0.0.1:{port}")).collect();
-    let (voters, data) = (voters.join(","), data.display());
+    let voters = voters.join(",");
+    let data = data.display();
     let replicas = controllers.len().min(3);
     let in_sync = replicas.div_ceil(2);
     format!(
@@ -381,21 +401,19 @@ fn properties(id: usize, node: &Node, controllers: &[u16], data: &Path) -> Strin
     )
 }
 
-/// Where the jars are, or belong: in `KAFKA_JARS`, else in `kafka` of the target directory.
-fn place_of_jars() -> PathBuf {
+/// Returns the directory for the jars, which may not exist: `KAFKA_JARS`, or else `kafka` in the target directory.
+fn jars_dir() -> PathBuf {
     env::var_os("KAFKA_JARS").map_or_else(|| target().join("kafka"), PathBuf::from)
 }
 
-fn found_jars() -> Option<PathBuf> {
-    // As scripts/test has it: classes are only taken from the archive for the same class path.
-    fs::canonicalize(place_of_jars()).ok()
+fn find_jars() -> Option<PathBuf> {
+    // Java uses the class data archive only with the class path that built it, and scripts/test uses the canonical one.
+    fs::canonicalize(jars_dir()).ok()
 }
 
 fn jars() -> PathBuf {
-    found_jars().unwrap_or_else(|| {
-        panic!(
-            "the jars of Kafka are not there: run scripts/test downloads, or name a directory that has them in KAFKA_JARS"
-        )
+    find_jars().unwrap_or_else(|| {
+        panic!("Kafka's jars are missing; run scripts/test downloads, or set KAFKA_JARS to their directory")
     })
 }
 
@@ -404,33 +422,34 @@ fn java() -> Command {
     let mut command = Command::new("java");
     let archive = jars.join("classes.jsa");
     if archive.exists() {
-        // Java says nothing of classes that it does not take from there: what a program prints is all that it prints.
+        // `-Xlog:disable` keeps the JVM's warnings about the archive out of the program's output.
         command.arg("-Xlog:disable").arg(format!("-XX:SharedArchiveFile={}", archive.display()));
     }
     command.arg("-cp").arg(env::join_paths([jars.join("*"), shared::plugins()]).unwrap());
     command
 }
 
-/// The features of a new cluster, as Kafka's own tool writes them: the same for all, so it is asked once.
+/// Returns the initial metadata that Kafka's storage tool writes. It is the same for every cluster, so it is cached.
 fn bootstrap_records() -> &'static [u8] {
     static RECORDS: OnceLock<Vec<u8>> = OnceLock::new();
     RECORDS.get_or_init(|| {
-        if let Ok(kept) = fs::read(jars().join(KEPT_BOOTSTRAP)) {
-            return kept;
+        if let Ok(cached) = fs::read(jars().join(CACHED_BOOTSTRAP)) {
+            return cached;
         }
         let dir = tempfile::tempdir().unwrap();
-        let (config, data) = (dir.path().join("properties"), dir.path().join("data"));
+        let config = dir.path().join("properties");
+        let data = dir.path().join("data");
         fs::write(&config, properties(0, &Node::new(), &[1], &data)).unwrap();
         let mut command = java();
-        command.args(FRUGAL).args(QUIET).args(["kafka.tools.StorageTool", "format", "--cluster-id", &random_id()]);
+        command.args(LIGHT_JVM).args(QUIET).args(["kafka.tools.StorageTool", "format", "--cluster-id", &random_id()]);
         let output = command.arg("--config").arg(config).output().unwrap();
         fs::read(data.join(BOOTSTRAP)).unwrap_or_else(|error| {
-            panic!("Kafka's storage is not formatted: {error}\n{}", String::from_utf8_lossy(&output.stderr))
+            panic!("cannot format Kafka's storage: {error}\n{}", String::from_utf8_lossy(&output.stderr))
         })
     })
 }
 
-/// As Kafka writes one: 16 bytes in 22 characters.
+/// Returns a random id in Kafka's format: 16 bytes as 22 characters of Base64.
 fn random_id() -> String {
     let digits = fs::read_to_string("/proc/sys/kernel/random/uuid").unwrap().replace('-', "");
     format!("{}A", &digits[..21])

@@ -86,14 +86,14 @@ impl Shared {
             Fault::Pass => self.forward(request)?,
             Fault::DropRequest => return hang_up(),
             Fault::DropAnswer => return self.forward(request).and(hang_up()),
-            Fault::DelayAnswer => {
+            Fault::DelayResponse => {
                 let response = self.forward(request)?;
                 wait_for_hangup(caller, self.next_begin())?;
                 response
             }
             Fault::LateRequest => return self.forward_late(request, caller).and(hang_up()),
             Fault::DuplicateRequest => self.forward(request).and_then(|_| self.forward(request))?,
-            Fault::TruncateAnswer => {
+            Fault::TruncateResponse => {
                 let response = self.forward(request)?;
                 let bytes = response.encode(request);
                 return caller.write_all(&bytes[..bytes.len() - response.body.len().div_ceil(2)]).and(hang_up());

@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn a_body_ends_where_its_framing_says() {
+    fn a_body_ends_according_to_its_framing() {
         let chunked = "Transfer-Encoding: chunked\r\n\r\n2\r\nab\r\nA\r\n0123456789\r\n0\r\nTrailer: 1\r\n\r\nnext";
         for (method, status, rest, body) in [
             ("GET", 200, "Content-Length: 2\r\n\r\nabnext", "ab"),

@@ -1,31 +1,31 @@
-//! Which request meets which fault.
+//! The faults that a [`FaultProxy`](super::FaultProxy) can inject, and the policies that choose one for each request.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-/// What happens to one request and its answer.
+/// What the proxy does with one request and its response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Fault {
-    /// Nothing.
+    /// Forwards both unchanged.
     Pass,
-    /// It is never forwarded; the connection is ended.
+    /// Resets the connection without forwarding the request.
     DropRequest,
-    /// It is forwarded and answered, and the connection is ended instead.
+    /// Forwards the request, and resets the connection instead of returning the response.
     DropAnswer,
-    /// It is forwarded; the answer is held back until another transaction has begun or the caller has given up.
-    DelayAnswer,
-    /// It is held back until the caller has given up, and forwarded then, behind whatever the caller did instead.
+    /// Forwards the request, and holds the response until another transaction has begun or the caller has given up.
+    DelayResponse,
+    /// Holds the request until the caller has given up, and forwards it after the caller's next transaction has begun.
     LateRequest,
-    /// It is forwarded twice; the second answer is passed on.
+    /// Forwards the request twice, and returns the second response.
     DuplicateRequest,
-    /// It is forwarded; half of the answer's body is passed on.
-    TruncateAnswer,
-    /// It is not forwarded; the answer is 503, not the coordinator's.
+    /// Forwards the request, and returns only half of the response's body.
+    TruncateResponse,
+    /// Responds with a load balancer's 503, without forwarding.
     Unavailable,
-    /// It is not forwarded; the answer is 429 with `Retry-After`.
+    /// Responds with 429 and `Retry-After`, without forwarding.
     TooMany,
-    /// It is not forwarded; the answer is 200 with a page for people.
+    /// Responds with 200 and an HTML login page, without forwarding.
     Html,
-    /// It is not forwarded; the answer is 200 without a body.
+    /// Responds with 200 and an empty body, without forwarding.
     EmptyBody,
 }
 
@@ -34,10 +34,10 @@ impl Fault {
     pub const ALL: [Self; 10] = [
         Self::DropRequest,
         Self::DropAnswer,
-        Self::DelayAnswer,
+        Self::DelayResponse,
         Self::LateRequest,
         Self::DuplicateRequest,
-        Self::TruncateAnswer,
+        Self::TruncateResponse,
         Self::Unavailable,
         Self::TooMany,
         Self::Html,
@@ -61,36 +61,36 @@ pub struct Call<'a> {
 /// Decides what happens to a request.
 pub type Policy = Box<dyn FnMut(&Call<'_>) -> Fault + Send>;
 
-/// Nothing goes wrong.
+/// Returns a policy that injects no fault.
 pub fn pass() -> Policy {
     Box::new(|_| Fault::Pass)
 }
 
-/// Every second call of each kind meets this fault, beginning with the first.
+/// Returns a policy that injects this fault into every second call of each kind, beginning with the first.
 pub fn only(fault: Fault) -> Policy {
     Box::new(move |call| if call.nth.is_multiple_of(2) { fault } else { Fault::Pass })
 }
 
-/// So many of a hundred calls meet a fault, any of them. The n-th call of a kind meets the same one in every run with
-/// the same seed.
+/// Returns a policy that injects a random fault into `percent` percent of the calls. For a given seed, the n-th call of
+/// a kind always gets the same fault.
 pub fn seeded(seed: u64, percent: u64) -> Policy {
     Box::new(move |call| {
         let mut hasher = DefaultHasher::new();
         (seed, call.kind, call.nth).hash(&mut hasher);
-        let drawn = hasher.finish();
-        if drawn % 100 >= percent {
+        let hash = hasher.finish();
+        if hash % 100 >= percent {
             return Fault::Pass;
         }
-        let at = usize::try_from(drawn / 100 % Fault::ALL.len() as u64).unwrap_or_default();
-        Fault::ALL[at]
+        let index = usize::try_from(hash / 100 % Fault::ALL.len() as u64).unwrap_or_default();
+        Fault::ALL[index]
     })
 }
 
-/// The kind of a call: the last word of its path, or what its method means there.
+/// Returns the name of a request's operation. It is the last path segment, unless that segment is an id or a name.
 pub(super) fn kind_of(method: &str, path: &str) -> String {
     let path = path.split('?').next().unwrap_or_default();
-    let words: Vec<_> = path.split('/').skip(1).collect();
-    match (method, words.as_slice()) {
+    let segments: Vec<_> = path.split('/').skip(1).collect();
+    match (method, segments.as_slice()) {
         ("PUT", [_, "clients", _, "txns", _]) => "begin".to_owned(),
         ("GET", [_, "clients", _, "txns", _]) => "get".to_owned(),
         ("PUT", [.., "participants", _]) => "register".to_owned(),

@@ -22,8 +22,8 @@ use crate::{
 };
 
 const START_TIMEOUT: Duration = Duration::from_secs(240);
-const FRUGAL: &str = "-Xmx512m -XX:MaxDirectMemorySize=384m -XX:+UseSerialGC -XX:TieredStopAtLevel=1";
-const OPENED: &str = "java.base/java.io java.base/java.nio java.base/java.util.zip java.base/sun.net \
+const LIGHT_JVM: &str = "-Xmx512m -XX:MaxDirectMemorySize=384m -XX:+UseSerialGC -XX:TieredStopAtLevel=1";
+const OPENED_PACKAGES: &str = "java.base/java.io java.base/java.nio java.base/java.util.zip java.base/sun.net \
      java.base/jdk.internal.misc java.base/jdk.internal.platform java.management/sun.management \
      jdk.management/com.sun.management.internal";
 /// Apart from transactions and a prompt check of quotas, these only fit the broker to one machine.
@@ -41,7 +41,7 @@ diskUsageWarnThreshold=0.99
 transactionCoordinatorEnabled=true
 backlogQuotaCheckIntervalInSeconds=2
 ";
-const ALONE: &str = "loadManagerClassName=org.apache.pulsar.broker.loadbalance.NoopLoadManager";
+const SINGLE_BROKER: &str = "loadManagerClassName=org.apache.pulsar.broker.loadbalance.NoopLoadManager";
 /// 32 bytes in Base64.
 const TOKEN_SECRET: &str = "c2VjcmV0LW9mLXRoZS10ZXN0cy1vZi1yYXRpZmllZCE=";
 
@@ -51,12 +51,14 @@ pub struct Pulsar {
     nodes: Vec<Node>,
     dir: Home,
     jvm: &'static str,
-    /// 0 if there is one broker.
+    /// ZooKeeper's port, or 0 if there is only one broker.
     zookeeper: u16,
 }
 
+/// The ports and the process of one broker.
 #[derive(Debug)]
 struct Node {
+    /// The port of `Tool.java`, which runs Apache's Java client inside the broker's JVM.
     tool: u16,
     service: u16,
     admin: u16,
@@ -98,17 +100,18 @@ impl Pulsar {
     /// # Panics
     /// If it cannot be installed or started.
     pub fn start(settings: &[&str]) -> Self {
-        Self::new(1, FRUGAL).started(&[&[ALONE], settings].concat())
+        Self::new(1, LIGHT_JVM).started(&[&[SINGLE_BROKER], settings].concat())
     }
 
     /// Like [`start`](Self::start), with the JVM's optimising compiler.
     pub fn start_for_benchmark() -> Self {
-        Self::new(1, "-Xmx2g -XX:MaxDirectMemorySize=2g").started(&[ALONE])
+        Self::new(1, "-Xmx2g -XX:MaxDirectMemorySize=2g").started(&[SINGLE_BROKER])
     }
 
     /// Starts two brokers. The first one's process also has ZooKeeper and the bookie, so only the second can be killed.
     pub fn cluster() -> Self {
-        Self::new(2, FRUGAL).started(&["metadataStoreSessionTimeoutMillis=10000", "loadBalancerSheddingEnabled=false"])
+        Self::new(2, LIGHT_JVM)
+            .started(&["metadataStoreSessionTimeoutMillis=10000", "loadBalancerSheddingEnabled=false"])
     }
 
     /// The broker that the tests of this run share. It cannot be killed.
@@ -122,14 +125,15 @@ impl Pulsar {
             let ports = vec![node.tool, node.service, node.admin, node.service_tls, node.admin_tls, node.bookie];
             Detached { id: node.child.take().unwrap().id(), ports, dir: started.dir.keep() }
         });
-        Self { nodes: vec![Node::at(ports.try_into().unwrap())], dir, jvm: FRUGAL, zookeeper: 0 }
+        Self { nodes: vec![Node::at(ports.try_into().unwrap())], dir, jvm: LIGHT_JVM, zookeeper: 0 }
     }
 
     /// A broker with the settings of the [shared](Self::shared) one, for one test.
     pub fn secured() -> Self {
-        let (new, authority) = (Self::new(1, FRUGAL), Authority::new("pulsar"));
-        let (identity, Node { service_tls, admin_tls, .. }) =
-            (authority.issue(new.dir.path(), "broker", &["127.0.0.1"]), &new.nodes[0]);
+        let new = Self::new(1, LIGHT_JVM);
+        let authority = Authority::new("pulsar");
+        let identity = authority.issue(new.dir.path(), "broker", &["127.0.0.1"]);
+        let Node { service_tls, admin_tls, .. } = &new.nodes[0];
         authority.write(&new.authority());
         let secured = format!(
             "brokerServicePortTls={service_tls}\nwebServicePortTls={admin_tls}\ntlsCertificateFilePath={}\n\
@@ -141,7 +145,7 @@ impl Pulsar {
             identity.certificate.display(),
             identity.key.display()
         );
-        new.started(&[ALONE, &secured])
+        new.started(&[SINGLE_BROKER, &secured])
     }
 
     fn new(brokers: usize, jvm: &'static str) -> Self {
@@ -177,7 +181,8 @@ impl Pulsar {
 
     /// Starts a broker that was killed, and waits until it serves requests.
     pub fn start_again(&mut self, node: usize) {
-        let (deadline, tool) = (Instant::now() + START_TIMEOUT, (Ipv4Addr::LOCALHOST, self.nodes[node].tool));
+        let deadline = Instant::now() + START_TIMEOUT;
+        let tool = (Ipv4Addr::LOCALHOST, self.nodes[node].tool);
         self.nodes[node].child = Some(self.spawn(node));
         let is_ready = |this: &Self| {
             TcpStream::connect(tool).is_ok() && this.try_admin_at(node, "GET", "v2/brokers/ready", "").is_ok()
@@ -191,9 +196,10 @@ impl Pulsar {
     }
 
     fn spawn(&self, node: usize) -> Child {
-        let (mut java, Node { tool, bookie, .. }) = (Command::new("java"), &self.nodes[node]);
+        let Node { tool, bookie, .. } = &self.nodes[node];
+        let mut java = Command::new("java");
         java.args(self.jvm.split(' '))
-            .args(OPENED.split(' ').map(|package| format!("--add-opens={package}=ALL-UNNAMED")));
+            .args(OPENED_PACKAGES.split(' ').map(|package| format!("--add-opens={package}=ALL-UNNAMED")));
         java.args(["-Dotel.sdk.disabled=true", "-Djava.net.preferIPv4Stack=true", "-Dlog4j2.level=WARN"]);
         java.arg(format!("-Djava.io.tmpdir={}", self.dir.path().display())).arg("-cp").arg(Self::jars().join("*"));
         java.args(["Launcher", &tool.to_string(), &if node == 0 { self.zookeeper } else { 0 }.to_string()]);
@@ -201,7 +207,9 @@ impl Pulsar {
         java.args([if node == 0 { "standalone" } else { "broker" }, "-c"]).arg(self.file(node, "conf"));
         if node == 0 {
             java.args(["-nfw", "-nss", "-a", "127.0.0.1", "--bookkeeper-port", &bookie.to_string()]);
-            java.args((self.zookeeper != 0).then(|| format!("--metadata-url=zk:127.0.0.1:{}", self.zookeeper)));
+            if self.zookeeper != 0 {
+                java.arg(format!("--metadata-url=zk:127.0.0.1:{}", self.zookeeper));
+            }
         }
         let log = File::options().create(true).append(true).open(self.file(node, "log")).unwrap();
         java.current_dir(self.dir.path()).stdin(Stdio::null()).stdout(log.try_clone().unwrap()).stderr(log);

@@ -2,7 +2,7 @@
 
 use std::{path::Path, process::Command};
 
-use super::{ALONE, FRUGAL, Pulsar};
+use super::{LIGHT_JVM, Pulsar, SINGLE_BROKER};
 
 impl Pulsar {
     /// Like [`start`](Self::start), on a copy of the directory `data` in the [`dir`](Self::dir) of an earlier broker.
@@ -10,9 +10,9 @@ impl Pulsar {
     /// # Panics
     /// If the data cannot be copied, or the broker does not start.
     pub fn start_from(data: &Path, settings: &[&str]) -> Self {
-        let new = Self::new(1, FRUGAL);
+        let new = Self::new(1, LIGHT_JVM);
         let copied = Command::new("cp").arg("-R").arg(data).arg(new.dir().join("data")).status().unwrap();
         assert!(copied.success(), "cannot copy {}", data.display());
-        new.started(&[&[ALONE], settings].concat())
+        new.started(&[&[SINGLE_BROKER], settings].concat())
     }
 }

@@ -24,7 +24,10 @@ impl Pulsar {
         let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, self.nodes[node].tool)).unwrap();
         stream.write_all(format!("{request}\n").as_bytes()).unwrap();
         let mut response: Value = serde_json::from_reader(std::io::BufReader::new(stream)).unwrap();
-        response["error"].as_str().map(str::to_owned).map_or_else(|| Ok(response["result"].take()), Err)
+        if let Some(error) = response["error"].as_str() {
+            return Err(error.to_owned());
+        }
+        Ok(response["result"].take())
     }
 
     /// Like [`try_call`](Self::try_call), but panics.
@@ -146,7 +149,9 @@ impl Pulsar {
                 "v2/namespaces/{namespace}/{bundle}/unload?destinationBroker=127.0.0.1:{}",
                 self.nodes[node].admin
             );
-            self.try_admin("PUT", &unload, "").ok().and(None)
+            // The next lookup shows whether this worked.
+            let _ = self.try_admin("PUT", &unload, "");
+            None
         });
     }
 }

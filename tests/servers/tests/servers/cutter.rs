@@ -1,4 +1,4 @@
-//! The proxy between programs and servers: what goes one way is kept back or lost, and everything else passes.
+//! Checks that the `Cutter` proxy holds or loses exactly the selected bytes, and forwards all others.
 
 use std::{
     io::{BufRead, BufReader, ErrorKind, Write},
@@ -13,23 +13,24 @@ use ratified_servers::{
     process::{lasting_port, wait_for},
 };
 
-/// A proxy in front of a server that answers each line, and what that one was asked.
-fn server() -> (Cutter, Receiver<String>) {
+/// Starts a server that echoes each line with `!` appended. Returns a proxy for it, and the lines that it receives.
+fn start_echo_server() -> (Cutter, Receiver<String>) {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
     let server = listener.local_addr().unwrap();
-    let (heard, asked) = channel();
+    let (sender, requests) = channel();
     thread::spawn(move || {
         for mut stream in listener.incoming().flatten() {
-            let heard = heard.clone();
+            let sender = sender.clone();
             thread::spawn(move || {
                 for line in BufReader::new(stream.try_clone().unwrap()).lines().map_while(Result::ok) {
-                    let answer = format!("{line}!\n");
-                    let _ = (heard.send(line), stream.write_all(answer.as_bytes()));
+                    let response = format!("{line}!\n");
+                    let _ = sender.send(line);
+                    let _ = stream.write_all(response.as_bytes());
                 }
             });
         }
     });
-    (Cutter::start_at(SocketAddr::from((Ipv4Addr::LOCALHOST, lasting_port())), server), asked)
+    (Cutter::start_at(SocketAddr::from((Ipv4Addr::LOCALHOST, lasting_port())), server), requests)
 }
 
 struct Caller(BufReader<TcpStream>);
@@ -39,12 +40,12 @@ impl Caller {
         Self(BufReader::new(TcpStream::connect(cutter.address()).unwrap()))
     }
 
-    fn says(&mut self, line: &str) {
+    fn send(&mut self, line: &str) {
         self.0.get_mut().write_all(format!("{line}\n").as_bytes()).unwrap();
     }
 
-    /// Nothing if the connection was cut.
-    fn hears(&mut self) -> String {
+    /// Returns the next line, or an empty string if the connection was cut.
+    fn receive(&mut self) -> String {
         let mut line = String::new();
         let _ = self.0.read_line(&mut line);
         line.trim_end().to_owned()
@@ -52,53 +53,54 @@ impl Caller {
 }
 
 #[test]
-fn what_goes_one_way_is_kept_back_for_those_who_are_meant() {
-    let (cutter, asked) = server();
-    let (mut meant, mut other) = (Caller::new(&cutter), Caller::new(&cutter));
+fn hold_affects_only_the_chosen_direction_and_connections() {
+    let (cutter, requests) = start_echo_server();
+    let mut held = Caller::new(&cutter);
+    let mut other = Caller::new(&cutter);
     cutter.hold(&[Side::Server], "meant");
-    meant.says("meant");
-    assert_eq!(asked.recv().unwrap(), "meant", "the other way passes");
-    other.says("other");
-    assert_eq!(other.hears(), "other!");
-    wait_for("an answer to be kept back", || (cutter.stopped() == 1).then_some(()));
+    held.send("meant");
+    assert_eq!(requests.recv().unwrap(), "meant", "requests still reach the server");
+    other.send("other");
+    assert_eq!(other.receive(), "other!");
+    wait_for("a response to be held", || (cutter.stopped() == 1).then_some(()));
     cutter.deliver();
-    assert_eq!(meant.hears(), "meant!");
+    assert_eq!(held.receive(), "meant!");
 
     cutter.hold(&[Side::Caller, Side::Server], "");
-    other.says("late");
-    wait_for("a question to be kept back", || (cutter.stopped() == 2).then_some(()));
-    assert_eq!(asked.try_iter().collect::<Vec<_>>(), ["other"]);
+    other.send("late");
+    wait_for("a request to be held", || (cutter.stopped() == 2).then_some(()));
+    assert_eq!(requests.try_iter().collect::<Vec<_>>(), ["other"]);
     cutter.deliver();
-    assert_eq!(other.hears(), "late!");
+    assert_eq!(other.receive(), "late!");
 }
 
 #[test]
-fn what_was_asked_is_done_when_its_answer_is_lost() {
-    let (cutter, asked) = server();
+fn request_reaches_the_server_when_its_response_is_lost() {
+    let (cutter, requests) = start_echo_server();
     let mut caller = Caller::new(&cutter);
     cutter.lose_answers("write");
-    caller.says("read");
-    assert_eq!(caller.hears(), "read!");
-    caller.says("write");
-    assert_eq!(caller.hears(), "");
-    assert_eq!(asked.iter().take(2).collect::<Vec<_>>(), ["read", "write"]);
+    caller.send("read");
+    assert_eq!(caller.receive(), "read!");
+    caller.send("write");
+    assert_eq!(caller.receive(), "");
+    assert_eq!(requests.iter().take(2).collect::<Vec<_>>(), ["read", "write"]);
     cutter.deliver();
     let mut again = Caller::new(&cutter);
-    again.says("write");
-    assert_eq!(again.hears(), "write!");
+    again.send("write");
+    assert_eq!(again.receive(), "write!");
 }
 
 #[test]
-fn a_closed_address_refuses_callers_until_it_is_opened_again() {
-    let (cutter, _asked) = server();
+fn closed_proxy_rejects_connections_until_it_is_reopened() {
+    let (cutter, _requests) = start_echo_server();
     let mut before = Caller::new(&cutter);
-    before.says("a");
-    assert_eq!(before.hears(), "a!");
+    before.send("a");
+    assert_eq!(before.receive(), "a!");
     cutter.close();
-    assert_eq!(before.hears(), "");
+    assert_eq!(before.receive(), "");
     assert_eq!(TcpStream::connect(cutter.address()).unwrap_err().kind(), ErrorKind::ConnectionRefused);
     cutter.reopen();
     let mut after = Caller::new(&cutter);
-    after.says("b");
-    assert_eq!(after.hears(), "b!");
+    after.send("b");
+    assert_eq!(after.receive(), "b!");
 }

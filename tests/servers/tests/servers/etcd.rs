@@ -1,9 +1,9 @@
-//! etcd as the tests use it.
+//! Checks the faults and operator actions of the test etcd cluster.
 
 use ratified_servers::{Etcd, process::wait_for};
 
 #[test]
-fn a_cluster_survives_the_loss_of_its_leader_and_of_a_disk_and_goes_back_to_a_snapshot() {
+fn cluster_survives_losing_its_leader_and_a_disk_and_restores_a_snapshot() {
     let mut etcd = Etcd::start(3);
     etcd.ctl(&["put", "key", "old"]);
     let snapshot = etcd.snapshot();
@@ -24,19 +24,19 @@ fn a_cluster_survives_the_loss_of_its_leader_and_of_a_disk_and_goes_back_to_a_sn
 }
 
 #[test]
-fn a_full_store_takes_nothing_until_somebody_makes_room() {
+fn full_cluster_rejects_writes_until_space_is_freed() {
     let etcd = Etcd::start_with(1, &["--quota-backend-bytes=4194304"]);
     etcd.ctl(&["put", "key", "old"]);
     etcd.fill();
-    let refused = etcd.try_ctl(&["put", "key", "new"]).unwrap_err();
-    assert!(refused.contains("database space exceeded"), "{refused}");
+    let error = etcd.try_ctl(&["put", "key", "new"]).unwrap_err();
+    assert!(error.contains("database space exceeded"), "{error}");
     etcd.make_room();
     etcd.ctl(&["put", "key", "new"]);
     assert_eq!(etcd.ctl(&["get", "", "--prefix", "--print-value-only"]), "new");
 }
 
 #[test]
-fn a_member_that_joins_what_was_full_once_makes_nobody_full() {
+fn new_member_of_a_once_full_cluster_leaves_no_quota_alarm() {
     let mut etcd = Etcd::start_with(3, &["--quota-backend-bytes=4194304"]);
     etcd.fill();
     etcd.make_room();

@@ -1,4 +1,4 @@
-//! The harness itself: a killed broker comes back with what it had, and its own consumer reads to the end.
+//! Checks that a killed test broker restarts with its data, and that the console consumer reads a topic to its end.
 
 use ratified_servers::Kafka;
 

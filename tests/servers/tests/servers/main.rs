@@ -1,4 +1,4 @@
-//! The servers that tests start do what the tests rely on.
+//! Tests of the test servers and proxies themselves, on whose behaviour other tests rely.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,

@@ -1,11 +1,11 @@
-//! The harness itself: a cluster survives being killed, with what was committed and what was prepared.
+//! Checks that a killed test PostgreSQL server recovers its transactions, and leaks no shared memory.
 
 use std::{fs, path::Path};
 
 use ratified_servers::Postgres;
 
 #[test]
-fn a_killed_cluster_comes_back_with_what_was_committed_and_prepared_and_nothing_else() {
+fn a_killed_cluster_keeps_only_committed_and_prepared_transactions() {
     let mut postgres = Postgres::start();
     println!("{}", postgres.version());
     postgres.sql("CREATE TABLE t (n int); INSERT INTO t VALUES (1)");

@@ -60,14 +60,14 @@ fn summary(response: io::Result<Response>) -> Result<(u16, String), ErrorKind> {
 }
 
 #[test]
-fn each_fault_is_what_it_says() {
+fn each_fault_has_its_documented_effect() {
     let page = "<html><body>Please log in</body></html>";
     for (fault, seen, forwarded) in [
         (Fault::Pass, Some((200, "1: /v1/clients/c/txns/1 body")), 1),
         (Fault::DropRequest, None, 0),
         (Fault::DropAnswer, None, 1),
         (Fault::DuplicateRequest, Some((200, "2: /v1/clients/c/txns/1 body")), 2),
-        (Fault::TruncateAnswer, None, 1),
+        (Fault::TruncateResponse, None, 1),
         (Fault::Unavailable, Some((503, "no healthy upstream")), 0),
         (Fault::TooMany, Some((429, "slow down")), 0),
         (Fault::Html, Some((200, page)), 0),
@@ -93,15 +93,15 @@ fn a_late_request_arrives_after_the_next_transaction_has_begun() {
 }
 
 #[test]
-fn a_delayed_answer_is_held_although_its_request_was_forwarded() {
-    let setup = Setup::start(Fault::DelayAnswer);
+fn a_delayed_response_is_held_although_its_request_was_forwarded() {
+    let setup = Setup::start(Fault::DelayResponse);
     setup.give_up();
     wait_for("the request", || (setup.forwarded() == 1).then_some(()));
 }
 
 #[test]
-fn a_delayed_answer_arrives_when_the_next_transaction_has_begun() {
-    let setup = Setup::start(Fault::DelayAnswer);
+fn a_delayed_response_arrives_when_the_next_transaction_has_begun() {
+    let setup = Setup::start(Fault::DelayResponse);
     thread::scope(|scope| {
         let slow = scope.spawn(|| setup.begin(FIRST));
         wait_for("the first request", || (setup.forwarded() == 1).then_some(()));
@@ -120,7 +120,7 @@ fn the_same_seed_gives_the_same_faults() {
     assert_eq!(draw(1), draw(1));
     assert_ne!(draw(1), draw(2));
     let drawn = draw(1);
-    assert!(Fault::ALL.iter().all(|fault| drawn.contains(fault)), "each one comes");
+    assert!(Fault::ALL.iter().all(|fault| drawn.contains(fault)), "every fault occurs");
     let passed = drawn.iter().filter(|fault| **fault == Fault::Pass).count();
     assert!((200..300).contains(&passed), "{passed}");
     assert_eq!(pass()(&commit(0)), Fault::Pass);

@@ -1,4 +1,4 @@
-//! The harness itself: a store survives being killed, with what it had acknowledged, on the same address.
+//! Checks that a killed SeaweedFS restarts on the same address, with its acknowledged data.
 
 use ratified_servers::SeaweedFs;
 
