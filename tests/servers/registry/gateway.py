@@ -22,14 +22,14 @@ class Handler(BaseHTTPRequestHandler):
             with Path(DIRECTORY, "refused").open("a") as refused:
                 print(status, file=refused)
         except (OSError, ValueError):
-            status, response = self.forward(body) if self.headers.get("Authorization") in ACCEPTED else (401, b"")
+            status, response = self.send_upstream(body) if self.headers.get("Authorization") in ACCEPTED else (401, b"")
         if status:
             self.send_response(status)
             self.send_header("Content-Length", str(len(response)))
             self.end_headers()
             self.wfile.write(response)
 
-    def forward(self, body: bytes) -> tuple[int, bytes]:
+    def send_upstream(self, body: bytes) -> tuple[int, bytes]:
         upstream = HTTPConnection(UPSTREAM)
         upstream.request(self.command, self.path, body or None, {"Content-Type": self.headers.get("Content-Type", "*/*")})
         response = upstream.getresponse()
