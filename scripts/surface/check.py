@@ -26,11 +26,11 @@ NATIVE_FEATURES = ("tls-vendored", "gssapi")
 CHECKED_BY_COMPILER = re.compile(r"ratified_sqlx::(SqlxSink[: ]|SqlxTransaction |SqlxDatabase trait)")
 
 
-def rust_facts(source: Path, *, each_item_once: bool) -> Iterator[str]:
+def rust_api(source: Path) -> tuple[Api, list[str]]:
+    """Returns the API of the published crates, and their features."""
     metadata = json.loads(subprocess.check_output(["cargo", "metadata", "--no-deps", "--format-version=1"], cwd=source))
     packages = [package for package in metadata["packages"] if package["publish"] is None]
     features = [f"{package['name']}/{feature}" for package in packages for feature in package["features"]]
-    yield from (f"feature {feature}" for feature in features)
     # tests/docs enables the features of the facade; see all_features in scripts/test.
     enabled = ",".join(name for name in features if not name.endswith(NATIVE_FEATURES) and not name.startswith("ratified/"))
     # The same pass lints the documentation.
@@ -40,8 +40,7 @@ def rust_facts(source: Path, *, each_item_once: bool) -> Iterator[str]:
     subprocess.run(command, cwd=source, env=environment, check=True)
     libraries = [target["name"] for package in packages for target in package["targets"] if "lib" in target["kind"]]
     docs = Path(metadata["target_directory"], "doc")
-    api = Api({name: json.loads((docs / f"{name}.json").read_text()) for name in libraries})
-    yield from api.facts(each_item_once=each_item_once)
+    return Api({name: json.loads((docs / f"{name}.json").read_text()) for name in libraries}), features
 
 
 def write(file: Path, facts: set[str]) -> None:
@@ -64,6 +63,16 @@ def read(file: Path) -> Iterator[str]:
         yield from (f"{path} {part}".rstrip() for part in rest.split(" | "))
 
 
+def spellings(fact: str, renames: list[tuple[str, str]]) -> set[str]:
+    """The fact, and its variants in which renamed types have their present names. Types of several crates can share a name."""
+    path, space, signature = fact.partition(" ")
+    variants = {signature}
+    for former, present in renames:
+        if former in signature and not signature.startswith("exactly("):
+            variants |= {re.sub(rf"\b{former}\b", present, variant) for variant in variants}
+    return {path + space + variant for variant in variants}
+
+
 def is_kept(fact: str, current: set[str]) -> bool:
     """A trait may come to require fewer items. Everything else must be unchanged."""
     path, marker, items = fact.partition(" requires(")
@@ -79,12 +88,16 @@ def main() -> int:
     parser.add_argument("--source", type=Path, default=ROOT, help="checkout they were built from")
     parser.add_argument("--record", type=Path, metavar="FILE", help="record the surface of a release")
     args = parser.parse_args()
-    current = {*rust_facts(args.source, each_item_once=bool(args.record)), *programs.facts(args.source, args.binaries.resolve())}
+    api, features = rust_api(args.source)
+    current = {f"feature {feature}" for feature in features}
+    current.update(api.facts(each_item_once=bool(args.record)), programs.facts(args.source, args.binaries.resolve()))
     if args.record:
         write(args.record, current)
         return 0
     promised = {fact: file.parent.name for file in ROOT.glob("tests/programs/*/surface.txt") for fact in read(file)}
-    broken = sorted(fact for fact in promised if not is_kept(fact, current) and not CHECKED_BY_COMPILER.match(fact))
+    renames = sorted(set(api.renames()))
+    checked = (fact for fact in promised if not CHECKED_BY_COMPILER.match(fact))
+    broken = sorted(fact for fact in checked if not any(is_kept(one, current) for one in spellings(fact, renames)))
     for fact in broken:
         print(f"removed or changed since {promised[fact]}: {fact}")
     print(f"{len(promised) - len(broken)} of {len(promised)} entries kept")

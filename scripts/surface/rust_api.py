@@ -53,6 +53,24 @@ class Api:
         entry = self.crates[crate]["paths"].get(str(key))
         return self.by_definition.get((entry["kind"], *entry["path"])) if entry else None
 
+    def aliased(self, crate: str, item: Json) -> Item | None:
+        """The definition that a type alias or a re-export names."""
+        kind, inner = kind_of(item)
+        target = inner["type"].get("resolved_path") if kind == "type_alias" else inner if kind == "use" else None
+        return self.find(crate, target["id"]) if target else None
+
+    def renames(self) -> Iterator[tuple[str, str]]:
+        """Each former name of a type, with its present name."""
+        for name, crate in self.crates.items():
+            for item in crate["index"].values():
+                kind, inner = kind_of(item)
+                is_alias = kind == "use" or (kind == "type_alias" and item["deprecation"])
+                target = self.aliased(name, item) if is_alias and item["crate_id"] == 0 else None
+                if target and kind_of(target[1])[0] in ("struct", "enum", "trait", "type_alias"):
+                    former = inner["name"] if kind == "use" else item["name"]
+                    if former != target[1]["name"]:
+                        yield former, target[1]["name"]
+
     def items(self, crate: str, keys: list[int | None]) -> list[Json]:
         index = self.crates[crate]["index"]
         return [index[str(key)] for key in keys if str(key) in index]
@@ -81,6 +99,9 @@ class Api:
             yield f"{path} field {text.type(inner)}"
         elif kind in ("constant", "assoc_const", "static", "type_alias"):
             yield f"{path} {kind} {text.type(inner['type'])}"
+            # A renamed type keeps its members under the alias with its released name.
+            if kind == "type_alias" and item["deprecation"] and (target := self.aliased(crate, item)):
+                yield from self.describe(path, *target)
         elif kind == "assoc_type":
             yield f"{path} type {text.bounds(inner['bounds'])}".rstrip()
         elif kind == "trait":
