@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use ratified_cluster::{FoldLimits, Keys, NodeId};
+use ratified_cluster::{Keys, NodeId, compaction::FoldLimits};
 
 use crate::{
     config::Config,

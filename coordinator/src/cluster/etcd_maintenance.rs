@@ -2,7 +2,10 @@
 
 use std::{sync::Arc, time::Duration};
 
-use ratified_cluster::{Fault, Partition, fault::Verdict};
+use ratified_cluster::{
+    Partition,
+    etcd::{Fault, Verdict},
+};
 use tokio::time::sleep;
 
 use super::context::NodeContext;

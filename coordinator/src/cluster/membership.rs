@@ -2,7 +2,12 @@
 
 use std::time::{Duration, Instant};
 
-use ratified_cluster::{Fault, Stop, announce::Announcing, kv::LeaseId, records::Member};
+use ratified_cluster::{
+    etcd::{Fault, LeaseId},
+    machine::Stop,
+    membership::Announcing,
+    schema::Member,
+};
 
 use super::context::NodeContext;
 

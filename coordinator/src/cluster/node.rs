@@ -7,12 +7,11 @@ use std::{
 };
 
 use ratified_cluster::{
-    Machine, NodeId, Partition, Stop, View,
-    assign::{Act, Own, assign},
-    found::{Founding, Probing, SetState},
-    records::{ClusterState, Member, Meta},
-    release::Releasing,
-    view::Looking,
+    NodeId, Partition, View,
+    machine::{Machine, Stop},
+    membership::{Founding, Looking, Probing, SetState},
+    ownership::{Act, Own, Releasing, assign},
+    schema::{ClusterState, Member, Meta},
 };
 use ratified_protocol::LoadNonce;
 use tokio::{

@@ -9,7 +9,10 @@ use std::{
     thread,
 };
 
-use ratified_cluster::{Hold, Partition, View, release::Releasing};
+use ratified_cluster::{
+    Partition, View,
+    ownership::{Hold, Releasing},
+};
 use ratified_protocol::{Code, LoadNonce};
 use tokio::{runtime::Handle, sync::mpsc::UnboundedSender};
 use uuid::Uuid;

@@ -8,7 +8,7 @@ use std::{
 
 use axum::http::{HeaderMap, Method};
 use bytes::Bytes;
-use ratified_cluster::route::{Heard, Owner};
+use ratified_cluster::routing::{Heard, Owner};
 use ratified_protocol::{HOPS_HEADER, NOT_OWNER_HEADER, PARTITION_HEADER, StoreId};
 use tokio::time::{Instant, sleep};
 

@@ -5,7 +5,7 @@ use std::{
     path::PathBuf,
 };
 
-use ratified_cluster::{Keys, Partitions, bounds};
+use ratified_cluster::{Keys, Partitions, limits};
 use ratified_core::Limits;
 
 use super::{Config, ConfigError, Endpoint};
@@ -69,7 +69,7 @@ impl Default for EtcdConfig {
             ca_file: None,
             cert_file: None,
             key_file: None,
-            max_entry_bytes: bounds::MAX_ENTRY_BYTES,
+            max_entry_bytes: limits::MAX_ENTRY_BYTES,
             fold_log_bytes: 2 * 1024 * 1024,
             compact_interval_seconds: 60,
             quota_bytes: 2 * 1024 * 1024 * 1024,

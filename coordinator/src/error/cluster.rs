@@ -1,6 +1,6 @@
 //! Why a coordinator is no member of its cluster.
 
-use ratified_cluster::{Keys, Partitions, Stop, records::ClusterState};
+use ratified_cluster::{Keys, Partitions, machine::Stop, schema::ClusterState};
 use thiserror::Error;
 use uuid::Uuid;
 

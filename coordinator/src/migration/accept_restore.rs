@@ -1,9 +1,9 @@
 //! A cluster whose etcd was restored from an older snapshot goes on, as a store that was restored from a backup does.
 
 use ratified_cluster::{
-    Hold,
-    load::Loaded,
-    records::{Batch, Change, ClusterState, Meta},
+    log::Loaded,
+    ownership::Hold,
+    schema::{Batch, Change, ClusterState, Meta},
 };
 use ratified_core::{Lineage, Restoration, StorePart};
 use ratified_protocol::StoreId;

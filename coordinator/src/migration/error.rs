@@ -1,9 +1,9 @@
 //! Why a store was not moved.
 
 use ratified_cluster::{
-    Stop,
-    moving::{Occupied, Oversized},
-    records::EntryError,
+    machine::Stop,
+    migration::{Occupied, Oversized},
+    schema::EntryError,
 };
 use ratified_core::LineageFull;
 use thiserror::Error;

@@ -8,14 +8,14 @@ use std::{
 
 use bytes::Bytes;
 use ratified_cluster::{
-    Hold, Keys, Machine, NodeId, Progress as Goes, Stop, View,
-    claim::{Claimed, Claiming},
-    found::Probing,
-    kv::{Answer, Txn},
-    load::{Loaded, Loading},
-    moving::{Settling, fill},
-    records::{Claim, Meta, Seen, Tenure},
-    view::Looking,
+    Keys, NodeId, View,
+    etcd::{Answer, Txn},
+    log::{Loaded, Loading},
+    machine::{Machine, Progress as Goes, Stop},
+    membership::{Looking, Probing},
+    migration::{Settling, fill},
+    ownership::{Claimed, Claiming, Hold},
+    schema::{Claim, Meta, Seen, Tenure},
 };
 use ratified_protocol::LoadNonce;
 use uuid::Uuid;
@@ -179,12 +179,12 @@ async fn telling<T>(answer: impl Future<Output = T>, longest: Duration, tell: &m
 
 /// A fold that tells how much is left.
 struct Told<F> {
-    machine: ratified_cluster::fold::Folding,
+    machine: ratified_cluster::compaction::Folding,
     tell: F,
 }
 
 impl<F: FnMut(usize)> Machine for Told<F> {
-    type Done = ratified_cluster::fold::Folded;
+    type Done = ratified_cluster::compaction::Folded;
 
     fn command(&self) -> Txn {
         self.machine.command()

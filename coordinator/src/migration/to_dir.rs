@@ -2,8 +2,8 @@
 
 use ratified_cluster::{
     View,
-    moving::claims_of,
-    records::{ClusterState, Meta},
+    migration::claims_of,
+    schema::{ClusterState, Meta},
 };
 use ratified_protocol::StoreId;
 

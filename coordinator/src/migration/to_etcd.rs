@@ -1,10 +1,11 @@
 //! From a data directory to an etcd.
 
 use ratified_cluster::{
-    Hold, Partitions,
-    found::Founding,
-    moving::{Emptying, check_vacant, claims_of},
-    records::{ClusterState, Meta},
+    Partitions,
+    membership::Founding,
+    migration::{Emptying, check_vacant, claims_of},
+    ownership::Hold,
+    schema::{ClusterState, Meta},
 };
 use ratified_core::LoadHistory;
 use ratified_protocol::{LoadNonce, StoreId};

@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use ratified_cluster::{NodeId, Partition, Partitions, View, assign::holder};
+use ratified_cluster::{NodeId, Partition, Partitions, View, ownership::holder};
 use ratified_core::LoadHistory;
 use ratified_protocol::Code;
 use tokio::{

@@ -33,7 +33,7 @@
 //! | transaction | 2 | Version 1, then the check-back settings |
 //! | outcome | 2 | A decision that came from a check-back |
 
-use ratified_cluster::records::{Home, Layout};
+use ratified_cluster::schema::{Home, Layout};
 use ratified_core::{
     CheckBackRecord, ClientRecord, Key, Lineage, Origin, OutcomeRecord, Record, TransactionRecord, Uptime, Write,
 };

@@ -4,10 +4,10 @@
 use std::time::Duration;
 
 use ratified_cluster::{
-    Fault, Keys, Stop,
-    fault::Verdict,
-    found::Probing,
-    kv::{Compare, KeyRange, Op, OpResult, Revision, Txn},
+    Keys,
+    etcd::{Compare, Fault, KeyRange, Op, OpResult, Revision, Txn, Verdict},
+    machine::Stop,
+    membership::Probing,
 };
 use ratified_coordinator::store::etcd::{Gateway, GatewayOptions, Login, TlsFiles};
 use ratified_servers::Etcd;
@@ -83,8 +83,8 @@ async fn transactions_compare_write_and_read_and_errors_say_whether_they_did() {
 /// A machine of one question.
 struct Once(Txn);
 
-impl ratified_cluster::Machine for Once {
-    type Done = ratified_cluster::kv::Answer;
+impl ratified_cluster::machine::Machine for Once {
+    type Done = ratified_cluster::etcd::Answer;
 
     fn command(&self) -> Txn {
         self.0.clone()
@@ -92,9 +92,9 @@ impl ratified_cluster::Machine for Once {
 
     fn answer(
         &mut self,
-        answer: ratified_cluster::kv::Answer,
-    ) -> Result<ratified_cluster::Progress<ratified_cluster::kv::Answer>, Stop> {
-        Ok(ratified_cluster::Progress::Done(answer))
+        answer: ratified_cluster::etcd::Answer,
+    ) -> Result<ratified_cluster::machine::Progress<ratified_cluster::etcd::Answer>, Stop> {
+        Ok(ratified_cluster::machine::Progress::Done(answer))
     }
 }
 

@@ -8,13 +8,12 @@ use std::{
 };
 
 use ratified_cluster::{
-    FoldLimits, Keys, Machine, NodeId, Partition, Partitions, View,
-    announce::Announcing,
-    fault::Verdict,
-    found::Founding,
-    kv::LeaseId,
-    records::{ClusterState, Member, Meta},
-    view::Looking,
+    Keys, NodeId, Partition, Partitions, View,
+    compaction::FoldLimits,
+    etcd::{LeaseId, Verdict},
+    machine::Machine,
+    membership::{Announcing, Founding, Looking},
+    schema::{ClusterState, Member, Meta},
 };
 use ratified_coordinator::store::{
     Batch, Change, Claim, ErrorKind, Store, StoreError,

@@ -3,7 +3,7 @@
 use std::{fs, path::Path, process::Command};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use ratified_cluster::records::{Member, Record as _};
+use ratified_cluster::schema::{Member, Record as _};
 use ratified_servers::Etcd;
 use serde_json::Value;
 

@@ -4,7 +4,7 @@ use std::mem::take;
 
 use axum::response::Response;
 use bytes::Bytes;
-use ratified_cluster::route::{Cursors, Places};
+use ratified_cluster::routing::{Cursors, Places};
 use ratified_core::{AuditFrom, Request};
 use ratified_protocol::{AuditItem, Code, Feed, NameSet, Problem};
 

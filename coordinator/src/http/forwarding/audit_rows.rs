@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use ratified_cluster::{Partition, route::ranked};
+use ratified_cluster::{Partition, routing::ranked};
 use ratified_protocol::{AuditItem, WallTime};
 
 /// How far apart the copies of one action may be. Covers a retry across a failover, and clock skew.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use axum::response::Response;
 use ratified_cluster::{
     Partition,
-    route::{Parts, Refusal},
+    routing::{Parts, Refusal},
 };
 use ratified_core::Request;
 use ratified_protocol::{BatchResult, Code, ManyAnswer, ManyItem, Problem};

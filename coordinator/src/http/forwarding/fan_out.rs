@@ -12,7 +12,7 @@ use axum::{
 use bytes::Bytes;
 use ratified_cluster::{
     Partition,
-    route::{Fitted, Paged, Refusal, fit},
+    routing::{Fitted, Paged, Refusal, fit},
 };
 use ratified_protocol::{Code, Problem, STORE_HEADER, StoreId};
 use serde::{Serialize, de::DeserializeOwned};

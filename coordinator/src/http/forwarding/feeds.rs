@@ -7,7 +7,7 @@ use axum::response::Response;
 use bytes::Bytes;
 use ratified_cluster::{
     Partition,
-    route::{Cursors, CursorsError, Ranked, ranked},
+    routing::{Cursors, CursorsError, Ranked, ranked},
 };
 use ratified_core::Request;
 use ratified_protocol::{ChecksAnswer, Code, DecisionsAnswer, EventItem, Feed, ParticipantName, Problem, StoreId};

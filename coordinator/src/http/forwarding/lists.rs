@@ -6,7 +6,7 @@ use axum::response::Response;
 use bytes::Bytes;
 use ratified_cluster::{
     Partition,
-    route::{Listed, MarkError, Place, Places, acted, merge, overview as add_up, page_size, ranked},
+    routing::{Listed, MarkError, Place, Places, acted, merge, overview as add_up, page_size, ranked},
 };
 use ratified_core::{Page, Request, StuckFilter, means_of_retiring};
 use ratified_protocol::{ActKind, Code, List, NameSet, OverviewAnswer, ParticipantAnswer, Problem, StuckItem};

@@ -18,7 +18,7 @@ mod to_owner;
 use std::{pin::Pin, time::Duration};
 
 use axum::response::Response;
-use ratified_cluster::route::{Refusal, page_size, whom};
+use ratified_cluster::routing::{Refusal, page_size, whom};
 use ratified_core::Request;
 use ratified_protocol::{ClientItem, ParticipantItem, Problem, Txn};
 

@@ -9,7 +9,7 @@ use axum::{
 };
 use ratified_cluster::{
     Partition,
-    route::{Heard, Owner, Place, Refusal, Step, Way, named},
+    routing::{Heard, Owner, Place, Refusal, Step, Way, named},
 };
 use ratified_protocol::{Code, LOAD_HEADER, NOT_OWNER_HEADER, OWNER_HEADER, Problem, STORE_HEADER};
 use tokio::{

@@ -1,7 +1,7 @@
 //! Calls that need no state machine: version, health, numbers, the description of the interface.
 
 use axum::{http::StatusCode, response::Response};
-use ratified_cluster::assign::holder;
+use ratified_cluster::ownership::holder;
 use ratified_protocol::{ClusterAnswer, Member, PartitionOwner, PartitionState, Problem, StoreId, VersionAnswer};
 use uuid::Uuid;
 

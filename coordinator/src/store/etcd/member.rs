@@ -12,7 +12,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use ratified_cluster::fault::Verdict;
+use ratified_cluster::etcd::Verdict;
 use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue};
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::json;

@@ -1,6 +1,6 @@
 //! Turns failed HTTP exchanges with etcd into errors that name the cause and the remedy.
 
-use ratified_cluster::Fault;
+use ratified_cluster::etcd::Fault;
 use serde_json::Value;
 
 use crate::{
@@ -107,7 +107,7 @@ fn grpc_status(body: &[u8]) -> Option<(u32, String)> {
 
 #[cfg(test)]
 mod tests {
-    use ratified_cluster::fault::Verdict;
+    use ratified_cluster::etcd::Verdict;
 
     use super::*;
 

@@ -6,12 +6,12 @@ use std::{
 };
 
 use ratified_cluster::{
-    FoldLimits, Hold, Keys, Log, Machine, NodeId, Partition, Stop, View,
-    claim::{Claimed, Claiming},
-    confirm::Confirming,
-    fold::Folded,
-    load::Loading,
-    records,
+    Keys, Log, NodeId, Partition, View,
+    compaction::{FoldLimits, Folded},
+    log::Loading,
+    machine::{Machine, Stop},
+    ownership::{Claimed, Claiming, Confirming, Hold},
+    schema,
 };
 use ratified_protocol::LoadNonce;
 use tokio::{runtime::Handle, task::JoinHandle};
@@ -127,11 +127,11 @@ impl EtcdStore {
 
     fn append(&mut self, hold: Hold, log: &mut Log, batch: Batch) -> Result<(), StoreError> {
         self.end_fold(log)?;
-        let change = |change: crate::store::Change| records::Change {
+        let change = |change: crate::store::Change| schema::Change {
             key: change.key.into(),
             value: change.value.map(Into::into),
         };
-        let batch = records::Batch { number: batch.number, changes: batch.changes.into_iter().map(change).collect() };
+        let batch = schema::Batch { number: batch.number, changes: batch.changes.into_iter().map(change).collect() };
         let appending = log.append(hold.clone(), batch, self.options.max_entry_bytes);
         let appended = self.drive("write", appending.map_err(|e| StoreError::refused("write", e))?)?;
         log.appended(appended);

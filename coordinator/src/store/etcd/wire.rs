@@ -3,7 +3,7 @@
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
-use ratified_cluster::kv::{Answer, Compare, Found, KeyRange, Op, OpResult, Revision, Txn};
+use ratified_cluster::etcd::{Answer, Compare, Found, KeyRange, Op, OpResult, Revision, Txn};
 use serde::{
     Deserialize, Deserializer, Serialize, Serializer,
     de::{Error, IgnoredAny},
@@ -244,7 +244,7 @@ fn belongs(result: &OpResult, op: &Op) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use ratified_cluster::kv::LeaseId;
+    use ratified_cluster::etcd::LeaseId;
     use serde_json::{Value, json};
 
     use super::*;

@@ -8,7 +8,7 @@ use std::{
 
 use metrics::{Counter, Gauge};
 use metrics_exporter_prometheus::PrometheusRecorder;
-use ratified_cluster::{Partition, route::Heard};
+use ratified_cluster::{Partition, routing::Heard};
 use ratified_protocol::PartitionState;
 
 use super::{counter, gauge};

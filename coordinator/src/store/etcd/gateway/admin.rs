@@ -2,10 +2,7 @@
 
 use std::time::Duration;
 
-use ratified_cluster::{
-    Fault,
-    kv::{LeaseId, Revision},
-};
+use ratified_cluster::etcd::{Fault, LeaseId, Revision};
 use serde::{
     Deserialize,
     de::{DeserializeOwned, IgnoredAny},

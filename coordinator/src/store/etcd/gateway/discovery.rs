@@ -10,10 +10,12 @@ use std::{
 
 use bytes::Bytes;
 use ratified_cluster::{
-    Fault, Keys, Stop,
-    fault::Verdict,
-    identity::{Choice, Sighting, choose, successor},
-    kv::{Op, Txn},
+    Keys,
+    etcd::{
+        Fault, Op, Txn, Verdict,
+        discovery::{Choice, Sighting, choose, successor},
+    },
+    machine::Stop,
 };
 use tokio::{task::JoinSet, time::Instant};
 

@@ -14,8 +14,8 @@ use std::{
 };
 
 use ratified_cluster::{
-    Exchange, Fault, Machine, Next, Stop,
-    kv::{Answer, Revision, Txn},
+    etcd::{Answer, Fault, Revision, Txn},
+    machine::{Exchange, Machine, Next, Stop},
 };
 use thiserror::Error;
 use tokio::time::Instant;
