@@ -324,7 +324,7 @@ impl Handle {
     }
 
     /// Whether every writer responds within `writer_timeout_ms`.
-    pub async fn gets_on(&self) -> bool {
+    pub async fn is_responsive(&self) -> bool {
         self.frontend.is_responsive().await
     }
 

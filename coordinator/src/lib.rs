@@ -84,4 +84,8 @@ pub use error::{ClusterError, Failure, StartError};
 pub use http::{Frontend, OPENAPI};
 pub use reload::Reloader;
 pub use systemd::Supervisor;
-pub use telemetry::log::{LogFormat, flush_log, log_to_stderr, say_last};
+pub use telemetry::log::{LogFormat, flush_log, log_to_stderr, print_exit_message};
+
+// Names of earlier releases.
+#[cfg_attr(not(released_paths), doc(hidden))]
+pub use self::print_exit_message as say_last;

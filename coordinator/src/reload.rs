@@ -42,7 +42,7 @@ pub struct Reloader(Arc<Notify>);
 impl Reloader {
     /// Reloads now, in addition to the poll every five seconds. An invalid file changes nothing and is reported in the
     /// log and by `ratified_reload_success`.
-    pub fn look(&self) {
+    pub fn reload(&self) {
         self.0.notify_one();
     }
 

@@ -125,10 +125,13 @@ pub mod engine {
 
 /// The wire protocol of the coordinator: its types, and [`CoordinatorApi`], which has a method for each route.
 pub mod protocol {
+    #[cfg_attr(not(released_paths), doc(hidden))]
+    #[allow(deprecated, reason = "a released path")]
+    pub use ratified_runtime::MetStore;
     #[doc(inline)]
     pub use ratified_runtime::{
         ApiError, ApiOptions, AuditStart, Backup, BackupError, ClientQuery, CoordinatorApi, DryRun, EventQuery,
-        MetStore, ParticipantQuery, StuckQuery, TxnQuery, protocol::*,
+        ParticipantQuery, StoreIdentity, StuckQuery, TxnQuery, protocol::*,
     };
 }
 

@@ -4,7 +4,7 @@
 pub const MAX_TXN_OPERATIONS: usize = 100;
 
 /// Most bytes of keys and values that a fold writes at once, unless one record alone has more.
-pub const MAX_FOLD_BYTES: usize = 512 * 1024;
+pub const MAX_COMPACTION_TXN_BYTES: usize = 512 * 1024;
 
 /// Least that `etcd_max_entry_bytes` may be: the largest record there is fits.
 pub const MIN_ENTRY_BYTES: usize = 256 * 1024;

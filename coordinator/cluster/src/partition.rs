@@ -25,7 +25,7 @@ impl Partitions {
     /// A store that is not partitioned.
     pub const ONE: Self = Self(1);
     /// As many as there can be.
-    pub const MOST: Self = Self(MAX_PARTITIONS);
+    pub const MAX: Self = Self(MAX_PARTITIONS);
 
     /// So many partitions.
     ///

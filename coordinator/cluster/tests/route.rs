@@ -6,7 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use proptest::{collection::vec, prelude::*};
 use ratified_cluster::{
     Partition, Partitions,
-    routing::{Cursors, Fitted, Heard, Owner, Place, Places, Ranked, Step, Way, fit, merge, ranked},
+    routing::{
+        Cursors, ForwardFailure, Owner, PageAllocation, PartitionLocation, PartitionPageTokens, Ranked, RequestRouter,
+        RoutingStep, allocate_page, merge_by_name, merge_by_rank,
+    },
 };
 use ratified_protocol::{ClientItem, ClientName, Decision, DecisionsAnswer, Epoch, List, Outcome};
 
@@ -50,7 +53,7 @@ proptest! {
         let (mut listed, mut token) = (Vec::new(), None::<String>);
         for _ in 0..=all.len() + 1 {
             let ask = |partition| page(&of(partition), token.as_deref(), size, visits[usize::from(partition.number())]);
-            let merged = merge(partitions.all().map(ask).collect(), size).unwrap();
+            let merged = merge_by_name(partitions.all().map(ask).collect(), size).unwrap();
             prop_assert!(merged.items.len() <= size);
             listed.extend(merged.items.into_iter().map(|item| item.client_name));
             token = merged.next_page_token;
@@ -86,17 +89,17 @@ proptest! {
         };
         let (mut listed, mut token) = (Vec::new(), None::<String>);
         for turn in 0..=ages.len() {
-            let mut places = Places::parse(token.as_deref(), partitions).unwrap();
+            let mut places = PartitionPageTokens::parse(token.as_deref(), partitions).unwrap();
             let from: BTreeMap<_, _> = places.iter().map(|(p, place)| (p, place.map(str::to_owned))).collect();
             let ask = |p: Partition, size| (p, page(p, from[&p].as_deref(), size));
-            let Fitted { mut whole, again } = fit(from.keys().map(|p| ask(*p, size)).collect(), size);
+            let PageAllocation { mut whole, again } = allocate_page(from.keys().map(|p| ask(*p, size)).collect(), size);
             whole.extend(again.into_iter().map(|(p, size)| ask(p, size)));
             let mut items = BTreeMap::new();
             for (partition, page) in whole {
-                places.go_on(partition, page.next_page_token);
+                places.advance(partition, page.next_page_token);
                 items.insert(partition, page.items);
             }
-            let items = ranked(items);
+            let items = merge_by_rank(items);
             prop_assert!(items.len() <= size && items.is_sorted_by_key(|item| item.0));
             prop_assert!(turn > 0 || items.first().map(|item| item.0) == ages.iter().map(|(age, _)| *age).min());
             listed.extend(items);
@@ -138,7 +141,7 @@ proptest! {
             if answers.is_empty() {
                 continue;
             }
-            let answer = after.clone().gather(answers, turn);
+            let answer = after.clone().merge_decisions(answers, turn);
             for decision in &answer.decisions {
                 let (partition, number) = decision.client_name.as_str()[1..].split_once('.').unwrap();
                 let (partition, number): (u16, u64) = (partition.parse().unwrap(), number.parse().unwrap());
@@ -159,21 +162,21 @@ proptest! {
         seen in vec((0_u8..4, any::<bool>()), 1..40),
         was_forwarded in any::<bool>(),
     ) {
-        let mut way = Way::new(was_forwarded);
+        let mut way = RequestRouter::new(was_forwarded);
         let mut sent = 0;
         for (looks, (place, takes)) in seen.into_iter().enumerate() {
             let owner = Owner { url: String::new(), loads: looks as u64 };
-            let place = [Place::There(owner), Place::Nowhere, Place::Loading, Place::Here][usize::from(place)].clone();
+            let place = [PartitionLocation::There(owner), PartitionLocation::Nowhere, PartitionLocation::Loading, PartitionLocation::Here][usize::from(place)].clone();
             match way.next(&place, looks as u64, false) {
-                Step::Wait => {}
-                Step::Forward(_) => {
+                RoutingStep::Wait => {}
+                RoutingStep::Forward(_) => {
                     prop_assert!(!was_forwarded);
                     sent += u32::from(takes);
-                    if way.heard(if takes { Heard::NotOwner } else { Heard::Unreached }).is_some() {
+                    if way.on_forward_failure(if takes { ForwardFailure::NotOwner } else { ForwardFailure::Unreached }).is_some() {
                         break;
                     }
                 }
-                Step::Serve | Step::Refuse(_) => break,
+                RoutingStep::Serve | RoutingStep::Refuse(_) => break,
             }
         }
         prop_assert!(sent <= 2);

@@ -59,12 +59,13 @@ mod types;
 mod waiting;
 
 pub use deprecated::*;
-pub use machine::{StateMachine, check_all};
+pub use machine::{StateMachine, check_invariants};
 pub use recovery::{LineageFull, LoadHistory, Recovery, RecoveryError, Restoration, StorePart};
-pub use requests::means_of_retiring;
+pub use requests::describe_retirement;
 pub use types::{
-    Act, Answer, AuditFrom, AuditRecord, ByRecord, CheckBackRecord, Checked, ClientNames, ClientRecord, DecisionRecord,
-    Effect, Gauges, Input, Key, LastCommittedRecord, Limits, Lineage, Now, Operate, Origin, OutcomeRecord, Ownership,
-    OwnershipEvent, Page, ParticipantEntry, ParticipantRecord, Record, Request, Revision, Stats, StuckFilter,
-    SubjectRecord, Success, Sweep, Ticket, TransactionRecord, Transition, TxnCall, TxnFilter, Uptime, Write,
+    Answer, AuditFrom, AuditRecord, ByRecord, CheckBackEvent, CheckBackRecord, ClientNames, ClientRecord,
+    DecisionRecord, Effect, Gauges, Input, Key, LastCommittedRecord, Limits, Lineage, Now, OperatorAction,
+    OperatorRequest, Origin, OutcomeRecord, Ownership, OwnershipEvent, Page, ParticipantEntry, ParticipantRecord,
+    Record, Request, Revision, Stats, StuckFilter, SubjectRecord, Success, Sweep, Ticket, TransactionRecord,
+    Transition, TxnCall, TxnFilter, Uptime, Write,
 };

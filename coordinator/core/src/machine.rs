@@ -49,7 +49,7 @@ impl StateMachine {
 
     /// Tells whether the store is short of room: then nothing new is begun and no client is made; what ends something
     /// goes on.
-    pub const fn set_short_of_room(&mut self, is_short: bool) {
+    pub const fn set_low_on_space(&mut self, is_short: bool) {
         self.state.set_low_on_space(is_short);
     }
 
@@ -86,12 +86,12 @@ impl StateMachine {
 
     /// The keys the batch at hand has touched so far. For tests and simulations, which check every change at the step
     /// that makes it.
-    pub fn touched(&self) -> impl Iterator<Item = &Key> {
+    pub fn dirty_keys(&self) -> impl Iterator<Item = &Key> {
         self.state.dirty_keys()
     }
 
     /// How many keys the batch at hand has touched so far: about as many changes as it will have.
-    pub fn touched_keys(&self) -> usize {
+    pub fn dirty_key_count(&self) -> usize {
         self.state.dirty_key_count()
     }
 
@@ -119,6 +119,6 @@ impl StateMachine {
 ///
 /// # Errors
 /// The first invariant that does not hold, and where.
-pub fn check_all(machine: &StateMachine) -> Result<(), String> {
+pub fn check_invariants(machine: &StateMachine) -> Result<(), String> {
     machine.invariant_view().check_all()
 }

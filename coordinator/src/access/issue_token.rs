@@ -7,7 +7,7 @@ use std::{
     path::Path,
 };
 
-use ratified_protocol::{CallerName, token_of};
+use ratified_protocol::{CallerName, encode_token};
 use ring::rand::{SecureRandom as _, SystemRandom};
 
 use super::token_file::token_hash_hex;
@@ -22,7 +22,7 @@ pub fn issue_token(name: &CallerName, out: &Path) -> io::Result<String> {
     SystemRandom::new()
         .fill(&mut random)
         .map_err(|_| io::Error::other("the system's random number generator failed"))?;
-    let token = token_of(&random);
+    let token = encode_token(&random);
     let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(out)?;
     writeln!(file, "{token}")?;
     file.sync_all()?;

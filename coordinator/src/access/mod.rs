@@ -19,7 +19,7 @@ use std::{
 
 pub use issue_token::issue_token;
 use rate_limit::RateLimit;
-use ratified_protocol::{CallerName, Grants, Rights, WallTime, WhoAmIAnswer, check_token};
+use ratified_protocol::{CallerName, Grants, Permissions, WallTime, WhoAmIAnswer, check_token};
 use token_file::TokenFile;
 
 use crate::{
@@ -35,7 +35,7 @@ pub(crate) struct Caller {
     name: Option<CallerName>,
     /// From when on its credential counts no more.
     expires: Option<WallTime>,
-    permissions: Rights,
+    permissions: Permissions,
     rate_limit: Option<RateLimit>,
 }
 
@@ -59,7 +59,7 @@ impl Caller {
     }
 
     /// What it may do.
-    pub(crate) const fn permissions(&self) -> &Rights {
+    pub(crate) const fn permissions(&self) -> &Permissions {
         &self.permissions
     }
 

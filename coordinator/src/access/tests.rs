@@ -1,11 +1,11 @@
 use std::fs;
 
-use ratified_protocol::{Act, token_of};
+use ratified_protocol::{RequestedAccess, encode_token};
 
 use super::{token_file::token_hash_hex, *};
 
 fn token(number: u8) -> String {
-    token_of(&[number; 32])
+    encode_token(&[number; 32])
 }
 
 fn hash(number: u8) -> String {
@@ -27,7 +27,7 @@ fn a_token_is_known_by_its_hash() {
     }
     assert!(table.caller_by_token(b"").is_none() && table.caller_by_token(&[0; 32]).is_none());
     let caller = table.caller_by_token(token(1).as_bytes()).unwrap();
-    assert!(caller.permissions().check(Act::Read(&"x".parse().unwrap())).is_ok());
+    assert!(caller.permissions().check(RequestedAccess::Read(&"x".parse().unwrap())).is_ok());
     assert_eq!(caller.who_am_i().name, Some("a".parse().unwrap()));
 }
 
@@ -175,7 +175,11 @@ fn a_made_token_is_known_by_what_was_printed_and_its_file_is_the_owners() {
     assert_eq!(fs::metadata(&out).unwrap().mode() & 0o777, 0o600);
     let caller = parse(&entry).unwrap().caller_by_token(token.as_bytes()).unwrap();
     for (client, may_write) in [("orders", true), ("orders.7", true), ("orders2", false)] {
-        assert_eq!(caller.permissions().check(Act::Write(&client.parse().unwrap())).is_ok(), may_write, "{client}");
+        assert_eq!(
+            caller.permissions().check(RequestedAccess::Write(&client.parse().unwrap())).is_ok(),
+            may_write,
+            "{client}"
+        );
     }
     assert!(issue_token(&"orders".parse().unwrap(), &out).is_err(), "a token that is there is never overwritten");
     assert_eq!(fs::read_to_string(&out).unwrap(), written);

@@ -2,14 +2,14 @@
 
 use std::path::Path;
 
-use ratified_core::{Limits, check_all};
+use ratified_core::{Limits, check_invariants};
 use ratified_protocol::StoreId;
 
 use super::read::{RecordMap, read_records};
 use crate::{
     clock::SystemClock,
     store::{Batch, Claim, Store, StoreError, Visit, codec::Decoder},
-    writer::{self, Drawn, LoadError, Room},
+    writer::{self, BatchCapacity, LoadError, RandomIds},
 };
 
 /// Most findings that are told: one cause can have many.
@@ -30,7 +30,7 @@ pub struct Finding {
 /// The result of [`check`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Checked {
+pub struct CheckReport {
     /// The store's id, if it could be read.
     pub store: Option<StoreId>,
     /// How many records it has.
@@ -43,24 +43,24 @@ pub struct Checked {
 ///
 /// # Errors
 /// The path cannot be read, is in use, needs migration, or is not a store.
-pub fn check(path: &Path) -> Result<Checked, StoreError> {
+pub fn check(path: &Path) -> Result<CheckReport, StoreError> {
     match read_records(path) {
         Ok(map) => Ok(check_records(map)),
         Err(error @ (StoreError::Damaged { .. } | StoreError::Missing { .. })) => {
             let finding = Finding { problem: error.to_string(), remedy: RESTORE };
-            Ok(Checked { store: None, records: 0, findings: vec![finding] })
+            Ok(CheckReport { store: None, records: 0, findings: vec![finding] })
         }
         Err(error) => Err(error),
     }
 }
 
 /// Checks what a store holds.
-pub(crate) fn check_records(map: RecordMap) -> Checked {
+pub(crate) fn check_records(map: RecordMap) -> CheckReport {
     let mut decoder = Decoder::default();
     let unreadable = map.iter().filter_map(|(key, value)| decoder.decode(key, value).err());
     let findings: Vec<_> =
         unreadable.take(MAX_FINDINGS).map(|e| Finding { problem: e.to_string(), remedy: RESTORE }).collect();
-    let mut checked = Checked { store: None, records: map.len() as u64, findings };
+    let mut checked = CheckReport { store: None, records: map.len() as u64, findings };
     if checked.findings.is_empty() {
         match load(map) {
             Ok(store) => checked.store = Some(store),
@@ -72,16 +72,16 @@ pub(crate) fn check_records(map: RecordMap) -> Checked {
 
 /// Loads it as a coordinator would, but for what that writes.
 fn load(map: RecordMap) -> Result<StoreId, Finding> {
-    let (clock, room) = (SystemClock::new(), Room { requests: 1, bytes: 1 });
-    let loaded = writer::load(&mut Unwritten(map), Limits::default(), room, &clock, Drawn::at_random());
+    let (clock, room) = (SystemClock::new(), BatchCapacity { requests: 1, bytes: 1 });
+    let loaded = writer::load(&mut Unwritten(map), Limits::default(), room, &clock, RandomIds::generate());
     let loaded = loaded.map_err(|error| match error {
         LoadError::Store(error) => Finding { problem: error.to_string(), remedy: RESTORE },
         LoadError::Recovery(error) => Finding { problem: error.to_string(), remedy: REPORT },
     })?;
-    check_all(loaded.pipeline.machine()).map_err(|problem| Finding { problem, remedy: REPORT })?;
+    check_invariants(loaded.pipeline.machine()).map_err(|problem| Finding { problem, remedy: REPORT })?;
     // The load that was just tried is none.
     let tried = loaded.history.store_id();
-    Ok(StoreId::new(tried.cluster_id(), tried.newest_loads().saturating_sub(1)))
+    Ok(StoreId::new(tried.cluster_id(), tried.max_load_count().saturating_sub(1)))
 }
 
 /// What was read, and nothing that is written.

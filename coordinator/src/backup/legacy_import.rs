@@ -26,7 +26,7 @@ pub fn import_legacy(mut records: RecordMap, dir: &Path, wrote: &mut dyn FnMut(u
     let mut contents = StoreContents::decode(&records)?;
     let id = contents.store.clone();
     // The old release drew no nonces, so no client can hold one that contradicts this.
-    contents.history = vec![(id.newest_loads(), LoadNonce::new(Uuid::new_v4()))];
+    contents.history = vec![(id.max_load_count(), LoadNonce::new(Uuid::new_v4()))];
 
     let options = EmbeddedOptions { cluster_id: Some(id.cluster_id()), ..EmbeddedOptions::new(dir) };
     let mut store = EmbeddedStore::open(options)?;
@@ -38,7 +38,7 @@ pub fn import_legacy(mut records: RecordMap, dir: &Path, wrote: &mut dyn FnMut(u
     let rewritten = [history.key, codec::encode_meta(&Meta::Batch(0))?.key];
     let differs = |key: &&Vec<u8>| !rewritten.contains(key) && records.get(*key) != written.get(*key);
     if let Some(key) = records.keys().chain(written.keys()).find(differs) {
-        return Err(StoreError::damaged(codec::place(key), "the converted record differs from the original"));
+        return Err(StoreError::damaged(codec::describe_key(key), "the converted record differs from the original"));
     }
     drop(records);
     match check_records(written).findings.into_iter().next() {

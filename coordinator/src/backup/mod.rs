@@ -29,9 +29,13 @@ pub(crate) use bulk_write::write_contents;
 #[cfg(feature = "postgres")]
 pub(crate) use bulk_write::write_contents_after;
 pub(crate) use check::check_records;
-pub use check::{Checked, Finding, check};
+pub use check::{CheckReport, Finding, check};
 #[doc(hidden)]
 pub use legacy_import::import_legacy;
 pub(crate) use restore::new_restoration;
 pub use restore::{RestoreError, Restored, restore};
 pub(crate) use stream::{StreamControl, stream_snapshot};
+
+// Names of earlier releases.
+#[cfg_attr(not(released_paths), doc(hidden))]
+pub use self::CheckReport as Checked;

@@ -54,8 +54,8 @@ pub enum RestoreError {
 
 impl RestoreError {
     /// Whether this is an I/O error, as opposed to invalid data.
-    pub fn is_of_the_disk(&self) -> bool {
-        matches!(self, Self::Store(error) if error.is_of_the_disk())
+    pub fn is_io_error(&self) -> bool {
+        matches!(self, Self::Store(error) if error.is_io_error())
     }
 }
 
@@ -107,9 +107,9 @@ fn make(read: StoreContents, restoration: &Restoration, dir: &Path) -> Result<Re
     let mut store = EmbeddedStore::open(EmbeddedOptions::new(dir))?;
     store.load(&mut |_, _| Ok(()))?;
     let cluster_id =
-        store.cluster_id().ok_or_else(|| StoreError::refused("the restore", "the new store has no cluster id"))?;
+        store.cluster_id().ok_or_else(|| StoreError::rejected("the restore", "the new store has no cluster id"))?;
     let from = read.store.clone();
-    let made = StoreId::new(cluster_id, Restoration::loads(from.newest_loads()));
+    let made = StoreId::new(cluster_id, Restoration::loads(from.max_load_count()));
     let (contents, held) = read.into_restored(restoration, made, LoadNonce::new(Uuid::new_v4()));
     write_contents(&mut store, contents, &mut |_| {})?;
     drop(store);

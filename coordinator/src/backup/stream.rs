@@ -9,7 +9,7 @@ use bytes::Bytes;
 use ratified_protocol::{BackupHeader, BackupWriter};
 use tokio::sync::mpsc;
 
-use crate::store::{Frozen, StoreError};
+use crate::store::{Snapshot, StoreError};
 
 /// Bytes that are handed over at once.
 const PIECE_BYTES: usize = 256 * 1024;
@@ -27,7 +27,7 @@ pub(crate) struct StreamControl<'a> {
 /// # Errors
 /// It is not whole: nobody takes the pieces any more, the coordinator stops, or the store cannot be read.
 pub(crate) fn stream_snapshot(
-    mut frozen: Box<dyn Frozen>,
+    mut frozen: Box<dyn Snapshot>,
     header: &BackupHeader,
     progress: &StreamControl<'_>,
     pieces: &mpsc::Sender<io::Result<Bytes>>,
@@ -36,16 +36,16 @@ pub(crate) fn stream_snapshot(
     let mut sent = 0;
     let mut hand_over = |piece: Vec<u8>| {
         sent += piece.len() as u64;
-        let gone = |_| StoreError::refused("a backup", "the client disconnected");
+        let gone = |_| StoreError::rejected("a backup", "the client disconnected");
         pieces.blocking_send(Ok(piece.into())).map_err(gone)
     };
     let mut rate = Rate { bytes_per_second: progress.bytes_per_second.max(1), next: Instant::now() };
     let mut pace = |bytes| {
         if (progress.is_cancelled)() {
-            return Err(StoreError::refused("a backup", "the coordinator is shutting down"));
+            return Err(StoreError::rejected("a backup", "the coordinator is shutting down"));
         }
         if pieces.is_closed() {
-            return Err(StoreError::refused("a backup", "the client disconnected"));
+            return Err(StoreError::rejected("a backup", "the client disconnected"));
         }
         thread::sleep(rate.wait(bytes, Instant::now()));
         Ok(())
@@ -85,7 +85,7 @@ mod tests {
         BackupHeader { store, batch: 1, time: WallTime::default() }
     }
 
-    fn frozen() -> Box<dyn Frozen> {
+    fn frozen() -> Box<dyn Snapshot> {
         let mut store = MemoryStore::new();
         let change = |key: u8| Change { key: vec![key], value: Some(vec![key; 100_000]) };
         let claim = Claim { loads: 1, nonce: ratified_protocol::LoadNonce::new(uuid::Uuid::nil()) };

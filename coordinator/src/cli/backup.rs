@@ -15,7 +15,7 @@ const EXIT_UNREADABLE: u8 = 3;
 pub(super) fn restore(from: &Path, data_dir: &Path) -> ExitCode {
     let restored = match backup::restore(from, data_dir) {
         Ok(restored) => restored,
-        Err(e) => return exit_with_error(if e.is_of_the_disk() { EXIT_STORAGE } else { EXIT_START }, &e.to_string()),
+        Err(e) => return exit_with_error(if e.is_io_error() { EXIT_STORAGE } else { EXIT_START }, &e.to_string()),
     };
     println!("restored {} as a new store, {}, in {}", restored.from, restored.store, data_dir.display());
     match restored.clients {

@@ -9,7 +9,7 @@ use clap::Args;
 use ratified_coordinator::{
     Config,
     migration::{self, MoveError, Moved, Progress, Step},
-    say_last,
+    print_exit_message,
 };
 use tokio::runtime::Runtime;
 
@@ -81,7 +81,7 @@ pub(super) fn accept_restore(is_sure: bool, settings: &Settings) -> ExitCode {
 
 fn carry_out(
     settings: &Settings,
-    what: impl FnOnce(&Config, &Runtime, &mut migration::Tell<'_>) -> Result<(), MoveError>,
+    what: impl FnOnce(&Config, &Runtime, &mut migration::ProgressCallback<'_>) -> Result<(), MoveError>,
 ) -> ExitCode {
     let config = match settings.resolve() {
         Ok((config, sources)) => {
@@ -101,11 +101,11 @@ fn carry_out(
         if is_news {
             told = Some((progress, Instant::now()));
             let asked = if progress.step == Step::Reach { format!(" ({etcd})") } else { String::new() };
-            say_last(&format!("ratifyd: {progress}{asked}"));
+            print_exit_message(&format!("ratifyd: {progress}{asked}"));
         }
     };
     match what(&config, &runtime, &mut tell) {
         Ok(()) => ExitCode::SUCCESS,
-        Err(e) => exit_with_error(if e.is_of_the_disk() { EXIT_STORAGE } else { EXIT_START }, &e.to_string()),
+        Err(e) => exit_with_error(if e.is_io_error() { EXIT_STORAGE } else { EXIT_START }, &e.to_string()),
     }
 }

@@ -15,7 +15,7 @@ use std::{path::PathBuf, process::ExitCode};
 
 use clap::{Parser, Subcommand, ValueEnum};
 use ratified_coordinator::{
-    LogFormat, Sources, check_files, flush_log, issue_token, log_to_stderr, say_last,
+    LogFormat, Sources, check_files, flush_log, issue_token, log_to_stderr, print_exit_message,
     store::log::legacy::ensure_migrated,
 };
 use ratified_protocol::CallerName;
@@ -167,11 +167,11 @@ pub(crate) fn run(cli: Cli) -> ExitCode {
 fn print_warnings(sources: &Sources, more: Vec<String>) {
     let unknown = sources.unknown_variables().into_iter().map(|variable| format!("{variable}: {UNKNOWN_VARIABLE}"));
     for warning in unknown.chain(sources.warnings()).chain(more) {
-        say_last(&format!("ratifyd: warning: {warning}"));
+        print_exit_message(&format!("ratifyd: warning: {warning}"));
     }
 }
 
 fn exit_with_error(code: u8, problem: &str) -> ExitCode {
-    say_last(&format!("ratifyd: {problem}"));
+    print_exit_message(&format!("ratifyd: {problem}"));
     ExitCode::from(code)
 }

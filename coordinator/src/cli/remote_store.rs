@@ -4,8 +4,8 @@
 use ratified_coordinator::migration::postgres;
 use ratified_coordinator::{
     Config, StoreKind,
-    migration::{self, Accepted, MoveError, Moved, Tell},
-    say_last,
+    migration::{self, Accepted, MoveError, Moved, ProgressCallback},
+    print_exit_message,
 };
 use tokio::runtime::Runtime;
 
@@ -15,12 +15,12 @@ pub(super) fn is_postgres(config: &Config) -> bool {
     config.postgres.enabled || (!is_etcd && !config.postgres.url.is_empty())
 }
 
-pub(super) fn to_postgres(config: &Config, tell: &mut Tell<'_>) -> Result<Moved, MoveError> {
+pub(super) fn to_postgres(config: &Config, tell: &mut ProgressCallback<'_>) -> Result<Moved, MoveError> {
     announce(config)?;
     postgres::from_dir(config, tell)
 }
 
-pub(super) fn to_dir(config: &Config, runtime: &Runtime, tell: &mut Tell<'_>) -> Result<Moved, MoveError> {
+pub(super) fn to_dir(config: &Config, runtime: &Runtime, tell: &mut ProgressCallback<'_>) -> Result<Moved, MoveError> {
     if !is_postgres(config) {
         return runtime.block_on(migration::to_dir(config, tell));
     }
@@ -28,7 +28,11 @@ pub(super) fn to_dir(config: &Config, runtime: &Runtime, tell: &mut Tell<'_>) ->
     postgres::to_dir(config, tell)
 }
 
-pub(super) fn accept_restore(config: &Config, runtime: &Runtime, tell: &mut Tell<'_>) -> Result<Accepted, MoveError> {
+pub(super) fn accept_restore(
+    config: &Config,
+    runtime: &Runtime,
+    tell: &mut ProgressCallback<'_>,
+) -> Result<Accepted, MoveError> {
     if !is_postgres(config) {
         return runtime.block_on(migration::accept_restore(config, tell));
     }
@@ -39,7 +43,7 @@ pub(super) fn accept_restore(config: &Config, runtime: &Runtime, tell: &mut Tell
 /// Fails in a build without the PostgreSQL store.
 fn announce(config: &Config) -> Result<(), MoveError> {
     config.postgres.check()?;
-    say_last(&format!(
+    print_exit_message(&format!(
         "ratifyd: using PostgreSQL; waiting up to {} ms if it is unavailable",
         config.storage_timeout_ms
     ));
@@ -50,9 +54,9 @@ fn announce(config: &Config) -> Result<(), MoveError> {
 #[cfg(not(feature = "postgres"))]
 mod postgres {
     pub(super) use self::{unsupported as accept_restore, unsupported as from_dir, unsupported as to_dir};
-    use super::{Config, MoveError, Tell};
+    use super::{Config, MoveError, ProgressCallback};
 
-    pub(crate) fn unsupported<T>(_: &Config, _: &mut Tell<'_>) -> Result<T, MoveError> {
+    pub(crate) fn unsupported<T>(_: &Config, _: &mut ProgressCallback<'_>) -> Result<T, MoveError> {
         Err(MoveError::Refused("this build has no PostgreSQL store".to_owned()))
     }
 }

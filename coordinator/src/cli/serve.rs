@@ -63,7 +63,7 @@ async fn serve_until_told(config: Config, port_file: Option<&Path>) -> ExitCode 
     tokio::select! {
         _ = handle.wait() => {}
         () = told.until_stop(&reload) => {}
-        () = supervisor.watch(async || handle.gets_on().await) => {}
+        () = supervisor.watch(async || handle.is_responsive().await) => {}
     }
     supervisor.stopping().await;
     stop(handle).await
@@ -91,14 +91,14 @@ impl Told {
             tokio::select! {
                 _ = self.terminate.recv() => return,
                 _ = self.interrupt.recv() => return,
-                _ = self.hang_up.recv() => reload.look(),
+                _ = self.hang_up.recv() => reload.reload(),
             }
         }
     }
 }
 
 fn refuse_start(error: &StartError) -> ExitCode {
-    exit_with_error(if error.is_of_the_disk() { EXIT_STORAGE } else { EXIT_START }, &error.to_string())
+    exit_with_error(if error.is_io_error() { EXIT_STORAGE } else { EXIT_START }, &error.to_string())
 }
 
 async fn stop(handle: Handle) -> ExitCode {

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use ratified_cluster::{Keys, NodeId, compaction::FoldLimits};
+use ratified_cluster::{Keys, NodeId, compaction::CompactionThresholds};
 
 use crate::{
     config::Config,
@@ -41,7 +41,10 @@ impl NodeContext {
         EtcdOptions {
             patience: Duration::from_millis(self.config.storage_timeout_ms),
             max_entry_bytes: self.config.etcd.max_entry_bytes,
-            fold: FoldLimits { bytes: self.config.etcd.fold_log_bytes, entries: FoldLimits::ENTRIES },
+            fold: CompactionThresholds {
+                bytes: self.config.etcd.fold_log_bytes,
+                entries: CompactionThresholds::ENTRIES,
+            },
         }
     }
 }

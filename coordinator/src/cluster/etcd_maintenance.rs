@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use ratified_cluster::{
     Partition,
-    etcd::{Fault, Verdict},
+    etcd::{ErrorClass, EtcdError},
 };
 use tokio::time::sleep;
 
@@ -26,7 +26,7 @@ pub(super) async fn compact_history(site: Arc<NodeContext>) {
     }
     loop {
         // One interval of history stays, for loads that read at a recent revision.
-        let before = site.gateway.known();
+        let before = site.gateway.highest_revision();
         sleep(interval).await;
         let is_responsible = matches!(site.partition_table.route(Partition::FIRST), PartitionRoute::Serving(_));
         let fault = if is_responsible { site.gateway.compact(before).await.err() } else { None };
@@ -34,13 +34,13 @@ pub(super) async fn compact_history(site: Arc<NodeContext>) {
     }
 }
 
-fn compaction_problem(fault: &Fault) -> Option<String> {
+fn compaction_problem(fault: &EtcdError) -> Option<String> {
     let remedy = if fault.is_denied() {
         "enable etcd's auto-compaction and set etcd_compact_interval_seconds = 0, or grant etcd_user the root role"
     } else {
         "it is retried after etcd_compact_interval_seconds"
     };
-    let is_done = fault.verdict() == Verdict::Compacted;
+    let is_done = fault.classify() == ErrorClass::Compacted;
     (!is_done).then(|| format!("etcd compaction failed, so its history keeps growing: {fault}; {remedy}"))
 }
 
@@ -65,14 +65,14 @@ pub(super) async fn monitor_members(site: Arc<NodeContext>) {
     }
 }
 
-struct Statuses(Vec<(Endpoint, Result<MemberStatus, Fault>)>);
+struct Statuses(Vec<(Endpoint, Result<MemberStatus, EtcdError>)>);
 
 impl Statuses {
     fn known(&self) -> impl Iterator<Item = (&Endpoint, &MemberStatus)> {
         self.0.iter().filter_map(|(endpoint, status)| Some((endpoint, status.as_ref().ok()?)))
     }
 
-    fn faults(&self) -> impl Iterator<Item = (&Endpoint, &Fault)> {
+    fn faults(&self) -> impl Iterator<Item = (&Endpoint, &EtcdError)> {
         self.0.iter().filter_map(|(endpoint, status)| Some((endpoint, status.as_ref().err()?)))
     }
 
@@ -105,9 +105,9 @@ impl Statuses {
     }
 
     fn unusable(&self) -> Option<String> {
-        let describe = |(endpoint, fault): (_, &Fault)| match fault {
-            Fault::Unanswered(problem) => problem.clone(),
-            Fault::Error { .. } => format!("{endpoint}: {fault}"),
+        let describe = |(endpoint, fault): (_, &EtcdError)| match fault {
+            EtcdError::Unanswered(problem) => problem.clone(),
+            EtcdError::Error { .. } => format!("{endpoint}: {fault}"),
         };
         let problems: Vec<_> = self.faults().filter(|(_, fault)| !fault.is_denied()).map(describe).collect();
         (!problems.is_empty()).then(|| format!("unusable etcd endpoint: {}", problems.join(" | ")))
@@ -148,6 +148,6 @@ mod tests {
     #[test]
     fn history_that_is_already_compacted_is_no_problem() {
         let message = "etcdserver: mvcc: required revision has been compacted".to_owned();
-        assert_eq!(compaction_problem(&Fault::Error { code: 11, message }), None);
+        assert_eq!(compaction_problem(&EtcdError::Error { code: 11, message }), None);
     }
 }

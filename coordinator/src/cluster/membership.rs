@@ -3,9 +3,9 @@
 use std::time::{Duration, Instant};
 
 use ratified_cluster::{
-    etcd::{Fault, LeaseId},
-    machine::Stop,
-    membership::Announcing,
+    etcd::{EtcdError, LeaseId},
+    machine::MachineError,
+    membership::RegisterMember,
     schema::Member,
 };
 
@@ -15,9 +15,9 @@ use super::context::NodeContext;
 #[derive(Debug, thiserror::Error)]
 pub(super) enum PollError {
     #[error("lease request failed: {0}")]
-    Lease(#[from] Fault),
+    Lease(#[from] EtcdError),
     #[error(transparent)]
-    Txn(#[from] Stop),
+    Txn(#[from] MachineError),
 }
 
 /// The lease of this node, and what it has said of itself. No rule rests on either: who has lost its lease may still own
@@ -60,7 +60,7 @@ impl Membership {
             }
         };
         if self.said.as_ref() != Some(&member) {
-            let announcing = Announcing::new(&site.keys, site.node, &member, lease);
+            let announcing = RegisterMember::new(&site.keys, site.node, &member, lease);
             let announced = site.gateway.drive(announcing, site.poll_timeout()).await;
             // It is refused if the lease has run out meanwhile.
             announced.inspect_err(|_| self.forget_lease())?;

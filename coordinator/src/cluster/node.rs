@@ -8,9 +8,9 @@ use std::{
 
 use ratified_cluster::{
     NodeId, Partition, View,
-    machine::{Machine, Stop},
-    membership::{Founding, Looking, Probing, SetState},
-    ownership::{Act, Own, Releasing, assign},
+    machine::{Machine, MachineError},
+    membership::{BootstrapCluster, ProbeCompares, ReadView, SetState},
+    ownership::{LocalNode, OwnershipChange, ReleasePartition, assign},
     schema::{ClusterState, Member, Meta},
 };
 use ratified_protocol::LoadNonce;
@@ -150,11 +150,11 @@ impl Node {
                 discovered => break discovered?,
             }
         }
-        self.ask(|| Probing(keys.clone())).await?;
+        self.ask(|| ProbeCompares(keys.clone())).await?;
         let configured = config.etcd.partitions;
         let wanted = Meta { cluster_id: Uuid::new_v4(), partitions: configured, state: ClusterState::Ready };
         let Meta { partitions: found, state, cluster_id } =
-            self.ask(|| Founding::new(keys.clone(), wanted)).await?.record;
+            self.ask(|| BootstrapCluster::new(keys.clone(), wanted)).await?.record;
         if found != configured {
             return Err(ClusterError::Partitions { keys: keys.clone(), found, configured });
         }
@@ -163,7 +163,7 @@ impl Node {
         Ok(cluster_id)
     }
 
-    fn report_waiting(&self, error: &Stop) {
+    fn report_waiting(&self, error: &MachineError) {
         self.site.health.record_failure(error);
         tracing::warn!(%error, "waiting for etcd");
     }
@@ -172,7 +172,7 @@ impl Node {
     async fn wait_for_url(&self) -> Result<(), ClusterError> {
         let began = Instant::now();
         loop {
-            let view = self.ask(|| Looking::new(self.site.keys.clone())).await?;
+            let view = self.ask(|| ReadView::new(self.site.keys.clone())).await?;
             if !view.members.values().any(|member| member.url == self.site.url) {
                 return Ok(());
             }
@@ -183,10 +183,10 @@ impl Node {
         }
     }
 
-    async fn ask<M: Machine>(&self, machine: impl Fn() -> M) -> Result<M::Done, Stop> {
+    async fn ask<M: Machine>(&self, machine: impl Fn() -> M) -> Result<M::Done, MachineError> {
         loop {
             match self.site.gateway.drive(machine(), self.site.poll_timeout()).await {
-                Err(error @ Stop::TimedOut { .. }) => self.report_waiting(&error),
+                Err(error @ MachineError::TimedOut { .. }) => self.report_waiting(&error),
                 ended => return ended,
             }
         }
@@ -197,7 +197,7 @@ impl Node {
     async fn round(&mut self) -> Result<bool, ClusterError> {
         let view = match self.look().await {
             Ok(view) => Arc::new(view),
-            Err(PollError::Txn(Stop::Restored(problem))) => return Err(self.halt(problem).await),
+            Err(PollError::Txn(MachineError::Restored(problem))) => return Err(self.halt(problem).await),
             Err(error) => {
                 if self.site.health.record_failure(&error) {
                     tracing::warn!(%error, "etcd is unavailable; keeping the current partitions and retrying");
@@ -216,7 +216,7 @@ impl Node {
         self.act(&view).await;
         let is_short = self.site.health.has_condition(Condition::Quota);
         for tenant in self.tenants.values() {
-            tenant.status.set_short(is_short);
+            tenant.status.set_low_on_space(is_short);
         }
         Ok(true)
     }
@@ -238,7 +238,7 @@ impl Node {
             refuses: self.refused.keys().copied().collect(),
         };
         self.membership.renew(&self.site, member).await?;
-        Ok(self.site.gateway.drive(Looking::new(self.site.keys.clone()), self.site.poll_timeout()).await?)
+        Ok(self.site.gateway.drive(ReadView::new(self.site.keys.clone()), self.site.poll_timeout()).await?)
     }
 
     async fn act(&mut self, view: &Arc<View>) {
@@ -248,7 +248,7 @@ impl Node {
         if self.calm.0 != members {
             self.calm = (members, Instant::now());
         }
-        let own = Own {
+        let own = LocalNode {
             node: self.site.node,
             busy: &self.tenants.keys().copied().collect(),
             loading: self.tenants.values().filter(|tenant| !tenant.is_serving()).count(),
@@ -256,9 +256,11 @@ impl Node {
         };
         for act in assign(view, &own) {
             match act {
-                Act::Claim(partition) => self.take(partition, view),
-                Act::Release(partition) if self.tenants.contains_key(&partition) => stop_serving(&self.site, partition),
-                Act::Release(partition) => self.free(partition, view).await,
+                OwnershipChange::Claim(partition) => self.take(partition, view),
+                OwnershipChange::Release(partition) if self.tenants.contains_key(&partition) => {
+                    stop_serving(&self.site, partition)
+                }
+                OwnershipChange::Release(partition) => self.free(partition, view).await,
             }
         }
     }
@@ -277,7 +279,7 @@ impl Node {
     async fn free(&self, partition: Partition, view: &View) {
         let Some(claim) = view.claims.get(&partition).cloned() else { return };
         let nonce = LoadNonce::new(Uuid::new_v4());
-        let releasing = Releasing::seen(self.site.keys.clone(), partition, claim, nonce);
+        let releasing = ReleasePartition::from_view(self.site.keys.clone(), partition, claim, nonce);
         // The next look tells what came of it.
         let _ = self.site.gateway.drive(releasing, self.site.poll_timeout()).await;
     }
@@ -310,7 +312,7 @@ impl Node {
             }
             Err(failure) => {
                 tracing::error!(%partition, %failure, "released the partition after a failure");
-                let is_refused = matches!(failure, Failure::Load(_)) && !failure.is_of_the_disk();
+                let is_refused = matches!(failure, Failure::Load(_)) && !failure.is_io_error();
                 if is_refused { REFUSES_AFTER_LOAD } else { REFUSES_AFTER_FAILURE }
             }
         };
@@ -323,7 +325,7 @@ impl Node {
         tracing::error!(problem, "etcd has lost acknowledged writes; halting the cluster");
         let (gateway, keys, patience) = (self.site.gateway.quarantine(), &self.site.keys, self.site.poll_timeout());
         let halted = async {
-            let view = gateway.drive(Looking::new(keys.clone()), patience).await?;
+            let view = gateway.drive(ReadView::new(keys.clone()), patience).await?;
             // Another store has lost nothing and must keep running.
             self.check_store(&view)?;
             Ok(gateway.drive(SetState::new(keys.clone(), view.meta, ClusterState::Halted), patience).await?)

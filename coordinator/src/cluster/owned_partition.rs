@@ -11,7 +11,7 @@ use std::{
 
 use ratified_cluster::{
     Partition, View,
-    ownership::{Hold, Releasing},
+    ownership::{FencingToken, ReleasePartition},
 };
 use ratified_protocol::{Code, LoadNonce};
 use tokio::{runtime::Handle, sync::mpsc::UnboundedSender};
@@ -23,7 +23,7 @@ use crate::{
     partitions::run_partition,
     store::{
         Store, StoreStatus,
-        etcd::{EtcdStore, Seat},
+        etcd::{ClaimRequest, EtcdStore},
     },
 };
 
@@ -31,7 +31,7 @@ use crate::{
 /// and a store of its own (KAFKA-16352).
 #[derive(Debug)]
 pub(super) struct OwnedPartition {
-    hold: Arc<OnceLock<Hold>>,
+    hold: Arc<OnceLock<FencingToken>>,
     is_serving: Arc<AtomicBool>,
     /// What its store tells.
     pub(super) status: Arc<StoreStatus>,
@@ -58,7 +58,7 @@ impl OwnedPartition {
         left: UnboundedSender<PartitionExit>,
     ) -> io::Result<Self> {
         let (keys, url) = (site.keys.clone(), site.url.clone());
-        let seat = Seat { keys, view: view.clone(), partition, node: site.node, url };
+        let seat = ClaimRequest { keys, view: view.clone(), partition, node: site.node, url };
         let store = EtcdStore::new(site.gateway.clone(), Handle::current(), site.store_options(), seat);
         let tenant = Self { hold: store.hold(), is_serving: Arc::default(), status: store.status() };
         let (hold, is_serving) = (tenant.hold.clone(), tenant.is_serving.clone());
@@ -101,9 +101,9 @@ pub(super) fn stop_serving(site: &NodeContext, partition: Partition) {
 }
 
 /// Lets others take the partition at once. Without it they would have to wait for the end of the lease.
-async fn release(site: &NodeContext, hold: Hold) {
+async fn release(site: &NodeContext, hold: FencingToken) {
     let partition = hold.partition();
-    let releasing = Releasing::new(hold, LoadNonce::new(Uuid::new_v4()));
+    let releasing = ReleasePartition::new(hold, LoadNonce::new(Uuid::new_v4()));
     if let Err(error) = site.gateway.drive(releasing, site.poll_timeout()).await {
         tracing::warn!(%partition, %error, "the partition could not be released");
     }

@@ -8,7 +8,7 @@ use std::{
 
 use axum::http::{HeaderMap, Method};
 use bytes::Bytes;
-use ratified_cluster::routing::{Heard, Owner};
+use ratified_cluster::routing::{ForwardFailure, Owner};
 use ratified_protocol::{HOPS_HEADER, NOT_OWNER_HEADER, PARTITION_HEADER, StoreId};
 use tokio::time::{Instant, sleep};
 
@@ -123,27 +123,28 @@ impl PeerClient {
     /// Sends a request on to the owner of the partition that is named, and waits for the answer.
     ///
     /// # Errors
-    /// See [`Heard`].
+    /// See [`ForwardFailure`].
     pub(crate) async fn send(
         &self,
         errand: &ForwardedRequest,
         owner: &Owner,
         named: &StoreId,
-    ) -> Result<PeerResponse, Heard> {
+    ) -> Result<PeerResponse, ForwardFailure> {
         let url = format!("{}{}", owner.url.trim_end_matches('/'), errand.path_and_query);
         let request = self.client().request(errand.method.clone(), url).headers(errand.headers.clone());
         let request = request.header(HOPS_HEADER, "1").header(PARTITION_HEADER, named.to_string());
         let response = request.body(errand.body.clone()).send().await.map_err(|error| {
-            let heard = if error.is_connect() || error.is_builder() { Heard::Unreached } else { Heard::Cut };
+            let heard =
+                if error.is_connect() || error.is_builder() { ForwardFailure::Unreached } else { ForwardFailure::Cut };
             self.failed(&owner.url, error);
             heard
         })?;
         self.failures().remove(&owner.url);
         if response.headers().contains_key(NOT_OWNER_HEADER) {
-            return Err(Heard::NotOwner);
+            return Err(ForwardFailure::NotOwner);
         }
         let (status, headers) = (response.status().as_u16(), response.headers().clone());
-        let body = response.bytes().await.map_err(|_| Heard::Cut)?;
+        let body = response.bytes().await.map_err(|_| ForwardFailure::Cut)?;
         Ok(PeerResponse { status, headers, body })
     }
 

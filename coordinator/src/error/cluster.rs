@@ -1,6 +1,6 @@
 //! Why a coordinator is no member of its cluster.
 
-use ratified_cluster::{Keys, Partitions, machine::Stop, schema::ClusterState};
+use ratified_cluster::{Keys, Partitions, machine::MachineError, schema::ClusterState};
 use thiserror::Error;
 use uuid::Uuid;
 
@@ -41,7 +41,7 @@ pub enum ClusterError {
     State(ClusterState),
     /// etcd rejected a request that is needed to join.
     #[error("cannot join the cluster: {0}; check etcd, and that etcd_user may read and write under etcd_prefix")]
-    Etcd(#[from] Stop),
+    Etcd(#[from] MachineError),
     /// etcd now holds a different store than the one this coordinator joined.
     #[error(
         "etcd now holds store {found} instead of {expected}; check etcd_endpoints and etcd_prefix before restarting"

@@ -35,10 +35,10 @@ pub enum StartError {
 
 impl StartError {
     /// Whether the cause is an I/O error rather than the configuration or the stored data. Restart once it is fixed.
-    pub fn is_of_the_disk(&self) -> bool {
+    pub fn is_io_error(&self) -> bool {
         match self {
-            Self::Store(error) => error.is_of_the_disk(),
-            Self::Failed(failure) => failure.is_of_the_disk(),
+            Self::Store(error) => error.is_io_error(),
+            Self::Failed(failure) => failure.is_io_error(),
             Self::Config(_) | Self::System { .. } => false,
         }
     }
@@ -49,7 +49,7 @@ impl StartError {
 #[non_exhaustive]
 pub enum Failure {
     /// The store cannot be loaded.
-    #[error("the load {verdict}: {0}", verdict = if _0.is_of_the_disk() { "failed" } else { "was rejected" })]
+    #[error("the load {verdict}: {0}", verdict = if _0.is_io_error() { "failed" } else { "was rejected" })]
     Load(#[source] LoadError),
     /// The store failed while serving. A new coordinator may be started on it.
     #[error("the store failed: {0}")]
@@ -67,9 +67,9 @@ pub enum Failure {
 
 impl Failure {
     /// Whether the cause is an I/O error rather than the configuration or the stored data. Restart once it is fixed.
-    pub fn is_of_the_disk(&self) -> bool {
+    pub fn is_io_error(&self) -> bool {
         match self {
-            Self::Load(error) => error.is_of_the_disk(),
+            Self::Load(error) => error.is_io_error(),
             Self::Storage(_) => true,
             Self::LostOwnership(_) | Self::Cluster(_) | Self::Defect(_) => false,
         }

@@ -2,7 +2,7 @@
 
 use ratified_cluster::{
     log::Loaded,
-    ownership::Hold,
+    ownership::FencingToken,
     schema::{Batch, Change, ClusterState, Meta},
 };
 use ratified_core::{Lineage, Restoration, StorePart};
@@ -10,7 +10,7 @@ use ratified_protocol::StoreId;
 use uuid::Uuid;
 
 use super::{
-    MoveError, Progress, Step, Tell,
+    MoveError, Progress, ProgressCallback, Step,
     etcd_session::{EtcdSession, Records},
 };
 use crate::{backup::new_restoration, config::Config, error::check_cluster_state, store::StoreContents};
@@ -32,7 +32,7 @@ pub struct Accepted {
 ///
 /// # Errors
 /// See [`MoveError`]. Once started, it must be repeated until it succeeds before the store can be served.
-pub async fn accept_restore(config: &Config, tell: &mut Tell<'_>) -> Result<Accepted, MoveError> {
+pub async fn accept_restore(config: &Config, tell: &mut ProgressCallback<'_>) -> Result<Accepted, MoveError> {
     let remote = EtcdSession::connect(config, tell).await?;
     let mut view = remote.wait_until_no_members(tell).await?;
     if view.meta.record.state != ClusterState::Accepting {
@@ -78,7 +78,7 @@ struct Accepting<'a> {
 
 impl Accepting<'_> {
     /// Restores a partition, unless an earlier attempt did: by one batch, so that it is restored once.
-    async fn restore(&mut self, hold: &Hold, loaded: Loaded) -> Result<(), MoveError> {
+    async fn restore(&mut self, hold: &FencingToken, loaded: Loaded) -> Result<(), MoveError> {
         let found = StoreContents::decode(&loaded.records)?;
         if found.store.cluster_id() == self.accepted.store {
             self.accepted.clients += found.blocked_clients();
@@ -95,14 +95,14 @@ impl Accepting<'_> {
     }
 
     /// Lets a partition that was never served know of the restore, too: clients may have been told of it since.
-    async fn begin(&mut self, hold: &Hold, loaded: Loaded) -> Result<(), MoveError> {
+    async fn begin(&mut self, hold: &FencingToken, loaded: Loaded) -> Result<(), MoveError> {
         let Some(lineage) = self.lineage.clone() else { return Ok(()) };
         let store = StoreId::new(self.accepted.store, hold.claim().loads);
-        let history = vec![(store.newest_loads(), self.remote.nonce)];
+        let history = vec![(store.max_load_count(), self.remote.nonce)];
         self.write(hold, loaded, StoreContents { store, batch: 1, history, lineage, part: StorePart::default() }).await
     }
 
-    async fn write(&self, hold: &Hold, loaded: Loaded, wanted: StoreContents) -> Result<(), MoveError> {
+    async fn write(&self, hold: &FencingToken, loaded: Loaded, wanted: StoreContents) -> Result<(), MoveError> {
         let number = wanted.batch;
         let wanted = wanted.into_records()?;
         MoveError::check_loadable(wanted.iter().map(|(key, value)| (key.to_vec(), value.to_vec())))?;

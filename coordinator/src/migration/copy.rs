@@ -6,7 +6,7 @@ use ratified_core::{Lineage, LoadHistory, StorePart};
 use ratified_protocol::{LoadNonce, StoreId};
 use uuid::Uuid;
 
-use super::{MoveError, Progress, Step, Tell};
+use super::{MoveError, Progress, ProgressCallback, Step};
 use crate::{
     backup::write_contents,
     config::Config,
@@ -40,7 +40,7 @@ pub(super) fn check_vacant(config: &Config, occupant: &TargetState, cluster_id: 
 pub(super) fn merge_partitions(parts: Vec<StoreContents>, store: StoreId, nonce: LoadNonce) -> StoreContents {
     let histories: Vec<_> = parts.iter().map(|part| part.history.clone()).collect();
     let mut history = LoadHistory::join(&histories);
-    history.push((store.newest_loads(), nonce));
+    history.push((store.max_load_count(), nonce));
     let lineage = parts.iter().map(|part| part.lineage.clone()).reduce(Lineage::join).unwrap_or_default();
     let part = StorePart::join(parts.into_iter().map(|part| part.part).collect());
     StoreContents { store, batch: 0, history, lineage, part }
@@ -51,7 +51,7 @@ pub(super) fn write_and_verify(
     store: &mut EmbeddedStore,
     contents: StoreContents,
     all: u64,
-    tell: &mut Tell<'_>,
+    tell: &mut ProgressCallback<'_>,
 ) -> Result<(), MoveError> {
     tell(Step::Write.started(all));
     write_contents(store, contents.clone(), &mut |done| {
@@ -68,8 +68,9 @@ pub(super) fn write_and_verify(
 
 /// Checks that a copy holds exactly these contents, and that a coordinator can load it.
 pub(super) fn verify(expected: StoreContents, map: BTreeMap<Vec<u8>, Vec<u8>>) -> Result<(), MoveError> {
-    let differs =
-        |key: &[u8]| StoreError::damaged(codec::place(key), "verification failed: the copy differs from the source");
+    let differs = |key: &[u8]| {
+        StoreError::damaged(codec::describe_key(key), "verification failed: the copy differs from the source")
+    };
     let mut count = 0;
     for change in expected.into_changes() {
         let change = change?;

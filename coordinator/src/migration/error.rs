@@ -1,8 +1,8 @@
 //! Why a store was not moved.
 
 use ratified_cluster::{
-    machine::Stop,
-    migration::{Occupied, Oversized},
+    machine::MachineError,
+    migration::{Occupied, OutcomesTooLarge},
     schema::EntryError,
 };
 use ratified_core::LineageFull;
@@ -28,7 +28,7 @@ pub enum MoveError {
     Gateway(#[from] GatewayError),
     /// An etcd request timed out or was rejected.
     #[error("{0}")]
-    Etcd(#[from] Stop),
+    Etcd(#[from] MachineError),
     /// The data directory or PostgreSQL cannot be read or written.
     #[error(transparent)]
     Store(#[from] StoreError),
@@ -42,7 +42,7 @@ pub enum MoveError {
     #[error(
         "{0}; start the coordinator once with max_outcomes_per_client = 10000, which drops the oldest, and try again"
     )]
-    Oversized(#[from] Oversized),
+    Oversized(#[from] OutcomesTooLarge),
     /// A record exceeds `etcd_max_entry_bytes`.
     #[error(transparent)]
     Entry(#[from] EntryError),
@@ -59,10 +59,10 @@ pub enum MoveError {
 
 impl MoveError {
     /// Whether the cause is an I/O failure of the disk or etcd, which a retry may fix.
-    pub fn is_of_the_disk(&self) -> bool {
+    pub fn is_io_error(&self) -> bool {
         match self {
-            Self::Store(error) => error.is_of_the_disk(),
-            Self::Etcd(stop) => matches!(stop, Stop::TimedOut { .. }),
+            Self::Store(error) => error.is_io_error(),
+            Self::Etcd(stop) => matches!(stop, MachineError::TimedOut { .. }),
             _ => false,
         }
     }

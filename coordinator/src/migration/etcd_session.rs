@@ -9,18 +9,18 @@ use std::{
 use bytes::Bytes;
 use ratified_cluster::{
     Keys, NodeId, View,
-    etcd::{Answer, Txn},
-    log::{Loaded, Loading},
-    machine::{Machine, Progress as Goes, Stop},
-    membership::{Looking, Probing},
-    migration::{Settling, fill},
-    ownership::{Claimed, Claiming, Hold},
-    schema::{Claim, Meta, Seen, Tenure},
+    etcd::{Txn, TxnResponse},
+    log::{LoadPartition, Loaded},
+    machine::{Machine, MachineError, Progress as Goes},
+    membership::{ProbeCompares, ReadView},
+    migration::{FinishMigration, import_records},
+    ownership::{ClaimPartition, ClaimResult, FencingToken},
+    schema::{Claim, ClaimState, Meta, Stored},
 };
 use ratified_protocol::LoadNonce;
 use uuid::Uuid;
 
-use super::{MoveError, Progress, Step, Tell};
+use super::{MoveError, Progress, ProgressCallback, Step};
 use crate::{
     config::Config,
     store::{
@@ -55,7 +55,7 @@ pub(super) struct EtcdSession {
 impl EtcdSession {
     /// Finds an etcd that can be used. Until it has answered, how long it is still waited for is told at once and then now and
     /// then.
-    pub(super) async fn connect(config: &Config, tell: &mut Tell<'_>) -> Result<Self, MoveError> {
+    pub(super) async fn connect(config: &Config, tell: &mut ProgressCallback<'_>) -> Result<Self, MoveError> {
         config.check_etcd()?;
         let remote = Self {
             gateway: Gateway::new(GatewayOptions::from_config(&config.etcd))?,
@@ -70,13 +70,13 @@ impl EtcdSession {
         let longest = remote.patience.saturating_add(one.saturating_mul(2));
         let probed = async {
             remote.gateway.discover::<MoveError>(&remote.keys, remote.patience).await?;
-            remote.drive(Probing(remote.keys.clone())).await.map_err(MoveError::from)
+            remote.drive(ProbeCompares(remote.keys.clone())).await.map_err(MoveError::from)
         };
         telling(probed, longest, tell).await?;
         Ok(remote)
     }
 
-    pub(super) async fn drive<M: Machine>(&self, machine: M) -> Result<M::Done, Stop> {
+    pub(super) async fn drive<M: Machine>(&self, machine: M) -> Result<M::Done, MachineError> {
         self.gateway.drive(machine, self.patience).await
     }
 
@@ -91,12 +91,12 @@ impl EtcdSession {
                 self.keys.prefix()
             ))
         };
-        let looked = self.drive(Looking::new(self.keys.clone())).await;
-        looked.map_err(|stop| if matches!(stop, Stop::Restored(_)) { nothing() } else { stop.into() })
+        let looked = self.drive(ReadView::new(self.keys.clone())).await;
+        looked.map_err(|stop| if matches!(stop, MachineError::Restored(_)) { nothing() } else { stop.into() })
     }
 
     /// The same, once no coordinator of it lives. One that was killed counts as alive as long as its lease does.
-    pub(super) async fn wait_until_no_members(&self, tell: &mut Tell<'_>) -> Result<View, MoveError> {
+    pub(super) async fn wait_until_no_members(&self, tell: &mut ProgressCallback<'_>) -> Result<View, MoveError> {
         let end = Instant::now() + self.lease_ttl * LEASES;
         let mut is_told = false;
         loop {
@@ -117,34 +117,34 @@ impl EtcdSession {
     }
 
     /// Takes every partition, whoever has it, with at least so many loads; `place` is what is told of the owner.
-    pub(super) async fn claim_all(&self, view: &View, loads: u64, place: &str) -> Result<Vec<Hold>, MoveError> {
+    pub(super) async fn claim_all(&self, view: &View, loads: u64, place: &str) -> Result<Vec<FencingToken>, MoveError> {
         let mut holds = Vec::new();
         for partition in view.meta.record.partitions.all() {
             let (node, nonce, url) = (self.node, self.nonce, place.to_owned());
-            let claim = Claim { loads, node, url, tenure: Tenure::Free, nonce };
-            match self.drive(Claiming::by_stranger(self.keys.clone(), view, partition, claim)).await? {
-                Claimed::Ours(hold) => holds.push(*hold),
-                Claimed::Missed => return Err(MoveError::rejected(NOT_ALONE)),
+            let claim = Claim { loads, node, url, tenure: ClaimState::Free, nonce };
+            match self.drive(ClaimPartition::for_maintenance(self.keys.clone(), view, partition, claim)).await? {
+                ClaimResult::Ours(hold) => holds.push(*hold),
+                ClaimResult::Missed => return Err(MoveError::rejected(NOT_ALONE)),
             }
         }
         Ok(holds)
     }
 
     /// Reads a partition back.
-    pub(super) async fn load(&self, hold: &Hold, of: &Meta) -> Result<Loaded, Stop> {
-        self.drive(Loading::new(hold.clone(), of.partitions, codec::LAYOUT)).await
+    pub(super) async fn load(&self, hold: &FencingToken, of: &Meta) -> Result<Loaded, MachineError> {
+        self.drive(LoadPartition::new(hold.clone(), of.partitions, codec::LAYOUT)).await
     }
 
     /// Fills a partition that has nothing. `done` records, of all, were written before.
     pub(super) async fn write_partition(
         &self,
-        hold: &Hold,
+        hold: &FencingToken,
         records: &Records,
         (done, all): (u64, u64),
-        tell: &mut Tell<'_>,
+        tell: &mut ProgressCallback<'_>,
     ) -> Result<(), MoveError> {
-        let folding = fill(hold.clone(), codec::LAYOUT, records)?;
-        let keys = folding.left().max(1) as u64;
+        let folding = import_records(hold.clone(), codec::LAYOUT, records)?;
+        let keys = folding.remaining_keys().max(1) as u64;
         let told = Told {
             machine: folding,
             tell: |left: usize| {
@@ -157,8 +157,13 @@ impl EtcdSession {
     }
 
     /// Makes something else of the cluster if all partitions are still ours.
-    pub(super) async fn set_meta(&self, seen: &Seen<Meta>, wanted: Meta, holds: Vec<Hold>) -> Result<(), MoveError> {
-        match self.drive(Settling::new(self.keys.clone(), seen.clone(), wanted, holds)).await? {
+    pub(super) async fn set_meta(
+        &self,
+        seen: &Stored<Meta>,
+        wanted: Meta,
+        holds: Vec<FencingToken>,
+    ) -> Result<(), MoveError> {
+        match self.drive(FinishMigration::new(self.keys.clone(), seen.clone(), wanted, holds)).await? {
             true => Ok(()),
             false => Err(MoveError::rejected(NOT_ALONE)),
         }
@@ -166,7 +171,7 @@ impl EtcdSession {
 }
 
 /// Waits for an answer of etcd, and tells how long it has.
-async fn telling<T>(answer: impl Future<Output = T>, longest: Duration, tell: &mut Tell<'_>) -> T {
+async fn telling<T>(answer: impl Future<Output = T>, longest: Duration, tell: &mut ProgressCallback<'_>) -> T {
     let (mut answer, mut waited) = (pin!(answer), Duration::ZERO);
     loop {
         tell(Progress { step: Step::Reach, done: waited.as_secs(), all: longest.as_secs() });
@@ -179,20 +184,20 @@ async fn telling<T>(answer: impl Future<Output = T>, longest: Duration, tell: &m
 
 /// A fold that tells how much is left.
 struct Told<F> {
-    machine: ratified_cluster::compaction::Folding,
+    machine: ratified_cluster::compaction::CompactLog,
     tell: F,
 }
 
 impl<F: FnMut(usize)> Machine for Told<F> {
-    type Done = ratified_cluster::compaction::Folded;
+    type Done = ratified_cluster::compaction::FinishedCompaction;
 
     fn command(&self) -> Txn {
         self.machine.command()
     }
 
-    fn answer(&mut self, answer: Answer) -> Result<Goes<Self::Done>, Stop> {
+    fn answer(&mut self, answer: TxnResponse) -> Result<Goes<Self::Done>, MachineError> {
         let goes = self.machine.answer(answer)?;
-        (self.tell)(self.machine.left());
+        (self.tell)(self.machine.remaining_keys());
         Ok(goes)
     }
 }
@@ -210,7 +215,7 @@ mod tests {
         config.etcd.endpoints = vec![NOWHERE.parse().unwrap()];
         let mut told = Vec::new();
         let reached = EtcdSession::connect(&config, &mut |progress| told.push(progress.to_string())).await;
-        assert!(reached.is_err_and(|error| error.is_of_the_disk()), "it may be tried again");
+        assert!(reached.is_err_and(|error| error.is_io_error()), "it may be tried again");
         assert_eq!(told[0], "connecting to etcd: 0 s of at most 64 s");
         assert_eq!(told[1], "connecting to etcd: 5 s of at most 64 s");
         assert_eq!(told[12], "connecting to etcd: 60 s of at most 64 s");

@@ -87,7 +87,7 @@ pub enum Step {
 }
 
 /// A progress callback, called at the start of each step and periodically during it.
-pub type Tell<'a> = dyn FnMut(Progress) + 'a;
+pub type ProgressCallback<'a> = dyn FnMut(Progress) + 'a;
 
 impl Step {
     fn started(self, all: u64) -> Progress {

@@ -2,13 +2,13 @@
 
 use ratified_cluster::{
     View,
-    migration::claims_of,
+    migration::tokens_for_nonce,
     schema::{ClusterState, Meta},
 };
 use ratified_protocol::StoreId;
 
 use super::{
-    MoveError, Moved, Step, Tell,
+    MoveError, Moved, ProgressCallback, Step,
     copy::{check_vacant, merge_partitions, open_target, write_and_verify},
     etcd_session::EtcdSession,
 };
@@ -23,7 +23,7 @@ use crate::{
 ///
 /// # Errors
 /// See [`MoveError`]. The copy in etcd stays authoritative until [`Step::GiveUp`].
-pub async fn to_dir(config: &Config, tell: &mut Tell<'_>) -> Result<Moved, MoveError> {
+pub async fn to_dir(config: &Config, tell: &mut ProgressCallback<'_>) -> Result<Moved, MoveError> {
     let remote = EtcdSession::connect(config, tell).await?;
     let view = remote.read_view().await?;
     let Meta { cluster_id, state, .. } = view.meta.record;
@@ -64,13 +64,13 @@ fn go_on(
     view: &View,
     store: &EmbeddedStore,
     occupant: &TargetState,
-    tell: &mut Tell<'_>,
+    tell: &mut ProgressCallback<'_>,
 ) -> Result<Moved, MoveError> {
     let newest = view.claims.values().max_by_key(|claim| claim.record.loads);
     let (loads, place) = newest.map_or((0, "?"), |claim| (claim.record.loads, claim.record.url.as_str()));
     let cluster_id = view.meta.record.cluster_id;
     match occupant {
-        TargetState::UnfinishedImport(nonce, _) if claims_of(&remote.keys, view, *nonce).is_some() => {
+        TargetState::UnfinishedImport(nonce, _) if tokens_for_nonce(&remote.keys, view, *nonce).is_some() => {
             tell(Step::Enable.started(0));
             store.finish_import()?;
         }

@@ -2,16 +2,16 @@
 
 use ratified_cluster::{
     Partitions,
-    membership::Founding,
-    migration::{Emptying, check_vacant, claims_of},
-    ownership::Hold,
+    membership::BootstrapCluster,
+    migration::{ResetCluster, check_vacant, tokens_for_nonce},
+    ownership::FencingToken,
     schema::{ClusterState, Meta},
 };
 use ratified_core::LoadHistory;
 use ratified_protocol::{LoadNonce, StoreId};
 
 use super::{
-    MoveError, Moved, Progress, Step, Tell,
+    MoveError, Moved, Progress, ProgressCallback, Step,
     etcd_session::{EtcdSession, Records},
 };
 use crate::{
@@ -23,7 +23,7 @@ use crate::{
 ///
 /// # Errors
 /// See [`MoveError`]. The directory stays authoritative until [`Step::GiveUp`].
-pub async fn to_etcd(config: &Config, tell: &mut Tell<'_>) -> Result<Moved, MoveError> {
+pub async fn to_etcd(config: &Config, tell: &mut ProgressCallback<'_>) -> Result<Moved, MoveError> {
     let (store, notice) = EmbeddedStore::open_for_export(&config.data_dir)?;
     let remote = EtcdSession::connect(config, tell).await?;
     if let Some(notice) = notice {
@@ -37,19 +37,19 @@ pub async fn to_etcd(config: &Config, tell: &mut Tell<'_>) -> Result<Moved, Move
     })?;
     let read = StoreContents::decode(map)?;
     let (from, partitions) = (read.store.clone(), config.etcd.partitions);
-    let moved = StoreId::new(from.cluster_id(), from.newest_loads().saturating_add(1));
+    let moved = StoreId::new(from.cluster_id(), from.max_load_count().saturating_add(1));
     let parts = cut(read, &moved, partitions, remote.nonce)?;
     let all: u64 = parts.iter().map(|part| part.len() as u64).sum();
 
     let importing = Meta { cluster_id: from.cluster_id(), partitions, state: ClusterState::Importing };
-    remote.drive(Founding::new(remote.keys.clone(), importing)).await?;
+    remote.drive(BootstrapCluster::new(remote.keys.clone(), importing)).await?;
     let view = remote.read_view().await?;
-    check_vacant(&view, from.cluster_id(), from.newest_loads())?;
-    if !remote.drive(Emptying::new(remote.keys.clone(), &view, importing)).await? {
+    check_vacant(&view, from.cluster_id(), from.max_load_count())?;
+    if !remote.drive(ResetCluster::new(remote.keys.clone(), &view, importing)).await? {
         return Err(MoveError::rejected("another move to this etcd_prefix is running; the source is unchanged"));
     }
     let view = remote.read_view().await?;
-    let holds = remote.claim_all(&view, moved.newest_loads(), &config.data_dir.display().to_string()).await?;
+    let holds = remote.claim_all(&view, moved.max_load_count(), &config.data_dir.display().to_string()).await?;
     write(&remote, &holds, &parts, all, tell).await?;
     compare(&remote, &holds, &parts, &importing, all, tell).await?;
 
@@ -72,12 +72,12 @@ async fn go_on(
     remote: &EtcdSession,
     store: &EmbeddedStore,
     notice: &MigrationNotice,
-    tell: &mut Tell<'_>,
+    tell: &mut ProgressCallback<'_>,
 ) -> Result<Moved, MoveError> {
     let elsewhere = || MoveError::rejected(format!("the store was already moved: {}", notice.text));
     let view = remote.read_view().await.map_err(|_| elsewhere())?;
     let Meta { cluster_id, state, .. } = view.meta.record;
-    match (state, claims_of(&remote.keys, &view, notice.nonce)) {
+    match (state, tokens_for_nonce(&remote.keys, &view, notice.nonce)) {
         (ClusterState::Importing, Some(holds)) => {
             tell(Step::Enable.started(0));
             remote.set_meta(&view.meta, Meta { state: ClusterState::Ready, ..view.meta.record }, holds).await?;
@@ -98,7 +98,7 @@ fn cut(
 ) -> Result<Vec<Records>, MoveError> {
     let StoreContents { history, lineage, part, .. } = read;
     let mut history = LoadHistory::join(&[history]);
-    history.push((moved.newest_loads(), nonce));
+    history.push((moved.max_load_count(), nonce));
     let parts = part.split(partitions.count().into(), |client| partitions.of(client).number().into());
     let encode = |part| -> Result<Records, MoveError> {
         let (store, history, lineage) = (moved.clone(), history.clone(), lineage.clone());
@@ -111,10 +111,10 @@ fn cut(
 
 async fn write(
     remote: &EtcdSession,
-    holds: &[Hold],
+    holds: &[FencingToken],
     parts: &[Records],
     all: u64,
-    tell: &mut Tell<'_>,
+    tell: &mut ProgressCallback<'_>,
 ) -> Result<(), MoveError> {
     tell(Step::Write.started(all));
     let mut done = 0;
@@ -127,11 +127,11 @@ async fn write(
 
 async fn compare(
     remote: &EtcdSession,
-    holds: &[Hold],
+    holds: &[FencingToken],
     parts: &[Records],
     of: &Meta,
     all: u64,
-    tell: &mut Tell<'_>,
+    tell: &mut ProgressCallback<'_>,
 ) -> Result<(), MoveError> {
     let mut done = 0;
     for (hold, part) in holds.iter().zip(parts) {

@@ -14,7 +14,7 @@ use crate::{
     store::{ErrorKind, Store},
     telemetry::metrics::Metrics,
     writer,
-    writer::{Drawn, Inbox, Room, Writer, WriterExit, WriterThreads},
+    writer::{BatchCapacity, Inbox, RandomIds, Writer, WriterExit, WriterThreads},
 };
 
 /// Loads a partition from its store and serves it until it is told to stop; `loaded` is called when requests are carried
@@ -42,8 +42,8 @@ fn load_and_serve(
 ) -> Result<(), Failure> {
     let began = Instant::now();
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
-    let room = Room { requests: config.max_batch_requests, bytes: config.max_batch_bytes };
-    let loaded = writer::load(store.as_mut(), config.limits, room, clock.as_ref(), Drawn::at_random());
+    let room = BatchCapacity { requests: config.max_batch_requests, bytes: config.max_batch_bytes };
+    let loaded = writer::load(store.as_mut(), config.limits, room, clock.as_ref(), RandomIds::generate());
     let loaded = loaded.map_err(Failure::Load)?;
     metrics.record_load(began.elapsed());
     metrics.track_store(&store.status());
@@ -51,7 +51,8 @@ fn load_and_serve(
         shared.record_load(tenancy.partition(), began.elapsed(), &store.status());
     }
     let (history, records, is_shared) = (loaded.history.clone(), loaded.records, store.is_shared());
-    let inbox = Inbox::new(clock.clone(), config.max_queue, config.max_queue_bytes).among(tenancy.queue_usage());
+    let inbox =
+        Inbox::new(clock.clone(), config.max_queue, config.max_queue_bytes).with_shared_usage(tenancy.queue_usage());
     let inbox = Arc::new(inbox);
     let writer = WriterThreads::start(Writer::new(loaded, store, inbox.clone(), clock, metrics.clone(), config))
         .map_err(|e| Failure::Defect(format!("cannot start the writer threads: {e}")))?;

@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use ratified_cluster::{NodeId, Partition, Partitions, View, ownership::holder};
+use ratified_cluster::{NodeId, Partition, Partitions, View, ownership::owner_of};
 use ratified_core::LoadHistory;
 use ratified_protocol::Code;
 use tokio::{
@@ -20,7 +20,7 @@ use tokio::{
 use super::store_headers::StoreHeaders;
 use crate::{
     store::{StoreStatus, etcd::EtcdHealth},
-    writer::{Inbox, Queued},
+    writer::{Inbox, QueueUsage},
 };
 
 /// How long a call is left to what is known without etcd, where that is not heard.
@@ -81,7 +81,7 @@ pub(crate) struct PartitionTable {
     slots: Vec<watch::Sender<Slot>>,
     tenancies: AtomicU64,
     /// What waits for all partitions that are served here.
-    queued: Arc<Queued>,
+    queued: Arc<QueueUsage>,
     /// Set if the store is in etcd.
     health: OnceLock<Arc<EtcdHealth>>,
     /// Set if the store is not in etcd.
@@ -197,7 +197,7 @@ impl PartitionTable {
     /// Where another node is reached that has the partition, as far as this one has seen.
     pub(crate) fn owner_url(&self, partition: Partition) -> Option<String> {
         let ClusterObservation { node, view, .. } = self.observation()?;
-        let owner = holder(&view, partition).filter(|holder| *holder != node)?;
+        let owner = owner_of(&view, partition).filter(|holder| *holder != node)?;
         view.members.get(&owner).map(|member| member.url.clone())
     }
 
@@ -256,7 +256,7 @@ impl PartitionTable {
 
 impl RouteRegistration {
     /// What waits for all partitions of the process.
-    pub(crate) fn queue_usage(&self) -> Arc<Queued> {
+    pub(crate) fn queue_usage(&self) -> Arc<QueueUsage> {
         self.doors.queued.clone()
     }
 
@@ -308,7 +308,7 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
-    use crate::{clock::SystemClock, writer::Refused};
+    use crate::{clock::SystemClock, writer::SubmitError};
 
     fn open() -> ServingPartition {
         let inbox = Arc::new(Inbox::new(Arc::new(SystemClock::new()), 10, 1000));
@@ -330,7 +330,7 @@ mod tests {
                 };
                 match open.inbox.submit(request, 0) {
                     Ok(_) => "taken",
-                    Err(Refused::Closed(_)) => "closed",
+                    Err(SubmitError::Closed(_)) => "closed",
                     Err(_) => "full",
                 }
             }
@@ -366,7 +366,7 @@ mod tests {
         let late = open();
         let inbox = late.inbox.clone();
         tenancy.start_serving(late);
-        assert!(inbox.take(crate::writer::Room { requests: 1, bytes: 1 }).stop, "its writer ends");
+        assert!(inbox.take(crate::writer::BatchCapacity { requests: 1, bytes: 1 }).stop, "its writer ends");
         drop(tenancy);
         assert_eq!(ask(&doors), "ended");
         let _next = doors.register(Partition::FIRST);

@@ -33,7 +33,7 @@
 //! | transaction | 2 | Version 1, then the check-back settings |
 //! | outcome | 2 | A decision that came from a check-back |
 
-use ratified_cluster::schema::{Home, Layout};
+use ratified_cluster::schema::{Layout, Placement};
 use ratified_core::{
     CheckBackRecord, ClientRecord, Key, Lineage, Origin, OutcomeRecord, Record, TransactionRecord, Uptime, Write,
 };
@@ -185,12 +185,12 @@ pub fn encode_key(key: &Key) -> Vec<u8> {
 /// its cell.
 pub const LAYOUT: Layout = Layout(home);
 
-fn home(key: &[u8]) -> Home<'_> {
+fn home(key: &[u8]) -> Placement<'_> {
     let name = |rest: &'_ [u8]| rest.iter().position(|b| *b == 0).unwrap_or(rest.len());
     match key.split_first() {
-        Some((&(CLIENT | OUTCOME), rest)) => Home::Cell(rest.get(..name(rest)).unwrap_or(rest)),
-        Some((&(TRANSACTION | ACK | PAYLOAD), rest)) => Home::Client(rest.get(..name(rest)).unwrap_or(rest)),
-        _ => Home::Partition,
+        Some((&(CLIENT | OUTCOME), rest)) => Placement::Cell(rest.get(..name(rest)).unwrap_or(rest)),
+        Some((&(TRANSACTION | ACK | PAYLOAD), rest)) => Placement::Client(rest.get(..name(rest)).unwrap_or(rest)),
+        _ => Placement::Partition,
     }
 }
 
@@ -394,11 +394,11 @@ fn name<T: std::str::FromStr<Err: std::fmt::Display>>(key: &[u8], bytes: &[u8]) 
 }
 
 fn damaged(key: &[u8], problem: impl Into<String>) -> StoreError {
-    StoreError::damaged(place(key), problem)
+    StoreError::damaged(describe_key(key), problem)
 }
 
 /// A key for people: tag, name, id, participant; hexadecimal where it is none of these.
-pub fn place(key: &[u8]) -> String {
+pub fn describe_key(key: &[u8]) -> String {
     let Some((tag, rest)) = key.split_first() else {
         return "key (empty)".to_owned();
     };
@@ -439,3 +439,7 @@ fn hex(bytes: &[u8]) -> String {
 #[cfg(test)]
 #[path = "codec_tests.rs"]
 mod tests;
+
+// Names of earlier releases.
+#[cfg_attr(not(released_paths), doc(hidden))]
+pub use self::describe_key as place;

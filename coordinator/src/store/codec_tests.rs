@@ -6,8 +6,8 @@ use ratified_core::{
     ParticipantEntry, ParticipantRecord, SubjectRecord, TransactionRecord,
 };
 use ratified_protocol::{
-    ActKind, CheckBack, CheckpointId, EndReason, Epoch, Generation, Incarnation, Labels, Outcome, ShortText, Standing,
-    TimeoutMs, TxnState, WallTime,
+    CheckBack, CheckpointId, EndReason, Epoch, Generation, Incarnation, Labels, OperatorActionKind, Outcome, ShortText,
+    SubjectState, TimeoutMs, TxnState, WallTime,
 };
 
 use super::*;
@@ -130,12 +130,12 @@ fn audit_record() -> Record {
     let act = AuditRecord {
         time: WallTime::from_unix_millis(3000),
         at: Uptime::from_millis(30),
-        act: ActKind::Resolve,
+        act: OperatorActionKind::Resolve,
         subject: SubjectRecord::Transaction(client(), id()),
         by: ByRecord { name: Some(text("ops")), actor: Some(text("mk")), address: Some(text("::1")), trace: None },
         reason: Some(text("gone")),
-        before: Standing::Prepared,
-        after: Standing::Aborting,
+        before: SubjectState::Prepared,
+        after: SubjectState::Aborting,
         affected: 1,
     };
     Record::Audit(300, act)
@@ -316,10 +316,10 @@ fn what_was_not_written_here_is_refused_with_its_place() {
 
 #[test]
 fn a_client_and_its_outcomes_share_a_cell_and_all_of_a_client_is_its_partitions() {
-    let home = |key: &[u8]| match LAYOUT.home(key) {
-        Home::Cell(name) => format!("cell {}", String::from_utf8_lossy(name)),
-        Home::Client(name) => format!("client {}", String::from_utf8_lossy(name)),
-        Home::Partition => "partition".to_owned(),
+    let home = |key: &[u8]| match LAYOUT.placement(key) {
+        Placement::Cell(name) => format!("cell {}", String::from_utf8_lossy(name)),
+        Placement::Client(name) => format!("client {}", String::from_utf8_lossy(name)),
+        Placement::Partition => "partition".to_owned(),
     };
     let of = |key: &Key| home(&encode_key(key));
     assert_eq!(of(&Key::Client(client())), "cell c.1");

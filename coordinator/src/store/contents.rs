@@ -79,10 +79,10 @@ impl StoreContents {
         let before = self.part.records.len();
         let records: Vec<_> = self.part.records.into_iter().filter_map(|record| by.restore(record)).collect();
         let dropped = (before - records.len()) as u64;
-        let (part, history) = (StorePart { records, ..self.part }, vec![(store.newest_loads(), nonce)]);
+        let (part, history) = (StorePart { records, ..self.part }, vec![(store.max_load_count(), nonce)]);
         let mut restored = Self { store, history, lineage: by.lineage().clone(), part, ..self };
         let held = RestoreCounts { clients: restored.blocked_clients(), dropped };
-        let act = by.act(restored.part.uptime, held.clients);
+        let act = by.audit_record(restored.part.uptime, held.clients);
         restored.part.records.push(Record::Audit(restored.next_act(), act));
         (restored, held)
     }
@@ -114,7 +114,7 @@ impl StoreContents {
         let mut meta = vec![
             Meta::Format(FORMAT),
             Meta::ClusterId(store.cluster_id()),
-            Meta::Loads(store.newest_loads()),
+            Meta::Loads(store.max_load_count()),
             Meta::History(history),
         ];
         if lineage != Lineage::default() {

@@ -119,12 +119,12 @@ impl StoreError {
     }
 
     /// A rejected operation.
-    pub fn refused(action: &'static str, problem: impl ToString) -> Self {
+    pub fn rejected(action: &'static str, problem: impl ToString) -> Self {
         Self::Refused { action, problem: problem.to_string() }
     }
 
     /// Whether the cause is an I/O failure rather than the stored data.
-    pub fn is_of_the_disk(&self) -> bool {
+    pub fn is_io_error(&self) -> bool {
         matches!(self, Self::File { .. } | Self::Indeterminate { .. })
     }
 

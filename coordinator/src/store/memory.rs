@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Batch, Claim, Frozen, Pace, Store, StoreError, Visit};
+use super::{Batch, Claim, Snapshot, Store, StoreError, Throttle, Visit};
 
 /// Everything in memory: for embedders that need no durability, and for tests.
 #[derive(Debug, Clone, Default)]
@@ -43,18 +43,18 @@ impl Store for MemoryStore {
         Ok(())
     }
 
-    fn freeze(&mut self) -> Result<Box<dyn Frozen>, StoreError> {
+    fn freeze(&mut self) -> Result<Box<dyn Snapshot>, StoreError> {
         Ok(Box::new(self.clone()))
     }
 }
 
 /// A copy does not change.
-impl Frozen for MemoryStore {
+impl Snapshot for MemoryStore {
     fn batch(&self) -> u64 {
         self.last
     }
 
-    fn visit(&mut self, pace: &mut Pace<'_>, visit: &mut Visit<'_>) -> Result<(), StoreError> {
+    fn visit(&mut self, pace: &mut Throttle<'_>, visit: &mut Visit<'_>) -> Result<(), StoreError> {
         for (key, value) in &self.map {
             pace(key.len() + value.len())?;
             visit(key, value)?;

@@ -38,7 +38,7 @@ pub use log::{EmbeddedOptions, EmbeddedStore};
 pub(crate) use log::{MigrationNotice, TargetState};
 pub use memory::MemoryStore;
 use ratified_protocol::LoadNonce;
-pub use snapshot::{Frozen, Pace};
+pub use snapshot::{Snapshot, Throttle};
 pub use status::StoreStatus;
 use uuid::Uuid;
 
@@ -178,8 +178,8 @@ pub trait Store: Send {
     ///
     /// # Errors
     /// The store cannot take a snapshot. It remains usable.
-    fn freeze(&mut self) -> Result<Box<dyn Frozen>, StoreError> {
-        Err(StoreError::refused("a backup", "this store has no built-in backup; use the storage engine's tools"))
+    fn freeze(&mut self) -> Result<Box<dyn Snapshot>, StoreError> {
+        Err(StoreError::rejected("a backup", "this store has no built-in backup; use the storage engine's tools"))
     }
 
     /// Proves that the claim owned the store at some instant after the call began, so that earlier reads may be
@@ -192,6 +192,10 @@ pub trait Store: Send {
         Ok(())
     }
 }
+
+// Names of earlier releases.
+#[cfg_attr(not(released_paths), doc(hidden))]
+pub use self::{Snapshot as Frozen, Throttle as Pace};
 
 #[cfg(test)]
 mod tests {

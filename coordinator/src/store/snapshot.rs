@@ -3,10 +3,10 @@
 use super::{StoreError, Visit};
 
 /// Receives the bytes read since the previous call. It may sleep to throttle reading, or return an error to stop it.
-pub type Pace<'a> = dyn FnMut(usize) -> Result<(), StoreError> + 'a;
+pub type Throttle<'a> = dyn FnMut(usize) -> Result<(), StoreError> + 'a;
 
 /// A snapshot of a store at one synced batch. Later writes do not change it.
-pub trait Frozen: std::fmt::Debug + Send {
+pub trait Snapshot: std::fmt::Debug + Send {
     /// The number of that batch.
     fn batch(&self) -> u64;
 
@@ -14,5 +14,5 @@ pub trait Frozen: std::fmt::Debug + Send {
     ///
     /// # Errors
     /// Reading or a callback failed. The records visited so far are incomplete.
-    fn visit(&mut self, pace: &mut Pace<'_>, visit: &mut Visit<'_>) -> Result<(), StoreError>;
+    fn visit(&mut self, pace: &mut Throttle<'_>, visit: &mut Visit<'_>) -> Result<(), StoreError>;
 }

@@ -17,12 +17,12 @@ pub struct StoreStatus {
 
 impl StoreStatus {
     /// Whether the store is low on space, so that only requests that finish transactions should be accepted.
-    pub fn is_short(&self) -> bool {
+    pub fn is_low_on_space(&self) -> bool {
         self.is_short.load(Ordering::Relaxed)
     }
 
     /// Sets the low-space flag and returns its previous value.
-    pub fn set_short(&self, is_short: bool) -> bool {
+    pub fn set_low_on_space(&self, is_short: bool) -> bool {
         self.is_short.swap(is_short, Ordering::Relaxed)
     }
 

@@ -39,7 +39,7 @@ impl Compaction {
 
     /// Whether the store has no room for anything new.
     pub(super) fn is_low_on_space(&self) -> bool {
-        self.status.is_short()
+        self.status.is_low_on_space()
     }
 
     /// Remembers what was written and must be written again by somebody who knows it.

@@ -12,11 +12,11 @@ use ratified_protocol::Code;
 use tokio::sync::oneshot;
 
 use super::{
-    inbox::{Arrival, FreezeReply, Inbox},
+    inbox::{FreezeReply, Inbox, QueuedRequest},
     linger,
     linger::Linger,
     load::Loaded,
-    pipeline::{Pipeline, Release, Room},
+    pipeline::{BatchCapacity, Pipeline, Release},
     sweeps::Sweeps,
 };
 use crate::{
@@ -38,7 +38,7 @@ pub(crate) enum WriterExit {
 /// What the thread that had a turn does next.
 pub(super) enum NextAction {
     /// Sleep until something has come, with this room for requests, or this long.
-    Sleep(Room, Duration),
+    Sleep(BatchCapacity, Duration),
     /// Write this and sync it, while the other thread has the turns.
     Sync(StoreJob),
     /// The same, once the other thread was called to tell what is synced.
@@ -163,7 +163,10 @@ impl Writer {
         let result = match result {
             Err(error) if is_proof && error.kind() == ErrorKind::Indeterminate => {
                 tracing::warn!(%error, "cannot confirm ownership of the store; waiting reads fail and can be retried");
-                self.pipeline.unproven().into_iter().for_each(|(ticket, code)| self.reply(ticket, Err(code)));
+                self.pipeline
+                    .fail_ownership_check()
+                    .into_iter()
+                    .for_each(|(ticket, code)| self.reply(ticket, Err(code)));
                 Ok(())
             }
             result => result,
@@ -193,7 +196,7 @@ impl Writer {
     fn serve(&mut self) -> Result<NextAction, StoreError> {
         self.refuse_late_sync()?;
         self.release();
-        let room = self.pipeline.room_left();
+        let room = self.pipeline.remaining_capacity();
         let turn = self.inbox.take(room);
         for probe in turn.probes {
             let gauges = self.pipeline.machine().gauges(self.clock.now().uptime);
@@ -208,15 +211,15 @@ impl Writer {
             self.sweep(turn.sweep_at)?;
         }
         let mut arrivals = turn.arrivals.into_iter();
-        while self.pipeline.room_left().requests > 0 {
+        while self.pipeline.remaining_capacity().requests > 0 {
             let Some(arrival) = arrivals.next() else { break };
             self.step(arrival)?;
         }
         // The room was asked for before anything of this turn was stepped.
-        self.inbox.put_back(arrivals);
+        self.inbox.requeue(arrivals);
         self.release();
         if let Some(wait) = self.wait() {
-            return Ok(NextAction::Sleep(self.pipeline.room_left(), wait));
+            return Ok(NextAction::Sleep(self.pipeline.remaining_capacity(), wait));
         }
         let job = self.hand_over(&[])?;
         Ok(job.map_or_else(|| self.sleep(), NextAction::Sync))
@@ -269,13 +272,13 @@ impl Writer {
         Ok(())
     }
 
-    fn step(&mut self, arrival: Arrival) -> Result<(), StoreError> {
+    fn step(&mut self, arrival: QueuedRequest) -> Result<(), StoreError> {
         let ticket = Ticket(self.next_ticket);
         self.next_ticket = self.next_ticket.wrapping_add(1);
         self.replies.insert(ticket, arrival.reply);
         let (callers, staged) = (linger::caller_count(&arrival.request), self.pipeline.staged_steps());
         let input = Input::Request { ticket, request: arrival.request };
-        self.pipeline.step_in(arrival.sender.trace, arrival.now, input, arrival.bytes)?;
+        self.pipeline.step_with_trace(arrival.sender.trace, arrival.now, input, arrival.bytes)?;
         if self.pipeline.staged_steps() > staged {
             self.returning.iter_mut().for_each(|returning| returning.on_request_staged(callers));
         }
@@ -285,7 +288,7 @@ impl Writer {
     /// How long what was stepped waits for those who were just answered, if it does. Who comes meanwhile wakes a thread.
     fn wait(&self) -> Option<Duration> {
         let may_leave = self.store.is_some() && self.pipeline.staged_steps() > 0;
-        let has_room = self.pipeline.room_left().requests > 0;
+        let has_room = self.pipeline.remaining_capacity().requests > 0;
         self.returning.as_ref().filter(|_| may_leave && has_room)?.remaining_delay(Instant::now())
     }
 
@@ -313,12 +316,12 @@ impl Writer {
         let batch = self.pipeline.seal_with(meta)?;
         match &batch {
             Some(batch) => self.metrics.record_batch(steps, batch.bytes()),
-            None if self.pipeline.begin_proof() || self.begin_requested_proof() => self.is_proving = true,
+            None if self.pipeline.begin_ownership_check() || self.begin_requested_proof() => self.is_proving = true,
             None => return Ok(None),
         }
         self.returning.iter_mut().for_each(Linger::on_batch_sent);
         self.sync_began = Some(Instant::now());
-        let store = self.store.take().ok_or_else(|| StoreError::refused("write", "another batch is being written"))?;
+        let store = self.store.take().ok_or_else(|| StoreError::rejected("write", "another batch is being written"))?;
         Ok(Some(StoreJob { store, claim: self.claim, batch }))
     }
 
@@ -364,8 +367,8 @@ impl Writer {
                 }
             }
         }
-        for sweep in self.pipeline.take_again() {
-            self.sweeps.again(sweep);
+        for sweep in self.pipeline.take_unfinished_sweeps() {
+            self.sweeps.continue_next_turn(sweep);
         }
     }
 
@@ -379,7 +382,7 @@ impl Writer {
     /// There is nothing to do until the next sweep, unless there is no room for one. A sync that begins meanwhile is not
     /// told, and must be found to be late all the same.
     fn sleep(&self) -> NextAction {
-        let room = self.pipeline.room_left();
+        let room = self.pipeline.remaining_capacity();
         let sync =
             self.storage_timeout.saturating_sub(self.sync_began.map(|began| began.elapsed()).unwrap_or_default());
         let sweep = (room.requests > 0).then(|| {

@@ -6,7 +6,7 @@ use super::*;
 use crate::{
     clock::SystemClock,
     store::MemoryStore,
-    writer::{Drawn, load},
+    writer::{RandomIds, load},
 };
 
 type Told = oneshot::Receiver<Result<Answer, Code>>;
@@ -16,8 +16,8 @@ fn syncing() -> (Writer, StoreJob, Told) {
     let (clock, config) = (Arc::new(SystemClock::new()), Config::default());
     let inbox = Arc::new(Inbox::new(clock.clone(), 100, 1 << 20));
     let mut store = Box::new(MemoryStore::new());
-    let room = Room { requests: 100, bytes: 1 << 20 };
-    let loaded = load(store.as_mut(), Limits::default(), room, clock.as_ref(), Drawn::at_random()).unwrap();
+    let room = BatchCapacity { requests: 100, bytes: 1 << 20 };
+    let loaded = load(store.as_mut(), Limits::default(), room, clock.as_ref(), RandomIds::generate()).unwrap();
     let mut writer = Writer::new(loaded, store, inbox, clock, Arc::new(Metrics::new()), &config);
     let told = open(&writer, "a");
     match writer.run_turn() {

@@ -29,7 +29,7 @@ struct Ring {
 
 /// What is asked for.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Watched {
+pub struct EventFilter {
     /// The load and number that an earlier answer ended with; without it the newest are told.
     pub after: Option<(u64, u64)>,
     /// Of clients whose names start so.
@@ -71,7 +71,7 @@ impl Events {
     }
 
     /// What has happened since, waiting so long for the first of it.
-    pub async fn watch(&self, loads: u64, watched: &Watched, wait: Duration) -> Feed<EventItem> {
+    pub async fn watch(&self, loads: u64, watched: &EventFilter, wait: Duration) -> Feed<EventItem> {
         let deadline = Instant::now() + wait;
         let mut newest = self.newest.subscribe();
         let permit = if wait.is_zero() { None } else { self.watchers.try_acquire().ok() };
@@ -93,7 +93,7 @@ impl Events {
     }
 
     /// What there is, and the number of the last change that was looked at.
-    fn read(&self, loads: u64, watched: &Watched) -> (Feed<EventItem>, u64) {
+    fn read(&self, loads: u64, watched: &EventFilter) -> (Feed<EventItem>, u64) {
         let ring = self.lock();
         // The number of the last one that is no longer kept.
         let dropped = ring.newest - ring.kept.len() as u64;
@@ -122,7 +122,7 @@ impl Events {
         let seen = last.unwrap_or(ring.newest);
         let items = found.into_iter().map(|(_, (time, change))| item(*time, change)).collect();
         let mut feed = Feed::new(items, format!("{loads}.{seen}"), gap);
-        feed.visible = watched.visible.cut(prefix);
+        feed.visible = watched.visible.visible_patterns(prefix);
         (feed, seen)
     }
 
@@ -153,8 +153,8 @@ mod tests {
         (1..=count).map(begun).collect()
     }
 
-    fn all(after: Option<(u64, u64)>) -> Watched {
-        Watched { after, client_prefix: String::new(), visible: NameSet::all(), size: 1000 }
+    fn all(after: Option<(u64, u64)>) -> EventFilter {
+        EventFilter { after, client_prefix: String::new(), visible: NameSet::all(), size: 1000 }
     }
 
     /// How many items, the cursor, and whether there is a gap.
@@ -185,7 +185,7 @@ mod tests {
         let events = Events::default();
         events.push(WallTime::default(), changes("a", 4));
         events.push(WallTime::default(), changes("b", 4));
-        let of_b = |after, size| Watched { client_prefix: "b".to_owned(), size, ..all(after) };
+        let of_b = |after, size| EventFilter { client_prefix: "b".to_owned(), size, ..all(after) };
         assert_eq!(short(&events.read(1, &of_b(Some((1, 0)), 3)).0), (3, "1.7", false));
         assert_eq!(short(&events.read(1, &of_b(Some((1, 7)), 3)).0), (1, "1.8", false));
         assert_eq!(short(&events.read(1, &of_b(None, 1)).0), (1, "1.8", false), "the newest");
@@ -198,7 +198,7 @@ mod tests {
         events.push(WallTime::default(), changes("orders.1", 2));
         let orders = || std::iter::once("orders.*".parse().unwrap()).collect::<NameSet>();
         let told = |prefix: &str, after| {
-            let watched = Watched { client_prefix: prefix.to_owned(), visible: orders(), ..all(after) };
+            let watched = EventFilter { client_prefix: prefix.to_owned(), visible: orders(), ..all(after) };
             let feed = events.read(1, &watched).0;
             (feed.items.len(), feed.cursor, feed.visible)
         };
@@ -223,7 +223,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_watcher_is_woken_by_what_it_looks_for_only() {
         let events = std::sync::Arc::new(Events::default());
-        let watched = Watched { client_prefix: "b".to_owned(), ..all(Some((1, 0))) };
+        let watched = EventFilter { client_prefix: "b".to_owned(), ..all(Some((1, 0))) };
         let other = events.clone();
         let watcher = tokio::spawn(async move { other.watch(1, &watched, Duration::from_secs(30)).await });
         tokio::task::yield_now().await;
@@ -232,7 +232,7 @@ mod tests {
         assert!(!watcher.is_finished());
         events.push(WallTime::default(), changes("b", 1));
         assert_eq!(short(&watcher.await.unwrap()), (1, "1.2", false));
-        let silent = Watched { after: Some((1, 2)), ..all(None) };
+        let silent = EventFilter { after: Some((1, 2)), ..all(None) };
         assert_eq!(short(&events.watch(1, &silent, Duration::from_secs(30)).await), (0, "1.2", false));
     }
 }

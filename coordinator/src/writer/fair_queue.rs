@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashMap, VecDeque, hash_map::Entry};
 use ratified_core::{Now, Request};
 use ratified_protocol::{ClientName, ParticipantName};
 
-use super::inbox::Arrival;
+use super::inbox::QueuedRequest;
 
 /// Bytes of a body that count as much as a request.
 const BYTES_AS_ONE: usize = 16 * 1024;
@@ -45,13 +45,13 @@ type Place = (u64, u64);
 /// not asked for before.
 #[derive(Debug, Default)]
 pub(super) struct FairQueue {
-    waiting: BTreeMap<Place, (Lane, Arrival)>,
+    waiting: BTreeMap<Place, (Lane, QueuedRequest)>,
     /// How many wait of each client, and what it will have had after them.
     lanes: HashMap<Lane, (usize, u64)>,
     /// By the order of arrival.
     ages: BTreeMap<u64, Now>,
     /// What was taken and given back.
-    returned: VecDeque<Arrival>,
+    returned: VecDeque<QueuedRequest>,
     /// What whoever is served now has had.
     had: u64,
     arrived: u64,
@@ -72,7 +72,7 @@ impl FairQueue {
         self.returned.iter().map(|arrival| arrival.now).chain(waiting).min_by_key(|now| now.uptime)
     }
 
-    pub(super) fn push(&mut self, arrival: Arrival) {
+    pub(super) fn push(&mut self, arrival: QueuedRequest) {
         let lane = Lane::of(&arrival.request);
         let cost = 1 + (arrival.bytes / BYTES_AS_ONE) as u64;
         let (count, had) = self.lanes.entry(lane.clone()).or_insert((0, self.had));
@@ -84,7 +84,7 @@ impl FairQueue {
         self.waiting.insert(place, (lane, arrival));
     }
 
-    pub(super) fn pop(&mut self) -> Option<Arrival> {
+    pub(super) fn pop(&mut self) -> Option<QueuedRequest> {
         if let Some(returned) = self.returned.pop_front() {
             return Some(returned);
         }
@@ -102,12 +102,12 @@ impl FairQueue {
     }
 
     /// Gives back what was popped last: it is popped first again.
-    pub(super) fn requeue(&mut self, arrival: Arrival) {
+    pub(super) fn requeue(&mut self, arrival: QueuedRequest) {
         self.returned.push_front(arrival);
     }
 
     /// Everything, in no order.
-    pub(super) fn drain(&mut self) -> impl Iterator<Item = Arrival> + use<> {
+    pub(super) fn drain(&mut self) -> impl Iterator<Item = QueuedRequest> + use<> {
         let Self { waiting, returned, .. } = std::mem::take(self);
         returned.into_iter().chain(waiting.into_values().map(|(_, arrival)| arrival))
     }

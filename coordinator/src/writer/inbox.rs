@@ -13,16 +13,16 @@ use tokio::sync::oneshot;
 use super::{
     events::Events,
     fair_queue::FairQueue,
-    pipeline::Room,
-    queue_usage::{InboxUsage, Queued},
+    pipeline::BatchCapacity,
+    queue_usage::{InboxUsage, QueueUsage},
 };
 use crate::{
     clock::Clock,
-    store::{Frozen, StoreError},
+    store::{Snapshot, StoreError},
 };
 
 /// Takes what the store held at its last synced batch.
-pub type FreezeReply = oneshot::Sender<Result<Box<dyn Frozen>, StoreError>>;
+pub type FreezeReply = oneshot::Sender<Result<Box<dyn Snapshot>, StoreError>>;
 
 /// Places beyond the bound of the queue, for operators: they must get through when nobody else does.
 const OPERATORS_PLACES: usize = 64;
@@ -40,7 +40,7 @@ pub struct Sender {
 
 /// A request in the queue.
 #[derive(Debug)]
-pub struct Arrival {
+pub struct QueuedRequest {
     /// When it came: what its step is judged at.
     pub now: Now,
     /// What is asked.
@@ -56,7 +56,7 @@ pub struct Arrival {
 /// Why a request is not taken.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum Refused {
+pub enum SubmitError {
     /// The queue is full.
     Full,
     /// Half of the queue is this caller's own already.
@@ -69,7 +69,7 @@ pub enum Refused {
 #[derive(Debug, Default)]
 pub struct Turn {
     /// Requests, in the order in which they are to be carried out.
-    pub arrivals: Vec<Arrival>,
+    pub arrivals: Vec<QueuedRequest>,
     /// Those who want to see the state machine's numbers.
     pub probes: Vec<oneshot::Sender<(Stats, Gauges)>>,
     /// Those who want to read the store while it goes on.
@@ -115,35 +115,41 @@ pub struct Inbox {
 
 impl State {
     /// Whether there is a place for a request of this sender.
-    fn place_for(&self, sender: &Sender, bytes: usize, max_requests: usize, max_bytes: usize) -> Result<(), Refused> {
+    fn place_for(
+        &self,
+        sender: &Sender,
+        bytes: usize,
+        max_requests: usize,
+        max_bytes: usize,
+    ) -> Result<(), SubmitError> {
         let reserved = if sender.is_operator { OPERATORS_PLACES } else { 0 };
         let all = &self.part.total;
         let is_full = all.requests() >= max_requests.saturating_add(reserved);
         if is_full || (all.bytes().saturating_add(bytes) > max_bytes && !sender.is_operator) {
-            return Err(Refused::Full);
+            return Err(SubmitError::Full);
         }
         let own = sender.name.as_ref().and_then(|name| self.of_callers.get(name)).copied().unwrap_or_default();
-        if own >= max_requests.div_ceil(2) && !sender.is_operator { Err(Refused::TooMany) } else { Ok(()) }
+        if own >= max_requests.div_ceil(2) && !sender.is_operator { Err(SubmitError::TooMany) } else { Ok(()) }
     }
 
-    fn push(&mut self, arrival: Arrival) {
+    fn push(&mut self, arrival: QueuedRequest) {
         self.count(&arrival);
         self.queue.push(arrival);
     }
 
-    fn put_back(&mut self, arrival: Arrival) {
+    fn put_back(&mut self, arrival: QueuedRequest) {
         self.count(&arrival);
         self.queue.requeue(arrival);
     }
 
-    fn count(&mut self, arrival: &Arrival) {
+    fn count(&mut self, arrival: &QueuedRequest) {
         if let Some(name) = &arrival.sender.name {
             *self.of_callers.entry(name.clone()).or_default() += 1;
         }
         self.part.add(arrival.bytes);
     }
 
-    fn pop(&mut self) -> Option<Arrival> {
+    fn pop(&mut self) -> Option<QueuedRequest> {
         let arrival = self.queue.pop()?;
         self.part.remove(arrival.bytes);
         if let Some(name) = &arrival.sender.name
@@ -185,7 +191,7 @@ impl Inbox {
 
     /// The same bounds for all queues that share this.
     #[must_use]
-    pub fn among(self, all: Arc<Queued>) -> Self {
+    pub fn with_shared_usage(self, all: Arc<QueueUsage>) -> Self {
         Self { state: Mutex::new(State { part: InboxUsage::within(all), ..State::default() }), ..self }
     }
 
@@ -194,27 +200,31 @@ impl Inbox {
     ///
     /// # Errors
     /// The queue is full or closed; the request was not taken.
-    pub fn submit(&self, request: Request, bytes: usize) -> Result<oneshot::Receiver<Result<Answer, Code>>, Refused> {
-        self.submit_of(Sender::default(), request, bytes)
+    pub fn submit(
+        &self,
+        request: Request,
+        bytes: usize,
+    ) -> Result<oneshot::Receiver<Result<Answer, Code>>, SubmitError> {
+        self.submit_as(Sender::default(), request, bytes)
     }
 
     /// As [`Inbox::submit`], for this sender.
     ///
     /// # Errors
     /// The queue is full, closed, or half of it is this sender's; the request was not taken.
-    pub fn submit_of(
+    pub fn submit_as(
         &self,
         sender: Sender,
         request: Request,
         bytes: usize,
-    ) -> Result<oneshot::Receiver<Result<Answer, Code>>, Refused> {
+    ) -> Result<oneshot::Receiver<Result<Answer, Code>>, SubmitError> {
         let mut state = self.lock();
         if let Some(code) = state.closed {
-            return Err(Refused::Closed(code));
+            return Err(SubmitError::Closed(code));
         }
         state.place_for(&sender, bytes, self.max_requests, self.max_bytes)?;
         let (reply, receiver) = oneshot::channel();
-        state.push(Arrival { now: self.clock.now(), request, reply, bytes, sender });
+        state.push(QueuedRequest { now: self.clock.now(), request, reply, bytes, sender });
         if !state.is_attended && !state.is_full {
             state.is_attended = true;
             self.wake(&mut state);
@@ -230,14 +240,14 @@ impl Inbox {
     }
 
     /// Asks for what the store holds, to be read while it goes on; the writer answers when nothing is on its way to the disk.
-    pub fn freeze(&self) -> oneshot::Receiver<Result<Box<dyn Frozen>, StoreError>> {
+    pub fn freeze(&self) -> oneshot::Receiver<Result<Box<dyn Snapshot>, StoreError>> {
         self.ask_aside(|state| &mut state.freezes)
     }
 
     /// Has the writer check its ownership of the store, without using a place in the queue.
-    pub fn request_proof(&self) {
+    pub fn request_ownership_check(&self) {
         self.lock().wants_proof = true;
-        self.call();
+        self.wake_writer();
     }
 
     /// Whether [`request_proof`](Self::request_proof) was called since the last call of this.
@@ -297,12 +307,12 @@ impl Inbox {
     }
 
     /// Takes what there is, and of the requests what there is room for.
-    pub fn take(&self, room: Room) -> Turn {
+    pub fn take(&self, room: BatchCapacity) -> Turn {
         Self::turn(&mut self.lock(), room, self.clock.as_ref())
     }
 
     /// Gives back, in their order, what was taken last and found no room: it is taken first again.
-    pub fn put_back(&self, arrivals: impl DoubleEndedIterator<Item = Arrival>) {
+    pub fn requeue(&self, arrivals: impl DoubleEndedIterator<Item = QueuedRequest>) {
         let mut state = self.lock();
         for arrival in arrivals.rev() {
             match state.closed {
@@ -315,7 +325,7 @@ impl Inbox {
     }
 
     /// Sleeps until there is something to do, somebody calls, or for this long. The caller looks with [`Inbox::take`].
-    pub fn sleep(&self, room: Room, timeout: Duration) {
+    pub fn sleep(&self, room: BatchCapacity, timeout: Duration) {
         let mut state = self.lock();
         state.is_full = room.requests == 0;
         if !state.has_work() && !state.is_called {
@@ -329,7 +339,7 @@ impl Inbox {
     }
 
     /// The caller does something else for a while: whatever comes, or has come, is another thread's.
-    pub fn leave(&self) {
+    pub fn hand_off(&self) {
         let mut state = self.lock();
         (state.is_attended, state.is_full) = (false, false);
         if state.has_work() {
@@ -339,12 +349,12 @@ impl Inbox {
     }
 
     /// Has another thread, or a writer that is a task, look what there is, now or before it sleeps.
-    pub fn call(&self) {
+    pub fn wake_writer(&self) {
         self.wake(&mut self.lock());
         self.arrived.notify_one();
     }
 
-    fn turn(state: &mut State, room: Room, clock: &dyn Clock) -> Turn {
+    fn turn(state: &mut State, room: BatchCapacity, clock: &dyn Clock) -> Turn {
         let sweep_at = state.queue.oldest_arrival().unwrap_or_else(|| clock.now());
         let mut arrivals = Vec::new();
         let mut bytes = 0;

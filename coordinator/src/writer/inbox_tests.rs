@@ -16,8 +16,8 @@ impl Clock for Ticking {
     fn resume(&self, _from: ratified_core::Uptime) {}
 }
 
-const ROOM: Room = Room { requests: 10, bytes: 1 << 20 };
-const FULL: Room = Room { requests: 0, bytes: 0 };
+const ROOM: BatchCapacity = BatchCapacity { requests: 10, bytes: 1 << 20 };
+const FULL: BatchCapacity = BatchCapacity { requests: 0, bytes: 0 };
 
 fn inbox() -> Inbox {
     Inbox::new(Arc::new(SystemClock::new()), 10, 1 << 20)
@@ -34,14 +34,15 @@ fn submit(inbox: &Inbox) {
 
 #[test]
 fn queues_of_one_process_have_their_bounds_together() {
-    let all = Arc::new(Queued::default());
+    let all = Arc::new(QueueUsage::default());
     let request = || Request::Txns {
         filter: ratified_core::TxnFilter::default(),
         visible: ratified_protocol::NameSet::all(),
         page: Page::default(),
     };
-    let [one, other] = [(); 2].map(|()| Inbox::new(Arc::new(SystemClock::new()), 3, 100).among(all.clone()));
-    let is_full = |inbox: &Inbox, bytes| matches!(inbox.submit(request(), bytes), Err(Refused::Full));
+    let [one, other] =
+        [(); 2].map(|()| Inbox::new(Arc::new(SystemClock::new()), 3, 100).with_shared_usage(all.clone()));
+    let is_full = |inbox: &Inbox, bytes| matches!(inbox.submit(request(), bytes), Err(SubmitError::Full));
     assert!(!is_full(&one, 60) && is_full(&other, 41) && !is_full(&other, 40));
     assert!(!is_full(&other, 0) && is_full(&one, 0), "three wait");
     one.take(ROOM);
@@ -71,12 +72,12 @@ fn a_request_calls_nobody_while_a_thread_is_awake_and_looks_before_it_sleeps() {
 fn what_came_before_a_thread_leaves_and_what_comes_after_is_anothers() {
     let inbox = inbox();
     inbox.sleep(ROOM, Duration::ZERO);
-    inbox.leave();
+    inbox.hand_off();
     assert!(!is_called(&inbox), "there is nothing");
     submit(&inbox);
     assert!(is_called(&inbox));
     inbox.sleep(ROOM, Duration::MAX);
-    inbox.leave();
+    inbox.hand_off();
     assert!(is_called(&inbox), "the request is still there");
 }
 
@@ -103,9 +104,9 @@ fn a_call_wakes_one_that_sleeps_and_is_not_lost_on_one_that_is_about_to() {
     while inbox.lock().asleep == 0 {
         std::thread::yield_now();
     }
-    inbox.call();
+    inbox.wake_writer();
     slept.join().unwrap();
-    inbox.call();
+    inbox.wake_writer();
     inbox.sleep(ROOM, Duration::MAX);
     assert!(!is_called(&inbox));
 }
@@ -126,11 +127,11 @@ fn of(client: &str, number: usize) -> (Request, usize) {
 
 /// The next requests that are carried out, by their clients and the numbers they came with.
 fn next(inbox: &Inbox, requests: usize) -> Vec<(String, usize)> {
-    let named = |arrival: Arrival| match arrival.request {
+    let named = |arrival: QueuedRequest| match arrival.request {
         Request::Preserver { client } => (client.to_string(), arrival.bytes),
         _ => panic!("another request"),
     };
-    inbox.take(Room { requests, bytes: usize::MAX }).arrivals.into_iter().map(named).collect()
+    inbox.take(BatchCapacity { requests, bytes: usize::MAX }).arrivals.into_iter().map(named).collect()
 }
 
 #[test]
@@ -174,11 +175,11 @@ fn sweeps_are_judged_at_the_oldest_that_waits_and_what_is_given_back_comes_first
     }
     let (request, bytes) = of("b", 9);
     inbox.submit(request, bytes).unwrap();
-    let taken = inbox.take(Room { requests: 2, bytes: usize::MAX }).arrivals;
+    let taken = inbox.take(BatchCapacity { requests: 2, bytes: usize::MAX }).arrivals;
     assert_eq!(taken.iter().map(|arrival| arrival.bytes).collect::<Vec<_>>(), [0, 9]);
     let oldest = taken[0].now;
-    inbox.put_back(taken.into_iter());
-    let turn = inbox.take(Room { requests: 4, bytes: usize::MAX });
+    inbox.requeue(taken.into_iter());
+    let turn = inbox.take(BatchCapacity { requests: 4, bytes: usize::MAX });
     assert_eq!(turn.sweep_at, oldest);
     assert_eq!(turn.arrivals.iter().map(|arrival| arrival.bytes).collect::<Vec<_>>(), [0, 9, 1, 2]);
 }
@@ -189,20 +190,20 @@ fn a_caller_takes_half_of_the_queue_and_operators_get_in_when_it_is_full() {
     let submit = |name: Option<&str>, is_operator: bool| {
         let (request, bytes) = of("a", 0);
         let sender = Sender { name: name.map(|name| name.parse().unwrap()), is_operator, trace: None };
-        inbox.submit_of(sender, request, bytes).map(drop)
+        inbox.submit_as(sender, request, bytes).map(drop)
     };
     for _ in 0..5 {
         submit(Some("x"), false).unwrap();
     }
-    assert_eq!(submit(Some("x"), false), Err(Refused::TooMany));
+    assert_eq!(submit(Some("x"), false), Err(SubmitError::TooMany));
     for _ in 0..5 {
         submit(Some("y"), false).unwrap();
     }
-    assert_eq!(submit(None, false), Err(Refused::Full));
+    assert_eq!(submit(None, false), Err(SubmitError::Full));
     for _ in 0..64 {
         submit(Some("x"), true).unwrap();
     }
-    assert_eq!(submit(Some("x"), true), Err(Refused::Full));
+    assert_eq!(submit(Some("x"), true), Err(SubmitError::Full));
     assert_eq!(next(&inbox, 1000).len(), 74);
     submit(Some("x"), false).unwrap();
 }

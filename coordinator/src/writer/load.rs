@@ -7,7 +7,7 @@ use ratified_protocol::LoadNonce;
 use thiserror::Error;
 use uuid::Uuid;
 
-use super::pipeline::{Pipeline, Room};
+use super::pipeline::{BatchCapacity, Pipeline};
 use crate::{
     clock::Clock,
     store::{
@@ -29,9 +29,9 @@ pub enum LoadError {
 }
 
 impl LoadError {
-    /// See [`StoreError::is_of_the_disk`].
-    pub fn is_of_the_disk(&self) -> bool {
-        matches!(self, Self::Store(error) if error.is_of_the_disk())
+    /// See [`StoreError::is_io_error`].
+    pub fn is_io_error(&self) -> bool {
+        matches!(self, Self::Store(error) if error.is_io_error())
     }
 }
 
@@ -50,16 +50,16 @@ pub struct Loaded {
 
 /// What was drawn at random for a start.
 #[derive(Debug, Clone, Copy)]
-pub struct Drawn {
+pub struct RandomIds {
     /// The name of the store, if it is new.
     pub cluster_id: Uuid,
     /// Tells this load from every other one, those of a copy that is put back later included.
     pub nonce: LoadNonce,
 }
 
-impl Drawn {
+impl RandomIds {
     /// Draws.
-    pub fn at_random() -> Self {
+    pub fn generate() -> Self {
         Self { cluster_id: Uuid::new_v4(), nonce: LoadNonce::new(Uuid::new_v4()) }
     }
 }
@@ -91,30 +91,30 @@ struct Found {
 pub fn load(
     store: &mut dyn Store,
     limits: Limits,
-    room: Room,
+    room: BatchCapacity,
     clock: &dyn Clock,
-    drawn: Drawn,
+    drawn: RandomIds,
 ) -> Result<Loaded, LoadError> {
     let given = store.claim(drawn.nonce)?;
     let (mut found, recovery) = read(store, limits, given)?;
     let cluster_id = store.cluster_id().unwrap_or(drawn.cluster_id);
-    let history = found.history(Drawn { cluster_id, ..drawn }, given)?.restored_from(found.lineage.clone());
+    let history = found.history(RandomIds { cluster_id, ..drawn }, given)?.restored_from(found.lineage.clone());
     let history = history.of_partition(store.partition());
     if store.cluster_id().is_some_and(|own| own != history.store_id().cluster_id()) {
         let problem = format!("the partition belongs to store {}, not {cluster_id}", history.store_id().cluster_id());
         return Err(StoreError::damaged("meta clusterId", problem).into());
     }
     let store_id = history.store_id();
-    let claim = Claim { loads: store_id.newest_loads(), nonce: drawn.nonce };
+    let claim = Claim { loads: store_id.max_load_count(), nonce: drawn.nonce };
     clock.resume(found.uptime.unwrap_or_default());
-    let recovery = recovery.unwrap_or_else(|| Recovery::new(limits, store_id.newest_loads()));
+    let recovery = recovery.unwrap_or_else(|| Recovery::new(limits, store_id.max_load_count()));
     let (machine, effects) = recovery.restored_from(found.lineage.clone()).finish(clock.now())?;
     let pipeline = Pipeline::new(machine, found.batch.unwrap_or_default(), effects, room, store.limits())?;
-    let mut pipeline = pipeline.following(store.status(), found.bytes).shared(store.is_shared());
+    let mut pipeline = pipeline.with_store_status(store.status(), found.bytes).shared(store.is_shared());
     let mut start = vec![
         Meta::Format(FORMAT),
         Meta::ClusterId(store_id.cluster_id()),
-        Meta::Loads(store_id.newest_loads()),
+        Meta::Loads(store_id.max_load_count()),
         Meta::History(history.loads().collect()),
     ];
     if found.lineage != Lineage::default() {
@@ -195,7 +195,7 @@ impl Found {
     }
 
     /// All meta records are written by the first batch and never removed: either all are there, or nothing is.
-    fn history(&mut self, drawn: Drawn, given: Option<u64>) -> Result<LoadHistory, LoadError> {
+    fn history(&mut self, drawn: RandomIds, given: Option<u64>) -> Result<LoadHistory, LoadError> {
         let is_new = self.records == 0
             && self.format.is_none()
             && self.cluster_id.is_none()

@@ -6,8 +6,8 @@ use std::{
 };
 
 use ratified_core::{
-    Act, Answer, AuditRecord, Checked, Effect, Input, Now, Ownership, Request, Revision, StateMachine, Sweep, Ticket,
-    Transition, TxnCall,
+    Answer, AuditRecord, CheckBackEvent, Effect, Input, Now, OperatorAction, Ownership, Request, Revision,
+    StateMachine, Sweep, Ticket, Transition, TxnCall,
 };
 use ratified_protocol::{Code, Problem, TraceId};
 
@@ -32,7 +32,7 @@ pub enum Release {
     /// One line in the log, with the trace of the call that changed it.
     Transition(Transition, Option<TraceId>),
     /// A line in the log about the answer to a check.
-    Checked(Box<Checked>),
+    Checked(Box<CheckBackEvent>),
     /// One line in the log.
     Ownership(Ownership),
     /// One line in the log about an operator's act, with its number.
@@ -41,7 +41,7 @@ pub enum Release {
 
 /// How much a batch takes before it is closed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Room {
+pub struct BatchCapacity {
     /// Steps.
     pub requests: usize,
     /// Bytes of the bodies of their requests.
@@ -77,7 +77,7 @@ struct Waiting {
 #[derive(Debug)]
 pub struct Pipeline {
     machine: StateMachine,
-    room: Room,
+    room: BatchCapacity,
     limits: BatchLimits,
     next_batch: u64,
     synced: Revision,
@@ -103,7 +103,7 @@ impl Pipeline {
         machine: StateMachine,
         last_batch: u64,
         first: Vec<Effect>,
-        room: Room,
+        room: BatchCapacity,
         limits: BatchLimits,
     ) -> Result<Self, StoreError> {
         let mut pipeline = Self {
@@ -128,7 +128,7 @@ impl Pipeline {
 
     /// The pipeline of a store that tells this of itself and held so many bytes of keys and values when it was loaded.
     #[must_use]
-    pub fn following(self, status: Arc<StoreStatus>, live_bytes: u64) -> Self {
+    pub fn with_store_status(self, status: Arc<StoreStatus>, live_bytes: u64) -> Self {
         Self { rewriting: Compaction::new(status, live_bytes), ..self }
     }
 
@@ -140,15 +140,15 @@ impl Pipeline {
     }
 
     /// What the batch being gathered still takes; nothing once a bound of the configuration or of the store is reached.
-    pub fn room_left(&self) -> Room {
-        let changes = self.machine.touched_keys().saturating_add(self.staged.batch.changes.len());
+    pub fn remaining_capacity(&self) -> BatchCapacity {
+        let changes = self.machine.dirty_key_count().saturating_add(self.staged.batch.changes.len());
         let written = self.staged.bytes.saturating_add(changes.saturating_mul(RECORD_BYTES));
         let requests = self.room.requests.saturating_sub(self.staged.steps);
         let bytes = self.room.bytes.saturating_sub(self.staged.bytes).min(self.limits.bytes.saturating_sub(written));
         if requests == 0 || bytes == 0 || changes >= self.limits.changes {
-            Room { requests: 0, bytes: 0 }
+            BatchCapacity { requests: 0, bytes: 0 }
         } else {
-            Room { requests, bytes }
+            BatchCapacity { requests, bytes }
         }
     }
 
@@ -156,14 +156,20 @@ impl Pipeline {
     ///
     /// # Errors
     /// A record cannot be written down; a defect, the caller must stop.
-    pub fn step_in(&mut self, trace: Option<TraceId>, now: Now, input: Input, bytes: usize) -> Result<(), StoreError> {
+    pub fn step_with_trace(
+        &mut self,
+        trace: Option<TraceId>,
+        now: Now,
+        input: Input,
+        bytes: usize,
+    ) -> Result<(), StoreError> {
         self.trace = trace;
         let stepped = self.step(now, input, bytes);
         self.trace = None;
         stepped
     }
 
-    /// Carries out one input; `bytes` is the size of its body. The caller must ask [`Pipeline::room_left`] before. A
+    /// Carries out one input; `bytes` is the size of its body. The caller must ask [`Pipeline::remaining_capacity`] before. A
     /// request that no batch of the store can hold is refused.
     ///
     /// # Errors
@@ -180,7 +186,7 @@ impl Pipeline {
             Input::Sweep(_) => None,
         };
         let before = (self.machine.revision(), self.staged.held.len());
-        self.machine.set_short_of_room(self.rewriting.is_low_on_space());
+        self.machine.set_low_on_space(self.rewriting.is_low_on_space());
         self.machine.step(now, input, &mut self.scratch);
         if let Some((ticket, decides)) = asked {
             self.waiting.insert(ticket, Waiting { decides, stepped: self.machine.revision() });
@@ -211,8 +217,8 @@ impl Pipeline {
         if self.in_flight.is_some() {
             return Ok(None);
         }
-        self.scratch.reserve(self.machine.touched_keys());
-        self.staged.batch.changes.reserve(self.machine.touched_keys());
+        self.scratch.reserve(self.machine.dirty_key_count());
+        self.staged.batch.changes.reserve(self.machine.dirty_key_count());
         self.machine.seal(&mut self.scratch);
         self.take_effects()?;
         if self.staged.batch.changes.is_empty() && meta.is_empty() && (self.is_shared || self.staged.held.is_empty()) {
@@ -238,12 +244,12 @@ impl Pipeline {
 
     /// Whether there is nothing to write, but something that may only be told after a proof of ownership: it is in flight then.
     /// The caller must call [`Store::confirm`](crate::store::Store::confirm), then [`Pipeline::synced`],
-    /// [`Pipeline::unproven`] or [`Pipeline::fail`].
-    pub fn begin_proof(&mut self) -> bool {
+    /// [`Pipeline::fail_ownership_check`] or [`Pipeline::fail`].
+    pub fn begin_ownership_check(&mut self) -> bool {
         !self.staged.held.is_empty() && self.begin_idle_ownership_check()
     }
 
-    /// Like [`Pipeline::begin_proof`], even if nothing waits for it.
+    /// Like [`Pipeline::begin_ownership_check`], even if nothing waits for it.
     pub(super) fn begin_idle_ownership_check(&mut self) -> bool {
         let begins = self.is_shared && self.in_flight.is_none() && self.staged.batch.changes.is_empty();
         if begins {
@@ -254,7 +260,7 @@ impl Pipeline {
 
     /// There was no proof, nor is it known that the store has another owner: those who waited for it are told nothing, and
     /// have to ask again. Nothing is lost, since nothing was written.
-    pub fn unproven(&mut self) -> Vec<(Ticket, Code)> {
+    pub fn fail_ownership_check(&mut self) -> Vec<(Ticket, Code)> {
         let held = self.in_flight.take().map(|stage| stage.held).unwrap_or_default();
         let mut refused = Vec::new();
         for held in held {
@@ -313,7 +319,7 @@ impl Pipeline {
     }
 
     /// The sweeps that stopped at their bound and have to be run again, in a later step.
-    pub fn take_again(&mut self) -> Vec<Sweep> {
+    pub fn take_unfinished_sweeps(&mut self) -> Vec<Sweep> {
         std::mem::take(&mut self.again)
     }
 
@@ -373,7 +379,7 @@ impl Pipeline {
                 Effect::Persist(write) => self.staged.batch.changes.push(codec::encode_write(&write)?),
                 Effect::SweepAgain(sweep) => self.again.push(sweep),
                 // What is in flight may have been carried out before this step, and proves nothing for it.
-                Effect::Reply { ref answer, .. } if self.is_shared && !answer.is_lasting() => {
+                Effect::Reply { ref answer, .. } if self.is_shared && !answer.is_final() => {
                     self.staged.held.push(Held { effect, trace });
                 }
                 Effect::Reply { after, .. } | Effect::Ownership { after, .. } if after <= self.synced => {
@@ -419,7 +425,7 @@ fn reply_ticket(held: &Held) -> Option<Ticket> {
 fn decides(request: &Request) -> bool {
     match request {
         Request::Txn { call, .. } => matches!(call, TxnCall::Commit(_) | TxnCall::Abort(_)),
-        Request::Operate(operate) => matches!(operate.act, Act::Resolve { .. }) && !operate.is_dry_run,
+        Request::Operate(operate) => matches!(operate.act, OperatorAction::Resolve { .. }) && !operate.is_dry_run,
         _ => false,
     }
 }

@@ -8,7 +8,7 @@ use super::*;
 
 /// Nobody.
 const NONE: [u64; 0] = [];
-const ROOM: Room = Room { requests: 100, bytes: 1 << 20 };
+const ROOM: BatchCapacity = BatchCapacity { requests: 100, bytes: 1 << 20 };
 
 fn now() -> Now {
     Now { uptime: Uptime::from_millis(1000), wall: WallTime::from_unix_millis(1000) }
@@ -24,17 +24,17 @@ fn txn(n: u8) -> TxnId {
     TxnId::from_bytes(bytes).unwrap()
 }
 
-fn pipeline(room: Room, limits: BatchLimits) -> Pipeline {
+fn pipeline(room: BatchCapacity, limits: BatchLimits) -> Pipeline {
     let (machine, effects) = Recovery::new(Limits::default(), 1).finish(now()).unwrap();
     Pipeline::new(machine, 0, effects, room, limits).unwrap()
 }
 
 /// A pipeline with client `c` open at epoch 1, everything synced.
-fn opened(room: Room) -> Pipeline {
+fn opened(room: BatchCapacity) -> Pipeline {
     opened_on(room, BatchLimits::NONE)
 }
 
-fn opened_on(room: Room, limits: BatchLimits) -> Pipeline {
+fn opened_on(room: BatchCapacity, limits: BatchLimits) -> Pipeline {
     let mut pipeline = pipeline(room, limits);
     ask(&mut pipeline, 0, open(1));
     sync(&mut pipeline);
@@ -97,7 +97,7 @@ fn a_change_is_told_with_the_trace_of_its_call_and_of_no_other() {
     pipeline.take_released();
     let trace = TraceId::new(7);
     let request = |request| Input::Request { ticket: Ticket(1), request };
-    pipeline.step_in(trace, now(), request(begin(1, &[])), 10).unwrap();
+    pipeline.step_with_trace(trace, now(), request(begin(1, &[])), 10).unwrap();
     ask(&mut pipeline, 2, begin(2, &[]));
     sync(&mut pipeline);
     let told = |release| match release {
@@ -178,38 +178,38 @@ fn a_decision_without_participants_is_one_batch_with_its_outcome() {
 
 #[test]
 fn a_batch_takes_as_many_steps_as_it_has_room_for() {
-    let room = Room { requests: 2, bytes: 1 << 20 };
+    let room = BatchCapacity { requests: 2, bytes: 1 << 20 };
     let mut pipeline = opened(room);
-    assert_eq!(pipeline.room_left(), room);
+    assert_eq!(pipeline.remaining_capacity(), room);
     ask(&mut pipeline, 1, begin(1, &[]));
-    assert_eq!(pipeline.room_left().requests, 1);
+    assert_eq!(pipeline.remaining_capacity().requests, 1);
     ask(&mut pipeline, 2, begin(2, &[]));
-    assert_eq!(pipeline.room_left(), Room { requests: 0, bytes: 0 });
+    assert_eq!(pipeline.remaining_capacity(), BatchCapacity { requests: 0, bytes: 0 });
     assert!(pipeline.seal().unwrap().is_some());
-    assert_eq!(pipeline.room_left(), room, "the next batch is gathered during the sync");
+    assert_eq!(pipeline.remaining_capacity(), room, "the next batch is gathered during the sync");
 }
 
 #[test]
 fn a_batch_takes_as_many_bytes_as_it_has_room_for() {
-    let mut pipeline = opened(Room { requests: 100, bytes: 15 });
+    let mut pipeline = opened(BatchCapacity { requests: 100, bytes: 15 });
     ask(&mut pipeline, 1, begin(1, &[]));
-    assert_eq!(pipeline.room_left(), Room { requests: 99, bytes: 5 });
+    assert_eq!(pipeline.remaining_capacity(), BatchCapacity { requests: 99, bytes: 5 });
     ask(&mut pipeline, 2, begin(2, &[]));
-    assert_eq!(pipeline.room_left(), Room { requests: 0, bytes: 0 });
+    assert_eq!(pipeline.remaining_capacity(), BatchCapacity { requests: 0, bytes: 0 });
 }
 
 #[test]
 fn gathering_stops_when_the_store_takes_no_more_changes() {
     let mut pipeline = opened_on(ROOM, BatchLimits { changes: 2, ..BatchLimits::NONE });
-    assert_eq!(pipeline.room_left(), ROOM);
+    assert_eq!(pipeline.remaining_capacity(), ROOM);
     ask(&mut pipeline, 1, begin(1, &[]));
-    assert_eq!(pipeline.machine().touched_keys(), 1);
-    assert_ne!(pipeline.room_left().requests, 0);
+    assert_eq!(pipeline.machine().dirty_key_count(), 1);
+    assert_ne!(pipeline.remaining_capacity().requests, 0);
     ask(&mut pipeline, 2, begin(2, &[]));
-    assert_eq!(pipeline.machine().touched_keys(), 2);
-    assert_eq!(pipeline.room_left(), Room { requests: 0, bytes: 0 });
+    assert_eq!(pipeline.machine().dirty_key_count(), 2);
+    assert_eq!(pipeline.remaining_capacity(), BatchCapacity { requests: 0, bytes: 0 });
     sync(&mut pipeline);
-    assert_eq!(pipeline.room_left(), ROOM);
+    assert_eq!(pipeline.remaining_capacity(), ROOM);
 }
 
 #[test]
@@ -218,10 +218,10 @@ fn gathering_stops_when_the_store_takes_no_more_bytes() {
     let bytes = 10 + RECORD_BYTES;
     let mut pipeline = opened_on(ROOM, BatchLimits { bytes: bytes + 1, ..BatchLimits::NONE });
     ask(&mut pipeline, 1, begin(1, &[]));
-    assert_eq!(pipeline.room_left(), Room { requests: 99, bytes: 1 });
+    assert_eq!(pipeline.remaining_capacity(), BatchCapacity { requests: 99, bytes: 1 });
     let mut pipeline = opened_on(ROOM, BatchLimits { bytes, ..BatchLimits::NONE });
     ask(&mut pipeline, 1, begin(1, &[]));
-    assert_eq!(pipeline.room_left(), Room { requests: 0, bytes: 0 });
+    assert_eq!(pipeline.remaining_capacity(), BatchCapacity { requests: 0, bytes: 0 });
 }
 
 #[test]
@@ -252,11 +252,11 @@ fn what_no_batch_of_the_store_can_hold_is_refused_and_not_stepped() {
 
 #[test]
 fn reads_of_synced_state_take_no_room() {
-    let mut pipeline = opened(Room { requests: 1, bytes: 1 << 20 });
+    let mut pipeline = opened(BatchCapacity { requests: 1, bytes: 1 << 20 });
     for ticket in 1..10 {
         ask(&mut pipeline, ticket, call(1, TxnCall::Get, 0));
     }
-    assert_eq!(pipeline.room_left().requests, 1);
+    assert_eq!(pipeline.remaining_capacity().requests, 1);
 }
 
 #[test]
@@ -337,16 +337,16 @@ fn in_a_store_that_others_can_take_only_terminal_outcomes_are_told_without_a_pro
     ask(&mut pipeline, 1, get(1));
     ask(&mut pipeline, 2, call(1, TxnCall::Abort(AbortRequest::default()), 0));
     assert_eq!(answered(&mut pipeline), [1, 2]);
-    assert!(!pipeline.begin_proof(), "nobody waits for one");
+    assert!(!pipeline.begin_ownership_check(), "nobody waits for one");
     ask(&mut pipeline, 3, get(2));
     ask(&mut pipeline, 4, get(3));
     assert_eq!(answered(&mut pipeline), NONE, "an OPEN one may have been committed elsewhere, an absent one begun");
     assert_eq!(pipeline.seal().unwrap(), None, "there is nothing to write");
-    assert!(pipeline.begin_proof());
+    assert!(pipeline.begin_ownership_check());
     ask(&mut pipeline, 5, get(2));
     pipeline.synced();
     assert_eq!(answered(&mut pipeline), [3, 4], "the proof has begun before the last step, and proves nothing for it");
-    assert!(pipeline.begin_proof());
+    assert!(pipeline.begin_ownership_check());
     pipeline.synced();
     assert_eq!(answered(&mut pipeline), [5]);
 }
@@ -369,8 +369,8 @@ fn without_a_proof_those_who_wait_for_it_have_to_ask_again_and_nothing_is_lost()
     let mut pipeline = shared();
     ask(&mut pipeline, 1, get(2));
     assert_eq!(pipeline.seal().unwrap(), None);
-    assert!(pipeline.begin_proof());
-    assert_eq!(pipeline.unproven(), [(Ticket(1), Code::StorageUnavailable)]);
+    assert!(pipeline.begin_ownership_check());
+    assert_eq!(pipeline.fail_ownership_check(), [(Ticket(1), Code::StorageUnavailable)]);
     ask(&mut pipeline, 2, commit(2, 0));
     sync(&mut pipeline);
     assert_eq!(answered(&mut pipeline), [2]);

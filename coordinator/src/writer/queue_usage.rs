@@ -7,12 +7,12 @@ use std::sync::{
 
 /// Requests and bytes of their bodies. Several queues may share one.
 #[derive(Debug, Default)]
-pub struct Queued {
+pub struct QueueUsage {
     requests: AtomicUsize,
     bytes: AtomicUsize,
 }
 
-impl Queued {
+impl QueueUsage {
     /// How many requests wait.
     pub fn requests(&self) -> usize {
         self.requests.load(Ordering::Relaxed)
@@ -27,14 +27,14 @@ impl Queued {
 /// What one queue has of it; given back when the queue is gone.
 #[derive(Debug, Default)]
 pub(super) struct InboxUsage {
-    pub(super) total: Arc<Queued>,
+    pub(super) total: Arc<QueueUsage>,
     requests: usize,
     bytes: usize,
 }
 
 impl InboxUsage {
     /// Nothing, beside what other queues have.
-    pub(super) fn within(all: Arc<Queued>) -> Self {
+    pub(super) fn within(all: Arc<QueueUsage>) -> Self {
         Self { total: all, requests: 0, bytes: 0 }
     }
 

@@ -12,20 +12,20 @@ use crate::config::Periods;
 pub struct Sweeps {
     periods: Periods,
     next: [(Sweep, Uptime); Sweep::ALL.len()],
-    again: BTreeSet<Sweep>,
+    continue_next_turn: BTreeSet<Sweep>,
 }
 
 impl Sweeps {
     /// A timetable that begins now: every sweep runs first after one period.
     pub fn new(periods: Periods, now: Uptime) -> Self {
         let next = Sweep::ALL.map(|sweep| (sweep, now.plus_millis(period_ms(&periods, sweep))));
-        Self { periods, next, again: BTreeSet::new() }
+        Self { periods, next, continue_next_turn: BTreeSet::new() }
     }
 
     /// The sweeps to run in this turn, and puts them off by their period. `now` is the arrival of the oldest request
     /// in the queue: a request that came before a deadline is not overtaken by the sweep that waited with it.
     pub fn take_due(&mut self, now: Uptime, next_deadline: Option<Uptime>) -> BTreeSet<Sweep> {
-        let mut due = std::mem::take(&mut self.again);
+        let mut due = std::mem::take(&mut self.continue_next_turn);
         for (sweep, at) in &mut self.next {
             let deadline_passed = *sweep == Sweep::Timeouts && next_deadline.is_some_and(|d| d <= now);
             if *at <= now || deadline_passed {
@@ -37,13 +37,13 @@ impl Sweeps {
     }
 
     /// This sweep has to go on in the next turn.
-    pub fn again(&mut self, sweep: Sweep) {
-        self.again.insert(sweep);
+    pub fn continue_next_turn(&mut self, sweep: Sweep) {
+        self.continue_next_turn.insert(sweep);
     }
 
     /// When the next turn is due even if nobody asks.
     pub fn wake_at(&self, next_deadline: Option<Uptime>) -> Uptime {
-        if !self.again.is_empty() {
+        if !self.continue_next_turn.is_empty() {
             return Uptime::default();
         }
         let at = self.next.iter().map(|(_, at)| *at).chain(next_deadline).min();
@@ -86,7 +86,7 @@ mod tests {
     #[test]
     fn a_sweep_that_stopped_at_its_bound_goes_on_in_the_next_turn() {
         let mut sweeps = Sweeps::new(PERIODS, at(0));
-        sweeps.again(Sweep::Gc);
+        sweeps.continue_next_turn(Sweep::Gc);
         assert_eq!(sweeps.wake_at(None), at(0));
         assert_eq!(sweeps.take_due(at(0), None), BTreeSet::from([Sweep::Gc]));
         assert_eq!(sweeps.take_due(at(0), None), BTreeSet::new());

@@ -67,7 +67,7 @@ impl Shared {
             Err(panicked) => drop(say.send(Err(panicked))),
         }
         // The other one may sleep.
-        self.inbox.call();
+        self.inbox.wake_writer();
     }
 
     fn work(&self) -> Option<WriterExit> {
@@ -80,7 +80,7 @@ impl Shared {
                 }
                 NextAction::Sync(job) => self.sync(job)?,
                 NextAction::WakeOtherAndSync(job) => {
-                    self.inbox.call();
+                    self.inbox.wake_writer();
                     self.sync(job)?
                 }
                 NextAction::Exit(ended) => return ended,
@@ -89,7 +89,7 @@ impl Shared {
     }
 
     fn sync(&self, job: StoreJob) -> Option<NextAction> {
-        self.inbox.leave();
+        self.inbox.hand_off();
         let synced = job.run();
         self.with(|writer| writer.on_job_done(synced))
     }

@@ -85,7 +85,7 @@ async fn every_call_of_the_document_is_refused_without_the_right_it_names_and_ca
             continue;
         };
         challenged(call, &silent, (401, "UNAUTHENTICATED"), "");
-        for unknown in [expired.as_str(), "rtf1_", "x", &ratified_protocol::token_of(&[250; 32])] {
+        for unknown in [expired.as_str(), "rtf1_", "x", &ratified_protocol::encode_token(&[250; 32])] {
             let answer = ask(&http, call, unknown).await;
             challenged(call, &answer, (401, "UNAUTHENTICATED"), ", error=\"invalid_token\"");
         }
@@ -366,16 +366,16 @@ async fn rights_change_while_calls_go_on_and_none_of_them_fails() {
     let new = tokens.give("write = [\"orders.*\"]");
     tokens.write();
     while open_with(&http, &new).await != 200 {
-        handle.reloader().look();
+        handle.reloader().reload();
     }
     jobs.hand_out(&new).await;
     std::fs::write(tokens.file(), "[[token]]\nname = ").unwrap();
-    handle.reloader().look();
+    handle.reloader().reload();
     assert_eq!((open_with(&http, &old).await, open_with(&http, &new).await), (200, 200), "a bad file changes nothing");
     tokens.take_back(&old);
     tokens.write();
     while open_with(&http, &old).await != 401 {
-        handle.reloader().look();
+        handle.reloader().reload();
     }
     jobs.end().await;
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use ratified_coordinator::{
     Config, Frontend, SystemClock,
     store::MemoryStore,
-    writer::{Drawn, Inbox, Room, load},
+    writer::{BatchCapacity, Inbox, RandomIds, load},
 };
 use ratified_core::Limits;
 use ratified_protocol::Code;
@@ -18,9 +18,9 @@ async fn a_writer_that_is_stuck_or_gone_is_not_ready() {
     config.writer_timeout_ms = 20;
     let frontend = Frontend::new(&config).unwrap();
     let clock = Arc::new(SystemClock::new());
-    let room = Room { requests: 10, bytes: 1 << 20 };
+    let room = BatchCapacity { requests: 10, bytes: 1 << 20 };
     let mut store = MemoryStore::new();
-    let loaded = load(&mut store, Limits::default(), room, clock.as_ref(), Drawn::at_random()).unwrap();
+    let loaded = load(&mut store, Limits::default(), room, clock.as_ref(), RandomIds::generate()).unwrap();
     frontend.open(Arc::new(Inbox::new(clock, 100, 1 << 20)), loaded.history);
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let base = format!("http://{}", listener.local_addr().unwrap());

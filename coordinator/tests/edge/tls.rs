@@ -147,7 +147,7 @@ async fn an_authority_that_was_taken_out_is_trusted_no_more_on_any_connection() 
     fs::write(scene.client_ca(), next.certificate()).unwrap();
     let new = next.issue(scene.path(), "new", &["a"]);
     while scene.who(&handle, Some(&new), "").await.is_empty() {
-        handle.reloader().look();
+        handle.reloader().reload();
     }
     assert_eq!(scene.who(&handle, Some(&old), "").await, "");
     let mut rest = Vec::new();

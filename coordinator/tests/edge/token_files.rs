@@ -3,7 +3,7 @@
 use std::{fs, path::PathBuf};
 
 use ratified_coordinator::Config;
-use ratified_protocol::token_of;
+use ratified_protocol::encode_token;
 use ring::digest::{SHA256, digest};
 use tempfile::TempDir;
 
@@ -29,7 +29,7 @@ impl Tokens {
     /// Adds a caller with these fields. Returns its token.
     pub(crate) fn give(&mut self, fields: &str) -> String {
         self.drawn += 1;
-        let token = token_of(&[self.drawn; 32]);
+        let token = encode_token(&[self.drawn; 32]);
         let hash: String =
             digest(&SHA256, token.as_bytes()).as_ref().iter().map(|byte| format!("{byte:02x}")).collect();
         let entry = format!("[[token]]\nname = \"caller-{}\"\nsha256 = [\"{hash}\"]\n{fields}\n", self.drawn);

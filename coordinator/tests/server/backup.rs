@@ -131,7 +131,7 @@ async fn a_restored_store_is_another_one_in_which_each_client_waits_to_be_accept
         let store = handle.store_id().unwrap();
         assert_eq!(store.cluster_id(), restored.store);
         assert_ne!(store.cluster_id(), old.cluster_id());
-        assert!(store.newest_loads() > 1 << 32);
+        assert!(store.max_load_count() > 1 << 32);
         let audit = call(&http, "GET", "/v1/audit?newest=true&pageSize=1", json!({}), 200).await["items"][0].clone();
         let restored = (&audit["act"], &audit["subject"]["store"], &audit["after"], &audit["affected"]);
         assert_eq!(restored, (&json!("RESTORE"), &json!(old.to_string()), &json!("RESTORED"), &json!(1)));
@@ -184,7 +184,7 @@ async fn a_restore_touches_no_directory_that_is_used_and_leaves_nothing_of_a_bac
         let checked = backup::check(&copy).unwrap();
         assert_eq!((checked.findings.len(), checked.findings[0].remedy), (1, "restore a backup"));
     }
-    assert!(backup::check(&dir.path().join("nothing")).unwrap_err().is_of_the_disk());
+    assert!(backup::check(&dir.path().join("nothing")).unwrap_err().is_io_error());
 }
 
 #[tokio::test]

@@ -6,14 +6,14 @@ use std::{collections::BTreeMap, fs, path::Path, time::Duration};
 use ratified_coordinator::{
     SystemClock,
     store::{Batch, EmbeddedOptions, EmbeddedStore, Store},
-    writer::{Drawn, Loaded, Pipeline, Room, load},
+    writer::{BatchCapacity, Loaded, Pipeline, RandomIds, load},
 };
 use ratified_core::{Input, Limits, Now, Request, Ticket, TxnCall, Uptime};
 use ratified_protocol::{BeginRequest, CommitRequest, Epoch, Incarnation, OpenRequest, Payload, TxnId};
 use uuid::Uuid;
 
 const SEGMENT: u64 = 65_536;
-const ROOM: Room = Room { requests: 100, bytes: 1 << 20 };
+const ROOM: BatchCapacity = BatchCapacity { requests: 100, bytes: 1 << 20 };
 
 type Map = BTreeMap<Vec<u8>, Vec<u8>>;
 
@@ -89,7 +89,8 @@ fn a_log_stays_short_and_every_kill_finds_what_was_synced() {
     for start in 0..4_u64 {
         let mut store = open(dir.path());
         let clock = SystemClock::new();
-        let Loaded { mut pipeline, claim, .. } = load(&mut store, limits(), ROOM, &clock, Drawn::at_random()).unwrap();
+        let Loaded { mut pipeline, claim, .. } =
+            load(&mut store, limits(), ROOM, &clock, RandomIds::generate()).unwrap();
         map = match start {
             0 => entries_of(dir.path()),
             _ => {

@@ -264,7 +264,7 @@ async fn a_crash_takes_back_only_what_nobody_was_told() {
 }
 
 fn loads(handle: &ratified_coordinator::Handle) -> u64 {
-    handle.store_id().unwrap().newest_loads()
+    handle.store_id().unwrap().max_load_count()
 }
 
 #[tokio::test]

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use ratified_cluster::{
     Keys,
-    etcd::{Compare, Fault, KeyRange, Op, OpResult, Revision, Txn, Verdict},
-    machine::Stop,
-    membership::Probing,
+    etcd::{Compare, ErrorClass, EtcdError, KeyRange, Op, OpResult, Revision, Txn},
+    machine::MachineError,
+    membership::ProbeCompares,
 };
 use ratified_coordinator::store::etcd::{Gateway, GatewayOptions, Login, TlsFiles};
 use ratified_servers::Etcd;
@@ -35,10 +35,10 @@ fn read(op: Op) -> Txn {
     Txn { then: vec![op], ..Txn::default() }
 }
 
-fn code(fault: &Fault) -> u32 {
+fn code(fault: &EtcdError) -> u32 {
     match fault {
-        Fault::Error { code, .. } => *code,
-        Fault::Unanswered(why) => panic!("{why}"),
+        EtcdError::Error { code, .. } => *code,
+        EtcdError::Unanswered(why) => panic!("{why}"),
     }
 }
 
@@ -47,7 +47,7 @@ async fn transactions_compare_write_and_read_and_errors_say_whether_they_did() {
     let etcd = Etcd::start(1);
     let gateway = gateway(&etcd);
     gateway.check_versions().await.unwrap();
-    gateway.drive(Probing("x".parse::<Keys>().unwrap()), PATIENCE).await.unwrap();
+    gateway.drive(ProbeCompares("x".parse::<Keys>().unwrap()), PATIENCE).await.unwrap();
 
     let all = KeyRange { from: "a".into(), to: Some("b".into()) };
     let create = Txn {
@@ -59,24 +59,24 @@ async fn transactions_compare_write_and_read_and_errors_say_whether_they_did() {
     assert_eq!((first.succeeded, first.results), (true, vec![OpResult::Put, OpResult::Put]));
     let second = gateway.txn(&create).await.unwrap();
     assert!(!second.succeeded && second.has_more(0));
-    assert_eq!(second.found(0), [("a".into(), b"\x00\xff".as_slice().into())]);
-    assert_eq!((second.revision, gateway.known()), (first.revision, first.revision));
+    assert_eq!(second.key_values(0), [("a".into(), b"\x00\xff".as_slice().into())]);
+    assert_eq!((second.revision, gateway.highest_revision()), (first.revision, first.revision));
     let replace = Txn {
         compares: vec![Compare::Equals("a".into(), b"\x00\xff".as_slice().into()), Compare::Present("aa".into())],
         then: vec![Op::Delete(all.clone())],
         otherwise: Vec::new(),
     };
     assert!(gateway.txn(&replace).await.unwrap().succeeded);
-    assert!(gateway.txn(&read(Op::get("a".into()))).await.unwrap().found(0).is_empty());
+    assert!(gateway.txn(&read(Op::get("a".into()))).await.unwrap().key_values(0).is_empty());
     let then = gateway.txn(&read(Op::Range { keys: all.clone(), limit: 0, at: Some(first.revision) })).await.unwrap();
-    assert_eq!(then.found(0).len(), 2, "as it was");
+    assert_eq!(then.key_values(0).len(), 2, "as it was");
 
-    gateway.compact(gateway.known()).await.unwrap();
+    gateway.compact(gateway.highest_revision()).await.unwrap();
     let at = |revision| read(Op::Range { keys: all.clone(), limit: 0, at: Some(Revision(revision)) });
-    assert_eq!(gateway.txn(&at(1)).await.unwrap_err().verdict(), Verdict::Compacted);
-    assert_eq!(gateway.txn(&at(1000)).await.unwrap_err().verdict(), Verdict::Restored);
+    assert_eq!(gateway.txn(&at(1)).await.unwrap_err().classify(), ErrorClass::Compacted);
+    assert_eq!(gateway.txn(&at(1000)).await.unwrap_err().classify(), ErrorClass::Restored);
     let large = Txn { then: vec![Op::put("a".into(), vec![0; 1_600_000].into())], ..Txn::default() };
-    assert!(matches!(gateway.drive(Once(large), PATIENCE).await, Err(Stop::Refused(_))));
+    assert!(matches!(gateway.drive(Once(large), PATIENCE).await, Err(MachineError::Refused(_))));
     assert!(gateway.db_size().await.unwrap().in_use > 0);
 }
 
@@ -84,7 +84,7 @@ async fn transactions_compare_write_and_read_and_errors_say_whether_they_did() {
 struct Once(Txn);
 
 impl ratified_cluster::machine::Machine for Once {
-    type Done = ratified_cluster::etcd::Answer;
+    type Done = ratified_cluster::etcd::TxnResponse;
 
     fn command(&self) -> Txn {
         self.0.clone()
@@ -92,8 +92,8 @@ impl ratified_cluster::machine::Machine for Once {
 
     fn answer(
         &mut self,
-        answer: ratified_cluster::etcd::Answer,
-    ) -> Result<ratified_cluster::machine::Progress<ratified_cluster::etcd::Answer>, Stop> {
+        answer: ratified_cluster::etcd::TxnResponse,
+    ) -> Result<ratified_cluster::machine::Progress<ratified_cluster::etcd::TxnResponse>, MachineError> {
         Ok(ratified_cluster::machine::Progress::Done(answer))
     }
 }
@@ -107,9 +107,9 @@ async fn a_lease_takes_its_keys_with_it() {
     gateway.txn(&read(member.clone())).await.unwrap();
     assert!(gateway.renew_lease(lease).await.unwrap());
     gateway.revoke_lease(lease).await.unwrap();
-    assert!(gateway.txn(&read(Op::get("m".into()))).await.unwrap().found(0).is_empty());
+    assert!(gateway.txn(&read(Op::get("m".into()))).await.unwrap().key_values(0).is_empty());
     assert!(!gateway.renew_lease(lease).await.unwrap(), "it is gone");
-    assert_eq!(gateway.txn(&read(member)).await.unwrap_err().verdict(), Verdict::Refused);
+    assert_eq!(gateway.txn(&read(member)).await.unwrap_err().classify(), ErrorClass::Refused);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -149,7 +149,7 @@ async fn who_has_to_log_in_does_and_again_when_the_token_is_worth_nothing_any_mo
     let gateway = Gateway::new(options).unwrap();
     gateway.drive(Once(put("ours/a", "1")), PATIENCE).await.unwrap();
     let denied = gateway.drive(Once(put("theirs/a", "1")), PATIENCE).await;
-    assert_eq!(denied, Err(Stop::Refused("error 7: etcdserver: permission denied".to_owned())));
+    assert_eq!(denied, Err(MachineError::Refused("error 7: etcdserver: permission denied".to_owned())));
     // Whoever has a token has lost it, as at its end.
     let invalidate = || {
         etcd.ctl(&["--user=root:secret", "auth", "disable"]);
@@ -176,11 +176,11 @@ async fn the_first_write_beyond_the_quota_is_refused_and_may_be_there() {
             Err(fault) => break fault,
         }
     };
-    assert_eq!((code(&full), full.verdict()), (8, Verdict::Again));
+    assert_eq!((code(&full), full.classify()), (8, ErrorClass::Again));
     // Then all that writes is refused, and reads go on.
     assert_eq!(code(&gateway.txn(&put("b", "1")).await.unwrap_err()), 8);
     gateway.txn(&read(Op::get("b".into()))).await.unwrap();
-    gateway.compact(gateway.known()).await.unwrap();
+    gateway.compact(gateway.highest_revision()).await.unwrap();
     etcd.ctl(&["defrag"]);
     etcd.ctl(&["alarm", "disarm"]);
     gateway.drive(Once(put("b", "1")), PATIENCE).await.unwrap();

@@ -9,15 +9,15 @@ use std::{
 
 use ratified_cluster::{
     Keys, NodeId, Partition, Partitions, View,
-    compaction::FoldLimits,
-    etcd::{LeaseId, Verdict},
+    compaction::CompactionThresholds,
+    etcd::{ErrorClass, LeaseId},
     machine::Machine,
-    membership::{Announcing, Founding, Looking},
+    membership::{BootstrapCluster, ReadView, RegisterMember},
     schema::{ClusterState, Member, Meta},
 };
 use ratified_coordinator::store::{
     Batch, Change, Claim, ErrorKind, Store, StoreError,
-    etcd::{EtcdOptions, EtcdStore, Gateway, GatewayOptions, Seat, TlsFiles},
+    etcd::{ClaimRequest, EtcdOptions, EtcdStore, Gateway, GatewayOptions, TlsFiles},
 };
 use ratified_protocol::LoadNonce;
 use ratified_servers::{Cutter, Etcd, cutter::Side, process::wait_for};
@@ -25,7 +25,7 @@ use tokio::runtime::Runtime;
 use uuid::Uuid;
 
 const PATIENCE: Duration = Duration::from_secs(60);
-const FOLD_LATE: FoldLimits = FoldLimits { bytes: 1 << 20, entries: 1000 };
+const FOLD_LATE: CompactionThresholds = CompactionThresholds { bytes: 1 << 20, entries: 1000 };
 
 /// A cluster of one partition in an etcd, and the runtime of those who use it.
 struct Cluster {
@@ -49,7 +49,7 @@ impl Cluster {
         let cluster = Self { runtime, gateway: Arc::new(gateway.unwrap()), keys: "r".parse().unwrap() };
         let (cluster_id, partitions) = (Uuid::from_u128(9), Partitions::ONE);
         let wanted = Meta { cluster_id, partitions, state: ClusterState::Ready };
-        cluster.run(Founding::new(cluster.keys.clone(), wanted));
+        cluster.run(BootstrapCluster::new(cluster.keys.clone(), wanted));
         cluster
     }
 
@@ -58,20 +58,20 @@ impl Cluster {
     }
 
     /// A node comes, and would use the partition.
-    fn join(&self, number: u128, fold: FoldLimits) -> (LeaseId, EtcdStore) {
+    fn join(&self, number: u128, fold: CompactionThresholds) -> (LeaseId, EtcdStore) {
         self.join_for(number, fold, PATIENCE)
     }
 
     /// The same of one that waits so long for an answer.
-    fn join_for(&self, number: u128, fold: FoldLimits, patience: Duration) -> (LeaseId, EtcdStore) {
+    fn join_for(&self, number: u128, fold: CompactionThresholds, patience: Duration) -> (LeaseId, EtcdStore) {
         let grant = || self.runtime.block_on(self.gateway.grant_lease(Duration::from_secs(600))).ok();
         let lease = wait_for("a lease", grant);
         let (node, url) = (NodeId::new(Uuid::from_u128(number)), format!("http://{number}"));
         let (version, refuses) = ("1".to_owned(), BTreeSet::new());
         let member = Member { url: url.clone(), version, is_leaving: false, refuses };
-        self.run(Announcing::new(&self.keys, node, &member, lease));
-        let view: Arc<View> = Arc::new(self.run(Looking::new(self.keys.clone())));
-        let seat = Seat { keys: self.keys.clone(), view, partition: Partition::FIRST, node, url };
+        self.run(RegisterMember::new(&self.keys, node, &member, lease));
+        let view: Arc<View> = Arc::new(self.run(ReadView::new(self.keys.clone())));
+        let seat = ClaimRequest { keys: self.keys.clone(), view, partition: Partition::FIRST, node, url };
         let options = EtcdOptions { patience, max_entry_bytes: 256 * 1024, fold };
         (lease, EtcdStore::new(self.gateway.clone(), self.runtime.handle().clone(), options, seat))
     }
@@ -79,8 +79,8 @@ impl Cluster {
     /// The lease of a node runs out.
     fn expire(&self, lease: LeaseId) {
         wait_for("the end of a lease", || {
-            let ended = self.runtime.block_on(self.gateway.revoke_lease(lease)).map_err(|fault| fault.verdict());
-            matches!(ended, Ok(()) | Err(Verdict::Refused)).then_some(())
+            let ended = self.runtime.block_on(self.gateway.revoke_lease(lease)).map_err(|fault| fault.classify());
+            matches!(ended, Ok(()) | Err(ErrorClass::Refused)).then_some(())
         });
     }
 }
@@ -160,7 +160,7 @@ fn a_write_whose_answer_is_lost_is_written_once() {
 fn the_log_is_folded_while_it_is_written_and_nothing_is_lost_by_it() {
     let etcd = Etcd::start(1);
     let cluster = Cluster::of(&etcd.endpoints());
-    let often = FoldLimits { bytes: 1 << 20, entries: 10 };
+    let often = CompactionThresholds { bytes: 1 << 20, entries: 10 };
     let (lease, mut store) = cluster.join(1, often);
     let (claim, _) = load(&mut store, 1);
     let mut expected = Records::new();

@@ -14,16 +14,16 @@ use std::{
 use ratified_coordinator::{
     Clock, Config, Frontend, Periods,
     store::{Claim, MemoryStore, Store},
-    writer::{Drawn, Inbox, Pipeline, Release, Room, Sweeps, load},
+    writer::{BatchCapacity, Inbox, Pipeline, RandomIds, Release, Sweeps, load},
 };
 use ratified_core::{Input, Limits, Now, Ticket, Uptime};
 use ratified_protocol::{LoadNonce, WallTime};
 use serde_json::json;
 use support::{Answer, T1};
 
-const ROOM: Room = Room { requests: 100, bytes: 1 << 20 };
-const DRAWN: Drawn =
-    Drawn { cluster_id: uuid::Uuid::from_bytes([7; 16]), nonce: LoadNonce::new(uuid::Uuid::from_bytes([8; 16])) };
+const ROOM: BatchCapacity = BatchCapacity { requests: 100, bytes: 1 << 20 };
+const DRAWN: RandomIds =
+    RandomIds { cluster_id: uuid::Uuid::from_bytes([7; 16]), nonce: LoadNonce::new(uuid::Uuid::from_bytes([8; 16])) };
 
 /// A clock that stands still until it is told otherwise.
 #[derive(Debug, Default)]
@@ -52,7 +52,7 @@ async fn write(
     let (mut replies, mut tickets) = (BTreeMap::new(), 0);
     loop {
         inbox.changed().await;
-        let turn = inbox.take(pipeline.room_left());
+        let turn = inbox.take(pipeline.remaining_capacity());
         for sweep in sweeps.take_due(turn.sweep_at.uptime, pipeline.machine().next_deadline()) {
             pipeline.step(turn.sweep_at, Input::Sweep(sweep), 0).unwrap();
         }

@@ -195,7 +195,7 @@ impl Store for TestStore {
         state.writes += 1;
         state.written.push(batch.changes.iter().map(|change| change.key.clone()).collect());
         if state.fails == Some(Fails::Refuse) {
-            return Err(StoreError::refused("write", "no space left"));
+            return Err(StoreError::rejected("write", "no space left"));
         }
         if state.fails == Some(Fails::Write) {
             return Err(StoreError::indeterminate("write", "no space left"));

@@ -88,7 +88,8 @@ async fn run(global: &GlobalArgs, command: Command) -> Result<(), Failure> {
 /// Builds the HTTP client from the global flags. It sends no request yet.
 fn api_client(global: &GlobalArgs) -> Result<CoordinatorApi, Failure> {
     // A command makes one call at a time, so request batching is turned off.
-    let mut options = ApiOptions::default().call_deadline(global.timeout).request_timeout(global.timeout).gather(false);
+    let mut options =
+        ApiOptions::default().call_deadline(global.timeout).request_timeout(global.timeout).batching(false);
     options.credential = match &global.token_file {
         Some(file) => Some(Credential::token_file(file)),
         None => env::var_os(TOKEN_VARIABLE).map(|_| Credential::token_env(TOKEN_VARIABLE)),

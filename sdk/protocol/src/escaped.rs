@@ -9,16 +9,14 @@ pub struct Escaped<'a>(pub &'a str);
 
 impl fmt::Display for Escaped<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.chars().try_for_each(
-            |c| {
-                if is_steering(c) { write!(f, "{}", c.escape_default()) } else { f.write_char(c) }
-            },
-        )
+        self.0
+            .chars()
+            .try_for_each(|c| if needs_escaping(c) { write!(f, "{}", c.escape_default()) } else { f.write_char(c) })
     }
 }
 
 /// Whether `c` is a control, invisible or bidirectional formatting character.
-pub fn is_steering(c: char) -> bool {
+pub fn needs_escaping(c: char) -> bool {
     c.is_control()
         || matches!(c, '\u{61c}' | '\u{180e}' | '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{feff}')
         || matches!(c, '\u{2060}'..='\u{206f}' | '\u{fff9}'..='\u{fffb}' | '\u{e0000}'..='\u{e007f}')

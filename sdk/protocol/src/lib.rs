@@ -28,6 +28,7 @@
 mod access;
 mod backup;
 mod check_back;
+mod deprecated;
 mod escaped;
 mod forwarding;
 mod ids;
@@ -41,21 +42,22 @@ mod txn_state;
 mod value;
 
 pub use access::{
-    Act, Grants, Missing, NamePattern, NameSet, Right, Rights, TOKEN_PREFIX, WhoAmIAnswer, check_token, hide_tokens,
-    token_of,
+    Grants, MissingPermission, NamePattern, NameSet, Permission, Permissions, RequestedAccess, TOKEN_PREFIX,
+    WhoAmIAnswer, check_token, encode_token, hide_tokens,
 };
 pub use backup::{
     BACKUP_MEDIA_TYPE, BackupHeader, BackupProblem, BackupReader, BackupSummary, BackupWriter, VisitRecord,
 };
 pub use check_back::{CheckBack, CheckCount, MAX_CHECKS, Verdict};
-pub use escaped::{Escaped, is_steering};
+pub use deprecated::*;
+pub use escaped::{Escaped, needs_escaping};
 pub use forwarding::{CALLER_HEADER, HOPS_HEADER, NOT_OWNER_HEADER, OWNER_HEADER, PARTITION_HEADER};
 pub use ids::{
     CallerName, CheckpointId, ClientName, Epoch, Generation, IdError, Incarnation, MAX_NAME_CHARS, ParticipantName,
     TxnId,
 };
 pub use job_position::{deciding_sink, describe_position};
-pub use json::{Told, Word};
+pub use json::{MaybeKnown, WireEnum};
 pub use request::{
     AbortRequest, AcceptRequest, AckRequest, BatchItem, BatchOp, BatchRequest, BeginRequest, CheckRequest,
     CommitRequest, EmptyRequest, EpochRequest, ForgetRequest, MAX_BATCH_BYTES, MAX_BATCH_OPERATIONS, MAX_BODY_BYTES,
@@ -63,16 +65,17 @@ pub use request::{
     RetireRequest, decode_body,
 };
 pub use response::{
-    ActKind, AuditItem, BatchAnswer, BatchResult, By, Check, CheckBackState, ChecksAnswer, Choice, ChoiceKind,
+    AuditActor, AuditItem, BatchAnswer, BatchResult, Check, CheckBackState, ChecksAnswer, Choice, ChoiceKind,
     ClientItem, ClusterAnswer, Code, ConfigAnswer, ConfigItem, Decision, DecisionsAnswer, EventItem, Feed,
-    LastCommitted, List, ManyAnswer, Member, Oldest, OpenAnswer, OverviewAnswer, PROBLEM_MEDIA_TYPE, ParticipantAnswer,
-    ParticipantItem, ParticipantState, PartitionOwner, PartitionState, Point, PreservedOutcome, PreserverAnswer,
-    Preview, Problem, Standing, StuckItem, Subject, Totals, Txn, VersionAnswer, WaitsFor, WaitsForKind,
+    LastCommitted, List, ManyAnswer, Member, Oldest, OpenAnswer, OperatorActionKind, OverviewAnswer,
+    PROBLEM_MEDIA_TYPE, ParticipantAnswer, ParticipantItem, ParticipantState, PartitionOwner, PartitionState, Point,
+    PreservedOutcome, PreserverAnswer, Preview, Problem, StuckItem, Subject, SubjectState, Totals, Txn, VersionAnswer,
+    WaitsFor, WaitsForKind,
 };
 pub use store::{KNOWN_HEADER, KnownStore, LOAD_HEADER, LoadNonce, Loads, MAX_PARTITIONS, STORE_HEADER, StoreId};
 pub use trace::{TRACE_HEADER, TraceError, TraceId, TraceParent};
 pub use txn_state::{EndReason, Outcome, TxnState};
 pub use value::{
-    Labels, MAX_ANSWER_PAYLOAD_BYTES, MAX_LABEL_BYTES, MAX_LABELS, MAX_PARTICIPANTS, MAX_PAYLOAD_BYTES, MAX_TEXT_BYTES,
-    MAX_TIMEOUT_MS, MAX_WAIT_MS, ParticipantSet, Payload, ShortText, TimeoutMs, ValueError, WallTime,
+    Labels, MAX_LABEL_BYTES, MAX_LABELS, MAX_PARTICIPANTS, MAX_PAYLOAD_BYTES, MAX_RESPONSE_PAYLOAD_BYTES,
+    MAX_TEXT_BYTES, MAX_TIMEOUT_MS, MAX_WAIT_MS, ParticipantSet, Payload, ShortText, TimeoutMs, ValueError, WallTime,
 };

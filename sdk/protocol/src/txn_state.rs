@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::json::{Told, Word};
+use crate::json::{MaybeKnown, WireEnum};
 
 /// The state of a transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -72,7 +72,7 @@ impl TxnState {
     }
 }
 
-impl Word for TxnState {
+impl WireEnum for TxnState {
     const WORDS: &'static [Self] = &Self::ALL;
 
     fn word(self) -> &'static str {
@@ -80,7 +80,7 @@ impl Word for TxnState {
     }
 }
 
-impl Told<TxnState> {
+impl MaybeKnown<TxnState> {
     /// The decision, once there is one that this version knows.
     pub fn outcome(&self) -> Option<Outcome> {
         self.known().and_then(TxnState::outcome)
@@ -134,7 +134,7 @@ impl Outcome {
     }
 }
 
-impl Word for Outcome {
+impl WireEnum for Outcome {
     const WORDS: &'static [Self] = &Self::ALL;
 
     fn word(self) -> &'static str {
@@ -194,7 +194,7 @@ impl EndReason {
     }
 }
 
-impl Word for EndReason {
+impl WireEnum for EndReason {
     const WORDS: &'static [Self] = &Self::ALL;
 
     fn word(self) -> &'static str {

@@ -31,7 +31,7 @@ pub const MAX_TEXT_BYTES: usize = 256;
 /// Longest payload, decoded, in bytes.
 pub const MAX_PAYLOAD_BYTES: usize = 64 * 1024;
 /// The maximum total payload bytes in a response. Further payloads are marked `payloadOmitted`.
-pub const MAX_ANSWER_PAYLOAD_BYTES: usize = 1024 * 1024;
+pub const MAX_RESPONSE_PAYLOAD_BYTES: usize = 1024 * 1024;
 
 /// A value exceeds a protocol limit.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]

@@ -1,5 +1,9 @@
 //! Names of earlier releases. Programs that use them keep compiling, with a warning that names the replacement.
 
+use std::time::Duration;
+
+use crate::{participant::ParticipantBuilder, store_identity::StoreIdentity};
+
 use ratified_protocol::{ClientName, StoreId};
 
 use crate::{
@@ -63,5 +67,38 @@ impl<S> From<EngineSinkBuilder<S>> for JobSinkBuilder<S> {
     fn from(builder: EngineSinkBuilder<S>) -> Self {
         let EngineSinkBuilder { sink, authority, pending, settings, driver: _ } = builder;
         Self { sink, authority, pending, settings, driver: SelfCheckpointing::default() }
+    }
+}
+
+/// The former name of [`StoreIdentity`].
+#[deprecated(since = "0.8.0", note = "use `StoreIdentity`")]
+pub type MetStore = StoreIdentity;
+
+#[cfg_attr(not(released_paths), doc(hidden))]
+pub use ratified_protocol::Told;
+
+impl<S: TwoPhaseSink> ParticipantBuilder<S> {
+    /// The former name of [`Self::open_timeout`].
+    #[deprecated(since = "0.8.0", note = "use `open_timeout`")]
+    #[must_use]
+    pub fn open_patience(self, patience: Duration) -> Self {
+        self.open_timeout(patience)
+    }
+}
+
+impl StoreIdentity {
+    /// The former name of [`Self::max_load_count`].
+    #[deprecated(since = "0.8.0", note = "use `max_load_count`")]
+    pub fn newest_loads(&self) -> u64 {
+        self.max_load_count()
+    }
+}
+
+impl ApiOptions {
+    /// The former name of [`Self::batching`].
+    #[deprecated(since = "0.8.0", note = "use `batching`")]
+    #[must_use]
+    pub fn gather(self, gather: bool) -> Self {
+        self.batching(gather)
     }
 }

@@ -7,7 +7,7 @@ use thiserror::Error;
 
 use crate::{
     redact::{MAX_SHOWN_BYTES, redacted},
-    store_identity::MetStore,
+    store_identity::StoreIdentity,
 };
 
 /// Any error. `?` converts standard errors, `anyhow::Error`, strings and [`Cause`] to it.
@@ -545,9 +545,9 @@ pub enum ApiError {
     )]
     StoreChanged {
         /// The expected store.
-        known: MetStore,
+        known: StoreIdentity,
         /// The store that responded.
-        met: MetStore,
+        met: StoreIdentity,
     },
     /// The credential cannot read all of a listing that the caller needs. Grant the missing permission.
     #[error(

@@ -84,14 +84,14 @@ pub use deprecated::*;
 pub use error::{ApiError, BoxError, Cause, Certainty, ErrorScope, SinkError};
 pub use ratified_protocol as protocol;
 pub use ratified_protocol::{
-    CheckpointId, ClientName, Code, EndReason, Epoch, Generation, Outcome, ParticipantName, Problem, StoreId, Told,
-    TxnId, TxnState,
+    CheckpointId, ClientName, Code, EndReason, Epoch, Generation, MaybeKnown, Outcome, ParticipantName, Problem,
+    StoreId, TxnId, TxnState,
 };
 pub use runtime::{
     Barrier, BarrierKind, EngineDriven, EngineSink, EngineSinkBuilder, JobSink, JobSinkBuilder, Lost, LostPolicy, Mode,
     OpenReport, Point, RuntimeError, SelfCheckpointing, SinkBuilder, SinkName, Snapshot, SnapshotElement,
     UnnamedPolicy, Worker,
 };
-pub use store_identity::MetStore;
+pub use store_identity::StoreIdentity;
 
 pub use self::backoff::RetryDelays;

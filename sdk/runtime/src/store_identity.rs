@@ -13,7 +13,7 @@ pub(crate) type PartitionKey = Option<u16>;
 /// The text form is the cluster id, a dot, and a comma-separated `[<partition>:]<loads>[.<nonce>]` per partition. For a
 /// single partition this equals the `Ratified-Known` header.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct MetStore {
+pub struct StoreIdentity {
     cluster_id: Uuid,
     /// Never empty.
     loads: BTreeMap<PartitionKey, Load>,
@@ -25,7 +25,7 @@ struct Load {
     nonce: Option<LoadNonce>,
 }
 
-impl MetStore {
+impl StoreIdentity {
     /// The store that an answer names; a nonce belongs to one load, and is left out where the answer is of several.
     pub(crate) fn from_headers(id: &StoreId, nonce: Option<LoadNonce>) -> Self {
         let nonce = nonce.filter(|_| id.parts().count() == 1);
@@ -39,7 +39,7 @@ impl MetStore {
     }
 
     /// The greatest load count observed for any partition.
-    pub fn newest_loads(&self) -> u64 {
+    pub fn max_load_count(&self) -> u64 {
         self.loads.values().map(|load| load.loads).max().unwrap_or_default()
     }
 
@@ -71,7 +71,7 @@ impl MetStore {
     pub(crate) fn store_id(&self) -> StoreId {
         let partitions = self.loads.iter().filter_map(|(part, load)| Some(((*part)?, load.loads))).collect();
         StoreId::partitioned(self.cluster_id, partitions)
-            .unwrap_or_else(|_| StoreId::new(self.cluster_id, self.newest_loads()))
+            .unwrap_or_else(|_| StoreId::new(self.cluster_id, self.max_load_count()))
     }
 
     fn partition_store_id(&self, part: PartitionKey, loads: u64) -> Option<StoreId> {
@@ -129,19 +129,19 @@ impl Load {
     }
 }
 
-impl From<StoreId> for MetStore {
+impl From<StoreId> for StoreIdentity {
     fn from(id: StoreId) -> Self {
         Self::from_headers(&id, None)
     }
 }
 
-impl From<KnownStore> for MetStore {
+impl From<KnownStore> for StoreIdentity {
     fn from(known: KnownStore) -> Self {
         Self::from_headers(&known.store, Some(known.nonce))
     }
 }
 
-impl FromStr for MetStore {
+impl FromStr for StoreIdentity {
     type Err = IdError;
     fn from_str(text: &str) -> Result<Self, IdError> {
         let (cluster, parts) = text.split_once('.').ok_or(IdError::StoreId)?;
@@ -160,7 +160,7 @@ impl FromStr for MetStore {
     }
 }
 
-impl fmt::Display for MetStore {
+impl fmt::Display for StoreIdentity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.cluster_id.hyphenated())?;
         for (index, (part, load)) in self.loads.iter().enumerate() {
@@ -184,7 +184,7 @@ mod tests {
     const CLUSTER: &str = "0190f2c4-7a61-4c3e-9d0a-0d0f6b1c2e01";
     const NONCE: &str = "6ba7b8109dad41d180b400c04fd430c8";
 
-    fn met(parts: &str) -> MetStore {
+    fn met(parts: &str) -> StoreIdentity {
         format!("{CLUSTER}.{}", parts.replace('N', NONCE)).parse().unwrap()
     }
 
@@ -192,19 +192,19 @@ mod tests {
     fn each_partition_is_written_with_its_loads_and_nonce() {
         for parts in ["5", "5.N", "3:5", "3:5.N", "0:5.N,3:7", "0:5,3:7.N,63:1.N", "5.N,0:6.N"] {
             let text = format!("{CLUSTER}.{}", parts.replace('N', NONCE));
-            assert_eq!(text.parse::<MetStore>().unwrap().to_string(), text);
+            assert_eq!(text.parse::<StoreIdentity>().unwrap().to_string(), text);
         }
         for wrong in ["", "5,", "5,6", "0:5,5", "3:5,0:5", "0:5,0:5", "0:5.N.N", "64:5", "0:05", "N", "0:5.n"] {
             let text = format!("{CLUSTER}.{}", wrong.replace('N', NONCE));
-            assert!(text.parse::<MetStore>().is_err(), "{text}");
+            assert!(text.parse::<StoreIdentity>().is_err(), "{text}");
         }
-        assert!("5".parse::<MetStore>().is_err());
+        assert!("5".parse::<StoreIdentity>().is_err());
     }
 
     #[test]
     fn a_request_says_what_is_known_of_the_partition_it_is_about() {
         let known = |parts: &str, partition| {
-            met(parts).known_store_for(partition).map(|known| MetStore::from(known).to_string())
+            met(parts).known_store_for(partition).map(|known| StoreIdentity::from(known).to_string())
         };
         let says = |parts: &str| Some(met(parts).to_string());
         assert_eq!(known("0:5.N,3:7.N", Some(3)), says("3:7.N"));

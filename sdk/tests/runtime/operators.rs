@@ -6,8 +6,8 @@ use std::time::Duration;
 use ratified::{
     AuditStart, Code, CoordinatorApi, EventQuery, ParticipantQuery, StuckQuery, TxnId, TxnState,
     protocol::{
-        ActKind, BeginRequest, ChoiceKind, Epoch, ForgetRequest, Incarnation, OpenRequest, PrepareRequest,
-        ReinstateRequest, Resolution, ResolveRequest, RetireRequest, ShortText, Standing, WaitsForKind,
+        BeginRequest, ChoiceKind, Epoch, ForgetRequest, Incarnation, OpenRequest, OperatorActionKind, PrepareRequest,
+        ReinstateRequest, Resolution, ResolveRequest, RetireRequest, ShortText, SubjectState, WaitsForKind,
     },
 };
 use ratified_coordinator::{Config, Coordinator, Handle};
@@ -50,7 +50,7 @@ async fn an_operator_looks_tries_and_acts() {
     let preview = tried.dry_run.unwrap();
     assert_eq!(
         (&tried.state, &preview.before, &preview.after),
-        (&TxnState::Prepared.into(), &Standing::Prepared.into(), &Standing::Committing.into())
+        (&TxnState::Prepared.into(), &SubjectState::Prepared.into(), &SubjectState::Committing.into())
     );
     let other = ResolveRequest { if_state: Some(TxnState::Open), ..resolve.clone() };
     let refused = coordinator.resolve(&client, id, &other).await.unwrap_err();
@@ -72,7 +72,10 @@ async fn an_operator_looks_tries_and_acts() {
 
     let audit = coordinator.audit(&AuditStart::Newest, Some(3)).await.unwrap();
     let acts: Vec<_> = audit.items.iter().map(|act| (act.number, act.act.known().unwrap())).collect();
-    assert_eq!(acts, [(2, ActKind::Retire), (3, ActKind::Reinstate), (4, ActKind::Forget)]);
+    assert_eq!(
+        acts,
+        [(2, OperatorActionKind::Retire), (3, OperatorActionKind::Reinstate), (4, OperatorActionKind::Forget)]
+    );
     assert_eq!(coordinator.audit(&AuditStart::After(audit.cursor), None).await.unwrap().items, []);
     handle.shutdown().await.unwrap();
 }

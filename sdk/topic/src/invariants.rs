@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use ratified_protocol::{Outcome, TxnId};
 
 use crate::{
-    frame::{Data, End, Frame, Item, Position, Prepared},
+    frame::{Data, Frame, Item, Position, Prepared, TxnMarker},
     lane_name::LaneName,
     lane_state::LaneState,
 };
@@ -44,7 +44,7 @@ impl Invariants {
     ///
     /// # Errors
     /// The violated invariant.
-    pub fn take(&mut self, at: Position, name: &LaneName, frame: &Frame) -> Result<(), String> {
+    pub fn check_frame(&mut self, at: Position, name: &LaneName, frame: &Frame) -> Result<(), String> {
         let told = |why: String| format!("{why}, at {at} in {name}");
         if at <= self.last {
             return Err(told(format!("positions do not ascend: {} was before", self.last)));
@@ -60,7 +60,7 @@ impl Invariants {
         for (item, number) in frame.items.iter().zip(0_u32..) {
             lane.check(at, number, item).map_err(told)?;
         }
-        lane.state.take(at, frame);
+        lane.state.apply_frame(at, frame);
         Ok(())
     }
 }
@@ -125,7 +125,7 @@ impl Lane {
     }
 
     /// A commit ends a prepared transaction, once.
-    fn check_end(&mut self, end: &End) -> Result<(), String> {
+    fn check_end(&mut self, end: &TxnMarker) -> Result<(), String> {
         let txn_id = end.txn_id;
         let ongoing = self.state.ongoing().get(&txn_id);
         if end.outcome == Outcome::Committed && ongoing.is_none_or(|txn| txn.prepared != end.prepared) {

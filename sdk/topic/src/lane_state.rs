@@ -127,7 +127,7 @@ impl LaneState {
     }
 
     /// Applies the lane's next frame.
-    pub fn take(&mut self, at: Position, frame: &Frame) {
+    pub fn apply_frame(&mut self, at: Position, frame: &Frame) {
         for (item, number) in frame.items.iter().zip(0..) {
             self.apply_change(Place { at, item: number }, item.into());
         }

@@ -36,6 +36,7 @@
 //   frame/                The stored format
 
 mod committed_reader;
+mod deprecated;
 pub mod frame;
 pub mod invariants;
 mod lane_name;
@@ -44,10 +45,12 @@ mod transaction_buffer;
 mod trim;
 
 pub use committed_reader::{Backlog, Cursor, Delivered, Gaps, Next, Order, Reader, ReaderError};
+pub use deprecated::*;
 pub use frame::{Damaged, Frame, Message, Place, Position};
 pub use lane_name::{LaneError, LaneName};
 pub use lane_state::{Consumed, LaneState, Ongoing};
 pub use transaction_buffer::{
-    Batch, Buffer, Chunk, Chunks, Command, Heard, Intent, Limits, Pace, Refusal, Settled, StagedAt, Ticket, TooLarge,
+    Batch, Buffer, Chunk, Chunks, Command, LaneRequest, LaneResponse, Limits, LogResponse, Rejection, RequestId,
+    Resume, StagedAt, TooLarge,
 };
 pub use trim::{Trim, TrimStep};

@@ -8,7 +8,7 @@ use ratified_protocol::Outcome;
 use crate::{
     frame::{Damaged, Frame, Item, Position},
     lane_name::LaneName,
-    transaction_buffer::{Intent, Refusal, Settled},
+    transaction_buffer::{LaneRequest, LaneResponse, Rejection},
 };
 
 /// Finds out how far a log may be trimmed: by the least of what transactions without outcome, named consumers and the caller need,
@@ -27,8 +27,8 @@ pub struct Trim {
 /// What is to be done next.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum TrimStep {
-    /// Send this request to the lane, and pass the result to [`Trim::settled`].
-    Ask(LaneName, Intent),
+    /// Send this request to the lane, and pass the result to [`Trim::handle_response`].
+    Ask(LaneName, LaneRequest),
     /// Frames of all lanes are needed from this position on, ascending and without leaving one out.
     Read(Position),
     /// Frames before this position may be removed.
@@ -47,22 +47,22 @@ impl Trim {
     /// What is to be done next.
     pub fn step(&self) -> TrimStep {
         match self.lanes.front() {
-            Some(lane) => TrimStep::Ask(lane.clone(), Intent::Trim(self.below)),
+            Some(lane) => TrimStep::Ask(lane.clone(), LaneRequest::Trim(self.below)),
             None if self.unread <= self.until => TrimStep::Read(self.unread),
             None => TrimStep::Cut(self.below),
         }
     }
 
     /// Supplies a lane's response. The caller handles results other than `Trimmable` and `NeededFrom`.
-    pub fn settled(&mut self, settled: &Settled) {
+    pub fn handle_response(&mut self, settled: &LaneResponse) {
         match settled {
-            Settled::Refused(Refusal::NeededFrom(needed)) => {
+            LaneResponse::Refused(Rejection::NeededFrom(needed)) => {
                 self.below = self.below.min(*needed);
                 if matches!(self.lanes.front(), Some(LaneName::Consumer(_))) {
                     self.unread = self.unread.min(*needed);
                 }
             }
-            Settled::Trimmable(at) => {
+            LaneResponse::Trimmable(at) => {
                 self.until = self.until.max(*at);
                 self.lanes.pop_front();
             }

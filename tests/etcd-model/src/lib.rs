@@ -19,8 +19,8 @@ use std::{
 
 use bytes::Bytes;
 use ratified_cluster::{
-    etcd::{Answer, Compare, Fault, Found, KeyRange, LeaseId, Op, OpResult, Revision, Txn},
-    machine::{Exchange, Machine, Next, Stop},
+    etcd::{Compare, EtcdError, KeyRange, LeaseId, Op, OpResult, RangeResult, Revision, Txn, TxnResponse},
+    machine::{Driver, Machine, MachineError, NextAction},
 };
 
 /// Most operations of a transaction, and most bytes of a request: etcd's defaults.
@@ -66,8 +66,8 @@ impl Default for Etcd {
     }
 }
 
-fn error(code: u32, message: &str) -> Fault {
-    Fault::Error { code, message: format!("etcdserver: {message}") }
+fn error(code: u32, message: &str) -> EtcdError {
+    EtcdError::Error { code, message: format!("etcdserver: {message}") }
 }
 
 impl Etcd {
@@ -146,7 +146,7 @@ impl Etcd {
     ///
     /// # Errors
     /// Those of etcd.
-    pub fn txn(&mut self, txn: &Txn) -> Result<Answer, Fault> {
+    pub fn txn(&mut self, txn: &Txn) -> Result<TxnResponse, EtcdError> {
         let operations = txn.compares.len().max(txn.then.len()).max(txn.otherwise.len());
         if operations > MAX_OPERATIONS {
             return Err(error(3, "too many operations in txn request"));
@@ -170,7 +170,7 @@ impl Etcd {
             self.quota = Quota::Exceeded;
             return Err(no_space());
         }
-        Ok(Answer { revision: Revision(self.revision), succeeded, results })
+        Ok(TxnResponse { revision: Revision(self.revision), succeeded, results })
     }
 
     fn holds(&self, compare: &Compare) -> bool {
@@ -181,7 +181,7 @@ impl Etcd {
         }
     }
 
-    fn check(&self, operations: &[Op]) -> Result<(), Fault> {
+    fn check(&self, operations: &[Op]) -> Result<(), EtcdError> {
         for op in operations {
             match op {
                 Op::Put { lease: Some(lease), .. } if !self.leases.contains(lease) => {
@@ -215,7 +215,7 @@ impl Etcd {
                 let mut all = self.read(keys, at.map_or(self.revision, |at| at.0));
                 let limit = if *limit == 0 { usize::MAX } else { *limit as usize };
                 let pairs: Vec<_> = all.by_ref().take(limit).collect();
-                OpResult::Found(Found { more: all.next().is_some(), pairs })
+                OpResult::Found(RangeResult { more: all.next().is_some(), pairs })
             }
         }
     }
@@ -241,13 +241,13 @@ impl Etcd {
     /// Drives a machine to its end, without a fault.
     ///
     /// # Errors
-    /// See [`Stop`].
-    pub fn run<M: Machine>(&mut self, machine: M) -> Result<M::Done, Stop> {
-        let mut exchange = Exchange::new(machine, std::time::Duration::ZERO);
+    /// See [`MachineError`].
+    pub fn run<M: Machine>(&mut self, machine: M) -> Result<M::Done, MachineError> {
+        let mut exchange = Driver::new(machine, std::time::Duration::ZERO);
         loop {
             let txn = exchange.command(std::time::Duration::ZERO, self.revision());
             let answer = self.txn(&txn);
-            if let Next::Done(done) = exchange.heard(std::time::Duration::ZERO, answer)? {
+            if let NextAction::Done(done) = exchange.handle_response(std::time::Duration::ZERO, answer)? {
                 return Ok(done);
             }
         }

@@ -8,19 +8,19 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::Bytes;
 
 use crate::{
-    etcd::{Answer, Compare, KeyRange, Op, PageSize, Txn},
-    limits::{CELL_PAGE, MAX_FOLD_BYTES, MAX_TXN_OPERATIONS},
-    machine::{Landed, Machine, Progress, Stop},
-    ownership::Hold,
-    schema::{Cell, Folds, Layout, Record, Seq, home_key},
+    etcd::{Compare, KeyRange, Op, PageSize, Txn, TxnResponse},
+    limits::{CELL_PAGE, MAX_COMPACTION_TXN_BYTES, MAX_TXN_OPERATIONS},
+    machine::{Machine, MachineError, Progress, WriteApplied},
+    ownership::FencingToken,
+    schema::{Cell, CompactionState, Layout, Record, Seq, map_key},
 };
 
 /// Writes the last change of each record to the map, some at a time, then cuts the log. Each write is bound to the claim and
 /// to the count of the writes before it: a late one of an earlier fold would otherwise set a record back whose log is gone.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct Folding {
-    token: Hold,
-    state: Folds,
+pub struct CompactLog {
+    token: FencingToken,
+    state: CompactionState,
     /// By the keys of the map; what is to be done to each.
     rest: BTreeMap<Bytes, Change>,
     /// To be written next.
@@ -50,25 +50,25 @@ enum Stage {
 
 /// A fold that is done.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Folded {
-    pub(crate) state: Folds,
+pub struct FinishedCompaction {
+    pub(crate) state: CompactionState,
     /// The newest batch that is in the map.
     pub(crate) last_batch: u64,
 }
 
-impl Folding {
+impl CompactLog {
     pub(crate) fn new(
-        hold: Hold,
+        hold: FencingToken,
         layout: Layout,
-        folds: Folds,
+        folds: CompactionState,
         changes: impl Iterator<Item = (Bytes, Option<Bytes>)>,
         keep_from: Seq,
         through: u64,
     ) -> Self {
         let mut rest = BTreeMap::new();
         for (record, value) in changes {
-            let key = home_key(layout, &record);
-            if !Cell::is_at(&key) {
+            let key = map_key(layout, &record);
+            if !Cell::is_cell_key(&key) {
                 rest.insert(key, Change::Record(value));
             } else if let Change::Cell(cell) = rest.entry(key).or_insert_with(|| Change::Cell(BTreeMap::new())) {
                 cell.insert(record, value);
@@ -89,9 +89,9 @@ impl Folding {
     }
 
     /// Fills the map of a partition that was just begun: nothing is there to merge with, and its log stays.
-    pub(crate) fn for_import(hold: Hold, changes: BTreeMap<Bytes, Bytes>) -> Self {
+    pub(crate) fn for_import(hold: FencingToken, changes: BTreeMap<Bytes, Bytes>) -> Self {
         let rest = changes.into_iter().map(|(key, value)| (key, Change::Record(Some(value)))).collect();
-        let (folds, ready, keep_from) = (Folds::default(), VecDeque::new(), Seq(0));
+        let (folds, ready, keep_from) = (CompactionState::default(), VecDeque::new(), Seq(0));
         let mut folding = Self {
             token: hold,
             state: folds,
@@ -107,7 +107,7 @@ impl Folding {
     }
 
     /// How many keys of the map are still to be written.
-    pub fn left(&self) -> usize {
+    pub fn remaining_keys(&self) -> usize {
         self.rest.len() + self.ready.len()
     }
 
@@ -134,7 +134,7 @@ impl Folding {
         for (count, op) in self.ready.iter().enumerate() {
             bytes += op.bytes();
             // The count of the folds is written as well.
-            if count + 1 == MAX_TXN_OPERATIONS || (count > 0 && bytes > MAX_FOLD_BYTES) {
+            if count + 1 == MAX_TXN_OPERATIONS || (count > 0 && bytes > MAX_COMPACTION_TXN_BYTES) {
                 return (count, true);
             }
         }
@@ -158,7 +158,7 @@ impl Folding {
         value.map_or_else(|| Op::Delete(KeyRange::one(key.clone())), |value| Op::put(key.clone(), value))
     }
 
-    fn merge(&mut self, cells: Vec<Bytes>, answer: &Answer) -> Result<(), Stop> {
+    fn merge(&mut self, cells: Vec<Bytes>, answer: &TxnResponse) -> Result<(), MachineError> {
         for (place, key) in cells.into_iter().enumerate() {
             let mut cell = match answer.value(place) {
                 Some(bytes) => Cell::decode(&key, bytes)?,
@@ -179,28 +179,28 @@ impl Folding {
     }
 
     /// The count once the write at hand has landed.
-    fn next_folds(&self) -> Folds {
+    fn next_folds(&self) -> CompactionState {
         let log_from = if self.stage == Stage::Cut { self.keep_from } else { self.state.log_from };
-        Folds { done: self.state.done.saturating_add(1), log_from }
+        CompactionState { done: self.state.done.saturating_add(1), log_from }
     }
 
-    fn check_landed(&self, answer: &Answer) -> Result<(), Stop> {
+    fn check_landed(&self, answer: &TxnResponse) -> Result<(), MachineError> {
         let (claim, folds) = (answer.value(0), answer.value(1));
         if answer.succeeded {
             Ok(())
         } else if !self.token.is_same_claim(claim) {
-            Err(self.token.fenced_error(claim, Landed::Unknown))
+            Err(self.token.fenced_error(claim, WriteApplied::Unknown))
         } else if folds == Some(&self.next_folds().encode()) {
             // An earlier attempt has landed, and its answer was lost.
             Ok(())
         } else {
-            Err(Stop::Restored("the log compaction counter differs from the owner's"))
+            Err(MachineError::Restored("the log compaction counter differs from the owner's"))
         }
     }
 }
 
-impl Machine for Folding {
-    type Done = Folded;
+impl Machine for CompactLog {
+    type Done = FinishedCompaction;
 
     fn command(&self) -> Txn {
         let (keys, partition) = (self.token.keys(), self.token.partition());
@@ -216,7 +216,7 @@ impl Machine for Folding {
                 vec![Op::Delete(cut)]
             }
         };
-        let count = keys.fold(partition);
+        let count = keys.compaction_state(partition);
         then.push(Op::put(count.clone(), self.next_folds().encode()));
         Txn {
             compares: vec![self.token.claim_compare(), Compare::Equals(count.clone(), self.state.encode())],
@@ -225,10 +225,10 @@ impl Machine for Folding {
         }
     }
 
-    fn answer(&mut self, answer: Answer) -> Result<Progress<Folded>, Stop> {
+    fn answer(&mut self, answer: TxnResponse) -> Result<Progress<FinishedCompaction>, MachineError> {
         if let Stage::Read(cells) = &mut self.stage {
             let cells = std::mem::take(cells);
-            self.page.adapt((0..cells.len()).flat_map(|place| answer.found(place)));
+            self.page.adapt((0..cells.len()).flat_map(|place| answer.key_values(place)));
             self.merge(cells, &answer)?;
             self.go_on();
             return Ok(Progress::Goes);
@@ -240,7 +240,7 @@ impl Machine for Folding {
             self.go_on();
             return Ok(Progress::Goes);
         }
-        Ok(Progress::Done(Folded { state: self.state, last_batch: self.last_batch }))
+        Ok(Progress::Done(FinishedCompaction { state: self.state, last_batch: self.last_batch }))
     }
 
     fn shrink(&mut self) -> bool {

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::schema::{Change, Home, Layout};
+use crate::schema::{Change, Layout, Placement};
 
 /// The keys of the map, but for those of cells: a cell is read before it is written. They are known for certain, since nobody but
 /// the owner of a partition writes to its map.
@@ -47,6 +47,6 @@ impl MapKeys {
     }
 
     fn is_in_cell(&self, record: &[u8]) -> bool {
-        matches!(self.layout.home(record), Home::Cell(_))
+        matches!(self.layout.placement(record), Placement::Cell(_))
     }
 }

@@ -16,6 +16,6 @@ mod thresholds;
 
 pub(crate) use self::map_keys::MapKeys;
 pub use self::{
-    compact::{Folded, Folding},
-    thresholds::FoldLimits,
+    compact::{CompactLog, FinishedCompaction},
+    thresholds::CompactionThresholds,
 };

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 /// One endpoint's response to a read of the store's metadata.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Sighting {
+pub struct EndpointObservation {
     /// etcd's `cluster_id`.
     pub cluster: u64,
     /// Whether a store exists under the configured prefix.
@@ -28,7 +28,7 @@ pub enum Choice {
 ///
 /// A cluster needs more than half of the endpoints, or exactly half if it alone has a store. An empty cluster is never
 /// preferred to one with a store.
-pub fn choose(sightings: &[Sighting], endpoints: usize) -> Choice {
+pub fn choose(sightings: &[EndpointObservation], endpoints: usize) -> Choice {
     let mut clusters = BTreeMap::<u64, (usize, bool)>::new();
     for sighting in sightings {
         let (votes, has_store) = clusters.entry(sighting.cluster).or_default();
@@ -62,7 +62,8 @@ mod tests {
 
     /// One letter per endpoint: its cluster, in capitals if it has a store, or `-` for no response.
     fn chosen(endpoints: &str) -> Choice {
-        let sighting = |c: u8| Sighting { cluster: c.to_ascii_lowercase().into(), has_store: c.is_ascii_uppercase() };
+        let sighting =
+            |c: u8| EndpointObservation { cluster: c.to_ascii_lowercase().into(), has_store: c.is_ascii_uppercase() };
         let sightings: Vec<_> = endpoints.bytes().filter(|c| *c != b'-').map(sighting).collect();
         choose(&sightings, endpoints.len())
     }

@@ -72,7 +72,7 @@ pub struct KeyRange {
 
 /// What a transaction came to.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct Answer {
+pub struct TxnResponse {
     /// The revision at which it was carried out, its own included.
     pub revision: Revision,
     /// Whether the compares held.
@@ -89,12 +89,12 @@ pub enum OpResult {
     /// It was removed, if it was there.
     Deleted,
     /// This was read.
-    Found(Found),
+    Found(RangeResult),
 }
 
 /// What was read.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
-pub struct Found {
+pub struct RangeResult {
     /// Keys and values, in order of keys.
     pub pairs: Vec<(Bytes, Bytes)>,
     /// Whether there are more beyond the limit.
@@ -147,7 +147,7 @@ impl KeyRange {
 
     /// The same range behind a key that was seen.
     #[must_use]
-    pub fn behind(&self, seen: &[u8]) -> Self {
+    pub fn after(&self, seen: &[u8]) -> Self {
         // The least key that is greater.
         let from = [seen, &[0]].concat().into();
         Self { from, to: self.to.clone() }
@@ -162,9 +162,9 @@ impl KeyRange {
     }
 }
 
-impl Answer {
+impl TxnResponse {
     /// What the operation in this place read; nothing if it read nothing.
-    pub fn found(&self, place: usize) -> &[(Bytes, Bytes)] {
+    pub fn key_values(&self, place: usize) -> &[(Bytes, Bytes)] {
         match self.results.get(place) {
             Some(OpResult::Found(found)) => &found.pairs,
             _ => &[],
@@ -173,7 +173,7 @@ impl Answer {
 
     /// The one value that the operation in this place read.
     pub fn value(&self, place: usize) -> Option<&Bytes> {
-        self.found(place).first().map(|(_, value)| value)
+        self.key_values(place).first().map(|(_, value)| value)
     }
 
     /// Whether the operation in this place has left something out.
@@ -189,7 +189,7 @@ mod tests {
     #[test]
     fn a_range_goes_on_behind_the_last_key_seen() {
         let all = KeyRange { from: "a/".into(), to: Some("a0".into()) };
-        let rest = all.behind(b"a/x");
+        let rest = all.after(b"a/x");
         assert!(all.contains(b"a/x") && !rest.contains(b"a/x"));
         assert!(rest.contains(b"a/x\0") && rest.contains(b"a/xa") && !rest.contains(b"a0"));
         assert!(KeyRange::one("a".into()).contains(b"a") && !KeyRange::one("a".into()).contains(b"a\0"));

@@ -12,6 +12,6 @@ mod page_size;
 
 pub(crate) use self::page_size::PageSize;
 pub use self::{
-    error::{Fault, Verdict},
-    kv::{Answer, Compare, Found, KeyRange, LeaseId, Op, OpResult, Revision, Txn},
+    error::{ErrorClass, EtcdError},
+    kv::{Compare, KeyRange, LeaseId, Op, OpResult, RangeResult, Revision, Txn, TxnResponse},
 };

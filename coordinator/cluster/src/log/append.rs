@@ -6,17 +6,17 @@ use bytes::Bytes;
 
 use super::state::LoggedBatch;
 use crate::{
-    etcd::{Answer, Compare, Op, Txn},
-    machine::{Landed, Machine, Progress, Stop},
-    ownership::Hold,
+    etcd::{Compare, Op, Txn, TxnResponse},
+    machine::{Machine, MachineError, Progress, WriteApplied},
+    ownership::FencingToken,
     schema::{Batch, EntryError, Seq, encode_batch},
 };
 
 /// Writes the entries of a batch, one behind the other. Each is bound to the claim, to its place being free, and to the
 /// entry before it being there: a late duplicate would otherwise land again when a fold has cut its entry.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct Appending {
-    token: Hold,
+pub struct AppendBatch {
+    token: FencingToken,
     logged: LoggedBatch,
     /// Where the next one belongs.
     seq: Seq,
@@ -30,8 +30,13 @@ pub struct Appended {
     pub(crate) next_seq: Seq,
 }
 
-impl Appending {
-    pub(crate) fn new(hold: Hold, first: Seq, batch: Batch, max_entry_bytes: usize) -> Result<Self, EntryError> {
+impl AppendBatch {
+    pub(crate) fn new(
+        hold: FencingToken,
+        first: Seq,
+        batch: Batch,
+        max_entry_bytes: usize,
+    ) -> Result<Self, EntryError> {
         let entries = encode_batch(hold.partition(), first, hold.claim().loads, &batch, max_entry_bytes)?;
         Ok(Self { token: hold, logged: LoggedBatch { first_seq: first, batch }, seq: first, entries: entries.into() })
     }
@@ -40,14 +45,14 @@ impl Appending {
         self.token.keys().entry(self.token.partition(), seq)
     }
 
-    fn why_not(&self, answer: &Answer) -> Stop {
+    fn why_not(&self, answer: &TxnResponse) -> MachineError {
         let (claim, there, before) = (answer.value(0), answer.value(1), answer.value(2));
         if !self.token.is_same_claim(claim) {
             // A fold cuts from the front: as long as this place or the one before it is taken, what was here would be.
-            let landed = if there.or(before).is_some() { Landed::No } else { Landed::Unknown };
+            let landed = if there.or(before).is_some() { WriteApplied::No } else { WriteApplied::Unknown };
             return self.token.fenced_error(claim, landed);
         }
-        Stop::Restored(if there.is_some() {
+        MachineError::Restored(if there.is_some() {
             "the log has an entry that its owner did not write"
         } else {
             "the log has lost entries that its owner has written"
@@ -55,7 +60,7 @@ impl Appending {
     }
 }
 
-impl Machine for Appending {
+impl Machine for AppendBatch {
     type Done = Appended;
 
     fn command(&self) -> Txn {
@@ -70,7 +75,7 @@ impl Machine for Appending {
         Txn { compares, then: vec![Op::put(key, entry)], otherwise }
     }
 
-    fn answer(&mut self, answer: Answer) -> Result<Progress<Appended>, Stop> {
+    fn answer(&mut self, answer: TxnResponse) -> Result<Progress<Appended>, MachineError> {
         // An earlier attempt may have landed, and its answer was lost; who owns the partition by now does not matter then.
         if !answer.succeeded && answer.value(1) != self.entries.front() {
             return Err(self.why_not(&answer));

@@ -11,19 +11,19 @@ use bytes::Bytes;
 use super::{Log, replay::Replay};
 use crate::{
     compaction::MapKeys,
-    etcd::{Answer, KeyRange, Op, PageSize, Revision, Txn},
+    etcd::{KeyRange, Op, PageSize, Revision, Txn, TxnResponse},
     limits::{LOG_PAGE, MAP_PAGE},
-    machine::{Landed, Machine, Progress, Stop},
-    ownership::Hold,
+    machine::{Machine, MachineError, Progress, WriteApplied},
+    ownership::FencingToken,
     partition::Partitions,
-    schema::{Cell, Damage, Folds, Home, Layout, Record},
+    schema::{Cell, CompactionState, CorruptRecord, Layout, Placement, Record},
 };
 
 /// Reads all records of a partition. The caller must recover from them, and append the load record, before it serves, sweeps,
 /// expires or lists anything.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct Loading {
-    token: Hold,
+pub struct LoadPartition {
+    token: FencingToken,
     partitions: Partitions,
     layout: Layout,
     stage: Stage,
@@ -59,10 +59,10 @@ pub struct Loaded {
     pub log: Log,
 }
 
-impl Loading {
+impl LoadPartition {
     /// Reads this partition, of so many.
-    pub fn new(hold: Hold, partitions: Partitions, layout: Layout) -> Self {
-        let replay = Replay::new(hold.partition(), Folds::default());
+    pub fn new(hold: FencingToken, partitions: Partitions, layout: Layout) -> Self {
+        let replay = Replay::new(hold.partition(), CompactionState::default());
         let (records, mapped) = (BTreeMap::new(), MapKeys::new(layout));
         let (map_page, log_page) = (PageSize::new(MAP_PAGE as usize), PageSize::new(LOG_PAGE as usize));
         Self {
@@ -79,14 +79,14 @@ impl Loading {
     }
 
     /// Gives what is still to be read, if anything is.
-    fn begin(&mut self, answer: &Answer) -> Result<Option<Stage>, Stop> {
+    fn begin(&mut self, answer: &TxnResponse) -> Result<Option<Stage>, MachineError> {
         if !self.token.is_same_claim(answer.value(CLAIM)) {
-            return Err(self.token.fenced_error(answer.value(CLAIM), Landed::No));
+            return Err(self.token.fenced_error(answer.value(CLAIM), WriteApplied::No));
         }
         let (keys, partition) = (self.token.keys(), self.token.partition());
-        let (place, map, log) = (keys.fold(partition), keys.map(partition), keys.log(partition));
-        let folds = answer.value(FOLDS).ok_or_else(|| Damage::at_key(&place, "the record is missing"))?;
-        self.replay = Replay::new(partition, Folds::decode(&place, folds)?);
+        let (place, map, log) = (keys.compaction_state(partition), keys.map(partition), keys.log(partition));
+        let folds = answer.value(FOLDS).ok_or_else(|| CorruptRecord::at_key(&place, "the record is missing"))?;
+        self.replay = Replay::new(partition, CompactionState::decode(&place, folds)?);
         self.records.clear();
         self.map_keys = MapKeys::new(self.layout);
         if let Some(more) = self.take_map(answer, MAP, &map)? {
@@ -96,12 +96,18 @@ impl Loading {
     }
 
     /// Gives the keys that are still to be read, if any are; so does [`take_log`](Self::take_log).
-    fn take_map(&mut self, answer: &Answer, operation: usize, keys: &KeyRange) -> Result<Option<KeyRange>, Stop> {
+    fn take_map(
+        &mut self,
+        answer: &TxnResponse,
+        operation: usize,
+        keys: &KeyRange,
+    ) -> Result<Option<KeyRange>, MachineError> {
         let partition = self.token.partition();
-        for (key, value) in answer.found(operation) {
-            let record = self.token.keys().record_of(partition, key);
-            let record = record.ok_or_else(|| Damage::at_key(key, "the key does not belong to this partition"))?;
-            if Cell::is_at(&record) {
+        for (key, value) in answer.key_values(operation) {
+            let record = self.token.keys().parse_record(partition, key);
+            let record =
+                record.ok_or_else(|| CorruptRecord::at_key(key, "the key does not belong to this partition"))?;
+            if Cell::is_cell_key(&record) {
                 for (record, value) in Cell::decode(key, value)?.0 {
                     self.put(key, record, Some(value))?;
                 }
@@ -110,30 +116,35 @@ impl Loading {
                 self.put(key, record, Some(value.clone()))?;
             }
         }
-        self.map_page.adapt(answer.found(operation));
+        self.map_page.adapt(answer.key_values(operation));
         Ok(rest(answer, operation, keys))
     }
 
-    fn take_log(&mut self, answer: &Answer, operation: usize, keys: &KeyRange) -> Result<Option<KeyRange>, Stop> {
-        for (key, value) in answer.found(operation) {
-            let seq = self.token.keys().entry_of(self.token.partition(), key);
+    fn take_log(
+        &mut self,
+        answer: &TxnResponse,
+        operation: usize,
+        keys: &KeyRange,
+    ) -> Result<Option<KeyRange>, MachineError> {
+        for (key, value) in answer.key_values(operation) {
+            let seq = self.token.keys().parse_entry(self.token.partition(), key);
             for change in self.replay.apply_entry(seq, key, value)?.to_vec() {
                 self.put(key, change.key, change.value)?;
             }
         }
-        self.log_page.adapt(answer.found(operation));
+        self.log_page.adapt(answer.key_values(operation));
         Ok(rest(answer, operation, keys))
     }
 
-    fn put(&mut self, place: &[u8], record: Bytes, value: Option<Bytes>) -> Result<(), Damage> {
-        let (Home::Client(client) | Home::Cell(client)) = self.layout.home(&record) else {
+    fn put(&mut self, place: &[u8], record: Bytes, value: Option<Bytes>) -> Result<(), CorruptRecord> {
+        let (Placement::Client(client) | Placement::Cell(client)) = self.layout.placement(&record) else {
             self.change(record, value);
             return Ok(());
         };
         let belongs_to = self.partitions.of_name(client);
         if belongs_to != self.token.partition() {
             let client = client.escape_ascii();
-            return Err(Damage::at_key(place, format!("client {client} belongs to partition {belongs_to}")));
+            return Err(CorruptRecord::at_key(place, format!("client {client} belongs to partition {belongs_to}")));
         }
         self.change(record, value);
         Ok(())
@@ -146,9 +157,9 @@ impl Loading {
         };
     }
 
-    fn finish(&mut self) -> Result<Loaded, Damage> {
+    fn finish(&mut self) -> Result<Loaded, CorruptRecord> {
         let place = self.token.keys().log(self.token.partition()).from;
-        let none = Replay::new(self.token.partition(), Folds::default());
+        let none = Replay::new(self.token.partition(), CompactionState::default());
         let mapped = std::mem::replace(&mut self.map_keys, MapKeys::new(self.layout));
         let log = std::mem::replace(&mut self.replay, none).finish(&place, mapped)?;
         Ok(Loaded { records: std::mem::take(&mut self.records), log })
@@ -156,12 +167,12 @@ impl Loading {
 }
 
 /// What an operation has left out of these keys.
-fn rest(answer: &Answer, operation: usize, keys: &KeyRange) -> Option<KeyRange> {
-    let last = answer.found(operation).last().filter(|_| answer.has_more(operation));
-    last.map(|(last, _)| keys.behind(last))
+fn rest(answer: &TxnResponse, operation: usize, keys: &KeyRange) -> Option<KeyRange> {
+    let last = answer.key_values(operation).last().filter(|_| answer.has_more(operation));
+    last.map(|(last, _)| keys.after(last))
 }
 
-impl Machine for Loading {
+impl Machine for LoadPartition {
     type Done = Loaded;
 
     fn command(&self) -> Txn {
@@ -170,7 +181,7 @@ impl Machine for Loading {
         let then = match &self.stage {
             Stage::Begin => vec![
                 Op::get(self.token.claim_key()),
-                Op::get(keys.fold(partition)),
+                Op::get(keys.compaction_state(partition)),
                 page(keys.map(partition), self.map_page.limit(), None),
                 page(keys.log(partition), self.log_page.limit(), None),
             ],
@@ -180,7 +191,7 @@ impl Machine for Loading {
         Txn { then, ..Txn::default() }
     }
 
-    fn answer(&mut self, answer: Answer) -> Result<Progress<Loaded>, Stop> {
+    fn answer(&mut self, answer: TxnResponse) -> Result<Progress<Loaded>, MachineError> {
         let next = match std::mem::replace(&mut self.stage, Stage::Begin) {
             Stage::Begin => self.begin(&answer)?,
             Stage::Map(keys, at) => Some(match self.take_map(&answer, 0, &keys)? {
@@ -203,7 +214,7 @@ impl Machine for Loading {
     }
 
     /// etcd has forgotten that moment.
-    fn compacted(&mut self) -> Result<(), Stop> {
+    fn compacted(&mut self) -> Result<(), MachineError> {
         self.stage = Stage::Begin;
         Ok(())
     }

@@ -14,10 +14,10 @@ mod replay;
 mod state;
 
 pub use self::{
-    append::{Appended, Appending},
-    load::{Loaded, Loading},
+    append::{AppendBatch, Appended},
+    load::{LoadPartition, Loaded},
     state::Log,
 };
 // A released path. `deprecated.rs` has the others.
 #[cfg_attr(not(released_paths), doc(hidden))]
-pub use crate::compaction::FoldLimits;
+pub use crate::compaction::CompactionThresholds as FoldLimits;

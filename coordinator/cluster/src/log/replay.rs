@@ -8,14 +8,14 @@ use super::{Log, state::LoggedBatch};
 use crate::{
     compaction::MapKeys,
     partition::Partition,
-    schema::{Batch, Change, Damage, Entry, Folds, Part, Seq},
+    schema::{Batch, Change, CompactionState, CorruptRecord, Entry, Part, Seq},
 };
 
 /// What was read so far. A batch counts when all its parts are there; one whose owner died in the midst of it never does.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) struct Replay {
     partition: Partition,
-    compaction_state: Folds,
+    compaction_state: CompactionState,
     next_seq: Seq,
     /// The newest complete batch and its load.
     newest: Option<(u64, u64)>,
@@ -25,7 +25,7 @@ pub(crate) struct Replay {
 }
 
 impl Replay {
-    pub(crate) fn new(partition: Partition, folds: Folds) -> Self {
+    pub(crate) fn new(partition: Partition, folds: CompactionState) -> Self {
         let next = folds.log_from;
         Self {
             partition,
@@ -38,12 +38,17 @@ impl Replay {
     }
 
     /// Takes the next entry; gives the changes of the batch that it completes.
-    pub(crate) fn apply_entry(&mut self, seq: Option<Seq>, key: &[u8], bytes: &Bytes) -> Result<&[Change], Damage> {
+    pub(crate) fn apply_entry(
+        &mut self,
+        seq: Option<Seq>,
+        key: &[u8],
+        bytes: &Bytes,
+    ) -> Result<&[Change], CorruptRecord> {
         if seq != Some(self.next_seq) {
-            return Err(Damage::at_key(key, format!("entry {} of the log is missing", self.next_seq)));
+            return Err(CorruptRecord::at_key(key, format!("entry {} of the log is missing", self.next_seq)));
         }
         let Entry { part, changes } = Entry::decode(self.partition, self.next_seq, key, bytes)?;
-        self.check(part).map_err(|problem| Damage::at_key(key, problem))?;
+        self.check(part).map_err(|problem| CorruptRecord::at_key(key, problem))?;
         let first = self.next_seq;
         self.next_seq = self.next_seq.next();
         let begun = self.pending.take().filter(|_| part.index > 0).map(|(_, kept)| kept);
@@ -77,9 +82,9 @@ impl Replay {
     }
 
     /// The log, once all of it was taken, over a map that has this. It is never empty: the newest batch stays when it is folded.
-    pub(crate) fn finish(self, place: &[u8], mapped: MapKeys) -> Result<Log, Damage> {
+    pub(crate) fn finish(self, place: &[u8], mapped: MapKeys) -> Result<Log, CorruptRecord> {
         if self.batches.is_empty() {
-            return Err(Damage::at_key(place, "the log is missing"));
+            return Err(CorruptRecord::at_key(place, "the log is missing"));
         }
         Ok(Log::new(self.next_seq, self.compaction_state, self.batches, mapped))
     }

@@ -4,18 +4,18 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 
-use super::{Appended, Appending};
+use super::{AppendBatch, Appended};
 use crate::{
-    compaction::{FoldLimits, Folded, Folding, MapKeys},
-    ownership::Hold,
-    schema::{Batch, EntryError, Folds, Seq},
+    compaction::{CompactLog, CompactionThresholds, FinishedCompaction, MapKeys},
+    ownership::FencingToken,
+    schema::{Batch, CompactionState, EntryError, Seq},
 };
 
 /// See the module.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Log {
     next_seq: Seq,
-    compaction_state: Folds,
+    compaction_state: CompactionState,
     /// Complete, acknowledged, and not yet folded; oldest first.
     batches: VecDeque<LoggedBatch>,
     uncompacted_bytes: usize,
@@ -30,7 +30,7 @@ pub(crate) struct LoggedBatch {
 }
 
 impl Log {
-    pub(crate) fn new(next: Seq, folds: Folds, batches: VecDeque<LoggedBatch>, mapped: MapKeys) -> Self {
+    pub(crate) fn new(next: Seq, folds: CompactionState, batches: VecDeque<LoggedBatch>, mapped: MapKeys) -> Self {
         let bytes = batches.iter().map(|kept| kept.batch.bytes()).sum();
         Self { next_seq: next, compaction_state: folds, batches, uncompacted_bytes: bytes, map_keys: mapped }
     }
@@ -41,7 +41,7 @@ impl Log {
     }
 
     /// Bytes of keys and values that are not yet folded.
-    pub const fn unfolded_bytes(&self) -> usize {
+    pub const fn uncompacted_bytes(&self) -> usize {
         self.uncompacted_bytes
     }
 
@@ -50,34 +50,35 @@ impl Log {
     }
 
     /// Whether it is time to fold.
-    pub fn wants_fold(&self, limits: &FoldLimits) -> bool {
+    pub fn needs_compaction(&self, limits: &CompactionThresholds) -> bool {
         self.uncompacted_bytes >= limits.bytes || self.uncompacted_entries() >= limits.entries
     }
 
     /// Whether nothing may be appended before a fold is done.
-    pub fn must_wait(&self, limits: &FoldLimits) -> bool {
-        self.uncompacted_bytes >= limits.bytes.saturating_mul(FoldLimits::BACKPRESSURE_FACTOR)
-            || self.uncompacted_entries() >= limits.entries.saturating_mul(FoldLimits::BACKPRESSURE_FACTOR as u64)
+    pub fn must_wait_for_compaction(&self, limits: &CompactionThresholds) -> bool {
+        self.uncompacted_bytes >= limits.bytes.saturating_mul(CompactionThresholds::BACKPRESSURE_FACTOR)
+            || self.uncompacted_entries()
+                >= limits.entries.saturating_mul(CompactionThresholds::BACKPRESSURE_FACTOR as u64)
     }
 
-    /// Writes a batch. One is written at a time; the caller must say [`Log::appended`] before the next one.
+    /// Writes a batch. One is written at a time; the caller must say [`Log::finish_append`] before the next one.
     ///
     /// # Errors
     /// A record by itself is too large for an entry.
-    pub fn append(&self, hold: Hold, batch: Batch, max_entry_bytes: usize) -> Result<Appending, EntryError> {
-        Appending::new(hold, self.next_seq, batch, max_entry_bytes)
+    pub fn append(&self, hold: FencingToken, batch: Batch, max_entry_bytes: usize) -> Result<AppendBatch, EntryError> {
+        AppendBatch::new(hold, self.next_seq, batch, max_entry_bytes)
     }
 
     /// A batch is written.
-    pub fn appended(&mut self, appended: Appended) {
+    pub fn finish_append(&mut self, appended: Appended) {
         self.next_seq = appended.next_seq;
         self.uncompacted_bytes += appended.logged.batch.bytes();
         self.batches.push_back(appended.logged);
     }
 
-    /// Folds what is written by now: appends go on meanwhile. One fold runs at a time; the caller must say [`Log::folded`]
+    /// Folds what is written by now: appends go on meanwhile. One fold runs at a time; the caller must say [`Log::finish_compaction`]
     /// when it is done. Nothing if all is folded.
-    pub fn fold(&self, hold: Hold) -> Option<Folding> {
+    pub fn start_compaction(&self, hold: FencingToken) -> Option<CompactLog> {
         let newest = self.batches.back()?;
         let mut changes: BTreeMap<&Bytes, Option<&Bytes>> = BTreeMap::new();
         for change in self.batches.iter().flat_map(|kept| &kept.batch.changes) {
@@ -85,7 +86,7 @@ impl Log {
         }
         let changes = changes.into_iter().filter(|(key, value)| value.is_some() || self.map_keys.may_contain(key));
         let changes = changes.map(|(key, value)| (key.clone(), value.cloned()));
-        Some(Folding::new(
+        Some(CompactLog::new(
             hold,
             self.map_keys.layout(),
             self.compaction_state,
@@ -96,7 +97,7 @@ impl Log {
     }
 
     /// A fold is done.
-    pub fn folded(&mut self, folded: Folded) {
+    pub fn finish_compaction(&mut self, folded: FinishedCompaction) {
         self.compaction_state = folded.state;
         let rest = self.batches.partition_point(|kept| kept.batch.number <= folded.last_batch);
         for kept in self.batches.drain(..rest) {

@@ -5,21 +5,21 @@ use std::time::Duration;
 use thiserror::Error;
 
 use crate::{
-    etcd::Fault,
-    schema::{Claim, Damage},
+    etcd::EtcdError,
+    schema::{Claim, CorruptRecord},
 };
 
 /// Why a machine has stopped. The caller must give the partition up, unless it says otherwise.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
-pub enum Stop {
+pub enum MachineError {
     /// Another claim owns the partition.
     #[error("another claim owns the partition: {}", found.as_ref().map_or("none".to_owned(), ToString::to_string))]
     Lost {
         /// The present claim.
         found: Option<Box<Claim>>,
         /// Whether what was to be written has landed.
-        landed: Landed,
+        landed: WriteApplied,
     },
     /// etcd has forgotten what it had acknowledged: it was restored from an older snapshot. The caller must halt the
     /// cluster, see [`crate::membership::SetState`].
@@ -27,7 +27,7 @@ pub enum Stop {
     Restored(&'static str),
     /// What is there cannot be served. The caller must refuse the partition for a while: another version may be able to.
     #[error(transparent)]
-    Damaged(#[from] Damage),
+    Damaged(#[from] CorruptRecord),
     /// etcd does not do this, whoever asks how often; it has not done it.
     #[error("etcd rejected the request: {0}")]
     Refused(String),
@@ -37,18 +37,18 @@ pub enum Stop {
         /// How long it was tried.
         patience: Duration,
         /// What was heard last.
-        last: Fault,
+        last: EtcdError,
     },
 }
 
-impl Stop {
+impl MachineError {
     /// A transaction that passed through etcd's Raft log had an older revision than an earlier response.
     pub const REVISION_DECREASED: Self = Self::Restored("its revision decreased");
 }
 
 /// Whether something has landed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Landed {
+pub enum WriteApplied {
     /// It has not, and never will.
     No,
     /// Nobody can tell any more.

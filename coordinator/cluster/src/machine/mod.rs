@@ -1,17 +1,17 @@
 //! The interface of every operation on etcd in this crate: a state machine without I/O, called a *machine*.
 //!
 //! 1. [`Machine::command`] returns the next etcd transaction, and the server sends it.
-//! 2. [`Exchange`] handles the result. It retries transient errors, and detects that etcd was restored (`driver.rs`).
+//! 2. [`Driver`] handles the result. It retries transient errors, and detects that etcd was restored (`driver.rs`).
 //! 3. [`Machine::answer`] takes the response. The machine continues at step 1, finishes, or fails (`error.rs`).
 
 mod driver;
 mod error;
 
 pub use self::{
-    driver::{Exchange, Next},
-    error::{Landed, Stop},
+    driver::{Driver, NextAction},
+    error::{MachineError, WriteApplied},
 };
-use crate::etcd::{Answer, Txn};
+use crate::etcd::{Txn, TxnResponse};
 
 /// Something that takes one or more transactions. Each may be sent again, byte by byte, when whether it was carried out is
 /// unknown; the answer to the second then tells that the first one was.
@@ -25,15 +25,15 @@ pub trait Machine {
     /// Takes the answer to its command.
     ///
     /// # Errors
-    /// See [`Stop`].
-    fn answer(&mut self, answer: Answer) -> Result<Progress<Self::Done>, Stop>;
+    /// See [`MachineError`].
+    fn answer(&mut self, answer: TxnResponse) -> Result<Progress<Self::Done>, MachineError>;
 
     /// The revision it has asked for is compacted.
     ///
     /// # Errors
     /// It cannot do without.
-    fn compacted(&mut self) -> Result<(), Stop> {
-        Err(Stop::Refused("the revision is compacted".to_owned()))
+    fn compacted(&mut self) -> Result<(), MachineError> {
+        Err(MachineError::Refused("the revision is compacted".to_owned()))
     }
 
     /// The response to a read was too large. Returns whether the next command reads less.

@@ -1,27 +1,27 @@
 //! Creates the cluster's metadata. The first node to start does this, and the others read what it wrote.
 
 use crate::{
-    etcd::{Answer, Compare, Op, Txn},
-    machine::{Machine, Progress, Stop},
-    schema::{Keys, Meta, Record, Seen},
+    etcd::{Compare, Op, Txn, TxnResponse},
+    machine::{Machine, MachineError, Progress},
+    schema::{Keys, Meta, Record, Stored},
 };
 
 /// Makes the cluster if there is none, and tells what it is. The caller must compare: what is there wins.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct Founding {
+pub struct BootstrapCluster {
     keys: Keys,
     wanted: Meta,
 }
 
-impl Founding {
+impl BootstrapCluster {
     /// Makes this one if there is none.
     pub const fn new(keys: Keys, wanted: Meta) -> Self {
         Self { keys, wanted }
     }
 }
 
-impl Machine for Founding {
-    type Done = Seen<Meta>;
+impl Machine for BootstrapCluster {
+    type Done = Stored<Meta>;
 
     fn command(&self) -> Txn {
         let key = self.keys.meta();
@@ -32,13 +32,13 @@ impl Machine for Founding {
         }
     }
 
-    fn answer(&mut self, answer: Answer) -> Result<Progress<Seen<Meta>>, Stop> {
+    fn answer(&mut self, answer: TxnResponse) -> Result<Progress<Stored<Meta>>, MachineError> {
         if answer.succeeded {
-            return Ok(Progress::Done(Seen { record: self.wanted, bytes: self.wanted.encode() }));
+            return Ok(Progress::Done(Stored { record: self.wanted, bytes: self.wanted.encode() }));
         }
         let found = answer
             .value(0)
-            .ok_or(Stop::Refused("the store's metadata is reported as both present and absent".to_owned()))?;
+            .ok_or(MachineError::Refused("the store's metadata is reported as both present and absent".to_owned()))?;
         Ok(Progress::Done(Meta::see(&self.keys.meta(), found)?))
     }
 }

@@ -14,9 +14,9 @@ mod set_state;
 mod view;
 
 pub use self::{
-    bootstrap::Founding,
-    probe::Probing,
-    register::Announcing,
+    bootstrap::BootstrapCluster,
+    probe::ProbeCompares,
+    register::RegisterMember,
     set_state::SetState,
-    view::{Looking, View},
+    view::{ReadView, View},
 };

@@ -1,17 +1,17 @@
 //! Checks at startup that etcd evaluates compares. Fencing depends on them.
 
 use crate::{
-    etcd::{Answer, Compare, Op, Txn},
-    machine::{Machine, Progress, Stop},
+    etcd::{Compare, Op, Txn, TxnResponse},
+    machine::{Machine, MachineError, Progress},
     schema::Keys,
 };
 
 /// What every node asks before anything else: a compare that cannot hold. An etcd, or something before it, that passes
 /// over compares it does not know would let every write land.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct Probing(pub Keys);
+pub struct ProbeCompares(pub Keys);
 
-impl Machine for Probing {
+impl Machine for ProbeCompares {
     type Done = ();
 
     fn command(&self) -> Txn {
@@ -21,9 +21,9 @@ impl Machine for Probing {
         Txn { compares: probes, then: Vec::new(), otherwise: vec![Op::get(nothing)] }
     }
 
-    fn answer(&mut self, answer: Answer) -> Result<Progress<()>, Stop> {
+    fn answer(&mut self, answer: TxnResponse) -> Result<Progress<()>, MachineError> {
         if answer.succeeded {
-            return Err(Stop::Refused(
+            return Err(MachineError::Refused(
                 "transaction compares are ignored; connect to etcd without the proxy".to_owned(),
             ));
         }

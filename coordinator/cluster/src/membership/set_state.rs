@@ -1,22 +1,22 @@
 //! Changes the cluster's state, for example to halt it after etcd was restored from a snapshot.
 
 use crate::{
-    etcd::{Answer, Compare, Op, Txn},
-    machine::{Machine, Progress, Stop},
-    schema::{ClusterState, Keys, Meta, Record, Seen},
+    etcd::{Compare, Op, Txn, TxnResponse},
+    machine::{Machine, MachineError, Progress},
+    schema::{ClusterState, Keys, Meta, Record, Stored},
 };
 
 /// Brings a cluster into another state, whatever else changes it meanwhile; gives what it is then.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct SetState {
     keys: Keys,
-    seen: Seen<Meta>,
+    seen: Stored<Meta>,
     to: ClusterState,
 }
 
 impl SetState {
     /// Brings the cluster that was seen so into this state. It does nothing if it is in it already.
-    pub const fn new(keys: Keys, seen: Seen<Meta>, to: ClusterState) -> Self {
+    pub const fn new(keys: Keys, seen: Stored<Meta>, to: ClusterState) -> Self {
         Self { keys, seen, to }
     }
 
@@ -26,7 +26,7 @@ impl SetState {
 }
 
 impl Machine for SetState {
-    type Done = Seen<Meta>;
+    type Done = Stored<Meta>;
 
     fn command(&self) -> Txn {
         let key = self.keys.meta();
@@ -37,12 +37,12 @@ impl Machine for SetState {
         }
     }
 
-    fn answer(&mut self, answer: Answer) -> Result<Progress<Seen<Meta>>, Stop> {
+    fn answer(&mut self, answer: TxnResponse) -> Result<Progress<Stored<Meta>>, MachineError> {
         let wanted = self.wanted();
         if answer.succeeded {
-            return Ok(Progress::Done(Seen { record: wanted, bytes: wanted.encode() }));
+            return Ok(Progress::Done(Stored { record: wanted, bytes: wanted.encode() }));
         }
-        let found = answer.value(0).ok_or(Stop::Restored("the store's metadata key is missing"))?;
+        let found = answer.value(0).ok_or(MachineError::Restored("the store's metadata key is missing"))?;
         self.seen = Meta::see(&self.keys.meta(), found)?;
         Ok(if self.seen.record.state == self.to { Progress::Done(self.seen.clone()) } else { Progress::Goes })
     }

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use crate::{
-    etcd::{Answer, Op, Revision, Txn},
+    etcd::{Op, Revision, Txn, TxnResponse},
     limits::MAX_MEMBERS,
-    machine::{Machine, Progress, Stop},
+    machine::{Machine, MachineError, Progress},
     partition::Partition,
-    schema::{Claim, Damage, Keys, Member, Meta, NodeId, Record, Seen},
+    schema::{Claim, CorruptRecord, Keys, Member, Meta, NodeId, Record, Stored},
 };
 
 /// The cluster as it was at one revision.
@@ -16,25 +16,25 @@ pub struct View {
     /// When.
     pub revision: Revision,
     /// What it is.
-    pub meta: Seen<Meta>,
+    pub meta: Stored<Meta>,
     /// The nodes that live, by id.
     pub members: BTreeMap<NodeId, Member>,
     /// The claims; a partition without one was never owned.
-    pub claims: BTreeMap<Partition, Seen<Claim>>,
+    pub claims: BTreeMap<Partition, Stored<Claim>>,
 }
 
 /// Looks at the cluster, in one transaction. The cluster must have been made, see [`Founding`](super::Founding).
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct Looking(Keys);
+pub struct ReadView(Keys);
 
-impl Looking {
+impl ReadView {
     /// A look at the cluster that lies there.
     pub const fn new(keys: Keys) -> Self {
         Self(keys)
     }
 }
 
-impl Machine for Looking {
+impl Machine for ReadView {
     type Done = View;
 
     fn command(&self) -> Txn {
@@ -43,22 +43,22 @@ impl Machine for Looking {
         Txn { then: vec![Op::get(self.0.meta()), members, claims], ..Txn::default() }
     }
 
-    fn answer(&mut self, answer: Answer) -> Result<Progress<View>, Stop> {
+    fn answer(&mut self, answer: TxnResponse) -> Result<Progress<View>, MachineError> {
         let keys = &self.0;
-        let meta = answer.value(0).ok_or(Stop::Restored("the store's metadata key is missing"))?;
+        let meta = answer.value(0).ok_or(MachineError::Restored("the store's metadata key is missing"))?;
         let meta = Meta::see(&keys.meta(), meta)?;
         if answer.has_more(1) {
-            return Err(Damage::at_key(&keys.members().from, format!("more than {MAX_MEMBERS} nodes")).into());
+            return Err(CorruptRecord::at_key(&keys.members().from, format!("more than {MAX_MEMBERS} nodes")).into());
         }
         let mut members = BTreeMap::new();
-        for (key, value) in answer.found(1) {
-            let node = keys.parse_member(key).ok_or_else(|| Damage::at_key(key, "invalid coordinator ID"))?;
+        for (key, value) in answer.key_values(1) {
+            let node = keys.parse_member(key).ok_or_else(|| CorruptRecord::at_key(key, "invalid coordinator ID"))?;
             members.insert(node, Member::decode(key, value)?);
         }
         let mut claims = BTreeMap::new();
-        for (key, value) in answer.found(2) {
+        for (key, value) in answer.key_values(2) {
             let partition = keys.parse_claim(key).and_then(|number| meta.record.partitions.get(number));
-            let partition = partition.ok_or_else(|| Damage::at_key(key, "invalid partition number"))?;
+            let partition = partition.ok_or_else(|| CorruptRecord::at_key(key, "invalid partition number"))?;
             claims.insert(partition, Claim::see(key, value)?);
         }
         Ok(Progress::Done(View { revision: answer.revision, meta, members, claims }))

@@ -6,16 +6,16 @@ use bytes::Bytes;
 use thiserror::Error;
 
 use crate::{
-    compaction::Folding,
+    compaction::CompactLog,
     limits::MAX_ENTRY_BYTES,
-    ownership::Hold,
-    schema::{Cell, Layout, home_key},
+    ownership::FencingToken,
+    schema::{Cell, Layout, map_key},
 };
 
 /// The records of a client do not fit a value of etcd.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error("the outcomes of client {client} take {bytes} bytes, but an etcd value is limited to {MAX_ENTRY_BYTES}")]
-pub struct Oversized {
+pub struct OutcomesTooLarge {
     /// Whose.
     pub client: String,
     /// How many bytes they take.
@@ -25,12 +25,16 @@ pub struct Oversized {
 /// Writes the records of a partition that was claimed for the first time, and has none.
 ///
 /// # Errors
-/// See [`Oversized`]; nothing was written.
-pub fn fill(hold: Hold, layout: Layout, records: &BTreeMap<Bytes, Bytes>) -> Result<Folding, Oversized> {
+/// See [`OutcomesTooLarge`]; nothing was written.
+pub fn import_records(
+    hold: FencingToken,
+    layout: Layout,
+    records: &BTreeMap<Bytes, Bytes>,
+) -> Result<CompactLog, OutcomesTooLarge> {
     let (mut map, mut cells) = (BTreeMap::new(), BTreeMap::<_, Cell>::new());
     for (record, value) in records {
-        let key = home_key(layout, record);
-        if Cell::is_at(&key) {
+        let key = map_key(layout, record);
+        if Cell::is_cell_key(&key) {
             cells.entry(key).or_default().0.insert(record.clone(), value.clone());
         } else {
             map.insert(key, value.clone());
@@ -40,9 +44,9 @@ pub fn fill(hold: Hold, layout: Layout, records: &BTreeMap<Bytes, Bytes>) -> Res
         let bytes = cell.encode();
         if bytes.len() > MAX_ENTRY_BYTES {
             let client = key.get(1..).unwrap_or_default().escape_ascii().to_string();
-            return Err(Oversized { client, bytes: bytes.len() });
+            return Err(OutcomesTooLarge { client, bytes: bytes.len() });
         }
         map.insert(key, bytes);
     }
-    Ok(Folding::for_import(hold, map))
+    Ok(CompactLog::for_import(hold, map))
 }

@@ -15,7 +15,7 @@ mod reset;
 
 pub use self::{
     check_target::{Occupied, check_vacant},
-    finish::{Settling, claims_of},
-    import::{Oversized, fill},
-    reset::Emptying,
+    finish::{FinishMigration, tokens_for_nonce},
+    import::{OutcomesTooLarge, import_records},
+    reset::ResetCluster,
 };

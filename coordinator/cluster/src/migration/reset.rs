@@ -3,35 +3,35 @@
 use bytes::Bytes;
 
 use crate::{
-    etcd::{Answer, Compare, Op, Txn},
-    machine::{Machine, Progress, Stop},
+    etcd::{Compare, Op, Txn, TxnResponse},
+    machine::{Machine, MachineError, Progress},
     membership::View,
     partition::Partition,
-    schema::{Keys, Meta, Record, Seen},
+    schema::{Keys, Meta, Record, Stored},
 };
 
 /// Takes the place of a cluster that nobody serves: it becomes what is wanted, and nothing of it is left, neither claims nor
 /// what partitions held. Whether it did: it does not if somebody else was there meanwhile.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct Emptying {
+pub struct ResetCluster {
     keys: Keys,
-    seen: Seen<Meta>,
+    seen: Stored<Meta>,
     /// The claim of the first partition, which everybody takes first: without one nobody has written anything yet.
     first: Option<Bytes>,
-    wanted: Seen<Meta>,
+    wanted: Stored<Meta>,
     is_taken: bool,
 }
 
-impl Emptying {
+impl ResetCluster {
     /// Makes this of the cluster that was seen so.
     pub fn new(keys: Keys, view: &View, wanted: Meta) -> Self {
         let first = view.claims.get(&Partition::FIRST).map(|claim| claim.bytes.clone());
-        let wanted = Seen { bytes: wanted.encode(), record: wanted };
+        let wanted = Stored { bytes: wanted.encode(), record: wanted };
         Self { keys, seen: view.meta.clone(), first, wanted, is_taken: false }
     }
 }
 
-impl Machine for Emptying {
+impl Machine for ResetCluster {
     type Done = bool;
 
     fn command(&self) -> Txn {
@@ -48,7 +48,7 @@ impl Machine for Emptying {
         Txn { compares: vec![Compare::Equals(meta, self.seen.bytes.clone()), first], then, otherwise }
     }
 
-    fn answer(&mut self, answer: Answer) -> Result<Progress<bool>, Stop> {
+    fn answer(&mut self, answer: TxnResponse) -> Result<Progress<bool>, MachineError> {
         // An earlier attempt may have landed, and its answer was lost.
         let has_landed = || answer.value(0) == Some(&self.wanted.bytes) && answer.value(1).is_none();
         if !answer.succeeded && !has_landed() {

@@ -7,12 +7,12 @@ use crate::{
     limits::MAX_LOADS_AT_ONCE,
     membership::View,
     partition::{Partition, fnv1a},
-    schema::{ClusterState, Member, NodeId, Tenure},
+    schema::{ClaimState, ClusterState, Member, NodeId},
 };
 
 /// What a node knows of itself.
 #[derive(Debug, Clone)]
-pub struct Own<'a> {
+pub struct LocalNode<'a> {
     /// Which one it is.
     pub node: NodeId,
     /// Every partition that it claims, loads, serves or is giving up.
@@ -25,7 +25,7 @@ pub struct Own<'a> {
 
 /// What a node does next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Act {
+pub enum OwnershipChange {
     /// Claim this partition, see [`Claiming`](super::Claiming).
     Claim(Partition),
     /// Give this partition up, see [`Releasing`](super::Releasing): finish its batch and free it. One that the node is not busy with is
@@ -34,32 +34,32 @@ pub enum Act {
 }
 
 /// What a node does after this look at the cluster.
-pub fn assign(view: &View, own: &Own<'_>) -> Vec<Act> {
+pub fn assign(view: &View, own: &LocalNode<'_>) -> Vec<OwnershipChange> {
     if view.meta.record.state != ClusterState::Ready {
         return Vec::new();
     }
     let Some(me) = view.members.get(&own.node) else { return Vec::new() };
     if me.is_leaving {
-        return own.busy.iter().copied().map(Act::Release).collect();
+        return own.busy.iter().copied().map(OwnershipChange::Release).collect();
     }
     // A claim that this node made and gave up, whose release has not arrived.
-    let stray = |partition: &Partition| holder(view, *partition) == Some(own.node) && !own.busy.contains(partition);
-    let mut acts: Vec<_> = view.claims.keys().copied().filter(stray).map(Act::Release).collect();
+    let stray = |partition: &Partition| owner_of(view, *partition) == Some(own.node) && !own.busy.contains(partition);
+    let mut acts: Vec<_> = view.claims.keys().copied().filter(stray).map(OwnershipChange::Release).collect();
     let shares = Shares::new(view);
     if shares.free.is_empty() {
-        acts.extend(own.is_calm.then(|| shares.surplus(view, own.node)).flatten().map(Act::Release));
+        acts.extend(own.is_calm.then(|| shares.surplus(view, own.node)).flatten().map(OwnershipChange::Release));
         return acts;
     }
     let room = MAX_LOADS_AT_ONCE.saturating_sub(own.loading);
     let mine = shares.deal(view).into_iter().filter(|(partition, to)| *to == own.node && !own.busy.contains(partition));
-    acts.extend(mine.map(|(partition, _)| Act::Claim(partition)).take(room));
+    acts.extend(mine.map(|(partition, _)| OwnershipChange::Claim(partition)).take(room));
     acts
 }
 
 /// The member that owns a partition; nothing if it is free.
-pub fn holder(view: &View, partition: Partition) -> Option<NodeId> {
+pub fn owner_of(view: &View, partition: Partition) -> Option<NodeId> {
     let claim = &view.claims.get(&partition)?.record;
-    Some(claim.node).filter(|node| claim.tenure == Tenure::Held && view.members.contains_key(node))
+    Some(claim.node).filter(|node| claim.tenure == ClaimState::Held && view.members.contains_key(node))
 }
 
 /// How many partitions each member has that may take some.
@@ -73,7 +73,7 @@ impl Shares {
         let takers = view.members.iter().filter(|(_, member)| !member.is_leaving);
         let mut shares = Self { held: takers.map(|(node, _)| (*node, 0)).collect(), free: Vec::new() };
         for partition in view.meta.record.partitions.all() {
-            match holder(view, partition) {
+            match owner_of(view, partition) {
                 Some(node) => shares.add(node),
                 None => shares.free.push(partition),
             }
@@ -116,7 +116,7 @@ impl Shares {
             return None;
         }
         let moves = |partition: &Partition| {
-            holder(view, *partition) == Some(node)
+            owner_of(view, *partition) == Some(node)
                 && self.taker(&view.members, *partition).is_some_and(|(held, _)| held + 2 <= most)
         };
         view.claims.keys().copied().find(moves)

@@ -2,21 +2,21 @@
 
 use ratified_protocol::LoadNonce;
 
-use super::Hold;
+use super::FencingToken;
 use crate::{
-    etcd::{Answer, Compare, Op, Txn},
-    machine::{Machine, Progress, Stop},
+    etcd::{Compare, Op, Txn, TxnResponse},
+    machine::{Machine, MachineError, Progress},
     membership::View,
     partition::Partition,
-    schema::{Claim, Entry, Folds, Keys, NodeId, Part, Record, Seen, Seq, Tenure},
+    schema::{Claim, ClaimState, CompactionState, Entry, Keys, NodeId, Part, Record, Seq, Stored},
 };
 
 /// Takes a partition that was free in a view. It fails, and nothing has happened, if the cluster was changed, if somebody
 /// else was faster, if this node is no member any more, or if the holder of the claim is one again: two views of the
 /// members would otherwise steal from each other in turn.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct Claiming {
-    token: Hold,
+pub struct ClaimPartition {
+    token: FencingToken,
     compares: Vec<Compare>,
     /// Whether the partition was never owned: its log has to begin.
     is_first: bool,
@@ -24,19 +24,19 @@ pub struct Claiming {
 
 /// What came of a claim.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Claimed {
+pub enum ClaimResult {
     /// The partition is ours; it can be loaded.
-    Ours(Box<Hold>),
+    Ours(Box<FencingToken>),
     /// It is not. The next view tells more.
     Missed,
 }
 
-impl Claiming {
+impl ClaimPartition {
     /// Takes a partition for a node that is reached there. The nonce must have been drawn at random for this claim.
     pub fn new(keys: Keys, view: &View, partition: Partition, node: NodeId, url: String, nonce: LoadNonce) -> Self {
-        let claim = Claim { loads: view.revision.0, node, url, tenure: Tenure::Held, nonce };
+        let claim = Claim { loads: view.revision.0, node, url, tenure: ClaimState::Held, nonce };
         let holder = view.claims.get(&partition).map(|old| &old.record);
-        let holder = holder.filter(|old| old.tenure == Tenure::Held && old.node != node);
+        let holder = holder.filter(|old| old.tenure == ClaimState::Held && old.node != node);
         let mut compares = vec![Compare::Present(keys.member(node))];
         compares.extend(holder.map(|holder| Compare::Absent(keys.member(holder.node))));
         Self::unchanged(keys, view, partition, claim, compares)
@@ -45,7 +45,7 @@ impl Claiming {
     /// Takes a partition from whoever has it, for somebody who deals with the cluster as a whole and is no member of it: to move
     /// it, or to mend it. The claim has to be free from the beginning, so that whoever lives may take it as soon as the cluster
     /// is ready; its loads are raised if they are not above all before.
-    pub fn by_stranger(keys: Keys, view: &View, partition: Partition, claim: Claim) -> Self {
+    pub fn for_maintenance(keys: Keys, view: &View, partition: Partition, claim: Claim) -> Self {
         Self::unchanged(keys, view, partition, claim, Vec::new())
     }
 
@@ -54,10 +54,10 @@ impl Claiming {
         let (old, key) = (view.claims.get(&partition), keys.claim(partition));
         claim.loads = claim.loads.max(old.map_or(0, |old| old.record.loads).saturating_add(1));
         compares.push(Compare::Equals(keys.meta(), view.meta.bytes.clone()));
-        let as_seen = |old: &Seen<Claim>| Compare::Equals(key.clone(), old.bytes.clone());
+        let as_seen = |old: &Stored<Claim>| Compare::Equals(key.clone(), old.bytes.clone());
         compares.push(old.map_or_else(|| Compare::Absent(key.clone()), as_seen));
-        let claim = Seen { bytes: claim.encode(), record: claim };
-        Self { token: Hold::new(keys, partition, claim), compares, is_first: old.is_none() }
+        let claim = Stored { bytes: claim.encode(), record: claim };
+        Self { token: FencingToken::new(keys, partition, claim), compares, is_first: old.is_none() }
     }
 
     /// The partition that it takes.
@@ -71,8 +71,8 @@ fn first_entry(loads: u64) -> Entry {
     Entry { part: Part { loads, batch: 0, index: 0, is_last: true }, changes: Vec::new() }
 }
 
-impl Machine for Claiming {
-    type Done = Claimed;
+impl Machine for ClaimPartition {
+    type Done = ClaimResult;
 
     fn command(&self) -> Txn {
         let (keys, partition) = (self.token.keys(), self.token.partition());
@@ -80,15 +80,15 @@ impl Machine for Claiming {
         if self.is_first {
             let entry = first_entry(self.token.claim().loads).encode(partition, Seq(0));
             then.push(Op::put(keys.entry(partition, Seq(0)), entry));
-            then.push(Op::put(keys.fold(partition), Folds::default().encode()));
+            then.push(Op::put(keys.compaction_state(partition), CompactionState::default().encode()));
         }
         Txn { compares: self.compares.clone(), then, otherwise: vec![Op::get(self.token.claim_key())] }
     }
 
-    fn answer(&mut self, answer: Answer) -> Result<Progress<Claimed>, Stop> {
+    fn answer(&mut self, answer: TxnResponse) -> Result<Progress<ClaimResult>, MachineError> {
         // An earlier attempt may have landed, and its answer was lost.
         let is_ours = answer.succeeded || self.token.is_same_claim(answer.value(0));
-        let ours = || Claimed::Ours(Box::new(self.token.clone()));
-        Ok(Progress::Done(if is_ours { ours() } else { Claimed::Missed }))
+        let ours = || ClaimResult::Ours(Box::new(self.token.clone()));
+        Ok(Progress::Done(if is_ours { ours() } else { ClaimResult::Missed }))
     }
 }

@@ -4,21 +4,21 @@ use bytes::Bytes;
 
 use crate::{
     etcd::Compare,
-    machine::{Landed, Stop},
+    machine::{MachineError, WriteApplied},
     partition::Partition,
-    schema::{Claim, Keys, Record, Seen},
+    schema::{Claim, Keys, Record, Stored},
 };
 
 /// A partition and the claim by which it is owned.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct Hold {
+pub struct FencingToken {
     keys: Keys,
     partition: Partition,
-    claim: Seen<Claim>,
+    claim: Stored<Claim>,
 }
 
-impl Hold {
-    pub(crate) const fn new(keys: Keys, partition: Partition, claim: Seen<Claim>) -> Self {
+impl FencingToken {
+    pub(crate) const fn new(keys: Keys, partition: Partition, claim: Stored<Claim>) -> Self {
         Self { keys, partition, claim }
     }
 
@@ -57,9 +57,9 @@ impl Hold {
     }
 
     /// The partition has another claim.
-    pub(crate) fn fenced_error(&self, found: Option<&Bytes>, landed: Landed) -> Stop {
+    pub(crate) fn fenced_error(&self, found: Option<&Bytes>, landed: WriteApplied) -> MachineError {
         // One that cannot be read is one of a newer program.
         let found = found.and_then(|bytes| Claim::decode(&self.claim_key(), bytes).ok()).map(Box::new);
-        Stop::Lost { found, landed }
+        MachineError::Lost { found, landed }
     }
 }

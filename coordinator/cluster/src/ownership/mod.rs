@@ -16,9 +16,9 @@ mod fencing;
 mod release;
 
 pub use self::{
-    assignment::{Act, Own, assign, holder},
-    claim::{Claimed, Claiming},
-    confirm::Confirming,
-    fencing::Hold,
-    release::Releasing,
+    assignment::{LocalNode, OwnershipChange, assign, owner_of},
+    claim::{ClaimPartition, ClaimResult},
+    confirm::ConfirmOwnership,
+    fencing::FencingToken,
+    release::ReleasePartition,
 };

@@ -3,36 +3,36 @@
 use bytes::Bytes;
 use ratified_protocol::LoadNonce;
 
-use super::Hold;
+use super::FencingToken;
 use crate::{
-    etcd::{Answer, Op, Txn},
-    machine::{Machine, Progress, Stop},
+    etcd::{Op, Txn, TxnResponse},
+    machine::{Machine, MachineError, Progress},
     partition::Partition,
-    schema::{Claim, Keys, Record, Seen, Tenure},
+    schema::{Claim, ClaimState, Keys, Record, Stored},
 };
 
 /// Frees a partition, if the claim is still ours. Nothing may be written to it any more by then: the last batch, with the
 /// uptime, has landed, or whether it has is not asked any more.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct Releasing {
-    token: Hold,
+pub struct ReleasePartition {
+    token: FencingToken,
     free: Bytes,
 }
 
-impl Releasing {
+impl ReleasePartition {
     /// Frees this one. The nonce must have been drawn at random for it.
-    pub fn new(hold: Hold, nonce: LoadNonce) -> Self {
-        let free = Claim { tenure: Tenure::Free, nonce, ..hold.claim().clone() };
+    pub fn new(hold: FencingToken, nonce: LoadNonce) -> Self {
+        let free = Claim { tenure: ClaimState::Free, nonce, ..hold.claim().clone() };
         Self { token: hold, free: free.encode() }
     }
 
     /// Frees what a node holds by a claim that it knows only from a view: see [`super::Act::Release`].
-    pub fn seen(keys: Keys, partition: Partition, claim: Seen<Claim>, nonce: LoadNonce) -> Self {
-        Self::new(Hold::new(keys, partition, claim), nonce)
+    pub fn from_view(keys: Keys, partition: Partition, claim: Stored<Claim>, nonce: LoadNonce) -> Self {
+        Self::new(FencingToken::new(keys, partition, claim), nonce)
     }
 }
 
-impl Machine for Releasing {
+impl Machine for ReleasePartition {
     type Done = ();
 
     fn command(&self) -> Txn {
@@ -44,7 +44,7 @@ impl Machine for Releasing {
         }
     }
 
-    fn answer(&mut self, _: Answer) -> Result<Progress<()>, Stop> {
+    fn answer(&mut self, _: TxnResponse) -> Result<Progress<()>, MachineError> {
         // Ours no more, by whatever it was.
         Ok(Progress::Done(()))
     }

@@ -7,7 +7,7 @@ use ratified_protocol::{Oldest, OverviewAnswer, ParticipantAnswer, Point, Totals
 /// What all partitions say to an act upon a participant; nothing if there is none.
 ///
 /// One that was broken off half-way is judged by the partitions that it has not reached.
-pub fn acted(answers: impl IntoIterator<Item = ParticipantAnswer>) -> Option<ParticipantAnswer> {
+pub fn merge_participant_responses(answers: impl IntoIterator<Item = ParticipantAnswer>) -> Option<ParticipantAnswer> {
     answers.into_iter().reduce(|mut all, one| {
         all.retired |= one.retired;
         all.reason = all.reason.or(one.reason);
@@ -25,7 +25,7 @@ pub fn acted(answers: impl IntoIterator<Item = ParticipantAnswer>) -> Option<Par
 /// How all nodes are together; nothing if none has answered.
 ///
 /// Each ends its points at moments of its own: their newest ones are taken for the same, and those before.
-pub fn overview(answers: impl IntoIterator<Item = OverviewAnswer>) -> Option<OverviewAnswer> {
+pub fn merge_overviews(answers: impl IntoIterator<Item = OverviewAnswer>) -> Option<OverviewAnswer> {
     answers.into_iter().reduce(|mut all, one| {
         all.ready &= one.ready;
         for warning in one.warnings {
@@ -79,25 +79,26 @@ fn add_point(all: &mut Point, one: &Point) {
 
 #[cfg(test)]
 mod tests {
-    use ratified_protocol::{ActKind, Preview, Standing, TxnState, WallTime};
+    use ratified_protocol::{OperatorActionKind, Preview, SubjectState, TxnState, WallTime};
 
     use super::*;
 
-    fn tried(before: Standing, affected: u64) -> ParticipantAnswer {
-        let mut answer = ParticipantAnswer::new("p".parse().unwrap(), before == Standing::Retired, None);
-        let preview = Preview::new(ActKind::Retire, before, Standing::Retired, affected, format!("{before:?}"));
+    fn tried(before: SubjectState, affected: u64) -> ParticipantAnswer {
+        let mut answer = ParticipantAnswer::new("p".parse().unwrap(), before == SubjectState::Retired, None);
+        let preview =
+            Preview::new(OperatorActionKind::Retire, before, SubjectState::Retired, affected, format!("{before:?}"));
         answer.dry_run = Some(Box::new(preview));
         answer
     }
 
     #[test]
     fn what_an_act_would_do_is_added_up_and_judged_where_it_changes_something() {
-        for order in [[Standing::Retired, Standing::Active], [Standing::Active, Standing::Retired]] {
-            let told = acted(order.map(|before| tried(before, 3))).unwrap();
+        for order in [[SubjectState::Retired, SubjectState::Active], [SubjectState::Active, SubjectState::Retired]] {
+            let told = merge_participant_responses(order.map(|before| tried(before, 3))).unwrap();
             let preview = told.dry_run.unwrap();
             assert_eq!((preview.changes(), preview.affected, preview.means.as_str()), (true, 6, "Active"));
         }
-        assert_eq!(acted([]), None);
+        assert_eq!(merge_participant_responses([]), None);
     }
 
     fn node(begun: &[u64], open: u64, oldest: u64) -> OverviewAnswer {
@@ -118,10 +119,10 @@ mod tests {
     fn totals_are_added_the_oldest_is_the_oldest_of_all_and_points_end_together() {
         let mut lame = node(&[5], 2, 70);
         (lame.ready, lame.warnings) = (false, vec!["its disk".to_owned()]);
-        let all = overview([node(&[1, 2, 3], 4, 30), lame, node(&[], 0, 0)]).unwrap();
+        let all = merge_overviews([node(&[1, 2, 3], 4, 30), lame, node(&[], 0, 0)]).unwrap();
         assert_eq!((all.ready, all.warnings.len(), all.totals.clients, all.oldest.open_ms), (false, 1, 3, 70));
         assert_eq!(all.totals.transactions.into_values().collect::<Vec<_>>(), [6]);
         assert_eq!(all.points.iter().map(|point| point.begun).collect::<Vec<_>>(), [1, 2, 8]);
-        assert_eq!(overview([]), None);
+        assert_eq!(merge_overviews([]), None);
     }
 }

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, fmt, str::FromStr};
 
-use ratified_protocol::{Decision, DecisionsAnswer, MAX_ANSWER_PAYLOAD_BYTES, Payload};
+use ratified_protocol::{Decision, DecisionsAnswer, MAX_RESPONSE_PAYLOAD_BYTES, Payload};
 use thiserror::Error;
 
 use crate::partition::{Partition, Partitions};
@@ -55,7 +55,11 @@ impl Cursors {
     /// One answer out of those of some partitions, within its bounds: those for which there is no room are told the next
     /// time. `turn` is a number that grows with each call, so that no partition is always the last one.
     #[must_use]
-    pub fn gather(mut self, mut answers: BTreeMap<Partition, DecisionsAnswer>, turn: usize) -> DecisionsAnswer {
+    pub fn merge_decisions(
+        mut self,
+        mut answers: BTreeMap<Partition, DecisionsAnswer>,
+        turn: usize,
+    ) -> DecisionsAnswer {
         let mut order: Vec<_> = answers.keys().copied().collect();
         let first = turn % order.len().max(1);
         order.rotate_left(first);
@@ -65,7 +69,7 @@ impl Cursors {
             let its = answer.decisions.iter().map(payload_bytes).sum::<usize>();
             let is_first = decisions.is_empty();
             let fits =
-                decisions.len() + answer.decisions.len() <= MAX_DECISIONS && bytes + its <= MAX_ANSWER_PAYLOAD_BYTES;
+                decisions.len() + answer.decisions.len() <= MAX_DECISIONS && bytes + its <= MAX_RESPONSE_PAYLOAD_BYTES;
             if fits || is_first {
                 bytes += its;
                 decisions.extend(answer.decisions);
@@ -100,7 +104,7 @@ impl fmt::Display for Cursors {
 impl FromStr for Cursors {
     type Err = CursorsError;
     fn from_str(text: &str) -> Result<Self, CursorsError> {
-        Self::parse(text, Partitions::MOST)
+        Self::parse(text, Partitions::MAX)
     }
 }
 
@@ -113,7 +117,7 @@ mod tests {
     const ID: &str = "0190f2c4-7a61-7c3e-9d0a-0d0f6b1c2e3f";
 
     fn partition(number: u16) -> Partition {
-        Partitions::MOST.get(number).unwrap()
+        Partitions::MAX.get(number).unwrap()
     }
 
     fn answer(name: &str, count: usize, payload: usize, cursor: &str) -> DecisionsAnswer {
@@ -132,7 +136,7 @@ mod tests {
         assert_eq!([0, 1, 3].map(|number| cursors.of(partition(number))), [Some("5.7"), None, Some("2.9")]);
         let answers =
             BTreeMap::from([(partition(3), answer("c", 2, 0, "6.1")), (partition(1), answer("b", 1, 0, "4.1"))]);
-        let told = cursors.gather(answers, 0);
+        let told = cursors.merge_decisions(answers, 0);
         assert_eq!((clients(&told).as_str(), told.cursor.as_str()), ("bcc", "0:5.7,1:4.1,3:6.1"));
     }
 
@@ -143,14 +147,14 @@ mod tests {
             BTreeMap::from([of(0), of(1)])
         };
         let told = |count, payload, turn| {
-            let told = Cursors::default().gather(answers(payload, count), turn);
+            let told = Cursors::default().merge_decisions(answers(payload, count), turn);
             (told.decisions.len(), told.cursor)
         };
         assert_eq!(told(500, 0, 0), (1000, "0:1.9,1:1.9".to_owned()));
         assert_eq!(told(501, 0, 0), (501, "0:1.9".to_owned()));
         assert_eq!(told(501, 0, 1), (501, "1:1.9".to_owned()));
-        assert_eq!(told(1, MAX_ANSWER_PAYLOAD_BYTES / 2, 0).0, 2);
-        assert_eq!(told(1, MAX_ANSWER_PAYLOAD_BYTES / 2 + 1, 3), (1, "1:1.9".to_owned()));
+        assert_eq!(told(1, MAX_RESPONSE_PAYLOAD_BYTES / 2, 0).0, 2);
+        assert_eq!(told(1, MAX_RESPONSE_PAYLOAD_BYTES / 2 + 1, 3), (1, "1:1.9".to_owned()));
     }
 
     #[test]

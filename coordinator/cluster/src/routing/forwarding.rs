@@ -7,7 +7,7 @@ use uuid::Uuid;
 
 use crate::{
     membership::View,
-    ownership::holder,
+    ownership::owner_of,
     partition::{Partition, Partitions},
     schema::NodeId,
 };
@@ -18,7 +18,7 @@ const MAX_FORWARDS: u8 = 2;
 
 /// Where a partition is served, as a node sees it.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub enum Place {
+pub enum PartitionLocation {
     /// By this node.
     Here,
     /// By this node, once it has read back what is stored.
@@ -40,20 +40,20 @@ pub struct Owner {
 
 /// What becomes of a request now.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub enum Step {
+pub enum RoutingStep {
     /// It is carried out here.
     Serve,
-    /// It is sent there, with what [`named`] says.
+    /// It is sent there, with what [`forwarding_target`] says.
     Forward(Owner),
     /// It waits until the place has changed, or the cluster was looked at again.
     Wait,
     /// It is refused, and nothing was done.
-    Refuse(Refusal),
+    Refuse(RoutingError),
 }
 
 /// What is heard of a request that was forwarded, if it is no answer for the caller.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Heard {
+pub enum ForwardFailure {
     /// The other node is not the owner, and has done nothing.
     NotOwner,
     /// There was no connection: nothing was sent.
@@ -64,7 +64,7 @@ pub enum Heard {
 
 /// Why a request is not carried out, or nobody can tell whether it was.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Refusal {
+pub enum RoutingError {
     /// Nobody serves the partition yet.
     Loading,
     /// The request was forwarded to one that does not own the partition. The answer has to say so in a header.
@@ -75,14 +75,14 @@ pub enum Refusal {
 
 /// See the module.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct Way {
+pub struct RequestRouter {
     was_forwarded: bool,
     refused: u8,
     /// The look at the cluster after which it was sent last.
     sent_after: Option<u64>,
 }
 
-impl Way {
+impl RequestRouter {
     /// A request of a caller, or one that another node has forwarded.
     pub const fn new(was_forwarded: bool) -> Self {
         Self { was_forwarded, refused: 0, sent_after: None }
@@ -90,34 +90,36 @@ impl Way {
 
     /// What becomes of it, given where its partition is after so many looks at the cluster, and whether it has waited long
     /// enough.
-    pub fn next(&mut self, place: &Place, looks: u64, is_late: bool) -> Step {
+    pub fn next(&mut self, place: &PartitionLocation, looks: u64, is_late: bool) -> RoutingStep {
         match place {
-            Place::Here => Step::Serve,
-            Place::There(_) | Place::Nowhere if self.was_forwarded => Step::Refuse(Refusal::NotOwner),
-            _ if is_late => Step::Refuse(Refusal::Loading),
-            // Who has just failed is not asked again before somebody has looked who it is by now.
-            Place::There(owner) if self.sent_after.is_none_or(|before| looks > before) => {
-                self.sent_after = Some(looks);
-                Step::Forward(owner.clone())
+            PartitionLocation::Here => RoutingStep::Serve,
+            PartitionLocation::There(_) | PartitionLocation::Nowhere if self.was_forwarded => {
+                RoutingStep::Refuse(RoutingError::NotOwner)
             }
-            Place::There(_) | Place::Loading | Place::Nowhere => Step::Wait,
+            _ if is_late => RoutingStep::Refuse(RoutingError::Loading),
+            // Who has just failed is not asked again before somebody has looked who it is by now.
+            PartitionLocation::There(owner) if self.sent_after.is_none_or(|before| looks > before) => {
+                self.sent_after = Some(looks);
+                RoutingStep::Forward(owner.clone())
+            }
+            PartitionLocation::There(_) | PartitionLocation::Loading | PartitionLocation::Nowhere => RoutingStep::Wait,
         }
     }
 
-    /// Takes what was heard of the last [`Step::Forward`]; nothing, and it goes on.
-    pub fn heard(&mut self, heard: Heard) -> Option<Refusal> {
+    /// Takes what was heard of the last [`RoutingStep::Forward`]; nothing, and it goes on.
+    pub fn on_forward_failure(&mut self, heard: ForwardFailure) -> Option<RoutingError> {
         match heard {
-            Heard::Unreached => None,
-            Heard::Cut => Some(Refusal::Unknown),
-            Heard::NotOwner => {
+            ForwardFailure::Unreached => None,
+            ForwardFailure::Cut => Some(RoutingError::Unknown),
+            ForwardFailure::NotOwner => {
                 self.refused += 1;
-                (self.refused >= MAX_FORWARDS).then_some(Refusal::Loading)
+                (self.refused >= MAX_FORWARDS).then_some(RoutingError::Loading)
             }
         }
     }
 }
 
-impl Refusal {
+impl RoutingError {
     /// What the caller is told: to send the same request again, in each case.
     pub fn problem(self) -> Problem {
         let (code, detail) = match self {
@@ -139,20 +141,20 @@ impl Refusal {
 
 impl View {
     /// Where a partition is, as a node sees it that does not serve it.
-    pub fn place(&self, partition: Partition, me: NodeId) -> Place {
+    pub fn locate(&self, partition: Partition, me: NodeId) -> PartitionLocation {
         let claim = self.claims.get(&partition).map(|claim| &claim.record);
-        match (holder(self, partition), claim) {
+        match (owner_of(self, partition), claim) {
             (Some(holder), Some(claim)) if holder != me => {
-                Place::There(Owner { url: claim.url.clone(), loads: claim.loads })
+                PartitionLocation::There(Owner { url: claim.url.clone(), loads: claim.loads })
             }
-            _ => Place::Nowhere,
+            _ => PartitionLocation::Nowhere,
         }
     }
 }
 
 /// What a request that is forwarded says of the partition that it is for. The cluster belongs to it: there may be another
 /// one at the same URL by now.
-pub fn named(cluster: Uuid, partition: Partition, owner: &Owner) -> Option<StoreId> {
+pub fn forwarding_target(cluster: Uuid, partition: Partition, owner: &Owner) -> Option<StoreId> {
     StoreId::partitioned(cluster, BTreeMap::from([(partition.number(), owner.loads)])).ok()
 }
 
@@ -160,13 +162,13 @@ pub fn named(cluster: Uuid, partition: Partition, owner: &Owner) -> Option<Store
 ///
 /// # Errors
 /// It is for another cluster, or for a partition that this one does not have.
-pub fn whom(cluster: Uuid, partitions: Partitions, named: &StoreId) -> Result<Partition, Refusal> {
+pub fn target_partition(cluster: Uuid, partitions: Partitions, named: &StoreId) -> Result<Partition, RoutingError> {
     let mut parts = named.parts();
     match (parts.next(), parts.next()) {
         (Some((Some(number), _)), None) if named.cluster_id() == cluster => {
-            partitions.get(number).ok_or(Refusal::NotOwner)
+            partitions.get(number).ok_or(RoutingError::NotOwner)
         }
-        _ => Err(Refusal::NotOwner),
+        _ => Err(RoutingError::NotOwner),
     }
 }
 
@@ -174,8 +176,8 @@ pub fn whom(cluster: Uuid, partitions: Partitions, named: &StoreId) -> Result<Pa
 mod tests {
     use super::*;
 
-    fn there(loads: u64) -> Place {
-        Place::There(owner(loads))
+    fn there(loads: u64) -> PartitionLocation {
+        PartitionLocation::There(owner(loads))
     }
 
     fn owner(loads: u64) -> Owner {
@@ -184,68 +186,75 @@ mod tests {
 
     #[test]
     fn a_request_is_carried_out_by_the_owner_or_sent_to_it() {
-        assert_eq!(Way::new(false).next(&Place::Here, 1, true), Step::Serve);
-        assert_eq!(Way::new(true).next(&Place::Here, 1, true), Step::Serve);
-        assert_eq!(Way::new(false).next(&there(5), 1, false), Step::Forward(owner(5)));
+        assert_eq!(RequestRouter::new(false).next(&PartitionLocation::Here, 1, true), RoutingStep::Serve);
+        assert_eq!(RequestRouter::new(true).next(&PartitionLocation::Here, 1, true), RoutingStep::Serve);
+        assert_eq!(RequestRouter::new(false).next(&there(5), 1, false), RoutingStep::Forward(owner(5)));
     }
 
     #[test]
     fn what_was_forwarded_is_never_forwarded_again() {
-        for place in [there(5), Place::Nowhere] {
-            assert_eq!(Way::new(true).next(&place, 1, false), Step::Refuse(Refusal::NotOwner));
+        for place in [there(5), PartitionLocation::Nowhere] {
+            assert_eq!(RequestRouter::new(true).next(&place, 1, false), RoutingStep::Refuse(RoutingError::NotOwner));
         }
         assert_eq!(
-            Way::new(true).next(&Place::Loading, 1, false),
-            Step::Wait,
+            RequestRouter::new(true).next(&PartitionLocation::Loading, 1, false),
+            RoutingStep::Wait,
             "it is the right one, a moment too early"
         );
-        assert_eq!(Way::new(true).next(&Place::Loading, 1, true), Step::Refuse(Refusal::Loading));
+        assert_eq!(
+            RequestRouter::new(true).next(&PartitionLocation::Loading, 1, true),
+            RoutingStep::Refuse(RoutingError::Loading)
+        );
     }
 
     #[test]
     fn who_is_not_the_owner_is_followed_by_one_more() {
-        let mut way = Way::new(false);
-        assert_eq!(way.next(&there(5), 1, false), Step::Forward(owner(5)));
-        assert_eq!(way.heard(Heard::NotOwner), None);
-        assert_eq!(way.next(&there(5), 1, false), Step::Wait, "nobody has looked who it is by now");
-        assert_eq!(way.next(&there(6), 2, false), Step::Forward(owner(6)));
-        assert_eq!(way.heard(Heard::NotOwner), Some(Refusal::Loading));
+        let mut way = RequestRouter::new(false);
+        assert_eq!(way.next(&there(5), 1, false), RoutingStep::Forward(owner(5)));
+        assert_eq!(way.on_forward_failure(ForwardFailure::NotOwner), None);
+        assert_eq!(way.next(&there(5), 1, false), RoutingStep::Wait, "nobody has looked who it is by now");
+        assert_eq!(way.next(&there(6), 2, false), RoutingStep::Forward(owner(6)));
+        assert_eq!(way.on_forward_failure(ForwardFailure::NotOwner), Some(RoutingError::Loading));
     }
 
     #[test]
     fn who_cannot_be_reached_is_tried_again_until_it_is_late() {
-        let mut way = Way::new(false);
+        let mut way = RequestRouter::new(false);
         for looks in 1..=5 {
-            assert_eq!(way.next(&there(5), looks, false), Step::Forward(owner(5)));
-            assert_eq!(way.heard(Heard::Unreached), None);
+            assert_eq!(way.next(&there(5), looks, false), RoutingStep::Forward(owner(5)));
+            assert_eq!(way.on_forward_failure(ForwardFailure::Unreached), None);
         }
-        assert_eq!(way.next(&there(5), 6, true), Step::Refuse(Refusal::Loading));
-        assert_eq!(way.heard(Heard::Cut), Some(Refusal::Unknown), "it may have been carried out");
+        assert_eq!(way.next(&there(5), 6, true), RoutingStep::Refuse(RoutingError::Loading));
+        assert_eq!(
+            way.on_forward_failure(ForwardFailure::Cut),
+            Some(RoutingError::Unknown),
+            "it may have been carried out"
+        );
     }
 
     #[test]
     fn without_an_owner_a_request_waits_and_then_is_refused() {
-        for place in [Place::Nowhere, Place::Loading] {
-            assert_eq!(Way::new(false).next(&place, 1, false), Step::Wait);
-            assert_eq!(Way::new(false).next(&place, 1, true), Step::Refuse(Refusal::Loading));
+        for place in [PartitionLocation::Nowhere, PartitionLocation::Loading] {
+            assert_eq!(RequestRouter::new(false).next(&place, 1, false), RoutingStep::Wait);
+            assert_eq!(RequestRouter::new(false).next(&place, 1, true), RoutingStep::Refuse(RoutingError::Loading));
         }
-        let code = |refusal: Refusal| refusal.problem().code.known();
-        assert_eq!(code(Refusal::Loading), Some(Code::CoordinatorLoading));
-        assert_eq!(code(Refusal::NotOwner), Some(Code::CoordinatorLoading));
-        assert_eq!(code(Refusal::Unknown), Some(Code::StorageUnavailable));
+        let code = |refusal: RoutingError| refusal.problem().code.known();
+        assert_eq!(code(RoutingError::Loading), Some(Code::CoordinatorLoading));
+        assert_eq!(code(RoutingError::NotOwner), Some(Code::CoordinatorLoading));
+        assert_eq!(code(RoutingError::Unknown), Some(Code::StorageUnavailable));
     }
 
     #[test]
     fn who_is_asked_by_a_node_of_another_cluster_or_of_other_partitions_is_not_the_owner() {
         let (ours, four) = (Uuid::from_u128(1), Partitions::new(4).unwrap());
         let three = four.get(3).unwrap();
-        let right = named(ours, three, &owner(7)).unwrap();
+        let right = forwarding_target(ours, three, &owner(7)).unwrap();
         assert_eq!(right.to_string(), "00000000-0000-0000-0000-000000000001.3:7");
-        assert_eq!(whom(ours, four, &right), Ok(three));
-        assert_eq!(whom(Uuid::from_u128(2), four, &right), Err(Refusal::NotOwner));
-        assert_eq!(whom(ours, Partitions::new(3).unwrap(), &right), Err(Refusal::NotOwner));
+        assert_eq!(target_partition(ours, four, &right), Ok(three));
+        assert_eq!(target_partition(Uuid::from_u128(2), four, &right), Err(RoutingError::NotOwner));
+        assert_eq!(target_partition(ours, Partitions::new(3).unwrap(), &right), Err(RoutingError::NotOwner));
         for wrong in [StoreId::new(ours, 7), StoreId::partitioned(ours, BTreeMap::from([(0, 1), (3, 7)])).unwrap()] {
-            assert_eq!(whom(ours, four, &wrong), Err(Refusal::NotOwner));
+            assert_eq!(target_partition(ours, four, &wrong), Err(RoutingError::NotOwner));
         }
     }
 }

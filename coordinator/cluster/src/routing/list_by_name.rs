@@ -2,7 +2,9 @@
 
 use std::{fmt, str::FromStr};
 
-use ratified_protocol::{ClientItem, ClientName, IdError, List, MAX_ANSWER_PAYLOAD_BYTES, ParticipantItem, Txn, TxnId};
+use ratified_protocol::{
+    ClientItem, ClientName, IdError, List, MAX_RESPONSE_PAYLOAD_BYTES, ParticipantItem, Txn, TxnId,
+};
 use thiserror::Error;
 
 const DEFAULT_PAGE_SIZE: u64 = 50;
@@ -15,7 +17,7 @@ pub fn page_size(asked: Option<u64>) -> usize {
 
 /// A place in a listing: listings are in this order, and a page token is the place that the next page goes on behind.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Mark {
+pub struct ListPosition {
     /// Of a client, or of a participant.
     name: String,
     /// Of listings of transactions.
@@ -25,12 +27,12 @@ pub struct Mark {
 /// Not a page token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[error("pageToken: must be the nextPageToken of an earlier response")]
-pub struct MarkError;
+pub struct PageTokenError;
 
 /// An item of a listing over partitions.
 pub trait Listed {
     /// Its place.
-    fn mark(&self) -> Mark;
+    fn mark(&self) -> ListPosition;
 
     /// Adds what another partition knows of the same; most things are in one partition alone.
     fn join(&mut self, _other: &Self) {}
@@ -40,15 +42,15 @@ pub trait Listed {
 }
 
 impl Listed for ClientItem {
-    fn mark(&self) -> Mark {
-        Mark { name: self.client_name.to_string(), txn: None }
+    fn mark(&self) -> ListPosition {
+        ListPosition { name: self.client_name.to_string(), txn: None }
     }
 }
 
 /// A participant may take part in transactions of every partition.
 impl Listed for ParticipantItem {
-    fn mark(&self) -> Mark {
-        Mark { name: self.name.to_string(), txn: None }
+    fn mark(&self) -> ListPosition {
+        ListPosition { name: self.name.to_string(), txn: None }
     }
 
     fn join(&mut self, other: &Self) {
@@ -62,8 +64,8 @@ impl Listed for ParticipantItem {
 }
 
 impl Listed for Txn {
-    fn mark(&self) -> Mark {
-        Mark { name: self.client_name.to_string(), txn: Some(self.txn_id) }
+    fn mark(&self) -> ListPosition {
+        ListPosition { name: self.client_name.to_string(), txn: Some(self.txn_id) }
     }
 
     fn fit(&mut self, room: &mut usize) {
@@ -77,7 +79,7 @@ impl Listed for Txn {
     }
 }
 
-impl fmt::Display for Mark {
+impl fmt::Display for ListPosition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.txn {
             Some(txn) => write!(f, "{},{txn}", self.name),
@@ -86,13 +88,13 @@ impl fmt::Display for Mark {
     }
 }
 
-impl FromStr for Mark {
-    type Err = MarkError;
-    fn from_str(token: &str) -> Result<Self, MarkError> {
+impl FromStr for ListPosition {
+    type Err = PageTokenError;
+    fn from_str(token: &str) -> Result<Self, PageTokenError> {
         let (name, txn) = token.split_once(',').map_or((token, None), |(name, txn)| (name, Some(txn)));
-        let txn = txn.map(str::parse).transpose().map_err(|_| MarkError)?;
+        let txn = txn.map(str::parse).transpose().map_err(|_| PageTokenError)?;
         // All names have the same form.
-        let name = name.parse().map_err(|_: IdError| MarkError).map(|name: ClientName| name.into())?;
+        let name = name.parse().map_err(|_: IdError| PageTokenError).map(|name: ClientName| name.into())?;
         Ok(Self { name, txn })
     }
 }
@@ -104,9 +106,9 @@ impl FromStr for Mark {
 ///
 /// # Errors
 /// A partition has answered with what is no token.
-pub fn merge<T: Listed>(pages: Vec<List<T>>, size: usize) -> Result<List<T>, MarkError> {
+pub fn merge_by_name<T: Listed>(pages: Vec<List<T>>, size: usize) -> Result<List<T>, PageTokenError> {
     let tokens = pages.iter().filter_map(|page| page.next_page_token.as_deref());
-    let seen = tokens.map(str::parse::<Mark>).collect::<Result<Vec<_>, _>>()?.into_iter().min();
+    let seen = tokens.map(str::parse::<ListPosition>).collect::<Result<Vec<_>, _>>()?.into_iter().min();
     let visible = pages.iter().find_map(|page| page.visible.clone());
     let items = pages.into_iter().flat_map(|page| page.items).map(|item| (item.mark(), item));
     let mut items: Vec<_> = items.filter(|(mark, _)| seen.as_ref().is_none_or(|seen| mark <= seen)).collect();
@@ -121,8 +123,8 @@ pub fn merge<T: Listed>(pages: Vec<List<T>>, size: usize) -> Result<List<T>, Mar
     let is_full = items.len() > size;
     items.truncate(size);
     let last = items.last().map(|(mark, _)| mark.clone()).filter(|_| is_full);
-    let mut room = MAX_ANSWER_PAYLOAD_BYTES;
-    let fit = |(_, mut item): (Mark, T)| {
+    let mut room = MAX_RESPONSE_PAYLOAD_BYTES;
+    let fit = |(_, mut item): (ListPosition, T)| {
         item.fit(&mut room);
         item
     };
@@ -146,7 +148,7 @@ mod tests {
     }
 
     fn merged(pages: Vec<List<ClientItem>>, size: usize) -> (Vec<String>, Option<String>) {
-        let list = merge(pages, size).unwrap();
+        let list = merge_by_name(pages, size).unwrap();
         (list.items.iter().map(|item| item.client_name.to_string()).collect(), list.next_page_token)
     }
 
@@ -171,14 +173,14 @@ mod tests {
         assert_eq!(merged(pages(), 3), told(&["a", "b", "c"], Some("c")));
         assert_eq!([None, Some(0), Some(7), Some(9999)].map(page_size), [50, 1, 7, 1000]);
         let wrong = List::<ClientItem>::new(Vec::new(), Some("a,".to_owned()));
-        assert_eq!(merge(vec![wrong], 1), Err(MarkError));
+        assert_eq!(merge_by_name(vec![wrong], 1), Err(PageTokenError));
     }
 
     #[test]
     fn what_is_hidden_from_the_caller_in_one_partition_is_said_of_the_whole() {
         let mut cut = page(&["a"], None);
         cut.visible = Some(vec!["a*".to_owned()]);
-        let merged = merge(vec![page(&["b"], None), cut], 50).unwrap();
+        let merged = merge_by_name(vec![page(&["b"], None), cut], 50).unwrap();
         assert_eq!(merged.visible, Some(vec!["a*".to_owned()]));
     }
 
@@ -195,7 +197,7 @@ mod tests {
             List::new(vec![item("a", 3, Some(40), Some(5)), item("c", 1, None, None)], None),
             List::new(vec![item("a", 0, None, Some(9))], None),
         ];
-        let list = merge(pages, 50).unwrap();
+        let list = merge_by_name(pages, 50).unwrap();
         let mut all = item("a", 5, Some(40), Some(5));
         all.transactions = 8;
         assert_eq!((list.items, list.next_page_token), (vec![all, item("b", 1, None, Some(7))], Some("b".to_owned())));
@@ -206,7 +208,7 @@ mod tests {
         let id = |n: u8| format!("0190f2c4-7a61-7c3e-9d0a-0d0f6b1c2e{n:02x}");
         let txn = |name: &str, n: u8| {
             let mut txn = Txn::new(name.parse().unwrap(), id(n).parse().unwrap(), TxnState::Prepared);
-            txn.payload = Some(Payload::new(vec![0; MAX_ANSWER_PAYLOAD_BYTES / 2]));
+            txn.payload = Some(Payload::new(vec![0; MAX_RESPONSE_PAYLOAD_BYTES / 2]));
             txn
         };
         let pages = vec![
@@ -214,7 +216,7 @@ mod tests {
             List::new(vec![txn("a-b", 1)], None),
             List::new(vec![txn("a", 1)], None),
         ];
-        let list = merge(pages, 50).unwrap();
+        let list = merge_by_name(pages, 50).unwrap();
         let items: Vec<_> = list.items.iter().map(|txn| (txn.mark().to_string(), txn.payload_omitted)).collect();
         let expected = [(1, false), (2, false), (3, true)].map(|(n, omitted)| (format!("a,{}", id(n)), omitted));
         assert_eq!(items, expected);

@@ -11,7 +11,7 @@ use std::{
 
 use ratified_protocol::{AuditItem, EventItem, Feed, List, StuckItem, WallTime};
 
-use super::MarkError;
+use super::PageTokenError;
 use crate::partition::{Partition, Partitions};
 
 /// An item that has a rank among those of other partitions; within its partition it comes when it comes.
@@ -74,7 +74,7 @@ impl<T: Ranked> Paged for Feed<T> {
 
 /// What one page has room for, of those of all partitions.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Fitted<P> {
+pub struct PageAllocation<P> {
     /// Pages that have room as they are.
     pub whole: BTreeMap<Partition, P>,
     /// Partitions that are to be asked once more, from the same place, for so many items. One that is in neither is told the next
@@ -83,7 +83,7 @@ pub struct Fitted<P> {
 }
 
 /// Leaves the first `size` items of all pages.
-pub fn fit<P: Paged>(mut pages: BTreeMap<Partition, P>, size: usize) -> Fitted<P> {
+pub fn allocate_page<P: Paged>(mut pages: BTreeMap<Partition, P>, size: usize) -> PageAllocation<P> {
     let items = pages.iter().map(|(partition, page)| (*partition, page.items())).collect();
     let mut shares: BTreeMap<_, _> = pages.keys().map(|partition| (*partition, 0)).collect();
     for partition in order(&items).into_iter().take(size) {
@@ -91,7 +91,7 @@ pub fn fit<P: Paged>(mut pages: BTreeMap<Partition, P>, size: usize) -> Fitted<P
     }
     pages.retain(|partition, page| shares.get(partition) == Some(&page.items().len()));
     shares.retain(|partition, share| *share > 0 && !pages.contains_key(partition));
-    Fitted { whole: pages, again: shares }
+    PageAllocation { whole: pages, again: shares }
 }
 
 /// From which partition each item comes, of all in their order.
@@ -110,7 +110,7 @@ fn order<T: Ranked>(pages: &BTreeMap<Partition, &[T]>) -> Vec<Partition> {
 }
 
 /// All items in their order.
-pub fn ranked<T: Ranked>(pages: BTreeMap<Partition, Vec<T>>) -> Vec<T> {
+pub fn merge_by_rank<T: Ranked>(pages: BTreeMap<Partition, Vec<T>>) -> Vec<T> {
     let order = order(&pages.iter().map(|(partition, page)| (*partition, page.as_slice())).collect());
     let mut pages: BTreeMap<_, _> = pages.into_iter().map(|(partition, page)| (partition, page.into_iter())).collect();
     order.into_iter().filter_map(|partition| pages.get_mut(&partition)?.next()).collect()
@@ -119,22 +119,22 @@ pub fn ranked<T: Ranked>(pages: BTreeMap<Partition, Vec<T>>) -> Vec<T> {
 /// Where a list goes on, in each partition that has more of it: `<partition>:<its own token>`, joined by semicolons. One
 /// without a token is asked from the beginning.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Places(BTreeMap<Partition, Option<String>>);
+pub struct PartitionPageTokens(BTreeMap<Partition, Option<String>>);
 
-impl Places {
+impl PartitionPageTokens {
     /// Reads the token of an earlier answer; without one the list begins, in every partition.
     ///
     /// # Errors
     /// It is none.
-    pub fn parse(token: Option<&str>, partitions: Partitions) -> Result<Self, MarkError> {
+    pub fn parse(token: Option<&str>, partitions: Partitions) -> Result<Self, PageTokenError> {
         let Some(token) = token else { return Ok(Self(partitions.all().map(|partition| (partition, None)).collect())) };
         let mut places = BTreeMap::new();
         for piece in token.split(';') {
-            let (number, place) = piece.split_once(':').ok_or(MarkError)?;
-            let partition = number.parse().ok().and_then(|number| partitions.get(number)).ok_or(MarkError)?;
+            let (number, place) = piece.split_once(':').ok_or(PageTokenError)?;
+            let partition = number.parse().ok().and_then(|number| partitions.get(number)).ok_or(PageTokenError)?;
             let place = (!place.is_empty()).then(|| place.to_owned());
             if places.insert(partition, place).is_some() {
-                return Err(MarkError);
+                return Err(PageTokenError);
             }
         }
         Ok(Self(places))
@@ -146,7 +146,7 @@ impl Places {
     }
 
     /// A partition goes on there; nothing, and it has no more.
-    pub fn go_on(&mut self, partition: Partition, place: Option<String>) {
+    pub fn advance(&mut self, partition: Partition, place: Option<String>) {
         match place {
             Some(place) => self.0.insert(partition, Some(place)),
             None => self.0.remove(&partition),
@@ -159,7 +159,7 @@ impl Places {
     }
 }
 
-impl fmt::Display for Places {
+impl fmt::Display for PartitionPageTokens {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (index, (partition, place)) in self.0.iter().enumerate() {
             let semicolon = if index == 0 { "" } else { ";" };
@@ -187,7 +187,7 @@ mod tests {
 
     fn pages(of: &[&[u64]]) -> BTreeMap<Partition, Vec<Item>> {
         let page = |(numbers, name): (&&[u64], char)| numbers.iter().map(|number| Item(*number, name)).collect();
-        Partitions::MOST.all().zip(of.iter().zip('a'..).map(page)).collect()
+        Partitions::MAX.all().zip(of.iter().zip('a'..).map(page)).collect()
     }
 
     fn names(items: Vec<Item>) -> String {
@@ -196,17 +196,19 @@ mod tests {
 
     #[test]
     fn the_least_comes_first_and_a_partition_keeps_its_own_order() {
-        assert_eq!(names(ranked(pages(&[&[1, 4], &[2, 3], &[]]))), "abba");
-        assert_eq!(names(ranked(pages(&[&[5, 1], &[2, 6]]))), "baab", "a clock was set back");
-        assert_eq!(names(ranked(pages(&[&[1, 1], &[1]]))), "aab");
+        assert_eq!(names(merge_by_rank(pages(&[&[1, 4], &[2, 3], &[]]))), "abba");
+        assert_eq!(names(merge_by_rank(pages(&[&[5, 1], &[2, 6]]))), "baab", "a clock was set back");
+        assert_eq!(names(merge_by_rank(pages(&[&[1, 1], &[1]]))), "aab");
     }
 
     #[test]
     fn a_page_that_has_no_room_is_asked_for_again_as_far_as_it_has() {
         let fitted = |size| {
             let pages = pages(&[&[1, 4], &[2, 3], &[9], &[]]);
-            let fitted =
-                fit(pages.into_iter().map(|(partition, page)| (partition, List::new(page, None))).collect(), size);
+            let fitted = allocate_page(
+                pages.into_iter().map(|(partition, page)| (partition, List::new(page, None))).collect(),
+                size,
+            );
             let whole: Vec<_> = fitted.whole.into_keys().map(Partition::number).collect();
             let again: Vec<_> =
                 fitted.again.into_iter().map(|(partition, share)| (partition.number(), share)).collect();
@@ -221,17 +223,17 @@ mod tests {
     #[test]
     fn a_token_names_the_partitions_that_have_more() {
         let four = Partitions::new(4).unwrap();
-        let mut places = Places::parse(None, four).unwrap();
+        let mut places = PartitionPageTokens::parse(None, four).unwrap();
         assert_eq!(places.iter().count(), 4);
-        places.go_on(four.get(0).unwrap(), Some("17,a.0,x".to_owned()));
-        places.go_on(four.get(2).unwrap(), None);
+        places.advance(four.get(0).unwrap(), Some("17,a.0,x".to_owned()));
+        places.advance(four.get(2).unwrap(), None);
         let token = places.token().unwrap();
         assert_eq!(token, "0:17,a.0,x;1:;3:");
-        assert_eq!(Places::parse(Some(&token), four), Ok(places.clone()));
-        four.all().for_each(|partition| places.go_on(partition, None));
+        assert_eq!(PartitionPageTokens::parse(Some(&token), four), Ok(places.clone()));
+        four.all().for_each(|partition| places.advance(partition, None));
         assert_eq!(places.token(), None);
         for wrong in ["", "0", "17,a.0,x", "4:", "0:;0:", "x:", "0:;"] {
-            assert_eq!(Places::parse(Some(wrong), four), Err(MarkError), "{wrong}");
+            assert_eq!(PartitionPageTokens::parse(Some(wrong), four), Err(PageTokenError), "{wrong}");
         }
     }
 }

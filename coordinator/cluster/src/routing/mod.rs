@@ -19,10 +19,13 @@ mod list_by_rank;
 mod split_batch;
 
 pub use self::{
-    aggregate::{acted, overview},
+    aggregate::{merge_overviews, merge_participant_responses},
     cursors::{Cursors, CursorsError, MAX_DECISIONS},
-    forwarding::{Heard, Owner, Place, Refusal, Step, Way, named, whom},
-    list_by_name::{Listed, Mark, MarkError, merge, page_size},
-    list_by_rank::{Fitted, Paged, Places, Ranked, fit, ranked},
-    split_batch::Parts,
+    forwarding::{
+        ForwardFailure, Owner, PartitionLocation, RequestRouter, RoutingError, RoutingStep, forwarding_target,
+        target_partition,
+    },
+    list_by_name::{ListPosition, Listed, PageTokenError, merge_by_name, page_size},
+    list_by_rank::{PageAllocation, Paged, PartitionPageTokens, Ranked, allocate_page, merge_by_rank},
+    split_batch::SplitBatch,
 };

@@ -4,17 +4,17 @@ use std::collections::BTreeMap;
 
 use ratified_protocol::{BatchResult, ManyAnswer, Problem};
 
-use super::Refusal;
+use super::RoutingError;
 use crate::partition::Partition;
 
 /// Which operations of a batch go to which partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Parts {
+pub struct SplitBatch {
     places: BTreeMap<Partition, Vec<usize>>,
     count: usize,
 }
 
-impl Parts {
+impl SplitBatch {
     /// Cuts a batch by the partition of each of its operations; one that has none is answered by who has found that out.
     pub fn new(partitions: impl IntoIterator<Item = Option<Partition>>) -> Self {
         let mut parts = Self { places: BTreeMap::new(), count: 0 };
@@ -40,7 +40,7 @@ impl Parts {
         known: BTreeMap<usize, BatchResult>,
         mut answers: BTreeMap<Partition, Result<ManyAnswer, Problem>>,
     ) -> ManyAnswer {
-        let unknown = || BatchResult::refused(Refusal::Unknown.problem());
+        let unknown = || BatchResult::rejected(RoutingError::Unknown.problem());
         let mut results = known;
         for (partition, places) in &self.places {
             match answers.remove(partition) {
@@ -48,7 +48,7 @@ impl Parts {
                     results.extend(places.iter().copied().zip(answer.results));
                 }
                 Some(Err(problem)) => {
-                    results.extend(places.iter().map(|place| (*place, BatchResult::refused(problem.clone()))));
+                    results.extend(places.iter().map(|place| (*place, BatchResult::rejected(problem.clone()))));
                 }
                 // What answers so has not understood the question.
                 Some(Ok(_)) | None => results.extend(places.iter().map(|place| (*place, unknown()))),
@@ -67,19 +67,19 @@ mod tests {
 
     fn done(name: &str) -> BatchResult {
         let id = "0190f2c4-7a61-7c3e-9d0a-0d0f6b1c2e3f".parse().unwrap();
-        BatchResult::done(200, Txn::new(name.parse().unwrap(), id, TxnState::Committed))
+        BatchResult::succeeded(200, Txn::new(name.parse().unwrap(), id, TxnState::Committed))
     }
 
     #[test]
     fn each_part_succeeds_or_fails_alone_and_results_keep_their_places() {
-        let [zero, one, two, three] = [0, 1, 2, 3].map(|number| Partitions::MOST.get(number).unwrap());
-        let parts = Parts::new([Some(one), None, Some(zero), Some(one), Some(two), Some(three)]);
+        let [zero, one, two, three] = [0, 1, 2, 3].map(|number| Partitions::MAX.get(number).unwrap());
+        let parts = SplitBatch::new([Some(one), None, Some(zero), Some(one), Some(two), Some(three)]);
         let asked: Vec<_> = parts.iter().map(|(partition, places)| (partition.number(), places.to_vec())).collect();
         assert_eq!(asked, [(0, vec![2]), (1, vec![0, 3]), (2, vec![4]), (3, vec![5])]);
-        let malformed = BatchResult::refused(Problem::new(Code::InvalidArgument, "op: missing"));
+        let malformed = BatchResult::rejected(Problem::new(Code::InvalidArgument, "op: missing"));
         let answers = BTreeMap::from([
             (one, Ok(ManyAnswer::new(vec![done("a"), done("d")]))),
-            (zero, Err(Refusal::Loading.problem())),
+            (zero, Err(RoutingError::Loading.problem())),
             (two, Ok(ManyAnswer::new(Vec::new()))),
         ]);
         let joined = parts.join(BTreeMap::from([(1, malformed)]), answers);

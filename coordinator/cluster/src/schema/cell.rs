@@ -8,11 +8,11 @@ use std::{
 
 use bytes::Bytes;
 
-use super::codec::{Damage, RawBytes, VERSION, decode_next, encode_into, strip_version};
+use super::codec::{CorruptRecord, RawBytes, VERSION, decode_next, encode_into, strip_version};
 
 /// Where a record belongs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Home<'k> {
+pub enum Placement<'k> {
     /// To the partition, under its own key.
     Partition,
     /// To the client with this name, under its own key.
@@ -23,11 +23,11 @@ pub enum Home<'k> {
 
 /// Says of the key of a record where it belongs. Whoever makes the keys gives it; the first byte of none may be 0.
 #[derive(Debug, Clone, Copy)]
-pub struct Layout(pub fn(&[u8]) -> Home<'_>);
+pub struct Layout(pub fn(&[u8]) -> Placement<'_>);
 
 impl Layout {
     /// Where the record with this key belongs.
-    pub fn home(self, key: &[u8]) -> Home<'_> {
+    pub fn placement(self, key: &[u8]) -> Placement<'_> {
         (self.0)(key)
     }
 }
@@ -53,16 +53,16 @@ const TAG: u8 = 0;
 pub struct Cell(pub BTreeMap<Bytes, Bytes>);
 
 /// The key of the map in which a record lies.
-pub fn home_key(layout: Layout, record: &Bytes) -> Bytes {
-    match layout.home(record) {
-        Home::Cell(client) => [&[TAG], client].concat().into(),
-        Home::Partition | Home::Client(_) => record.clone(),
+pub fn map_key(layout: Layout, record: &Bytes) -> Bytes {
+    match layout.placement(record) {
+        Placement::Cell(client) => [&[TAG], client].concat().into(),
+        Placement::Partition | Placement::Client(_) => record.clone(),
     }
 }
 
 impl Cell {
     /// Whether this key of the map is one of a cell.
-    pub fn is_at(key: &[u8]) -> bool {
+    pub fn is_cell_key(key: &[u8]) -> bool {
         key.first() == Some(&TAG)
     }
 
@@ -83,18 +83,18 @@ impl Cell {
     ///
     /// # Errors
     /// An unknown version, or bytes that are not what was written.
-    pub fn decode(at: &[u8], bytes: &Bytes) -> Result<Self, Damage> {
+    pub fn decode(at: &[u8], bytes: &Bytes) -> Result<Self, CorruptRecord> {
         let mut rest = strip_version(at, bytes)?;
         let mut records = BTreeMap::new();
         let mut before = Bytes::new();
         while !rest.is_empty() {
             let (shared, suffix, value): (u8, &[u8], &[u8]) = decode_next(at, &mut rest)?;
             let Some(shared) = before.get(..usize::from(shared)) else {
-                return Err(Damage::at_key(at, "a key's shared prefix is longer than the previous key"));
+                return Err(CorruptRecord::at_key(at, "a key's shared prefix is longer than the previous key"));
             };
             let key = Bytes::from([shared, suffix].concat());
             if !records.is_empty() && key <= before {
-                return Err(Damage::at_key(at, "the keys of the cell are not in order"));
+                return Err(CorruptRecord::at_key(at, "the keys of the cell are not in order"));
             }
             records.insert(key.clone(), bytes.slice_ref(value));
             before = key;

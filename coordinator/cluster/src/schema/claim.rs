@@ -20,7 +20,7 @@ pub struct Claim {
     /// Where that node is reached.
     pub url: String,
     /// Whether it still is.
-    pub tenure: Tenure,
+    pub tenure: ClaimState,
     /// Drawn at random for it.
     #[serde(with = "nonce")]
     pub nonce: LoadNonce,
@@ -28,7 +28,7 @@ pub struct Claim {
 
 /// Whether a partition is owned.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub enum Tenure {
+pub enum ClaimState {
     /// By the node of the claim.
     Held,
     /// Its owner has given it up.
@@ -40,8 +40,8 @@ impl PostcardRecord for Claim {}
 impl fmt::Display for Claim {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.tenure {
-            Tenure::Held => write!(f, "load {} of {}", self.loads, self.url),
-            Tenure::Free => write!(f, "load {}, released by {}", self.loads, self.url),
+            ClaimState::Held => write!(f, "load {} of {}", self.loads, self.url),
+            ClaimState::Free => write!(f, "load {}, released by {}", self.loads, self.url),
         }
     }
 }

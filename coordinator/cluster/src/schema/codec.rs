@@ -10,14 +10,14 @@ pub(super) const VERSION: u8 = 1;
 /// What is in etcd cannot be what a node wrote. The caller must not serve it: a backup has to be restored.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error("damaged or unknown data at {place}: {problem}")]
-pub struct Damage {
+pub struct CorruptRecord {
     /// The key.
     pub place: String,
     /// What is wrong there.
     pub problem: String,
 }
 
-impl Damage {
+impl CorruptRecord {
     pub(crate) fn at_key(key: &[u8], problem: impl Into<String>) -> Self {
         Self { place: key.escape_ascii().to_string(), problem: problem.into() }
     }
@@ -25,7 +25,7 @@ impl Damage {
 
 /// A record as it was read, with its bytes: they are what it is compared by.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct Seen<T> {
+pub struct Stored<T> {
     /// What it says.
     pub record: T,
     /// How it is written.
@@ -41,14 +41,14 @@ pub trait Record: Sized {
     ///
     /// # Errors
     /// An unknown version, or bytes that are not what was written.
-    fn decode(key: &[u8], bytes: &[u8]) -> Result<Self, Damage>;
+    fn decode(key: &[u8], bytes: &[u8]) -> Result<Self, CorruptRecord>;
 
     /// Reads it back, and keeps its bytes.
     ///
     /// # Errors
     /// See [`Record::decode`].
-    fn see(key: &[u8], bytes: &Bytes) -> Result<Seen<Self>, Damage> {
-        Ok(Seen { record: Self::decode(key, bytes)?, bytes: bytes.clone() })
+    fn see(key: &[u8], bytes: &Bytes) -> Result<Stored<Self>, CorruptRecord> {
+        Ok(Stored { record: Self::decode(key, bytes)?, bytes: bytes.clone() })
     }
 }
 
@@ -62,20 +62,24 @@ impl<T: PostcardRecord> Record for T {
         bytes.into()
     }
 
-    fn decode(key: &[u8], bytes: &[u8]) -> Result<Self, Damage> {
+    fn decode(key: &[u8], bytes: &[u8]) -> Result<Self, CorruptRecord> {
         let mut rest = strip_version(key, bytes)?;
         let record = decode_next(key, &mut rest)?;
-        if rest.is_empty() { Ok(record) } else { Err(Damage::at_key(key, format!("{} trailing bytes", rest.len()))) }
+        if rest.is_empty() {
+            Ok(record)
+        } else {
+            Err(CorruptRecord::at_key(key, format!("{} trailing bytes", rest.len())))
+        }
     }
 }
 
-pub(super) fn strip_version<'a>(key: &[u8], bytes: &'a [u8]) -> Result<&'a [u8], Damage> {
+pub(super) fn strip_version<'a>(key: &[u8], bytes: &'a [u8]) -> Result<&'a [u8], CorruptRecord> {
     match bytes.split_first() {
         Some((&VERSION, rest)) => Ok(rest),
         Some((version, _)) => {
-            Err(Damage::at_key(key, format!("unknown version {version} of this record; upgrade ratifyd")))
+            Err(CorruptRecord::at_key(key, format!("unknown version {version} of this record; upgrade ratifyd")))
         }
-        None => Err(Damage::at_key(key, "the value is empty")),
+        None => Err(CorruptRecord::at_key(key, "the value is empty")),
     }
 }
 
@@ -87,8 +91,8 @@ pub(super) fn encode_into<T: Serialize + ?Sized>(bytes: &mut Vec<u8>, what: &T) 
 }
 
 /// Takes something in postcard form off the front.
-pub(super) fn decode_next<'a, T: Deserialize<'a>>(key: &[u8], rest: &mut &'a [u8]) -> Result<T, Damage> {
-    let (what, behind) = postcard::take_from_bytes(rest).map_err(|e| Damage::at_key(key, e.to_string()))?;
+pub(super) fn decode_next<'a, T: Deserialize<'a>>(key: &[u8], rest: &mut &'a [u8]) -> Result<T, CorruptRecord> {
+    let (what, behind) = postcard::take_from_bytes(rest).map_err(|e| CorruptRecord::at_key(key, e.to_string()))?;
     *rest = behind;
     Ok(what)
 }

@@ -7,11 +7,11 @@ use super::{Seq, codec::PostcardRecord};
 /// Every write of a fold compares it and counts it up: a late one of an earlier step cannot set a record back whose log
 /// is gone.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Folds {
+pub struct CompactionState {
     /// Writes of folds that were carried out.
     pub done: u64,
     /// Where the log begins: what came before is in the map.
     pub log_from: Seq,
 }
 
-impl PostcardRecord for Folds {}
+impl PostcardRecord for CompactionState {}

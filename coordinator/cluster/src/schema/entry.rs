@@ -6,7 +6,7 @@ use thiserror::Error;
 
 use super::{
     Seq,
-    codec::{Damage, RawBytes, VERSION, decode_next, encode_into, strip_version},
+    codec::{CorruptRecord, RawBytes, VERSION, decode_next, encode_into, strip_version},
 };
 use crate::partition::Partition;
 
@@ -93,13 +93,13 @@ impl Entry {
     /// # Errors
     /// An unknown version, a wrong checksum (it was written for another place, if it is not damaged), or bytes that are
     /// not what was written.
-    pub fn decode(partition: Partition, seq: Seq, key: &[u8], bytes: &Bytes) -> Result<Self, Damage> {
+    pub fn decode(partition: Partition, seq: Seq, key: &[u8], bytes: &Bytes) -> Result<Self, CorruptRecord> {
         let rest = strip_version(key, bytes)?;
         let Some((sum, mut rest)) = rest.split_first_chunk::<4>() else {
-            return Err(Damage::at_key(key, "the entry is truncated"));
+            return Err(CorruptRecord::at_key(key, "the entry is truncated"));
         };
         if u32::from_le_bytes(*sum) != checksum(partition, seq, rest) {
-            return Err(Damage::at_key(key, "checksum mismatch"));
+            return Err(CorruptRecord::at_key(key, "checksum mismatch"));
         }
         let (part, count): (Part, u32) = decode_next(key, &mut rest)?;
         let mut changes = Vec::with_capacity(rest.len().min(count as usize));
@@ -110,7 +110,7 @@ impl Entry {
         if rest.is_empty() {
             Ok(Self { part, changes })
         } else {
-            Err(Damage::at_key(key, format!("{} trailing bytes", rest.len())))
+            Err(CorruptRecord::at_key(key, format!("{} trailing bytes", rest.len())))
         }
     }
 }

@@ -168,7 +168,7 @@ impl Keys {
     }
 
     /// How often a partition was folded.
-    pub fn fold(&self, partition: Partition) -> Bytes {
+    pub fn compaction_state(&self, partition: Partition) -> Bytes {
         self.key(format_args!("fold/{:02}", partition.number()))
     }
 
@@ -186,13 +186,13 @@ impl Keys {
     }
 
     /// Which entry of a log has this key.
-    pub fn entry_of(&self, partition: Partition, key: &[u8]) -> Option<Seq> {
+    pub fn parse_entry(&self, partition: Partition, key: &[u8]) -> Option<Seq> {
         let seq = str::from_utf8(behind(key, &self.log(partition))?).ok()?;
         seq.parse().ok().filter(|parsed| format!("{parsed:020}") == seq).map(Seq)
     }
 
     /// Which record or cell of the map has this key.
-    pub fn record_of(&self, partition: Partition, key: &Bytes) -> Option<Bytes> {
+    pub fn parse_record(&self, partition: Partition, key: &Bytes) -> Option<Bytes> {
         behind(key, &self.map(partition)).map(|record| key.slice_ref(record))
     }
 }
@@ -223,11 +223,11 @@ mod tests {
         assert_eq!(keys.claim(three), "ratified/prod/claims/03");
         assert_eq!(keys.entry(three, Seq(41)), "ratified/prod/log/03/00000000000000000041");
         assert_eq!(keys.record(three, b"\x02a"), "ratified/prod/map/03/\x02a");
-        assert_eq!(keys.fold(three), "ratified/prod/fold/03");
+        assert_eq!(keys.compaction_state(three), "ratified/prod/fold/03");
         assert_eq!(keys.parse_member(&keys.member(node)), Some(node));
         assert_eq!(keys.parse_claim(&keys.claim(three)), Some(3));
-        assert_eq!(keys.entry_of(three, &keys.entry(three, Seq(u64::MAX))), Some(Seq(u64::MAX)));
-        assert_eq!(keys.record_of(three, &keys.record(three, b"\x02a")), Some(Bytes::from_static(b"\x02a")));
+        assert_eq!(keys.parse_entry(three, &keys.entry(three, Seq(u64::MAX))), Some(Seq(u64::MAX)));
+        assert_eq!(keys.parse_record(three, &keys.record(three, b"\x02a")), Some(Bytes::from_static(b"\x02a")));
     }
 
     #[test]
@@ -249,7 +249,7 @@ mod tests {
         assert_eq!(keys.parse_claim(b"ratified/prod/claims/3"), None);
         assert_eq!(keys.parse_claim(b"ratified/prod/claims/+3"), None);
         assert_eq!(keys.parse_claim(b"ratified/claims/03"), None);
-        assert_eq!(keys.entry_of(partition(3), b"ratified/prod/log/03/41"), None);
+        assert_eq!(keys.parse_entry(partition(3), b"ratified/prod/log/03/41"), None);
         assert_eq!(keys.parse_member(b"ratified/prod/members/0190F2C4-7A61-7C3E-9D0A-0D0F6B1C2E3F"), None);
     }
 

@@ -26,10 +26,10 @@ mod meta;
 mod tests;
 
 pub use self::{
-    cell::{Cell, Home, Layout, home_key},
-    claim::{Claim, Tenure},
-    codec::{Damage, Record, Seen},
-    compaction_state::Folds,
+    cell::{Cell, Layout, Placement, map_key},
+    claim::{Claim, ClaimState},
+    codec::{CorruptRecord, Record, Stored},
+    compaction_state::CompactionState,
     entry::{Batch, Change, Entry, EntryError, Part, encode_batch},
     keys::{Keys, MAX_PREFIX_CHARS, NodeId, PrefixError, Seq},
     member::Member,

@@ -43,11 +43,11 @@ fn the_bytes_of_version_1_are_these_for_ever() {
         loads: 300,
         node: NodeId::new(ID),
         url: "http://a".to_owned(),
-        tenure: Tenure::Free,
+        tenure: ClaimState::Free,
         nonce: LoadNonce::new(Uuid::from_u128(7)),
     };
     is_written_as(&claim, &format!("01ac0210{ID_BYTES}08687474703a2f2f610100000000000000000000000000000007"));
-    is_written_as(&Folds { done: 300, log_from: Seq(5) }, "01ac0205");
+    is_written_as(&CompactionState { done: 300, log_from: Seq(5) }, "01ac0205");
 }
 
 #[test]
@@ -108,7 +108,7 @@ fn a_batch_without_changes_is_one_entry_and_one_that_does_not_fit_is_refused() {
 
 #[test]
 fn unknown_versions_and_superfluous_bytes_are_refused() {
-    let problem = |bytes: &[u8]| Folds::decode(b"a/fold/00", bytes).unwrap_err().to_string();
+    let problem = |bytes: &[u8]| CompactionState::decode(b"a/fold/00", bytes).unwrap_err().to_string();
     let place = "damaged or unknown data at a/fold/00: ";
     assert_eq!(problem(&[]), format!("{place}the value is empty"));
     assert_eq!(problem(&[2, 0, 0]), format!("{place}unknown version 2 of this record; upgrade ratifyd"));
@@ -129,7 +129,7 @@ proptest::proptest! {
         let _ = Meta::decode(b"k", &versioned);
         let _ = Member::decode(b"k", &versioned);
         let _ = Claim::decode(b"k", &versioned);
-        let _ = Folds::decode(b"k", &versioned);
+        let _ = CompactionState::decode(b"k", &versioned);
         let _ = Cell::decode(b"k", &versioned);
         let mut summed = vec![VERSION];
         summed.extend(entry::checksum(partition(0), Seq(0), &bytes).to_le_bytes());

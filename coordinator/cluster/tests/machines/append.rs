@@ -1,7 +1,7 @@
 use ratified_cluster::{
     Seq,
     etcd::{Op, Txn},
-    machine::{Landed, Machine, Stop},
+    machine::{Machine, MachineError, WriteApplied},
 };
 
 use crate::support::{append, batch, compact, keys, load, owned_partition, partition, take_over};
@@ -22,7 +22,7 @@ fn an_append_whose_answer_was_lost_is_found_to_have_landed() {
     let machine = log.append(hold.clone(), batch(1, &["ma=1"]), 4096).unwrap();
     etcd.txn(&machine.command()).unwrap();
     let revision = etcd.revision();
-    log.appended(etcd.run(machine.clone()).unwrap());
+    log.finish_append(etcd.run(machine.clone()).unwrap());
     assert_eq!((log.next(), etcd.revision()), (Seq(2), revision), "it is not written twice");
     // Even when the partition has another owner by now: what it has is told truly.
     take_over(&mut etcd, 2);
@@ -34,17 +34,17 @@ fn nothing_of_an_owner_that_was_overtaken_lands() {
     let (mut etcd, old, log) = owned_partition();
     let new = take_over(&mut etcd, 2);
     let machine = log.append(old.clone(), batch(1, &["ma=old"]), 4096).unwrap();
-    let Err(Stop::Lost { found, landed }) = etcd.run(machine.clone()) else { panic!("it must be lost") };
-    assert_eq!((found.as_deref(), landed), (Some(new.claim()), Landed::No));
+    let Err(MachineError::Lost { found, landed }) = etcd.run(machine.clone()) else { panic!("it must be lost") };
+    assert_eq!((found.as_deref(), landed), (Some(new.claim()), WriteApplied::No));
     let (mut log, records) = load(&mut etcd, &new).unwrap();
     assert_eq!(records, Vec::<String>::new());
     // When the new owner has written there, it is as certain; when it has folded and cut, nobody can tell.
     append(&mut etcd, &new, &mut log, batch(1, &["ma=new"]));
-    assert!(matches!(etcd.run(machine.clone()), Err(Stop::Lost { landed: Landed::No, .. })));
+    assert!(matches!(etcd.run(machine.clone()), Err(MachineError::Lost { landed: WriteApplied::No, .. })));
     append(&mut etcd, &new, &mut log, batch(2, &["ma=newer"]));
     append(&mut etcd, &new, &mut log, batch(3, &["ma=newest"]));
     compact(&mut etcd, &new, &mut log);
-    assert!(matches!(etcd.run(machine), Err(Stop::Lost { landed: Landed::Unknown, .. })));
+    assert!(matches!(etcd.run(machine), Err(MachineError::Lost { landed: WriteApplied::Unknown, .. })));
     assert_eq!(load(&mut etcd, &new).unwrap().1, ["ma=newest"]);
 }
 
@@ -78,7 +78,7 @@ fn a_batch_counts_when_all_its_parts_are_there() {
     append(&mut etcd, &new, &mut log, batch(1, &["md=1"]));
     assert_eq!(load(&mut etcd, &new).unwrap().1, ["md=1"]);
     let appended = etcd.run(log.append(new.clone(), batch(2, &["ma=1", "mb=22222222", "mc=33333333"]), 70).unwrap());
-    log.appended(appended.unwrap());
+    log.finish_append(appended.unwrap());
     assert_eq!(log.next(), Seq(7));
     assert_eq!(load(&mut etcd, &new).unwrap().1, ["ma=1", "mb=22222222", "mc=33333333", "md=1"]);
 }
@@ -91,18 +91,21 @@ fn an_owner_whose_last_entry_is_gone_has_met_a_restored_etcd() {
     append(&mut etcd, &hold, &mut log, batch(2, &["ma=2"]));
     let mut restored = snapshot.clone();
     let machine = log.append(hold.clone(), batch(3, &["ma=3"]), 4096).unwrap();
-    let lost = Stop::Restored("the log has lost entries that its owner has written");
+    let lost = MachineError::Restored("the log has lost entries that its owner has written");
     assert_eq!(restored.run(machine.clone()), Err(lost));
     let mut strange = snapshot;
     let put = |seq| Op::put(keys().entry(partition(0), Seq(seq)), "strange".into());
     strange.txn(&Txn { then: vec![put(2), put(3)], ..Txn::default() }).unwrap();
-    assert_eq!(strange.run(machine), Err(Stop::Restored("the log has an entry that its owner did not write")));
+    assert_eq!(strange.run(machine), Err(MachineError::Restored("the log has an entry that its owner did not write")));
     // A fold finds it, too.
     append(&mut etcd, &hold, &mut log, batch(3, &["ma=3"]));
     let before = etcd.clone();
     compact(&mut etcd, &hold, &mut log);
     append(&mut etcd, &hold, &mut log, batch(4, &["ma=4"]));
     let mut restored = before;
-    let folding = log.fold(hold).unwrap();
-    assert_eq!(restored.run(folding), Err(Stop::Restored("the log compaction counter differs from the owner's")));
+    let folding = log.start_compaction(hold).unwrap();
+    assert_eq!(
+        restored.run(folding),
+        Err(MachineError::Restored("the log compaction counter differs from the owner's"))
+    );
 }

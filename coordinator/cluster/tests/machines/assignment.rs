@@ -3,7 +3,7 @@ use std::collections::BTreeSet;
 use ratified_cluster::{
     Partition,
     membership::SetState,
-    ownership::{Act, Own, assign},
+    ownership::{LocalNode, OwnershipChange, assign},
     schema::ClusterState,
 };
 use ratified_etcd_model::Etcd;
@@ -11,11 +11,11 @@ use ratified_etcd_model::Etcd;
 use crate::support::{bootstrapped_etcd, claim, expire_lease, join, keys, member, node, partition, read_view};
 
 /// What a node does that is busy with what it holds.
-fn acts(etcd: &mut Etcd, of: u128, is_calm: bool) -> Vec<Act> {
+fn acts(etcd: &mut Etcd, of: u128, is_calm: bool) -> Vec<OwnershipChange> {
     let view = read_view(etcd);
     let held = view.claims.iter().filter(|(_, claim)| claim.record.node == node(of));
     let busy: BTreeSet<Partition> = held.map(|(partition, _)| *partition).collect();
-    assign(&view, &Own { node: node(of), busy: &busy, loading: 0, is_calm })
+    assign(&view, &LocalNode { node: node(of), busy: &busy, loading: 0, is_calm })
 }
 
 /// Every node does what it has to, in turn, until nobody has anything to do; how often that took, and who holds how many.
@@ -28,11 +28,17 @@ fn settle(etcd: &mut Etcd, nodes: &[u128]) -> (usize, Vec<usize>) {
                 is_done = false;
                 drawn += 1;
                 match act {
-                    Act::Claim(partition) => drop(claim(etcd, partition.number(), *of, drawn)),
-                    Act::Release(partition) => {
+                    OwnershipChange::Claim(partition) => drop(claim(etcd, partition.number(), *of, drawn)),
+                    OwnershipChange::Release(partition) => {
                         let seen = read_view(etcd).claims.remove(&partition).unwrap();
                         let nonce = crate::support::nonce(drawn);
-                        etcd.run(ratified_cluster::ownership::Releasing::seen(keys(), partition, seen, nonce)).unwrap();
+                        etcd.run(ratified_cluster::ownership::ReleasePartition::from_view(
+                            keys(),
+                            partition,
+                            seen,
+                            nonce,
+                        ))
+                        .unwrap();
                     }
                 }
             }
@@ -54,7 +60,8 @@ fn what_is_free_is_dealt_evenly_and_four_are_claimed_at_once() {
     }
     let view = read_view(&mut etcd);
     let nothing = BTreeSet::new();
-    let acts = |number, loading| assign(&view, &Own { node: node(number), busy: &nothing, loading, is_calm: true });
+    let acts =
+        |number, loading| assign(&view, &LocalNode { node: node(number), busy: &nothing, loading, is_calm: true });
     assert_eq!([1, 2, 3].map(|number| acts(number, 0).len()), [4, 4, 4]);
     assert_eq!([0, 3, 4, 9].map(|loading| acts(1, loading).len()), [4, 1, 0, 0]);
     let all: BTreeSet<_> = [1, 2, 3].into_iter().flat_map(|number| acts(number, 0)).collect();
@@ -84,7 +91,7 @@ fn one_partition_moves_at_a_time_and_only_when_the_members_are_calm() {
     settle(&mut etcd, &[1]);
     join(&mut etcd, 2, &member(2));
     assert_eq!(acts(&mut etcd, 1, false), []);
-    assert_eq!(acts(&mut etcd, 1, true), [Act::Release(partition(0))]);
+    assert_eq!(acts(&mut etcd, 1, true), [OwnershipChange::Release(partition(0))]);
     assert_eq!(acts(&mut etcd, 2, true), []);
 }
 
@@ -107,7 +114,10 @@ fn a_node_that_leaves_gives_up_everything_and_takes_nothing() {
     let mut leaving = member(1);
     leaving.is_leaving = true;
     join(&mut etcd, 1, &leaving);
-    assert_eq!(acts(&mut etcd, 1, false), [Act::Release(partition(0)), Act::Release(partition(1))]);
+    assert_eq!(
+        acts(&mut etcd, 1, false),
+        [OwnershipChange::Release(partition(0)), OwnershipChange::Release(partition(1))]
+    );
     join(&mut etcd, 2, &member(2));
     assert_eq!(settle(&mut etcd, &[2]).1, [0], "they are held as long as their holder is a member");
 }
@@ -119,8 +129,8 @@ fn a_claim_that_its_node_knows_nothing_of_is_given_up() {
     claim(&mut etcd, 0, 1, 10);
     let view = read_view(&mut etcd);
     let nothing = BTreeSet::new();
-    let own = Own { node: node(1), busy: &nothing, loading: 0, is_calm: false };
-    assert_eq!(assign(&view, &own), [Act::Release(partition(0))]);
+    let own = LocalNode { node: node(1), busy: &nothing, loading: 0, is_calm: false };
+    assert_eq!(assign(&view, &own), [OwnershipChange::Release(partition(0))]);
 }
 
 #[test]

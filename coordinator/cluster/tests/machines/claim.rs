@@ -1,9 +1,9 @@
 use ratified_cluster::{
     Seq,
-    machine::{Landed, Machine, Stop},
-    membership::{Founding, Probing, SetState},
-    ownership::{Claimed, Confirming, Releasing},
-    schema::{Claim, ClusterState, Record, Tenure},
+    machine::{Machine, MachineError, WriteApplied},
+    membership::{BootstrapCluster, ProbeCompares, SetState},
+    ownership::{ClaimResult, ConfirmOwnership, ReleasePartition},
+    schema::{Claim, ClaimState, ClusterState, Record},
 };
 
 use crate::support::{
@@ -16,11 +16,11 @@ fn the_first_claim_begins_the_log_and_the_next_one_leaves_it_alone() {
     join(&mut etcd, 1, &member(1));
     let hold = claim(&mut etcd, 0, 1, 10);
     assert!(etcd.get(&keys().entry(partition(0), Seq(0))).is_some());
-    assert!(etcd.get(&keys().fold(partition(0))).is_some());
-    etcd.set(keys().fold(partition(0)), Some("counted".into()));
-    etcd.run(Releasing::new(hold, nonce(11))).unwrap();
+    assert!(etcd.get(&keys().compaction_state(partition(0))).is_some());
+    etcd.set(keys().compaction_state(partition(0)), Some("counted".into()));
+    etcd.run(ReleasePartition::new(hold, nonce(11))).unwrap();
     claim(&mut etcd, 0, 1, 12);
-    assert_eq!(etcd.get(&keys().fold(partition(0))), Some(&"counted".into()));
+    assert_eq!(etcd.get(&keys().compaction_state(partition(0))), Some(&"counted".into()));
 }
 
 #[test]
@@ -30,9 +30,9 @@ fn loads_grow_with_each_claim_and_are_above_the_revision_it_was_decided_at() {
     let seen = read_view(&mut etcd).revision;
     let first = claim(&mut etcd, 0, 1, 10);
     assert_eq!(first.claim().loads, seen.0);
-    etcd.run(Releasing::new(first, nonce(11))).unwrap();
+    etcd.run(ReleasePartition::new(first, nonce(11))).unwrap();
     // As in an etcd that was restored: few revisions, and claims that have seen many.
-    let far = Claim { loads: 1000, tenure: Tenure::Free, ..claim(&mut etcd, 0, 1, 12).claim().clone() };
+    let far = Claim { loads: 1000, tenure: ClaimState::Free, ..claim(&mut etcd, 0, 1, 12).claim().clone() };
     etcd.set(keys().claim(partition(0)), Some(far.encode()));
     assert_eq!(claim(&mut etcd, 0, 1, 13).claim().loads, 1001);
 }
@@ -43,8 +43,8 @@ fn of_two_who_saw_the_same_one_gets_it() {
     join(&mut etcd, 1, &member(1));
     join(&mut etcd, 2, &member(2));
     let view = read_view(&mut etcd);
-    assert!(matches!(etcd.run(claim_machine(&view, 0, 1, 10)), Ok(Claimed::Ours(..))));
-    assert_eq!(etcd.run(claim_machine(&view, 0, 2, 20)), Ok(Claimed::Missed));
+    assert!(matches!(etcd.run(claim_machine(&view, 0, 1, 10)), Ok(ClaimResult::Ours(..))));
+    assert_eq!(etcd.run(claim_machine(&view, 0, 2, 20)), Ok(ClaimResult::Missed));
 }
 
 #[test]
@@ -56,10 +56,10 @@ fn who_holds_a_partition_and_is_a_member_again_keeps_it() {
     expire_lease(&mut etcd, 1);
     let without = read_view(&mut etcd);
     join(&mut etcd, 1, &member(1));
-    assert_eq!(etcd.run(claim_machine(&without, 0, 2, 20)), Ok(Claimed::Missed));
-    assert_eq!(etcd.run(Confirming::new(hold)), Ok(()));
+    assert_eq!(etcd.run(claim_machine(&without, 0, 2, 20)), Ok(ClaimResult::Missed));
+    assert_eq!(etcd.run(ConfirmOwnership::new(hold)), Ok(()));
     expire_lease(&mut etcd, 1);
-    assert!(matches!(etcd.run(claim_machine(&without, 0, 2, 21)), Ok(Claimed::Ours(..))));
+    assert!(matches!(etcd.run(claim_machine(&without, 0, 2, 21)), Ok(ClaimResult::Ours(..))));
 }
 
 #[test]
@@ -68,11 +68,11 @@ fn who_is_no_member_or_sees_another_cluster_gets_nothing() {
     join(&mut etcd, 1, &member(1));
     let view = read_view(&mut etcd);
     expire_lease(&mut etcd, 1);
-    assert_eq!(etcd.run(claim_machine(&view, 0, 1, 10)), Ok(Claimed::Missed));
+    assert_eq!(etcd.run(claim_machine(&view, 0, 1, 10)), Ok(ClaimResult::Missed));
     join(&mut etcd, 1, &member(1));
     let halted = etcd.run(SetState::new(keys(), view.meta.clone(), ClusterState::Halted)).unwrap();
     assert_eq!(halted.record.state, ClusterState::Halted);
-    assert_eq!(etcd.run(claim_machine(&view, 0, 1, 10)), Ok(Claimed::Missed));
+    assert_eq!(etcd.run(claim_machine(&view, 0, 1, 10)), Ok(ClaimResult::Missed));
 }
 
 #[test]
@@ -82,8 +82,8 @@ fn a_claim_whose_answer_was_lost_is_ours_when_it_is_asked_again() {
     let view = read_view(&mut etcd);
     let machine = claim_machine(&view, 0, 1, 10);
     etcd.txn(&machine.command()).unwrap();
-    let Ok(Claimed::Ours(hold)) = etcd.run(machine) else { panic!("it is ours") };
-    assert_eq!(etcd.run(Confirming::new(*hold)), Ok(()));
+    let Ok(ClaimResult::Ours(hold)) = etcd.run(machine) else { panic!("it is ours") };
+    assert_eq!(etcd.run(ConfirmOwnership::new(*hold)), Ok(()));
 }
 
 #[test]
@@ -95,9 +95,12 @@ fn an_owner_that_was_overtaken_has_no_proof_and_frees_nothing() {
     expire_lease(&mut etcd, 1);
     let new = claim(&mut etcd, 0, 2, 20);
     let found = Some(Box::new(new.claim().clone()));
-    assert_eq!(etcd.run(Confirming::new(old.clone())), Err(Stop::Lost { found, landed: Landed::No }));
-    etcd.run(Releasing::new(old, nonce(11))).unwrap();
-    assert_eq!(etcd.run(Confirming::new(new)), Ok(()));
+    assert_eq!(
+        etcd.run(ConfirmOwnership::new(old.clone())),
+        Err(MachineError::Lost { found, landed: WriteApplied::No })
+    );
+    etcd.run(ReleasePartition::new(old, nonce(11))).unwrap();
+    assert_eq!(etcd.run(ConfirmOwnership::new(new)), Ok(()));
 }
 
 #[test]
@@ -106,8 +109,8 @@ fn a_node_frees_what_it_holds_without_knowing() {
     join(&mut etcd, 1, &member(1));
     claim(&mut etcd, 0, 1, 10);
     let seen = read_view(&mut etcd).claims.remove(&partition(0)).unwrap();
-    etcd.run(Releasing::seen(keys(), partition(0), seen, nonce(11))).unwrap();
-    assert_eq!(read_view(&mut etcd).claims[&partition(0)].record.tenure, Tenure::Free);
+    etcd.run(ReleasePartition::from_view(keys(), partition(0), seen, nonce(11))).unwrap();
+    assert_eq!(read_view(&mut etcd).claims[&partition(0)].record.tenure, ClaimState::Free);
 }
 
 #[test]
@@ -115,18 +118,18 @@ fn a_cluster_is_made_once() {
     let mut etcd = bootstrapped_etcd(16);
     let mut other = read_view(&mut etcd).meta.record;
     other.partitions = 8.try_into().unwrap();
-    let found = etcd.run(Founding::new(keys(), other)).unwrap();
+    let found = etcd.run(BootstrapCluster::new(keys(), other)).unwrap();
     assert_eq!(found.record.partitions.count(), 16);
 }
 
 #[test]
 fn an_etcd_that_passes_over_compares_is_refused() {
     let mut etcd = bootstrapped_etcd(1);
-    assert_eq!(etcd.run(Probing(keys())), Ok(()));
-    let mut machine = Probing(keys());
+    assert_eq!(etcd.run(ProbeCompares(keys())), Ok(()));
+    let mut machine = ProbeCompares(keys());
     let mut without = machine.command();
     without.compares.clear();
     without.then = std::mem::take(&mut without.otherwise);
     let answer = etcd.txn(&without).unwrap();
-    assert!(matches!(machine.answer(answer), Err(Stop::Refused(_))));
+    assert!(matches!(machine.answer(answer), Err(MachineError::Refused(_))));
 }

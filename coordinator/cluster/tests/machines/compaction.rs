@@ -4,10 +4,10 @@ use bytes::Bytes;
 use proptest::{collection::vec, prelude::*};
 use ratified_cluster::{
     Seq,
-    compaction::FoldLimits,
+    compaction::CompactionThresholds,
     etcd::{Op, Txn},
-    limits::{MAX_FOLD_BYTES, MAX_TXN_OPERATIONS},
-    machine::{Machine, Progress, Stop},
+    limits::{MAX_COMPACTION_TXN_BYTES, MAX_TXN_OPERATIONS},
+    machine::{Machine, MachineError, Progress},
     schema::{Batch, Change},
 };
 use ratified_etcd_model::Etcd;
@@ -16,7 +16,7 @@ use crate::support::{append, batch, compact, keys, load, owned_partition, partit
 
 fn entries(etcd: &Etcd) -> Vec<Seq> {
     let log = etcd.range(&keys().log(partition(0)));
-    log.iter().map(|(key, _)| keys().entry_of(partition(0), key).unwrap()).collect()
+    log.iter().map(|(key, _)| keys().parse_entry(partition(0), key).unwrap()).collect()
 }
 
 fn map(etcd: &Etcd) -> Vec<Bytes> {
@@ -33,7 +33,7 @@ fn a_fold_brings_what_is_last_into_the_map_and_leaves_the_newest_batch_in_the_lo
     assert_eq!(map(&etcd), ["r/map/00/\0a", "r/map/00/\0b", "r/map/00/ma", "r/map/00/pa/1"]);
     let expected = ["ca/2=x", "ca/3=y", "cb/1=x", "ma=2", "pa/1=x"];
     assert_eq!(load(&mut etcd, &hold).unwrap().1, expected);
-    assert!(log.fold(hold.clone()).is_none(), "all is folded");
+    assert!(log.start_compaction(hold.clone()).is_none(), "all is folded");
     append(&mut etcd, &hold, &mut log, batch(3, &["ca/2", "ca/3", "cb/1=z", "pa/1"]));
     compact(&mut etcd, &hold, &mut log);
     assert_eq!(load(&mut etcd, &hold).unwrap().1, ["cb/1=z", "ma=2"]);
@@ -49,7 +49,7 @@ fn what_began_and_ended_since_the_last_fold_is_not_removed_from_the_map() {
         Op::Put { key, .. } => key.clone(),
         other => panic!("nothing is removed or read: {other:?}"),
     };
-    let Txn { then, .. } = log.fold(hold.clone()).unwrap().command();
+    let Txn { then, .. } = log.start_compaction(hold.clone()).unwrap().command();
     assert_eq!(then.iter().map(changed).collect::<Vec<_>>(), ["r/map/00/pa/2", "r/map/00/pa/3", "r/fold/00"]);
     compact(&mut etcd, &hold, &mut log);
     append(&mut etcd, &hold, &mut log, batch(3, &["pa/2"]));
@@ -71,7 +71,7 @@ proptest! {
         let (mut etcd, mut hold, mut log) = owned_partition();
         let (mut number, mut owner, mut expected) = (0, 1, BTreeMap::new());
         for (what, key, value) in steps {
-            let folding = log.fold(hold.clone()).filter(|_| what > 5);
+            let folding = log.start_compaction(hold.clone()).filter(|_| what > 5);
             match (what, folding) {
                 (0..=5, _) => {
                     let key = ["ca/1", "ca/2", "ma", "pa/1", "pa/2"][key];
@@ -80,7 +80,7 @@ proptest! {
                     append(&mut etcd, &hold, &mut log, batch(number, &[&text]));
                     if value == 0 { expected.remove(key) } else { expected.insert(key, text) };
                 }
-                (6..=7, Some(folding)) => log.folded(etcd.run(folding).unwrap()),
+                (6..=7, Some(folding)) => log.finish_compaction(etcd.run(folding).unwrap()),
                 (6..=7, None) => {}
                 (_, folding) => {
                     if let Some(mut folding) = folding {
@@ -107,10 +107,10 @@ fn what_is_appended_while_a_fold_is_under_way_stays_in_the_log() {
     let (mut etcd, hold, mut log) = owned_partition();
     append(&mut etcd, &hold, &mut log, batch(1, &["ma=1"]));
     append(&mut etcd, &hold, &mut log, batch(2, &["mb=1"]));
-    let folding = log.fold(hold.clone()).unwrap();
+    let folding = log.start_compaction(hold.clone()).unwrap();
     append(&mut etcd, &hold, &mut log, batch(3, &["ma=3", "mb"]));
-    log.folded(etcd.run(folding).unwrap());
-    assert_eq!((entries(&etcd), log.unfolded_bytes()), (vec![Seq(2), Seq(3)], 5));
+    log.finish_compaction(etcd.run(folding).unwrap());
+    assert_eq!((entries(&etcd), log.uncompacted_bytes()), (vec![Seq(2), Seq(3)], 5));
     assert_eq!(load(&mut etcd, &hold).unwrap().1, ["ma=3"]);
 }
 
@@ -123,7 +123,7 @@ fn a_fold_may_die_anywhere() {
         append(&mut etcd, &hold, &mut log, batch(n, &text.each_ref().map(String::as_str)));
     }
     let expected = load(&mut etcd, &hold).unwrap().1;
-    let mut folding = log.fold(hold.clone()).unwrap();
+    let mut folding = log.start_compaction(hold.clone()).unwrap();
     let mut sent = Vec::new();
     loop {
         let mut died = etcd.clone();
@@ -141,7 +141,7 @@ fn a_fold_may_die_anywhere() {
         let answer = etcd.txn(&txn).unwrap();
         sent.push(txn);
         if let Progress::Done(folded) = folding.answer(answer).unwrap() {
-            log.folded(folded);
+            log.finish_compaction(folded);
             break;
         }
     }
@@ -161,7 +161,7 @@ fn a_fold_may_die_anywhere() {
 fn a_write_of_a_fold_whose_answer_was_lost_is_found_to_have_landed() {
     let (mut etcd, hold, mut log) = owned_partition();
     append(&mut etcd, &hold, &mut log, batch(1, &["ma=1", "ca/1=1"]));
-    let mut folding = log.fold(hold).unwrap();
+    let mut folding = log.start_compaction(hold).unwrap();
     let mut writes = 0;
     loop {
         let txn = folding.command();
@@ -169,21 +169,21 @@ fn a_write_of_a_fold_whose_answer_was_lost_is_found_to_have_landed() {
         let second = etcd.txn(&txn).unwrap();
         writes += u32::from(first != second);
         if let Progress::Done(folded) = folding.answer(second).unwrap() {
-            log.folded(folded);
+            log.finish_compaction(folded);
             break;
         }
     }
-    assert_eq!((writes, log.unfolded_bytes()), (2, 0));
+    assert_eq!((writes, log.uncompacted_bytes()), (2, 0));
 }
 
 #[test]
 fn an_owner_that_was_overtaken_folds_nothing() {
     let (mut etcd, old, mut log) = owned_partition();
     append(&mut etcd, &old, &mut log, batch(1, &["ma=1"]));
-    let folding = log.fold(old).unwrap();
+    let folding = log.start_compaction(old).unwrap();
     take_over(&mut etcd, 2);
     let before = etcd.clone();
-    assert!(matches!(etcd.run(folding), Err(Stop::Lost { .. })));
+    assert!(matches!(etcd.run(folding), Err(MachineError::Lost { .. })));
     assert_eq!(etcd, before);
 }
 
@@ -199,8 +199,8 @@ fn what_a_fold_writes_at_once_is_bounded() {
     let change = |(key, value): (String, String)| Change { key: key.into(), value: Some(value.into()) };
     let large = Batch { number: 1, changes: changes.into_iter().map(change).collect() };
     let appended = etcd.run(log.append(hold.clone(), large, 1 << 20).unwrap()).unwrap();
-    log.appended(appended);
-    let mut folding = log.fold(hold).unwrap();
+    log.finish_append(appended);
+    let mut folding = log.start_compaction(hold).unwrap();
     let (mut most, mut writes) = ((0, 0), 0);
     loop {
         let Txn { then, .. } = folding.command();
@@ -214,19 +214,22 @@ fn what_a_fold_writes_at_once_is_bounded() {
         }
     }
     assert_eq!(most.0, MAX_TXN_OPERATIONS);
-    assert!(most.1 <= MAX_FOLD_BYTES + 100, "{most:?}");
+    assert!(most.1 <= MAX_COMPACTION_TXN_BYTES + 100, "{most:?}");
     assert_eq!(writes, 10, "800 records, 99 at once, and the cut");
 }
 
 #[test]
 fn a_log_is_folded_when_it_is_long_and_waited_for_when_it_is_four_times_that() {
     let (mut etcd, hold, mut log) = owned_partition();
-    let (bytes, entries) = (FoldLimits { bytes: 10, entries: 1000 }, FoldLimits { bytes: 1000, entries: 3 });
+    let (bytes, entries) =
+        (CompactionThresholds { bytes: 10, entries: 1000 }, CompactionThresholds { bytes: 1000, entries: 3 });
     let mut seen = Vec::new();
     for n in 1..=12 {
         append(&mut etcd, &hold, &mut log, batch(n, &["m=123"]));
-        let (wants, waits) =
-            ([&bytes, &entries].map(|l| log.wants_fold(l)), [&bytes, &entries].map(|l| log.must_wait(l)));
+        let (wants, waits) = (
+            [&bytes, &entries].map(|l| log.needs_compaction(l)),
+            [&bytes, &entries].map(|l| log.must_wait_for_compaction(l)),
+        );
         seen.push([wants[0], waits[0], wants[1], waits[1]]);
     }
     let first = [0, 1, 2, 3].map(|which| seen.iter().position(|is| is[which]).map(|at| at + 1));

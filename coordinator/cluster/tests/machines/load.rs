@@ -4,9 +4,9 @@ use bytes::Bytes;
 use ratified_cluster::{
     Log, Partitions, Seq,
     etcd::Op,
-    log::Loading,
-    machine::{Exchange, Machine, Next, Progress, Stop},
-    ownership::Hold,
+    log::LoadPartition,
+    machine::{Driver, Machine, MachineError, NextAction, Progress},
+    ownership::FencingToken,
     schema::{Entry, Part},
 };
 use ratified_etcd_model::Etcd;
@@ -17,7 +17,7 @@ use crate::support::{
 };
 
 /// A partition whose map has so many records, and its log so many entries.
-fn filled(records: usize, entries: u64) -> (Etcd, Hold, Log) {
+fn filled(records: usize, entries: u64) -> (Etcd, FencingToken, Log) {
     let (mut etcd, hold, mut log) = owned_partition();
     let records: Vec<_> = (0..records).map(|n| format!("m{n:04}={n}")).collect();
     let texts: Vec<_> = records.iter().map(String::as_str).collect();
@@ -30,15 +30,15 @@ fn filled(records: usize, entries: u64) -> (Etcd, Hold, Log) {
 }
 
 /// How many answers a load takes while etcd forgets its history after each, and how many records it reads.
-fn load_while_compacted(mut etcd: Etcd, hold: Hold) -> Option<(usize, usize)> {
-    let mut exchange = Exchange::new(Loading::new(hold, Partitions::ONE, LAYOUT), Duration::ZERO);
+fn load_while_compacted(mut etcd: Etcd, hold: FencingToken) -> Option<(usize, usize)> {
+    let mut exchange = Driver::new(LoadPartition::new(hold, Partitions::ONE, LAYOUT), Duration::ZERO);
     (1..=20).find_map(|asked| {
         let txn = exchange.command(Duration::ZERO, etcd.revision());
         let answer = etcd.txn(&txn);
         etcd.set("other".into(), Some("1".into()));
         etcd.compact(etcd.revision());
-        match exchange.heard(Duration::ZERO, answer).unwrap() {
-            Next::Done(loaded) => Some((asked, loaded.records.len())),
+        match exchange.handle_response(Duration::ZERO, answer).unwrap() {
+            NextAction::Done(loaded) => Some((asked, loaded.records.len())),
             _ => None,
         }
     })
@@ -55,7 +55,7 @@ fn it_reads_in_pages_and_what_is_acknowledged_before_the_claim_is_there() {
 #[test]
 fn what_is_written_while_it_reads_is_not_read_with_the_rest() {
     let (mut etcd, hold, _) = filled(501, 1);
-    let mut loading = Loading::new(hold, Partitions::ONE, LAYOUT);
+    let mut loading = LoadPartition::new(hold, Partitions::ONE, LAYOUT);
     let answer = etcd.txn(&loading.command()).unwrap();
     assert_eq!(loading.answer(answer), Ok(Progress::Goes));
     etcd.set(keys().record(partition(0), b"mz"), Some("late".into()));
@@ -75,7 +75,7 @@ fn one_answer_is_enough_for_a_small_partition_however_often_history_is_forgotten
 #[test]
 fn a_load_whose_revision_is_compacted_begins_anew_if_the_partition_is_still_its_own() {
     let (mut etcd, hold, _) = filled(501, 1);
-    let mut loading = Loading::new(hold, Partitions::ONE, LAYOUT);
+    let mut loading = LoadPartition::new(hold, Partitions::ONE, LAYOUT);
     let answer = etcd.txn(&loading.command()).unwrap();
     assert_eq!(loading.answer(answer), Ok(Progress::Goes));
     etcd.set("other".into(), Some("1".into()));
@@ -83,7 +83,7 @@ fn a_load_whose_revision_is_compacted_begins_anew_if_the_partition_is_still_its_
     let mut overtaken = etcd.clone();
     assert_eq!(etcd.run(loading.clone()).unwrap().records.len(), 501);
     take_over(&mut overtaken, 2);
-    assert!(matches!(overtaken.run(loading), Err(Stop::Lost { .. })));
+    assert!(matches!(overtaken.run(loading), Err(MachineError::Lost { .. })));
 }
 
 fn damaged(etcd: &mut Etcd, damage: impl FnOnce(&mut Etcd)) -> String {
@@ -91,7 +91,7 @@ fn damaged(etcd: &mut Etcd, damage: impl FnOnce(&mut Etcd)) -> String {
     damage(&mut copy);
     let hold = take_over(&mut copy, 2);
     match load(&mut copy, &hold) {
-        Err(Stop::Damaged(damage)) => damage.to_string().replace("damaged or unknown data at ", ""),
+        Err(MachineError::Damaged(damage)) => damage.to_string().replace("damaged or unknown data at ", ""),
         other => panic!("{other:?}"),
     }
 }
@@ -116,7 +116,7 @@ fn damage_is_refused_with_its_place() {
         (entry(3), put(loads, 7, 0, 3), format!("{}: the batch number is out of sequence", place(3))),
         (entry(3), put(loads - 1, 3, 0, 3), format!("{}: the entry was written by a fenced owner", place(3))),
         (entry(3), put(loads, 3, 1, 3), format!("{}: the first part of the batch is missing", place(3))),
-        (keys().fold(partition(0)), None, "r/fold/00: the record is missing".to_owned()),
+        (keys().compaction_state(partition(0)), None, "r/fold/00: the record is missing".to_owned()),
         (
             keys().record(partition(0), b"\0a"),
             Some("?".into()),
@@ -147,8 +147,8 @@ fn a_client_of_another_partition_is_damage() {
 #[test]
 fn a_load_reads_nothing_without_its_claim() {
     let (mut etcd, hold, _) = owned_partition();
-    let reads = Loading::new(hold.clone(), Partitions::ONE, LAYOUT).command();
+    let reads = LoadPartition::new(hold.clone(), Partitions::ONE, LAYOUT).command();
     assert!(reads.compares.is_empty() && reads.then.contains(&Op::get(keys().claim(partition(0)))));
     take_over(&mut etcd, 2);
-    assert!(matches!(load(&mut etcd, &hold), Err(Stop::Lost { .. })));
+    assert!(matches!(load(&mut etcd, &hold), Err(MachineError::Lost { .. })));
 }

@@ -4,9 +4,9 @@ use bytes::Bytes;
 use ratified_cluster::{
     View,
     machine::Machine,
-    migration::{Emptying, Occupied, Settling, check_vacant, claims_of, fill},
-    ownership::{Claimed, Claiming, Hold},
-    schema::{Claim, ClusterState, Meta, Tenure},
+    migration::{FinishMigration, Occupied, ResetCluster, check_vacant, import_records, tokens_for_nonce},
+    ownership::{ClaimPartition, ClaimResult, FencingToken},
+    schema::{Claim, ClaimState, ClusterState, Meta},
 };
 use ratified_etcd_model::Etcd;
 use uuid::Uuid;
@@ -21,21 +21,21 @@ fn meta(etcd: &mut Etcd, state: ClusterState) -> Meta {
 }
 
 /// Somebody who moves the store takes all partitions.
-fn take_all(etcd: &mut Etcd, drawn: u128, loads: u64) -> Vec<Hold> {
+fn take_all(etcd: &mut Etcd, drawn: u128, loads: u64) -> Vec<FencingToken> {
     let view = read_view(etcd);
     let mut take = |partition| {
-        let claim = Claim { loads, node: node(99), url: String::new(), tenure: Tenure::Free, nonce: nonce(drawn) };
-        match etcd.run(Claiming::by_stranger(keys(), &view, partition, claim)).unwrap() {
-            Claimed::Ours(hold) => *hold,
-            Claimed::Missed => panic!("somebody was there"),
+        let claim = Claim { loads, node: node(99), url: String::new(), tenure: ClaimState::Free, nonce: nonce(drawn) };
+        match etcd.run(ClaimPartition::for_maintenance(keys(), &view, partition, claim)).unwrap() {
+            ClaimResult::Ours(hold) => *hold,
+            ClaimResult::Missed => panic!("somebody was there"),
         }
     };
     view.meta.record.partitions.all().map(&mut take).collect()
 }
 
-fn settle(etcd: &mut Etcd, to: ClusterState, holds: &[Hold]) -> bool {
+fn settle(etcd: &mut Etcd, to: ClusterState, holds: &[FencingToken]) -> bool {
     let (seen, wanted) = (read_view(etcd).meta, meta(etcd, to));
-    etcd.run(Settling::new(keys(), seen, wanted, holds.to_vec())).unwrap()
+    etcd.run(FinishMigration::new(keys(), seen, wanted, holds.to_vec())).unwrap()
 }
 
 fn records(of: &[(&str, &str)]) -> BTreeMap<Bytes, Bytes> {
@@ -56,7 +56,7 @@ fn left() -> Etcd {
 
 fn empty(etcd: &mut Etcd, view: &View) -> bool {
     let wanted = Meta { state: ClusterState::Importing, ..view.meta.record };
-    etcd.run(Emptying::new(keys(), view, wanted)).unwrap()
+    etcd.run(ResetCluster::new(keys(), view, wanted)).unwrap()
 }
 
 #[test]
@@ -67,8 +67,8 @@ fn a_store_takes_the_place_of_a_cluster_that_was_left_and_goes_on_above_its_load
     let holds = take_all(&mut etcd, 60, 700);
     assert_eq!(holds[0].claim().loads, 700);
     let expected = records(&[("ca/1", "x"), ("ca/2", "y"), ("ma", "new"), ("pa/2", "z")]);
-    let filling = fill(holds[0].clone(), LAYOUT, &expected).unwrap();
-    assert_eq!(filling.left(), 3, "what is in a cell is one value");
+    let filling = import_records(holds[0].clone(), LAYOUT, &expected).unwrap();
+    assert_eq!(filling.remaining_keys(), 3, "what is in a cell is one value");
     etcd.run(filling).unwrap();
     assert_eq!(load(&mut etcd, &holds[0]).unwrap().1, ["ca/1=x", "ca/2=y", "ma=new", "pa/2=z"]);
     assert!(settle(&mut etcd, ClusterState::Ready, &holds));
@@ -90,10 +90,10 @@ fn a_cluster_is_given_up_only_as_it_was_read() {
     assert!(!settle(&mut etcd, ClusterState::Moved, &first), "it is moved elsewhere");
     let ready = read_view(&mut etcd);
     assert!(settle(&mut etcd, ClusterState::Moved, &second));
-    assert_eq!(etcd.run(claim_machine(&ready, 0, 1, 11)), Ok(Claimed::Missed), "nobody takes what was moved");
+    assert_eq!(etcd.run(claim_machine(&ready, 0, 1, 11)), Ok(ClaimResult::Missed), "nobody takes what was moved");
     let view = read_view(&mut etcd);
-    assert_eq!(claims_of(&keys(), &view, nonce(52)), Some(second));
-    assert_eq!(claims_of(&keys(), &view, nonce(51)), None);
+    assert_eq!(tokens_for_nonce(&keys(), &view, nonce(52)), Some(second));
+    assert_eq!(tokens_for_nonce(&keys(), &view, nonce(51)), None);
 }
 
 /// Whatever comes late of one who died harms nobody who moves the same store after him.
@@ -102,19 +102,21 @@ fn nothing_of_a_move_that_died_lands_on_the_next_one() {
     let mut etcd = left();
     let view = read_view(&mut etcd);
     let wanted = meta(&mut etcd, ClusterState::Importing);
-    let mut dying = Emptying::new(keys(), &view, wanted);
+    let mut dying = ResetCluster::new(keys(), &view, wanted);
     let mut sent = vec![dying.command()];
     dying.answer(etcd.txn(&sent[0]).unwrap()).unwrap();
     sent.push(dying.command());
     dying.answer(etcd.txn(&sent[1]).unwrap()).unwrap();
     let old = take_all(&mut etcd, 60, 5);
-    sent.push(fill(old[0].clone(), LAYOUT, &records(&[("ma", "dead")])).unwrap().command());
-    sent.push(Settling::new(keys(), read_view(&mut etcd).meta, meta(&mut etcd, ClusterState::Ready), old).command());
+    sent.push(import_records(old[0].clone(), LAYOUT, &records(&[("ma", "dead")])).unwrap().command());
+    sent.push(
+        FinishMigration::new(keys(), read_view(&mut etcd).meta, meta(&mut etcd, ClusterState::Ready), old).command(),
+    );
 
     let view = read_view(&mut etcd);
     assert!(empty(&mut etcd, &view));
     let holds = take_all(&mut etcd, 61, 5);
-    etcd.run(fill(holds[0].clone(), LAYOUT, &records(&[("ma", "alive")])).unwrap()).unwrap();
+    etcd.run(import_records(holds[0].clone(), LAYOUT, &records(&[("ma", "alive")])).unwrap()).unwrap();
     let before = etcd.clone();
     for late in sent {
         assert!(!etcd.txn(&late).unwrap().succeeded, "{late:?}");
@@ -128,11 +130,11 @@ fn an_answer_that_was_lost_is_found_to_have_come_to_something() {
     let mut etcd = left();
     let view = read_view(&mut etcd);
     let wanted = meta(&mut etcd, ClusterState::Importing);
-    let emptying = Emptying::new(keys(), &view, wanted);
+    let emptying = ResetCluster::new(keys(), &view, wanted);
     etcd.txn(&emptying.command()).unwrap();
     assert_eq!(etcd.run(emptying), Ok(true));
     let holds = take_all(&mut etcd, 60, 5);
-    let settling = Settling::new(keys(), read_view(&mut etcd).meta, meta(&mut etcd, ClusterState::Ready), holds);
+    let settling = FinishMigration::new(keys(), read_view(&mut etcd).meta, meta(&mut etcd, ClusterState::Ready), holds);
     etcd.txn(&settling.command()).unwrap();
     assert_eq!(etcd.run(settling), Ok(true));
 }
@@ -155,7 +157,7 @@ fn outcomes_that_no_value_has_room_for_are_told() {
     let mut etcd = bootstrapped_etcd(1);
     let hold = take_all(&mut etcd, 50, 0).remove(0);
     let record = |n: usize| (Bytes::from(format!("ca/{n}")), Bytes::from(vec![0; 100_000]));
-    assert!(fill(hold.clone(), LAYOUT, &(0..10).map(record).collect()).is_ok());
-    let refused = fill(hold, LAYOUT, &(0..11).map(record).collect()).unwrap_err();
+    assert!(import_records(hold.clone(), LAYOUT, &(0..10).map(record).collect()).is_ok());
+    let refused = import_records(hold, LAYOUT, &(0..11).map(record).collect()).unwrap_err();
     assert_eq!(refused.client, "a");
 }

@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use ratified_cluster::{
     Keys, Log, NodeId, Partition, Partitions, View,
     etcd::LeaseId,
-    log::Loading,
-    machine::Stop,
-    membership::{Announcing, Founding, Looking},
-    ownership::{Claimed, Claiming, Hold},
-    schema::{Batch, Change, ClusterState, Home, Layout, Member, Meta},
+    log::LoadPartition,
+    machine::MachineError,
+    membership::{BootstrapCluster, ReadView, RegisterMember},
+    ownership::{ClaimPartition, ClaimResult, FencingToken},
+    schema::{Batch, Change, ClusterState, Layout, Member, Meta, Placement},
 };
 use ratified_etcd_model::Etcd;
 use ratified_protocol::LoadNonce;
@@ -41,7 +41,7 @@ pub(crate) fn bootstrapped_etcd(partitions: u16) -> Etcd {
     let mut etcd = Etcd::default();
     let partitions = Partitions::new(partitions).unwrap();
     let meta = Meta { cluster_id: Uuid::from_u128(9), partitions, state: ClusterState::Ready };
-    etcd.run(Founding::new(keys(), meta)).unwrap();
+    etcd.run(BootstrapCluster::new(keys(), meta)).unwrap();
     etcd
 }
 
@@ -49,7 +49,7 @@ pub(crate) fn bootstrapped_etcd(partitions: u16) -> Etcd {
 pub(crate) fn join(etcd: &mut Etcd, number: u128, member: &Member) {
     let lease = LeaseId(number as i64);
     etcd.grant_lease(lease);
-    etcd.run(Announcing::new(&keys(), node(number), member, lease)).unwrap();
+    etcd.run(RegisterMember::new(&keys(), node(number), member, lease)).unwrap();
 }
 
 /// The lease of a node runs out.
@@ -58,19 +58,19 @@ pub(crate) fn expire_lease(etcd: &mut Etcd, number: u128) {
 }
 
 pub(crate) fn read_view(etcd: &mut Etcd) -> View {
-    etcd.run(Looking::new(keys())).unwrap()
+    etcd.run(ReadView::new(keys())).unwrap()
 }
 
-pub(crate) fn claim_machine(view: &View, of: u16, by: u128, drawn: u128) -> Claiming {
-    Claiming::new(keys(), view, partition(of), node(by), format!("http://{by}"), nonce(drawn))
+pub(crate) fn claim_machine(view: &View, of: u16, by: u128, drawn: u128) -> ClaimPartition {
+    ClaimPartition::new(keys(), view, partition(of), node(by), format!("http://{by}"), nonce(drawn))
 }
 
 /// A node takes a partition that is free.
-pub(crate) fn claim(etcd: &mut Etcd, of: u16, by: u128, drawn: u128) -> Hold {
+pub(crate) fn claim(etcd: &mut Etcd, of: u16, by: u128, drawn: u128) -> FencingToken {
     let view = read_view(etcd);
     match etcd.run(claim_machine(&view, of, by, drawn)).unwrap() {
-        Claimed::Ours(hold) => *hold,
-        Claimed::Missed => panic!("{by} did not get {of}"),
+        ClaimResult::Ours(hold) => *hold,
+        ClaimResult::Missed => panic!("{by} did not get {of}"),
     }
 }
 
@@ -78,9 +78,9 @@ pub(crate) fn claim(etcd: &mut Etcd, of: u16, by: u128, drawn: u128) -> Hold {
 pub(crate) const LAYOUT: Layout = Layout(|key| {
     let name = |key: &[u8]| key.iter().position(|b| *b == b'/').unwrap_or(key.len());
     match key.split_first() {
-        Some((b'p', rest)) => Home::Client(&rest[..name(rest)]),
-        Some((b'c', rest)) => Home::Cell(&rest[..name(rest)]),
-        _ => Home::Partition,
+        Some((b'p', rest)) => Placement::Client(&rest[..name(rest)]),
+        Some((b'c', rest)) => Placement::Cell(&rest[..name(rest)]),
+        _ => Placement::Partition,
     }
 });
 
@@ -94,28 +94,28 @@ pub(crate) fn batch(number: u64, changes: &[&str]) -> Batch {
 }
 
 /// Reads a partition back as it is, and its records as `key=value`.
-pub(crate) fn load(etcd: &mut Etcd, hold: &Hold) -> Result<(Log, Vec<String>), Stop> {
+pub(crate) fn load(etcd: &mut Etcd, hold: &FencingToken) -> Result<(Log, Vec<String>), MachineError> {
     let partitions = read_view(etcd).meta.record.partitions;
-    let loaded = etcd.run(Loading::new(hold.clone(), partitions, LAYOUT))?;
+    let loaded = etcd.run(LoadPartition::new(hold.clone(), partitions, LAYOUT))?;
     let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).unwrap();
     let records = loaded.records.iter().map(|(key, value)| format!("{}={}", text(key), text(value)));
     Ok((loaded.log, records.collect()))
 }
 
 /// Appends a batch.
-pub(crate) fn append(etcd: &mut Etcd, hold: &Hold, log: &mut Log, batch: Batch) {
+pub(crate) fn append(etcd: &mut Etcd, hold: &FencingToken, log: &mut Log, batch: Batch) {
     let appended = etcd.run(log.append(hold.clone(), batch, 4096).unwrap()).unwrap();
-    log.appended(appended);
+    log.finish_append(appended);
 }
 
 /// Folds what there is.
-pub(crate) fn compact(etcd: &mut Etcd, hold: &Hold, log: &mut Log) {
-    let folded = etcd.run(log.fold(hold.clone()).unwrap()).unwrap();
-    log.folded(folded);
+pub(crate) fn compact(etcd: &mut Etcd, hold: &FencingToken, log: &mut Log) {
+    let folded = etcd.run(log.start_compaction(hold.clone()).unwrap()).unwrap();
+    log.finish_compaction(folded);
 }
 
 /// A partition with an owner, and its empty log.
-pub(crate) fn owned_partition() -> (Etcd, Hold, Log) {
+pub(crate) fn owned_partition() -> (Etcd, FencingToken, Log) {
     let mut etcd = bootstrapped_etcd(1);
     join(&mut etcd, 1, &member(1));
     let hold = claim(&mut etcd, 0, 1, 10);
@@ -125,7 +125,7 @@ pub(crate) fn owned_partition() -> (Etcd, Hold, Log) {
 }
 
 /// Another node takes the partition over.
-pub(crate) fn take_over(etcd: &mut Etcd, by: u128) -> Hold {
+pub(crate) fn take_over(etcd: &mut Etcd, by: u128) -> FencingToken {
     for (node, _) in read_view(etcd).members {
         etcd.expire_lease(LeaseId(u128::from_be_bytes(*node.as_bytes()) as i64));
     }

@@ -147,7 +147,7 @@ impl LoadHistory {
         if known.store.parts().all(|(part, _)| is_of_another(part)) {
             return Ok(());
         }
-        let loads = known.store.newest_loads();
+        let loads = known.store.max_load_count();
         if self.remembered.contains(&(loads, known.nonce)) {
             return Ok(());
         }
@@ -193,7 +193,7 @@ mod tests {
     #[test]
     fn a_load_of_this_store_is_known_again_and_nothing_else_is() {
         let history = loaded(3);
-        assert_eq!((history.store_id().newest_loads(), history.nonce()), (3, nonce(3)));
+        assert_eq!((history.store_id().max_load_count(), history.nonce()), (3, nonce(3)));
         for n in 1..=3 {
             assert_eq!(history.check(&known(CLUSTER, n, n.into())), Ok(()));
         }

@@ -3,7 +3,9 @@
 //! After the backup, the lost store went on to issue epochs, begin transactions and report outcomes. The restored store
 //! knows none of these. It must not issue them again, or report that such a transaction never began.
 
-use ratified_protocol::{ActKind, Epoch, Incarnation, ShortText, Standing, StoreId, TxnId, TxnState, WallTime};
+use ratified_protocol::{
+    Epoch, Incarnation, OperatorActionKind, ShortText, StoreId, SubjectState, TxnId, TxnState, WallTime,
+};
 use thiserror::Error;
 
 use crate::{
@@ -84,16 +86,16 @@ impl Restoration {
 
     /// The record of the restore, behind the acts that the backup has. `uptime` is that of the backup, `clients` are those that
     /// wait to be accepted.
-    pub fn act(&self, uptime: Uptime, clients: u64) -> AuditRecord {
+    pub fn audit_record(&self, uptime: Uptime, clients: u64) -> AuditRecord {
         AuditRecord {
             time: self.now,
             at: uptime,
-            act: ActKind::Restore,
+            act: OperatorActionKind::Restore,
             subject: SubjectRecord::Store(self.from.clone()),
             by: ByRecord { actor: Some(self.owner.clone()), ..ByRecord::default() },
             reason: None,
-            before: Standing::BackedUp,
-            after: Standing::Restored,
+            before: SubjectState::BackedUp,
+            after: SubjectState::Restored,
             affected: clients,
         }
     }

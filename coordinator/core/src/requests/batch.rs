@@ -21,7 +21,7 @@ impl Step<'_> {
         for (index, item) in items.into_iter().enumerate() {
             let (result, depends_on) = match item {
                 Ok(item) => self.batch_item(name, item, &mut budget),
-                Err(problem) => (BatchResult::refused(problem), Revision::default()),
+                Err(problem) => (BatchResult::rejected(problem), Revision::default()),
             };
             after = after.max(depends_on);
             let failed = result.problem.is_some();
@@ -41,7 +41,7 @@ impl Step<'_> {
         let mut one = |item: Result<ManyItem, Problem>| {
             let (result, depends_on) = match item {
                 Ok(ManyItem { client_name, item }) => self.batch_item(&client_name, item, &mut budget),
-                Err(problem) => (BatchResult::refused(problem), Revision::default()),
+                Err(problem) => (BatchResult::rejected(problem), Revision::default()),
             };
             after = after.max(depends_on);
             result
@@ -68,13 +68,13 @@ impl Step<'_> {
             Ok(mut told) => {
                 budget.spend_or_omit(&mut told.txn);
                 let status = told.success.status();
-                (BatchResult::done(status, told.txn), told.depends_on)
+                (BatchResult::succeeded(status, told.txn), told.depends_on)
             }
             Err(mut refusal) => {
                 if let Some(txn) = refusal.problem.txn.as_deref_mut() {
                     budget.spend_or_omit(txn);
                 }
-                (BatchResult::refused(refusal.problem), refusal.depends_on)
+                (BatchResult::rejected(refusal.problem), refusal.depends_on)
             }
         }
     }

@@ -34,4 +34,4 @@ mod sweep;
 mod txn;
 
 pub(crate) use self::context::Step;
-pub use self::operator::means_of_retiring;
+pub use self::operator::describe_retirement;

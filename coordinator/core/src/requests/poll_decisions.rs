@@ -1,6 +1,8 @@
 //! decisions: what a participant still has to apply, pulled by it.
 
-use ratified_protocol::{Code, Decision, DecisionsAnswer, MAX_ANSWER_PAYLOAD_BYTES, ParticipantName, Payload, Problem};
+use ratified_protocol::{
+    Code, Decision, DecisionsAnswer, MAX_RESPONSE_PAYLOAD_BYTES, ParticipantName, Payload, Problem,
+};
 
 use super::context::Step;
 use crate::{
@@ -46,7 +48,7 @@ impl Step<'_> {
     pub(crate) fn pending_decisions(&self, participant: &ParticipantName, after: u64) -> DecisionsAnswer {
         let mut decisions = Vec::new();
         let mut last = after;
-        let mut room = MAX_ANSWER_PAYLOAD_BYTES;
+        let mut room = MAX_RESPONSE_PAYLOAD_BYTES;
         for (number, (client, id)) in self.state().unacked_decisions(participant, after).take(MAX_DECISIONS) {
             let Some(txn) = self.unfinished_txn(client, *id) else { continue };
             let Some(outcome) = txn.state().outcome() else { continue };

@@ -7,7 +7,7 @@ use super::*;
 use crate::{
     machine::StateMachine,
     recovery::Recovery,
-    types::{Act, Effect, Input, Operate, Request, Sweep, Ticket, TxnCall},
+    types::{Effect, Input, OperatorAction, OperatorRequest, Request, Sweep, Ticket, TxnCall},
 };
 
 fn at(ms: u64) -> Now {
@@ -56,7 +56,7 @@ fn one_bad_membership_is_counted_and_the_retirement_goes_on() {
     let call = TxnCall::Register(participant.clone(), EpochRequest { epoch: Some(Epoch::FIRST) });
     let register = Request::Txn { client: client.clone(), txn_id, call, wait_ms: 0 };
     step(&mut machine, 0, Input::Request { ticket: Ticket(3), request: register });
-    let retire = Request::Operate(Box::new(Operate::new(Act::Retire(participant), None)));
+    let retire = Request::Operate(Box::new(OperatorRequest::new(OperatorAction::Retire(participant), None)));
     step(&mut machine, 0, Input::Request { ticket: Ticket(4), request: retire });
     assert_eq!(machine.stats().stray_index_entries, 1);
     assert_eq!(

@@ -33,7 +33,7 @@ pub enum Effect {
     /// A transaction changed its state: one line in the log (PIP-31).
     Transition(Transition),
     /// A check was answered by one of its group: one line in the log (PIP-31).
-    Checked(Box<Checked>),
+    Checked(Box<CheckBackEvent>),
     /// A client has a new owner, or an old one was refused: one line in the log, once everything up to `after` is
     /// synced.
     Ownership {
@@ -65,7 +65,7 @@ pub struct Transition {
 
 /// The answer to a check that changed something.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Checked {
+pub struct CheckBackEvent {
     /// Whose transaction.
     pub client: ClientName,
     /// Which one.

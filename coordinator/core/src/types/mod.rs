@@ -13,11 +13,11 @@ mod time;
 
 pub(crate) use self::lineage::EPOCHS_PER_RESTORE;
 pub use self::{
-    effect::{Checked, Effect, Ownership, OwnershipEvent, Revision, Transition},
+    effect::{CheckBackEvent, Effect, Ownership, OwnershipEvent, Revision, Transition},
     input::{Input, Sweep, Ticket},
     limits::Limits,
     lineage::Lineage,
-    operator_action::{Act, Operate},
+    operator_action::{OperatorAction, OperatorRequest},
     record::{
         AuditRecord, ByRecord, CheckBackRecord, ClientRecord, DecisionRecord, Key, LastCommittedRecord, Origin,
         OutcomeRecord, ParticipantEntry, ParticipantRecord, Record, SubjectRecord, TransactionRecord, Write,

@@ -6,9 +6,9 @@ use super::record::ByRecord;
 
 /// An operator's call: judged like any other, and recorded with who and why.
 #[derive(Debug, Clone)]
-pub struct Operate {
+pub struct OperatorRequest {
     /// What is to be done.
-    pub act: Act,
+    pub act: OperatorAction,
     /// Why.
     pub reason: Option<ShortText>,
     /// Who asks.
@@ -17,16 +17,16 @@ pub struct Operate {
     pub is_dry_run: bool,
 }
 
-impl Operate {
+impl OperatorRequest {
     /// An act of somebody who is not known.
-    pub fn new(act: Act, reason: Option<ShortText>) -> Self {
+    pub fn new(act: OperatorAction, reason: Option<ShortText>) -> Self {
         Self { act, reason, by: ByRecord::default(), is_dry_run: false }
     }
 }
 
 /// What an operator does.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Act {
+pub enum OperatorAction {
     /// `POST .../txns/{id}/resolve`
     Resolve {
         /// Whose.
@@ -50,7 +50,7 @@ pub enum Act {
     Backup(StoreId),
 }
 
-impl Act {
+impl OperatorAction {
     /// The client that it is about.
     pub const fn client(&self) -> Option<&ClientName> {
         match self {

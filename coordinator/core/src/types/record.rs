@@ -2,8 +2,9 @@
 
 use bytes::Bytes;
 use ratified_protocol::{
-    ActKind, CheckBack, CheckBackState, CheckCount, CheckpointId, ClientName, EndReason, Epoch, Generation,
-    Incarnation, Labels, Outcome, ParticipantName, ShortText, Standing, StoreId, TimeoutMs, TxnId, TxnState, WallTime,
+    CheckBack, CheckBackState, CheckCount, CheckpointId, ClientName, EndReason, Epoch, Generation, Incarnation, Labels,
+    OperatorActionKind, Outcome, ParticipantName, ShortText, StoreId, SubjectState, TimeoutMs, TxnId, TxnState,
+    WallTime,
 };
 use serde::{Deserialize, Serialize};
 
@@ -258,7 +259,7 @@ pub struct AuditRecord {
     /// When.
     pub at: Uptime,
     /// What was done.
-    pub act: ActKind,
+    pub act: OperatorActionKind,
     /// To what.
     pub subject: SubjectRecord,
     /// By whom.
@@ -266,9 +267,9 @@ pub struct AuditRecord {
     /// Why.
     pub reason: Option<ShortText>,
     /// Where the subject stood.
-    pub before: Standing,
+    pub before: SubjectState,
     /// Where it stands since.
-    pub after: Standing,
+    pub after: SubjectState,
     /// How many transactions or outcomes it concerned.
     pub affected: u64,
 }

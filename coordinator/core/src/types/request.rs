@@ -5,7 +5,7 @@ use ratified_protocol::{
     NameSet, OpenRequest, ParticipantName, PrepareRequest, Problem, ShortText, TxnId, TxnState,
 };
 
-use super::operator_action::Operate;
+use super::operator_action::OperatorRequest;
 
 /// A call of the protocol, its body already read.
 #[derive(Debug, Clone)]
@@ -72,7 +72,7 @@ pub enum Request {
         wait_ms: u64,
     },
     /// An operator's call.
-    Operate(Box<Operate>),
+    Operate(Box<OperatorRequest>),
     /// `GET /v1/stuck`
     Stuck {
         /// Which ones.

@@ -67,7 +67,7 @@ pub enum Answer {
 impl Answer {
     /// Whether it stays true whatever happens to the store and to whoever owns it: it tells a terminal outcome, and nothing
     /// that may change.
-    pub fn is_lasting(&self) -> bool {
+    pub fn is_final(&self) -> bool {
         match self {
             Self::Txn(_, txn) => txn.state.is_terminal(),
             Self::Preserved(_) => true,

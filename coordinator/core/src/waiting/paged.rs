@@ -4,7 +4,7 @@ use std::{collections::VecDeque, ops::Bound};
 
 use ratified_protocol::{ClientName, Epoch, OpenRequest, ParticipantName, PreservedOutcome, TxnId};
 
-use crate::types::{Operate, Ticket};
+use crate::types::{OperatorRequest, Ticket};
 
 /// Where a walk over the ids of a client goes on.
 pub(crate) type Cursor = Bound<TxnId>;
@@ -17,7 +17,7 @@ pub(crate) enum PagedRequest {
     /// `retire`: the participant leaves what it takes part in. It is retired since the first page.
     Retire { ticket: Option<Ticket>, participant: ParticipantName },
     /// `forget`: what is over of the client is ended, then it is forgotten.
-    Forget { ticket: Option<Ticket>, client: ClientName, operate: Box<Operate> },
+    Forget { ticket: Option<Ticket>, client: ClientName, operate: Box<OperatorRequest> },
     /// The preserver's list: first what is over is ended, then outcomes are collected.
     ListOutcomes { ticket: Ticket, client: ClientName, from: Cursor, collected: Option<CollectedOutcomes> },
 }

@@ -1,6 +1,6 @@
 //! Every act is recorded once, in its own batch, without a gap; none of the last day is dropped.
 
-use ratified_core::{Act, AuditFrom, Key, Limits, Request, Sweep};
+use ratified_core::{AuditFrom, Key, Limits, OperatorAction, Request, Sweep};
 use ratified_protocol::{NameSet, StoreId};
 use serde_json::json;
 use uuid::Uuid;
@@ -127,7 +127,7 @@ fn acts_are_told_to_whoever_may_be_shown_their_subject() {
         d.call(retire(name));
     }
     d.call(resolve("c", 1, "ABORT"));
-    d.call(operate(Act::Backup(StoreId::new(Uuid::nil(), 7)), "nightly"));
+    d.call(operate(OperatorAction::Backup(StoreId::new(Uuid::nil(), 7)), "nightly"));
     let mut told = |patterns: &[&str], from, size| {
         let visible: NameSet = patterns.iter().map(|pattern| pattern.parse().unwrap()).collect();
         let told = d.call_read_only(Request::Audit { from, visible, size: Some(size) });
@@ -147,7 +147,7 @@ fn acts_are_told_to_whoever_may_be_shown_their_subject() {
 #[test]
 fn every_backup_is_recorded_and_a_full_audit_refuses_one() {
     let mut d = Driver::new(Limits { max_audit_records: 2, ..Limits::default() });
-    let backup = || operate(Act::Backup(StoreId::new(Uuid::nil(), 7)), "nightly");
+    let backup = || operate(OperatorAction::Backup(StoreId::new(Uuid::nil(), 7)), "nightly");
     for _ in 0..2 {
         assert_eq!(d.call(backup()).status, 200);
     }

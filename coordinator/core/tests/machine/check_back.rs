@@ -1,6 +1,6 @@
 //! Check-back (PIP-31): who is asked for an outcome, when, and what an answer comes to.
 
-use ratified_core::{Checked, Effect, Page, Request, StuckFilter, Sweep, Uptime};
+use ratified_core::{CheckBackEvent, Effect, Page, Request, StuckFilter, Sweep, Uptime};
 use ratified_protocol::{NameSet, Verdict};
 use serde_json::{Value, json};
 
@@ -266,7 +266,7 @@ fn an_answer_that_counts_is_a_line_in_the_log_and_a_repeat_is_none() {
     };
     let line = |answer, number| {
         let (client, txn_id, group, by) = (client("c"), id(1), participant("g"), Some(text("host:7")));
-        Effect::Checked(Box::new(Checked { client, txn_id, group, answer, number, by }))
+        Effect::Checked(Box::new(CheckBackEvent { client, txn_id, group, answer, number, by }))
     };
     assert_eq!(lines(check("c", 1, "UNKNOWN", Some(1))), [line(Verdict::Unknown, 1)]);
     assert_eq!(lines(check("c", 1, "UNKNOWN", Some(1))), []);

@@ -187,7 +187,7 @@ fn the_payload_of_a_commit_in_the_midst_of_a_round_is_not_forgotten() {
 #[test]
 fn a_store_that_is_short_of_room_begins_nothing_new_and_ends_what_there_is() {
     let mut d = filled();
-    d.machine.set_short_of_room(true);
+    d.machine.set_low_on_space(true);
     let refused = |d: &mut Driver, request: Request| {
         let told = d.call(request);
         (told.status, told.body["code"].as_str().map(str::to_owned))
@@ -201,6 +201,6 @@ fn a_store_that_is_short_of_room_begins_nothing_new_and_ends_what_there_is() {
     assert_eq!(d.call(commit("c", 4, &epoch(1))).status, 200);
     assert_eq!(d.call(ack("c", 1, "q", Committed)).status, 200);
     assert_eq!(d.call(open("c", 2)).status, 200, "an owner that takes over ends what is left");
-    d.machine.set_short_of_room(false);
+    d.machine.set_low_on_space(false);
     assert_eq!(d.call(begin("c", 9, &epoch(2))).status, 201);
 }

@@ -2,7 +2,7 @@
 
 use ratified_core::{
     ClientRecord, DecisionRecord, Key, LastCommittedRecord, Limits, Origin, OutcomeRecord, ParticipantEntry, Record,
-    StateMachine, Sweep, TransactionRecord, Uptime, check_all,
+    StateMachine, Sweep, TransactionRecord, Uptime, check_invariants,
 };
 use ratified_protocol::{EndReason, Epoch, Outcome, TimeoutMs, TxnState, WallTime};
 use serde_json::{Value, json};
@@ -148,7 +148,7 @@ fn an_ending_that_waits_for_nobody_is_ended_by_the_load() {
     assert_eq!(writes.len(), 3, "outcome, client, and the header is deleted: {writes:?}");
     let keys: Vec<_> = machine.records().iter().map(Record::key).collect();
     assert_eq!(keys, [Key::Client(client("c")), Key::Outcome(client("c"), id(1))]);
-    check_all(&machine).unwrap();
+    check_invariants(&machine).unwrap();
 }
 
 #[test]
@@ -400,5 +400,5 @@ fn what_belongs_together_is_taken() {
     ];
     let (machine, writes): (StateMachine, _) = recover(Limits::default(), 2, 0, records).unwrap();
     assert_eq!(writes, []);
-    check_all(&machine).unwrap();
+    check_invariants(&machine).unwrap();
 }

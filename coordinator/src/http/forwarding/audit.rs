@@ -4,7 +4,7 @@ use std::mem::take;
 
 use axum::response::Response;
 use bytes::Bytes;
-use ratified_cluster::routing::{Cursors, Places};
+use ratified_cluster::routing::{Cursors, PartitionPageTokens};
 use ratified_core::{AuditFrom, Request};
 use ratified_protocol::{AuditItem, Code, Feed, NameSet, Problem};
 
@@ -68,12 +68,12 @@ impl Query<'_> {
             cursors.set(partition, unread.map_or(feed.cursor, |next| next.saturating_sub(1).to_string()));
         }
         let mut feed = Feed::new(page.rows, cursors.to_string(), gap);
-        feed.visible = self.visible.cut("");
+        feed.visible = self.visible.visible_patterns("");
         merged_response(&feed, store)
     }
 
     async fn backward(&self, token: Option<&str>) -> Result<Response, Problem> {
-        let mut places = Places::parse(token, self.frontend.partition_table().partitions())
+        let mut places = PartitionPageTokens::parse(token, self.frontend.partition_table().partitions())
             .map_err(|error| Problem::new(Code::InvalidArgument, error.to_string()))?;
         let calls = places.iter().map(|(partition, place)| {
             let place = place.map(str::to_owned);
@@ -91,10 +91,10 @@ impl Query<'_> {
         for (partition, feed) in feeds {
             let unread = page.unread.get(&partition.number());
             cursors.set(partition, feed.cursor);
-            places.go_on(partition, unread.map(|next| (next + 1).to_string()).or(feed.next_page_token));
+            places.advance(partition, unread.map(|next| (next + 1).to_string()).or(feed.next_page_token));
         }
         let mut feed = Feed::new(page.rows, cursors.to_string(), false);
-        (feed.visible, feed.next_page_token) = (self.visible.cut(""), places.token());
+        (feed.visible, feed.next_page_token) = (self.visible.visible_patterns(""), places.token());
         merged_response(&feed, store)
     }
 

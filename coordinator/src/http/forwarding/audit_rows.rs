@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use ratified_cluster::{Partition, routing::ranked};
+use ratified_cluster::{Partition, routing::merge_by_rank};
 use ratified_protocol::{AuditItem, WallTime};
 
 /// How far apart the copies of one action may be. Covers a retry across a failover, and clock skew.
@@ -36,7 +36,7 @@ pub(super) fn merge_page(mut records: BTreeMap<Partition, Vec<AuditItem>>, size:
     for (partition, records) in &mut records {
         records.iter_mut().for_each(|record| record.partition = Some(partition.number()));
     }
-    let mut records = ranked(records);
+    let mut records = merge_by_rank(records);
     if direction == Direction::Backward {
         records.reverse();
     }

@@ -1,5 +1,5 @@
 use ratified_cluster::Partitions;
-use ratified_protocol::{ActKind, Standing};
+use ratified_protocol::{OperatorActionKind, SubjectState};
 
 use super::*;
 
@@ -12,13 +12,13 @@ fn forward(now: u64) -> Direction {
 /// Each record is a time and a participant that was retired, or reinstated if its name starts with `+`.
 fn log(partitions: &[&[(u64, &str)]]) -> Log {
     let record = |(number, &(time, name)): (u64, &(u64, &str))| {
-        let act = if name.starts_with('+') { ActKind::Reinstate } else { ActKind::Retire };
+        let act = if name.starts_with('+') { OperatorActionKind::Reinstate } else { OperatorActionKind::Retire };
         let mut record =
-            AuditItem::new(number, WallTime::from_unix_millis(time), act, Standing::Active, Standing::Retired);
+            AuditItem::new(number, WallTime::from_unix_millis(time), act, SubjectState::Active, SubjectState::Retired);
         (record.subject.participant, record.affected) = (name.trim_start_matches('+').parse().ok(), 1);
         record
     };
-    Partitions::MOST.all().zip(partitions.iter().map(|records| (1..).zip(*records).map(record).collect())).collect()
+    Partitions::MAX.all().zip(partitions.iter().map(|records| (1..).zip(*records).map(record).collect())).collect()
 }
 
 /// Reads page by page. Returns how many records each row stands for.

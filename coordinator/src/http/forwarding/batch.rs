@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use axum::response::Response;
 use ratified_cluster::{
     Partition,
-    routing::{Parts, Refusal},
+    routing::{RoutingError, SplitBatch},
 };
 use ratified_core::Request;
 use ratified_protocol::{BatchResult, Code, ManyAnswer, ManyItem, Problem};
@@ -33,9 +33,9 @@ pub(super) async fn split_by_partition(
 ) -> Result<Response, Problem> {
     let partitions = frontend.partition_table().partitions();
     let of = |item: &Result<ManyItem, Problem>| item.as_ref().ok().map(|item| partitions.of(&item.client_name));
-    let parts = Parts::new(items.iter().map(of));
+    let parts = SplitBatch::new(items.iter().map(of));
     let refused = |(place, item): (usize, &Result<ManyItem, Problem>)| {
-        item.as_ref().err().map(|problem| (place, BatchResult::refused(problem.clone())))
+        item.as_ref().err().map(|problem| (place, BatchResult::rejected(problem.clone())))
     };
     let known = items.iter().enumerate().filter_map(refused).collect();
     let whole: Operations<'_> = serde_json::from_slice(call.body())
@@ -53,7 +53,7 @@ pub(super) async fn split_by_partition(
     let answers = request_all(frontend, calls).await;
     let store = merged_store_id(&answers);
     let said = |(partition, told): (Partition, PartitionResponse)| {
-        let problem = || serde_json::from_slice(&told.body).unwrap_or_else(|_| Refusal::Unknown.problem());
+        let problem = || serde_json::from_slice(&told.body).unwrap_or_else(|_| RoutingError::Unknown.problem());
         (partition, told.parse::<ManyAnswer>().ok_or_else(problem))
     };
     let said: BTreeMap<_, _> = answers.into_iter().map(said).collect();

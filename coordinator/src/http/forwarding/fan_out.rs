@@ -12,7 +12,7 @@ use axum::{
 use bytes::Bytes;
 use ratified_cluster::{
     Partition,
-    routing::{Fitted, Paged, Refusal, fit},
+    routing::{PageAllocation, Paged, RoutingError, allocate_page},
 };
 use ratified_protocol::{Code, Problem, STORE_HEADER, StoreId};
 use serde::{Serialize, de::DeserializeOwned};
@@ -47,7 +47,7 @@ pub(super) type ParsedResponses<T> = (BTreeMap<Partition, T>, Option<StoreId>);
 
 impl PartitionResponse {
     fn nothing() -> Self {
-        let body = serde_json::to_vec(&Refusal::Unknown.problem()).unwrap_or_default().into();
+        let body = serde_json::to_vec(&RoutingError::Unknown.problem()).unwrap_or_default().into();
         Self { status: StatusCode::SERVICE_UNAVAILABLE, headers: HeaderMap::new(), body }
     }
 
@@ -139,7 +139,7 @@ pub(super) fn parse_available<T: DeserializeOwned>(mut answers: Responses) -> Re
     let said: BTreeMap<_, _> =
         answers.iter().filter_map(|(partition, told)| Some((*partition, told.parse()?))).collect();
     if said.is_empty() {
-        return Err(answers.pop_first().map_or_else(|| routing_error(Refusal::Loading), |(_, told)| told.again()));
+        return Err(answers.pop_first().map_or_else(|| routing_error(RoutingError::Loading), |(_, told)| told.again()));
     }
     Ok(said)
 }
@@ -167,7 +167,7 @@ pub(super) async fn fit_to_page_size<T: Paged + DeserializeOwned>(
     size: usize,
     part: impl Fn(Partition, usize) -> RoutedRequest,
 ) -> Result<BTreeMap<Partition, T>, Response> {
-    let Fitted { whole: mut pages, again } = fit(pages, size);
+    let PageAllocation { whole: mut pages, again } = allocate_page(pages, size);
     let again: Vec<_> = again.into_iter().map(|(partition, size)| (partition, part(partition, size))).collect();
     pages.extend(parse_all::<T>(request_all(frontend, again).await)?);
     Ok(pages)

@@ -7,7 +7,7 @@ use axum::response::Response;
 use bytes::Bytes;
 use ratified_cluster::{
     Partition,
-    routing::{Cursors, CursorsError, Ranked, ranked},
+    routing::{Cursors, CursorsError, Ranked, merge_by_rank},
 };
 use ratified_core::Request;
 use ratified_protocol::{ChecksAnswer, Code, DecisionsAnswer, EventItem, Feed, ParticipantName, Problem, StoreId};
@@ -86,7 +86,7 @@ pub(super) async fn decisions(
     };
     let has_some = |answer: &DecisionsAnswer| !answer.decisions.is_empty();
     match poll(frontend, wait, part, has_some).await {
-        Ok((said, store)) => merged_response(&cursors.clone().gather(said, frontend.next_rotation()), store),
+        Ok((said, store)) => merged_response(&cursors.clone().merge_decisions(said, frontend.next_rotation()), store),
         Err(refused) => Ok(refused),
     }
 }
@@ -147,7 +147,7 @@ pub(super) async fn events(
         Ok(polled) => polled,
         Err(refused) => return Ok(refused),
     };
-    let visible = watch.visible.cut(&watch.client_prefix);
+    let visible = watch.visible.visible_patterns(&watch.client_prefix);
     if watch.after.is_none() {
         return newest(cursors, said, watch.size, (visible, store));
     }
@@ -169,7 +169,7 @@ fn joined<T: Ranked + Serialize>(
         gap |= feed.gap;
         items.insert(partition, feed.items);
     }
-    let mut feed = Feed::new(ranked(items), cursors.to_string(), gap);
+    let mut feed = Feed::new(merge_by_rank(items), cursors.to_string(), gap);
     feed.visible = visible;
     merged_response(&feed, store)
 }
@@ -186,7 +186,7 @@ fn newest<T: Ranked + Serialize>(
         cursors.set(partition, feed.cursor);
         items.insert(partition, feed.items);
     }
-    let mut items = ranked(items);
+    let mut items = merge_by_rank(items);
     items.drain(..items.len().saturating_sub(size));
     let mut feed = Feed::new(items, cursors.to_string(), false);
     feed.visible = visible;

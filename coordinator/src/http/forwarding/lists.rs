@@ -6,10 +6,15 @@ use axum::response::Response;
 use bytes::Bytes;
 use ratified_cluster::{
     Partition,
-    routing::{Listed, MarkError, Place, Places, acted, merge, overview as add_up, page_size, ranked},
+    routing::{
+        Listed, PageTokenError, PartitionLocation, PartitionPageTokens, merge_by_name, merge_by_rank,
+        merge_overviews as add_up, merge_participant_responses, page_size,
+    },
 };
-use ratified_core::{Page, Request, StuckFilter, means_of_retiring};
-use ratified_protocol::{ActKind, Code, List, NameSet, OverviewAnswer, ParticipantAnswer, Problem, StuckItem};
+use ratified_core::{Page, Request, StuckFilter, describe_retirement};
+use ratified_protocol::{
+    Code, List, NameSet, OperatorActionKind, OverviewAnswer, ParticipantAnswer, Problem, StuckItem,
+};
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::time::Instant;
 
@@ -41,7 +46,7 @@ pub(super) async fn list_by_name<T: Listed + Serialize + DeserializeOwned>(
         Ok(pages) => pages,
         Err(refused) => return Ok(refused),
     };
-    let page = merge(pages.into_values().collect(), size);
+    let page = merge_by_name(pages.into_values().collect(), size);
     merged_response(&page.map_err(|error| Problem::new(Code::StorageUnavailable, error.to_string()))?, store)
 }
 
@@ -52,8 +57,9 @@ pub(super) async fn stuck(
     (filter, visible): (&StuckFilter, &NameSet),
     page: &Page,
 ) -> Result<Response, Problem> {
-    let invalid = |error: MarkError| Problem::new(Code::InvalidArgument, error.to_string());
-    let mut places = Places::parse(page.token.as_deref(), frontend.partition_table().partitions()).map_err(invalid)?;
+    let invalid = |error: PageTokenError| Problem::new(Code::InvalidArgument, error.to_string());
+    let mut places =
+        PartitionPageTokens::parse(page.token.as_deref(), frontend.partition_table().partitions()).map_err(invalid)?;
     let size = page_size(page.size);
     let from: BTreeMap<_, _> = places.iter().map(|(partition, place)| (partition, place.map(str::to_owned))).collect();
     let part = |partition: Partition, size: usize| {
@@ -79,11 +85,11 @@ pub(super) async fn stuck(
     };
     let mut items = BTreeMap::new();
     for (partition, page) in pages {
-        places.go_on(partition, page.next_page_token);
+        places.advance(partition, page.next_page_token);
         items.insert(partition, page.items);
     }
-    let mut list = List::new(ranked(items), places.token());
-    list.visible = visible.cut(&filter.client_prefix);
+    let mut list = List::new(merge_by_rank(items), places.token());
+    list.visible = visible.visible_patterns(&filter.client_prefix);
     merged_response(&list, store)
 }
 
@@ -98,12 +104,12 @@ pub(super) async fn participant_action(frontend: &Frontend, call: &RoutedRequest
         Err(refused) => return Ok(refused),
     };
     let nobody = || Problem::new(Code::StorageUnavailable, "no partition responded; retry the request");
-    let mut answer = acted(answers.into_values()).ok_or_else(nobody)?;
+    let mut answer = merge_participant_responses(answers.into_values()).ok_or_else(nobody)?;
     if let Some(preview) = &mut answer.dry_run
         && preview.changes()
-        && preview.act.known() == Some(ActKind::Retire)
+        && preview.act.known() == Some(OperatorActionKind::Retire)
     {
-        preview.means = means_of_retiring(&answer.name, preview.affected);
+        preview.means = describe_retirement(&answer.name, preview.affected);
     }
     merged_response(&answer, store)
 }
@@ -114,10 +120,10 @@ pub(super) async fn overview(frontend: &Frontend, call: &RoutedRequest) -> Resul
     // One partition of each other coordinator that has any.
     let (mut others, mut unserved) = (BTreeMap::new(), Vec::new());
     for (partition, door) in doors.routes() {
-        let place = seen.as_ref().map_or(Place::Nowhere, |seen| seen.view.place(partition, seen.node));
+        let place = seen.as_ref().map_or(PartitionLocation::Nowhere, |seen| seen.view.locate(partition, seen.node));
         match (door, place) {
             (PartitionRoute::Serving(_), _) => {}
-            (PartitionRoute::NotLocal, Place::There(owner)) => {
+            (PartitionRoute::NotLocal, PartitionLocation::There(owner)) => {
                 others.entry(owner.url).or_insert(partition);
             }
             _ => unserved.push(partition.to_string()),

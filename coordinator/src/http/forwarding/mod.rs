@@ -18,7 +18,7 @@ mod to_owner;
 use std::{pin::Pin, time::Duration};
 
 use axum::response::Response;
-use ratified_cluster::routing::{Refusal, page_size, whom};
+use ratified_cluster::routing::{RoutingError, page_size, target_partition};
 use ratified_core::Request;
 use ratified_protocol::{ClientItem, ParticipantItem, Problem, Txn};
 
@@ -45,12 +45,13 @@ async fn route_request(frontend: &Frontend, call: RoutedRequest) -> Result<Respo
     let partitions = doors.partitions();
     if let Some(named) = &call.forwarded_for {
         let cluster = doors.observation().map(|seen| seen.view.meta.record.cluster_id);
-        let meant = cluster.ok_or(Refusal::NotOwner).and_then(|cluster| whom(cluster, partitions, named));
+        let meant =
+            cluster.ok_or(RoutingError::NotOwner).and_then(|cluster| target_partition(cluster, partitions, named));
         return match meant {
             Ok(partition) if call.request.belongs_to(partition, partitions) => {
                 send_to_owner(frontend, partition, call).await
             }
-            _ => Ok(routing_error(Refusal::NotOwner)),
+            _ => Ok(routing_error(RoutingError::NotOwner)),
         };
     }
     match call.request.single_partition(partitions) {

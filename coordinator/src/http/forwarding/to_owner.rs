@@ -9,7 +9,7 @@ use axum::{
 };
 use ratified_cluster::{
     Partition,
-    routing::{Heard, Owner, Place, Refusal, Step, Way, named},
+    routing::{ForwardFailure, Owner, PartitionLocation, RequestRouter, RoutingError, RoutingStep, forwarding_target},
 };
 use ratified_protocol::{Code, LOAD_HEADER, NOT_OWNER_HEADER, OWNER_HEADER, Problem, STORE_HEADER};
 use tokio::{
@@ -43,7 +43,7 @@ const SENT_BACK: [HeaderName; 5] = [
 
 /// What a coordinator with a store of its own says to a call that was sent on to it.
 pub(crate) fn reject_if_forwarded(headers: &HeaderMap) -> Option<Response> {
-    headers.contains_key(&HOPS).then(|| routing_error(Refusal::NotOwner))
+    headers.contains_key(&HOPS).then(|| routing_error(RoutingError::NotOwner))
 }
 
 /// Has the owner of this partition carry a call out.
@@ -56,23 +56,23 @@ pub(super) async fn send_to_owner(
     mut call: RoutedRequest,
 ) -> Result<Response, Problem> {
     let end = Instant::now() + HOLD;
-    let mut way = Way::new(call.forwarded_for.is_some());
+    let mut way = RequestRouter::new(call.forwarded_for.is_some());
     let mut changes = frontend.partition_table().subscribe();
     let (metrics, mut is_held) = (frontend.metrics().cluster(), false);
     loop {
         let seen = changes.borrow_and_update().clone();
         let door = frontend.partition_table().route(partition);
         let place = match &door {
-            PartitionRoute::Serving(_) => Place::Here,
-            PartitionRoute::Loading => Place::Loading,
+            PartitionRoute::Serving(_) => PartitionLocation::Here,
+            PartitionRoute::Loading => PartitionLocation::Loading,
             PartitionRoute::NotLocal => {
-                seen.as_ref().map_or(Place::Nowhere, |seen| seen.view.place(partition, seen.node))
+                seen.as_ref().map_or(PartitionLocation::Nowhere, |seen| seen.view.locate(partition, seen.node))
             }
             PartitionRoute::Closed(code, _) => return Err(closed_problem(*code)),
         };
         let looks = seen.as_ref().map_or(0, |seen| seen.poll_count);
         let refusal = match (way.next(&place, looks, Instant::now() >= end), door, seen) {
-            (Step::Serve, PartitionRoute::Serving(open), _) => {
+            (RoutingStep::Serve, PartitionRoute::Serving(open), _) => {
                 let spare = call.clone_for_retry();
                 if let Some(response) = here(frontend, &open, call).await {
                     return Ok(response);
@@ -80,17 +80,17 @@ pub(super) async fn send_to_owner(
                 // It was given up before the call was carried out: whoever has it next may.
                 match spare.filter(|_| Instant::now() < end) {
                     Some(spare) => call = spare,
-                    None => return Ok(routing_error(Refusal::Loading)),
+                    None => return Ok(routing_error(RoutingError::Loading)),
                 }
                 hold(frontend, end, &mut changes).await
             }
-            (Step::Forward(owner), _, Some(seen)) => {
+            (RoutingStep::Forward(owner), _, Some(seen)) => {
                 match send(frontend, &call.forwarded, partition, &owner, &seen, changes.clone()).await {
                     Ok(response) => return Ok(response),
-                    Err(heard) => way.heard(heard).map(|refusal| explained(frontend, refusal, &place)),
+                    Err(heard) => way.on_forward_failure(heard).map(|refusal| explained(frontend, refusal, &place)),
                 }
             }
-            (Step::Refuse(refusal), ..) => Some(explained(frontend, refusal, &place)),
+            (RoutingStep::Refuse(refusal), ..) => Some(explained(frontend, refusal, &place)),
             _ => {
                 if !std::mem::replace(&mut is_held, true) {
                     metrics.iter().for_each(|metrics| metrics.record_wait_for_owner());
@@ -149,18 +149,19 @@ async fn send(
     owner: &Owner,
     seen: &ClusterObservation,
     mut changes: watch::Receiver<Option<ClusterObservation>>,
-) -> Result<Response, Heard> {
-    let named = named(seen.view.meta.record.cluster_id, partition, owner);
-    let Some((relay, named)) = frontend.peer_client().zip(named) else { return Err(Heard::Unreached) };
+) -> Result<Response, ForwardFailure> {
+    let named = forwarding_target(seen.view.meta.record.cluster_id, partition, owner);
+    let Some((relay, named)) = frontend.peer_client().zip(named) else { return Err(ForwardFailure::Unreached) };
     let is_overtaken = |seen: &Option<ClusterObservation>| {
-        seen.as_ref().is_none_or(|seen| seen.view.place(partition, seen.node) != Place::There(owner.clone()))
+        seen.as_ref()
+            .is_none_or(|seen| seen.view.locate(partition, seen.node) != PartitionLocation::There(owner.clone()))
     };
     let heard = tokio::select! {
         brought = relay.send(errand, owner, &named) => brought,
         // Who holds it does not answer any more, or only what is of no use.
-        Ok(_) = changes.wait_for(is_overtaken) => Err(Heard::Cut),
+        Ok(_) = changes.wait_for(is_overtaken) => Err(ForwardFailure::Cut),
         // It may have its lease all the same, and answer those who reach it.
-        () = relay.wait_until_unresponsive(&owner.url) => Err(Heard::Cut),
+        () = relay.wait_until_unresponsive(&owner.url) => Err(ForwardFailure::Cut),
     };
     frontend.metrics().cluster().iter().for_each(|metrics| metrics.record_forward(heard.as_ref().err().copied()));
     heard.map(|brought| passed_on(brought, owner))
@@ -182,12 +183,12 @@ fn passed_on(brought: PeerResponse, owner: &Owner) -> Response {
 }
 
 /// Like [`routing_error`], with the reason why etcd or the owner is unreachable, if one is known.
-fn explained(frontend: &Frontend, refusal: Refusal, place: &Place) -> Response {
+fn explained(frontend: &Frontend, refusal: RoutingError, place: &PartitionLocation) -> Response {
     let of_owner = match place {
-        Place::There(owner) => frontend.peer_client().and_then(|relay| relay.last_failure(&owner.url)),
+        PartitionLocation::There(owner) => frontend.peer_client().and_then(|relay| relay.last_failure(&owner.url)),
         _ => None,
     };
-    let cause = frontend.partition_table().outage().or(of_owner).filter(|_| refusal != Refusal::NotOwner);
+    let cause = frontend.partition_table().outage().or(of_owner).filter(|_| refusal != RoutingError::NotOwner);
     let Some(cause) = cause else { return routing_error(refusal) };
     let mut problem = refusal.problem();
     problem.detail = format!("{}. Cause: {cause}", problem.detail);
@@ -195,9 +196,9 @@ fn explained(frontend: &Frontend, refusal: Refusal, place: &Place) -> Response {
 }
 
 /// A call that found no owner.
-pub(super) fn routing_error(refusal: Refusal) -> Response {
+pub(super) fn routing_error(refusal: RoutingError) -> Response {
     let mut response = error_response(&refusal.problem());
-    if refusal == Refusal::NotOwner {
+    if refusal == RoutingError::NotOwner {
         response.headers_mut().insert(NOT_OWNER_HEADER, HeaderValue::from_static("true"));
     }
     response

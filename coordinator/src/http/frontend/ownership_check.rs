@@ -14,7 +14,7 @@ pub(crate) async fn run(frontend: Frontend) {
         loop {
             tokio::time::sleep(INTERVAL).await;
             if let Ok(open) = frontend.serving_partition(Partition::FIRST) {
-                open.inbox.request_proof();
+                open.inbox.request_ownership_check();
             }
         }
     };

@@ -31,7 +31,7 @@ use crate::{
         request::RequestParams,
         response::{closed_problem, typed_response},
     },
-    store::Frozen,
+    store::Snapshot,
     writer::Sender,
 };
 
@@ -76,7 +76,7 @@ pub(crate) async fn start(
 /// Sends it, and says in the log how that went.
 fn send(
     frontend: &Frontend,
-    frozen: Box<dyn Frozen>,
+    frozen: Box<dyn Snapshot>,
     header: &BackupHeader,
     pieces: &mpsc::Sender<io::Result<Bytes>>,
     permit: OwnedSemaphorePermit,

@@ -8,7 +8,7 @@ use ratified_protocol::{Code, NameSet, OverviewAnswer, Problem};
 use crate::{
     http::{frontend::Frontend, request::RequestParams, response::json_response},
     partitions::ServingPartition,
-    writer::Watched,
+    writer::EventFilter,
 };
 
 /// Most items of an answer, and how many there are when the caller does not say.
@@ -66,9 +66,9 @@ pub(crate) async fn events(
     open: &ServingPartition,
     watch: EventsQuery,
 ) -> Result<Response, Problem> {
-    let loads = open.history.store_id().newest_loads();
+    let loads = open.history.store_id().max_load_count();
     let EventsQuery { after, client_prefix, visible, size, wait } = watch;
-    let watched = Watched { after: after.as_deref().map(cursor).transpose()?, client_prefix, visible, size };
+    let watched = EventFilter { after: after.as_deref().map(cursor).transpose()?, client_prefix, visible, size };
     tokio::select! {
         feed = open.inbox.events().watch(loads, &watched, wait) => json_response(StatusCode::OK, &feed),
         closed = frontend.wait_closed() => Err(closed),

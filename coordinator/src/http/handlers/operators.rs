@@ -1,6 +1,6 @@
 //! Operators' calls.
 
-use ratified_core::{Act, AuditFrom, ByRecord, Operate, Request, StuckFilter};
+use ratified_core::{AuditFrom, ByRecord, OperatorAction, OperatorRequest, Request, StuckFilter};
 use ratified_protocol::{
     AcceptRequest, Code, ForgetRequest, Problem, ReinstateRequest, ResolveRequest, RetireRequest, ShortText, StoreId,
     decode_body,
@@ -12,46 +12,51 @@ use crate::http::request::RequestParams;
 pub(crate) fn resolve(mut target: RequestParams, body: &[u8]) -> Result<Request, Problem> {
     let ResolveRequest { outcome, reason, actor, if_state } = decode_body(body)?;
     let (client, txn_id) = (target.take_client()?, target.txn_id()?);
-    let act = Act::Resolve { client, txn_id, outcome: outcome.outcome(), if_state };
+    let act = OperatorAction::Resolve { client, txn_id, outcome: outcome.outcome(), if_state };
     Ok(operate(&target, act, Some(reason), actor))
 }
 
 /// `POST /v1/clients/{clientName}/forget`
 pub(crate) fn forget(mut target: RequestParams, body: &[u8]) -> Result<Request, Problem> {
     let ForgetRequest { reason, actor } = decode_body(body)?;
-    let act = Act::Forget(target.take_client()?);
+    let act = OperatorAction::Forget(target.take_client()?);
     Ok(operate(&target, act, Some(reason), actor))
 }
 
 /// `POST /v1/clients/{clientName}/accept`
 pub(crate) fn accept(mut target: RequestParams, body: &[u8]) -> Result<Request, Problem> {
     let AcceptRequest { reason, actor } = decode_body(body)?;
-    let act = Act::Accept(target.take_client()?);
+    let act = OperatorAction::Accept(target.take_client()?);
     Ok(operate(&target, act, Some(reason), actor))
 }
 
 /// `POST /v1/participants/{participant}/retire`
 pub(crate) fn retire(mut target: RequestParams, body: &[u8]) -> Result<Request, Problem> {
     let RetireRequest { reason, actor } = decode_body(body)?;
-    let act = Act::Retire(target.take_participant()?);
+    let act = OperatorAction::Retire(target.take_participant()?);
     Ok(operate(&target, act, Some(reason), actor))
 }
 
 /// `POST /v1/participants/{participant}/reinstate`
 pub(crate) fn reinstate(mut target: RequestParams, body: &[u8]) -> Result<Request, Problem> {
     let ReinstateRequest { reason, actor } = decode_body(body)?;
-    let act = Act::Reinstate(target.take_participant()?);
+    let act = OperatorAction::Reinstate(target.take_participant()?);
     Ok(operate(&target, act, reason, actor))
 }
 
 /// What is recorded of `POST /v1/backup`.
 pub(crate) fn backup(target: &RequestParams, store: StoreId) -> Request {
-    operate(target, Act::Backup(store), None, None)
+    operate(target, OperatorAction::Backup(store), None, None)
 }
 
-fn operate(target: &RequestParams, act: Act, reason: Option<ShortText>, actor: Option<ShortText>) -> Request {
+fn operate(
+    target: &RequestParams,
+    act: OperatorAction,
+    reason: Option<ShortText>,
+    actor: Option<ShortText>,
+) -> Request {
     let by = ByRecord { actor, ..by(target) };
-    Request::Operate(Box::new(Operate { act, reason, by, is_dry_run: target.is_dry_run }))
+    Request::Operate(Box::new(OperatorRequest { act, reason, by, is_dry_run: target.is_dry_run }))
 }
 
 /// Who asks: its name in the table of rights, and what the connection tells.

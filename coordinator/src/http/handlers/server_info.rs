@@ -1,7 +1,7 @@
 //! Calls that need no state machine: version, health, numbers, the description of the interface.
 
 use axum::{http::StatusCode, response::Response};
-use ratified_cluster::ownership::holder;
+use ratified_cluster::ownership::owner_of;
 use ratified_protocol::{ClusterAnswer, Member, PartitionOwner, PartitionState, Problem, StoreId, VersionAnswer};
 use uuid::Uuid;
 
@@ -59,7 +59,7 @@ fn cluster(frontend: &Frontend) -> ClusterAnswer {
     }
     let store = frontend.store_id();
     let state = if store.is_some() { PartitionState::Serving } else { PartitionState::Loading };
-    let loads = store.as_ref().map_or(0, StoreId::newest_loads);
+    let loads = store.as_ref().map_or(0, StoreId::max_load_count);
     let cluster_id = store.map(|store| store.cluster_id());
     let partitions = frontend.partition_table().partitions();
     let owners = partitions.all().map(|partition| PartitionOwner::new(partition.number(), state, loads));
@@ -81,7 +81,7 @@ fn shared(frontend: &Frontend, seen: &ClusterObservation) -> ClusterAnswer {
     });
     let owners = frontend.partition_table().routes().map(|(partition, door)| {
         let claim = seen.view.claims.get(&partition).map(|claim| &claim.record);
-        let is_held = holder(&seen.view, partition).is_some();
+        let is_held = owner_of(&seen.view, partition).is_some();
         let state = match door {
             PartitionRoute::Serving(_) => PartitionState::Serving,
             PartitionRoute::Loading => PartitionState::Loading,

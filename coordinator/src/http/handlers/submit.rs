@@ -16,7 +16,7 @@ use crate::{
         response::{closed_problem, json_response},
     },
     partitions::ServingPartition,
-    writer::{Refused, Sender},
+    writer::{Sender, SubmitError},
 };
 
 /// See the module.
@@ -112,14 +112,14 @@ pub(crate) async fn submit(
     request: Request,
     bytes: usize,
 ) -> Result<Answer, Problem> {
-    let answer = open.inbox.submit_of(sender, request, bytes).map_err(|refused| match refused {
-        Refused::Full => {
+    let answer = open.inbox.submit_as(sender, request, bytes).map_err(|refused| match refused {
+        SubmitError::Full => {
             Problem::new(Code::Overloaded, "the request queue is full (max_queue, max_queue_bytes); retry later")
         }
-        Refused::TooMany => {
+        SubmitError::TooMany => {
             Problem::new(Code::Overloaded, "this caller has too many queued requests; reduce its concurrency")
         }
-        Refused::Closed(code) => closed_problem(code),
+        SubmitError::Closed(code) => closed_problem(code),
     })?;
     // A writer that ends without an answer has lost the store.
     answer.await.unwrap_or(Err(Code::StorageUnavailable)).map_err(closed_problem)

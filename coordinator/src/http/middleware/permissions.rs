@@ -7,7 +7,7 @@ use axum::{
     response::Response,
 };
 use ratified_core::{Request, TxnCall};
-use ratified_protocol::{Act, Code, Missing, Problem, Right, TraceId, WallTime};
+use ratified_protocol::{Code, MissingPermission, Permission, Problem, RequestedAccess, TraceId, WallTime};
 
 use super::forwarded;
 use crate::{
@@ -67,7 +67,7 @@ pub(crate) enum Rejection {
     /// Nobody knows who calls.
     Unauthenticated(AuthError),
     /// The caller lacks a right.
-    Forbidden(Missing),
+    Forbidden(MissingPermission),
 }
 
 impl From<Problem> for Rejection {
@@ -82,8 +82,8 @@ impl From<AuthError> for Rejection {
     }
 }
 
-impl From<Missing> for Rejection {
-    fn from(missing: Missing) -> Self {
+impl From<MissingPermission> for Rejection {
+    fn from(missing: MissingPermission) -> Self {
         Self::Forbidden(missing)
     }
 }
@@ -156,7 +156,7 @@ pub(crate) fn check_params(
     needs: RequiredPermission,
     caller: &Caller,
     target: &mut RequestParams,
-) -> Result<(), Missing> {
+) -> Result<(), MissingPermission> {
     let rights = caller.permissions();
     let (client, participant) = target.path_names();
     let act = match (needs, client, participant) {
@@ -166,30 +166,34 @@ pub(crate) fn check_params(
         ) => return Ok(()),
         (RequiredPermission::List | RequiredPermission::OperatorList, ..) => {
             if let Some(client) = &target.filter.client {
-                rights.check(Act::Read(client))?;
+                rights.check(RequestedAccess::Read(client))?;
             }
             target.visible = rights.readable().clone();
-            return if target.visible.is_empty() { Err(Missing::any(Right::Read)) } else { Ok(()) };
+            return if target.visible.is_empty() { Err(MissingPermission::any(Permission::Read)) } else { Ok(()) };
         }
-        (RequiredPermission::Metrics, ..) => Act::Metrics,
-        (RequiredPermission::Admin, ..) => Act::Admin,
-        (RequiredPermission::Read, Some(client), _) => Act::Read(client),
-        (RequiredPermission::Write, Some(client), _) => Act::Write(client),
+        (RequiredPermission::Metrics, ..) => RequestedAccess::Metrics,
+        (RequiredPermission::Admin, ..) => RequestedAccess::Admin,
+        (RequiredPermission::Read, Some(client), _) => RequestedAccess::Read(client),
+        (RequiredPermission::Write, Some(client), _) => RequestedAccess::Write(client),
         (RequiredPermission::Enlist, Some(client), Some(participant)) => {
-            rights.check(Act::Write(client))?;
-            Act::Enlist(client, participant)
+            rights.check(RequestedAccess::Write(client))?;
+            RequestedAccess::Enlist(client, participant)
         }
-        (RequiredPermission::Apply, _, Some(participant)) => Act::Apply(participant),
-        (RequiredPermission::Decisions, _, Some(participant)) => Act::Decisions(participant),
-        (RequiredPermission::OperateClient, Some(client), _) => Act::OperateClient(client),
-        (RequiredPermission::OperateParticipant, _, Some(participant)) => Act::OperateParticipant(participant),
+        (RequiredPermission::Apply, _, Some(participant)) => RequestedAccess::Apply(participant),
+        (RequiredPermission::Decisions, _, Some(participant)) => RequestedAccess::Decisions(participant),
+        (RequiredPermission::OperateClient, Some(client), _) => RequestedAccess::OperateClient(client),
+        (RequiredPermission::OperateParticipant, _, Some(participant)) => {
+            RequestedAccess::OperateParticipant(participant)
+        }
         // A route that needs a right over a name has the name in its path; whoever forgets that allows nothing.
-        (RequiredPermission::Read, ..) => return Err(Missing::any(Right::Read)),
-        (RequiredPermission::Write, ..) => return Err(Missing::any(Right::Write)),
-        (RequiredPermission::Enlist, ..) => return Err(Missing::any(Right::Enlist)),
-        (RequiredPermission::Apply | RequiredPermission::Decisions, ..) => return Err(Missing::any(Right::Apply)),
+        (RequiredPermission::Read, ..) => return Err(MissingPermission::any(Permission::Read)),
+        (RequiredPermission::Write, ..) => return Err(MissingPermission::any(Permission::Write)),
+        (RequiredPermission::Enlist, ..) => return Err(MissingPermission::any(Permission::Enlist)),
+        (RequiredPermission::Apply | RequiredPermission::Decisions, ..) => {
+            return Err(MissingPermission::any(Permission::Apply));
+        }
         (RequiredPermission::OperateClient | RequiredPermission::OperateParticipant, ..) => {
-            return Err(Missing::any(Right::Operate));
+            return Err(MissingPermission::any(Permission::Operate));
         }
     };
     rights.check(act)
@@ -199,13 +203,13 @@ pub(crate) fn check_params(
 ///
 /// # Errors
 /// The right that is missing.
-pub(crate) fn check_body(caller: &Caller, request: &mut Request) -> Result<(), Missing> {
+pub(crate) fn check_body(caller: &Caller, request: &mut Request) -> Result<(), MissingPermission> {
     let rights = caller.permissions();
     match request {
         Request::Txn { client, call, .. } => match call {
             TxnCall::Begin(begin) => rights.check_begin(client, begin),
             TxnCall::Prepare(prepare) => rights.check_prepare(client, prepare),
-            TxnCall::Check(check) => rights.check(Act::Apply(&check.group)),
+            TxnCall::Check(check) => rights.check(RequestedAccess::Apply(&check.group)),
             TxnCall::Commit(_)
             | TxnCall::Abort(_)
             | TxnCall::KeepAlive(_)

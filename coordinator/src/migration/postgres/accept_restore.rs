@@ -8,7 +8,7 @@ use super::{new_nonce, open, require_owner};
 use crate::{
     backup::new_restoration,
     config::Config,
-    migration::{Accepted, MoveError, Step, Tell, accept_restore::diff_records, etcd_session::Records},
+    migration::{Accepted, MoveError, ProgressCallback, Step, accept_restore::diff_records, etcd_session::Records},
     store::{
         Batch, Change, Store as _, StoreContents,
         postgres::{Owner, PostgresStore, StoreState},
@@ -20,7 +20,7 @@ use crate::{
 ///
 /// # Errors
 /// See [`MoveError`]. Once started, it must be repeated until it succeeds before the store can be served.
-pub fn accept_restore(config: &Config, tell: &mut Tell<'_>) -> Result<Accepted, MoveError> {
+pub fn accept_restore(config: &Config, tell: &mut ProgressCallback<'_>) -> Result<Accepted, MoveError> {
     let mut store = open(config)?;
     let place = store.location();
     require_owner(store.read_owner()?, &place)?;

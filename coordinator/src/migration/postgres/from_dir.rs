@@ -9,7 +9,7 @@ use super::{new_nonce, open};
 use crate::{
     backup::write_contents_after,
     config::Config,
-    migration::{MoveError, Moved, Progress, Step, Tell, copy::verify},
+    migration::{MoveError, Moved, Progress, ProgressCallback, Step, copy::verify},
     store::{
         EmbeddedStore, MigrationNotice, StoreContents, TargetState,
         postgres::{Owner, PostgresStore, StoreState},
@@ -20,7 +20,7 @@ use crate::{
 ///
 /// # Errors
 /// See [`MoveError`]. The directory stays authoritative until [`Step::GiveUp`].
-pub fn from_dir(config: &Config, tell: &mut Tell<'_>) -> Result<Moved, MoveError> {
+pub fn from_dir(config: &Config, tell: &mut ProgressCallback<'_>) -> Result<Moved, MoveError> {
     let mut target = open(config)?;
     let (source, notice) = EmbeddedStore::open_for_export(&config.data_dir)?;
     if let Some(notice) = notice {
@@ -35,7 +35,7 @@ pub fn from_dir(config: &Config, tell: &mut Tell<'_>) -> Result<Moved, MoveError
         if previous.is_some_and(|previous| !is_replaceable(&previous, &from)) {
             return Err(MoveError::Refused(format!("{place} already contains a store; set another postgres_schema")));
         }
-        let loads = from.newest_loads().max(previous.map_or(0, |previous| previous.loads)).saturating_add(1);
+        let loads = from.max_load_count().max(previous.map_or(0, |previous| previous.loads)).saturating_add(1);
         Ok(Owner { store_id: from.cluster_id(), state: StoreState::Importing, loads, nonce })
     })?;
     let moved = StoreId::new(owner.store_id, owner.loads);
@@ -72,7 +72,7 @@ fn read(source: &EmbeddedStore) -> Result<StoreContents, MoveError> {
 fn is_replaceable(previous: &Owner, from: &StoreId) -> bool {
     let is_obsolete = match previous.state {
         StoreState::Importing => true,
-        StoreState::Moved => previous.loads <= from.newest_loads(),
+        StoreState::Moved => previous.loads <= from.max_load_count(),
         StoreState::Ready | StoreState::Halted | StoreState::Accepting => false,
     };
     is_obsolete && previous.store_id == from.cluster_id()
@@ -83,7 +83,7 @@ fn resume(
     target: &mut PostgresStore,
     source: &EmbeddedStore,
     notice: &MigrationNotice,
-    tell: &mut Tell<'_>,
+    tell: &mut ProgressCallback<'_>,
 ) -> Result<Moved, MoveError> {
     let elsewhere = || MoveError::Refused(format!("the store was already moved: {}", notice.text));
     let owner = target.read_owner()?.ok_or_else(elsewhere)?;

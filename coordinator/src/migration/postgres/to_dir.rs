@@ -6,7 +6,7 @@ use super::{new_nonce, open, require_owner};
 use crate::{
     config::Config,
     migration::{
-        MoveError, Moved, Step, Tell,
+        MoveError, Moved, ProgressCallback, Step,
         copy::{check_vacant, merge_partitions, open_target, write_and_verify},
     },
     store::{
@@ -20,7 +20,7 @@ use crate::{
 ///
 /// # Errors
 /// See [`MoveError`]. The copy in PostgreSQL stays authoritative until [`Step::GiveUp`].
-pub fn to_dir(config: &Config, tell: &mut Tell<'_>) -> Result<Moved, MoveError> {
+pub fn to_dir(config: &Config, tell: &mut ProgressCallback<'_>) -> Result<Moved, MoveError> {
     let mut source = open(config)?;
     let place = source.location();
     let found = require_owner(source.read_owner()?, &place)?;
@@ -60,7 +60,7 @@ fn resume(
     owner: &Owner,
     target: &EmbeddedStore,
     occupant: &TargetState,
-    tell: &mut Tell<'_>,
+    tell: &mut ProgressCallback<'_>,
 ) -> Result<Moved, MoveError> {
     match occupant {
         TargetState::UnfinishedImport(nonce, _) if *nonce == owner.nonce => {

@@ -12,7 +12,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use ratified_cluster::etcd::Verdict;
+use ratified_cluster::etcd::ErrorClass;
 use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue};
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::json;
@@ -92,8 +92,8 @@ impl Member {
     /// Sends a request. If etcd rejects the token, it has applied nothing, and the request is repeated with a new token.
     pub(super) async fn request(&self, path: &str, body: Bytes) -> Result<Reply, RequestError> {
         let Some(login) = &self.transport.options.login else {
-            return self.post(path, body, None).await.map_err(|error| match error.fault.verdict() {
-                Verdict::Login => RequestError::credentials(format!(
+            return self.post(path, body, None).await.map_err(|error| match error.fault.classify() {
+                ErrorClass::Login => RequestError::credentials(format!(
                     "{} requires authentication ({}); set etcd_user and etcd_password_file",
                     self.endpoint, error.fault
                 )),
@@ -108,7 +108,7 @@ impl Member {
                 Err(error) => error,
             };
             let is_rejected =
-                error.fault.verdict() == Verdict::Login || (session.token.is_none() && error.fault.is_denied());
+                error.fault.classify() == ErrorClass::Login || (session.token.is_none() && error.fault.is_denied());
             // A simple token names a Raft index, and etcd waits until it has reached it. After a restore the request hangs.
             if is_rejected || (error.kind == RequestErrorKind::Timeout && session.token.is_some()) {
                 session.is_expired.store(true, Ordering::Relaxed);
@@ -157,7 +157,7 @@ impl Member {
                 tracing::warn!(user, %endpoint, "etcd_user is ignored: etcd has authentication disabled");
                 return Ok(None);
             }
-            Err(RequestError { fault, .. }) if fault.verdict() == Verdict::Refused => {
+            Err(RequestError { fault, .. }) if fault.classify() == ErrorClass::Refused => {
                 return Err(RequestError::credentials(format!(
                     "{endpoint} rejected the login of {user:?} ({fault}); check etcd_user and etcd_password_file {file}"
                 )));

@@ -18,10 +18,14 @@ mod wire;
 pub(crate) use gateway::MemberStatus;
 pub use gateway::{DbSize, Gateway, GatewayError, GatewayOptions, Login};
 pub(crate) use health::{Condition, EtcdHealth};
-pub use store::{EtcdOptions, EtcdStore, Seat};
+pub use store::{ClaimRequest, EtcdOptions, EtcdStore};
 pub use version::EtcdVersion;
 
 pub use crate::{
     config::{Endpoint, EndpointError},
     tls::{TlsError, TlsFiles},
 };
+
+// Names of earlier releases.
+#[cfg_attr(not(released_paths), doc(hidden))]
+pub use self::ClaimRequest as Seat;

@@ -1,6 +1,6 @@
 //! Turns failed HTTP exchanges with etcd into errors that name the cause and the remedy.
 
-use ratified_cluster::etcd::Fault;
+use ratified_cluster::etcd::EtcdError;
 use serde_json::Value;
 
 use crate::{
@@ -15,7 +15,7 @@ const UNAUTHENTICATED: u32 = 16;
 /// A failed request to one member.
 #[derive(Debug, Clone)]
 pub(super) struct RequestError {
-    pub(super) fault: Fault,
+    pub(super) fault: EtcdError,
     pub(super) kind: RequestErrorKind,
 }
 
@@ -27,7 +27,7 @@ pub(super) enum RequestErrorKind {
     Other,
 }
 
-impl From<RequestError> for Fault {
+impl From<RequestError> for EtcdError {
     fn from(error: RequestError) -> Self {
         error.fault
     }
@@ -35,12 +35,12 @@ impl From<RequestError> for Fault {
 
 impl RequestError {
     pub(super) fn no_response(kind: RequestErrorKind, problem: String) -> Self {
-        Self { fault: Fault::Unanswered(problem), kind }
+        Self { fault: EtcdError::Unanswered(problem), kind }
     }
 
     /// Running coordinators retry this, because the password file may be in the middle of a rotation.
     pub(super) fn credentials(message: String) -> Self {
-        Self { fault: Fault::Error { code: UNAUTHENTICATED, message }, kind: RequestErrorKind::Setup }
+        Self { fault: EtcdError::Error { code: UNAUTHENTICATED, message }, kind: RequestErrorKind::Setup }
     }
 
     pub(super) fn malformed(endpoint: &Endpoint, error: impl std::fmt::Display) -> Self {
@@ -79,7 +79,7 @@ impl RequestError {
             } else {
                 ""
             };
-            return Self { fault: Fault::Error { code, message: message + remedy }, kind: RequestErrorKind::Other };
+            return Self { fault: EtcdError::Error { code, message: message + remedy }, kind: RequestErrorKind::Other };
         }
         let text: String = String::from_utf8_lossy(body).trim().chars().take(MAX_QUOTED_CHARS).collect();
         let (kind, remedy) = match status {
@@ -107,7 +107,7 @@ fn grpc_status(body: &[u8]) -> Option<(u32, String)> {
 
 #[cfg(test)]
 mod tests {
-    use ratified_cluster::etcd::Verdict;
+    use ratified_cluster::etcd::ErrorClass;
 
     use super::*;
 
@@ -122,7 +122,7 @@ mod tests {
             r#"{"error":{"grpc_code":16,"http_code":401,"message":"etcdserver: invalid auth token"}}"#,
             r#"{"error":{"code":16,"message":"etcdserver: invalid auth token"}}"#,
         ] {
-            assert_eq!(response(401, body).fault.verdict(), Verdict::Login, "{body}");
+            assert_eq!(response(401, body).fault.classify(), ErrorClass::Login, "{body}");
         }
     }
 
@@ -130,7 +130,7 @@ mod tests {
     fn a_proxy_error_is_retried_and_quoted_on_one_short_line() {
         let error = response(502, &"bad\ngateway".repeat(1000));
         let text = error.fault.to_string();
-        assert_eq!((error.kind, error.fault.verdict()), (RequestErrorKind::Other, Verdict::Again));
+        assert_eq!((error.kind, error.fault.classify()), (RequestErrorKind::Other, ErrorClass::Again));
         assert!(text.contains(r#"HTTP 502 "bad\ngateway"#) && text.len() < 400, "{text}");
     }
 }

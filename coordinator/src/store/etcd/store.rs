@@ -7,10 +7,10 @@ use std::{
 
 use ratified_cluster::{
     Keys, Log, NodeId, Partition, View,
-    compaction::{FoldLimits, Folded},
-    log::Loading,
-    machine::{Machine, Stop},
-    ownership::{Claimed, Claiming, Confirming, Hold},
+    compaction::{CompactionThresholds, FinishedCompaction},
+    log::LoadPartition,
+    machine::{Machine, MachineError},
+    ownership::{ClaimPartition, ClaimResult, ConfirmOwnership, FencingToken},
     schema,
 };
 use ratified_protocol::LoadNonce;
@@ -22,7 +22,7 @@ use crate::store::{Batch, Claim, Store, StoreError, StoreStatus, Visit, codec};
 
 /// A partition and the coordinator that claims it.
 #[derive(Debug, Clone)]
-pub struct Seat {
+pub struct ClaimRequest {
     /// The store's prefix in etcd.
     pub keys: Keys,
     /// The view in which the partition was free.
@@ -43,7 +43,7 @@ pub struct EtcdOptions {
     /// The maximum size of a log entry.
     pub max_entry_bytes: usize,
     /// The log size that triggers compaction.
-    pub fold: FoldLimits,
+    pub fold: CompactionThresholds,
 }
 
 /// One partition in etcd. Its methods block the calling thread; log compaction runs as a task on the runtime.
@@ -52,33 +52,33 @@ pub struct EtcdStore {
     gateway: Arc<Gateway>,
     runtime: Handle,
     options: EtcdOptions,
-    seat: Seat,
+    seat: ClaimRequest,
     status: Arc<StoreStatus>,
-    hold: Arc<OnceLock<Hold>>,
+    hold: Arc<OnceLock<FencingToken>>,
     log: Option<Log>,
-    folding: Option<JoinHandle<Result<Folded, Stop>>>,
+    folding: Option<JoinHandle<Result<FinishedCompaction, MachineError>>>,
 }
 
 impl EtcdStore {
     /// Creates an unclaimed partition. Its methods block, so do not call them on a thread of `runtime`.
-    pub fn new(gateway: Arc<Gateway>, runtime: Handle, options: EtcdOptions, seat: Seat) -> Self {
+    pub fn new(gateway: Arc<Gateway>, runtime: Handle, options: EtcdOptions, seat: ClaimRequest) -> Self {
         Self { gateway, runtime, options, seat, status: Arc::default(), hold: Arc::default(), log: None, folding: None }
     }
 
     /// The claim, once made. It outlives the store so that the partition can be released.
-    pub fn hold(&self) -> Arc<OnceLock<Hold>> {
+    pub fn hold(&self) -> Arc<OnceLock<FencingToken>> {
         self.hold.clone()
     }
 
-    fn owned(&self) -> Result<Hold, StoreError> {
+    fn owned(&self) -> Result<FencingToken, StoreError> {
         self.hold
             .get()
             .cloned()
-            .ok_or_else(|| StoreError::refused("use of a partition", "the partition is not claimed"))
+            .ok_or_else(|| StoreError::rejected("use of a partition", "the partition is not claimed"))
     }
 
     /// Refuses what is asked on behalf of another claim than the one that is held.
-    fn owned_by(&self, claim: Claim) -> Result<Hold, StoreError> {
+    fn owned_by(&self, claim: Claim) -> Result<FencingToken, StoreError> {
         let hold = self.owned()?;
         let ours = hold.claim();
         if (ours.loads, ours.nonce) == (claim.loads, claim.nonce) {
@@ -93,39 +93,39 @@ impl EtcdStore {
         driven.map_err(|stop| self.error(action, stop))
     }
 
-    fn error(&self, action: &'static str, stop: Stop) -> StoreError {
+    fn error(&self, action: &'static str, stop: MachineError) -> StoreError {
         match stop {
-            Stop::Lost { found, .. } => {
+            MachineError::Lost { found, .. } => {
                 let ours = self.hold.get().map_or(0, |hold| hold.claim().loads);
                 StoreError::LostOwnership { ours, found: found.map_or(0, |claim| claim.loads) }
             }
-            Stop::Restored(problem) => StoreError::Restored { problem },
-            Stop::Damaged(damage) => StoreError::damaged(damage.place, damage.problem),
-            Stop::Refused(problem) => StoreError::refused(action, problem),
+            MachineError::Restored(problem) => StoreError::Restored { problem },
+            MachineError::Damaged(damage) => StoreError::damaged(damage.place, damage.problem),
+            MachineError::Refused(problem) => StoreError::rejected(action, problem),
             stop => StoreError::indeterminate(action, stop),
         }
     }
 
     /// Takes note of a fold that has ended; waits for it if the log has become too long without it.
     fn end_fold(&mut self, log: &mut Log) -> Result<(), StoreError> {
-        let must_wait = log.must_wait(&self.options.fold);
+        let must_wait = log.must_wait_for_compaction(&self.options.fold);
         let Some(folding) = self.folding.take_if(|folding| must_wait || folding.is_finished()) else { return Ok(()) };
         let folded = self.runtime.block_on(folding).map_err(|e| StoreError::indeterminate("fold", e))?;
-        log.folded(folded.map_err(|stop| self.error("fold", stop))?);
+        log.finish_compaction(folded.map_err(|stop| self.error("fold", stop))?);
         Ok(())
     }
 
-    fn begin_fold(&mut self, log: &Log, hold: Hold) {
-        if self.folding.is_some() || !log.wants_fold(&self.options.fold) {
+    fn begin_fold(&mut self, log: &Log, hold: FencingToken) {
+        if self.folding.is_some() || !log.needs_compaction(&self.options.fold) {
             return;
         }
-        if let Some(folding) = log.fold(hold) {
+        if let Some(folding) = log.start_compaction(hold) {
             let (gateway, patience) = (self.gateway.clone(), self.options.patience);
             self.folding = Some(self.runtime.spawn(async move { gateway.drive(folding, patience).await }));
         }
     }
 
-    fn append(&mut self, hold: Hold, log: &mut Log, batch: Batch) -> Result<(), StoreError> {
+    fn append(&mut self, hold: FencingToken, log: &mut Log, batch: Batch) -> Result<(), StoreError> {
         self.end_fold(log)?;
         let change = |change: crate::store::Change| schema::Change {
             key: change.key.into(),
@@ -133,10 +133,10 @@ impl EtcdStore {
         };
         let batch = schema::Batch { number: batch.number, changes: batch.changes.into_iter().map(change).collect() };
         let appending = log.append(hold.clone(), batch, self.options.max_entry_bytes);
-        let appended = self.drive("write", appending.map_err(|e| StoreError::refused("write", e))?)?;
-        log.appended(appended);
+        let appended = self.drive("write", appending.map_err(|e| StoreError::rejected("write", e))?)?;
+        log.finish_append(appended);
         self.begin_fold(log, hold);
-        self.status.set_log_bytes(log.unfolded_bytes() as u64, 0);
+        self.status.set_log_bytes(log.uncompacted_bytes() as u64, 0);
         Ok(())
     }
 }
@@ -159,20 +159,20 @@ impl Store for EtcdStore {
     }
 
     fn claim(&mut self, nonce: LoadNonce) -> Result<Option<u64>, StoreError> {
-        let Seat { keys, view, partition, node, url } = self.seat.clone();
-        match self.drive("claim", Claiming::new(keys, &view, partition, node, url, nonce))? {
-            Claimed::Ours(hold) => {
+        let ClaimRequest { keys, view, partition, node, url } = self.seat.clone();
+        match self.drive("claim", ClaimPartition::new(keys, &view, partition, node, url, nonce))? {
+            ClaimResult::Ours(hold) => {
                 let loads = hold.claim().loads;
-                self.hold.set(*hold).map_err(|_| StoreError::refused("claim", "the partition is already claimed"))?;
+                self.hold.set(*hold).map_err(|_| StoreError::rejected("claim", "the partition is already claimed"))?;
                 Ok(Some(loads))
             }
-            Claimed::Missed => Err(StoreError::refused("claim", "the cluster changed concurrently")),
+            ClaimResult::Missed => Err(StoreError::rejected("claim", "the cluster changed concurrently")),
         }
     }
 
     fn load(&mut self, visit: &mut Visit<'_>) -> Result<(), StoreError> {
         let partitions = self.seat.view.meta.record.partitions;
-        let loading = Loading::new(self.owned()?, partitions, codec::LAYOUT);
+        let loading = LoadPartition::new(self.owned()?, partitions, codec::LAYOUT);
         let loaded = self.drive("load", loading)?;
         self.log = Some(loaded.log);
         loaded.records.iter().try_for_each(|(key, value)| visit(key, value))
@@ -181,7 +181,7 @@ impl Store for EtcdStore {
     fn write(&mut self, claim: Claim, batch: Batch) -> Result<(), StoreError> {
         let hold = self.owned_by(claim)?;
         // After an error there is none any more: where it goes on is unknown then.
-        let mut log = self.log.take().ok_or_else(|| StoreError::refused("write", "the partition is not loaded"))?;
+        let mut log = self.log.take().ok_or_else(|| StoreError::rejected("write", "the partition is not loaded"))?;
         self.append(hold, &mut log, batch)?;
         self.log = Some(log);
         Ok(())
@@ -194,7 +194,7 @@ impl Store for EtcdStore {
 
     fn confirm(&mut self, claim: Claim) -> Result<(), StoreError> {
         let hold = self.owned_by(claim)?;
-        self.drive("proof of ownership", Confirming::new(hold))
+        self.drive("proof of ownership", ConfirmOwnership::new(hold))
     }
 }
 

@@ -12,7 +12,7 @@ pub struct EtcdVersion([u32; 3]);
 impl EtcdVersion {
     /// Whether this version is supported: 3.4 or later, except 3.5.0 to 3.5.2, which can lose data when a member is
     /// killed.
-    pub fn is_sound(self) -> bool {
+    pub fn is_supported(self) -> bool {
         let loses_data = (Self([3, 5, 0])..=Self([3, 5, 2])).contains(&self);
         self >= Self([3, 4, 0]) && !loses_data
     }
@@ -49,7 +49,7 @@ mod tests {
 
     #[test]
     fn versions_without_a_gateway_and_those_that_lose_data_are_not_sound() {
-        let is_sound = |text: &str| EtcdVersion::try_from(text.to_owned()).unwrap().is_sound();
+        let is_sound = |text: &str| EtcdVersion::try_from(text.to_owned()).unwrap().is_supported();
         for sound in ["3.4.0", "3.4.23", "3.5.3", "3.6.0-alpha.1", "4.0.0"] {
             assert!(is_sound(sound), "{sound}");
         }

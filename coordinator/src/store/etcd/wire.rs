@@ -3,7 +3,7 @@
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
-use ratified_cluster::etcd::{Answer, Compare, Found, KeyRange, Op, OpResult, Revision, Txn};
+use ratified_cluster::etcd::{Compare, KeyRange, Op, OpResult, RangeResult, Revision, Txn, TxnResponse};
 use serde::{
     Deserialize, Deserializer, Serialize, Serializer,
     de::{Error, IgnoredAny},
@@ -212,7 +212,7 @@ struct Pair {
 ///
 /// # Errors
 /// It is none, or not one to this transaction: nothing may be concluded from it.
-pub(super) fn decode(txn: &Txn, body: &[u8]) -> Result<Answer, String> {
+pub(super) fn decode(txn: &Txn, body: &[u8]) -> Result<TxnResponse, String> {
     let body: AnswerBody =
         serde_json::from_slice(body).map_err(|e| format!("cannot parse the transaction response: {e}"))?;
     let asked = if body.succeeded { &txn.then } else { &txn.otherwise };
@@ -221,7 +221,7 @@ pub(super) fn decode(txn: &Txn, body: &[u8]) -> Result<Answer, String> {
     if !fits || body.header.revision.0 <= 0 {
         return Err("the response does not match the transaction".to_owned());
     }
-    Ok(Answer { revision: Revision(body.header.revision.as_u64()), succeeded: body.succeeded, results })
+    Ok(TxnResponse { revision: Revision(body.header.revision.as_u64()), succeeded: body.succeeded, results })
 }
 
 fn result_of(answer: OpAnswer) -> OpResult {
@@ -230,7 +230,7 @@ fn result_of(answer: OpAnswer) -> OpResult {
         OpAnswer::DeleteRange(_) => OpResult::Deleted,
         OpAnswer::Range(range) => {
             let pairs = range.kvs.into_iter().map(|pair| (pair.key.0, pair.value.0)).collect();
-            OpResult::Found(Found { pairs, more: range.more })
+            OpResult::Found(RangeResult { pairs, more: range.more })
         }
     }
 }
@@ -296,9 +296,9 @@ mod tests {
             r#"{{"header":{{"cluster_id":"1","revision":"7"}},"responses":[{{"response_range":{{}}}},{range}]}}"#
         );
         let answer = decode(&txn(), body.as_bytes()).unwrap();
-        let found = Found { pairs: vec![("a".into(), Bytes::new())], more: true };
-        let results = vec![OpResult::Found(Found::default()), OpResult::Found(found)];
-        assert_eq!(answer, Answer { revision: Revision(7), succeeded: false, results });
+        let found = RangeResult { pairs: vec![("a".into(), Bytes::new())], more: true };
+        let results = vec![OpResult::Found(RangeResult::default()), OpResult::Found(found)];
+        assert_eq!(answer, TxnResponse { revision: Revision(7), succeeded: false, results });
     }
 
     #[test]

@@ -115,7 +115,7 @@ pub enum Kind {
 
 /// Where a batch stands.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Place {
+pub struct BatchPosition {
     /// Its number.
     pub number: u64,
     /// The first batch of the oldest segment that is still needed once this batch is durable.
@@ -130,16 +130,16 @@ pub fn encoded_bytes(batch: &Batch) -> usize {
 }
 
 /// Writes a batch into `out`, which is emptied first; gives the chain behind it. The caller must keep a batch below 4 GiB.
-pub fn encode_batch(key: &Key, place: &Place, changes: &[Change], out: &mut Vec<u8>) -> Chain {
+pub fn encode_batch(key: &Key, place: &BatchPosition, changes: &[Change], out: &mut Vec<u8>) -> Chain {
     encode(key, Kind::Changes, place, changes, out)
 }
 
 /// Writes the end of a segment into `out`, which is emptied first; `place` has the number of the batch that follows.
-pub fn encode_end(key: &Key, place: &Place, out: &mut Vec<u8>) {
+pub fn encode_end(key: &Key, place: &BatchPosition, out: &mut Vec<u8>) {
     encode(key, Kind::EndOfSegment, place, &[], out);
 }
 
-fn encode(key: &Key, kind: Kind, place: &Place, changes: &[Change], out: &mut Vec<u8>) -> Chain {
+fn encode(key: &Key, kind: Kind, place: &BatchPosition, changes: &[Change], out: &mut Vec<u8>) -> Chain {
     out.clear();
     out.extend_from_slice(&[0; BATCH_HEADER]);
     for Change { key, value } in changes {
@@ -265,3 +265,7 @@ impl<'a> Cursor<'a> {
 #[cfg(test)]
 #[path = "format_tests.rs"]
 mod tests;
+
+// Names of earlier releases.
+#[cfg_attr(not(released_paths), doc(hidden))]
+pub use self::BatchPosition as Place;

@@ -10,8 +10,8 @@ fn changes() -> Vec<Change> {
     ]
 }
 
-fn place() -> Place {
-    Place { number: 0x0102, oldest: 0x0100, before: Chain::new([5; 16]) }
+fn place() -> BatchPosition {
+    BatchPosition { number: 0x0102, oldest: 0x0100, before: Chain::new([5; 16]) }
 }
 
 fn batch() -> Vec<u8> {

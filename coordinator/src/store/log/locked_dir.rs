@@ -135,7 +135,7 @@ impl LockedDir {
         }
         let problem =
             format!("{} was replaced by another directory while loading; restart the coordinator", path.display());
-        Err(StoreError::refused("the load", problem))
+        Err(StoreError::rejected("the load", problem))
     }
 }
 

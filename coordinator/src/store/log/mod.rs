@@ -66,7 +66,7 @@ use self::{
     chain::{Chain, Key},
     directory::{LOG, MARK},
     files::file_error,
-    format::{HEADER_BLOCK, Place, SECTOR, SegmentHeader},
+    format::{BatchPosition, HEADER_BLOCK, SECTOR, SegmentHeader},
     identity::Identity,
     locked_dir::{Dir, LockedDir},
     mark::MarkWriter,
@@ -77,7 +77,7 @@ pub(crate) use self::{
     directory::list_data_dir,
     migration::{MigrationNotice, TargetState},
 };
-use super::{Batch, BatchLimits, Claim, Frozen, Store, StoreError, StoreStatus, Visit};
+use super::{Batch, BatchLimits, Claim, Snapshot, Store, StoreError, StoreStatus, Visit};
 
 /// Lengths are written in 32 bits; the bytes are those of the largest body that can be configured.
 const BATCH_LIMITS: BatchLimits = BatchLimits { changes: u32::MAX as usize, bytes: 1 << 30 };
@@ -184,7 +184,7 @@ impl EmbeddedStore {
     }
 
     fn loaded(&mut self, action: &'static str) -> Result<&mut Log, StoreError> {
-        self.log.as_mut().ok_or_else(|| StoreError::refused(action, "the store was not loaded"))
+        self.log.as_mut().ok_or_else(|| StoreError::rejected(action, "the store was not loaded"))
     }
 }
 
@@ -206,7 +206,7 @@ impl Log {
     fn append(&mut self, batch: &Batch) -> Result<(), StoreError> {
         if self.last_batch.checked_add(1) != Some(batch.number) {
             let problem = format!("batch {} does not follow batch {}", batch.number, self.last_batch);
-            return Err(StoreError::refused("write", problem));
+            return Err(StoreError::rejected("write", problem));
         }
         let bytes = format::encoded_bytes(batch);
         if self.current.free_bytes() < (bytes + SECTOR) as u64 {
@@ -214,7 +214,7 @@ impl Log {
         }
         self.oldest_needed_batch =
             batch.rewritten_since.map_or(self.oldest_needed_batch, |since| self.segment_of(since));
-        let place = Place { number: batch.number, oldest: self.oldest_needed_batch, before: self.chain };
+        let place = BatchPosition { number: batch.number, oldest: self.oldest_needed_batch, before: self.chain };
         let mut buffer = std::mem::take(&mut self.buffer);
         self.chain = format::encode_batch(self.key(), &place, &batch.changes, &mut buffer);
         self.current.append(&buffer).map_err(|e| StoreError::indeterminate("write", e))?;
@@ -243,7 +243,7 @@ impl Log {
         self.dir.rename(preallocator::NEXT, &name).map_err(failed)?;
         self.dir.sync().map_err(failed)?;
         // Only now: an end without a successor means that one is missing.
-        let place = Place { number: first, oldest: self.oldest_needed_batch, before: self.chain };
+        let place = BatchPosition { number: first, oldest: self.oldest_needed_batch, before: self.chain };
         let mut end = Vec::new();
         format::encode_end(self.key(), &place, &mut end);
         self.current.append(&end).and_then(|()| self.current.file.sync_data()).map_err(failed)?;
@@ -322,7 +322,7 @@ impl Store for EmbeddedStore {
         self.loaded("write")?.append(&batch)
     }
 
-    fn freeze(&mut self) -> Result<Box<dyn Frozen>, StoreError> {
+    fn freeze(&mut self) -> Result<Box<dyn Snapshot>, StoreError> {
         Ok(Box::new(self.loaded("a backup")?.snapshot()?))
     }
 

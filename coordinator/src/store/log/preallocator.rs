@@ -118,7 +118,7 @@ impl Shared {
         let mut state = self.lock();
         match made {
             Ok(file) => {
-                if self.status.set_short(false) {
+                if self.status.set_low_on_space(false) {
                     tracing::info!(path = %path.display(), bytes, "disk space is available again; allocated the next segment");
                 }
                 (state.ready, state.failed, state.wanted) = (Some(PreallocatedSegment { file, bytes }), None, None);
@@ -128,7 +128,7 @@ impl Shared {
             Err(error) => {
                 // What was written of it would only take room from others.
                 let _ = self.dir.remove(NEXT);
-                if !self.status.set_short(true) {
+                if !self.status.set_low_on_space(true) {
                     tracing::error!(path = %path.display(), bytes, %error, "cannot allocate the next segment; new transactions \
                          are rejected until disk space or file descriptors are freed");
                 }

@@ -14,7 +14,7 @@ use super::{
     replay::{self, Position},
     segment,
 };
-use crate::store::{Frozen, Pace, StoreError, Visit};
+use crate::store::{Snapshot, StoreError, Throttle, Visit};
 
 /// Read at once, so that whoever paces the reading is asked often enough.
 const READ_BYTES: usize = 1 << 20;
@@ -44,12 +44,12 @@ impl Log {
     /// What is synced now.
     pub(super) fn snapshot(&self) -> Result<LogSnapshot, StoreError> {
         if !self.is_synced {
-            return Err(StoreError::refused("a backup", "the last batch is not synced yet"));
+            return Err(StoreError::rejected("a backup", "the last batch is not synced yet"));
         }
         let open = |first: u64, used: u64| {
             let name = segment::file_name(first);
             let file =
-                self.dir.open_to_read(&name).map_err(|e| StoreError::refused("a backup", format!("{name}: {e}")))?;
+                self.dir.open_to_read(&name).map_err(|e| StoreError::rejected("a backup", format!("{name}: {e}")))?;
             Ok(FrozenSegment { name, first, used, file })
         };
         // What the last batch does not need may be half removed.
@@ -63,13 +63,13 @@ impl Log {
 }
 
 impl FrozenSegment {
-    fn read(&self, pace: &mut Pace<'_>) -> Result<Vec<u8>, StoreError> {
+    fn read(&self, pace: &mut Throttle<'_>) -> Result<Vec<u8>, StoreError> {
         let mut bytes = vec![0; usize::try_from(self.used).unwrap_or(usize::MAX)];
         let mut at = 0;
         for part in bytes.chunks_mut(READ_BYTES) {
             self.file
                 .read_exact_at(part, at)
-                .map_err(|e| StoreError::refused("a backup", format!("{}: {e}", self.name)))?;
+                .map_err(|e| StoreError::rejected("a backup", format!("{}: {e}", self.name)))?;
             at += part.len() as u64;
             pace(part.len())?;
         }
@@ -79,7 +79,7 @@ impl FrozenSegment {
 
 impl LogSnapshot {
     /// Goes through all changes, in order. They were checked when they were written, and are checked again.
-    fn replay(&self, pace: &mut Pace<'_>, change: &mut Take<'_>) -> Result<(), StoreError> {
+    fn replay(&self, pace: &mut Throttle<'_>, change: &mut Take<'_>) -> Result<(), StoreError> {
         let Identity { key, cluster_id } = &self.identity;
         let mut position = Position::default();
         for segment in &self.segments {
@@ -110,12 +110,12 @@ impl LogSnapshot {
     }
 }
 
-impl Frozen for LogSnapshot {
+impl Snapshot for LogSnapshot {
     fn batch(&self) -> u64 {
         self.last
     }
 
-    fn visit(&mut self, pace: &mut Pace<'_>, visit: &mut Visit<'_>) -> Result<(), StoreError> {
+    fn visit(&mut self, pace: &mut Throttle<'_>, visit: &mut Visit<'_>) -> Result<(), StoreError> {
         let mut newest: HashMap<Chain, u64> = HashMap::new();
         let mut number = 0;
         self.replay(pace, &mut |key, value| {

@@ -5,7 +5,7 @@ use std::fs;
 use super::{tests::*, *};
 use crate::store::Change;
 
-fn read(frozen: &mut dyn Frozen) -> (Entries, usize) {
+fn read(frozen: &mut dyn Snapshot) -> (Entries, usize) {
     let (mut entries, mut bytes) = (Entries::new(), 0);
     let mut pace = |read| {
         bytes += read;

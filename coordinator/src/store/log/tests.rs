@@ -414,7 +414,7 @@ fn what_an_interrupted_first_start_leaves_is_no_obstacle_unless_a_batch_is_in_it
 #[test]
 fn a_payload_that_looks_like_a_batch_or_a_header_is_a_payload() {
     let mut batch = Vec::new();
-    let place = Place { number: 3, ..Place::default() };
+    let place = BatchPosition { number: 3, ..BatchPosition::default() };
     format::encode_batch(&Key::new([1; 16]), &place, &[put("client-99", "x")], &mut batch);
     let header = SegmentHeader { cluster_id: Uuid::nil(), first: 1, bytes: SEGMENT, chain: Chain::default() };
     let block = format::encode_header(&Key::new([1; 16]), &header);

@@ -45,7 +45,7 @@ impl Connection {
     /// The first call connects.
     pub(super) fn new(options: Arc<PostgresOptions>) -> Result<Self, StoreError> {
         let runtime = Builder::new_current_thread().enable_all().build();
-        let runtime = runtime.map_err(|error| StoreError::refused("starting the PostgreSQL client", error))?;
+        let runtime = runtime.map_err(|error| StoreError::rejected("starting the PostgreSQL client", error))?;
         Ok(Self { options, session: None, runtime: Some(runtime) })
     }
 

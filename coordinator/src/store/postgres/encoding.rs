@@ -14,7 +14,7 @@ pub(super) type ChangeRef<'a> = (&'a [u8], Option<&'a [u8]>);
 pub(super) fn encode(changes: &[Change]) -> Result<Vec<u8>, StoreError> {
     let length = |bytes: &[u8]| {
         let length = u32::try_from(bytes.len()).ok().filter(|length| *length != REMOVED);
-        length.ok_or_else(|| StoreError::refused("write", "a record exceeds 4 GiB"))
+        length.ok_or_else(|| StoreError::rejected("write", "a record exceeds 4 GiB"))
     };
     let mut encoded = Vec::with_capacity(4 + changes.iter().map(|change| change.bytes() + 8).sum::<usize>());
     encoded.extend([0; 4]);

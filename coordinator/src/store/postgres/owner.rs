@@ -49,7 +49,7 @@ impl StoreState {
             Self::Moved => "the store was moved to a data directory; serve it there, or set another postgres_schema",
             Self::Accepting => "a restore is unfinished; rerun `ratifyd accept-restore --yes`",
         };
-        Err(StoreError::refused("use of the PostgreSQL store", problem))
+        Err(StoreError::rejected("use of the PostgreSQL store", problem))
     }
 }
 

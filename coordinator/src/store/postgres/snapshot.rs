@@ -6,7 +6,7 @@ use super::{
     owner::Ownership,
     tables::{Order, Tables},
 };
-use crate::store::{Frozen, Pace, StoreError, Visit};
+use crate::store::{Snapshot, StoreError, Throttle, Visit};
 
 #[derive(Debug)]
 pub(super) struct LogSnapshot {
@@ -17,13 +17,13 @@ pub(super) struct LogSnapshot {
     pub(super) _pin: Arc<()>,
 }
 
-impl Frozen for LogSnapshot {
+impl Snapshot for LogSnapshot {
     fn batch(&self) -> u64 {
         self.ownership.last_batch()
     }
 
     /// Reads the newest batch first, so that only keys stay in memory.
-    fn visit(&mut self, pace: &mut Pace<'_>, visit: &mut Visit<'_>) -> Result<(), StoreError> {
+    fn visit(&mut self, pace: &mut Throttle<'_>, visit: &mut Visit<'_>) -> Result<(), StoreError> {
         let mut seen: HashSet<Box<[u8]>> = HashSet::new();
         self.tables.read_log("a backup", &self.ownership, Order::NewestFirst, &mut |_, bytes, changes| {
             pace(bytes)?;

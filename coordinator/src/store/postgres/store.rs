@@ -16,7 +16,7 @@ use super::{
     snapshot::LogSnapshot,
     tables::{Order, Tables},
 };
-use crate::store::{Batch, Claim, Frozen, Store, StoreError, StoreStatus, Visit};
+use crate::store::{Batch, Claim, Snapshot, Store, StoreError, StoreStatus, Visit};
 
 /// A store in a PostgreSQL schema. Its methods block, so do not call them in an async task.
 #[derive(Debug)]
@@ -150,7 +150,7 @@ impl PostgresStore {
     }
 
     fn held(&self) -> Result<Ownership, StoreError> {
-        self.hold.ok_or_else(|| StoreError::refused("use of the PostgreSQL store", "the store is not claimed"))
+        self.hold.ok_or_else(|| StoreError::rejected("use of the PostgreSQL store", "the store is not claimed"))
     }
 
     fn held_by(&self, claim: Claim) -> Result<Ownership, StoreError> {
@@ -209,10 +209,10 @@ impl Store for PostgresStore {
 
     fn write(&mut self, claim: Claim, batch: Batch) -> Result<(), StoreError> {
         let hold = self.held_by(claim)?;
-        let mut extent = self.extent.take().ok_or_else(|| StoreError::refused("write", "the store is not loaded"))?;
+        let mut extent = self.extent.take().ok_or_else(|| StoreError::rejected("write", "the store is not loaded"))?;
         if batch.number != hold.last_batch() + 1 {
             let problem = format!("batch {} does not follow batch {}", batch.number, hold.last_batch());
-            return Err(StoreError::refused("write", problem));
+            return Err(StoreError::rejected("write", problem));
         }
         let needs_from = batch.rewritten_since.or(hold.end.map(|end| end.needs_from)).unwrap_or(batch.number);
         let end = LogEnd { batch: batch.number, needs_from, nonce: claim.nonce };
@@ -235,7 +235,7 @@ impl Store for PostgresStore {
         Ok(())
     }
 
-    fn freeze(&mut self) -> Result<Box<dyn Frozen>, StoreError> {
+    fn freeze(&mut self) -> Result<Box<dyn Snapshot>, StoreError> {
         let tables = Tables::new(self.tables.options.clone())?;
         Ok(Box::new(LogSnapshot { tables, ownership: self.held()?, _pin: self.pin.clone() }))
     }

@@ -59,7 +59,7 @@ impl Tables {
                 }
                 Err(AttemptError::Final(error)) => return Err(error),
                 Err(AttemptError::Setup(problem)) if !retry.retries_setup_errors() => {
-                    return Err(StoreError::refused(action, format!("{}: {problem}", self.options)));
+                    return Err(StoreError::rejected(action, format!("{}: {problem}", self.options)));
                 }
                 Err(AttemptError::Setup(problem) | AttemptError::Temporary(problem)) => problem,
                 Err(AttemptError::NoTables) => {

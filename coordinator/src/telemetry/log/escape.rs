@@ -2,7 +2,7 @@
 
 use std::{borrow::Cow, fmt::Write};
 
-use ratified_protocol::is_steering;
+use ratified_protocol::needs_escaping;
 
 /// How lines are written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -17,13 +17,13 @@ pub enum LogFormat {
 /// The line with its controls, bidirectional ones included, written out; the newline at its end stays.
 pub(super) fn escape_line(text: &str, format: LogFormat) -> Cow<'_, str> {
     let body = text.strip_suffix('\n').unwrap_or(text);
-    if is_printable(body) || !body.chars().any(is_steering) {
+    if is_printable(body) || !body.chars().any(needs_escaping) {
         return Cow::Borrowed(text);
     }
     let mut escaped = String::with_capacity(text.len() + 16);
     for c in body.chars() {
         match format {
-            _ if !is_steering(c) => escaped.push(c),
+            _ if !needs_escaping(c) => escaped.push(c),
             LogFormat::Text => escaped.extend(c.escape_default()),
             LogFormat::Json => {
                 let mut units = [0; 2];

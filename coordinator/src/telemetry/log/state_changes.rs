@@ -3,7 +3,7 @@
 //! State changes, new owners and check-back verdicts are logged at `info`. Fenced owners, and prepared transactions that time
 //! out or exhaust their checks, are logged at `warn`. Text from callers is quoted and escaped.
 
-use ratified_core::{AuditRecord, Checked, Ownership, OwnershipEvent, SubjectRecord, Transition};
+use ratified_core::{AuditRecord, CheckBackEvent, Ownership, OwnershipEvent, SubjectRecord, Transition};
 use ratified_protocol::{EndReason, Generation, Outcome, ShortText, TraceId, TxnState};
 
 /// The target of these lines. Operators filter by it, so it does not follow the module's path.
@@ -36,8 +36,8 @@ pub(crate) fn transition(transition: &Transition, trace: Option<TraceId>, is_qui
 }
 
 /// A check was answered. Which instance did is text of callers: shown escaped.
-pub(crate) fn check_result(checked: &Checked) {
-    let Checked { client, txn_id: txn, group, answer, number, by } = checked;
+pub(crate) fn check_result(checked: &CheckBackEvent) {
+    let CheckBackEvent { client, txn_id: txn, group, answer, number, by } = checked;
     let (answer, by) = (answer.as_str(), shown(by.as_ref()));
     tracing::info!(target: TARGET, %client, %txn, %group, answer, number, by, "check result received");
 }

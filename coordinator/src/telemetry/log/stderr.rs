@@ -54,7 +54,7 @@ fn filter(asked: &str) -> Result<Targets, ParseError> {
 }
 
 /// Says why the process ends: behind the log if there is one, and without waiting long for who reads it.
-pub fn say_last(words: &str) {
+pub fn print_exit_message(words: &str) {
     let words = last_words(words);
     match STDERR.get() {
         Some(lines) => lines.push_exit_message(&words),

@@ -8,7 +8,7 @@ use std::{
 
 use metrics::{Counter, Gauge};
 use metrics_exporter_prometheus::PrometheusRecorder;
-use ratified_cluster::{Partition, routing::Heard};
+use ratified_cluster::{Partition, routing::ForwardFailure};
 use ratified_protocol::PartitionState;
 
 use super::{counter, gauge};
@@ -135,12 +135,12 @@ impl ClusterMetrics {
     }
 
     /// A call was sent on; what came back, if it was no answer.
-    pub(crate) fn record_forward(&self, heard: Option<Heard>) {
+    pub(crate) fn record_forward(&self, heard: Option<ForwardFailure>) {
         let counter = match heard {
             None => &self.answered,
-            Some(Heard::NotOwner) => &self.not_owner,
-            Some(Heard::Unreached) => &self.unreached,
-            Some(Heard::Cut) => &self.cut,
+            Some(ForwardFailure::NotOwner) => &self.not_owner,
+            Some(ForwardFailure::Unreached) => &self.unreached,
+            Some(ForwardFailure::Cut) => &self.cut,
         };
         counter.increment(1);
     }

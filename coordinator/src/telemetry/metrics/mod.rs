@@ -67,7 +67,7 @@ use std::{
 use metrics::{Counter, Gauge, Histogram, Unit};
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle, PrometheusRecorder};
 use ratified_core::{Gauges, Stats};
-use ratified_protocol::{ActKind, EndReason, Outcome, TxnState, WallTime};
+use ratified_protocol::{EndReason, OperatorActionKind, Outcome, TxnState, WallTime};
 
 use self::{cluster::ClusterMetrics, http::HttpMetrics, process::ProcessMetrics};
 pub(crate) use self::{cluster::PartitionFailure, disk::sample_disk_space, http::OpenConnection};
@@ -98,7 +98,7 @@ pub(crate) struct Metrics {
     cluster: OnceLock<ClusterMetrics>,
     counters: Vec<CounterRow>,
     decided: Vec<(Counter, usize, usize)>,
-    acts: Vec<(Counter, ActKind)>,
+    acts: Vec<(Counter, OperatorActionKind)>,
     gauges: Vec<GaugeRow>,
     live: Vec<(Gauge, usize)>,
     preserved: Vec<(Gauge, usize)>,
@@ -226,7 +226,7 @@ impl Metrics {
     /// Whether the store has no room for anything new.
     pub(crate) fn is_low_on_space(&self) -> bool {
         let stores = self.stores.lock().unwrap_or_else(PoisonError::into_inner);
-        stores.iter().filter_map(Weak::upgrade).any(|store| store.is_short())
+        stores.iter().filter_map(Weak::upgrade).any(|store| store.is_low_on_space())
     }
 
     /// A batch was handed over to be synced.
@@ -318,7 +318,7 @@ impl Metrics {
     }
 
     /// An operator's act is durable.
-    pub(crate) fn record_operator_action(&self, act: ActKind) {
+    pub(crate) fn record_operator_action(&self, act: OperatorActionKind) {
         if let Some((counter, _)) = self.acts.iter().find(|(_, known)| *known == act) {
             counter.increment(1);
         }
@@ -352,7 +352,7 @@ impl Metrics {
         let stores: Vec<_> = stores.iter().filter_map(Weak::upgrade).collect();
         if !stores.is_empty() {
             self.store_log_bytes.set(stores.iter().map(|store| store.log_bytes()).sum::<u64>() as f64);
-            self.store_short_of_room.set(f64::from(stores.iter().any(|store| store.is_short())));
+            self.store_short_of_room.set(f64::from(stores.iter().any(|store| store.is_low_on_space())));
         }
         metrics::with_local_recorder(&*self.recorder, || self.http.publish());
         self.process.observe();
@@ -388,10 +388,10 @@ fn by_state(name: &'static str, about: &'static str, states: &[TxnState]) -> Vec
     states.iter().enumerate().map(|(at, state)| (metrics::gauge!(name, "state" => state.as_str()), at)).collect()
 }
 
-fn acts() -> Vec<(Counter, ActKind)> {
+fn acts() -> Vec<(Counter, OperatorActionKind)> {
     let name = "ratified_operator_acts_total";
     metrics::describe_counter!(name, "Operator actions by kind; `ratify audit` has the details.");
-    ActKind::ALL.iter().map(|act| (metrics::counter!(name, "act" => act.as_str()), *act)).collect()
+    OperatorActionKind::ALL.iter().map(|act| (metrics::counter!(name, "act" => act.as_str()), *act)).collect()
 }
 
 fn decided() -> Vec<(Counter, usize, usize)> {

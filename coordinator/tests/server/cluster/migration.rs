@@ -201,7 +201,7 @@ async fn a_store_is_cut_into_partitions_and_made_whole_again() {
     config.data_dir = dir.path().join("back");
     let back = migration::to_dir(&config, &mut |_| {}).await.unwrap();
     assert_eq!(back.store.cluster_id(), moved.store.cluster_id());
-    assert!(back.store.newest_loads() > moved.store.newest_loads());
+    assert!(back.store.max_load_count() > moved.store.max_load_count());
     assert_eq!(backup::check(&config.data_dir).unwrap().findings, []);
     let handle = Coordinator::start(config).await.unwrap();
     for (client, before) in before.iter().enumerate() {

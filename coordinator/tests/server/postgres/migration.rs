@@ -8,7 +8,7 @@ use std::{
 
 use ratified_coordinator::{
     Config, Coordinator,
-    migration::{self, MoveError, Moved, Progress, Step, Tell},
+    migration::{self, MoveError, Moved, Progress, ProgressCallback, Step},
 };
 use ratified_servers::postgres::JOB_ROLE;
 use serde_json::json;
@@ -65,7 +65,7 @@ async fn a_store_moves_in_both_directions_and_only_one_copy_is_served() {
     assert_same_store(&Process::serve(&url).http, &at_first).await;
 }
 
-type Move = fn(&Config, &mut Tell<'_>) -> Result<Moved, MoveError>;
+type Move = fn(&Config, &mut ProgressCallback<'_>) -> Result<Moved, MoveError>;
 
 /// Interrupts a move at each step in turn, and then finishes it.
 fn move_with_interruptions(relocate: Move, config: &Config, check: impl Fn(Step)) {

@@ -3,7 +3,7 @@
 use std::{sync::Barrier, thread, time::Duration};
 
 use ratified_coordinator::store::{
-    Batch, Change, Claim, ErrorKind, Frozen, Store, StoreError,
+    Batch, Change, Claim, ErrorKind, Snapshot, Store, StoreError,
     postgres::{PostgresOptions, PostgresStore},
 };
 use ratified_protocol::LoadNonce;
@@ -21,7 +21,7 @@ fn nonce(number: u128) -> LoadNonce {
     LoadNonce::new(Uuid::from_u128(number))
 }
 
-fn contents(mut frozen: Box<dyn Frozen>) -> Records {
+fn contents(mut frozen: Box<dyn Snapshot>) -> Records {
     let mut records = Records::new();
     let mut visit = |key: &[u8], value: &[u8]| {
         assert_eq!(records.insert(key.to_vec(), value.to_vec()), None);

@@ -2,7 +2,7 @@
 
 use ratified_runtime::{
     AuditStart, CoordinatorApi,
-    protocol::{AuditItem, By, Escaped, Subject},
+    protocol::{AuditActor, AuditItem, Escaped, Subject},
 };
 use tokio::time::sleep;
 
@@ -112,7 +112,7 @@ fn format_subject(subject: &Subject) -> String {
 
 /// Formats the operator's names and address. The credential's name comes first, because the coordinator authenticated
 /// it. The name from `--actor` is unverified.
-fn format_operator(operator: &By) -> String {
+fn format_operator(operator: &AuditActor) -> String {
     let names: Vec<_> = [&operator.name, &operator.actor].into_iter().flatten().map(String::as_str).collect();
     let names = if names.is_empty() { "-".to_owned() } else { names.join(", ") };
     match &operator.address {

@@ -84,6 +84,6 @@ fn embedded_coordinator_api(state: &JobStateArgs) -> Result<Option<CoordinatorAp
         _ => return Err(usage_error("and its job is not running; copy the whole directory instead")),
     };
     // Request batching is off, as for every other command.
-    let options = ApiOptions::default().credential(Credential::token_file(dir.join("token"))).gather(false);
+    let options = ApiOptions::default().credential(Credential::token_file(dir.join("token"))).batching(false);
     Ok(Some(CoordinatorApi::with_options(url.trim(), options)?))
 }

@@ -8,7 +8,7 @@ use std::fmt;
 
 pub use name_pattern::{NamePattern, NameSet};
 use serde::{Deserialize, Serialize};
-pub use token::{TOKEN_PREFIX, check_token, hide_tokens, token_of};
+pub use token::{TOKEN_PREFIX, check_token, encode_token, hide_tokens};
 
 use crate::{
     ids::{CallerName, ClientName, ParticipantName},
@@ -19,7 +19,7 @@ use crate::{
 
 /// A kind of permission.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Right {
+pub enum Permission {
     /// On clients: read their transactions and outcomes.
     Read,
     /// On clients: run transactions. Includes `Read`, and `Apply` for the participant named after the client.
@@ -36,7 +36,7 @@ pub enum Right {
     Admin,
 }
 
-impl Right {
+impl Permission {
     /// The permission's name in the token file.
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -53,31 +53,31 @@ impl Right {
 
 /// A permission that the caller lacks, displayed as `write orders.7` or `metrics`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Missing {
-    right: Right,
+pub struct MissingPermission {
+    right: Permission,
     name: Option<String>,
 }
 
-impl Missing {
+impl MissingPermission {
     /// A missing permission that is not tied to a name.
-    pub const fn any(right: Right) -> Self {
+    pub const fn any(right: Permission) -> Self {
         Self { right, name: None }
     }
 
-    fn over(right: Right, name: &str) -> Self {
+    fn over(right: Permission, name: &str) -> Self {
         Self { right, name: Some(name.to_owned()) }
     }
 }
 
-impl fmt::Display for Missing {
+impl fmt::Display for MissingPermission {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.right.as_str())?;
         self.name.as_ref().map_or(Ok(()), |name| write!(f, " {name}"))
     }
 }
 
-impl From<Missing> for Problem {
-    fn from(missing: Missing) -> Self {
+impl From<MissingPermission> for Problem {
+    fn from(missing: MissingPermission) -> Self {
         Self::new(Code::Forbidden, format!("missing permission `{missing}`; grant it in the coordinator's token_file"))
     }
 }
@@ -86,19 +86,19 @@ impl From<Missing> for Problem {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Grants {
-    /// See [`Right::Read`].
+    /// See [`Permission::Read`].
     pub read: Vec<NamePattern>,
-    /// See [`Right::Write`].
+    /// See [`Permission::Write`].
     pub write: Vec<NamePattern>,
-    /// See [`Right::Enlist`].
+    /// See [`Permission::Enlist`].
     pub enlist: Vec<NamePattern>,
-    /// See [`Right::Apply`].
+    /// See [`Permission::Apply`].
     pub apply: Vec<NamePattern>,
-    /// See [`Right::Operate`].
+    /// See [`Permission::Operate`].
     pub operate: Vec<NamePattern>,
-    /// See [`Right::Metrics`].
+    /// See [`Permission::Metrics`].
     pub metrics: bool,
-    /// See [`Right::Admin`].
+    /// See [`Permission::Admin`].
     pub admin: bool,
 }
 
@@ -112,7 +112,7 @@ impl Grants {
 
 /// An action to authorize.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Act<'a> {
+pub enum RequestedAccess<'a> {
     /// Read a client's transactions or outcomes.
     Read(&'a ClientName),
     /// Open a client or run its transactions.
@@ -135,7 +135,7 @@ pub enum Act<'a> {
 
 /// One caller's permissions, indexed for authorization checks.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Rights {
+pub struct Permissions {
     granted: Grants,
     /// Each with the rights that include it.
     read: NameSet,
@@ -145,7 +145,7 @@ pub struct Rights {
     operate: NameSet,
 }
 
-impl From<Grants> for Rights {
+impl From<Grants> for Permissions {
     fn from(granted: Grants) -> Self {
         let set = |lists: &[&Vec<NamePattern>]| lists.iter().copied().flatten().cloned().collect();
         Self {
@@ -159,7 +159,7 @@ impl From<Grants> for Rights {
     }
 }
 
-impl Rights {
+impl Permissions {
     /// The grants as configured, without implied permissions.
     pub const fn granted(&self) -> &Grants {
         &self.granted
@@ -174,68 +174,72 @@ impl Rights {
     ///
     /// # Errors
     /// The missing permission.
-    pub fn check(&self, act: Act<'_>) -> Result<(), Missing> {
+    pub fn check(&self, act: RequestedAccess<'_>) -> Result<(), MissingPermission> {
         let (right, is_given, name) = match act {
-            Act::Read(client) => (Right::Read, self.read.covers(client.as_str()), client.as_str()),
-            Act::Write(client) => (Right::Write, self.write.covers(client.as_str()), client.as_str()),
-            Act::Enlist(client, participant) => {
+            RequestedAccess::Read(client) => (Permission::Read, self.read.covers(client.as_str()), client.as_str()),
+            RequestedAccess::Write(client) => (Permission::Write, self.write.covers(client.as_str()), client.as_str()),
+            RequestedAccess::Enlist(client, participant) => {
                 let name = participant.as_str();
-                (Right::Enlist, name == client.as_str() || self.enlist.covers(name), name)
+                (Permission::Enlist, name == client.as_str() || self.enlist.covers(name), name)
             }
-            Act::Apply(participant) => (Right::Apply, self.apply.covers(participant.as_str()), participant.as_str()),
-            Act::Decisions(participant) => {
+            RequestedAccess::Apply(participant) => {
+                (Permission::Apply, self.apply.covers(participant.as_str()), participant.as_str())
+            }
+            RequestedAccess::Decisions(participant) => {
                 let name = participant.as_str();
-                (Right::Apply, self.apply.covers(name) || self.operate.covers(name), name)
+                (Permission::Apply, self.apply.covers(name) || self.operate.covers(name), name)
             }
-            Act::OperateClient(client) => (Right::Operate, self.operate.covers(client.as_str()), client.as_str()),
-            Act::OperateParticipant(participant) => {
-                (Right::Operate, self.operate.covers(participant.as_str()), participant.as_str())
+            RequestedAccess::OperateClient(client) => {
+                (Permission::Operate, self.operate.covers(client.as_str()), client.as_str())
             }
-            Act::Metrics => return flag(Right::Metrics, self.granted.metrics),
-            Act::Admin => return flag(Right::Admin, self.granted.admin),
+            RequestedAccess::OperateParticipant(participant) => {
+                (Permission::Operate, self.operate.covers(participant.as_str()), participant.as_str())
+            }
+            RequestedAccess::Metrics => return flag(Permission::Metrics, self.granted.metrics),
+            RequestedAccess::Admin => return flag(Permission::Admin, self.granted.admin),
         };
-        if is_given { Ok(()) } else { Err(Missing::over(right, name)) }
+        if is_given { Ok(()) } else { Err(MissingPermission::over(right, name)) }
     }
 
     /// Checks that the caller may enlist every participant in a `begin` request.
     ///
     /// # Errors
     /// The missing permission.
-    pub fn check_begin(&self, client: &ClientName, request: &BeginRequest) -> Result<(), Missing> {
-        request.participants.as_set().iter().try_for_each(|name| self.check(Act::Enlist(client, name)))
+    pub fn check_begin(&self, client: &ClientName, request: &BeginRequest) -> Result<(), MissingPermission> {
+        request.participants.as_set().iter().try_for_each(|name| self.check(RequestedAccess::Enlist(client, name)))
     }
 
     /// Checks that the caller may enlist the check-back group in a `prepare` request.
     ///
     /// # Errors
     /// The missing permission.
-    pub fn check_prepare(&self, client: &ClientName, request: &PrepareRequest) -> Result<(), Missing> {
-        request.check_back.as_ref().map_or(Ok(()), |asked| self.check(Act::Enlist(client, &asked.group)))
+    pub fn check_prepare(&self, client: &ClientName, request: &PrepareRequest) -> Result<(), MissingPermission> {
+        request.check_back.as_ref().map_or(Ok(()), |asked| self.check(RequestedAccess::Enlist(client, &asked.group)))
     }
 
     /// Authorizes one batch item.
     ///
     /// # Errors
     /// The missing permission.
-    pub fn check_item(&self, client: &ClientName, item: &BatchItem) -> Result<(), Missing> {
+    pub fn check_item(&self, client: &ClientName, item: &BatchItem) -> Result<(), MissingPermission> {
         match &item.op {
             BatchOp::Begin(request) => {
-                self.check(Act::Write(client))?;
+                self.check(RequestedAccess::Write(client))?;
                 self.check_begin(client, request)
             }
             BatchOp::Prepare(request) => {
-                self.check(Act::Write(client))?;
+                self.check(RequestedAccess::Write(client))?;
                 self.check_prepare(client, request)
             }
-            BatchOp::Commit(_) | BatchOp::Abort(_) => self.check(Act::Write(client)),
-            BatchOp::Ack(participant, _) => self.check(Act::Apply(participant)),
-            BatchOp::Get => self.check(Act::Read(client)),
+            BatchOp::Commit(_) | BatchOp::Abort(_) => self.check(RequestedAccess::Write(client)),
+            BatchOp::Ack(participant, _) => self.check(RequestedAccess::Apply(participant)),
+            BatchOp::Get => self.check(RequestedAccess::Read(client)),
         }
     }
 }
 
-const fn flag(right: Right, is_given: bool) -> Result<(), Missing> {
-    if is_given { Ok(()) } else { Err(Missing::any(right)) }
+const fn flag(right: Permission, is_given: bool) -> Result<(), MissingPermission> {
+    if is_given { Ok(()) } else { Err(MissingPermission::any(right)) }
 }
 
 /// The caller's identity and permissions.

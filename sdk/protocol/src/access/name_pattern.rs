@@ -135,7 +135,7 @@ impl NameSet {
     }
 
     /// The `visible` field for a listing of `prefix` filtered to this set; `None` if the filter hides nothing.
-    pub fn cut(&self, prefix: &str) -> Option<Vec<String>> {
+    pub fn visible_patterns(&self, prefix: &str) -> Option<Vec<String>> {
         (!self.covers_prefix(prefix)).then(|| self.0.iter().map(ToString::to_string).collect())
     }
 

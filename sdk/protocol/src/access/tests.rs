@@ -9,7 +9,7 @@ fn set(patterns: &[&str]) -> NameSet {
     patterns.iter().map(|pattern| pattern.parse().unwrap()).collect()
 }
 
-fn rights(grants: serde_json::Value) -> Rights {
+fn rights(grants: serde_json::Value) -> Permissions {
     serde_json::from_value::<Grants>(grants).unwrap().into()
 }
 
@@ -93,18 +93,18 @@ fn each_right_allows_what_the_table_says_and_no_more() {
     let (own, other) = (client("orders.1"), client("orders2"));
     let (itself, shard, stranger) = (participant("orders.1"), participant("shard.1"), participant("elsewhere"));
     let acts = [
-        ("read", Act::Read(&own)),
-        ("write", Act::Write(&own)),
-        ("enlist itself", Act::Enlist(&own, &itself)),
-        ("enlist", Act::Enlist(&own, &shard)),
-        ("apply itself", Act::Apply(&itself)),
-        ("apply", Act::Apply(&shard)),
-        ("decisions itself", Act::Decisions(&itself)),
-        ("decisions", Act::Decisions(&shard)),
-        ("operate", Act::OperateClient(&own)),
-        ("retire", Act::OperateParticipant(&shard)),
-        ("metrics", Act::Metrics),
-        ("admin", Act::Admin),
+        ("read", RequestedAccess::Read(&own)),
+        ("write", RequestedAccess::Write(&own)),
+        ("enlist itself", RequestedAccess::Enlist(&own, &itself)),
+        ("enlist", RequestedAccess::Enlist(&own, &shard)),
+        ("apply itself", RequestedAccess::Apply(&itself)),
+        ("apply", RequestedAccess::Apply(&shard)),
+        ("decisions itself", RequestedAccess::Decisions(&itself)),
+        ("decisions", RequestedAccess::Decisions(&shard)),
+        ("operate", RequestedAccess::OperateClient(&own)),
+        ("retire", RequestedAccess::OperateParticipant(&shard)),
+        ("metrics", RequestedAccess::Metrics),
+        ("admin", RequestedAccess::Admin),
     ];
     let names = json!(["orders.*", "shard.*"]);
     for (granted, allowed) in [
@@ -120,20 +120,25 @@ fn each_right_allows_what_the_table_says_and_no_more() {
         let rights = rights(granted.clone());
         let found: Vec<_> = acts.iter().filter(|(_, act)| rights.check(*act).is_ok()).map(|(name, _)| *name).collect();
         assert_eq!(found, allowed, "{granted}");
-        for act in [Act::Read(&other), Act::Write(&other), Act::Apply(&stranger), Act::OperateClient(&other)] {
+        for act in [
+            RequestedAccess::Read(&other),
+            RequestedAccess::Write(&other),
+            RequestedAccess::Apply(&stranger),
+            RequestedAccess::OperateClient(&other),
+        ] {
             assert!(rights.check(act).is_err(), "{granted} {act:?}");
         }
     }
-    let everything = Rights::from(Grants::all());
+    let everything = Permissions::from(Grants::all());
     assert!(acts.iter().all(|(_, act)| everything.check(*act).is_ok()));
 }
 
 #[test]
 fn what_is_missing_is_named() {
-    let nothing = Rights::from(Grants::default());
-    let missing = nothing.check(Act::Write(&client("orders.7"))).unwrap_err();
+    let nothing = Permissions::from(Grants::default());
+    let missing = nothing.check(RequestedAccess::Write(&client("orders.7"))).unwrap_err();
     assert_eq!(missing.to_string(), "write orders.7");
-    assert_eq!(nothing.check(Act::Metrics).unwrap_err().to_string(), "metrics");
+    assert_eq!(nothing.check(RequestedAccess::Metrics).unwrap_err().to_string(), "metrics");
     assert_eq!(Problem::from(missing).code, Code::Forbidden);
 }
 
@@ -169,7 +174,7 @@ fn each_item_of_a_batch_is_judged_by_what_it_does() {
 
 #[test]
 fn a_token_is_known_by_its_form_and_a_cut_or_mistyped_one_is_not() {
-    let token = token_of(&[7; 32]);
+    let token = encode_token(&[7; 32]);
     assert_eq!(token, "rtf1_BwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwej2CTL");
     assert_eq!(check_token(&token), Ok(()));
     let (cut, longer) = (&token[..token.len() - 1], format!("{token}A"));
@@ -182,7 +187,7 @@ fn a_token_is_known_by_its_form_and_a_cut_or_mistyped_one_is_not() {
 
 #[test]
 fn tokens_are_hidden_wherever_they_stand() {
-    let token = token_of(&[9; 32]);
+    let token = encode_token(&[9; 32]);
     let text = format!("sha256 = \"{token}\", or {token}");
     assert_eq!(hide_tokens(&text), "sha256 = \"rtf1_...\", or rtf1_...");
     assert_eq!(hide_tokens("nothing here"), "nothing here");

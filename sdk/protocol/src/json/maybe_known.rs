@@ -7,7 +7,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use super::deserialize_from_str;
 
 /// An enum whose variants are strings on the wire.
-pub trait Word: Copy + PartialEq + 'static {
+pub trait WireEnum: Copy + PartialEq + 'static {
     /// All variants.
     const WORDS: &'static [Self];
 
@@ -19,14 +19,14 @@ pub trait Word: Copy + PartialEq + 'static {
 ///
 /// Handle an unknown value according to the class of the HTTP status.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Told<T> {
+pub enum MaybeKnown<T> {
     /// A value that this release recognizes.
     Known(T),
     /// An unrecognized value, verbatim.
     Unknown(Box<str>),
 }
 
-impl<T: Word> Told<T> {
+impl<T: WireEnum> MaybeKnown<T> {
     /// The value, if this release recognizes it.
     pub fn known(&self) -> Option<T> {
         match self {
@@ -44,19 +44,19 @@ impl<T: Word> Told<T> {
     }
 }
 
-impl<T> From<T> for Told<T> {
+impl<T> From<T> for MaybeKnown<T> {
     fn from(word: T) -> Self {
         Self::Known(word)
     }
 }
 
-impl<T: Word> PartialEq<T> for Told<T> {
+impl<T: WireEnum> PartialEq<T> for MaybeKnown<T> {
     fn eq(&self, other: &T) -> bool {
         self.known() == Some(*other)
     }
 }
 
-impl<T: Word> fmt::Display for Told<T> {
+impl<T: WireEnum> fmt::Display for MaybeKnown<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Known(word) => f.write_str(word.word()),
@@ -65,13 +65,13 @@ impl<T: Word> fmt::Display for Told<T> {
     }
 }
 
-impl<T: Word> Serialize for Told<T> {
+impl<T: WireEnum> Serialize for MaybeKnown<T> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.serialize_str(self.as_str())
     }
 }
 
-impl<'de, T: Word> Deserialize<'de> for Told<T> {
+impl<'de, T: WireEnum> Deserialize<'de> for MaybeKnown<T> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         deserialize_from_str(deserializer, |text| {
             let known = T::WORDS.iter().find(|word| word.word() == text);
@@ -94,9 +94,9 @@ mod tests {
                 "endReason":"WHIM","colour":"blue"}"#,
         )
         .unwrap();
-        assert_eq!(txn.state, Told::Unknown("SLEEPING".into()));
+        assert_eq!(txn.state, MaybeKnown::Unknown("SLEEPING".into()));
         assert_eq!((txn.state.known(), txn.state.outcome()), (None, None));
-        assert_eq!(txn.end_reason, Some(Told::Unknown("WHIM".into())));
+        assert_eq!(txn.end_reason, Some(MaybeKnown::Unknown("WHIM".into())));
         let written = serde_json::to_value(&txn).unwrap();
         assert_eq!((&written["state"], &written["endReason"]), (&"SLEEPING".into(), &"WHIM".into()));
     }
@@ -113,12 +113,12 @@ mod tests {
     fn every_known_word_is_known_also_as_the_key_of_a_map() {
         for state in TxnState::ALL {
             let text = format!("{{\"{state}\":1}}");
-            let counts: BTreeMap<Told<TxnState>, u64> = serde_json::from_str(&text).unwrap();
+            let counts: BTreeMap<MaybeKnown<TxnState>, u64> = serde_json::from_str(&text).unwrap();
             assert_eq!(counts, BTreeMap::from([(state.into(), 1)]));
             assert_eq!(serde_json::to_string(&counts).unwrap(), text);
         }
         for code in Code::ALL {
-            assert_eq!(serde_json::from_str::<Told<Code>>(&format!("\"{code}\"")).unwrap(), *code);
+            assert_eq!(serde_json::from_str::<MaybeKnown<Code>>(&format!("\"{code}\"")).unwrap(), *code);
         }
     }
 

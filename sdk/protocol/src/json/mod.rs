@@ -8,7 +8,7 @@ mod from_str;
 mod maybe_known;
 mod unique_keys;
 
-pub use self::maybe_known::{Told, Word};
+pub use self::maybe_known::{MaybeKnown, WireEnum};
 pub(crate) use self::{
     from_str::deserialize_from_str,
     unique_keys::{UniqueStringMap, values_with_unique_keys},

@@ -21,12 +21,12 @@ pub struct BatchResult {
 
 impl BatchResult {
     /// The operation succeeded with this status.
-    pub const fn done(status: u16, txn: Txn) -> Self {
+    pub const fn succeeded(status: u16, txn: Txn) -> Self {
         Self { status, txn: Some(txn), problem: None }
     }
 
     /// The operation failed with this error.
-    pub const fn refused(problem: Problem) -> Self {
+    pub const fn rejected(problem: Problem) -> Self {
         Self { status: problem.status, txn: None, problem: Some(problem) }
     }
 }

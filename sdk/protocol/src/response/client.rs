@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::{Preview, Txn};
 use crate::{
     ids::{CheckpointId, ClientName, Epoch, TxnId},
-    json::Told,
+    json::MaybeKnown,
     store::StoreId,
     txn_state::{EndReason, TxnState},
     value::{Payload, WallTime},
@@ -31,7 +31,7 @@ pub struct LastCommitted {
     /// When it became terminal; the time of the decision while acknowledgements are missing.
     pub end_time: WallTime,
     /// The cause of the decision.
-    pub end_reason: Told<EndReason>,
+    pub end_reason: MaybeKnown<EndReason>,
 }
 
 impl LastCommitted {
@@ -101,7 +101,7 @@ pub struct ClientItem {
     /// Its last commit, without payload.
     pub last_committed: Option<LastCommitted>,
     /// How many transactions it has in each state; COMMITTED and ABORTED are those the preserver keeps.
-    pub counts: BTreeMap<Told<TxnState>, u64>,
+    pub counts: BTreeMap<MaybeKnown<TxnState>, u64>,
     /// With `dryRun=true`, the effect that the request would have. The other fields show the unchanged state.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dry_run: Option<Box<Preview>>,
@@ -124,6 +124,6 @@ impl ClientItem {
 
     /// How many transactions it has in this state.
     pub fn count(&self, state: TxnState) -> u64 {
-        self.counts.get(&Told::Known(state)).copied().unwrap_or_default()
+        self.counts.get(&MaybeKnown::Known(state)).copied().unwrap_or_default()
     }
 }

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::json::{Told, Word};
+use crate::json::{MaybeKnown, WireEnum};
 
 /// One coordinator's view of the cluster, which may be stale.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -62,7 +62,7 @@ pub struct PartitionOwner {
     /// The partition number.
     pub partition: u16,
     /// The partition's state.
-    pub state: Told<PartitionState>,
+    pub state: MaybeKnown<PartitionState>,
     /// The owner's URL; `null` without an owner or with the embedded store.
     pub url: Option<String>,
     /// The number of times the partition has been loaded.
@@ -104,7 +104,7 @@ impl PartitionState {
     }
 }
 
-impl Word for PartitionState {
+impl WireEnum for PartitionState {
     const WORDS: &'static [Self] = &Self::ALL;
 
     fn word(self) -> &'static str {

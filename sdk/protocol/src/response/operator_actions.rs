@@ -2,10 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{ActKind, Standing};
+use super::{OperatorActionKind, SubjectState};
 use crate::{
     ids::{ClientName, ParticipantName, TxnId},
-    json::Told,
+    json::MaybeKnown,
     store::StoreId,
     value::WallTime,
 };
@@ -16,11 +16,11 @@ use crate::{
 #[non_exhaustive]
 pub struct Preview {
     /// The action.
-    pub act: Told<ActKind>,
+    pub act: MaybeKnown<OperatorActionKind>,
     /// The subject's current state.
-    pub before: Told<Standing>,
+    pub before: MaybeKnown<SubjectState>,
     /// The resulting state; equal to `before` if nothing would change.
-    pub after: Told<Standing>,
+    pub after: MaybeKnown<SubjectState>,
     /// The number of transactions or outcomes affected.
     pub affected: u64,
     /// A human-readable description of the effect on the job.
@@ -29,7 +29,13 @@ pub struct Preview {
 
 impl Preview {
     /// Creates a preview.
-    pub fn new(act: ActKind, before: Standing, after: Standing, affected: u64, means: String) -> Self {
+    pub fn new(
+        act: OperatorActionKind,
+        before: SubjectState,
+        after: SubjectState,
+        affected: u64,
+        means: String,
+    ) -> Self {
         Self { act: act.into(), before: before.into(), after: after.into(), affected, means }
     }
 
@@ -63,7 +69,7 @@ pub struct Subject {
 // `expecting` keeps the text of decoding errors independent of the name of this type.
 #[serde(rename_all = "camelCase", expecting = "struct By")]
 #[non_exhaustive]
-pub struct By {
+pub struct AuditActor {
     /// The authenticated name from `token_file`.
     #[serde(default)]
     pub name: Option<String>,
@@ -92,31 +98,37 @@ pub struct AuditItem {
     /// The time of the action.
     pub time: WallTime,
     /// The action.
-    pub act: Told<ActKind>,
+    pub act: MaybeKnown<OperatorActionKind>,
     /// The subject of the action.
     pub subject: Subject,
     /// The operator.
-    pub by: By,
+    pub by: AuditActor,
     /// The operator's reason.
     pub reason: Option<String>,
     /// The subject's state before the action.
-    pub before: Told<Standing>,
+    pub before: MaybeKnown<SubjectState>,
     /// The subject's state after the action.
-    pub after: Told<Standing>,
+    pub after: MaybeKnown<SubjectState>,
     /// The number of transactions or outcomes affected.
     pub affected: u64,
 }
 
 impl AuditItem {
     /// Creates an item without subject, operator or reason.
-    pub fn new(number: u64, time: WallTime, act: ActKind, before: Standing, after: Standing) -> Self {
+    pub fn new(
+        number: u64,
+        time: WallTime,
+        act: OperatorActionKind,
+        before: SubjectState,
+        after: SubjectState,
+    ) -> Self {
         Self {
             number,
             partition: None,
             time,
             act: act.into(),
             subject: Subject::default(),
-            by: By::default(),
+            by: AuditActor::default(),
             reason: None,
             before: before.into(),
             after: after.into(),

@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{json::Word, txn_state::TxnState};
+use crate::{json::WireEnum, txn_state::TxnState};
 
 macro_rules! words {
     ($($(#[$doc:meta])* $name:ident { $($(#[$about:meta])* $variant:ident = $word:literal,)* })*) => {$(
@@ -24,7 +24,7 @@ macro_rules! words {
             }
         }
 
-        impl Word for $name {
+        impl WireEnum for $name {
             const WORDS: &'static [Self] = Self::ALL;
 
             fn word(self) -> &'static str {
@@ -42,7 +42,7 @@ macro_rules! words {
 
 words! {
     /// A kind of operator action.
-    ActKind {
+    OperatorActionKind {
         /// Decides a transaction.
         Resolve = "RESOLVE",
         /// Stops waiting for a participant.
@@ -60,7 +60,7 @@ words! {
     }
 
     /// The state of a transaction, participant, client or store before or after an operator action.
-    Standing {
+    SubjectState {
         /// A transaction that is OPEN.
         Open = "OPEN",
         /// A transaction that is PREPARED.
@@ -118,7 +118,7 @@ words! {
     }
 }
 
-impl From<TxnState> for Standing {
+impl From<TxnState> for SubjectState {
     fn from(state: TxnState) -> Self {
         match state {
             TxnState::Open => Self::Open,
@@ -138,13 +138,13 @@ mod tests {
     #[test]
     fn a_transaction_stands_where_its_state_says() {
         for state in TxnState::ALL {
-            assert_eq!(Standing::from(state).as_str(), state.as_str());
+            assert_eq!(SubjectState::from(state).as_str(), state.as_str());
         }
     }
 
     #[test]
     fn names_on_the_wire_and_in_logs_agree() {
-        for word in Standing::ALL {
+        for word in SubjectState::ALL {
             assert_eq!(serde_json::to_string(word).ok(), Some(format!("\"{word}\"")));
         }
     }

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::Preview;
 use crate::{
     ids::{ClientName, ParticipantName, TxnId},
-    json::Told,
+    json::MaybeKnown,
     txn_state::Outcome,
     value::Payload,
 };
@@ -20,7 +20,7 @@ pub struct Decision {
     /// The transaction id.
     pub txn_id: TxnId,
     /// The outcome to apply.
-    pub outcome: Told<Outcome>,
+    pub outcome: MaybeKnown<Outcome>,
     /// As given at `prepare`, or at `commit` from OPEN.
     pub payload: Option<Payload>,
 }

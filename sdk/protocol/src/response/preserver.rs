@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::LastCommitted;
 use crate::{
     ids::{CheckpointId, ClientName, TxnId},
-    json::Told,
+    json::MaybeKnown,
     txn_state::{EndReason, Outcome},
     value::WallTime,
 };
@@ -18,9 +18,9 @@ pub struct PreservedOutcome {
     /// The transaction id.
     pub txn_id: TxnId,
     /// COMMITTING counts as COMMITTED, ABORTING as ABORTED (PIP-255).
-    pub outcome: Told<Outcome>,
+    pub outcome: MaybeKnown<Outcome>,
     /// The cause of the decision.
-    pub end_reason: Told<EndReason>,
+    pub end_reason: MaybeKnown<EndReason>,
     /// The checkpoint it was prepared or committed with.
     pub checkpoint_id: Option<CheckpointId>,
     /// When it became terminal; absent while acknowledgements are missing.

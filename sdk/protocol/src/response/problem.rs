@@ -8,7 +8,7 @@ use super::Txn;
 use crate::{
     escaped::Escaped,
     ids::Epoch,
-    json::{Told, Word},
+    json::{MaybeKnown, WireEnum},
 };
 
 /// The media type of a [`Problem`].
@@ -16,7 +16,7 @@ pub const PROBLEM_MEDIA_TYPE: &str = "application/problem+json";
 
 macro_rules! codes {
     ($($(#[$doc:meta])* $variant:ident = $name:literal, $status:literal, $retryable:literal, $last_word:literal, $title:literal;)*) => {
-        /// The error codes that this version knows. A response may carry a newer one; see [`Told`].
+        /// The error codes that this version knows. A response may carry a newer one; see [`MaybeKnown`].
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
         pub enum Code {
             $($(#[$doc])* #[serde(rename = $name)] $variant,)*
@@ -117,7 +117,7 @@ codes! {
     ShuttingDown = "SHUTTING_DOWN", 503, true, false, "The coordinator is shutting down";
 }
 
-impl Word for Code {
+impl WireEnum for Code {
     const WORDS: &'static [Self] = Self::ALL;
 
     fn word(self) -> &'static str {
@@ -148,7 +148,7 @@ pub struct Problem {
     #[serde(default)]
     pub detail: String,
     /// The machine-readable error code.
-    pub code: Told<Code>,
+    pub code: MaybeKnown<Code>,
     /// Whether the same request may succeed later.
     #[serde(default)]
     pub retryable: bool,
@@ -189,7 +189,7 @@ impl Problem {
     }
 
     /// Whether a retry may succeed. An unknown code is retryable if its status is 429 or 5xx.
-    pub fn may_pass(&self) -> bool {
+    pub fn is_retryable(&self) -> bool {
         self.code.known().map_or(self.status == 429 || self.status >= 500, Code::is_retryable)
     }
 

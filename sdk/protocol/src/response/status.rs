@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    json::Told,
+    json::MaybeKnown,
     txn_state::{Outcome, TxnState},
     value::WallTime,
 };
@@ -58,9 +58,9 @@ pub struct Totals {
     /// Tombstones of forgotten clients.
     pub tombstones: u64,
     /// Unfinished transactions by state.
-    pub transactions: BTreeMap<Told<TxnState>, u64>,
+    pub transactions: BTreeMap<MaybeKnown<TxnState>, u64>,
     /// Preserved outcomes.
-    pub outcomes: BTreeMap<Told<Outcome>, u64>,
+    pub outcomes: BTreeMap<MaybeKnown<Outcome>, u64>,
     /// Pending participant acknowledgements.
     pub pending_acks: u64,
     /// Requests waiting for the writer.

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{ChoiceKind, Txn, WaitsForKind};
-use crate::{ids::ParticipantName, json::Told};
+use crate::{ids::ParticipantName, json::MaybeKnown};
 
 /// What an unfinished transaction waits for.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -11,7 +11,7 @@ use crate::{ids::ParticipantName, json::Told};
 #[non_exhaustive]
 pub struct WaitsFor {
     /// The kind of event awaited.
-    pub kind: Told<WaitsForKind>,
+    pub kind: MaybeKnown<WaitsForKind>,
     /// With ACKS: the participants that have not acknowledged.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub participants: Vec<ParticipantName>,
@@ -33,7 +33,7 @@ impl WaitsFor {
 #[non_exhaustive]
 pub struct Choice {
     /// The step.
-    pub choice: Told<ChoiceKind>,
+    pub choice: MaybeKnown<ChoiceKind>,
     /// A human-readable description of the effect on the job.
     pub means: String,
 }

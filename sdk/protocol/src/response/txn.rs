@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::{CheckBackState, Preview};
 use crate::{
     ids::{CheckpointId, ClientName, Epoch, ParticipantName, TxnId},
-    json::Told,
+    json::MaybeKnown,
     txn_state::{EndReason, TxnState},
     value::{Labels, Payload, WallTime},
 };
@@ -20,7 +20,7 @@ pub struct Txn {
     /// The transaction id.
     pub txn_id: TxnId,
     /// The current state.
-    pub state: Told<TxnState>,
+    pub state: MaybeKnown<TxnState>,
     /// Whether the request was a repeat and changed nothing.
     #[serde(default)]
     pub replayed: bool,
@@ -47,7 +47,7 @@ pub struct Txn {
     pub deadline_in_ms: Option<u64>,
     /// The cause of the decision.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub end_reason: Option<Told<EndReason>>,
+    pub end_reason: Option<MaybeKnown<EndReason>>,
     /// The participants and their acknowledgement status.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub participants: Option<Vec<ParticipantState>>,
@@ -124,11 +124,11 @@ pub struct EventItem {
     /// The transaction.
     pub txn_id: TxnId,
     /// The previous state; `null` for a new transaction.
-    pub from: Option<Told<TxnState>>,
+    pub from: Option<MaybeKnown<TxnState>>,
     /// The new state.
-    pub to: Told<TxnState>,
+    pub to: MaybeKnown<TxnState>,
     /// Who or what decided; `null` before a decision.
-    pub end_reason: Option<Told<EndReason>>,
+    pub end_reason: Option<MaybeKnown<EndReason>>,
 }
 
 impl EventItem {

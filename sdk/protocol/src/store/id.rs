@@ -69,7 +69,7 @@ impl StoreId {
     }
 
     /// The greatest load count of any partition.
-    pub fn newest_loads(&self) -> u64 {
+    pub fn max_load_count(&self) -> u64 {
         self.parts().map(|(_, loads)| loads).max().unwrap_or_default()
     }
 

@@ -201,7 +201,8 @@ impl Endpoints {
     pub(super) fn record_response(&self, by: &Arc<Endpoint>, client: Option<&ClientName>, reply: &RawResponse) {
         let mut learnt = self.lock();
         learnt.silent.remove(by.base.as_str());
-        let Some(partition) = reply.store.as_deref().and_then(crate::store_identity::MetStore::single_partition) else {
+        let Some(partition) = reply.store.as_deref().and_then(crate::store_identity::StoreIdentity::single_partition)
+        else {
             return;
         };
         if let Some(client) = client.filter(|client| learnt.partitions.get(*client) != Some(&partition)) {
@@ -304,7 +305,7 @@ mod tests {
     use super::*;
     use crate::{
         api::connection::{response::Body, transport},
-        store_identity::MetStore,
+        store_identity::StoreIdentity,
     };
 
     const A: &str = "http://a:1/";
@@ -331,7 +332,7 @@ mod tests {
 
         /// The first that is asked about a client answers, and names this owner of this partition, if it is another.
         fn answers(&self, client: &ClientName, partition: u16, owner: &str) {
-            let store: MetStore = format!("0190f2c4-7a61-4c3e-9d0a-0d0f6b1c2e3f.{partition}:5").parse().unwrap();
+            let store: StoreIdentity = format!("0190f2c4-7a61-4c3e-9d0a-0d0f6b1c2e3f.{partition}:5").parse().unwrap();
             let owner = Some(owner).filter(|owner| !owner.is_empty()).map(|owner| Arc::new(owner.parse().unwrap()));
             let reply = RawResponse {
                 status: 200,

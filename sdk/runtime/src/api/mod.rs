@@ -50,7 +50,7 @@ use self::{
 use crate::{
     backoff::{RetryDelays, RetryLimit},
     error::{ApiError, Cause},
-    store_identity::MetStore,
+    store_identity::StoreIdentity,
 };
 
 /// An HTTP client for a coordinator or a cluster. Clones share connections and the observed store identity.
@@ -208,7 +208,7 @@ impl CoordinatorApi {
     }
 
     /// The store identity and the greatest load counts observed so far.
-    pub fn known_store(&self) -> Option<MetStore> {
+    pub fn known_store(&self) -> Option<StoreIdentity> {
         self.store_tracker.known()
     }
 
@@ -216,7 +216,7 @@ impl CoordinatorApi {
     ///
     /// # Errors
     /// [`ApiError::StoreChanged`] if `store` conflicts with what this client has observed. Stop the job.
-    pub fn expect_store(&self, store: &MetStore) -> Result<(), ApiError> {
+    pub fn expect_store(&self, store: &StoreIdentity) -> Result<(), ApiError> {
         self.store_tracker.expect_store(store)
     }
 
@@ -227,7 +227,7 @@ impl CoordinatorApi {
 
     /// The same calls for another Tokio runtime. A pooled connection only works while the runtime that has opened it runs.
     pub(crate) fn with_own_connections(&self) -> Self {
-        match Self::with_options(&self.endpoints.urls().join(","), self.options.clone().gather(false)) {
+        match Self::with_options(&self.endpoints.urls().join(","), self.options.clone().batching(false)) {
             Ok(own) => Self { store_tracker: self.store_tracker.clone(), ..own },
             Err(error) => {
                 tracing::warn!(%error, "cannot connect separately for keep-alives; they stop while the program blocks");

@@ -67,7 +67,7 @@ impl ApiOptions {
     /// Concurrent calls go through `POST /v1/batch`. A lone call is sent immediately. Another request starts when 16 calls are
     /// waiting or one has taken 250 ms, with at most four in flight.
     #[must_use]
-    pub fn gather(mut self, gather: bool) -> Self {
+    pub fn batching(mut self, gather: bool) -> Self {
         self.gather = gather;
         self
     }

@@ -10,13 +10,13 @@ use uuid::Uuid;
 
 use crate::{
     error::ApiError,
-    store_identity::{MetStore, PartitionKey},
+    store_identity::{PartitionKey, StoreIdentity},
 };
 
 /// What was known of the store when a request was sent.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct StoreExpectation {
-    known: Option<Arc<MetStore>>,
+    known: Option<Arc<StoreIdentity>>,
     header: Option<Arc<KnownStoreHeader>>,
 }
 
@@ -47,9 +47,9 @@ pub(crate) struct StoreTracker {
 #[derive(Debug, Default)]
 struct State {
     /// The greatest loads met, of each partition alone.
-    greatest: Option<Arc<MetStore>>,
+    greatest: Option<Arc<StoreIdentity>>,
     /// Other stores that somebody else has met, before any has answered: the one that answers must be restored from them.
-    others: Vec<MetStore>,
+    others: Vec<StoreIdentity>,
     has_answered: bool,
     /// Loads that somebody else has met, of which the coordinator was not asked yet whether it had them.
     unconfirmed: Vec<KnownStore>,
@@ -57,7 +57,7 @@ struct State {
     said: BTreeMap<PartitionKey, Arc<KnownStoreHeader>>,
     /// Stores that this one was restored from, and an operator accepts that.
     accepted: BTreeSet<Uuid>,
-    stopped: Option<Box<(MetStore, MetStore)>>,
+    stopped: Option<Box<(StoreIdentity, StoreIdentity)>>,
 }
 
 impl State {
@@ -76,7 +76,7 @@ impl State {
         Some(said)
     }
 
-    fn merge(&mut self, met: &MetStore) {
+    fn merge(&mut self, met: &StoreIdentity) {
         match &mut self.greatest {
             Some(greatest) if **greatest == *met => {}
             Some(greatest) => Arc::make_mut(greatest).merge(met),
@@ -84,7 +84,7 @@ impl State {
         }
     }
 
-    fn stop(&mut self, known: MetStore, met: MetStore) -> ApiError {
+    fn stop(&mut self, known: StoreIdentity, met: StoreIdentity) -> ApiError {
         self.stopped.get_or_insert_with(|| Box::new((known.clone(), met.clone())));
         ApiError::StoreChanged { known, met }
     }
@@ -92,7 +92,7 @@ impl State {
 
 impl StoreTracker {
     /// The greatest loads met.
-    pub(crate) fn known(&self) -> Option<MetStore> {
+    pub(crate) fn known(&self) -> Option<StoreIdentity> {
         self.lock().greatest.as_deref().cloned()
     }
 
@@ -115,11 +115,11 @@ impl StoreTracker {
     pub(crate) fn observe(
         &self,
         sent: &StoreExpectation,
-        met: &MetStore,
+        met: &StoreIdentity,
         accepted: &[StoreId],
     ) -> Result<(), ApiError> {
         let mut state = self.lock();
-        let is_before = |known: &MetStore| {
+        let is_before = |known: &StoreIdentity| {
             let before = known.cluster_id();
             before != met.cluster_id() && accepted.iter().any(|from| from.cluster_id() == before)
         };
@@ -129,14 +129,14 @@ impl StoreTracker {
         }
         state.has_answered = true;
         let (before, same): (Vec<_>, Vec<_>) = std::mem::take(&mut state.others).into_iter().partition(is_before);
-        state.accepted.extend(before.iter().map(MetStore::cluster_id));
+        state.accepted.extend(before.iter().map(StoreIdentity::cluster_id));
         if let Some(known) = same.into_iter().find(|known| known.is_invalid_successor(met)) {
             return Err(state.stop(known, met.clone()));
         }
         let went_back = sent.known.as_ref().filter(|known| !state.accepted.contains(&known.cluster_id()));
         let went_back = went_back.filter(|known| known.is_invalid_successor(met));
         let other = state.greatest.as_ref().filter(|known| known.conflicts_with(met));
-        if let Some(known) = went_back.or(other).map(|known| MetStore::clone(known)) {
+        if let Some(known) = went_back.or(other).map(|known| StoreIdentity::clone(known)) {
             return Err(state.stop(known, met.clone()));
         }
         state.unconfirmed.retain(|known| !sent.asks_about(known) || !met.includes_partition_of(known));
@@ -146,7 +146,7 @@ impl StoreTracker {
 
     /// Whether an answer about a client may be that of an owner which was overtaken and does not know it yet: it names an older
     /// load of its partition than is known, and was not asked whether it had that one. The caller must ask again, and say it.
-    pub(crate) fn may_be_from_fenced_owner(&self, sent: &StoreExpectation, met: &MetStore) -> bool {
+    pub(crate) fn may_be_from_fenced_owner(&self, sent: &StoreExpectation, met: &StoreIdentity) -> bool {
         let known = sent.known.as_ref().filter(|known| sent.header.is_none() && known.cluster_id() == met.cluster_id());
         known.is_some_and(|known| {
             known.is_invalid_successor(met) && known.known_store_for(met.single_partition()).is_some()
@@ -154,13 +154,13 @@ impl StoreTracker {
     }
 
     /// The coordinator says that its store is not the one the request knew.
-    pub(crate) fn record_store_changed(&self, sent: &StoreExpectation, met: &MetStore) -> ApiError {
+    pub(crate) fn record_store_changed(&self, sent: &StoreExpectation, met: &StoreIdentity) -> ApiError {
         let known = sent.header.as_ref().map_or_else(|| met.clone(), |said| said.known.clone().into());
         self.lock().stop(known, met.clone())
     }
 
     /// Makes known what somebody else has met: the next request asks the coordinator whether it had that load.
-    pub(crate) fn expect_store(&self, met: &MetStore) -> Result<(), ApiError> {
+    pub(crate) fn expect_store(&self, met: &StoreIdentity) -> Result<(), ApiError> {
         let mut state = self.lock();
         if state.accepted.contains(&met.cluster_id()) {
             return Ok(());
@@ -191,12 +191,12 @@ impl StoreTracker {
 mod tests {
     use super::*;
 
-    fn met(cluster: u8, loads: &str, nonce: Option<u8>) -> MetStore {
+    fn met(cluster: u8, loads: &str, nonce: Option<u8>) -> StoreIdentity {
         let nonce = nonce.map_or(String::new(), |n| format!(".6ba7b8109dad41d180b400c04fd430{n:02x}"));
         format!("0190f2c4-7a61-4c3e-9d0a-0d0f6b1c2e{cluster:02x}.{loads}{nonce}").parse().unwrap()
     }
 
-    fn observe(tracker: &StoreTracker, met: &MetStore) -> Result<(), ApiError> {
+    fn observe(tracker: &StoreTracker, met: &StoreIdentity) -> Result<(), ApiError> {
         tracker.observe(&tracker.expectation_for(None)?, met, &[])
     }
 
@@ -271,7 +271,7 @@ mod tests {
                 expected.iter().for_each(|store| tracker.expect_store(store).unwrap());
                 tracker
             };
-            let answered = |met: &MetStore, accepted: &[StoreId]| {
+            let answered = |met: &StoreIdentity, accepted: &[StoreId]| {
                 let tracker = expecting();
                 tracker.observe(&tracker.expectation_for(None)?, met, accepted).map(|()| tracker.known())
             };

@@ -274,8 +274,8 @@ async fn begin_gives_up_at_its_deadline_and_commit_does_not() {
     assert_eq!(server.asked().len(), 51);
 }
 
-fn loads(store: &MetStore) -> u64 {
-    store.newest_loads()
+fn loads(store: &StoreIdentity) -> u64 {
+    store.max_load_count()
 }
 
 #[tokio::test]

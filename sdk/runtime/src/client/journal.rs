@@ -13,7 +13,7 @@ use super::{LastCommit, TxnError, release::ReleaseReason};
 use crate::{
     error::{ApiError, Cause},
     pending::{FileStore, PendingLog, PendingStore as _},
-    store_identity::MetStore,
+    store_identity::StoreIdentity,
 };
 
 /// The handle of this entry is the id of the last commit. A snapshot of a running coordinator has the same store identity as
@@ -27,7 +27,7 @@ pub(super) struct Journal {
     file: PathBuf,
     log: Arc<dyn PendingLog>,
     last_commit_entry: TxnId,
-    last_recorded_store: Mutex<Option<MetStore>>,
+    last_recorded_store: Mutex<Option<StoreIdentity>>,
     commit_recording_lock: Mutex<()>,
     restored: BTreeSet<TxnId>,
     fenced: OnceLock<TxnError>,
@@ -49,7 +49,7 @@ impl Journal {
     }
 
     /// `None` if the client has never run.
-    pub(super) fn recorded_store(&self) -> Option<MetStore> {
+    pub(super) fn recorded_store(&self) -> Option<StoreIdentity> {
         self.log.contents().store
     }
 
@@ -68,7 +68,7 @@ impl Journal {
         TxnId::from_bytes(handle.try_into().ok()?).ok()
     }
 
-    fn is_other_store(&self, store: Option<&MetStore>) -> bool {
+    fn is_other_store(&self, store: Option<&StoreIdentity>) -> bool {
         self.recorded_store().zip(store).is_some_and(|(earlier, now)| earlier.cluster_id() != now.cluster_id())
     }
 
@@ -78,7 +78,7 @@ impl Journal {
     pub(super) async fn resume(
         &mut self,
         opened: &OpenAnswer,
-        store: Option<MetStore>,
+        store: Option<StoreIdentity>,
         accepted_losses: &[TxnId],
     ) -> Result<(), TxnError> {
         if let Some(ReleaseReason::CommitsLost(id)) = ReleaseReason::from_owner(opened.previous_owner.as_deref()) {
@@ -119,7 +119,7 @@ impl Journal {
     /// Records what a waiting copy has read, so that it too notices a lost or restored store when it takes over.
     pub(super) async fn record_observation(
         &self,
-        store: Option<MetStore>,
+        store: Option<StoreIdentity>,
         commit: Option<TxnId>,
     ) -> Result<(), TxnError> {
         if self.recorded_store().is_none() {
@@ -138,7 +138,7 @@ impl Journal {
         }
     }
 
-    async fn record_store(&self, store: Option<MetStore>) -> Result<(), TxnError> {
+    async fn record_store(&self, store: Option<StoreIdentity>) -> Result<(), TxnError> {
         let mut noted = self.last_recorded_store.lock().await;
         if let Some(store) = store.filter(|store| noted.as_ref() != Some(store)) {
             self.log.note_store(store.clone()).await?;
@@ -147,7 +147,7 @@ impl Journal {
         Ok(())
     }
 
-    pub(super) async fn begin(&self, id: TxnId, store: Option<MetStore>) -> Result<(), TxnError> {
+    pub(super) async fn begin(&self, id: TxnId, store: Option<StoreIdentity>) -> Result<(), TxnError> {
         self.record_store(store).await?;
         Ok(self.log.begin(id).await?)
     }

@@ -1,7 +1,7 @@
 //! Why the runtime stopped. Each variant says what the caller must do.
 
 use ratified_protocol::{
-    CheckpointId, ClientItem, ClientName, Code, EndReason, Epoch, Escaped, IdError, ShortText, Told, TxnId,
+    CheckpointId, ClientItem, ClientName, Code, EndReason, Epoch, Escaped, IdError, MaybeKnown, ShortText, TxnId,
 };
 use thiserror::Error;
 
@@ -73,7 +73,7 @@ pub enum RuntimeError {
         /// The transaction.
         txn_id: TxnId,
         /// The reason for the abort, if known.
-        end_reason: Option<Told<EndReason>>,
+        end_reason: Option<MaybeKnown<EndReason>>,
     },
     /// The outcome of a transaction that had to be committed is no longer kept. An operator must look into the sink.
     #[error(

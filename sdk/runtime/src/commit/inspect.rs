@@ -1,6 +1,8 @@
 //! Reads a client's state from the coordinator and the destination for a command. It fences nothing and writes nothing.
 
-use ratified_protocol::{ClientItem, ClientName, Epoch, LastCommitted, Payload, Told, TxnId, TxnState, deciding_sink};
+use ratified_protocol::{
+    ClientItem, ClientName, Epoch, LastCommitted, MaybeKnown, Payload, TxnId, TxnState, deciding_sink,
+};
 
 use super::{
     authority::{HeadLog, Outcomes, client_item},
@@ -170,7 +172,7 @@ impl Inspector {
         let limit = self.limit_for(client).await;
         let attempt = || async {
             let (mut found, unfinished) = self.session.authority.read(&self.session, limit, client).await?;
-            found.pending = unfinished.iter().filter(|txn| txn.state != Told::Known(TxnState::Open)).count();
+            found.pending = unfinished.iter().filter(|txn| txn.state != MaybeKnown::Known(TxnState::Open)).count();
             let epoch = found.item.as_ref().map_or(Epoch::new(0), |item| item.epoch);
             let claim = WriterClaim::new(&self.session, client, epoch);
             found.holder = self.holder(&claim, found.item.as_ref(), &claim.records.list().await?).await?;
@@ -184,7 +186,7 @@ impl Inspector {
         let (mut found, unfinished) = self.session.authority.read(&self.session, limit, client).await?;
         let mut ledger = Ledger::load(session, limit, &found.lineage, &unfinished).await?;
         ledger.accepted = ledger.accepted.max(self.settings.accepted_through);
-        let prepared = unfinished.iter().filter(|txn| txn.state == Told::Known(TxnState::Prepared));
+        let prepared = unfinished.iter().filter(|txn| txn.state == MaybeKnown::Known(TxnState::Prepared));
         found.undecided = prepared.map(|txn| txn.txn_id).find(|txn| ledger.undecided.contains_key(txn));
         found.undecided_payload = found.undecided.and_then(|txn| ledger.undecided.get(&txn).cloned());
         found.pending = ledger.decided.len() + usize::from(found.undecided.is_some());

@@ -2,7 +2,7 @@
 
 use std::{fmt, str::FromStr, sync::Arc};
 
-use ratified_protocol::{CheckpointId, ClientName, EndReason, IdError, MAX_NAME_CHARS, Told, TxnId};
+use ratified_protocol::{CheckpointId, ClientName, EndReason, IdError, MAX_NAME_CHARS, MaybeKnown, TxnId};
 
 use super::error::RuntimeError;
 use crate::connector::Slot;
@@ -118,7 +118,7 @@ impl Lost {
     /// The kind of loss an error tells of, if it does.
     pub(crate) fn from_error(error: &RuntimeError) -> Option<Self> {
         match error {
-            RuntimeError::TxnAborted { end_reason: Some(Told::Known(EndReason::Fenced)), .. }
+            RuntimeError::TxnAborted { end_reason: Some(MaybeKnown::Known(EndReason::Fenced)), .. }
             | RuntimeError::Fenced { .. } => Some(Self::Fenced),
             RuntimeError::TxnAborted { .. } => Some(Self::Aborted),
             RuntimeError::TxnExpired { .. } => Some(Self::Expired),

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use ratified_protocol::{ClientName, EndReason, Epoch, ShortText, Told, TxnId};
+use ratified_protocol::{ClientName, EndReason, Epoch, MaybeKnown, ShortText, TxnId};
 
 use super::{
     authority::{Authority, find_owner},
@@ -106,7 +106,7 @@ impl Session {
             RuntimeError::Fenced { client, current_epoch, owner, .. } => {
                 RuntimeError::Fenced { client, this, current_epoch, owner }
             }
-            RuntimeError::TxnAborted { client, end_reason: Some(Told::Known(EndReason::Fenced)), .. } => {
+            RuntimeError::TxnAborted { client, end_reason: Some(MaybeKnown::Known(EndReason::Fenced)), .. } => {
                 let item = match self.authority.coordinator() {
                     Some(coordinator) => find_owner(coordinator, &client).await.unwrap_or_default(),
                     None => None,

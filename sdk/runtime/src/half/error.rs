@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use ratified_protocol::{ClientName, Code, EndReason, Escaped, IdError, Problem, Told};
+use ratified_protocol::{ClientName, Code, EndReason, Escaped, IdError, MaybeKnown, Problem};
 use thiserror::Error;
 
 use super::HalfId;
@@ -44,7 +44,7 @@ pub enum HalfError {
         /// The message.
         id: HalfId,
         /// The reason for the abort.
-        end_reason: Option<Told<EndReason>>,
+        end_reason: Option<MaybeKnown<EndReason>>,
     },
     /// The message was already committed and cannot be rolled back.
     #[error("the message {id} is committed and cannot be rolled back; send a compensating message")]
@@ -80,7 +80,7 @@ pub enum HalfError {
     },
 }
 
-fn because(reason: Option<&Told<EndReason>>) -> impl fmt::Display {
+fn because(reason: Option<&MaybeKnown<EndReason>>) -> impl fmt::Display {
     reason.map_or_else(String::new, |reason| format!(" ({reason})"))
 }
 

@@ -83,7 +83,7 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use ratified_protocol::{ClientName, EndReason, Epoch, Outcome, ParticipantName, Told};
+use ratified_protocol::{ClientName, EndReason, Epoch, MaybeKnown, Outcome, ParticipantName};
 use tokio::sync::watch;
 
 use self::{
@@ -118,7 +118,7 @@ pub enum HalfState {
     /// The message is published, or will be.
     Committed,
     /// The message was discarded, for this reason.
-    Rollback(Option<Told<EndReason>>),
+    Rollback(Option<MaybeKnown<EndReason>>),
 }
 
 /// One instance of a service that sends half messages. If it is dropped, the group finishes its messages.

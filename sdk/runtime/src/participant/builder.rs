@@ -98,7 +98,7 @@ impl<S: TwoPhaseSink> ParticipantBuilder<S> {
     /// Sets how long `open` waits for an unavailable resource; 10 seconds by default. Remaining decisions are reported
     /// as pending and applied in the background, independently for each client.
     #[must_use]
-    pub fn open_patience(mut self, patience: Duration) -> Self {
+    pub fn open_timeout(mut self, patience: Duration) -> Self {
         self.open_timeout = patience;
         self
     }
@@ -118,7 +118,7 @@ impl<S: TwoPhaseSink> ParticipantBuilder<S> {
         self
     }
 
-    /// Applies outstanding decisions for up to [`Self::open_patience`], then starts polling for new ones.
+    /// Applies outstanding decisions for up to [`Self::open_timeout`], then starts polling for new ones.
     ///
     /// # Errors
     /// See [`ParticipantError`]. It is always safe to open again.

@@ -1,6 +1,6 @@
 //! Why a participant could not take part, or could not go on.
 
-use ratified_protocol::{ClientName, Code, Escaped, Outcome, ParticipantName, Problem, Told, TxnId};
+use ratified_protocol::{ClientName, Code, Escaped, MaybeKnown, Outcome, ParticipantName, Problem, TxnId};
 use thiserror::Error;
 
 use crate::{
@@ -111,7 +111,7 @@ pub enum ParticipantError {
         /// The transaction id.
         txn_id: TxnId,
         /// The outcome's name.
-        outcome: Told<Outcome>,
+        outcome: MaybeKnown<Outcome>,
     },
     /// A background task panicked.
     #[error("the participant panicked; see the panic message, then open the participant again")]

@@ -16,7 +16,7 @@ use ratified_protocol::{ClientName, StoreId, TxnId};
 use uuid::Uuid;
 
 use super::Change;
-use crate::store_identity::MetStore;
+use crate::store_identity::StoreIdentity;
 
 const MAGIC: &[u8; 8] = b"RATIFPND";
 const VERSION: u8 = 2;
@@ -187,7 +187,7 @@ fn decode_body(body: &[u8]) -> Option<Change> {
             let cluster_id = Uuid::from_bytes(content.get(..16)?.try_into().ok()?);
             Some(Change::Store(StoreId::new(cluster_id, number(content, 16)?).into()))
         }
-        5 => Some(Change::Store(std::str::from_utf8(content).ok()?.parse::<MetStore>().ok()?)),
+        5 => Some(Change::Store(std::str::from_utf8(content).ok()?.parse::<StoreIdentity>().ok()?)),
         2 if is_bare => Some(Change::Begin(id()?)),
         3 => Some(Change::Handle(id()?, content.get(16..)?.to_vec())),
         4 if is_bare => Some(Change::Remove(id()?)),
@@ -223,7 +223,7 @@ mod tests {
         TxnId::from_bytes([1, 2, 3, 4, 5, 6, 0x70, 8, 0x90, 10, 11, 12, 13, 14, 15, last]).unwrap()
     }
 
-    fn store() -> MetStore {
+    fn store() -> StoreIdentity {
         "09090909-0909-0909-0909-090909090909.3.6ba7b8109dad41d180b400c04fd430c8".parse().unwrap()
     }
 
@@ -267,7 +267,7 @@ mod tests {
     fn a_file_of_version_1_is_read() {
         let file: Vec<u8> =
             (0..OLD.len()).step_by(2).map(|at| u8::from_str_radix(&OLD[at..at + 2], 16).unwrap()).collect();
-        let store: MetStore = "09090909-0909-0909-0909-090909090909.3".parse().unwrap();
+        let store: StoreIdentity = "09090909-0909-0909-0909-090909090909.3".parse().unwrap();
         let changes = vec![Change::Store(store), Change::Begin(id(1))];
         assert_eq!(
             decode_file(&file, &client()),

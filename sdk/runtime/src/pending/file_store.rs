@@ -15,7 +15,7 @@ use super::{
     Change, PendingContents, PendingError, PendingLog, PendingStore,
     synced_file::{SyncedFile, io_error_at},
 };
-use crate::{error::Cause, ids::this_process, span::traced_blocking, store_identity::MetStore};
+use crate::{error::Cause, ids::this_process, span::traced_blocking, store_identity::StoreIdentity};
 
 /// As much as is told of what stands in a lock file.
 const MAX_HOLDER_BYTES: u64 = 200;
@@ -144,7 +144,7 @@ impl PendingLog for FileLog {
         self.change(Change::Remove(id)).await
     }
 
-    async fn note_store(&self, store: MetStore) -> Result<(), PendingError> {
+    async fn note_store(&self, store: StoreIdentity) -> Result<(), PendingError> {
         self.change(Change::Store(store)).await
     }
 }
@@ -201,7 +201,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let mut ids = IdSource::above([]);
         let (a, b, c) = (ids.draw().unwrap(), ids.draw().unwrap(), ids.draw().unwrap());
-        let store: MetStore = "0190f2c4-7a61-4c3e-9d0a-0d0f6b1c2e3f.12".parse().unwrap();
+        let store: StoreIdentity = "0190f2c4-7a61-4c3e-9d0a-0d0f6b1c2e3f.12".parse().unwrap();
         let log = open(dir.path()).await.unwrap();
         log.note_store(store.clone()).await.unwrap();
         for id in [a, b, c] {

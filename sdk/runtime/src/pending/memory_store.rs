@@ -9,7 +9,7 @@ use async_trait::async_trait;
 use ratified_protocol::{ClientName, TxnId};
 
 use super::{Change, PendingContents, PendingError, PendingLog, PendingStore};
-use crate::store_identity::MetStore;
+use crate::store_identity::StoreIdentity;
 
 /// Keeps pending transactions in memory. Clones share them.
 #[derive(Debug, Clone, Default)]
@@ -72,7 +72,7 @@ impl PendingLog for MemoryLog {
         self.change(Change::Remove(id))
     }
 
-    async fn note_store(&self, store: MetStore) -> Result<(), PendingError> {
+    async fn note_store(&self, store: StoreIdentity) -> Result<(), PendingError> {
         self.change(Change::Store(store))
     }
 }

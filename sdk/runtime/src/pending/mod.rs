@@ -36,7 +36,7 @@ pub use memory_store::MemoryStore;
 use ratified_protocol::{ClientName, TxnId};
 use thiserror::Error;
 
-use crate::{error::Cause, store_identity::MetStore};
+use crate::{error::Cause, store_identity::StoreIdentity};
 
 /// Maximum number of pending transactions per client.
 pub const MAX_PENDING_ENTRIES: usize = 10_000;
@@ -90,14 +90,14 @@ pub trait PendingLog: Send + Sync + 'static {
     ///
     /// # Errors
     /// See [`PendingError`].
-    async fn note_store(&self, store: MetStore) -> Result<(), PendingError>;
+    async fn note_store(&self, store: StoreIdentity) -> Result<(), PendingError>;
 }
 
 /// The contents of a pending log.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PendingContents {
     /// The most recently seen identity of the coordinator's store.
-    pub store: Option<MetStore>,
+    pub store: Option<StoreIdentity>,
     /// Unfinished ids, each with the sink's handle if one was attached.
     pub entries: BTreeMap<TxnId, Option<Vec<u8>>>,
     /// Ids of at-least-once transactions. Data still staged under them is never committed.
@@ -221,7 +221,7 @@ impl PendingContents {
 /// One step in the life of a log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Change {
-    Store(MetStore),
+    Store(StoreIdentity),
     Begin(TxnId),
     BeginAtLeastOnce(TxnId),
     Handle(TxnId, Vec<u8>),

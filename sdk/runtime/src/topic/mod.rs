@@ -81,7 +81,7 @@ use std::{
 };
 
 use ratified_protocol::ClientName;
-use ratified_topic::{Batch, Intent, LaneName, Limits};
+use ratified_topic::{Batch, LaneName, LaneRequest, Limits};
 pub use ratified_topic::{Delivered, Message, Order, Position};
 
 #[cfg(unix)]
@@ -146,7 +146,7 @@ impl Topic {
         let batches = Batch::cut(messages, &self.limits()).map_err(SinkError::rejected)?;
         let lane = self.buffer(LaneName::Client(client.clone()));
         for batch in batches {
-            lane.request(Intent::Plain(batch)).await?;
+            lane.request(LaneRequest::Plain(batch)).await?;
         }
         Ok(())
     }

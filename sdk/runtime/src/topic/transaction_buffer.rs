@@ -9,7 +9,8 @@ use std::{
 };
 
 use ratified_topic::{
-    Buffer, Command, Damaged, Heard, Intent, LaneName, Limits, Pace, Position, Refusal, Settled, Ticket,
+    Buffer, Command, Damaged, LaneName, LaneRequest, LaneResponse, Limits, LogResponse, Position, Rejection, RequestId,
+    Resume,
 };
 use tokio::{
     sync::{mpsc, oneshot},
@@ -31,8 +32,8 @@ const LEAST_PAUSE: Duration = Duration::from_millis(5);
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 
 struct Asked {
-    intent: Intent,
-    answer: oneshot::Sender<Result<Settled, SinkError>>,
+    intent: LaneRequest,
+    answer: oneshot::Sender<Result<LaneResponse, SinkError>>,
 }
 
 /// What went wrong last, for those whose patience ends.
@@ -48,7 +49,7 @@ pub(super) struct BufferHandle {
 /// Something that was asked and is not settled yet. Asked also if nobody waits for it.
 #[derive(Debug)]
 pub(super) struct PendingResponse {
-    answer: oneshot::Receiver<Result<Settled, SinkError>>,
+    answer: oneshot::Receiver<Result<LaneResponse, SinkError>>,
     trouble: Trouble,
 }
 
@@ -70,14 +71,14 @@ impl BufferHandle {
     }
 
     /// Asks; in the order of the calls.
-    pub(super) async fn submit(&self, intent: Intent) -> PendingResponse {
+    pub(super) async fn submit(&self, intent: LaneRequest) -> PendingResponse {
         let (answer, pending) = oneshot::channel();
         // If the task is gone the answer will say so.
         let _ = self.asked.send(Asked { intent, answer }).await;
         PendingResponse { answer: pending, trouble: self.trouble.clone() }
     }
 
-    pub(super) async fn request(&self, intent: Intent) -> Result<Settled, SinkError> {
+    pub(super) async fn request(&self, intent: LaneRequest) -> Result<LaneResponse, SinkError> {
         let asked = timeout(SETTLED_WITHIN, self.submit(intent)).await;
         match asked {
             Ok(pending) => pending.wait().await,
@@ -88,15 +89,15 @@ impl BufferHandle {
 
 impl PendingResponse {
     /// What has become of it. Refusals are errors.
-    pub(super) async fn wait(self) -> Result<Settled, SinkError> {
+    pub(super) async fn wait(self) -> Result<LaneResponse, SinkError> {
         match self.wait_allowing_rejection().await? {
-            Settled::Refused(refusal) => Err(refused(refusal)),
+            LaneResponse::Refused(refusal) => Err(refused(refusal)),
             settled => Ok(settled),
         }
     }
 
     /// What has become of it.
-    pub(super) async fn wait_allowing_rejection(self) -> Result<Settled, SinkError> {
+    pub(super) async fn wait_allowing_rejection(self) -> Result<LaneResponse, SinkError> {
         match timeout(SETTLED_WITHIN, self.answer).await {
             Ok(Ok(answer)) => answer,
             Ok(Err(_)) => Err(SinkError::indeterminate("the topic's Tokio runtime has shut down")),
@@ -105,12 +106,12 @@ impl PendingResponse {
     }
 }
 
-fn refused(refusal: Refusal) -> SinkError {
+fn refused(refusal: Rejection) -> SinkError {
     match refusal {
-        Refusal::Full(_) => SinkError::determinate(refusal),
-        Refusal::Unknown => SinkError::indeterminate(refusal),
-        Refusal::TooManyFrames => SinkError::capacity(refusal),
-        Refusal::Lost | Refusal::StagedElsewhere | Refusal::Aborted => SinkError::lost(refusal),
+        Rejection::Full(_) => SinkError::determinate(refusal),
+        Rejection::Unknown => SinkError::indeterminate(refusal),
+        Rejection::TooManyFrames => SinkError::capacity(refusal),
+        Rejection::Lost | Rejection::StagedElsewhere | Rejection::Aborted => SinkError::lost(refusal),
         _ => SinkError::unusable(refusal),
     }
 }
@@ -125,8 +126,8 @@ struct Task {
     log: Arc<dyn Log>,
     name: LaneName,
     buffer: Buffer,
-    waiting: BTreeMap<Ticket, oneshot::Sender<Result<Settled, SinkError>>>,
-    tickets: Ticket,
+    waiting: BTreeMap<RequestId, oneshot::Sender<Result<LaneResponse, SinkError>>>,
+    tickets: RequestId,
     trouble: Trouble,
 }
 
@@ -158,8 +159,8 @@ impl Task {
             let pace = heard.and_then(|heard| self.hear(heard, &mut stall));
             self.tell(refusal.as_ref());
             match pace {
-                Ok(Pace::Now) => pause = LEAST_PAUSE,
-                Ok(Pace::Later) => {
+                Ok(Resume::Now) => pause = LEAST_PAUSE,
+                Ok(Resume::Later) => {
                     sleep(pause).await;
                     pause = LONGEST_PAUSE.min(pause * 2);
                 }
@@ -172,10 +173,10 @@ impl Task {
     }
 
     /// `stall` is the first frame of the reads that keep running into a gap, and the time of the first such read.
-    fn hear(&mut self, heard: Heard, stall: &mut Option<(Position, Instant)>) -> Result<Pace, SinkError> {
-        let first = if let Heard::Read(frames) = &heard { frames.first().map(|(at, _)| *at) } else { None };
-        let pace = self.buffer.heard(heard)?;
-        let Some(first) = first.filter(|_| pace == Pace::Later) else { return Ok(pace) };
+    fn hear(&mut self, heard: LogResponse, stall: &mut Option<(Position, Instant)>) -> Result<Resume, SinkError> {
+        let first = if let LogResponse::Read(frames) = &heard { frames.first().map(|(at, _)| *at) } else { None };
+        let pace = self.buffer.handle_log_response(heard)?;
+        let Some(first) = first.filter(|_| pace == Resume::Later) else { return Ok(pace) };
         let since = stall.filter(|(at, _)| *at == first).map_or_else(Instant::now, |(_, since)| since);
         *stall = Some((first, since));
         if since.elapsed() < MAX_STALL {
@@ -191,15 +192,15 @@ impl Task {
     fn take(&mut self, asked: Asked) {
         self.tickets += 1;
         self.waiting.insert(self.tickets, asked.answer);
-        self.buffer.ask(self.tickets, asked.intent);
+        self.buffer.submit(self.tickets, asked.intent);
     }
 
     /// `refusal`: what the log said if nothing was written.
     fn tell(&mut self, refusal: Option<&SinkError>) {
-        for (ticket, settled) in self.buffer.settled() {
+        for (ticket, settled) in self.buffer.take_responses() {
             let Some(answer) = self.waiting.remove(&ticket) else { continue };
             let settled = match (settled, refusal) {
-                (Settled::NotWritten, Some(refusal)) => Err(refusal.clone()),
+                (LaneResponse::NotWritten, Some(refusal)) => Err(refusal.clone()),
                 (settled, _) => Ok(settled),
             };
             // Who asked may have given up.
@@ -208,41 +209,41 @@ impl Task {
     }
 
     /// An error: nothing more can be done with this log.
-    async fn carry_out(&self, command: Command, refusal: &mut Option<SinkError>) -> Result<Heard, SinkError> {
+    async fn carry_out(&self, command: Command, refusal: &mut Option<SinkError>) -> Result<LogResponse, SinkError> {
         let heard = match command {
             Command::Look => self.look().await,
             Command::Read(from) => {
                 let frames = self.log.read(from, Some(&self.name), READ_BYTES, Duration::ZERO).await;
-                frames.map(|frames| Heard::Read(frames.into_iter().map(|(at, _, frame)| (at, frame)).collect()))
+                frames.map(|frames| LogResponse::Read(frames.into_iter().map(|(at, _, frame)| (at, frame)).collect()))
             }
             Command::Append { after, frame } => match self.log.append(&self.name, after, frame).await {
-                Ok(at) => Ok(Heard::Appended(at)),
-                Err(AppendError::Conflict) => Ok(Heard::Conflict),
+                Ok(at) => Ok(LogResponse::Appended(at)),
+                Err(AppendError::Conflict) => Ok(LogResponse::Conflict),
                 Err(AppendError::Unknown(error)) => {
                     self.note(&error);
-                    Ok(Heard::Unknown)
+                    Ok(LogResponse::Unknown)
                 }
                 Err(AppendError::Failed(error @ SinkError::Rejected(_))) => Err(error),
                 Err(AppendError::Failed(error)) => {
                     self.note(&error);
                     *refusal = Some(error);
-                    Ok(Heard::NotAppended)
+                    Ok(LogResponse::NotAppended)
                 }
             },
         };
         match heard {
             Err(error @ SinkError::Retry { .. }) => {
                 self.note(&error);
-                Ok(Heard::Unread)
+                Ok(LogResponse::Unread)
             }
             heard => heard,
         }
     }
 
-    async fn look(&self) -> Result<Heard, SinkError> {
+    async fn look(&self) -> Result<LogResponse, SinkError> {
         let bounds = self.log.bounds().await?;
         let last = self.log.last(&self.name).await?;
-        Ok(Heard::Looked { first: bounds.first, next: bounds.next, last })
+        Ok(LogResponse::Looked { first: bounds.first, next: bounds.next, last })
     }
 
     fn note(&self, error: &SinkError) {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use ratified_protocol::{ClientName, TxnId};
-use ratified_topic::{Consumed, Frame, Intent, LaneName, Position, Refusal, Settled, Trim, TrimStep};
+use ratified_topic::{Consumed, Frame, LaneName, LaneRequest, LaneResponse, Position, Rejection, Trim, TrimStep};
 
 use super::Topic;
 use crate::error::{Certainty, SinkError};
@@ -46,7 +46,8 @@ impl Topic {
 
     /// Records a consumer's progress, even in a full log: only that progress lets a trim free space.
     pub(super) async fn record_progress(&self, consumer: &ClientName, consumed: Consumed) -> Result<(), SinkError> {
-        let intent = if let Consumed::UpTo(position) = consumed { Intent::Seen(position) } else { Intent::Gone };
+        let intent =
+            if let Consumed::UpTo(position) = consumed { LaneRequest::Seen(position) } else { LaneRequest::Gone };
         match self.buffer(LaneName::Consumer(consumer.clone())).request(intent).await {
             Err(full @ SinkError::Retry { certainty: Certainty::Determinate, .. }) => {
                 match self.log().defer_progress(consumer, consumed).await {
@@ -74,7 +75,9 @@ impl Topic {
                 TrimStep::Ask(lane, intent) => {
                     let settled = self.buffer(lane).submit(intent).await.wait_allowing_rejection().await?;
                     match settled {
-                        Settled::Trimmable(_) | Settled::Refused(Refusal::NeededFrom(_)) => trim.settled(&settled),
+                        LaneResponse::Trimmable(_) | LaneResponse::Refused(Rejection::NeededFrom(_)) => {
+                            trim.handle_response(&settled)
+                        }
                         other => {
                             return Err(SinkError::indeterminate(format!("the trim failed with {other:?}; retry it")));
                         }
@@ -120,6 +123,6 @@ impl Topic {
     /// # Errors
     /// [`SinkError::Retry`] is safe to retry.
     pub async fn end_hanging(&self, client: &ClientName, txn_id: TxnId) -> Result<(), SinkError> {
-        self.buffer(LaneName::Client(client.clone())).request(Intent::Abort(txn_id)).await.map(drop)
+        self.buffer(LaneName::Client(client.clone())).request(LaneRequest::Abort(txn_id)).await.map(drop)
     }
 }

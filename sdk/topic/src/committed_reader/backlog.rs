@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use ratified_protocol::{Outcome, TxnId};
 
 use super::{Cursor, Order, commit_order::read_prepare_record};
-use crate::frame::{Damaged, End, Frame, Item, Place, Position};
+use crate::frame::{Damaged, Frame, Item, Place, Position, TxnMarker};
 
 /// The count so far. Supply consecutive frames from the cursor on.
 #[derive(Debug)]
@@ -32,7 +32,7 @@ impl Backlog {
     }
 
     /// Counts a frame. Returns the commits that began before the cursor: pass their lists to [`list`](Self::list).
-    pub fn take(&mut self, at: Position, frame: &Frame) -> Vec<(TxnId, Place)> {
+    pub fn count_frame(&mut self, at: Position, frame: &Frame) -> Vec<(TxnId, Place)> {
         let (mut lists, passed) = (Vec::new(), if at == self.cursor.at { self.cursor.item as usize } else { 0 });
         for item in frame.items.iter().skip(passed) {
             match item {
@@ -52,7 +52,7 @@ impl Backlog {
         lists
     }
 
-    fn end(&mut self, end: &End) -> Option<(TxnId, Place)> {
+    fn end(&mut self, end: &TxnMarker) -> Option<(TxnId, Place)> {
         let seen = self.undecided.remove(&end.txn_id).unwrap_or(0);
         if end.outcome != Outcome::Committed {
             return None;
@@ -69,7 +69,7 @@ impl Backlog {
     ///
     /// # Errors
     /// The frame does not list the transaction.
-    pub fn list(&mut self, txn_id: TxnId, list: Place, frame: &Frame) -> Result<(), Damaged> {
+    pub fn count_prepared(&mut self, txn_id: TxnId, list: Place, frame: &Frame) -> Result<(), Damaged> {
         self.readable = self.readable.saturating_add(read_prepare_record(frame, list, txn_id)?.0.messages);
         Ok(())
     }

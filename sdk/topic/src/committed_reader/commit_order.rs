@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use ratified_protocol::{ClientName, TxnId};
 
-use crate::frame::{Damaged, End, Frame, Item, Message, Place, Position, Prepared};
+use crate::frame::{Damaged, Frame, Item, Message, Place, Position, Prepared, TxnMarker};
 
 /// See the module. Only what the transaction's list names is told, and all of it.
 #[derive(Debug)]
@@ -30,7 +30,7 @@ impl TxnDelivery {
     ///
     /// # Errors
     /// It was committed without having been prepared, which no writer does.
-    pub(crate) fn new(client: ClientName, end: &End) -> Result<Self, Damaged> {
+    pub(crate) fn new(client: ClientName, end: &TxnMarker) -> Result<Self, Damaged> {
         Ok(Self { client, txn_id: end.txn_id, prepared: end.prepare_record_position()?, list: None })
     }
 

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::frame::{End, Position};
+use crate::frame::{Position, TxnMarker};
 
 /// Sorted, disjoint ranges, each from its first position to the one after its last.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -44,7 +44,7 @@ impl Gaps {
     }
 
     /// Whether the first or the last frame of this transaction is gone.
-    pub fn damages(&self, end: &End) -> bool {
+    pub fn has_lost_frames_of(&self, end: &TxnMarker) -> bool {
         end.first.into_iter().chain(end.prepared.map(|list| list.at)).any(|at| self.end_of(at).is_some())
     }
 

@@ -7,7 +7,7 @@ use ratified_protocol::{Outcome, TxnId};
 
 use super::{Next, commit_order::read_prepare_record, frame_cache::FrameCache, gaps::Gaps};
 use crate::{
-    frame::{Damaged, Data, End, Frame, Item, Place, Position, Prepared},
+    frame::{Damaged, Data, Frame, Item, Place, Position, Prepared, TxnMarker},
     lane_name::LaneName,
 };
 
@@ -97,7 +97,7 @@ impl ReadAhead {
                     && self.is_needed(end)
                 {
                     let ended = match end.outcome {
-                        Outcome::Committed if self.gaps.damages(end) => Ended::Aborted,
+                        Outcome::Committed if self.gaps.has_lost_frames_of(end) => Ended::Aborted,
                         Outcome::Committed => {
                             Ended::Committed(end.prepare_record_position().map_err(|damaged| damaged.at(*at))?)
                         }
@@ -116,7 +116,7 @@ impl ReadAhead {
     }
 
     /// An outcome without messages before it tells nothing.
-    fn is_needed(&self, end: &End) -> bool {
+    fn is_needed(&self, end: &TxnMarker) -> bool {
         end.first.is_some_and(|first| self.bound.is_none_or(|bound| first < bound))
     }
 
@@ -244,7 +244,7 @@ mod tests {
     fn ends(at: u64, numbers: std::ops::Range<u64>, first: u64) -> (Position, LaneName, Bytes) {
         let end = |number| {
             let first = Some(Position::new(first));
-            Item::End(End { txn_id: id(number), outcome: Outcome::Aborted, prepared: None, first })
+            Item::End(TxnMarker { txn_id: id(number), outcome: Outcome::Aborted, prepared: None, first })
         };
         let id = crate::frame::tests::id(at);
         let frame = Frame { id, after: None, checkpoint: None, items: numbers.map(end).collect() };
@@ -288,7 +288,7 @@ mod tests {
         let data = |index| Data { txn_id: id(1), epoch: ratified_protocol::Epoch::FIRST, index, messages: Vec::new() };
         let (mut ahead, mut cache) = (ReadAhead::new(place(1, 0)), FrameCache::default());
         let list = Prepared { txn_id: id(1), chunks: 2, messages: 2, frames: vec![1] };
-        let end = End {
+        let end = TxnMarker {
             txn_id: id(1),
             outcome: Outcome::Committed,
             prepared: Some(place(5, 1)),

@@ -30,7 +30,7 @@ use self::{
 use crate::{
     frame::{Damaged, Frame, Item, Message, Place, Position},
     lane_name::LaneName,
-    transaction_buffer::Pace,
+    transaction_buffer::Resume,
 };
 
 /// Bytes of frames that a reader by position keeps until it comes to them, if nothing else is said; others are read again.
@@ -163,7 +163,7 @@ impl Reader {
 
     /// Limits the outcomes and frame bytes kept while reading ahead in [`Order::Position`]. The excess is read again.
     #[must_use]
-    pub fn remembering(mut self, outcomes: usize, bytes: usize) -> Self {
+    pub fn read_ahead_limits(mut self, outcomes: usize, bytes: usize) -> Self {
         self.max_queued = bytes;
         if let Some(ahead) = &mut self.read_ahead {
             ahead.max_markers = outcomes;
@@ -172,7 +172,7 @@ impl Reader {
     }
 
     /// Whether everything decided before `end` was delivered; in [`Order::Position`], up to the first undecided message.
-    pub fn is_behind(&self, end: Position) -> bool {
+    pub fn has_delivered_until(&self, end: Position) -> bool {
         self.cursor.at >= end || self.read_ahead.as_ref().is_some_and(|ahead| ahead.is_blocked_through(end))
     }
 
@@ -224,12 +224,12 @@ impl Reader {
     ///
     /// # Errors
     /// Unread messages were trimmed.
-    pub fn read(&mut self, first: Position, frames: Vec<(Position, LaneName, Bytes)>) -> Result<Pace, ReaderError> {
+    pub fn read(&mut self, first: Position, frames: Vec<(Position, LaneName, Bytes)>) -> Result<Resume, ReaderError> {
         let Cursor { at, item, skip } = self.cursor;
         if first > at {
             return Err(ReaderError::Trimmed { at, first });
         }
-        let Some((found, ..)) = frames.first() else { return Ok(Pace::Later) };
+        let Some((found, ..)) = frames.first() else { return Ok(Resume::Later) };
         if *found != at && (item, skip) != (0, 0) && self.frames.is_empty() {
             return Err(Damaged::new("it was read in part, and is not there any more").at(at).into());
         }
@@ -246,21 +246,21 @@ impl Reader {
             self.queued += frames.iter().map(|(_, _, bytes)| bytes.len()).sum::<usize>();
             self.frames.extend(frames);
         }
-        Ok(Pace::Now)
+        Ok(Resume::Now)
     }
 
     /// Supplies a requested frame, or `None` if it is not readable. `first` is as for [`read`](Self::read).
     ///
     /// # Errors
     /// The frame was trimmed.
-    pub fn got(&mut self, at: Position, frame: Option<Bytes>, first: Position) -> Result<Pace, ReaderError> {
+    pub fn supply_frame(&mut self, at: Position, frame: Option<Bytes>, first: Position) -> Result<Resume, ReaderError> {
         match frame {
             Some(bytes) => {
                 self.cache.put(at, bytes);
-                Ok(Pace::Now)
+                Ok(Resume::Now)
             }
             None if at < first => Err(ReaderError::Trimmed { at, first }),
-            None => Ok(Pace::Later),
+            None => Ok(Resume::Later),
         }
     }
 
@@ -289,7 +289,7 @@ impl Reader {
                 let (messages, client) = (messages.clone(), lane.name().clone());
                 self.deliver(messages, client, None);
             }
-            (Item::End(end), None) if end.outcome == Outcome::Committed && !self.gaps.damages(end) => {
+            (Item::End(end), None) if end.outcome == Outcome::Committed && !self.gaps.has_lost_frames_of(end) => {
                 self.current_txn = Some(TxnDelivery::new(lane.name().clone(), end)?);
             }
             (Item::Data(data), Some(ahead)) => match ahead.check_visibility(place, data, &self.cache)? {

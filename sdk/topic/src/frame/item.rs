@@ -123,7 +123,7 @@ impl Prepared {
 
 /// The outcome of a transaction. Only the first that follows its data counts.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct End {
+pub struct TxnMarker {
     /// The transaction.
     pub txn_id: TxnId,
     /// Commit or abort.
@@ -134,7 +134,7 @@ pub struct End {
     pub first: Option<Position>,
 }
 
-impl End {
+impl TxnMarker {
     /// Where the list of a committed transaction is.
     ///
     /// # Errors
@@ -154,7 +154,7 @@ pub enum Item {
     /// The end of its data.
     Prepared(Prepared),
     /// Its outcome.
-    End(End),
+    End(TxnMarker),
     /// Messages without a transaction.
     Plain(Vec<Message>),
     /// Older owners write no more.

@@ -13,7 +13,7 @@ mod item;
 pub(crate) mod tests;
 
 use bytes::Bytes;
-pub use item::{Data, End, Item, Message, Place, Position, Prepared};
+pub use item::{Data, Item, Message, Place, Position, Prepared, TxnMarker};
 use serde::{Serialize, de::DeserializeOwned};
 use thiserror::Error;
 use uuid::Uuid;
@@ -128,7 +128,7 @@ impl Frame {
     }
 
     /// The state that the frame begins with.
-    pub fn leading_checkpoint(&self) -> Option<&LaneState> {
+    pub fn leading_snapshot(&self) -> Option<&LaneState> {
         match self.items.first() {
             Some(Item::Checkpoint(state)) => Some(state),
             _ => None,
@@ -261,3 +261,7 @@ fn body<T: DeserializeOwned>(rest: &mut &[u8]) -> Result<T, Damaged> {
     *rest = behind;
     Ok(body)
 }
+
+// Names of earlier releases.
+#[cfg_attr(not(released_paths), doc(hidden))]
+pub use self::TxnMarker as End;

@@ -34,7 +34,7 @@ fn items() -> Vec<(Item, &'static str)> {
     let message = Message::new("b").with_key("k").with_header("h", "v");
     let data = Data { txn_id: txn_id(), epoch: Epoch::new(2), index: 1, messages: vec![message.clone()] };
     let prepared = Prepared { txn_id: txn_id(), chunks: 2, messages: 5, frames: vec![300, 1] };
-    let end = |outcome, prepared, first| End { txn_id: txn_id(), outcome, prepared, first };
+    let end = |outcome, prepared, first| TxnMarker { txn_id: txn_id(), outcome, prepared, first };
     vec![
         (
             Item::Data(data),

@@ -6,7 +6,7 @@ use ratified_protocol::{Outcome, TxnId};
 
 use super::{
     limits::Limits,
-    request::{Settled, StagedAt},
+    request::{LaneResponse, StagedAt},
 };
 use crate::{
     frame::{Frame, FrameId, Place, Position},
@@ -72,7 +72,7 @@ impl LaneView {
     /// Takes the next frame of the lane, written by anybody. The first one may hold what was before it.
     pub(crate) fn apply_frame(&mut self, at: Position, frame: &Frame, bytes: usize) {
         if self.head.is_none() {
-            self.state = frame.leading_checkpoint().cloned().unwrap_or_default();
+            self.state = frame.leading_snapshot().cloned().unwrap_or_default();
             self.last_snapshot = frame.checkpoint;
         }
         let facts: Vec<StateChange> = frame.items.iter().map(StateChange::from).collect();
@@ -142,10 +142,10 @@ impl LaneView {
     }
 
     /// It was prepared by a frame that was taken just now.
-    pub(crate) fn finish_prepare(&mut self, txn_id: &TxnId) -> Settled {
+    pub(crate) fn finish_prepare(&mut self, txn_id: &TxnId) -> LaneResponse {
         self.open_txns.remove(txn_id);
         let txn = self.state.ongoing().get(txn_id);
-        Settled::Prepared(txn.and_then(|txn| Some(StagedAt { first: txn.first, prepared: txn.prepared? })))
+        LaneResponse::Prepared(txn.and_then(|txn| Some(StagedAt { first: txn.first, prepared: txn.prepared? })))
     }
 }
 

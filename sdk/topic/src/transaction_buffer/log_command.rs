@@ -22,7 +22,7 @@ pub enum Command {
 
 /// A response from the log.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Heard {
+pub enum LogResponse {
     /// To [`Command::Look`].
     Looked {
         /// Frames before this position were trimmed. Never older than the command.
@@ -48,7 +48,7 @@ pub enum Heard {
 
 /// When the next command should be given.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Pace {
+pub enum Resume {
     /// At once.
     Now,
     /// After a backoff.

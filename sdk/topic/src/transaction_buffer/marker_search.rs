@@ -5,22 +5,22 @@ use ratified_protocol::{Outcome, TxnId};
 
 use super::{
     Buffer, Phase,
-    log_command::Pace,
+    log_command::Resume,
     next_frame::QueuedRequest,
-    request::{Intent, Refusal, Settled},
+    request::{LaneRequest, LaneResponse, Rejection},
 };
 use crate::frame::{Damaged, Frame, Item, Position};
 
 impl Buffer {
-    pub(super) fn search_for_marker(&mut self, frames: &[(Position, Bytes)]) -> Result<Pace, Damaged> {
-        let Some(QueuedRequest { request: Intent::Commit(txn_id, _), .. }) = self.queue.front() else {
+    pub(super) fn search_for_marker(&mut self, frames: &[(Position, Bytes)]) -> Result<Resume, Damaged> {
+        let Some(QueuedRequest { request: LaneRequest::Commit(txn_id, _), .. }) = self.queue.front() else {
             self.phase = Phase::Ready;
-            return Ok(Pace::Now);
+            return Ok(Resume::Now);
         };
         let txn_id = *txn_id;
         let Some((newest, _)) = frames.last() else {
             self.phase = Phase::Stale;
-            return Ok(Pace::Later);
+            return Ok(Resume::Later);
         };
         let newest = *newest;
         let outcome = find_outcome(frames, &txn_id)?;
@@ -32,8 +32,8 @@ impl Buffer {
         match outcome {
             Some(outcome) => {
                 let settled = match outcome {
-                    Outcome::Committed => Settled::CommittedBefore,
-                    Outcome::Aborted => Settled::Refused(Refusal::Aborted),
+                    Outcome::Committed => LaneResponse::CommittedBefore,
+                    Outcome::Aborted => LaneResponse::Refused(Rejection::Aborted),
                 };
                 self.responses.extend(self.queue.pop_front().map(|asked| (asked.id, settled)));
             }
@@ -43,7 +43,7 @@ impl Buffer {
                 }
             }
         }
-        Ok(Pace::Now)
+        Ok(Resume::Now)
     }
 }
 

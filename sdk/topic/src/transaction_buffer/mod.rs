@@ -30,8 +30,8 @@ use uuid::Uuid;
 pub use self::{
     chunk::{Batch, Chunk, Chunks, TooLarge},
     limits::Limits,
-    log_command::{Command, Heard, Pace},
-    request::{Intent, Refusal, Settled, StagedAt, Ticket},
+    log_command::{Command, LogResponse, Resume},
+    request::{LaneRequest, LaneResponse, Rejection, RequestId, StagedAt},
 };
 use self::{
     lane_view::LaneView,
@@ -75,7 +75,7 @@ pub struct Buffer {
     queue: VecDeque<QueuedRequest>,
     in_flight: Option<InFlightFrame>,
     is_awaiting_log: bool,
-    responses: Vec<(Ticket, Settled)>,
+    responses: Vec<(RequestId, LaneResponse)>,
 }
 
 impl Buffer {
@@ -109,7 +109,7 @@ impl Buffer {
     }
 
     /// Queues a request. A transaction's requests run in order.
-    pub fn ask(&mut self, ticket: Ticket, intent: Intent) {
+    pub fn submit(&mut self, ticket: RequestId, intent: LaneRequest) {
         self.queue.push_back(QueuedRequest {
             id: ticket,
             request: intent,
@@ -119,7 +119,7 @@ impl Buffer {
     }
 
     /// The results since the last call.
-    pub fn settled(&mut self) -> Vec<(Ticket, Settled)> {
+    pub fn take_responses(&mut self) -> Vec<(RequestId, LaneResponse)> {
         std::mem::take(&mut self.responses)
     }
 
@@ -199,11 +199,11 @@ impl Buffer {
     }
 
     /// What follows for a transaction that takes messages from something that is settled without being written.
-    fn track_unwritten_request(&mut self, intent: &Intent, settled: &Settled) {
+    fn track_unwritten_request(&mut self, intent: &LaneRequest, settled: &LaneResponse) {
         match (intent, settled) {
-            (Intent::Begin(txn_id, _), Settled::Done) => self.lane.begin_txn(*txn_id),
-            (Intent::Data(chunk), _) => self.lane.close_txn(&chunk.txn_id),
-            (Intent::Prepare { txn_id, .. }, _) => self.lane.close_txn(txn_id),
+            (LaneRequest::Begin(txn_id, _), LaneResponse::Done) => self.lane.begin_txn(*txn_id),
+            (LaneRequest::Data(chunk), _) => self.lane.close_txn(&chunk.txn_id),
+            (LaneRequest::Prepare { txn_id, .. }, _) => self.lane.close_txn(txn_id),
             _ => {}
         }
     }
@@ -212,35 +212,35 @@ impl Buffer {
     ///
     /// # Errors
     /// The log is damaged or was replaced. The caller must stop.
-    pub fn heard(&mut self, heard: Heard) -> Result<Pace, Damaged> {
+    pub fn handle_log_response(&mut self, heard: LogResponse) -> Result<Resume, Damaged> {
         self.is_awaiting_log = false;
         match heard {
-            Heard::Looked { first, next, last } => self.handle_lane_head(first, next, last),
-            Heard::Read(frames) => self.handle_frames(&frames),
-            Heard::Appended(at) => {
+            LogResponse::Looked { first, next, last } => self.handle_lane_head(first, next, last),
+            LogResponse::Read(frames) => self.handle_frames(&frames),
+            LogResponse::Appended(at) => {
                 if self.lane.head_position() >= Some(at) {
                     return Err(Damaged::rollback(at));
                 }
                 self.complete_append(at);
-                Ok(Pace::Now)
+                Ok(Resume::Now)
             }
-            Heard::Conflict => {
+            LogResponse::Conflict => {
                 self.phase = Phase::Stale;
-                Ok(Pace::Now)
+                Ok(Resume::Now)
             }
-            Heard::NotAppended if self.in_flight.as_ref().is_some_and(|sent| !sent.may_be_appended) => {
+            LogResponse::NotAppended if self.in_flight.as_ref().is_some_and(|sent| !sent.may_be_appended) => {
                 for asked in self.in_flight.take().into_iter().flat_map(|sent| sent.requests) {
-                    self.track_unwritten_request(&asked.request, &Settled::NotWritten);
-                    self.responses.push((asked.id, Settled::NotWritten));
+                    self.track_unwritten_request(&asked.request, &LaneResponse::NotWritten);
+                    self.responses.push((asked.id, LaneResponse::NotWritten));
                 }
-                Ok(Pace::Now)
+                Ok(Resume::Now)
             }
-            Heard::Unknown | Heard::NotAppended => {
+            LogResponse::Unknown | LogResponse::NotAppended => {
                 self.phase = Phase::Stale;
                 self.in_flight.iter_mut().for_each(|sent| sent.may_be_appended = true);
-                Ok(Pace::Later)
+                Ok(Resume::Later)
             }
-            Heard::Unread => Ok(Pace::Later),
+            LogResponse::Unread => Ok(Resume::Later),
         }
     }
 
@@ -250,17 +250,17 @@ impl Buffer {
         self.lane.apply_changes(at, sent.id, sent.bytes.len(), &sent.changes);
         for asked in sent.requests {
             let settled = match &asked.request {
-                Intent::Data(chunk) => {
+                LaneRequest::Data(chunk) => {
                     self.lane.record_chunk(&chunk.txn_id, at, chunk.message_count);
-                    Settled::Done
+                    LaneResponse::Done
                 }
-                Intent::Prepare { txn_id, .. } => self.lane.finish_prepare(txn_id),
-                Intent::Trim(_) => Settled::Trimmable(at),
-                Intent::Commit(txn_id, _) => match self.lane.recent_outcome(txn_id) {
-                    Some(Outcome::Committed) => Settled::CommittedNow,
-                    _ => Settled::Refused(Refusal::Lost),
+                LaneRequest::Prepare { txn_id, .. } => self.lane.finish_prepare(txn_id),
+                LaneRequest::Trim(_) => LaneResponse::Trimmable(at),
+                LaneRequest::Commit(txn_id, _) => match self.lane.recent_outcome(txn_id) {
+                    Some(Outcome::Committed) => LaneResponse::CommittedNow,
+                    _ => LaneResponse::Refused(Rejection::Lost),
                 },
-                _ => Settled::Done,
+                _ => LaneResponse::Done,
             };
             self.responses.push((asked.id, settled));
         }

@@ -7,7 +7,7 @@ use ratified_protocol::TxnId;
 
 use super::{
     lane_view::LaneView,
-    request::{Intent, Ticket},
+    request::{LaneRequest, RequestId},
 };
 use crate::{
     frame::{EncodedItem, FrameId, FrameWriter, Item, Position},
@@ -17,8 +17,8 @@ use crate::{
 /// Something that was asked for and is not settled.
 #[derive(Debug)]
 pub(crate) struct QueuedRequest {
-    pub(crate) id: Ticket,
-    pub(crate) request: Intent,
+    pub(crate) id: RequestId,
+    pub(crate) request: LaneRequest,
     /// How often the writer had begun to look at the lane by then.
     pub(crate) refreshes_at_submit: u64,
     /// No outcome of the transaction stands in the lane up to here.
@@ -109,7 +109,7 @@ impl NextFrame {
 
     /// Whom what was put is for.
     pub(crate) fn add_request(&mut self, asked: QueuedRequest) {
-        if let Intent::Data(chunk) = &asked.request {
+        if let LaneRequest::Data(chunk) = &asked.request {
             let (chunks, messages) = self.data_counts.entry(chunk.txn_id).or_default();
             *chunks = chunks.saturating_add(1);
             *messages = messages.saturating_add(chunk.message_count);

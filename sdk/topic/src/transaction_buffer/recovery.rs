@@ -7,9 +7,9 @@ use bytes::Bytes;
 use super::{
     Buffer, Phase,
     lane_view::LaneView,
-    log_command::Pace,
+    log_command::Resume,
     next_frame::QueuedRequest,
-    request::{Intent, Refusal, Settled},
+    request::{LaneRequest, LaneResponse, Rejection},
 };
 use crate::frame::{Damaged, Frame, Position};
 
@@ -29,7 +29,7 @@ impl Buffer {
         first: Position,
         next: Position,
         last: Option<(Position, Bytes)>,
-    ) -> Result<Pace, Damaged> {
+    ) -> Result<Resume, Damaged> {
         self.log_end = next;
         let Some((known, id)) = self.lane.head else { return self.start_replay(first, last) };
         if next <= known {
@@ -37,71 +37,71 @@ impl Buffer {
         }
         if first > known {
             self.reset_after_trim();
-            return Ok(Pace::Now);
+            return Ok(Resume::Now);
         }
         match last {
             Some((at, _)) if at > known => {
                 self.phase = Phase::Replaying { from: known, until: at };
-                Ok(Pace::Now)
+                Ok(Resume::Now)
             }
             Some((at, bytes)) if at == known => {
                 let found = Frame::decode(&bytes).map_err(|damaged| damaged.at(at))?;
                 if found.id == id { Ok(self.finish_refresh()) } else { Err(Damaged::rollback(known)) }
             }
-            _ => Ok(Pace::Later),
+            _ => Ok(Resume::Later),
         }
     }
 
     /// Begins to read a lane of which nothing was read: from its newest checkpoint, unless something was decided when it was
     /// empty.
-    fn start_replay(&mut self, first: Position, last: Option<(Position, Bytes)>) -> Result<Pace, Damaged> {
+    fn start_replay(&mut self, first: Position, last: Option<(Position, Bytes)>) -> Result<Resume, Damaged> {
         let Some((at, bytes)) = last else {
             self.was_seen_empty = true;
             return Ok(self.finish_refresh());
         };
         let frame = Frame::decode(&bytes).map_err(|damaged| damaged.at(at))?;
-        if frame.leading_checkpoint().is_some() && !self.was_seen_empty {
+        if frame.leading_snapshot().is_some() && !self.was_seen_empty {
             self.lane.apply_frame(at, &frame, bytes.len());
             return Ok(self.finish_refresh());
         }
         let from = frame.checkpoint.filter(|_| !self.was_seen_empty).unwrap_or(first);
         self.phase = Phase::Replaying { from, until: at };
-        Ok(Pace::Now)
+        Ok(Resume::Now)
     }
 
     /// Everything was read that was to be seen. A frame that has not landed by now never will if something else stands where it
     /// belongs; else it is sent again as it is, so that it lands once at most.
-    fn finish_refresh(&mut self) -> Pace {
+    fn finish_refresh(&mut self) -> Resume {
         self.phase = Phase::Ready;
         self.last_completed_refresh = self.refreshes_started;
         match self.in_flight.take() {
             Some(sent) if sent.after == self.lane.head_position() => {
                 self.in_flight = Some(sent);
-                Pace::Later
+                Resume::Later
             }
             Some(sent) => {
                 sent.requests.into_iter().rev().for_each(|asked| self.queue.push_front(asked));
-                Pace::Now
+                Resume::Now
             }
-            None if self.queue.front().is_some_and(|asked| self.is_prepared_after_lane_head(asked)) => Pace::Later,
-            None => Pace::Now,
+            None if self.queue.front().is_some_and(|asked| self.is_prepared_after_lane_head(asked)) => Resume::Later,
+            None => Resume::Now,
         }
     }
 
     /// It was prepared behind everything that is to be seen of the lane.
     fn is_prepared_after_lane_head(&self, asked: &QueuedRequest) -> bool {
-        matches!(&asked.request, Intent::Commit(_, staged) if Some(staged.prepared.at) > self.lane.head_position())
+        matches!(&asked.request, LaneRequest::Commit(_, staged) if Some(staged.prepared.at) > self.lane.head_position())
     }
 
-    pub(super) fn handle_frames(&mut self, frames: &[(Position, Bytes)]) -> Result<Pace, Damaged> {
+    pub(super) fn handle_frames(&mut self, frames: &[(Position, Bytes)]) -> Result<Resume, Damaged> {
         let until = match self.phase {
             Phase::Replaying { until, .. } => until,
             Phase::SearchingMarker(_) => return self.search_for_marker(frames),
-            Phase::Stale | Phase::Ready => return Ok(Pace::Now),
+            Phase::Stale | Phase::Ready => return Ok(Resume::Now),
         };
         if frames.is_empty() {
             self.phase = Phase::Stale;
-            return Ok(Pace::Later);
+            return Ok(Resume::Later);
         }
         for (at, bytes) in frames {
             let frame = Frame::decode(bytes).map_err(|damaged| damaged.at(*at))?;
@@ -109,7 +109,7 @@ impl Buffer {
                 FrameContinuity::Known => {}
                 FrameContinuity::Gap => {
                     self.reset_after_trim();
-                    return Ok(Pace::Later);
+                    return Ok(Resume::Later);
                 }
                 FrameContinuity::Next if self.in_flight.as_ref().is_some_and(|sent| sent.id == frame.id) => {
                     self.complete_append(*at)
@@ -122,13 +122,13 @@ impl Buffer {
             return Ok(self.finish_refresh());
         }
         self.phase = Phase::Replaying { from: last.next(), until };
-        Ok(Pace::Now)
+        Ok(Resume::Now)
     }
 
     /// How a frame stands to what was read. Nothing was: then it must be the lane's first one, or say what was before it.
     fn classify_frame(&self, at: Position, frame: &Frame) -> Result<FrameContinuity, Damaged> {
         let Some((known, id)) = self.lane.head else {
-            let says_all = frame.leading_checkpoint().is_some() && !self.was_seen_empty;
+            let says_all = frame.leading_snapshot().is_some() && !self.was_seen_empty;
             return Ok(if frame.after.is_none() || says_all { FrameContinuity::Next } else { FrameContinuity::Gap });
         };
         if at <= known {
@@ -148,8 +148,8 @@ impl Buffer {
         self.was_seen_empty = false;
         self.phase = Phase::Stale;
         for asked in self.in_flight.take().into_iter().flat_map(|sent| sent.requests).rev() {
-            if matches!(asked.request, Intent::Plain(_)) {
-                self.responses.push((asked.id, Settled::Refused(Refusal::Unknown)));
+            if matches!(asked.request, LaneRequest::Plain(_)) {
+                self.responses.push((asked.id, LaneResponse::Refused(Rejection::Unknown)));
             } else {
                 self.queue.push_front(QueuedRequest { searched_to: None, ..asked });
             }

@@ -7,7 +7,7 @@ use super::chunk::{Batch, Chunk};
 use crate::frame::{Place, Position};
 
 /// A unique request id, chosen by the caller.
-pub type Ticket = u64;
+pub type RequestId = u64;
 
 /// The location of a prepared transaction, which lets another process commit it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -21,7 +21,7 @@ pub struct StagedAt {
 /// A request to a lane.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum Intent {
+pub enum LaneRequest {
     /// Fence owners with a smaller epoch.
     Fence(Epoch),
     /// Is this epoch fenced? Nothing is written.
@@ -61,7 +61,7 @@ pub enum Intent {
 
 /// The result of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Settled {
+pub enum LaneResponse {
     /// The request succeeded.
     Done,
     /// The transaction is prepared; `None`: it has no messages, and nothing was written.
@@ -77,13 +77,13 @@ pub enum Settled {
     /// The log rejected the frame. Nothing was written.
     NotWritten,
     /// The request was rejected.
-    Refused(Refusal),
+    Refused(Rejection),
 }
 
 /// Why a request was rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[non_exhaustive]
-pub enum Refusal {
+pub enum Rejection {
     /// The writer must stop: its transaction takes no more messages.
     #[error("the transaction was ended, prepared or begun by another writer; restart the job")]
     Closed,

@@ -7,17 +7,17 @@ use super::{
     lane_view::LaneView,
     limits::Limits,
     next_frame::{NextFrame, QueuedRequest},
-    request::{Intent, Refusal, Settled, StagedAt},
+    request::{LaneRequest, LaneResponse, Rejection, StagedAt},
 };
 use crate::{
-    frame::{EncodedItem, End, Item, Position, Prepared},
+    frame::{EncodedItem, Item, Position, Prepared, TxnMarker},
     lane_state::{LaneState, StateChange},
 };
 
 /// What is to be done about something that was asked for.
 pub(crate) enum Action {
     /// Nothing has to be written.
-    Respond(Settled),
+    Respond(LaneResponse),
     /// This is appended.
     Append(EncodedItem, StateChange),
     /// This begins the next frame.
@@ -44,41 +44,45 @@ pub(crate) struct Validator<'a> {
 impl Validator<'_> {
     pub(crate) fn validate(&self, asked: &QueuedRequest) -> Action {
         match &asked.request {
-            Intent::Fence(epoch) if self.lane.state.owner() >= *epoch => Action::Respond(Settled::Done),
-            Intent::Fence(epoch) => append(&Item::Fence(self.lane.state.fence_for_owner(*epoch))),
-            Intent::CheckFence(epoch) => self.fenced(*epoch).map_or(Action::Respond(Settled::Done), reject),
-            Intent::ResetFence => self.reset_fence(asked),
-            Intent::Begin(txn_id, epoch) => Action::Respond(self.begin(txn_id, *epoch)),
-            Intent::Data(chunk) => self.data(chunk),
-            Intent::Prepare { txn_id, epoch, chunks, messages } => self.prepare(*txn_id, *epoch, (*chunks, *messages)),
-            Intent::Commit(txn_id, staged) => self.commit(asked, txn_id, staged),
-            Intent::Abort(txn_id) => self.abort(*txn_id),
-            Intent::List if !self.next_frame.is_empty() => Action::WaitForNextFrame,
-            Intent::List if self.last_completed_refresh <= asked.refreshes_at_submit => Action::Refresh,
-            Intent::List => Action::Respond(Settled::Staged(self.lane.state.ongoing().keys().copied().collect())),
-            Intent::Plain(batch) => Action::Append(batch.encoded.clone(), StateChange::Plain),
-            Intent::Seen(position) => append(&Item::Seen(*position)),
-            Intent::Gone => append(&Item::Gone),
-            Intent::Trim(below) => self.trim(asked, *below),
+            LaneRequest::Fence(epoch) if self.lane.state.owner() >= *epoch => Action::Respond(LaneResponse::Done),
+            LaneRequest::Fence(epoch) => append(&Item::Fence(self.lane.state.fence_for_owner(*epoch))),
+            LaneRequest::CheckFence(epoch) => self.fenced(*epoch).map_or(Action::Respond(LaneResponse::Done), reject),
+            LaneRequest::ResetFence => self.reset_fence(asked),
+            LaneRequest::Begin(txn_id, epoch) => Action::Respond(self.begin(txn_id, *epoch)),
+            LaneRequest::Data(chunk) => self.data(chunk),
+            LaneRequest::Prepare { txn_id, epoch, chunks, messages } => {
+                self.prepare(*txn_id, *epoch, (*chunks, *messages))
+            }
+            LaneRequest::Commit(txn_id, staged) => self.commit(asked, txn_id, staged),
+            LaneRequest::Abort(txn_id) => self.abort(*txn_id),
+            LaneRequest::List if !self.next_frame.is_empty() => Action::WaitForNextFrame,
+            LaneRequest::List if self.last_completed_refresh <= asked.refreshes_at_submit => Action::Refresh,
+            LaneRequest::List => {
+                Action::Respond(LaneResponse::Staged(self.lane.state.ongoing().keys().copied().collect()))
+            }
+            LaneRequest::Plain(batch) => Action::Append(batch.encoded.clone(), StateChange::Plain),
+            LaneRequest::Seen(position) => append(&Item::Seen(*position)),
+            LaneRequest::Gone => append(&Item::Gone),
+            LaneRequest::Trim(below) => self.trim(asked, *below),
         }
     }
 
-    fn begin(&self, txn_id: &TxnId, epoch: Epoch) -> Settled {
+    fn begin(&self, txn_id: &TxnId, epoch: Epoch) -> LaneResponse {
         if let Some(refusal) = self.fenced(epoch) {
-            return Settled::Refused(refusal);
+            return LaneResponse::Refused(refusal);
         }
         if self.lane.is_known(txn_id) || self.next_frame.data_counts(txn_id).is_some() {
-            return Settled::Refused(Refusal::Closed);
+            return LaneResponse::Refused(Rejection::Closed);
         }
         if self.lane.txn_count() >= self.limits.max_ongoing {
-            return Settled::Refused(Refusal::Full(self.lane.txn_count()));
+            return LaneResponse::Refused(Rejection::Full(self.lane.txn_count()));
         }
-        Settled::Done
+        LaneResponse::Done
     }
 
-    fn fenced(&self, epoch: Epoch) -> Option<Refusal> {
+    fn fenced(&self, epoch: Epoch) -> Option<Rejection> {
         let owner = self.lane.state.owner();
-        (owner > epoch).then_some(Refusal::Fenced(owner))
+        (owner > epoch).then_some(Rejection::Fenced(owner))
     }
 
     fn reset_fence(&self, asked: &QueuedRequest) -> Action {
@@ -88,11 +92,11 @@ impl Validator<'_> {
         } else if self.last_completed_refresh <= asked.refreshes_at_submit {
             Action::Refresh
         } else if state.owner() < Epoch::FIRST {
-            Action::Respond(Settled::Done)
+            Action::Respond(LaneResponse::Done)
         } else {
             state
                 .fence_after_reset()
-                .map_or(reject(Refusal::Fenced(state.owner())), |fence| append(&Item::Fence(fence)))
+                .map_or(reject(Rejection::Fenced(state.owner())), |fence| append(&Item::Fence(fence)))
         }
     }
 
@@ -106,17 +110,17 @@ impl Validator<'_> {
             return reject(refusal);
         }
         let drafted = self.next_frame.data_counts(txn_id);
-        let Some(writing) = self.lane.open_txn(txn_id) else { return reject(Refusal::Closed) };
+        let Some(writing) = self.lane.open_txn(txn_id) else { return reject(Rejection::Closed) };
         if chunk.index != writing.chunks.saturating_add(drafted.unwrap_or_default().0) {
-            return reject(Refusal::Closed);
+            return reject(Rejection::Closed);
         }
         if !writing.has_capacity_for_frame(self.limits) {
-            return reject(Refusal::TooManyFrames);
+            return reject(Rejection::TooManyFrames);
         }
         let ongoing = self.lane.state.ongoing();
         let is_new = drafted.is_none() && !ongoing.contains_key(txn_id);
         if is_new && ongoing.len() + self.next_frame.txn_count() >= self.limits.max_ongoing {
-            return reject(Refusal::Full(ongoing.len()));
+            return reject(Rejection::Full(ongoing.len()));
         }
         Action::Append(chunk.encoded.clone(), StateChange::Data(*txn_id, chunk.epoch))
     }
@@ -129,14 +133,14 @@ impl Validator<'_> {
         if let Some(refusal) = self.fenced(epoch) {
             return reject(refusal);
         }
-        let Some(writing) = self.lane.open_txn(&txn_id) else { return reject(Refusal::Closed) };
+        let Some(writing) = self.lane.open_txn(&txn_id) else { return reject(Rejection::Closed) };
         let (chunks, messages) = self.next_frame.data_counts(&txn_id).unwrap_or_default();
         if made != (writing.chunks.saturating_add(chunks), writing.messages.saturating_add(messages)) {
-            return reject(Refusal::Closed);
+            return reject(Rejection::Closed);
         }
         let (chunks, messages) = made;
         if chunks == 0 {
-            return Action::Respond(Settled::Prepared(None));
+            return Action::Respond(LaneResponse::Prepared(None));
         }
         append(&Item::Prepared(Prepared { txn_id, chunks, messages, frames: writing.frame_distances.clone() }))
     }
@@ -150,7 +154,7 @@ impl Validator<'_> {
         let last = self.lane.head_position().unwrap_or_default();
         if let Some(txn) = self.lane.state.ongoing().get(txn_id) {
             if txn.prepared == Some(staged.prepared) {
-                return append(&Item::End(End {
+                return append(&Item::End(TxnMarker {
                     txn_id: *txn_id,
                     outcome: Outcome::Committed,
                     prepared: txn.prepared,
@@ -158,16 +162,16 @@ impl Validator<'_> {
                 }));
             }
             if last >= staged.prepared.at {
-                return reject(Refusal::StagedElsewhere);
+                return reject(Rejection::StagedElsewhere);
             }
         }
         match self.lane.recent_outcome(txn_id) {
-            Some(Outcome::Committed) => return Action::Respond(Settled::CommittedBefore),
-            Some(Outcome::Aborted) => return reject(Refusal::Aborted),
+            Some(Outcome::Committed) => return Action::Respond(LaneResponse::CommittedBefore),
+            Some(Outcome::Aborted) => return reject(Rejection::Aborted),
             None => {}
         }
         if staged.prepared.at < self.lane.state.trimmed_below() {
-            return Action::Respond(Settled::CommittedBefore);
+            return Action::Respond(LaneResponse::CommittedBefore);
         }
         if !self.next_frame.is_empty() {
             return Action::WaitForNextFrame;
@@ -176,7 +180,7 @@ impl Validator<'_> {
             return Action::Refresh;
         }
         if last < staged.prepared.at {
-            return if self.log_end <= staged.prepared.at { reject(Refusal::Lost) } else { Action::Refresh };
+            return if self.log_end <= staged.prepared.at { reject(Rejection::Lost) } else { Action::Refresh };
         }
         match asked.searched_to {
             Some(scanned) if scanned >= last => Action::AppendSnapshot(Box::new(self.lane.state.clone())),
@@ -191,10 +195,10 @@ impl Validator<'_> {
             return Action::WaitForNextFrame;
         }
         if self.lane.recent_outcome(&txn_id).is_some() {
-            return Action::Respond(Settled::Done);
+            return Action::Respond(LaneResponse::Done);
         }
         let txn = self.lane.state.ongoing().get(&txn_id);
-        append(&Item::End(End {
+        append(&Item::End(TxnMarker {
             txn_id,
             outcome: Outcome::Aborted,
             prepared: txn.and_then(|txn| txn.prepared),
@@ -212,13 +216,13 @@ impl Validator<'_> {
             return if self.last_completed_refresh <= asked.refreshes_at_submit {
                 Action::Refresh
             } else {
-                reject(Refusal::NeededFrom(self.log_end))
+                reject(Rejection::NeededFrom(self.log_end))
             };
         }
         match self.lane.state.needed_from() {
-            Some(needed) if needed < below => reject(Refusal::NeededFrom(needed)),
+            Some(needed) if needed < below => reject(Rejection::NeededFrom(needed)),
             _ if self.lane.state.trimmed_below() >= below => {
-                Action::Respond(Settled::Trimmable(self.lane.last_snapshot.unwrap_or_default()))
+                Action::Respond(LaneResponse::Trimmable(self.lane.last_snapshot.unwrap_or_default()))
             }
             _ => Action::AppendSnapshot(Box::new(self.lane.state.with_trimmed_below(below))),
         }
@@ -229,6 +233,6 @@ fn append(item: &Item) -> Action {
     Action::Append(item.encode(), item.into())
 }
 
-const fn reject(refusal: Refusal) -> Action {
-    Action::Respond(Settled::Refused(refusal))
+const fn reject(refusal: Rejection) -> Action {
+    Action::Respond(LaneResponse::Refused(refusal))
 }

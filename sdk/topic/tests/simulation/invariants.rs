@@ -6,7 +6,7 @@
 //! - At the end the log is well-formed, and no transaction is ongoing.
 
 use ratified_protocol::TxnId;
-use ratified_topic::{Delivered, Frame, Order, Refusal, Settled, frame::Item, invariants::Invariants};
+use ratified_topic::{Delivered, Frame, LaneResponse, Order, Rejection, frame::Item, invariants::Invariants};
 
 use crate::model::{
     CLIENTS, Simulation,
@@ -20,7 +20,7 @@ impl Simulation {
     pub(crate) fn check_final_state(&self) -> Result<(), String> {
         let mut invariants = Invariants::default();
         for frame in &self.log.frames {
-            invariants.take(frame.at, &frame.lane, &Frame::decode(&frame.bytes).unwrap())?;
+            invariants.check_frame(frame.at, &frame.lane, &Frame::decode(&frame.bytes).unwrap())?;
         }
         for reading in &self.consumers {
             reading.check_delivered(&self.log, &self.coordinator)?;
@@ -112,23 +112,23 @@ impl Coordinator {
 
 pub(crate) fn check_and_record_applied(
     txn_id: TxnId,
-    settled: &Settled,
+    settled: &LaneResponse,
     truth: &mut Coordinator,
 ) -> Result<(), String> {
     let txn = truth.txns.get_mut(&txn_id).unwrap();
     match (txn.state, settled) {
-        (_, Settled::NotWritten) => {}
-        (TxnState::Committed(_), Settled::CommittedNow) => {
+        (_, LaneResponse::NotWritten) => {}
+        (TxnState::Committed(_), LaneResponse::CommittedNow) => {
             txn.commit_count += 1;
             txn.is_applied = true;
             if txn.commit_count > 1 {
                 return Err(format!("{txn_id} was committed twice"));
             }
         }
-        (TxnState::Committed(_), Settled::CommittedBefore) | (TxnState::Aborted, Settled::Done) => {
+        (TxnState::Committed(_), LaneResponse::CommittedBefore) | (TxnState::Aborted, LaneResponse::Done) => {
             txn.is_applied = true
         }
-        (TxnState::Committed(_), Settled::Refused(refusal @ (Refusal::Lost | Refusal::Aborted))) => {
+        (TxnState::Committed(_), LaneResponse::Refused(refusal @ (Rejection::Lost | Rejection::Aborted))) => {
             return Err(format!("{txn_id} was committed, and is said to be lost: {refusal}"));
         }
         (state, settled) => return Err(format!("{state:?} {txn_id} has become {settled:?}")),

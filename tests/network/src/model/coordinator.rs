@@ -22,7 +22,7 @@ use hyper_util::{
 use ratified_coordinator::{
     Clock, Config, Frontend, Periods,
     store::{Claim, Store, StoreError},
-    writer::{Drawn, Inbox, Pipeline, Release, Room, Sweeps, load},
+    writer::{BatchCapacity, Inbox, Pipeline, RandomIds, Release, Sweeps, load},
 };
 use ratified_core::{Answer, Input, Limits, Now, Ticket, Uptime};
 use ratified_protocol::{Code, LoadNonce, WallTime};
@@ -36,7 +36,7 @@ use super::{
 };
 use crate::defects::SeededDefect;
 
-const BATCH_CAPACITY: Room = Room { requests: 8, bytes: 1 << 20 };
+const BATCH_CAPACITY: BatchCapacity = BatchCapacity { requests: 8, bytes: 1 << 20 };
 const SWEEP_PERIODS: Periods = Periods { timeouts_ms: 1000, expiry_ms: 300_000, gc_ms: 300_000 };
 
 /// The clock of one coordinator process. Its uptime continues from the value in the store.
@@ -86,10 +86,10 @@ pub(crate) async fn run_writer(frontend: Frontend, world: World) {
         Arc::new(SimClock { world: world.clone(), started_ms: world.now_ms(), earlier_uptime_ms: AtomicU64::new(0) });
     let mut disk = Disk(world.clone());
     let nonce = LoadNonce::new(Uuid::from_u128(world.now_ms().into()));
-    let drawn = Drawn { cluster_id: Uuid::from_bytes([7; 16]), nonce };
+    let drawn = RandomIds { cluster_id: Uuid::from_bytes([7; 16]), nonce };
     match load(&mut disk, Limits::default(), BATCH_CAPACITY, clock.as_ref(), drawn) {
         Ok(loaded) => {
-            world.trace(format!("coordinator load {}", loaded.history.store_id().newest_loads()));
+            world.trace(format!("coordinator load {}", loaded.history.store_id().max_load_count()));
             let inbox = Arc::new(Inbox::new(clock.clone(), 100, 1 << 20));
             frontend.open(inbox.clone(), loaded.history);
             let sweeps = Sweeps::new(SWEEP_PERIODS, clock.now().uptime);
@@ -163,7 +163,7 @@ impl Writer {
     async fn serve(&mut self) -> Result<std::convert::Infallible, StoreError> {
         loop {
             self.send_released();
-            let capacity = self.pipeline.room_left();
+            let capacity = self.pipeline.remaining_capacity();
             let turn = self.inbox.take(capacity);
             let sync_result = self.sync_result.lock().expect("no panic").take();
             if let Some(sync_result) = sync_result {
@@ -196,7 +196,7 @@ impl Writer {
     async fn wait_for_work(&self) {
         let wake_at = self.sweeps.wake_at(self.pipeline.machine().next_deadline());
         // No sweep can run while the batch is full, so only the end of the sync matters then.
-        let has_capacity = self.pipeline.room_left().requests > 0;
+        let has_capacity = self.pipeline.remaining_capacity().requests > 0;
         let timeout_ms = if has_capacity { wake_at.millis_since(self.clock.now().uptime) } else { 60_000 };
         let _ = tokio::time::timeout(Duration::from_millis(timeout_ms.max(1)), self.inbox.changed()).await;
     }
@@ -226,7 +226,7 @@ impl Writer {
             }
             *sync_result.lock().expect("no panic") = Some(disk.sync());
             // Wakes the writer.
-            inbox.call();
+            inbox.wake_writer();
         });
         Ok(())
     }
@@ -238,8 +238,8 @@ impl Writer {
                 self.reply(ticket, Ok(response));
             }
         }
-        for sweep in self.pipeline.take_again() {
-            self.sweeps.again(sweep);
+        for sweep in self.pipeline.take_unfinished_sweeps() {
+            self.sweeps.continue_next_turn(sweep);
         }
     }
 

@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use async_trait::async_trait;
 use ratified_runtime::{
-    ClientName, MetStore, TxnId,
+    ClientName, StoreIdentity, TxnId,
     pending::{PendingContents, PendingError, PendingLog, PendingStore},
 };
 
@@ -102,7 +102,7 @@ impl PendingLog for OpenLog {
         Ok(())
     }
 
-    async fn note_store(&self, store: MetStore) -> Result<(), PendingError> {
+    async fn note_store(&self, store: StoreIdentity) -> Result<(), PendingError> {
         self.with_log(|log| log.current.store = Some(store));
         Ok(())
     }

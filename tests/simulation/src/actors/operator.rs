@@ -9,15 +9,15 @@
 
 use std::rc::Rc;
 
-use ratified_core::{Act, Answer, ClientNames, Operate, Page, Request, TxnFilter};
+use ratified_core::{Answer, ClientNames, OperatorAction, OperatorRequest, Page, Request, TxnFilter};
 use ratified_protocol::{NameSet, Outcome, ShortText, Txn, TxnState};
 
 use super::{client_name, participant_name};
 use crate::model::world::World;
 
-fn action_request(action: Act) -> Request {
+fn action_request(action: OperatorAction) -> Request {
     let reason = ShortText::try_from("drill".to_owned()).ok();
-    Request::Operate(Box::new(Operate::new(action, reason)))
+    Request::Operate(Box::new(OperatorRequest::new(action, reason)))
 }
 
 /// Turns an operator action into a dry run, which changes nothing.
@@ -29,7 +29,12 @@ fn as_dry_run(mut request: Request) -> Request {
 }
 
 fn resolve_request(txn: &Txn, outcome: Outcome) -> Request {
-    action_request(Act::Resolve { client: txn.client_name.clone(), txn_id: txn.txn_id, outcome, if_state: None })
+    action_request(OperatorAction::Resolve {
+        client: txn.client_name.clone(),
+        txn_id: txn.txn_id,
+        outcome,
+        if_state: None,
+    })
 }
 
 fn list_prepared_request() -> Request {
@@ -61,13 +66,17 @@ async fn take_random_action(world: &Rc<World>) {
             let number = world.draw(|rng| rng.below(2));
             let participant = participant_name(&format!("p{number}"));
             let should_retire = world.draw(|rng| rng.permille(400));
-            let action = if should_retire { Act::Retire(participant) } else { Act::Reinstate(participant) };
+            let action = if should_retire {
+                OperatorAction::Retire(participant)
+            } else {
+                OperatorAction::Reinstate(participant)
+            };
             world.call_once(&action_request(action)).await;
         }
         7 => {
             // The operator usually forgets a random client, and sometimes a job's client.
             let name = world.draw(|rng| *rng.pick(&["r0", "r1", "r0", "r1", "j0.1", "s0.0"]));
-            world.call_once(&action_request(Act::Forget(client_name(name)))).await;
+            world.call_once(&action_request(OperatorAction::Forget(client_name(name)))).await;
         }
         _ => {
             let page = Page { size: Some(1), token: None };
@@ -128,7 +137,7 @@ async fn clean_up(world: Rc<World>, unneeded_participants: Vec<String>) {
 
 async fn retire_participants(world: &Rc<World>, names: Vec<String>) {
     for name in names {
-        let request = action_request(Act::Retire(participant_name(&name)));
+        let request = action_request(OperatorAction::Retire(participant_name(&name)));
         let _ = world.call_with_retries(&request, None).await;
     }
 }

@@ -3,7 +3,7 @@
 //! The product has no probes of its own. These functions infer the path from the state machine's statistics, from a
 //! changed record, or from a response.
 
-use ratified_core::{Act, Answer, Input, Key, Record, Request, Stats, Success, Sweep};
+use ratified_core::{Answer, Input, Key, OperatorAction, Record, Request, Stats, Success, Sweep};
 use ratified_protocol::{ClientName, Code, EndReason, Problem, Txn, TxnId, TxnState};
 
 use super::probes::{Probe, Probes};
@@ -24,7 +24,7 @@ pub fn count_change(probes: &mut Probes, input: &Input, key: &Key, before: Optio
     match key {
         Key::Transaction(client, id) => count_txn_change(probes, input, (client, *id), before, after),
         Key::Client(_) => count_client_change(probes, input, before, after),
-        Key::Participant(_) if matches!(calls::operator_action(input), Some(Act::Reinstate(_))) => {
+        Key::Participant(_) if matches!(calls::operator_action(input), Some(OperatorAction::Reinstate(_))) => {
             probes.hit(Probe::Reinstated);
         }
         _ => {}

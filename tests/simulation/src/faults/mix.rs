@@ -4,7 +4,7 @@
 //! Each seed enables a different subset of the faults ("swarm testing"). A run with every fault at once seldom makes
 //! enough progress to expose a bug.
 
-use ratified_coordinator::{Periods, writer::Room};
+use ratified_coordinator::{Periods, writer::BatchCapacity};
 use ratified_core::Limits;
 use ratified_runtime::UnnamedPolicy;
 
@@ -18,7 +18,7 @@ pub struct Mix {
     /// The coordinator's limits.
     pub limits: Limits,
     /// The maximum number of requests and bytes in one batch of the group commit.
-    pub batch_capacity: Room,
+    pub batch_capacity: BatchCapacity,
     /// The intervals of the coordinator's sweeps, which abort timed-out transactions and remove old data.
     pub periods: Periods,
     /// The time at which all faults stop.
@@ -89,7 +89,10 @@ impl Mix {
         Self {
             defect,
             limits: draw_limits(rng, client_retention_ms),
-            batch_capacity: Room { requests: *rng.pick(&[1, 2, 8, 64]), bytes: *rng.pick(&[64, 600, 1 << 20]) },
+            batch_capacity: BatchCapacity {
+                requests: *rng.pick(&[1, 2, 8, 64]),
+                bytes: *rng.pick(&[64, 600, 1 << 20]),
+            },
             periods: Periods {
                 timeouts_ms: *rng.pick(&[40, 150, 600]),
                 expiry_ms: *rng.pick(&[50, 300, 900]),

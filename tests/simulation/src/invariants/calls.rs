@@ -2,7 +2,7 @@
 //!
 //! The same call can arrive alone, as an item of a batch, or as an operator action. The invariants treat these alike.
 
-use ratified_core::{Act, Input, Request, TxnCall};
+use ratified_core::{Input, OperatorAction, Request, TxnCall};
 use ratified_protocol::{
     BatchOp, BeginRequest, CheckRequest, ClientName, CommitRequest, Epoch, Outcome, ParticipantName, PrepareRequest,
     TxnId,
@@ -76,8 +76,8 @@ pub fn of_request(request: &Request) -> Vec<(&ClientName, TxnId, Call<'_>)> {
         }
         Request::PreserverLookup { client, txn_id } => vec![(client, *txn_id, Call::Get)],
         Request::Operate(operate) => match &operate.act {
-            Act::Resolve { client, txn_id, .. } if operate.is_dry_run => vec![(client, *txn_id, Call::Get)],
-            Act::Resolve { client, txn_id, outcome, .. } => vec![(client, *txn_id, Call::Resolve(*outcome))],
+            OperatorAction::Resolve { client, txn_id, .. } if operate.is_dry_run => vec![(client, *txn_id, Call::Get)],
+            OperatorAction::Resolve { client, txn_id, outcome, .. } => vec![(client, *txn_id, Call::Resolve(*outcome))],
             _ => Vec::new(),
         },
         _ => Vec::new(),
@@ -96,7 +96,7 @@ fn of_batch_item(op: &BatchOp) -> Call<'_> {
 }
 
 /// Returns the operator action in an input, unless it is a dry run.
-pub fn operator_action(input: &Input) -> Option<&Act> {
+pub fn operator_action(input: &Input) -> Option<&OperatorAction> {
     match input {
         Input::Request { request: Request::Operate(operate), .. } if !operate.is_dry_run => Some(&operate.act),
         _ => None,

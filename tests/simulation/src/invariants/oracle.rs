@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use ratified_core::{
-    Act, ClientRecord, Input, Key, Limits, Now, OutcomeRecord, Record, Request, StateMachine, Sweep, TransactionRecord,
-    Uptime,
+    ClientRecord, Input, Key, Limits, Now, OperatorAction, OutcomeRecord, Record, Request, StateMachine, Sweep,
+    TransactionRecord, Uptime,
 };
 use ratified_protocol::{ClientName, EndReason, Epoch, Incarnation, Outcome, ParticipantName, TxnId, TxnState};
 
@@ -163,7 +163,7 @@ impl Oracle {
         probes: &mut Probes,
     ) -> Result<BatchStats, String> {
         self.record_acks(now, input);
-        if let Some(Act::Forget(client)) = calls::operator_action(input) {
+        if let Some(OperatorAction::Forget(client)) = calls::operator_action(input) {
             self.forget_requested.insert(client.clone());
         }
         let mut stats = BatchStats { steps: 1, ..BatchStats::default() };
@@ -195,12 +195,12 @@ impl Oracle {
             }
         };
         // A touched transaction may have ended, so compare its outcome even if that key is not listed as touched.
-        for key in machine.touched() {
+        for key in machine.dirty_keys() {
             if let Key::Transaction(client, id) = key {
                 compare(Key::Outcome(client.clone(), *id));
             }
         }
-        for key in machine.touched() {
+        for key in machine.dirty_keys() {
             compare(key.clone());
         }
         changed.dedup_by(|(key, _), (previous_key, _)| key == previous_key);
@@ -410,7 +410,7 @@ impl Oracle {
     pub(crate) fn may_forget(&self, input: &Input, client: &ClientName) -> bool {
         match input {
             Input::Sweep(Sweep::Calls) => self.forget_requested.contains(client),
-            input => matches!(calls::operator_action(input), Some(Act::Forget(target)) if target == client),
+            input => matches!(calls::operator_action(input), Some(OperatorAction::Forget(target)) if target == client),
         }
     }
 

@@ -8,7 +8,7 @@
 //!
 //! A client's eviction watermark is the greatest transaction id whose outcome the coordinator has removed.
 
-use ratified_core::{Act, Answer, ClientRecord, Key, Request, Success, TxnCall};
+use ratified_core::{Answer, ClientRecord, Key, OperatorAction, Request, Success, TxnCall};
 use ratified_protocol::{
     ClientName, Code, EndReason, Epoch, Incarnation, OpenAnswer, Outcome, Payload, Problem, Txn, TxnId, TxnState,
     Verdict,
@@ -292,7 +292,7 @@ fn client_of(request: &Request) -> Option<&ClientName> {
         | Request::PreserverLookup { client, .. }
         | Request::OpenRestored { client, .. } => Some(client),
         Request::Operate(operate) => match &operate.act {
-            Act::Resolve { client, .. } | Act::Forget(client) => Some(client),
+            OperatorAction::Resolve { client, .. } | OperatorAction::Forget(client) => Some(client),
             _ => None,
         },
         _ => None,

@@ -10,8 +10,8 @@
 use std::{collections::BTreeMap, fmt::Debug};
 
 use ratified_core::{
-    Act, Answer, Effect, Input, Key, Limits, Lineage, Now, Operate, Record, Recovery, Request, Restoration,
-    StateMachine, Success, Sweep, Ticket, TxnCall, Uptime, check_all,
+    Answer, Effect, Input, Key, Limits, Lineage, Now, OperatorAction, OperatorRequest, Record, Recovery, Request,
+    Restoration, StateMachine, Success, Sweep, Ticket, TxnCall, Uptime, check_invariants,
 };
 use ratified_protocol::{
     BeginRequest, ClientName, Code, CommitRequest, Epoch, Incarnation, OpenRequest, ShortText, StoreId, TxnId,
@@ -45,7 +45,7 @@ impl RestoredCoordinator {
             recovery.add(record).map_err(|error| format!("a backup can be restored: {error}"))?;
         }
         let (machine, _) = recovery.finish(NOW).map_err(|error| format!("a backup can be restored: {error}"))?;
-        check_all(&machine)?;
+        check_invariants(&machine)?;
         Ok(Self { machine, requests_sent: 0 })
     }
 
@@ -155,7 +155,7 @@ fn check_no_reuse(
         format!("a restore reuses no epoch or id: {client} had {newest_epoch:?} and {newest_id:?}, got {response:?}")
     };
     let reason = ShortText::try_from("compared".to_owned()).ok();
-    restored.send(Request::Operate(Box::new(Operate::new(Act::Accept(client.clone()), reason))));
+    restored.send(Request::Operate(Box::new(OperatorRequest::new(OperatorAction::Accept(client.clone()), reason))));
 
     let incarnation = Incarnation::new(Uuid::from_u128(0xbac2));
     let body = OpenRequest { create: true, ..OpenRequest::new(incarnation) };

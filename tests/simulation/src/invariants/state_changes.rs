@@ -8,10 +8,12 @@
 use std::collections::BTreeMap;
 
 use ratified_core::{
-    Act, CheckBackRecord, ClientRecord, Input, Key, Now, OutcomeRecord, Record, Request, StateMachine, Sweep,
-    TransactionRecord,
+    CheckBackRecord, ClientRecord, Input, Key, Now, OperatorAction, OutcomeRecord, Record, Request, StateMachine,
+    Sweep, TransactionRecord,
 };
-use ratified_protocol::{ActKind, ClientName, EndReason, Outcome, ParticipantName, TxnId, TxnState, Verdict};
+use ratified_protocol::{
+    ClientName, EndReason, OperatorActionKind, Outcome, ParticipantName, TxnId, TxnState, Verdict,
+};
 
 use super::{
     CheckResult, Oracle, as_outcome, as_txn,
@@ -91,7 +93,7 @@ pub fn check(step: &RecordChange<'_>) -> CheckResult {
         Key::Client(client) => client_changes::check(step, client),
         Key::Participant(name) => {
             let action = calls::operator_action(step.input);
-            let is_requested = matches!(action, Some(Act::Retire(target) | Act::Reinstate(target)) if target == name);
+            let is_requested = matches!(action, Some(OperatorAction::Retire(target) | OperatorAction::Reinstate(target)) if target == name);
             ensure(is_requested, || format!("only an operator retires or reinstates a participant: {name}"))
         }
         Key::Audit(number) => check_audit_record(step, *number),
@@ -122,7 +124,7 @@ impl RecordChange<'_> {
 
     /// Returns all outcomes of a client: the earlier ones that remain, and those that this step has added.
     fn outcomes_after_step(&self, client: &ClientName) -> BTreeMap<TxnId, OutcomeRecord> {
-        let touched_ids = self.machine.touched().filter_map(|key| match key {
+        let touched_ids = self.machine.dirty_keys().filter_map(|key| match key {
             Key::Transaction(name, id) if name == client => Some(*id),
             _ => None,
         });
@@ -352,7 +354,9 @@ fn participants_change_legally(change: &TxnChange<'_>) -> CheckResult {
             let is_requested = match change.step.input {
                 // Retirement updates one page of transactions per step. This sweep runs the later pages.
                 Input::Sweep(Sweep::Calls) => change.step.is_retired_after_step(name),
-                input => matches!(calls::operator_action(input), Some(Act::Retire(target)) if target == name),
+                input => {
+                    matches!(calls::operator_action(input), Some(OperatorAction::Retire(target)) if target == name)
+                }
             };
             ensure(is_requested, || format!("retired {name} without an operator action"))?;
         }
@@ -392,7 +396,8 @@ fn check_audit_record(step: &RecordChange<'_>, number: u64) -> CheckResult {
     match (step.before, step.after) {
         (None, Some(Record::Audit(_, added))) => {
             // A client is forgotten one page per step, and the action takes effect in the last of these steps.
-            let completes_forget = added.act == ActKind::Forget && matches!(step.input, Input::Sweep(Sweep::Calls));
+            let completes_forget =
+                added.act == OperatorActionKind::Forget && matches!(step.input, Input::Sweep(Sweep::Calls));
             let has_action = completes_forget || calls::operator_action(step.input).is_some();
             ensure(has_action, || describe("was added without an operator action"))?;
             ensure(numbers_before.max().unwrap_or(0) + 1 == number, || describe("does not follow the previous one"))

@@ -2,30 +2,30 @@
 
 use ratified_cluster::{
     Partition,
-    etcd::{Answer, Txn},
-    log::{Loaded, Loading},
-    machine::{Machine, Progress, Stop},
+    etcd::{Txn, TxnResponse},
+    log::{LoadPartition, Loaded},
+    machine::{Machine, MachineError, Progress},
     schema::{Change, Entry},
 };
 
 use crate::model::node::keys;
 
 pub(crate) struct IncompleteBatchLoad {
-    loading: Loading,
+    loading: LoadPartition,
     partition: Partition,
     /// Of the batch that has no end so far.
     begun: Vec<Change>,
 }
 
 impl IncompleteBatchLoad {
-    pub(crate) fn new(loading: Loading, partition: Partition) -> Self {
+    pub(crate) fn new(loading: LoadPartition, partition: Partition) -> Self {
         Self { loading, partition, begun: Vec::new() }
     }
 
-    fn note(&mut self, answer: &Answer) {
-        let found = (0..answer.results.len()).flat_map(|operation| answer.found(operation));
+    fn note(&mut self, answer: &TxnResponse) {
+        let found = (0..answer.results.len()).flat_map(|operation| answer.key_values(operation));
         for (key, bytes) in found {
-            let Some(seq) = keys().entry_of(self.partition, key) else { continue };
+            let Some(seq) = keys().parse_entry(self.partition, key) else { continue };
             let Ok(Entry { part, changes }) = Entry::decode(self.partition, seq, key, bytes) else { continue };
             if part.index == 0 || part.is_last {
                 self.begun.clear();
@@ -44,7 +44,7 @@ impl Machine for IncompleteBatchLoad {
         self.loading.command()
     }
 
-    fn answer(&mut self, answer: Answer) -> Result<Progress<Loaded>, Stop> {
+    fn answer(&mut self, answer: TxnResponse) -> Result<Progress<Loaded>, MachineError> {
         self.note(&answer);
         Ok(match self.loading.answer(answer)? {
             Progress::Goes => Progress::Goes,
@@ -60,7 +60,7 @@ impl Machine for IncompleteBatchLoad {
         })
     }
 
-    fn compacted(&mut self) -> Result<(), Stop> {
+    fn compacted(&mut self) -> Result<(), MachineError> {
         self.begun.clear();
         self.loading.compacted()
     }

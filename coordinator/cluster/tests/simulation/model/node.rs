@@ -4,12 +4,12 @@ use std::{collections::BTreeMap, time::Duration};
 
 use ratified_cluster::{
     Keys, NodeId, Partition, Partitions, View,
-    etcd::{Answer, Revision},
-    log::Loading,
-    machine::{Exchange, Stop},
-    membership::Looking,
-    ownership::{Act, Claimed, Claiming, Hold, Own, Releasing, assign},
-    routing::Place,
+    etcd::{Revision, TxnResponse},
+    log::LoadPartition,
+    machine::{Driver, MachineError},
+    membership::ReadView,
+    ownership::{ClaimPartition, ClaimResult, FencingToken, LocalNode, OwnershipChange, ReleasePartition, assign},
+    routing::PartitionLocation,
 };
 use ratified_protocol::{ClientName, LoadNonce};
 use uuid::Uuid;
@@ -46,7 +46,7 @@ pub(crate) struct Node {
     /// Whether it has seen that it is no member.
     pub(crate) needs_lease: bool,
     pub(crate) polls: u64,
-    pub(crate) etcd_responses: Vec<(u64, u64, Result<Answer, ratified_cluster::etcd::Fault>)>,
+    pub(crate) etcd_responses: Vec<(u64, u64, Result<TxnResponse, ratified_cluster::etcd::EtcdError>)>,
     pub(crate) replies: Vec<Reply>,
     defect: Option<Defect>,
     partitions: Partitions,
@@ -56,7 +56,7 @@ pub(crate) struct Node {
     tasks: BTreeMap<u64, Task>,
     held: BTreeMap<Partition, Held>,
     /// What is being loaded.
-    holds: BTreeMap<Partition, Hold>,
+    holds: BTreeMap<Partition, FencingToken>,
 }
 
 pub(crate) fn keys() -> Keys {
@@ -104,11 +104,11 @@ impl Node {
     }
 
     /// Where a partition is, as this node sees it.
-    pub(crate) fn locate(&self, partition: Partition) -> Place {
+    pub(crate) fn locate(&self, partition: Partition) -> PartitionLocation {
         match self.held.get(&partition) {
-            Some(Held { term: Some(tenure), .. }) if tenure.is_serving => Place::Here,
-            Some(_) => Place::Loading,
-            None => self.view.as_ref().map_or(Place::Nowhere, |view| view.place(partition, self.id())),
+            Some(Held { term: Some(tenure), .. }) if tenure.is_serving => PartitionLocation::Here,
+            Some(_) => PartitionLocation::Loading,
+            None => self.view.as_ref().map_or(PartitionLocation::Nowhere, |view| view.locate(partition, self.id())),
         }
     }
 
@@ -131,11 +131,11 @@ impl Node {
         let late: Vec<_> = self.tasks.iter().filter(|(_, task)| is_late(task)).map(|(id, _)| *id).collect();
         for id in late {
             let Some((number, _)) = self.tasks.get(&id).and_then(|task| task.in_flight) else { continue };
-            let nothing = ratified_cluster::etcd::Fault::Unanswered("late".to_owned());
+            let nothing = ratified_cluster::etcd::EtcdError::Unanswered("late".to_owned());
             self.hear(now, rng, id, number, Err(nothing))?;
         }
         if !self.tasks.values().any(|task| task.kind == TaskKind::ReadView) {
-            self.start(TaskKind::ReadView, None, Box::new(Exchange::new(Looking::new(keys()), MACHINE_TIMEOUT)));
+            self.start(TaskKind::ReadView, None, Box::new(Driver::new(ReadView::new(keys()), MACHINE_TIMEOUT)));
         }
         for partition in self.held.keys().copied().collect::<Vec<_>>() {
             self.serve(partition);
@@ -192,7 +192,7 @@ impl Node {
         rng: &mut Rng,
         id: u64,
         number: u64,
-        heard: Result<Answer, ratified_cluster::etcd::Fault>,
+        heard: Result<TxnResponse, ratified_cluster::etcd::EtcdError>,
     ) -> Result<(), String> {
         // An answer to an earlier request is dropped.
         let Some(task) = self.tasks.get_mut(&id).filter(|task| task.in_flight.is_some_and(|(sent, _)| sent == number))
@@ -255,17 +255,19 @@ impl Node {
         let busy = self.held.keys().copied().collect();
         let is_open = |held: &Held| held.term.as_ref().is_some_and(|tenure| tenure.is_serving);
         let loading = self.held.values().filter(|held| !is_open(held)).count();
-        let acts = assign(&view, &Own { node: self.id(), busy: &busy, loading, is_calm: rng.chance_per_mille(200) });
+        let acts =
+            assign(&view, &LocalNode { node: self.id(), busy: &busy, loading, is_calm: rng.chance_per_mille(200) });
         for act in acts {
             match act {
-                Act::Claim(partition) => self.claim(&view, partition),
-                Act::Release(partition) => match self.held.get(&partition).map(|held| held.term.as_ref()) {
+                OwnershipChange::Claim(partition) => self.claim(&view, partition),
+                OwnershipChange::Release(partition) => match self.held.get(&partition).map(|held| held.term.as_ref()) {
                     Some(Some(tenure)) if tenure.is_idle() => self.give_up(partition),
                     Some(_) => {}
                     None => {
                         let nonce = self.nonce();
-                        let stray = Releasing::seen(keys(), partition, view.claims[&partition].clone(), nonce);
-                        self.start(TaskKind::Release, None, Box::new(Exchange::new(stray, MACHINE_TIMEOUT)));
+                        let stray =
+                            ReleasePartition::from_view(keys(), partition, view.claims[&partition].clone(), nonce);
+                        self.start(TaskKind::Release, None, Box::new(Driver::new(stray, MACHINE_TIMEOUT)));
                     }
                 },
             }
@@ -282,34 +284,34 @@ impl Node {
             }
         }
         let nonce = self.nonce();
-        let machine = Claiming::new(keys(), &seen, partition, self.id(), self.url.clone(), nonce);
+        let machine = ClaimPartition::new(keys(), &seen, partition, self.id(), self.url.clone(), nonce);
         let number = self.draw();
         let before = view.claims.contains_key(&partition).then_some(view.revision);
         self.held.insert(partition, Held { number, before, claimed_at: Revision(0), term: None });
-        self.start(TaskKind::Claim, Some((partition, number)), Box::new(Exchange::new(machine, MACHINE_TIMEOUT)));
+        self.start(TaskKind::Claim, Some((partition, number)), Box::new(Driver::new(machine, MACHINE_TIMEOUT)));
     }
 
-    fn claimed(&mut self, partition: Partition, claimed: Claimed) {
-        let Claimed::Ours(hold) = claimed else {
+    fn claimed(&mut self, partition: Partition, claimed: ClaimResult) {
+        let ClaimResult::Ours(hold) = claimed else {
             self.held.remove(&partition);
             return;
         };
         let Some(number) = self.held.get(&partition).map(|held| held.number) else { return };
         let partitions = Partitions::new(2).unwrap();
-        let loading = Loading::new(hold.as_ref().clone(), partitions, LAYOUT);
+        let loading = LoadPartition::new(hold.as_ref().clone(), partitions, LAYOUT);
         self.holds.insert(partition, *hold);
         let machine: Box<dyn AnyDriver> = if self.defect == Some(Defect::LoadsIncompleteBatch) {
-            Box::new(Exchange::new(IncompleteBatchLoad::new(loading, partition), MACHINE_TIMEOUT))
+            Box::new(Driver::new(IncompleteBatchLoad::new(loading, partition), MACHINE_TIMEOUT))
         } else {
-            Box::new(Exchange::new(loading, MACHINE_TIMEOUT))
+            Box::new(Driver::new(loading, MACHINE_TIMEOUT))
         };
         self.start(TaskKind::Load, Some((partition, number)), machine);
     }
 
-    fn stopped(&mut self, work: TaskKind, of: Option<Partition>, stop: Stop) -> Result<(), String> {
-        let is_timeout = matches!(stop, Stop::TimedOut { .. });
+    fn stopped(&mut self, work: TaskKind, of: Option<Partition>, stop: MachineError) -> Result<(), String> {
+        let is_timeout = matches!(stop, MachineError::TimedOut { .. });
         match stop {
-            Stop::Lost { .. } | Stop::TimedOut { .. } => {}
+            MachineError::Lost { .. } | MachineError::TimedOut { .. } => {}
             stop => return Err(format!("{work:?}: {stop}")),
         }
         let Some(partition) = of else { return Ok(()) };
@@ -330,7 +332,11 @@ impl Node {
         self.replies.extend(waiting.map(|ticket| (ticket, Response::Unknown, None)));
         if let Some(hold) = held.term.map(|tenure| tenure.token).or(loading) {
             let nonce = self.nonce();
-            self.start(TaskKind::Release, None, Box::new(Exchange::new(Releasing::new(hold, nonce), MACHINE_TIMEOUT)));
+            self.start(
+                TaskKind::Release,
+                None,
+                Box::new(Driver::new(ReleasePartition::new(hold, nonce), MACHINE_TIMEOUT)),
+            );
         }
     }
 }

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use ratified_cluster::{
     Log,
-    compaction::{FoldLimits, Folded},
-    etcd::{Answer, Revision},
-    log::{Appended, Appending, Loaded},
-    machine::{Exchange, Machine, Progress},
-    ownership::{Confirming, Hold},
+    compaction::{CompactionThresholds, FinishedCompaction},
+    etcd::{Revision, TxnResponse},
+    log::{AppendBatch, Appended, Loaded},
+    machine::{Driver, Machine, Progress},
+    ownership::{ConfirmOwnership, FencingToken},
     schema::Batch,
 };
 use ratified_protocol::ClientName;
@@ -25,7 +25,7 @@ pub(crate) const MACHINE_TIMEOUT: Duration = Duration::from_millis(600);
 const MAX_ENTRY_BYTES: usize = 150;
 /// The same, so that nearly every batch is.
 const FEW_ENTRY_BYTES: usize = 70;
-const LIMITS: FoldLimits = FoldLimits { bytes: 400, entries: 5 };
+const LIMITS: CompactionThresholds = CompactionThresholds { bytes: 400, entries: 5 };
 
 /// An answer that waits until it may be told.
 struct Staged {
@@ -39,14 +39,14 @@ struct Staged {
 
 /// An append that is under way.
 struct UnderWay {
-    machine: Appending,
+    machine: AppendBatch,
     batch: Batch,
     /// How many steps there were when it began.
     steps: u64,
 }
 
 pub(crate) struct OwnershipTerm {
-    pub(crate) token: Hold,
+    pub(crate) token: FencingToken,
     log: Log,
     state_machine: StateMachine,
     defect: Option<Defect>,
@@ -73,7 +73,7 @@ pub(crate) struct OwnerRequest<'a> {
 }
 
 impl OwnershipTerm {
-    pub(crate) fn new(hold: Hold, loaded: Loaded, fault: Option<Defect>) -> Self {
+    pub(crate) fn new(hold: FencingToken, loaded: Loaded, fault: Option<Defect>) -> Self {
         let mut engine = StateMachine::new(loaded.records, hold.claim().loads);
         engine.record_load();
         let synced = engine.next_batch - 1;
@@ -134,19 +134,20 @@ impl OwnershipTerm {
     /// What is to be begun.
     pub(crate) fn start_tasks(&mut self) -> Vec<(TaskKind, Box<dyn AnyDriver>)> {
         let mut begun: Vec<(TaskKind, Box<dyn AnyDriver>)> = Vec::new();
-        let may_append =
-            self.append.is_none() && !self.state_machine.pending_changes.is_empty() && !self.log.must_wait(&LIMITS);
+        let may_append = self.append.is_none()
+            && !self.state_machine.pending_changes.is_empty()
+            && !self.log.must_wait_for_compaction(&LIMITS);
         if may_append {
             let (number, changes) = self.state_machine.take_batch();
             let batch = Batch { number, changes };
             let is_cut = self.defect == Some(Defect::LoadsIncompleteBatch);
             let max_bytes = if is_cut { FEW_ENTRY_BYTES } else { MAX_ENTRY_BYTES };
             let machine = self.log.append(self.token.clone(), batch.clone(), max_bytes).unwrap();
-            begun.push((TaskKind::Append, Box::new(Exchange::new(machine.clone(), MACHINE_TIMEOUT))));
+            begun.push((TaskKind::Append, Box::new(Driver::new(machine.clone(), MACHINE_TIMEOUT))));
             self.append = Some(UnderWay { machine, batch, steps: self.steps });
         }
         if !self.folds
-            && self.log.wants_fold(&LIMITS)
+            && self.log.needs_compaction(&LIMITS)
             && let Some(machine) = self.fold()
         {
             self.folds = true;
@@ -157,7 +158,7 @@ impl OwnershipTerm {
             self.confirms = Some(self.steps);
             begun.push((
                 TaskKind::Confirm,
-                Box::new(Exchange::new(Confirming::new(self.token.clone()), MACHINE_TIMEOUT)),
+                Box::new(Driver::new(ConfirmOwnership::new(self.token.clone()), MACHINE_TIMEOUT)),
             ));
         }
         begun
@@ -166,21 +167,21 @@ impl OwnershipTerm {
     fn fold(&self) -> Option<Box<dyn AnyDriver>> {
         let mut log = self.log.clone();
         if let Some(append) = self.append.as_ref().filter(|_| self.defect == Some(Defect::CompactsUnacknowledged)) {
-            log.appended(pretend(append.machine.clone()));
+            log.finish_append(pretend(append.machine.clone()));
         }
-        let folding = log.fold(self.token.clone())?;
+        let folding = log.start_compaction(self.token.clone())?;
         if self.defect == Some(Defect::TruncatesEarly) {
             let cut = Some(truncation_txn(&self.token, log.next()));
-            return Some(Box::new(Exchange::new(
+            return Some(Box::new(Driver::new(
                 EarlyTruncation { truncation: cut, compaction: folding },
                 MACHINE_TIMEOUT,
             )));
         }
-        Some(Box::new(Exchange::new(folding, MACHINE_TIMEOUT)))
+        Some(Box::new(Driver::new(folding, MACHINE_TIMEOUT)))
     }
 
     pub(crate) fn on_appended(&mut self, appended: Appended) {
-        self.log.appended(appended);
+        self.log.finish_append(appended);
         let Some(append) = self.append.take() else { return };
         self.synced = append.batch.number;
         let steps = if self.defect == Some(Defect::ConfirmsByEarlierAppend) { self.steps } else { append.steps };
@@ -188,9 +189,9 @@ impl OwnershipTerm {
         self.is_serving = true;
     }
 
-    pub(crate) fn on_compacted(&mut self, folded: Folded) {
+    pub(crate) fn on_compacted(&mut self, folded: FinishedCompaction) {
         self.folds = false;
-        self.log.folded(folded);
+        self.log.finish_compaction(folded);
     }
 
     pub(crate) fn on_confirmed(&mut self) {
@@ -220,9 +221,9 @@ impl OwnershipTerm {
 }
 
 /// What an append comes to if all of it lands.
-fn pretend(mut machine: Appending) -> Appended {
+fn pretend(mut machine: AppendBatch) -> Appended {
     loop {
-        let answer = Answer { revision: Revision(0), succeeded: true, results: Vec::new() };
+        let answer = TxnResponse { revision: Revision(0), succeeded: true, results: Vec::new() };
         if let Progress::Done(appended) = machine.answer(answer).unwrap() {
             return appended;
         }

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use ratified_cluster::{
     Partition, Partitions,
-    routing::{Cursors, Heard, Place, Refusal, Step, Way, merge},
+    routing::{Cursors, ForwardFailure, PartitionLocation, RequestRouter, RoutingError, RoutingStep, merge_by_name},
 };
 use ratified_protocol::ClientName;
 
@@ -40,7 +40,7 @@ struct Part {
     partition: Partition,
     call: Call,
     known_load: Option<u64>,
-    way: Way,
+    way: RequestRouter,
     at: At,
     reply: Option<Reply>,
 }
@@ -50,7 +50,7 @@ enum At {
     /// At the node that the caller has asked.
     First,
     /// At another one.
-    Second(u128, Way),
+    Second(u128, RequestRouter),
     /// In the queue of the owner.
     Queued(u128, u64),
 }
@@ -81,7 +81,7 @@ impl Request {
         let all = Partitions::new(2).unwrap();
         let part = |partition: Partition, call: Call| {
             let known = known.get(&partition).copied();
-            Part { partition, call, known_load: known, way: Way::new(false), at: At::First, reply: None }
+            Part { partition, call, known_load: known, way: RequestRouter::new(false), at: At::First, reply: None }
         };
         let parts = match (&client, &call) {
             (Some(client), call) => vec![part(first.partition_of(client), call.clone())],
@@ -129,7 +129,7 @@ impl Request {
                 if is_missing || pages.is_empty() {
                     Response::Unknown
                 } else {
-                    Response::Clients(merge(pages, PAGE_SIZE).unwrap())
+                    Response::Clients(merge_by_name(pages, PAGE_SIZE).unwrap())
                 }
             }
             Call::PollDecisions(after) => {
@@ -143,7 +143,11 @@ impl Request {
                     })
                     .collect();
                 let cursors = after.as_deref().map_or_else(Cursors::default, |after| after.parse().unwrap());
-                if answers.is_empty() { Response::Unknown } else { Response::Decisions(cursors.gather(answers, turn)) }
+                if answers.is_empty() {
+                    Response::Unknown
+                } else {
+                    Response::Decisions(cursors.merge_decisions(answers, turn))
+                }
             }
             _ => told.first().map_or(Response::Unknown, |(told, _)| told.clone()),
         };
@@ -176,13 +180,13 @@ impl Part {
         }
         let is_its = client.is_none_or(|client| node.partition_of(client) == self.partition);
         let place = match &self.at {
-            At::Second(..) if !is_its && fault != Some(Defect::WrongPartitionCount) => Place::Nowhere,
+            At::Second(..) if !is_its && fault != Some(Defect::WrongPartitionCount) => PartitionLocation::Nowhere,
             _ => node.locate(self.partition),
         };
         let way = if let At::Second(_, way) = &mut self.at { way } else { &mut self.way };
         match way.next(&place, node.polls, is_late) {
-            Step::Wait => Ok(None),
-            Step::Serve => {
+            RoutingStep::Wait => Ok(None),
+            RoutingStep::Serve => {
                 *tickets += 1;
                 let asked = OwnerRequest { ticket: *tickets, client, call: &self.call, known_load: self.known_load };
                 if let Some(node) = nodes.get_mut(&at) {
@@ -191,23 +195,25 @@ impl Part {
                 self.at = At::Queued(at, *tickets);
                 Ok(None)
             }
-            Step::Forward(_) if matches!(self.at, At::Second(..)) => {
+            RoutingStep::Forward(_) if matches!(self.at, At::Second(..)) => {
                 Err("what was forwarded is forwarded again".into())
             }
-            Step::Forward(owner) => {
+            RoutingStep::Forward(owner) => {
                 match nodes.values().find(|node| node.url == owner.url) {
-                    Some(node) => self.at = At::Second(node.number, Way::new(fault != Some(Defect::ForwardsTwice))),
+                    Some(node) => {
+                        self.at = At::Second(node.number, RequestRouter::new(fault != Some(Defect::ForwardsTwice)))
+                    }
                     None => {
-                        self.way.heard(Heard::Unreached);
+                        self.way.on_forward_failure(ForwardFailure::Unreached);
                     }
                 }
                 Ok(None)
             }
-            Step::Refuse(Refusal::NotOwner) => {
+            RoutingStep::Refuse(RoutingError::NotOwner) => {
                 self.at = At::First;
-                Ok(self.way.heard(Heard::NotOwner).map(|_| (Response::Unknown, None)))
+                Ok(self.way.on_forward_failure(ForwardFailure::NotOwner).map(|_| (Response::Unknown, None)))
             }
-            Step::Refuse(_) => unknown,
+            RoutingStep::Refuse(_) => unknown,
         }
     }
 }

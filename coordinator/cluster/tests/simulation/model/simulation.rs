@@ -7,8 +7,8 @@ use std::{
 
 use ratified_cluster::{
     Partitions,
-    etcd::{Answer, Compare, LeaseId, Op, Txn},
-    membership::Founding,
+    etcd::{Compare, LeaseId, Op, Txn, TxnResponse},
+    membership::BootstrapCluster,
     schema::{ClusterState, Member, Meta, Record},
 };
 use ratified_etcd_model::Etcd;
@@ -80,7 +80,7 @@ impl Simulation {
         let mut etcd = Etcd::default();
         let partitions = Partitions::new(2).unwrap();
         let meta = Meta { cluster_id: Uuid::from_u128(9), partitions, state: ClusterState::Ready };
-        etcd.run(Founding::new(keys(), meta)).unwrap();
+        etcd.run(BootstrapCluster::new(keys(), meta)).unwrap();
         let mut world = Self {
             defect: fault,
             rng: Rng::new(seed),
@@ -147,7 +147,10 @@ impl Simulation {
         Ok(())
     }
 
-    pub(crate) fn apply_to_etcd(&mut self, message: &EtcdRequest) -> Result<Answer, ratified_cluster::etcd::Fault> {
+    pub(crate) fn apply_to_etcd(
+        &mut self,
+        message: &EtcdRequest,
+    ) -> Result<TxnResponse, ratified_cluster::etcd::EtcdError> {
         let mut txn = message.txn.clone();
         if let Some((partition, at)) = message.claimed.filter(|_| self.defect == Some(Defect::ComparesRevision)) {
             let claim = keys().claim(partition);

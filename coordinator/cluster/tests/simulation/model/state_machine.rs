@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, ops::Bound};
 
 use bytes::Bytes;
-use ratified_cluster::schema::{Change, Home, Layout};
+use ratified_cluster::schema::{Change, Layout, Placement};
 use ratified_protocol::{ClientItem, ClientName, Decision, DecisionsAnswer, Epoch, List, Outcome, TxnId};
 use uuid::Uuid;
 
@@ -13,9 +13,9 @@ use crate::faults::Defect;
 pub(crate) const LAYOUT: Layout = Layout(|key| {
     let name = |key: &[u8]| key.iter().position(|b| *b == b'/').unwrap_or(key.len());
     match key.split_first() {
-        Some((b'p', rest)) => Home::Client(&rest[..name(rest)]),
-        Some((b'c', rest)) => Home::Cell(&rest[..name(rest)]),
-        _ => Home::Partition,
+        Some((b'p', rest)) => Placement::Client(&rest[..name(rest)]),
+        Some((b'c', rest)) => Placement::Cell(&rest[..name(rest)]),
+        _ => Placement::Partition,
     }
 });
 

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use ratified_cluster::{
     Partition, View,
-    compaction::Folded,
-    etcd::{Answer, Fault, Revision, Txn},
+    compaction::FinishedCompaction,
+    etcd::{EtcdError, Revision, Txn, TxnResponse},
     log::{Appended, Loaded},
-    machine::{Exchange, Machine, Next, Stop},
-    ownership::Claimed,
+    machine::{Driver, Machine, MachineError, NextAction},
+    ownership::ClaimResult,
 };
 
 /// What a machine is there for.
@@ -26,19 +26,23 @@ pub(crate) enum TaskKind {
 /// What a machine comes to.
 pub(crate) enum TaskResult {
     View(Box<View>),
-    Claimed(Claimed),
+    Claimed(ClaimResult),
     Loaded(Box<Loaded>),
     Appended(Appended),
-    Compacted(Folded),
+    Compacted(FinishedCompaction),
     Nothing,
 }
 
 pub(crate) trait AnyDriver {
     fn next_txn(&mut self, now: Duration, known: Revision) -> Txn;
-    fn handle_response(&mut self, now: Duration, heard: Result<Answer, Fault>) -> Result<Option<TaskResult>, Stop>;
+    fn handle_response(
+        &mut self,
+        now: Duration,
+        heard: Result<TxnResponse, EtcdError>,
+    ) -> Result<Option<TaskResult>, MachineError>;
 }
 
-impl<M: Machine> AnyDriver for Exchange<M>
+impl<M: Machine> AnyDriver for Driver<M>
 where
     M::Done: Into<TaskResult>,
 {
@@ -46,10 +50,14 @@ where
         self.command(now, known)
     }
 
-    fn handle_response(&mut self, now: Duration, heard: Result<Answer, Fault>) -> Result<Option<TaskResult>, Stop> {
-        Ok(match self.heard(now, heard)? {
-            Next::Done(done) => Some(done.into()),
-            Next::Ask | Next::AskAnother(_) | Next::Login(_) => None,
+    fn handle_response(
+        &mut self,
+        now: Duration,
+        heard: Result<TxnResponse, EtcdError>,
+    ) -> Result<Option<TaskResult>, MachineError> {
+        Ok(match self.handle_response(now, heard)? {
+            NextAction::Done(done) => Some(done.into()),
+            NextAction::Ask | NextAction::AskAnother(_) | NextAction::Login(_) => None,
         })
     }
 }
@@ -60,8 +68,8 @@ impl From<View> for TaskResult {
     }
 }
 
-impl From<Claimed> for TaskResult {
-    fn from(claimed: Claimed) -> Self {
+impl From<ClaimResult> for TaskResult {
+    fn from(claimed: ClaimResult) -> Self {
         Self::Claimed(claimed)
     }
 }
@@ -78,8 +86,8 @@ impl From<Appended> for TaskResult {
     }
 }
 
-impl From<Folded> for TaskResult {
-    fn from(folded: Folded) -> Self {
+impl From<FinishedCompaction> for TaskResult {
+    fn from(folded: FinishedCompaction) -> Self {
         Self::Compacted(folded)
     }
 }

@@ -20,7 +20,7 @@ pub(crate) use self::{
 };
 use crate::{
     state::{Client, State, StateEvent, Transaction},
-    types::{AuditRecord, Checked, Effect, Now, Ownership, OwnershipEvent, Stats, Sweep, Ticket, Uptime},
+    types::{AuditRecord, CheckBackEvent, Effect, Now, Ownership, OwnershipEvent, Stats, Sweep, Ticket, Uptime},
     waiting::{PagedQueue, PagedRequest, ParkedRequests, WaitFor},
 };
 
@@ -103,7 +103,7 @@ impl<'a> Step<'a> {
     }
 
     /// One line in the log about the answer to a check.
-    pub(crate) fn log_check(&mut self, checked: Checked) {
+    pub(crate) fn log_check(&mut self, checked: CheckBackEvent) {
         self.effects.push(Effect::Checked(Box::new(checked)));
     }
 

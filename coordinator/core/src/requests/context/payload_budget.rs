@@ -1,13 +1,13 @@
 //! Limits the total size of the payloads in one response.
 
-use ratified_protocol::{MAX_ANSWER_PAYLOAD_BYTES, Txn};
+use ratified_protocol::{MAX_RESPONSE_PAYLOAD_BYTES, Txn};
 
 /// What is left of the payload bytes one answer may carry.
 pub(crate) struct PayloadBudget(usize);
 
 impl PayloadBudget {
     pub(crate) const fn new() -> Self {
-        Self(MAX_ANSWER_PAYLOAD_BYTES)
+        Self(MAX_RESPONSE_PAYLOAD_BYTES)
     }
 
     /// Counts bytes that are in the answer anyway.

@@ -1,6 +1,6 @@
 //! `GET /v1/audit`: lists the recorded operator actions.
 
-use ratified_protocol::{AuditItem, By, Code, Feed, NameSet, Problem, ShortText, Subject};
+use ratified_protocol::{AuditActor, AuditItem, Code, Feed, NameSet, Problem, ShortText, Subject};
 
 use crate::{
     requests::context::{MAX_SCANNED, Rejection, Step, invalid_page_token, page_size},
@@ -36,7 +36,7 @@ impl Step<'_> {
             items.extend(is_told(&act.subject, visible).then(|| item(number, act)));
         }
         let mut feed = Feed::new(items, last.to_string(), gap);
-        feed.visible = visible.cut("");
+        feed.visible = visible.visible_patterns("");
         Ok((feed, self.latest_revision()))
     }
 
@@ -55,7 +55,7 @@ impl Step<'_> {
         }
         items.reverse();
         let mut feed = Feed::new(items, end.saturating_sub(1).to_string(), false);
-        (feed.visible, feed.next_page_token) = (visible.cut(""), older);
+        (feed.visible, feed.next_page_token) = (visible.visible_patterns(""), older);
         feed
     }
 }
@@ -97,9 +97,9 @@ fn told_subject(subject: &SubjectRecord) -> Subject {
     told
 }
 
-fn told_by(by: &ByRecord) -> By {
+fn told_by(by: &ByRecord) -> AuditActor {
     let text = |text: &Option<ShortText>| text.clone().map(String::from);
-    let mut told = By::default();
+    let mut told = AuditActor::default();
     told.name = text(&by.name);
     told.actor = text(&by.actor);
     told.address = text(&by.address);

@@ -43,7 +43,7 @@ impl Step<'_> {
         let size = page.size();
         let after = page.client_position()?;
         let prefix = which.prefix();
-        let cut = visible.cut(&prefix);
+        let cut = visible.visible_patterns(&prefix);
         let names = visible_names(visible, start_bound(&prefix, after.as_ref().map(ClientName::as_str)), |names| {
             self.state().clients_in(names)
         });

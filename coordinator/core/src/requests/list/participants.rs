@@ -15,7 +15,7 @@ impl Step<'_> {
         visible: &NameSet,
         page: &Page,
     ) -> Result<List<ParticipantItem>, Rejection> {
-        let (size, cut) = (page_size(page.size), visible.cut(prefix));
+        let (size, cut) = (page_size(page.size), visible.visible_patterns(prefix));
         let mut after: Option<ParticipantName> =
             page.token.as_deref().map(|token| token.parse().map_err(|_| invalid_page_token())).transpose()?;
         let mut items = Vec::new();

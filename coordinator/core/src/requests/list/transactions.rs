@@ -53,7 +53,7 @@ impl TxnFilter {
         if self.client.as_ref().is_some_and(|client| visible.covers(client.as_str())) {
             return None;
         }
-        visible.cut(self.client_prefix.as_deref().unwrap_or_default())
+        visible.visible_patterns(self.client_prefix.as_deref().unwrap_or_default())
     }
 }
 

@@ -1,17 +1,17 @@
 //! accept: a client of a restored backup goes on.
 
-use ratified_protocol::{ActKind, ClientItem, ClientName, Standing};
+use ratified_protocol::{ClientItem, ClientName, OperatorActionKind, SubjectState};
 
 use super::{ActionPlan, consequences};
 use crate::{
     requests::context::{Rejection, Step},
-    types::{Operate, Origin},
+    types::{OperatorRequest, Origin},
 };
 
 impl Step<'_> {
     /// Lets a client go on in a store that was restored from a backup, whether the backup knew it or not. In any other store
     /// there is nothing to accept.
-    pub(super) fn accept(&mut self, name: &ClientName, operate: &Operate) -> Result<ClientItem, Rejection> {
+    pub(super) fn accept(&mut self, name: &ClientName, operate: &OperatorRequest) -> Result<ClientItem, Rejection> {
         if self.state().lineage().stores().is_empty() {
             self.require_client(name)?;
         }
@@ -27,10 +27,16 @@ impl Step<'_> {
         let is_done = self.state().lineage().stores().is_empty()
             || client.is_some_and(|client| client.record().origin == Origin::Accepted);
         let (before, means) = if is_done {
-            (Standing::Accepted, consequences::NO_CHANGE.to_owned())
+            (SubjectState::Accepted, consequences::NO_CHANGE.to_owned())
         } else {
-            (Standing::Restored, consequences::ACCEPT.to_owned())
+            (SubjectState::Restored, consequences::ACCEPT.to_owned())
         };
-        ActionPlan { kind: ActKind::Accept, before, after: Standing::Accepted, affected, consequence: means }
+        ActionPlan {
+            kind: OperatorActionKind::Accept,
+            before,
+            after: SubjectState::Accepted,
+            affected,
+            consequence: means,
+        }
     }
 }

@@ -1,18 +1,18 @@
 //! forget: a client that will never come back.
 
-use ratified_protocol::{ActKind, ClientItem, ClientName, Code, Outcome, Standing};
+use ratified_protocol::{ClientItem, ClientName, Code, OperatorActionKind, Outcome, SubjectState};
 
 use super::{ActionPlan, consequences, resolve::deciding_sink_name};
 use crate::{
     requests::context::{Rejection, Step},
-    types::{Operate, Ticket},
+    types::{OperatorRequest, Ticket},
     waiting::PagedRequest,
 };
 
 impl Step<'_> {
     /// Drops what is kept about a client without unfinished transactions; the tombstone stays for ever, so that no
     /// epoch is reused and no old id begins again. What is over by itself is ended first, page by page.
-    pub(super) fn forget(&mut self, ticket: Ticket, name: &ClientName, operate: &Operate) {
+    pub(super) fn forget(&mut self, ticket: Ticket, name: &ClientName, operate: &OperatorRequest) {
         match self.require_client(name).map(drop).and_then(|()| self.check_accepted(name)) {
             Ok(()) => {
                 let (client, operate) = (name.clone(), Box::new(operate.clone()));
@@ -23,7 +23,11 @@ impl Step<'_> {
     }
 
     /// The same, once nothing is left of the client that is over by itself.
-    pub(crate) fn finish_forget(&mut self, name: &ClientName, operate: &Operate) -> Result<ClientItem, Rejection> {
+    pub(crate) fn finish_forget(
+        &mut self,
+        name: &ClientName,
+        operate: &OperatorRequest,
+    ) -> Result<ClientItem, Rejection> {
         let unfinished = self.client(name).map_or(0, |c| c.unfinished().len());
         if unfinished > 0 {
             let is_direct =
@@ -46,10 +50,16 @@ impl Step<'_> {
         let is_forgotten = self.client(name).is_some_and(|client| client.record().forgotten);
         let affected = Outcome::ALL.into_iter().map(|outcome| self.state().outcome_count(name, outcome)).sum();
         let (before, means) = if is_forgotten {
-            (Standing::Forgotten, consequences::NO_CHANGE.to_owned())
+            (SubjectState::Forgotten, consequences::NO_CHANGE.to_owned())
         } else {
-            (Standing::Known, consequences::forget(affected))
+            (SubjectState::Known, consequences::forget(affected))
         };
-        ActionPlan { kind: ActKind::Forget, before, after: Standing::Forgotten, affected, consequence: means }
+        ActionPlan {
+            kind: OperatorActionKind::Forget,
+            before,
+            after: SubjectState::Forgotten,
+            affected,
+            consequence: means,
+        }
     }
 }

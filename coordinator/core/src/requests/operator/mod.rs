@@ -15,26 +15,26 @@ mod resolve;
 mod retire;
 mod stuck;
 
-use ratified_protocol::{ActKind, Code, ParticipantName, Preview, Problem, Standing};
+use ratified_protocol::{Code, OperatorActionKind, ParticipantName, Preview, Problem, SubjectState};
 
 use super::context::{Rejection, Step};
 use crate::{
     state::State,
-    types::{Act, Answer, AuditRecord, Operate, Revision, SubjectRecord, Ticket},
+    types::{Answer, AuditRecord, OperatorAction, OperatorRequest, Revision, SubjectRecord, Ticket},
 };
 
 /// What retiring a participant does that is in so many unfinished transactions: for those who add up what several partitions
 /// say.
-pub fn means_of_retiring(name: &ParticipantName, transactions: u64) -> String {
+pub fn describe_retirement(name: &ParticipantName, transactions: u64) -> String {
     consequences::retire(std::slice::from_ref(name), Some(transactions))
 }
 
 /// What an act comes to: where its subject stands, and where it will.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct ActionPlan {
-    kind: ActKind,
-    before: Standing,
-    after: Standing,
+    kind: OperatorActionKind,
+    before: SubjectState,
+    after: SubjectState,
     /// How many transactions or outcomes it concerns.
     affected: u64,
     /// What it does to the job.
@@ -54,25 +54,25 @@ impl ActionPlan {
 
 impl Step<'_> {
     /// An operator's call.
-    pub(crate) fn dispatch_operator_action(&mut self, ticket: Ticket, operate: &Operate) {
+    pub(crate) fn dispatch_operator_action(&mut self, ticket: Ticket, operate: &OperatorRequest) {
         match &operate.act {
-            Act::Resolve { client, txn_id, outcome, if_state } => {
+            OperatorAction::Resolve { client, txn_id, outcome, if_state } => {
                 let result = self.resolve(client, *txn_id, (*outcome, *if_state), operate);
                 self.reply_txn(ticket, result);
             }
-            Act::Retire(participant) => self.retire(ticket, participant, operate),
-            Act::Reinstate(participant) => {
+            OperatorAction::Retire(participant) => self.retire(ticket, participant, operate),
+            OperatorAction::Reinstate(participant) => {
                 let result = self.reinstate(participant, operate);
                 let after = self.state().revision();
                 self.reply(ticket, result.map(|answer| (Answer::Participant(answer), after)));
             }
-            Act::Accept(client) => {
+            OperatorAction::Accept(client) => {
                 let result = self.accept(client, operate);
                 let after = self.state().revision();
                 self.reply(ticket, result.map(|item| (Answer::Client(Box::new(item)), after)));
             }
-            Act::Forget(client) => self.forget(ticket, client, operate),
-            Act::Backup(_) => {
+            OperatorAction::Forget(client) => self.forget(ticket, client, operate),
+            OperatorAction::Backup(_) => {
                 let result = self.record_backup(operate);
                 self.reply(ticket, result.map(|(record, after)| (Answer::Audit(record), after)));
             }
@@ -82,7 +82,7 @@ impl Step<'_> {
     /// Does what was judged, with its record, if there is anything to do. If it is only tried, this says what it would do.
     fn apply_or_preview(
         &mut self,
-        operate: &Operate,
+        operate: &OperatorRequest,
         judged: ActionPlan,
         change: impl FnOnce(&mut State),
     ) -> Result<Option<Box<Preview>>, Rejection> {
@@ -118,7 +118,7 @@ impl Step<'_> {
     }
 
     /// Records an act in the batch of what it changes. The caller must have asked whether there is room.
-    fn record_action(&mut self, operate: &Operate, judged: &ActionPlan) {
+    fn record_action(&mut self, operate: &OperatorRequest, judged: &ActionPlan) {
         let act = AuditRecord {
             time: self.now().wall,
             at: self.state().uptime(),
@@ -135,11 +135,11 @@ impl Step<'_> {
     }
 }
 
-fn subject(act: &Act) -> SubjectRecord {
+fn subject(act: &OperatorAction) -> SubjectRecord {
     match act {
-        Act::Resolve { client, txn_id, .. } => SubjectRecord::Transaction(client.clone(), *txn_id),
-        Act::Retire(name) | Act::Reinstate(name) => SubjectRecord::Participant(name.clone()),
-        Act::Forget(client) | Act::Accept(client) => SubjectRecord::Client(client.clone()),
-        Act::Backup(store) => SubjectRecord::Store(store.clone()),
+        OperatorAction::Resolve { client, txn_id, .. } => SubjectRecord::Transaction(client.clone(), *txn_id),
+        OperatorAction::Retire(name) | OperatorAction::Reinstate(name) => SubjectRecord::Participant(name.clone()),
+        OperatorAction::Forget(client) | OperatorAction::Accept(client) => SubjectRecord::Client(client.clone()),
+        OperatorAction::Backup(store) => SubjectRecord::Store(store.clone()),
     }
 }

@@ -1,10 +1,10 @@
 //! `reinstate`: allows new transactions to use a retired participant again.
 
-use ratified_protocol::{ActKind, ParticipantAnswer, ParticipantName};
+use ratified_protocol::{OperatorActionKind, ParticipantAnswer, ParticipantName};
 
 use crate::{
     requests::context::{Rejection, Step},
-    types::{Operate, ParticipantRecord},
+    types::{OperatorRequest, ParticipantRecord},
 };
 
 impl Step<'_> {
@@ -12,10 +12,10 @@ impl Step<'_> {
     pub(super) fn reinstate(
         &mut self,
         name: &ParticipantName,
-        operate: &Operate,
+        operate: &OperatorRequest,
     ) -> Result<ParticipantAnswer, Rejection> {
         let record = ParticipantRecord { retired: false, reason: operate.reason.clone() };
-        let judged = self.plan_participant_action(name, ActKind::Reinstate);
+        let judged = self.plan_participant_action(name, OperatorActionKind::Reinstate);
         let tried = self.apply_or_preview(operate, judged, |book| book.set_participant(name, record))?;
         Ok(self.participant_response_with_preview(name, tried))
     }

@@ -1,14 +1,14 @@
 //! resolve: an operator's decision, by the same outcome table as a client's.
 
 use ratified_protocol::{
-    ActKind, ClientName, Code, EndReason, Outcome, ParticipantName, TxnId, TxnState, deciding_sink,
+    ClientName, Code, EndReason, OperatorActionKind, Outcome, ParticipantName, TxnId, TxnState, deciding_sink,
 };
 
 use super::{ActionPlan, consequences};
 use crate::{
     requests::context::{Rejection, Step, TxnResult},
     state::{State, Transaction},
-    types::{Operate, Success},
+    types::{OperatorRequest, Success},
 };
 
 const MAX_SINK_NAME_BYTES: usize = 200;
@@ -18,11 +18,17 @@ type Asked = (Outcome, Option<TxnState>);
 
 impl Step<'_> {
     /// Decides a transaction, whoever holds its client.
-    pub(super) fn resolve(&mut self, name: &ClientName, id: TxnId, asked: Asked, operate: &Operate) -> TxnResult {
+    pub(super) fn resolve(
+        &mut self,
+        name: &ClientName,
+        id: TxnId,
+        asked: Asked,
+        operate: &OperatorRequest,
+    ) -> TxnResult {
         self.run_txn_call(name, id, |step, name| step.resolve_settled(name, id, asked, operate))
     }
 
-    fn resolve_settled(&mut self, name: &ClientName, id: TxnId, asked: Asked, operate: &Operate) -> TxnResult {
+    fn resolve_settled(&mut self, name: &ClientName, id: TxnId, asked: Asked, operate: &OperatorRequest) -> TxnResult {
         let outcome = asked.0;
         if let Some(mut told) = self.replay_decision(name, id, outcome)? {
             if operate.is_dry_run {
@@ -67,7 +73,7 @@ impl Step<'_> {
         let after = if members.is_empty() { outcome.terminal() } else { outcome.ending() };
         let means = decision_consequence(txn, outcome, &members);
         Ok(ActionPlan {
-            kind: ActKind::Resolve,
+            kind: OperatorActionKind::Resolve,
             before: state.into(),
             after: after.into(),
             affected: 1,
@@ -94,5 +100,5 @@ pub(super) fn deciding_sink_name(txn: &Transaction) -> Option<&str> {
 
 fn repeated(state: TxnState) -> ActionPlan {
     let (before, means) = (state.into(), consequences::NO_CHANGE.to_owned());
-    ActionPlan { kind: ActKind::Resolve, before, after: before, affected: 0, consequence: means }
+    ActionPlan { kind: OperatorActionKind::Resolve, before, after: before, affected: 0, consequence: means }
 }

@@ -1,11 +1,13 @@
 //! `retire`: declares that a participant is gone, so that no transaction waits for its acknowledgement.
 
-use ratified_protocol::{ActKind, ClientName, ParticipantAnswer, ParticipantName, Preview, Standing, TxnId};
+use ratified_protocol::{
+    ClientName, OperatorActionKind, ParticipantAnswer, ParticipantName, Preview, SubjectState, TxnId,
+};
 
 use super::{ActionPlan, consequences};
 use crate::{
     requests::context::{Rejection, Step},
-    types::{Answer, Operate, ParticipantRecord, Ticket},
+    types::{Answer, OperatorRequest, ParticipantRecord, Ticket},
     waiting::PagedRequest,
 };
 
@@ -13,7 +15,7 @@ impl Step<'_> {
     /// Declares a vanished participant gone: nothing waits for it any more, and nothing new may name it.
     ///
     /// What it takes part in it has still to leave, page by page; the answer leaves after the last one.
-    pub(super) fn retire(&mut self, ticket: Ticket, name: &ParticipantName, operate: &Operate) {
+    pub(super) fn retire(&mut self, ticket: Ticket, name: &ParticipantName, operate: &OperatorRequest) {
         match self.begin_retirement(name, operate) {
             Ok(Some(answer)) => self.reply_at_latest_revision(ticket, Answer::Participant(answer)),
             Ok(None) => self.run_paged(PagedRequest::Retire { ticket: Some(ticket), participant: name.clone() }),
@@ -25,22 +27,22 @@ impl Step<'_> {
     fn begin_retirement(
         &mut self,
         name: &ParticipantName,
-        operate: &Operate,
+        operate: &OperatorRequest,
     ) -> Result<Option<ParticipantAnswer>, Rejection> {
         let record = ParticipantRecord { retired: true, reason: operate.reason.clone() };
-        let judged = self.plan_participant_action(name, ActKind::Retire);
+        let judged = self.plan_participant_action(name, OperatorActionKind::Retire);
         let tried = self.apply_or_preview(operate, judged, |book| book.set_participant(name, record))?;
         Ok(tried.is_some().then(|| self.participant_response_with_preview(name, tried)))
     }
 
-    pub(super) fn plan_participant_action(&self, name: &ParticipantName, kind: ActKind) -> ActionPlan {
-        let standing = |is_retired| if is_retired { Standing::Retired } else { Standing::Active };
+    pub(super) fn plan_participant_action(&self, name: &ParticipantName, kind: OperatorActionKind) -> ActionPlan {
+        let standing = |is_retired| if is_retired { SubjectState::Retired } else { SubjectState::Active };
         let before = standing(self.state().is_retired(name));
-        let after = standing(kind == ActKind::Retire);
-        let affected = if kind == ActKind::Retire { self.state().membership_count(name) as u64 } else { 0 };
+        let after = standing(kind == OperatorActionKind::Retire);
+        let affected = if kind == OperatorActionKind::Retire { self.state().membership_count(name) as u64 } else { 0 };
         let means = match kind {
             _ if before == after => consequences::NO_CHANGE.to_owned(),
-            ActKind::Retire => consequences::retire(std::slice::from_ref(name), Some(affected)),
+            OperatorActionKind::Retire => consequences::retire(std::slice::from_ref(name), Some(affected)),
             _ => consequences::REINSTATE.to_owned(),
         };
         ActionPlan { kind, before, after, affected, consequence: means }

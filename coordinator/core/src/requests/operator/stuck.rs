@@ -25,7 +25,7 @@ impl Step<'_> {
         visible: &NameSet,
         page: &Page,
     ) -> Result<List<StuckItem>, Rejection> {
-        let (size, cut) = (page_size(page.size), visible.cut(&filter.client_prefix));
+        let (size, cut) = (page_size(page.size), visible.visible_patterns(&filter.client_prefix));
         let place = page.token.as_deref().map(|token| parse(token).ok_or_else(invalid_page_token)).transpose()?;
         let mut place = place.unwrap_or(Bound::Unbounded);
         let mut items = Vec::new();

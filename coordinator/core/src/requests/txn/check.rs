@@ -9,7 +9,7 @@ use ratified_protocol::{
 
 use crate::{
     requests::context::{Rejection, Step, TxnResponse, TxnResult},
-    types::{Checked, Success},
+    types::{CheckBackEvent, Success},
 };
 
 impl Step<'_> {
@@ -73,7 +73,7 @@ impl Step<'_> {
 
     fn tell_checked(&mut self, name: &ClientName, id: TxnId, request: &CheckRequest, number: u64) {
         let CheckRequest { group, answer, by, .. } = request.clone();
-        self.log_check(Checked { client: name.clone(), txn_id: id, group, answer, number, by });
+        self.log_check(CheckBackEvent { client: name.clone(), txn_id: id, group, answer, number, by });
     }
 }
 

@@ -9,13 +9,13 @@ use uuid::Uuid;
 
 use super::*;
 use crate::{
-    machine::{StateMachine, check_all},
+    machine::{StateMachine, check_invariants},
     preserver::OutcomeEntry,
     recovery::Recovery,
     state::timers::TxnTimes,
     types::{
-        Act, DecisionRecord, Effect, Input, LastCommittedRecord, Limits, Now, Operate, ParticipantRecord, Request,
-        Revision, Ticket, TxnCall, Uptime,
+        DecisionRecord, Effect, Input, LastCommittedRecord, Limits, Now, OperatorAction, OperatorRequest,
+        ParticipantRecord, Request, Revision, Ticket, TxnCall, Uptime,
     },
 };
 
@@ -92,7 +92,7 @@ fn machine() -> StateMachine {
     scene.open("gone", 1);
     scene.begin("gone", 1, 1, &[]);
     scene.call("gone", 1, TxnCall::Abort(body(&json!({"epoch": 1}))), 0);
-    scene.ask(Request::Operate(Box::new(Operate::new(Act::Forget(name("gone")), None))));
+    scene.ask(Request::Operate(Box::new(OperatorRequest::new(OperatorAction::Forget(name("gone")), None))));
 
     scene.open("c", 1);
     scene.begin("c", HELD, 1, &[]);
@@ -146,12 +146,12 @@ fn assert_broken(check: Invariant, place: &str, break_it: impl FnOnce(&mut State
 #[test]
 fn a_state_machine_in_order_passes_and_the_first_broken_invariant_is_named() {
     let mut machine = machine();
-    assert_eq!(check_all(&machine), Ok(()));
+    assert_eq!(check_invariants(&machine), Ok(()));
     let book = machine.state_mut();
     assert_eq!(book.unfinished_counts, [1, 2, 1, 1]);
     book.tombstone_count = 2;
     book.unfinished_counts = [0; 4];
-    assert_eq!(check_all(&machine), Err("a tombstone has nothing left: 1 tombstones".to_owned()));
+    assert_eq!(check_invariants(&machine), Err("a tombstone has nothing left: 1 tombstones".to_owned()));
 }
 
 #[test]

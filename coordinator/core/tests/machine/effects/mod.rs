@@ -8,7 +8,8 @@ use ratified_core::{
     Ticket, TransactionRecord, Transition, Uptime, Write,
 };
 use ratified_protocol::{
-    ActKind, CheckpointId, EndReason, Epoch, Generation, Outcome, Standing, TimeoutMs, TxnState, WallTime,
+    CheckpointId, EndReason, Epoch, Generation, OperatorActionKind, Outcome, SubjectState, TimeoutMs, TxnState,
+    WallTime,
 };
 use serde_json::json;
 
@@ -426,11 +427,11 @@ fn expiry_deletes_the_outcome_and_raises_the_watermark_in_the_same_batch() {
 #[test]
 fn a_batch_tells_the_keys_it_has_touched_until_it_is_sealed() {
     let mut d = Driver::opened();
-    assert_eq!(d.machine.touched().count(), 0);
+    assert_eq!(d.machine.dirty_keys().count(), 0);
     d.submit(begin("c", 1, &epoch(1)));
     d.submit(prepare("c", 1, &json!({"epoch": 1, "payload": "eA=="})));
-    let keys: Vec<_> = d.machine.touched().cloned().collect();
+    let keys: Vec<_> = d.machine.dirty_keys().cloned().collect();
     assert_eq!(keys, [Key::Transaction(client("c"), id(1)), Key::Payload(client("c"), id(1))]);
     d.seal();
-    assert_eq!(d.machine.touched().count(), 0);
+    assert_eq!(d.machine.dirty_keys().count(), 0);
 }

@@ -3,7 +3,12 @@
 use super::*;
 
 /// An operator's act of now; it concerned nothing but its subject.
-fn act(act: ActKind, subject: SubjectRecord, reason: &str, [before, after]: [Standing; 2]) -> AuditRecord {
+fn act(
+    act: OperatorActionKind,
+    subject: SubjectRecord,
+    reason: &str,
+    [before, after]: [SubjectState; 2],
+) -> AuditRecord {
     let Now { uptime: at, wall: time } = now(10);
     let by = ByRecord { actor: Some(text("op")), ..ByRecord::default() };
     AuditRecord { time, at, act, subject, by, reason: Some(text(reason)), before, after, affected: 0 }
@@ -21,7 +26,7 @@ fn an_operators_decision_is_logged() {
     let subject = SubjectRecord::Transaction(client("c"), id(1));
     let act = AuditRecord {
         affected: 1,
-        ..act(ActKind::Resolve, subject, "because", [Standing::Prepared, Standing::Aborted])
+        ..act(OperatorActionKind::Resolve, subject, "because", [SubjectState::Prepared, SubjectState::Aborted])
     };
     assert_effects(
         &mut d,
@@ -44,8 +49,11 @@ fn retirement_and_reinstatement_are_recorded_and_logged() {
     let mut d = begun(&["p"]);
     d.call(abort("c", 1, &epoch(1)));
     let p = || SubjectRecord::Participant(participant("p"));
-    let away = AuditRecord { affected: 1, ..act(ActKind::Retire, p(), "gone", [Standing::Active, Standing::Retired]) };
-    let back = act(ActKind::Reinstate, p(), "back", [Standing::Retired, Standing::Active]);
+    let away = AuditRecord {
+        affected: 1,
+        ..act(OperatorActionKind::Retire, p(), "gone", [SubjectState::Active, SubjectState::Retired])
+    };
+    let back = act(OperatorActionKind::Reinstate, p(), "back", [SubjectState::Retired, SubjectState::Active]);
     let retired = ParticipantRecord { retired: true, reason: Some(text("gone")) };
     assert_effects(
         &mut d,
@@ -74,8 +82,10 @@ fn forget_deletes_outcomes_and_payload_and_is_logged() {
     let mut d = begun(&[]);
     d.call(commit("c", 1, &json!({"epoch": 1, "payload": "eA=="})));
     let subject = SubjectRecord::Client(client("c"));
-    let over =
-        AuditRecord { affected: 1, ..act(ActKind::Forget, subject, "over", [Standing::Known, Standing::Forgotten]) };
+    let over = AuditRecord {
+        affected: 1,
+        ..act(OperatorActionKind::Forget, subject, "over", [SubjectState::Known, SubjectState::Forgotten])
+    };
     let tombstone =
         ClientRecord { owner: None, opened_by: None, evicted_through: Some(id(1)), forgotten: true, ..client_record() };
     assert_effects(

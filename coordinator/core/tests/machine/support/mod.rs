@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use ratified_core::{
     Answer, Effect, Input, Key, Limits, Lineage, Now, Record, Recovery, RecoveryError, Request, Restoration, Revision,
-    StateMachine, StorePart, Sweep, Ticket, Uptime, Write, check_all,
+    StateMachine, StorePart, Sweep, Ticket, Uptime, Write, check_invariants,
 };
 use ratified_protocol::{StoreId, WallTime};
 pub(crate) use requests::*;
@@ -112,7 +112,7 @@ impl Driver {
     }
 
     pub(crate) fn check_invariants(&self) {
-        if let Err(broken) = check_all(&self.machine) {
+        if let Err(broken) = check_invariants(&self.machine) {
             panic!("{broken}");
         }
     }

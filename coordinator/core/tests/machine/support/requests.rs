@@ -1,6 +1,6 @@
 //! Requests in short: names as text, ids as numbers, bodies as JSON.
 
-use ratified_core::{Act, ByRecord, ClientNames, Operate, Page, Request, TxnCall, TxnFilter};
+use ratified_core::{ByRecord, ClientNames, OperatorAction, OperatorRequest, Page, Request, TxnCall, TxnFilter};
 use ratified_protocol::{
     AckRequest, BatchItem, ClientName, Generation, Incarnation, ManyItem, NameSet, OpenRequest, Outcome,
     ParticipantName, RequestBody, ShortText, TxnId, TxnState, decode_body,
@@ -70,7 +70,7 @@ pub(crate) fn open_restored(name: &str, by: u128) -> Request {
 }
 
 pub(crate) fn accept(name: &str) -> Request {
-    operate(Act::Accept(client(name)), "compared")
+    operate(OperatorAction::Accept(client(name)), "compared")
 }
 
 /// [`open`] with a generation.
@@ -139,9 +139,9 @@ pub(crate) fn check(name: &str, n: u64, answer: &str, number: Option<u64>) -> Re
 }
 
 /// An operator's call, by `op`.
-pub(crate) fn operate(act: Act, reason: &str) -> Request {
+pub(crate) fn operate(act: OperatorAction, reason: &str) -> Request {
     let by = ByRecord { actor: Some(text("op")), ..ByRecord::default() };
-    Request::Operate(Box::new(Operate { by, ..Operate::new(act, Some(text(reason))) }))
+    Request::Operate(Box::new(OperatorRequest { by, ..OperatorRequest::new(act, Some(text(reason))) }))
 }
 
 /// The same call, without effect.
@@ -159,7 +159,7 @@ pub(crate) fn resolve(name: &str, n: u64, outcome: &str) -> Request {
 
 pub(crate) fn resolve_if(name: &str, n: u64, outcome: &str, if_state: Option<TxnState>) -> Request {
     let outcome = if outcome == "COMMIT" { Outcome::Committed } else { Outcome::Aborted };
-    operate(Act::Resolve { client: client(name), txn_id: id(n), outcome, if_state }, "because")
+    operate(OperatorAction::Resolve { client: client(name), txn_id: id(n), outcome, if_state }, "because")
 }
 
 pub(crate) fn batch(name: &str, operations: Vec<Value>, ordered: bool) -> Request {
@@ -176,11 +176,11 @@ pub(crate) fn decisions(who: &str, after: Option<&str>) -> Request {
 }
 
 pub(crate) fn retire(who: &str) -> Request {
-    operate(Act::Retire(participant(who)), "gone")
+    operate(OperatorAction::Retire(participant(who)), "gone")
 }
 
 pub(crate) fn reinstate(who: &str) -> Request {
-    operate(Act::Reinstate(participant(who)), "back")
+    operate(OperatorAction::Reinstate(participant(who)), "back")
 }
 
 pub(crate) fn list_outcomes(name: &str) -> Request {
@@ -192,7 +192,7 @@ pub(crate) fn lookup(name: &str, n: u64) -> Request {
 }
 
 pub(crate) fn forget(name: &str) -> Request {
-    operate(Act::Forget(client(name)), "over")
+    operate(OperatorAction::Forget(client(name)), "over")
 }
 
 pub(crate) fn clients(prefix: Option<&str>, page: Page) -> Request {

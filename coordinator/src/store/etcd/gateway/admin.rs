@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ratified_cluster::etcd::{Fault, LeaseId, Revision};
+use ratified_cluster::etcd::{EtcdError, LeaseId, Revision};
 use serde::{
     Deserialize,
     de::{DeserializeOwned, IgnoredAny},
@@ -46,7 +46,7 @@ impl Gateway {
     ///
     /// # Errors
     /// The request failed. A lease that it may have created expires unused.
-    pub async fn grant_lease(&self, ttl: Duration) -> Result<LeaseId, Fault> {
+    pub async fn grant_lease(&self, ttl: Duration) -> Result<LeaseId, EtcdError> {
         #[derive(Deserialize)]
         struct Granted {
             #[serde(rename = "ID")]
@@ -60,7 +60,7 @@ impl Gateway {
     ///
     /// # Errors
     /// The lease may or may not have been renewed.
-    pub async fn renew_lease(&self, lease: LeaseId) -> Result<bool, Fault> {
+    pub async fn renew_lease(&self, lease: LeaseId) -> Result<bool, EtcdError> {
         #[derive(Deserialize)]
         struct Renewed {
             result: Left,
@@ -78,7 +78,7 @@ impl Gateway {
     ///
     /// # Errors
     /// The lease had expired, or the request failed and it will expire.
-    pub async fn revoke_lease(&self, lease: LeaseId) -> Result<(), Fault> {
+    pub async fn revoke_lease(&self, lease: LeaseId) -> Result<(), EtcdError> {
         self.call::<IgnoredAny>("lease/revoke", json!({"ID": Int64(lease.0)})).await.map(drop)
     }
 
@@ -86,7 +86,7 @@ impl Gateway {
     ///
     /// # Errors
     /// It was already compacted, the user lacks the permission, or the request failed.
-    pub async fn compact(&self, before: Revision) -> Result<(), Fault> {
+    pub async fn compact(&self, before: Revision) -> Result<(), EtcdError> {
         let turn = self.current_cursor();
         // No compare guards a compaction, so it must not reach another cluster.
         self.pin.verify(self.member(turn)?).await.inspect_err(|_| self.fail_over_from(turn))?;
@@ -97,12 +97,12 @@ impl Gateway {
     ///
     /// # Errors
     /// The user lacks the permission, or the request failed.
-    pub async fn db_size(&self) -> Result<DbSize, Fault> {
+    pub async fn db_size(&self) -> Result<DbSize, EtcdError> {
         Ok(self.call::<MemberStatus>("maintenance/status", json!({})).await?.size())
     }
 
     /// The status of every endpoint. This also readmits an endpoint that has rejoined the cluster.
-    pub(crate) async fn member_statuses(&self) -> Vec<(Endpoint, Result<MemberStatus, Fault>)> {
+    pub(crate) async fn member_statuses(&self) -> Vec<(Endpoint, Result<MemberStatus, EtcdError>)> {
         self.call_all_members(|member| {
             let pin = self.pin.clone();
             async move { Ok(member.parse(&pin.request(&member, "maintenance/status", "{}".into()).await?)?) }
@@ -111,7 +111,7 @@ impl Gateway {
     }
 
     /// The number of members in the etcd cluster.
-    pub(crate) async fn member_count(&self) -> Result<usize, Fault> {
+    pub(crate) async fn member_count(&self) -> Result<usize, EtcdError> {
         #[derive(Deserialize)]
         struct List {
             members: Vec<IgnoredAny>,
@@ -119,12 +119,12 @@ impl Gateway {
         Ok(self.call::<List>("cluster/member/list", json!({})).await?.members.len())
     }
 
-    async fn call<T: DeserializeOwned>(&self, path: &str, request: Value) -> Result<T, Fault> {
+    async fn call<T: DeserializeOwned>(&self, path: &str, request: Value) -> Result<T, EtcdError> {
         self.call_at(self.current_cursor(), path, request).await
     }
 
     /// One attempt. After an error, the next request goes to the next member.
-    async fn call_at<T: DeserializeOwned>(&self, turn: usize, path: &str, request: Value) -> Result<T, Fault> {
+    async fn call_at<T: DeserializeOwned>(&self, turn: usize, path: &str, request: Value) -> Result<T, EtcdError> {
         let member = self.member(turn)?;
         let body = self.pin.request(member, path, request.to_string().into()).await;
         body.and_then(|body| Ok(member.parse(&body)?)).inspect_err(|fault| {

@@ -12,10 +12,10 @@ use bytes::Bytes;
 use ratified_cluster::{
     Keys,
     etcd::{
-        Fault, Op, Txn, Verdict,
-        discovery::{Choice, Sighting, choose, successor},
+        ErrorClass, EtcdError, Op, Txn,
+        discovery::{Choice, EndpointObservation, choose, successor},
     },
-    machine::Stop,
+    machine::MachineError,
 };
 use tokio::{task::JoinSet, time::Instant};
 
@@ -45,7 +45,7 @@ impl ClusterPin {
     }
 
     /// Sends a request to a member of the pinned cluster. A response from another cluster counts as no response.
-    pub(super) async fn request(&self, member: &Member, path: &str, body: Bytes) -> Result<Bytes, Fault> {
+    pub(super) async fn request(&self, member: &Member, path: &str, body: Bytes) -> Result<Bytes, EtcdError> {
         if member.cluster_id() != Some(self.get()) {
             self.verify(member).await?;
         }
@@ -53,7 +53,7 @@ impl ClusterPin {
             Ok(reply) => self.check(member, reply.cluster_id).map(|()| reply.body),
             Err(RequestError { fault, .. }) => {
                 // Errors carry no cluster ID, and callers act on the final ones.
-                if !matches!(fault.verdict(), Verdict::Again | Verdict::Login) {
+                if !matches!(fault.classify(), ErrorClass::Again | ErrorClass::Login) {
                     self.verify(member).await?;
                 }
                 Err(fault)
@@ -62,14 +62,14 @@ impl ClusterPin {
     }
 
     /// Checks the member's cluster ID with an empty transaction, which needs neither a permission nor a quorum.
-    pub(super) async fn verify(&self, member: &Member) -> Result<(), Fault> {
+    pub(super) async fn verify(&self, member: &Member) -> Result<(), EtcdError> {
         self.check(member, member.request("kv/txn", "{}".into()).await?.cluster_id)
     }
 
-    fn check(&self, member: &Member, found: Option<u64>) -> Result<(), Fault> {
+    fn check(&self, member: &Member, found: Option<u64>) -> Result<(), EtcdError> {
         let Some(found) = found else { return Ok(()) };
         match self.0.compare_exchange(0, found, Ordering::SeqCst, Ordering::SeqCst) {
-            Err(pinned) if pinned != found => Err(Fault::Unanswered(format!(
+            Err(pinned) if pinned != found => Err(EtcdError::Unanswered(format!(
                 "{} belongs to another etcd cluster (cluster_id {found:x}, expected {pinned:x}) and is skipped; rejoin \
                  that member or remove it from etcd_endpoints",
                 member.endpoint
@@ -86,7 +86,7 @@ impl Gateway {
     /// [`GatewayError::Version`].
     pub async fn check_versions(&self) -> Result<(), GatewayError> {
         for (endpoint, version) in self.call_all_members(|member| async move { member.version().await }).await {
-            if let Some(version) = version.filter(|version| !version.is_sound()) {
+            if let Some(version) = version.filter(|version| !version.is_supported()) {
                 return Err(GatewayError::Version { endpoint, version });
             }
         }
@@ -96,10 +96,10 @@ impl Gateway {
     /// Chooses the etcd cluster for the store at `keys`. Writes nothing.
     ///
     /// # Errors
-    /// A [`GatewayError`] is permanent. [`Stop::TimedOut`] means that too few endpoints responded.
+    /// A [`GatewayError`] is permanent. [`MachineError::TimedOut`] means that too few endpoints responded.
     pub(crate) async fn discover<E>(&self, keys: &Keys, patience: Duration) -> Result<(), E>
     where
-        E: From<GatewayError> + From<Stop>,
+        E: From<GatewayError> + From<MachineError>,
     {
         let began = Instant::now();
         loop {
@@ -134,7 +134,7 @@ impl Gateway {
                     found =
                         format!("too few of etcd_endpoints agree on one cluster; start or remove the others: {found}");
                 }
-                return Err(Stop::TimedOut { patience, last: Fault::Unanswered(found) }.into());
+                return Err(MachineError::TimedOut { patience, last: EtcdError::Unanswered(found) }.into());
             }
             tokio::time::sleep(RETRY_PAUSE).await;
         }
@@ -169,7 +169,7 @@ impl Gateway {
     }
 }
 
-async fn sight(member: Arc<Member>, keys: Keys) -> Result<Sighting, RequestError> {
+async fn sight(member: Arc<Member>, keys: Keys) -> Result<EndpointObservation, RequestError> {
     let endpoint = &member.endpoint;
     let read = Txn { then: vec![Op::get(keys.meta())], ..Txn::default() };
     let body =
@@ -182,13 +182,17 @@ async fn sight(member: Arc<Member>, keys: Keys) -> Result<Sighting, RequestError
         RequestError::no_response(RequestErrorKind::Setup, format!("{endpoint}: {}; {remedy}", error.fault))
     })?;
     let answer = wire::decode(&read, &reply.body).map_err(|error| RequestError::malformed(endpoint, error))?;
-    Ok(Sighting { cluster: reply.cluster_id.unwrap_or_default(), has_store: answer.value(0).is_some() })
+    Ok(EndpointObservation { cluster: reply.cluster_id.unwrap_or_default(), has_store: answer.value(0).is_some() })
 }
 
-fn describe((endpoint, result): &(Endpoint, Result<Sighting, RequestError>)) -> String {
+fn describe((endpoint, result): &(Endpoint, Result<EndpointObservation, RequestError>)) -> String {
     match result {
-        Ok(Sighting { cluster, has_store: true }) => format!("{endpoint} has cluster_id {cluster:x} and a store"),
-        Ok(Sighting { cluster, has_store: false }) => format!("{endpoint} has cluster_id {cluster:x} and no store"),
+        Ok(EndpointObservation { cluster, has_store: true }) => {
+            format!("{endpoint} has cluster_id {cluster:x} and a store")
+        }
+        Ok(EndpointObservation { cluster, has_store: false }) => {
+            format!("{endpoint} has cluster_id {cluster:x} and no store")
+        }
         Err(error) => error.fault.to_string(),
     }
 }

@@ -14,8 +14,8 @@ use std::{
 };
 
 use ratified_cluster::{
-    etcd::{Answer, Fault, Revision, Txn},
-    machine::{Exchange, Machine, Next, Stop},
+    etcd::{EtcdError, Revision, Txn, TxnResponse},
+    machine::{Driver, Machine, MachineError, NextAction},
 };
 use thiserror::Error;
 use tokio::time::Instant;
@@ -141,21 +141,24 @@ impl Gateway {
     /// Runs a machine to completion, retrying each command on one member after another for up to `patience`.
     ///
     /// # Errors
-    /// See [`Stop`]. After [`Stop::REVISION_DECREASED`], every call fails until [`forget_known`](Self::forget_known).
-    pub async fn drive<M: Machine>(&self, machine: M, patience: Duration) -> Result<M::Done, Stop> {
+    /// See [`MachineError`]. After [`MachineError::REVISION_DECREASED`], every call fails until [`forget_known`](Self::forget_known).
+    pub async fn drive<M: Machine>(&self, machine: M, patience: Duration) -> Result<M::Done, MachineError> {
         let began = Instant::now();
-        let mut exchange = Exchange::new(machine, patience);
+        let mut exchange = Driver::new(machine, patience);
         let (mut confirmation, mut stall, mut progressed) = (None, None, began);
         loop {
             let may_send = confirmation.is_some()
                 || self.confirmations.wait_until_clear(self.transport.options.request_timeout).await;
             if self.is_rolled_back.load(Ordering::SeqCst) {
-                return Err(Stop::REVISION_DECREASED);
+                return Err(MachineError::REVISION_DECREASED);
             }
-            let txn = exchange.command(began.elapsed(), self.known());
+            let txn = exchange.command(began.elapsed(), self.highest_revision());
             let turn = self.current_cursor();
-            let heard =
-                if may_send { self.txn_at(turn, &txn).await } else { Err(Fault::Unanswered(CONFIRMING.to_owned())) };
+            let heard = if may_send {
+                self.txn_at(turn, &txn).await
+            } else {
+                Err(EtcdError::Unanswered(CONFIRMING.to_owned()))
+            };
             match &heard {
                 Ok(_) => (stall, progressed) = (None, Instant::now()),
                 Err(fault) if stall.is_none() && progressed.elapsed() >= STALLED_AFTER => {
@@ -164,7 +167,7 @@ impl Gateway {
                 }
                 Err(_) => {}
             }
-            let next = exchange.heard(began.elapsed(), heard).inspect_err(|stop| self.stopped(turn, stop))?;
+            let next = exchange.handle_response(began.elapsed(), heard).inspect_err(|stop| self.stopped(turn, stop))?;
             if exchange.is_confirming() {
                 confirmation.get_or_insert_with(|| self.confirmations.add(CONFIRMING.to_owned()));
             } else if confirmation.take().is_some() {
@@ -172,10 +175,10 @@ impl Gateway {
                 tracing::warn!("discarded a stale read from etcd; no data was lost");
             }
             match next {
-                Next::Done(done) => return Ok(done),
-                Next::Ask => {}
+                NextAction::Done(done) => return Ok(done),
+                NextAction::Ask => {}
                 // The member has already tried to log in again.
-                Next::AskAnother(pause) | Next::Login(pause) => {
+                NextAction::AskAnother(pause) | NextAction::Login(pause) => {
                     self.fail_over_from(turn);
                     tokio::time::sleep(pause).await;
                 }
@@ -183,10 +186,10 @@ impl Gateway {
         }
     }
 
-    fn stopped(&self, turn: usize, stop: &Stop) {
-        if *stop == Stop::REVISION_DECREASED {
+    fn stopped(&self, turn: usize, stop: &MachineError) {
+        if *stop == MachineError::REVISION_DECREASED {
             self.is_rolled_back.store(true, Ordering::SeqCst);
-        } else if matches!(stop, Stop::TimedOut { .. }) {
+        } else if matches!(stop, MachineError::TimedOut { .. }) {
             self.fail_over_from(turn);
         }
     }
@@ -194,14 +197,14 @@ impl Gateway {
     /// Executes a transaction at most once, logging in if necessary.
     ///
     /// # Errors
-    /// [`Fault::verdict`] says whether it may have been applied.
-    pub async fn txn(&self, txn: &Txn) -> Result<Answer, Fault> {
+    /// [`EtcdError::verdict`] says whether it may have been applied.
+    pub async fn txn(&self, txn: &Txn) -> Result<TxnResponse, EtcdError> {
         self.txn_at(self.current_cursor(), txn).await
     }
 
-    async fn txn_at(&self, turn: usize, txn: &Txn) -> Result<Answer, Fault> {
+    async fn txn_at(&self, turn: usize, txn: &Txn) -> Result<TxnResponse, EtcdError> {
         let member = self.member(turn)?;
-        let body = wire::encode(txn).map_err(|e| Fault::Unanswered(e.to_string()))?;
+        let body = wire::encode(txn).map_err(|e| EtcdError::Unanswered(e.to_string()))?;
         let body = self.pin.request(member, "kv/txn", body.into()).await?;
         let answer = wire::decode(txn, &body).map_err(|error| RequestError::malformed(&member.endpoint, error))?;
         self.highest_revision.fetch_max(answer.revision.0, Ordering::SeqCst);
@@ -209,12 +212,12 @@ impl Gateway {
     }
 
     /// The highest revision in any response so far.
-    pub fn known(&self) -> Revision {
+    pub fn highest_revision(&self) -> Revision {
         Revision(self.highest_revision.load(Ordering::SeqCst))
     }
 
     /// Accepts an etcd that the caller knows to have been restored.
-    pub fn forget_known(&self) {
+    pub fn reset_highest_revision(&self) {
         self.highest_revision.store(0, Ordering::SeqCst);
         self.is_rolled_back.store(false, Ordering::SeqCst);
     }
@@ -253,9 +256,9 @@ impl Gateway {
         (turn..turn + self.members.len()).find(is_usable).unwrap_or(turn)
     }
 
-    fn member(&self, turn: usize) -> Result<&Arc<Member>, Fault> {
+    fn member(&self, turn: usize) -> Result<&Arc<Member>, EtcdError> {
         let member = self.members.get(turn % self.members.len().max(1));
-        member.ok_or_else(|| Fault::Unanswered("no etcd endpoint is configured; set etcd_endpoints".to_owned()))
+        member.ok_or_else(|| EtcdError::Unanswered("no etcd endpoint is configured; set etcd_endpoints".to_owned()))
     }
 
     /// Moves on to the next member, unless another request has already done so.

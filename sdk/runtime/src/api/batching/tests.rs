@@ -445,7 +445,7 @@ async fn calls_that_know_different_stores_do_not_share() {
 
 #[tokio::test(start_paused = true)]
 async fn it_can_be_switched_off_and_what_waits_by_design_goes_alone() {
-    let mut scene = Scene::new(options().gather(false));
+    let mut scene = Scene::new(options().batching(false));
     let calls = ["a", "b", "c"].map(|name| scene.commit(name));
     assert_eq!(scene.all_sent().await.len(), 3);
     drop(calls);

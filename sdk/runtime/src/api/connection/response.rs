@@ -6,7 +6,7 @@ use http::{HeaderMap, header::RETRY_AFTER};
 use ratified_protocol::{LOAD_HEADER, LoadNonce, OWNER_HEADER, Problem, STORE_HEADER, StoreId, Txn};
 use serde::de::DeserializeOwned;
 
-use crate::{error::Cause, store_identity::MetStore};
+use crate::{error::Cause, store_identity::StoreIdentity};
 
 /// Largest answer that is read, in bytes. The longest legitimate one is a listing of preserved outcomes.
 pub(in crate::api) const MAX_RESPONSE_BYTES: usize = 32 * 1024 * 1024;
@@ -17,7 +17,7 @@ const SHOWN_BYTES: usize = 100;
 #[derive(Clone)]
 pub(in crate::api) struct RawResponse {
     pub(in crate::api) status: u16,
-    pub(in crate::api) store: Option<Arc<MetStore>>,
+    pub(in crate::api) store: Option<Arc<StoreIdentity>>,
     /// Who owns the partition of the client that it is about.
     pub(in crate::api) owner: Option<Arc<reqwest::Url>>,
     pub(in crate::api) retry_after: Option<Duration>,
@@ -84,7 +84,7 @@ pub(in crate::api) async fn read(mut response: reqwest::Response) -> Result<RawR
     let status = response.status().as_u16();
     let nonce = parse_header::<LoadNonce>(response.headers(), LOAD_HEADER);
     let store = parse_header::<StoreId>(response.headers(), STORE_HEADER);
-    let store = store.map(|id| Arc::new(MetStore::from_headers(&id, nonce)));
+    let store = store.map(|id| Arc::new(StoreIdentity::from_headers(&id, nonce)));
     let owner = parse_header::<reqwest::Url>(response.headers(), OWNER_HEADER).map(Arc::new);
     let retry_after = parse_header::<u64>(response.headers(), RETRY_AFTER.as_str()).map(Duration::from_secs);
     let mut body = Vec::new();

@@ -20,7 +20,7 @@
 //! | `accept_rewind` | No worker checks the last commit at `open` |
 //! | At-least-once mode | Takes no claim and writes no records. `open` checks only the last exactly-once commit |
 
-use ratified_protocol::{ClientName, Epoch, Payload, Told, TxnId, TxnState};
+use ratified_protocol::{ClientName, Epoch, MaybeKnown, Payload, TxnId, TxnState};
 
 use super::{
     chain::Chain,
@@ -94,7 +94,7 @@ async fn newest_acknowledged(
     let mut next = Some(write);
     while let Some(write) = &next {
         let found = session.authority.look_up(limit, client, write.txn).await?;
-        let Some(unpublished) = found.filter(|txn| txn.state != Told::Known(TxnState::Committed)) else { break };
+        let Some(unpublished) = found.filter(|txn| txn.state != MaybeKnown::Known(TxnState::Committed)) else { break };
         next = unpublished.payload.as_ref().and_then(predecessor).filter(|earlier| earlier.txn < write.txn);
     }
     Ok(next)

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ratified_protocol::{Payload, Told, Txn, TxnId, TxnState, deciding_sink};
+use ratified_protocol::{MaybeKnown, Payload, Txn, TxnId, TxnState, deciding_sink};
 
 use super::{
     lineage::{Lineage, Write},
@@ -55,7 +55,7 @@ impl Ledger {
         unfinished: &[Txn],
     ) -> Result<Self, RuntimeError> {
         let mut ledger = Self { published: last.previous.clone(), accepted: last.accepted, ..Self::default() };
-        let is_decided = |txn: &&Txn| txn.state == Told::Known(TxnState::Committing);
+        let is_decided = |txn: &&Txn| txn.state == MaybeKnown::Known(TxnState::Committing);
         for txn in unfinished.iter().filter(is_decided) {
             let payload = match txn.payload.clone() {
                 None => session.authority.omitted_payload(limit, txn).await?,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ratified_protocol::{Told, TxnId, TxnState};
+use ratified_protocol::{MaybeKnown, TxnId, TxnState};
 
 /// What is next for a transaction that must be committed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -29,7 +29,7 @@ pub enum Acked {
 impl Course {
     /// From where a transaction stands that is decided for commit. It is applied also when all have acknowledged it: the
     /// sink that has done so may be one that was put back.
-    pub fn decided(state: &Told<TxnState>) -> Self {
+    pub fn decided(state: &MaybeKnown<TxnState>) -> Self {
         Self::Apply(if state.is_terminal() { Acked::Before } else { Acked::NotYet })
     }
 

@@ -1,6 +1,6 @@
 //! What nobody has claimed: staged data, and what was prepared and no snapshot names.
 
-use ratified_protocol::{Outcome, Told, TxnState};
+use ratified_protocol::{MaybeKnown, Outcome, TxnState};
 
 use crate::commit::policy::UnnamedPolicy;
 
@@ -16,10 +16,10 @@ pub enum Staged {
 }
 
 /// What becomes of staged data; `state`: as the coordinator tells it, `None` if it does not know the transaction.
-pub fn staged(state: Option<&Told<TxnState>>) -> Staged {
+pub fn staged(state: Option<&MaybeKnown<TxnState>>) -> Staged {
     match state {
         Some(state) if state.outcome() == Some(Outcome::Aborted) => Staged::Remove,
-        Some(Told::Known(TxnState::Prepared | TxnState::Committing)) => Staged::Keep,
+        Some(MaybeKnown::Known(TxnState::Prepared | TxnState::Committing)) => Staged::Keep,
         _ => Staged::Unaccounted,
     }
 }
@@ -38,11 +38,11 @@ pub enum Unclaimed {
 }
 
 /// What becomes of a transaction that `open` left alone; `state`: as for [`staged`].
-pub fn unclaimed(policy: UnnamedPolicy, state: Option<&Told<TxnState>>) -> Unclaimed {
+pub fn unclaimed(policy: UnnamedPolicy, state: Option<&MaybeKnown<TxnState>>) -> Unclaimed {
     match (state, policy) {
-        (Some(Told::Known(TxnState::Prepared)), UnnamedPolicy::Fail) => Unclaimed::Fail,
-        (Some(Told::Known(TxnState::Prepared)), UnnamedPolicy::Commit) => Unclaimed::Commit,
-        (Some(Told::Known(TxnState::Prepared)), UnnamedPolicy::LeaveAlone) => Unclaimed::LeaveAlone,
+        (Some(MaybeKnown::Known(TxnState::Prepared)), UnnamedPolicy::Fail) => Unclaimed::Fail,
+        (Some(MaybeKnown::Known(TxnState::Prepared)), UnnamedPolicy::Commit) => Unclaimed::Commit,
+        (Some(MaybeKnown::Known(TxnState::Prepared)), UnnamedPolicy::LeaveAlone) => Unclaimed::LeaveAlone,
         _ => Unclaimed::Ended,
     }
 }
@@ -63,7 +63,7 @@ mod tests {
             (Some(Open), Staged::Unaccounted),
             (None, Staged::Unaccounted),
         ] {
-            assert_eq!(staged(state.map(Told::from).as_ref()), expected, "{state:?}");
+            assert_eq!(staged(state.map(MaybeKnown::from).as_ref()), expected, "{state:?}");
         }
     }
 
@@ -74,7 +74,7 @@ mod tests {
         assert_eq!(prepared(UnnamedPolicy::Commit), Unclaimed::Commit);
         assert_eq!(prepared(UnnamedPolicy::LeaveAlone), Unclaimed::LeaveAlone);
         for state in [Some(Committing), Some(Committed), Some(Aborting), None] {
-            let told = state.map(Told::from);
+            let told = state.map(MaybeKnown::from);
             assert_eq!(unclaimed(UnnamedPolicy::Fail, told.as_ref()), Unclaimed::Ended, "{state:?}");
         }
     }

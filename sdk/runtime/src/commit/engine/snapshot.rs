@@ -18,7 +18,7 @@ use crate::{
         error::RuntimeError,
     },
     connector::Slot,
-    store_identity::MetStore,
+    store_identity::StoreIdentity,
 };
 
 /// A worker's unfinished transactions at a barrier. Elements are independent, so an engine may split and merge
@@ -74,7 +74,7 @@ impl Snapshot {
 /// One unfinished transaction, with everything another worker needs to finish it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SnapshotElement {
-    pub(crate) store: MetStore,
+    pub(crate) store: StoreIdentity,
     pub(crate) client: ClientName,
     pub(crate) slot: Slot,
     pub(crate) txn_id: TxnId,

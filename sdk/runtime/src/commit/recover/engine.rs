@@ -1,6 +1,6 @@
 //! Which commit the destination must have when an engine's worker opens. `claims/engine.rs` has the rules.
 
-use ratified_protocol::{Told, TxnId, TxnState};
+use ratified_protocol::{MaybeKnown, TxnId, TxnState};
 
 use super::OpenContext;
 use crate::commit::{
@@ -12,7 +12,8 @@ use crate::commit::{
 
 /// The ledger of a worker's own client.
 pub(super) fn ledger(context: &OpenContext, rules: &Rules, opened: &Opened) -> Ledger {
-    let may_commit = |state: &Told<TxnState>| matches!(state.known(), Some(TxnState::Prepared | TxnState::Committing));
+    let may_commit =
+        |state: &MaybeKnown<TxnState>| matches!(state.known(), Some(TxnState::Prepared | TxnState::Committing));
     let unfinished = opened.unfinished.iter().filter(|txn| may_commit(&txn.state)).map(|txn| txn.txn_id);
     Ledger {
         inherited: unfinished.chain(opened.last_committed.as_ref().map(|last| last.txn_id)).max(),

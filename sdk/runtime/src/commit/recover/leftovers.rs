@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use ratified_protocol::{Outcome, Told, Txn, TxnId, TxnState};
+use ratified_protocol::{MaybeKnown, Outcome, Txn, TxnId, TxnState};
 
 use super::{OpenContext, OpenReport};
 use crate::{
@@ -71,7 +71,7 @@ impl Leftovers<'_> {
     async fn apply_abort(
         &mut self,
         id: TxnId,
-        state: &Told<TxnState>,
+        state: &MaybeKnown<TxnState>,
         handle: Option<&Handle>,
     ) -> Result<(), RuntimeError> {
         let OpenContext { session, limit, .. } = self.context;

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use ratified_protocol::{ClientName, EndReason, Epoch, TimeoutMs, Told, TxnId};
+use ratified_protocol::{ClientName, EndReason, Epoch, MaybeKnown, TimeoutMs, TxnId};
 use tokio::{sync::watch, time::Instant};
 
 use crate::commit::{
@@ -79,7 +79,7 @@ impl Renewal {
 
     /// A successor settles a direct commit that is prepared, and aborts it with an ordinary request.
     async fn explain(&self, error: RuntimeError) -> RuntimeError {
-        if matches!(error, RuntimeError::TxnAborted { end_reason: Some(Told::Known(EndReason::Client)), .. })
+        if matches!(error, RuntimeError::TxnAborted { end_reason: Some(MaybeKnown::Known(EndReason::Client)), .. })
             && let Some(fenced) = self.session.successor(&self.client, self.epoch).await
         {
             return fenced;

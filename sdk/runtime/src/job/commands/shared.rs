@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ratified_protocol::{ClientName, Told, TxnState};
+use ratified_protocol::{ClientName, MaybeKnown, TxnState};
 
 use super::{
     confirmation::changed,
@@ -153,7 +153,8 @@ impl Operator {
         for part in parts.iter_mut().filter(|part| part.is_lead && !part.found.has_other_store) {
             let builder = self.job.sink_builder(part.split.as_ref());
             let opened = Unchanged::since(&part.found).fence(&builder, &part.client).await?;
-            let mut prepared = opened.unfinished.iter().filter(|txn| txn.state == Told::Known(TxnState::Prepared));
+            let mut prepared =
+                opened.unfinished.iter().filter(|txn| txn.state == MaybeKnown::Known(TxnState::Prepared));
             if prepared.any(|txn| Some(txn.txn_id) != part.found.undecided) {
                 return Err(changed(&part.client));
             }

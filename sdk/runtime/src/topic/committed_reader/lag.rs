@@ -34,12 +34,12 @@ impl TopicLag {
             }
             for (at, _, bytes) in frames {
                 sampled += bytes.len();
-                for (txn_id, list) in backlog.take(at, &decode(at, &bytes)?) {
+                for (txn_id, list) in backlog.count_frame(at, &decode(at, &bytes)?) {
                     if gaps.end_of(list.at).is_none()
                         && let Some(bytes) = log.get(list.at).await?
                     {
                         sampled += bytes.len();
-                        backlog.list(txn_id, list, &decode(list.at, &bytes)?)?;
+                        backlog.count_prepared(txn_id, list, &decode(list.at, &bytes)?)?;
                     }
                 }
             }

@@ -19,7 +19,7 @@ use std::{
 
 use async_trait::async_trait;
 use ratified_protocol::{ClientName, TxnId};
-use ratified_topic::{Consumed, Cursor, Delivered, Gaps, LaneName, Next, Order, Pace, Position, Reader, ReaderError};
+use ratified_topic::{Consumed, Cursor, Delivered, Gaps, LaneName, Next, Order, Position, Reader, ReaderError, Resume};
 
 pub use self::position::TopicPosition;
 use self::{
@@ -185,7 +185,7 @@ impl TopicReader {
         }
     }
 
-    async fn read_frames(&mut self, from: Position) -> Result<Pace, SinkError> {
+    async fn read_frames(&mut self, from: Position) -> Result<Resume, SinkError> {
         let log = self.topic.log().as_ref();
         let frames = read_past_gaps(log, self.reader.gaps(), from, READ_WAIT).await;
         // After the read, so that a trim or a replacement during it is noticed.
@@ -217,25 +217,25 @@ impl TopicReader {
     }
 
     /// Gets what the reader needs next. Whether it came. A log that is away for now is no reason to end.
-    async fn fetch(&mut self, next: &Next) -> Result<Pace, Cause> {
+    async fn fetch(&mut self, next: &Next) -> Result<Resume, Cause> {
         match self.try_to_fetch(next).await {
             Err(SinkError::Retry { cause, .. }) => {
                 tracing::warn!(error = %cause, "topic read failed; retrying");
                 tokio::time::sleep(READ_WAIT).await;
-                Ok(Pace::Later)
+                Ok(Resume::Later)
             }
             Err(SinkError::Rejected(cause)) => Err(cause),
             Ok(pace) => Ok(pace),
         }
     }
 
-    async fn try_to_fetch(&mut self, next: &Next) -> Result<Pace, SinkError> {
+    async fn try_to_fetch(&mut self, next: &Next) -> Result<Resume, SinkError> {
         let log = self.topic.log().clone();
         match next {
-            Next::Tell(_) => Ok(Pace::Now),
+            Next::Tell(_) => Ok(Resume::Now),
             Next::Read(from) => self.read_frames(*from).await,
             Next::Get(wanted) => {
-                let mut pace = Pace::Now;
+                let mut pace = Resume::Now;
                 let frames = futures_util::future::join_all(wanted.iter().map(|at| log.get(*at))).await;
                 for (at, frame) in wanted.iter().zip(frames) {
                     let first = match frame {
@@ -243,8 +243,8 @@ impl TopicReader {
                         _ => log.bounds().await?.first,
                     };
                     let frame = frame?;
-                    if self.reader.got(*at, frame, first).map_err(unreadable)? == Pace::Later {
-                        pace = Pace::Later;
+                    if self.reader.supply_frame(*at, frame, first).map_err(unreadable)? == Resume::Later {
+                        pace = Resume::Later;
                     }
                 }
                 Ok(pace)
@@ -326,7 +326,7 @@ impl Source for TopicReader {
     async fn read(&mut self, max_records: usize) -> Result<Read<Delivered>, Cause> {
         let since = Instant::now();
         loop {
-            if self.end.is_some_and(|end| self.reader.is_behind(end)) {
+            if self.end.is_some_and(|end| self.reader.has_delivered_until(end)) {
                 self.progress.is_caught_up = true;
                 self.record_progress(Duration::ZERO).await?;
                 return Ok(Read::End);
@@ -339,7 +339,7 @@ impl Source for TopicReader {
                     return Ok(Read::Records(told));
                 }
                 next => {
-                    if self.fetch(&next).await? == Pace::Later || since.elapsed() >= LONGEST_READ {
+                    if self.fetch(&next).await? == Resume::Later || since.elapsed() >= LONGEST_READ {
                         self.note_waiting();
                         self.progress.is_caught_up = true;
                         self.record_progress(TOLD_EVERY_IDLE).await?;

@@ -156,7 +156,7 @@ async fn find_gaps(log: &dyn Log, bounds: Bounds, position: &mut TopicPosition) 
             for item in frame.items.iter().skip(if *at == cursor.at { cursor.item as usize } else { 0 }) {
                 let Item::End(end) = item else { continue };
                 let is_needed = |first: &Position| end.outcome == Outcome::Committed && *first < cursor.at;
-                match end.first.filter(is_needed).filter(|_| !gaps.damages(end)) {
+                match end.first.filter(is_needed).filter(|_| !gaps.has_lost_frames_of(end)) {
                     Some(first) if first < bounds.first => gaps.add(Position::new(1), bounds.first),
                     Some(first) => match log.get(first).await {
                         Err(error) if !add_gap(gaps, &error) => return Err(error),

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use ratified_protocol::ClientName;
-use ratified_topic::{Intent, LaneName};
+use ratified_topic::{LaneName, LaneRequest};
 
 use crate::{
     connector::{ClaimStore, Claims},
@@ -42,6 +42,6 @@ impl ClaimStore for TopicClaims {
     }
 
     async fn forget_epoch(&self) -> Result<(), SinkError> {
-        self.topic.buffer(self.lane.clone()).request(Intent::ResetFence).await.map(drop)
+        self.topic.buffer(self.lane.clone()).request(LaneRequest::ResetFence).await.map(drop)
     }
 }

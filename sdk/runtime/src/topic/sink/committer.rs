@@ -2,7 +2,7 @@
 
 use async_trait::async_trait;
 use ratified_protocol::{ClientName, Epoch, TxnId};
-use ratified_topic::{Frame, Intent, LaneName, Place, Settled, StagedAt, frame::Item};
+use ratified_topic::{Frame, LaneName, LaneRequest, LaneResponse, Place, StagedAt, frame::Item};
 
 use super::{Staged, TopicHandle, claims::with_fence, unexpected_response};
 use crate::{
@@ -18,7 +18,7 @@ pub struct TopicCommitter {
 }
 
 impl TopicCommitter {
-    async fn settle(&self, client: &ClientName, intent: Intent) -> Result<Settled, SinkError> {
+    async fn settle(&self, client: &ClientName, intent: LaneRequest) -> Result<LaneResponse, SinkError> {
         self.topic.buffer(LaneName::Client(client.clone())).request(intent).await
     }
 
@@ -44,9 +44,9 @@ impl SinkCommitter for TopicCommitter {
         }
         let Some(Staged { first, prepared, item }) = handle.staged else { return Ok(Committed::Now) };
         let staged = StagedAt { first, prepared: Place { at: prepared, item } };
-        match self.settle(&txn.client, Intent::Commit(txn.txn_id, staged)).await? {
-            Settled::CommittedNow => Ok(Committed::Now),
-            Settled::CommittedBefore => Ok(Committed::Already),
+        match self.settle(&txn.client, LaneRequest::Commit(txn.txn_id, staged)).await? {
+            LaneResponse::CommittedNow => Ok(Committed::Now),
+            LaneResponse::CommittedBefore => Ok(Committed::Already),
             other => Err(unexpected_response(&other)),
         }
     }
@@ -85,19 +85,19 @@ impl SinkCommitter for TopicCommitter {
             );
             return Ok(());
         }
-        self.settle(&txn.client, Intent::Abort(txn.txn_id)).await.map(drop)
+        self.settle(&txn.client, LaneRequest::Abort(txn.txn_id)).await.map(drop)
     }
 
     async fn list_staged(&self, client: &ClientName) -> Result<Vec<TxnId>, SinkError> {
-        match self.settle(client, Intent::List).await? {
-            Settled::Staged(staged) => Ok(staged),
+        match self.settle(client, LaneRequest::List).await? {
+            LaneResponse::Staged(staged) => Ok(staged),
             other => Err(unexpected_response(&other)),
         }
     }
 
     async fn fence(&self, client: &ClientName, epoch: Epoch) -> Result<(), SinkError> {
-        self.settle(client, Intent::Fence(epoch)).await?;
-        self.settle(client, Intent::CheckFence(epoch)).await.map(drop)
+        self.settle(client, LaneRequest::Fence(epoch)).await?;
+        self.settle(client, LaneRequest::CheckFence(epoch)).await.map(drop)
     }
 
     fn claims(&self, client: &ClientName) -> Vec<Claims> {

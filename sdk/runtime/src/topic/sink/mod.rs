@@ -9,7 +9,7 @@ mod committer;
 mod writer;
 
 use async_trait::async_trait;
-use ratified_topic::{Message, Position, Settled, StagedAt};
+use ratified_topic::{LaneResponse, Message, Position, StagedAt};
 use serde::{Deserialize, Serialize};
 
 pub use self::{committer::TopicCommitter, writer::TopicWriter};
@@ -84,6 +84,6 @@ impl From<StagedAt> for Staged {
     }
 }
 
-fn unexpected_response(settled: &Settled) -> SinkError {
+fn unexpected_response(settled: &LaneResponse) -> SinkError {
     SinkError::indeterminate(format!("unexpected response from the topic: {settled:?}"))
 }

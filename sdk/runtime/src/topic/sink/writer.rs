@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use async_trait::async_trait;
-use ratified_topic::{Chunk, Chunks, Intent, LaneName, Message, Settled};
+use ratified_topic::{Chunk, Chunks, LaneName, LaneRequest, LaneResponse, Message};
 
 use super::{Staged, TopicHandle, unexpected_response};
 use crate::{
@@ -40,7 +40,7 @@ impl SinkWriter for TopicWriter {
     async fn begin(&mut self, txn: &TxnContext) -> Result<TopicHandle, SinkError> {
         self.current.clear();
         let lane = self.topic.buffer(LaneName::Client(txn.client.clone()));
-        lane.request(Intent::Begin(txn.txn_id, txn.epoch)).await?;
+        lane.request(LaneRequest::Begin(txn.txn_id, txn.epoch)).await?;
         let chunks = Chunks::new(txn.txn_id, txn.epoch, self.topic.limits());
         self.current.begin(txn, Writing { chunks, underway: VecDeque::new() });
         let log = self.topic.log();
@@ -126,7 +126,7 @@ impl TopicWriter {
     ) -> Result<(), SinkError> {
         self.staged_bytes = self.staged_bytes.saturating_add(chunk.bytes() as u64);
         let lane = self.topic.buffer(LaneName::Client(txn.client.clone()));
-        underway.push_back(lane.submit(Intent::Data(chunk)).await);
+        underway.push_back(lane.submit(LaneRequest::Data(chunk)).await);
         if underway.len() > MAX_UNDERWAY
             && let Some(oldest) = underway.pop_front()
         {
@@ -143,12 +143,12 @@ impl TopicWriter {
         }
         let (txn_id, epoch, messages) = (txn.txn_id, txn.epoch, chunks.messages());
         let lane = self.topic.buffer(LaneName::Client(txn.client.clone()));
-        let prepared = lane.submit(Intent::Prepare { txn_id, epoch, chunks: chunks.chunks(), messages }).await;
+        let prepared = lane.submit(LaneRequest::Prepare { txn_id, epoch, chunks: chunks.chunks(), messages }).await;
         for part in underway {
             part.wait().await?;
         }
         match prepared.wait().await? {
-            Settled::Prepared(staged) => Ok((staged.map(Staged::from), messages)),
+            LaneResponse::Prepared(staged) => Ok((staged.map(Staged::from), messages)),
             other => Err(unexpected_response(&other)),
         }
     }

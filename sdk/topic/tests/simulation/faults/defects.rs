@@ -4,7 +4,7 @@ use bytes::Bytes;
 use ratified_protocol::Outcome;
 use ratified_topic::{
     Frame, Position,
-    frame::{End, Item},
+    frame::{Item, TxnMarker},
 };
 
 /// See the module.
@@ -67,7 +67,7 @@ pub(crate) fn add_abort_markers(at: Position, bytes: &Bytes) -> Bytes {
         Item::Data(data) => Some(data.txn_id),
         _ => None,
     });
-    let end = |txn_id| Item::End(End { txn_id, outcome: Outcome::Aborted, prepared: None, first: Some(at) });
+    let end = |txn_id| Item::End(TxnMarker { txn_id, outcome: Outcome::Aborted, prepared: None, first: Some(at) });
     let ends: Vec<_> = ends.map(end).collect();
     frame.items.extend(ends);
     frame.encode()

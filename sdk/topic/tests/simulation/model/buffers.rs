@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ratified_topic::{Buffer, Heard, Intent, LaneName, Limits, Settled, Ticket};
+use ratified_topic::{Buffer, LaneName, LaneRequest, LaneResponse, Limits, LogResponse, RequestId};
 use uuid::Uuid;
 
 use super::log::Log;
@@ -14,14 +14,14 @@ use crate::{
 struct Lane {
     buffer: Buffer,
     /// What the log has answered and nobody has heard yet.
-    heard: Option<Heard>,
+    heard: Option<LogResponse>,
 }
 
 /// See the module.
 pub(crate) struct Buffers {
     defect: Option<Defect>,
     lanes: BTreeMap<LaneName, Lane>,
-    tickets: Ticket,
+    tickets: RequestId,
 }
 
 pub(crate) fn limits() -> Limits {
@@ -40,10 +40,10 @@ impl Buffers {
         })
     }
 
-    pub(crate) fn submit(&mut self, lane: &LaneName, intent: Intent, rng: &mut Rng) -> Ticket {
+    pub(crate) fn submit(&mut self, lane: &LaneName, intent: LaneRequest, rng: &mut Rng) -> RequestId {
         self.tickets += 1;
         let ticket = self.tickets;
-        self.lane(lane, rng).buffer.ask(ticket, intent);
+        self.lane(lane, rng).buffer.submit(ticket, intent);
         ticket
     }
 
@@ -57,14 +57,14 @@ impl Buffers {
         log: &mut Log,
         rng: &mut Rng,
         is_calm: bool,
-    ) -> Result<Vec<(Ticket, Settled)>, String> {
+    ) -> Result<Vec<(RequestId, LaneResponse)>, String> {
         let place = rng.below(self.lanes.len());
         let Some((name, lane)) = self.lanes.iter_mut().nth(place) else { return Ok(Vec::new()) };
         if let Some(heard) = lane.heard.take() {
-            lane.buffer.heard(heard).map_err(|damaged| damaged.to_string())?;
+            lane.buffer.handle_log_response(heard).map_err(|damaged| damaged.to_string())?;
         } else if let Some(command) = lane.buffer.command() {
             lane.heard = Some(execute_with_faults(self.defect, name, command, log, rng, is_calm));
         }
-        Ok(lane.buffer.settled())
+        Ok(lane.buffer.take_responses())
     }
 }

@@ -1,7 +1,7 @@
 //! A named consumer that keeps its place with what it was told, dies, and goes on from there.
 
 use ratified_protocol::TxnId;
-use ratified_topic::{Cursor, Intent, LaneName, Next, Order, Position, Reader, Settled, Ticket};
+use ratified_topic::{Cursor, LaneName, LaneRequest, LaneResponse, Next, Order, Position, Reader, RequestId};
 
 use super::{buffers::Buffers, coordinator::Coordinator, log::Log};
 use crate::{
@@ -19,7 +19,7 @@ pub(crate) struct Consumer {
     pub(crate) delivered: Vec<(TxnId, u64)>,
     /// What survives: the place, and how much was told by then.
     saved: (Cursor, usize),
-    asked: Option<Ticket>,
+    asked: Option<RequestId>,
     /// Nothing before this has no outcome.
     pub(crate) checked_to: Position,
     pub(crate) is_registered: bool,
@@ -57,7 +57,7 @@ impl Consumer {
     pub(crate) fn save_position(&mut self, rng: &mut Rng) {
         self.saved = (self.reader.cursor(), self.delivered.len());
         if self.asked.is_none() {
-            self.asked = Some(self.buffers.submit(&self.lane(), Intent::Seen(self.saved.0.at), rng));
+            self.asked = Some(self.buffers.submit(&self.lane(), LaneRequest::Seen(self.saved.0.at), rng));
         }
     }
 
@@ -71,7 +71,7 @@ impl Consumer {
         for (ticket, settled) in self.buffers.step(log, rng, is_calm)? {
             if self.asked == Some(ticket) {
                 self.asked = None;
-                self.is_registered |= settled == Settled::Done;
+                self.is_registered |= settled == LaneResponse::Done;
             }
         }
         let horizon = log.draw_replica_end(rng, is_calm);
@@ -95,7 +95,7 @@ impl Consumer {
             }
             Next::Get(wanted) => {
                 for at in wanted {
-                    self.reader.got(at, log.get(at, horizon), log.first).map_err(|error| error.to_string())?;
+                    self.reader.supply_frame(at, log.get(at, horizon), log.first).map_err(|error| error.to_string())?;
                 }
             }
         }
@@ -110,5 +110,5 @@ impl Consumer {
 
 fn reader(order: Order, is_forgetful: bool, cursor: Cursor) -> Reader {
     let reader = Reader::new(order, cursor);
-    if is_forgetful { reader.remembering(3, 500) } else { reader }
+    if is_forgetful { reader.read_ahead_limits(3, 500) } else { reader }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use ratified_protocol::{ClientName, Epoch, TxnId};
-use ratified_topic::{Chunks, Intent, LaneName, Message, Settled, Ticket};
+use ratified_topic::{Chunks, LaneName, LaneRequest, LaneResponse, Message, RequestId};
 
 use super::{
     buffers::{Buffers, limits},
@@ -40,7 +40,7 @@ pub(crate) struct Owner {
     epoch: Epoch,
     pub(crate) buffers: Buffers,
     step: Step,
-    asked: BTreeMap<Ticket, Purpose>,
+    asked: BTreeMap<RequestId, Purpose>,
     pub(crate) has_stopped: bool,
 }
 
@@ -55,11 +55,11 @@ impl Owner {
             asked: BTreeMap::new(),
             has_stopped: false,
         };
-        owner.submit(client, Intent::Fence(epoch), Purpose::Fence, rng);
+        owner.submit(client, LaneRequest::Fence(epoch), Purpose::Fence, rng);
         owner
     }
 
-    fn submit(&mut self, client: usize, intent: Intent, purpose: Purpose, rng: &mut Rng) {
+    fn submit(&mut self, client: usize, intent: LaneRequest, purpose: Purpose, rng: &mut Rng) {
         let ticket = self.buffers.submit(&client_lane(client), intent, rng);
         self.asked.insert(ticket, purpose);
     }
@@ -75,7 +75,7 @@ impl Owner {
             Step::Idle => match truth.begin(client, epoch) {
                 Some(txn_id) => {
                     self.step = Step::Beginning;
-                    self.submit(client, Intent::Begin(txn_id, epoch), Purpose::Begin(txn_id), rng);
+                    self.submit(client, LaneRequest::Begin(txn_id, epoch), Purpose::Begin(txn_id), rng);
                 }
                 None => self.has_stopped = true,
             },
@@ -87,11 +87,11 @@ impl Owner {
                         assert_eq!(chunks.push(Message::new(number)), Ok(None));
                     }
                     let chunk = chunks.take().unwrap();
-                    self.submit(client, Intent::Data(chunk), Purpose::Data, rng);
+                    self.submit(client, LaneRequest::Data(chunk), Purpose::Data, rng);
                 } else {
                     let (chunks, messages) = (chunks.chunks(), chunks.messages());
                     self.step = Step::Preparing;
-                    let intent = Intent::Prepare { txn_id, epoch, chunks, messages };
+                    let intent = LaneRequest::Prepare { txn_id, epoch, chunks, messages };
                     self.submit(client, intent, Purpose::Prepare(txn_id), rng);
                 }
             }
@@ -111,8 +111,8 @@ impl Owner {
         let txn = &truth.txns[&txn_id];
         let lane = client_lane(txn.client);
         let intent = match txn.state {
-            TxnState::Committed(staged) => Intent::Commit(txn_id, staged),
-            TxnState::Aborted => Intent::Abort(txn_id),
+            TxnState::Committed(staged) => LaneRequest::Commit(txn_id, staged),
+            TxnState::Aborted => LaneRequest::Abort(txn_id),
             TxnState::Open | TxnState::Prepared(_) => return,
         };
         if let (Some(Defect::CommitsTwice), TxnState::Committed(staged)) = (fault, txn.state) {
@@ -132,19 +132,19 @@ impl Owner {
     /// Hears what has become of something.
     pub(crate) fn handle_response(
         &mut self,
-        ticket: Ticket,
-        settled: Settled,
+        ticket: RequestId,
+        settled: LaneResponse,
         truth: &mut Coordinator,
         rng: &mut Rng,
     ) -> Result<(), String> {
         let Some(purpose) = self.asked.remove(&ticket) else { return Ok(()) };
         let client = self.client;
         match (purpose, settled) {
-            (Purpose::Fence, Settled::Done) => self.submit(client, Intent::List, Purpose::List, rng),
-            (Purpose::Fence, Settled::NotWritten) => {
-                self.submit(client, Intent::Fence(self.epoch), Purpose::Fence, rng)
+            (Purpose::Fence, LaneResponse::Done) => self.submit(client, LaneRequest::List, Purpose::List, rng),
+            (Purpose::Fence, LaneResponse::NotWritten) => {
+                self.submit(client, LaneRequest::Fence(self.epoch), Purpose::Fence, rng)
             }
-            (Purpose::List, Settled::Staged(staged)) => {
+            (Purpose::List, LaneResponse::Staged(staged)) => {
                 self.step = Step::Idle;
                 // What was aborted and has come back to light is removed, as the runtime does at open.
                 for txn_id in staged {
@@ -152,11 +152,11 @@ impl Owner {
                     txn.is_applied &= txn.state != TxnState::Aborted;
                 }
             }
-            (Purpose::Begin(txn_id), Settled::Done) => {
+            (Purpose::Begin(txn_id), LaneResponse::Done) => {
                 self.step = Step::Writing(txn_id, Box::new(Chunks::new(txn_id, self.epoch, limits())));
             }
-            (Purpose::Data, Settled::Done) => {}
-            (Purpose::Prepare(txn_id), Settled::Prepared(staged)) => {
+            (Purpose::Data, LaneResponse::Done) => {}
+            (Purpose::Prepare(txn_id), LaneResponse::Prepared(staged)) => {
                 self.step = Step::Idle;
                 match staged {
                     Some(staged) => truth.prepare(&txn_id, self.epoch, staged),
@@ -168,7 +168,10 @@ impl Owner {
                     None => return Err(format!("{txn_id} was prepared without its messages")),
                 }
             }
-            (Purpose::Begin(_) | Purpose::Data | Purpose::Prepare(_), Settled::NotWritten | Settled::Refused(_)) => {
+            (
+                Purpose::Begin(_) | Purpose::Data | Purpose::Prepare(_),
+                LaneResponse::NotWritten | LaneResponse::Refused(_),
+            ) => {
                 self.has_stopped = true;
             }
             (Purpose::Apply(txn_id), settled) => return check_and_record_applied(txn_id, &settled, truth),
@@ -187,12 +190,12 @@ fn commit_without_looking(
 ) {
     use ratified_topic::{
         Frame,
-        frame::{End, FrameId, Item},
+        frame::{FrameId, Item, TxnMarker},
     };
 
     let Some((after, last)) = log.last(lane, log.end()) else { return };
     let outcome = ratified_protocol::Outcome::Committed;
-    let end = End { txn_id, outcome, prepared: Some(staged.prepared), first: Some(staged.first) };
+    let end = TxnMarker { txn_id, outcome, prepared: Some(staged.prepared), first: Some(staged.first) };
     let id = FrameId { writer: uuid::Uuid::from_u128(u128::from(rng.next_u64())), counter: 0 };
     let checkpoint = Frame::decode(&last).unwrap().checkpoint;
     log.append_unconditionally(

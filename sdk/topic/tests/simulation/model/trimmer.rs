@@ -1,6 +1,6 @@
 //! Somebody who trims the log.
 
-use ratified_topic::{Frame, LaneName, Position, Refusal, Settled, Ticket, Trim, TrimStep, frame::Item};
+use ratified_topic::{Frame, LaneName, LaneResponse, Position, Rejection, RequestId, Trim, TrimStep, frame::Item};
 
 use super::{buffers::Buffers, log::Log};
 use crate::{faults::defects::Defect, rng::Rng};
@@ -9,7 +9,7 @@ pub(crate) struct Trimmer {
     defect: Option<Defect>,
     trim: Trim,
     buffers: Buffers,
-    asked: Option<Ticket>,
+    asked: Option<RequestId>,
 }
 
 impl Trimmer {
@@ -22,13 +22,13 @@ impl Trimmer {
         if self.asked.is_some() {
             for (_, settled) in self.buffers.step(log, rng, is_calm)? {
                 self.asked = None;
-                self.trim.settled(&settled);
+                self.trim.handle_response(&settled);
             }
             return Ok(false);
         }
         match self.trim.step() {
             TrimStep::Ask(lane, intent) => match self.shortcut(&lane, log) {
-                Some(settled) => self.trim.settled(&settled),
+                Some(settled) => self.trim.handle_response(&settled),
                 None => self.asked = Some(self.buffers.submit(&lane, intent, rng)),
             },
             TrimStep::Read(from) => {
@@ -50,20 +50,20 @@ impl Trimmer {
     }
 
     /// What a trim that does not ask the lane makes of it.
-    fn shortcut(&mut self, lane: &LaneName, log: &Log) -> Option<Settled> {
+    fn shortcut(&mut self, lane: &LaneName, log: &Log) -> Option<LaneResponse> {
         let last = log.frames.last()?.at;
         match (self.defect, lane) {
-            (Some(Defect::TrimsOngoing), LaneName::Client(_)) => Some(Settled::Trimmable(last)),
+            (Some(Defect::TrimsOngoing), LaneName::Client(_)) => Some(LaneResponse::Trimmable(last)),
             // It reads the lane, as it is now, and leaves no word.
             (Some(Defect::TrimsWithoutSnapshots), _) => {
                 let mut state = ratified_topic::LaneState::default();
                 for frame in log.frames.iter().filter(|frame| frame.lane == *lane) {
-                    state.take(frame.at, &Frame::decode(&frame.bytes).unwrap());
+                    state.apply_frame(frame.at, &Frame::decode(&frame.bytes).unwrap());
                 }
-                let TrimStep::Ask(_, ratified_topic::Intent::Trim(below)) = self.trim.step() else { return None };
+                let TrimStep::Ask(_, ratified_topic::LaneRequest::Trim(below)) = self.trim.step() else { return None };
                 Some(match state.needed_from() {
-                    Some(needed) if needed < below => Settled::Refused(Refusal::NeededFrom(needed)),
-                    _ => Settled::Trimmable(Position::new(last.as_u64())),
+                    Some(needed) if needed < below => LaneResponse::Refused(Rejection::NeededFrom(needed)),
+                    _ => LaneResponse::Trimmable(Position::new(last.as_u64())),
                 })
             }
             _ => None,

@@ -12,7 +12,7 @@ use std::{
 use ratified_coordinator::{
     Clock,
     store::codec::Meta,
-    writer::{Drawn, Sweeps, load},
+    writer::{RandomIds, Sweeps, load},
 };
 use ratified_protocol::{Code, LoadNonce};
 use uuid::Uuid;
@@ -60,7 +60,7 @@ impl World {
         let clock = SimClock::default();
         let mut disk = self.disk.clone();
         let nonce = LoadNonce::new(Uuid::from_u128(self.scheduler.borrow_mut().next_unique_id().into()));
-        let ids = Drawn { cluster_id: CLUSTER_ID, nonce };
+        let ids = RandomIds { cluster_id: CLUSTER_ID, nonce };
         let loaded = match load(&mut disk, self.mix.limits, self.mix.batch_capacity, &clock, ids) {
             Ok(loaded) => loaded,
             Err(error) => return self.handle_failed_load(planned_crash, had_unsynced, &error.to_string()),
@@ -74,9 +74,9 @@ impl World {
         let result = self.oracle.borrow_mut().check_recovery(machine, &self.disk, clock.now(), &mut probes);
         drop(probes);
         self.check(result);
-        self.check(ratified_core::check_all(machine));
+        self.check(ratified_core::check_invariants(machine));
 
-        self.trace(|| format!("coordinator up, load {}", loaded.history.store_id().newest_loads()));
+        self.trace(|| format!("coordinator up, load {}", loaded.history.store_id().max_load_count()));
         let process = CoordinatorProcess {
             sweeps: Sweeps::new(self.mix.periods, clock.now().uptime),
             pipeline: loaded.pipeline,

@@ -174,7 +174,7 @@ impl World {
     /// Schedules the next writer turn: after the batching delay if requests are waiting, and otherwise for the next
     /// sweep. A turn that is already scheduled earlier stays in place.
     fn schedule_writer_turn(&self, process: &CoordinatorProcess) {
-        if process.pipeline.room_left().requests == 0 {
+        if process.pipeline.remaining_capacity().requests == 0 {
             // The batch is full. This function runs again when the sync in flight ends.
             return;
         }
@@ -235,7 +235,7 @@ impl World {
     }
 
     fn run_due_sweeps(&self, process: &mut CoordinatorProcess) -> Result<(), ExitReason> {
-        if process.pipeline.room_left().requests == 0 {
+        if process.pipeline.remaining_capacity().requests == 0 {
             return Ok(());
         }
         // Sweeps use the arrival time of the oldest queued request. Otherwise a sweep could abort a transaction whose
@@ -254,7 +254,7 @@ impl World {
     /// Applies requests from the inbox, each at its arrival time, until the inbox is empty or the batch is full.
     fn apply_queued_requests(&self, process: &mut CoordinatorProcess) -> Result<(), ExitReason> {
         while !process.inbox.is_empty() {
-            if process.pipeline.room_left().requests == 0 {
+            if process.pipeline.remaining_capacity().requests == 0 {
                 self.hit_probe(Probe::BatchFull);
                 break;
             }
@@ -298,7 +298,7 @@ impl World {
                 pending.has_changed_state = true;
             }
             // These are the state machine's own consistency checks. The oracle's independent checks follow.
-            self.check(ratified_core::check_all(machine));
+            self.check(ratified_core::check_invariants(machine));
         }
         let mut probes = self.probes.borrow_mut();
         let result = self.oracle.borrow_mut().check_step(now, &input, machine, &mut probes);
@@ -309,8 +309,8 @@ impl World {
             Err(violation) => self.record_violation(|| violation),
         }
         // A sweep that reached its work limit continues in the next turn.
-        for sweep in process.pipeline.take_again() {
-            process.sweeps.again(sweep);
+        for sweep in process.pipeline.take_unfinished_sweeps() {
+            process.sweeps.continue_next_turn(sweep);
         }
         Ok(())
     }

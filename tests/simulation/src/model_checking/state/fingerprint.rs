@@ -32,7 +32,7 @@ impl State {
             }
             // A separator, and then the keys that the next batch will write.
             bytes.push(0xfe);
-            for key in machine.touched() {
+            for key in machine.dirty_keys() {
                 bytes.extend(codec::encode_key(key));
             }
             let is_deadline_ahead = machine.next_deadline().map(|deadline| deadline.as_millis() > self.now_ms);

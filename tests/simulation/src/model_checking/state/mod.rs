@@ -140,7 +140,7 @@ impl State {
 
     /// Returns whether changes or responses wait for the next batch.
     fn needs_batch(&self) -> bool {
-        let has_changes = self.machine.as_ref().is_some_and(|machine| machine.touched().next().is_some());
+        let has_changes = self.machine.as_ref().is_some_and(|machine| machine.dirty_keys().next().is_some());
         has_changes || !self.held.observations.is_empty() || !self.held.decisions.is_empty()
     }
 
@@ -223,7 +223,7 @@ impl State {
             self.record_violation(properties::INTERNAL_INVARIANTS_HOLD, || "the state machine panicked".to_owned());
             return;
         }
-        if let Err(details) = ratified_core::check_all(machine) {
+        if let Err(details) = ratified_core::check_invariants(machine) {
             self.record_violation(properties::INTERNAL_INVARIANTS_HOLD, || details);
         }
         for effect in effects {

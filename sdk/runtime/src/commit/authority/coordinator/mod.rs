@@ -39,7 +39,7 @@ use crate::{
     },
     connector::TxnContext,
     error::ApiError,
-    store_identity::MetStore,
+    store_identity::StoreIdentity,
 };
 
 #[derive(Debug)]
@@ -48,7 +48,7 @@ pub(crate) struct Coordinator {
     /// It runs in this process, which holds the lock of its state directory.
     is_embedded: bool,
     /// The store identity that each client's pending store has.
-    noted_stores: Mutex<BTreeMap<ClientName, MetStore>>,
+    noted_stores: Mutex<BTreeMap<ClientName, StoreIdentity>>,
 }
 
 impl Coordinator {
@@ -56,7 +56,7 @@ impl Coordinator {
         Self { api, is_embedded, noted_stores: Mutex::default() }
     }
 
-    fn noted_stores(&self) -> MutexGuard<'_, BTreeMap<ClientName, MetStore>> {
+    fn noted_stores(&self) -> MutexGuard<'_, BTreeMap<ClientName, StoreIdentity>> {
         self.noted_stores.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

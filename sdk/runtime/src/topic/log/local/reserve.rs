@@ -29,7 +29,7 @@ pub(super) fn release_for(dir: &Path, segment_bytes: u64, frame: &[u8]) -> bool 
     let Some(decoded) = Frame::decode(frame).ok().filter(|frame| frame.items.iter().all(is_control)) else {
         return false;
     };
-    let kept = if decoded.leading_checkpoint().is_some() { 0 } else { size(segment_bytes) / 2 };
+    let kept = if decoded.leading_snapshot().is_some() { 0 } else { size(segment_bytes) / 2 };
     let Ok(file) = OpenOptions::new().write(true).open(dir.join(NAME)) else { return false };
     let length = file.metadata().map_or(0, |metadata| metadata.len());
     length > kept && file.set_len(length.saturating_sub(frame.len() as u64 + SLACK_BYTES)).is_ok()

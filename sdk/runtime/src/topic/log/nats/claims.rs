@@ -11,7 +11,7 @@ use bytes::Bytes;
 use ratified_protocol::{ClientName, Epoch, Outcome, TxnId};
 use ratified_topic::{
     Frame, LaneName, LaneState, Message, Position,
-    frame::{Data, End, FrameId, Item},
+    frame::{Data, FrameId, Item, TxnMarker},
 };
 use serde_json::{Value, json};
 use uuid::{Builder, Uuid, Version};
@@ -153,7 +153,7 @@ fn encode(Index { head, values }: Index, payload: Bytes) -> Result<Bytes, SinkEr
     let items = vec![
         Item::Checkpoint(LaneState::default()),
         Item::Data(Data { txn_id, epoch: Epoch::FIRST, index: 0, messages }),
-        Item::End(End { txn_id, outcome: Outcome::Aborted, prepared: None, first }),
+        Item::End(TxnMarker { txn_id, outcome: Outcome::Aborted, prepared: None, first }),
     ];
     Ok(Frame { id: FrameId { writer, counter: 0 }, after: head, checkpoint: head, items }.encode())
 }

@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use bytes::Bytes;
 use ratified_topic::{
-    Consumed, Frame, Intent, LaneName, LaneState, Position, Refusal, Settled, Trim, TrimStep,
+    Consumed, Frame, LaneName, LaneRequest, LaneResponse, LaneState, Position, Rejection, Trim, TrimStep,
     frame::{FrameId, Item},
 };
 use serde_json::json;
@@ -50,7 +50,7 @@ impl NatsLog {
             let Note::Progress { consumer, head, consumed } = note else { continue };
             let lane = lanes.entry(LaneName::Consumer(consumer)).or_default();
             if lane.head == head {
-                lane.state.take(end, &progress_frame(head, None, consumed));
+                lane.state.apply_frame(end, &progress_frame(head, None, consumed));
             }
         }
         if keep_from.is_none() && !lanes.values().any(|lane| matches!(lane.state.consumed(), Consumed::UpTo(_))) {
@@ -76,10 +76,12 @@ impl NatsLog {
         loop {
             match trim.step() {
                 TrimStep::Ask(name, intent) => {
-                    let (Some(lane), Intent::Trim(below)) = (lanes.get(&name), intent) else { return Err(changed()) };
-                    trim.settled(&match lane.state.needed_from() {
-                        Some(needed) if needed < below => Settled::Refused(Refusal::NeededFrom(needed)),
-                        _ => Settled::Trimmable(lane.head.unwrap_or_default()),
+                    let (Some(lane), LaneRequest::Trim(below)) = (lanes.get(&name), intent) else {
+                        return Err(changed());
+                    };
+                    trim.handle_response(&match lane.state.needed_from() {
+                        Some(needed) if needed < below => LaneResponse::Refused(Rejection::NeededFrom(needed)),
+                        _ => LaneResponse::Trimmable(lane.head.unwrap_or_default()),
                     });
                 }
                 TrimStep::Read(from) => match self.read(from, None, READ_BYTES, Duration::from_secs(1)).await? {
@@ -95,7 +97,7 @@ impl NatsLog {
     async fn head(&self, name: &LaneName) -> Result<(Option<Position>, Option<Position>), SinkError> {
         let Some((at, bytes)) = self.last(name).await? else { return Ok((None, None)) };
         let frame = Frame::decode(&bytes).map_err(|damaged| damaged.at(at))?;
-        Ok((Some(at), frame.leading_checkpoint().map(|_| at).or(frame.checkpoint)))
+        Ok((Some(at), frame.leading_snapshot().map(|_| at).or(frame.checkpoint)))
     }
 
     async fn load(&self, name: &LaneName) -> Result<Lane, SinkError> {
@@ -108,12 +110,12 @@ impl NatsLog {
             }
             for (at, _, bytes) in frames {
                 let frame = Frame::decode(&bytes).map_err(|damaged| damaged.at(at))?;
-                match frame.leading_checkpoint() {
+                match frame.leading_snapshot() {
                     Some(state) if lane.head.is_none() => lane.state = state.clone(),
                     _ if frame.after != lane.head => return Err(changed()),
                     _ => {}
                 }
-                lane.state.take(at, &frame);
+                lane.state.apply_frame(at, &frame);
                 lane.head = Some(at);
             }
         }
@@ -123,7 +125,7 @@ impl NatsLog {
     /// Adds the checkpoint to a frame that has become the first of its lane.
     pub(super) async fn restore_snapshot(&self, position: Position, bytes: &mut Bytes) -> Result<(), SinkError> {
         let Ok(mut frame) = Frame::decode(bytes) else { return Ok(()) };
-        let Some(previous) = frame.after.filter(|_| frame.leading_checkpoint().is_none()) else { return Ok(()) };
+        let Some(previous) = frame.after.filter(|_| frame.leading_snapshot().is_none()) else { return Ok(()) };
         if self.api.get(&json!({"seq": previous})).await?.is_some() {
             return Ok(());
         }
