@@ -1,23 +1,31 @@
-//! The dashboard: static files in the binary, which fetch their data through the HTTP API with the viewer's permissions.
+//! The web dashboard: static files that are embedded in the binary and served under `/ui`.
 //!
-//! The dashboard loads nothing external and works by keyboard. Its overview covers the last hour. URLs include their filters,
-//! so an alert can link to `/ui#/stuck?olderThanMs=600000`. A token is kept until the tab closes, and its permissions determine
-//! the pages and buttons shown. "Stale" means that the coordinator has not responded for six seconds.
+//! `http/dispatch.rs` calls [`file()`] for a path that is no API route. The files need no token and load nothing from
+//! other hosts. Their scripts fetch all data through the HTTP API, with the user's own permissions. Start reading the
+//! scripts at `files/app.js`.
 //!
-//! The overview begins with the parked and paused jobs. It reads the same clients as the Jobs page, and says so if it cannot
-//! read them all.
+//! # Behaviour
+//!
+//! - Every page works by keyboard.
+//! - URLs include their filters, so an alert can link to `/ui#/stuck?olderThanMs=600000`.
+//! - A token is kept until the tab closes. Its permissions determine the pages and buttons shown.
+//! - "Stale" means that the coordinator has not responded for six seconds.
+//! - The overview covers the last hour, and begins with the jobs that are parked (stopped by an error) or paused. It
+//!   finds them in the list of clients, and shows a notice if it cannot read all of that list.
 //!
 //! # The Jobs page
 //!
-//! The page shows each job's position, last commit, owner and pending transactions. It groups clients by name:
+//! The page shows each job's position, last commit, owner and pending transactions. A job commits under one or more
+//! names, called clients, which the page groups into jobs:
 //!
-//! - `<job>.<topic>-<partition>` is a partition of a Kafka consumer group. A copy of the job commits all its partitions under
-//!   its first one, so the others may show no current position. The job's `status` command shows each position.
+//! - `<job>.<topic>-<partition>` is a partition of a Kafka consumer group. An instance of the job commits all its
+//!   partitions under its first one, so the others may show no current position. The job's `status` command shows each
+//!   position.
 //! - `<job>.<number>` and `<job>~<instance>` are workers of an engine or of a half message group.
 //! - `<job>.<topic>-start` and `<job>.redrive` are helper clients, which do not count for the job's last commit.
 //!
-//! A whole transaction id finds unfinished and retained transactions. Eight or more of its characters find a last commit. The
-//! page lists up to 20,000 clients. On a larger coordinator, search by the beginning of a name.
+//! A search for a whole transaction id finds unfinished and retained transactions. Eight or more of its characters find
+//! a last commit. The page lists up to 20,000 clients. On a larger coordinator, search by the beginning of a name.
 
 use axum::{
     body::Body,
@@ -26,28 +34,30 @@ use axum::{
 };
 use bytes::Bytes;
 
-/// Where it is.
+/// The URL path under which the dashboard is served.
 pub(crate) const PATH: &str = "/ui";
 
-/// What a page may do: run and show what comes from here, and ask here. No text becomes a script or markup.
+/// The Content Security Policy. A page may load resources from its own origin only, and send requests only there. The
+/// Trusted Types directives prevent scripts from turning a string into markup or code.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
                       base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; \
                       trusted-types 'none'";
 
+/// The headers of every response, apart from `Content-Type` and `ETag`.
 const HEADERS: [(HeaderName, &str); 6] = [
     (header::CONTENT_SECURITY_POLICY, POLICY),
     (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
     (header::REFERRER_POLICY, "no-referrer"),
     (HeaderName::from_static("cross-origin-opener-policy"), "same-origin"),
     (HeaderName::from_static("cross-origin-resource-policy"), "same-origin"),
-    // Asked for anew each time: a page and its scripts are of one version.
+    // The browser must revalidate each file, so that it never mixes scripts of two versions after an upgrade.
     (header::CACHE_CONTROL, "no-cache"),
 ];
 
 const HTML: &str = "text/html; charset=utf-8";
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 
-/// A file of the dashboard.
+/// An embedded file of the dashboard.
 #[derive(Debug)]
 pub(crate) struct File {
     name: &'static str,
@@ -55,40 +65,41 @@ pub(crate) struct File {
     text: &'static str,
 }
 
-macro_rules! file {
+/// Embeds a file from the `files` directory.
+macro_rules! embed {
     ($name:literal, $media_type:expr) => {
         File { name: $name, media_type: $media_type, text: include_str!(concat!("files/", $name)) }
     };
 }
 
 static FILES: [File; 24] = [
-    file!("index.html", HTML),
-    file!("app.css", "text/css; charset=utf-8"),
-    file!("icon.svg", "image/svg+xml"),
-    file!("actions.js", SCRIPT),
-    file!("api.js", SCRIPT),
-    file!("app.js", SCRIPT),
-    file!("audit.js", SCRIPT),
-    file!("clients.js", SCRIPT),
-    file!("cluster.js", SCRIPT),
-    file!("components.js", SCRIPT),
-    file!("dialog.js", SCRIPT),
-    file!("dom.js", SCRIPT),
-    file!("filters.js", SCRIPT),
-    file!("format.js", SCRIPT),
-    file!("grouping.js", SCRIPT),
-    file!("interruptions.js", SCRIPT),
-    file!("job-search.js", SCRIPT),
-    file!("jobs.js", SCRIPT),
-    file!("overview.js", SCRIPT),
-    file!("participants.js", SCRIPT),
-    file!("permissions.js", SCRIPT),
-    file!("refresh.js", SCRIPT),
-    file!("stuck.js", SCRIPT),
-    file!("transaction.js", SCRIPT),
+    embed!("index.html", HTML),
+    embed!("app.css", "text/css; charset=utf-8"),
+    embed!("icon.svg", "image/svg+xml"),
+    embed!("actions.js", SCRIPT),
+    embed!("api.js", SCRIPT),
+    embed!("app.js", SCRIPT),
+    embed!("audit.js", SCRIPT),
+    embed!("clients.js", SCRIPT),
+    embed!("cluster.js", SCRIPT),
+    embed!("components.js", SCRIPT),
+    embed!("dialog.js", SCRIPT),
+    embed!("dom.js", SCRIPT),
+    embed!("filters.js", SCRIPT),
+    embed!("format.js", SCRIPT),
+    embed!("grouping.js", SCRIPT),
+    embed!("interruptions.js", SCRIPT),
+    embed!("job-search.js", SCRIPT),
+    embed!("jobs.js", SCRIPT),
+    embed!("overview.js", SCRIPT),
+    embed!("participants.js", SCRIPT),
+    embed!("permissions.js", SCRIPT),
+    embed!("refresh.js", SCRIPT),
+    embed!("stuck.js", SCRIPT),
+    embed!("transaction.js", SCRIPT),
 ];
 
-/// The file that a path leads to, if it is one of the dashboard.
+/// Returns the file for a request's path, or `None` if the dashboard has no file there.
 pub(crate) fn file(path: &str) -> Option<&'static File> {
     let name = match path.strip_prefix(PATH)? {
         "" | "/" => "index.html",
@@ -98,28 +109,32 @@ pub(crate) fn file(path: &str) -> Option<&'static File> {
 }
 
 impl File {
-    /// The file, or that the caller's copy of it is still good.
-    pub(crate) fn respond(&self, path: &str, asked: &HeaderMap) -> Response {
-        let tag = format!("\"{:x}-{:08x}\"", self.text.len(), crc32fast::hash(self.text.as_bytes()));
-        let known = asked.get(header::IF_NONE_MATCH).and_then(|tags| tags.to_str().ok()).unwrap_or_default();
-        let is_known = known.split(',').any(|known| known.trim().trim_start_matches("W/") == tag);
+    /// Responds to a request for `path` with this file, or with 304 Not Modified if the browser's copy is current.
+    pub(crate) fn respond(&self, path: &str, request_headers: &HeaderMap) -> Response {
+        let etag = format!("\"{:x}-{:08x}\"", self.text.len(), crc32fast::hash(self.text.as_bytes()));
+        let if_none_match = request_headers.get(header::IF_NONE_MATCH);
+        let cached_etags = if_none_match.and_then(|value| value.to_str().ok()).unwrap_or_default();
+        let is_cached = cached_etags.split(',').any(|cached| cached.trim().trim_start_matches("W/") == etag);
+
         let mut response = Response::new(Body::empty());
-        if is_known {
+        if is_cached {
             *response.status_mut() = StatusCode::NOT_MODIFIED;
         } else if path == PATH {
-            // Links are relative, so that any path prefix works. Without a trailing slash they start one level higher.
+            // The page's links are relative, so that they work behind any path prefix. At `/ui`, which has no trailing
+            // slash, the browser resolves them against the parent directory, so they must start with `ui/`.
             *response.body_mut() = self.text.replace("=\"./", "=\"ui/").into();
         } else {
             *response.body_mut() = Bytes::from_static(self.text.as_bytes()).into();
         }
+
         let headers = response.headers_mut();
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(self.media_type));
         for (name, value) in HEADERS {
             headers.insert(name, HeaderValue::from_static(value));
         }
-        // Hexadecimal digits are a header's value.
-        if let Ok(tag) = HeaderValue::try_from(tag) {
-            headers.insert(header::ETAG, tag);
+        // The conversion cannot fail, because the tag has only visible ASCII characters.
+        if let Ok(etag) = HeaderValue::try_from(etag) {
+            headers.insert(header::ETAG, etag);
         }
         response
     }
@@ -132,22 +147,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_file_that_a_file_names_is_there_and_none_is_of_elsewhere() {
-        let mut named = BTreeSet::from(["index.html"]);
+    fn files_reference_exactly_the_embedded_files_and_nothing_external() {
+        let mut referenced = BTreeSet::from(["index.html"]);
         for File { name, text, .. } in &FILES {
-            let quoted = text.split('"');
-            named.extend(quoted.filter_map(|quoted| quoted.strip_prefix("./")));
-            // The name of a namespace is an address that nobody asks.
+            // Every link and import is a quoted relative path.
+            referenced.extend(text.split('"').filter_map(|part| part.strip_prefix("./")));
+            // The SVG namespace looks like a URL, but browsers never fetch it.
             let text = text.replace("http://www.w3.org/2000/svg", "");
-            for foreign in ["://", "url(", "@import", "innerHTML", "style="] {
-                assert!(!text.contains(foreign), "{name}: {foreign}");
+            for forbidden in ["://", "url(", "@import", "innerHTML", "style="] {
+                assert!(!text.contains(forbidden), "{name} contains {forbidden}");
             }
         }
-        assert_eq!(named, FILES.iter().map(|file| file.name).collect());
+        assert_eq!(referenced, FILES.iter().map(|file| file.name).collect());
     }
 
     #[test]
-    fn only_the_dashboards_own_paths_lead_to_a_file() {
+    fn only_exact_dashboard_paths_match_a_file() {
         let name = |path| file(path).map(|file| file.name);
         assert_eq!(
             [name("/ui"), name("/ui/"), name("/ui/app.js")],

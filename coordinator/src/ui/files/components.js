@@ -1,98 +1,324 @@
-// What pages are made of.
+// The building blocks that the pages share: values, links, tables, notices, the pager and the sparkline. Each returns
+// virtual DOM nodes (see `dom.js`), which `app.css` styles by their class names.
 
 import { h } from "./dom.js";
-import { age, instant, plain } from "./format.js";
+import { escapeInvisible, formatDuration, formatTimestamp } from "./format.js";
 
-/** Where a transaction, client or participant stands, in the protocol's own word. */
-export const standing = (word) => h("span", { class: `standing ${word.toLowerCase()}` }, word.replace("_", " "));
+/** @typedef {import("./app.js").Route} Route */
+/** @typedef {import("./dom.js").Content} Content */
+/** @typedef {import("./dom.js").VNode} VNode */
 
-/** A text of others; its direction of writing ends with it. */
-export const other = (text) => (text === null || text === undefined ? none() : h("bdi", null, plain(text)));
+// Values
 
-export const none = () => h("span", { class: "none" }, "–");
+/**
+ * Returns a badge for the state of a transaction, client, participant, job or partition.
+ * @param {string} state The state as the API spells it, such as `PREPARED`.
+ * @returns {VNode}
+ */
+export function stateBadge(state) {
+  return h("span", { class: `standing ${state.toLowerCase()}` }, state.replace("_", " "));
+}
 
-export const time = (at) => (at ? h("time", { datetime: at }, instant(at)) : none());
+/**
+ * Returns the dash that stands for a missing value.
+ * @returns {VNode}
+ */
+export function dash() {
+  return h("span", { class: "none" }, "–");
+}
 
-export const ago = (ms) => (ms === null || ms === undefined ? none() : h("span", { class: "whole" }, `${age(ms)} ago`));
+/**
+ * Returns text that a job or a user supplied, or a dash if there is none. The `bdi` element keeps right-to-left text
+ * from reordering its surroundings.
+ * @param {?string} [text]
+ * @returns {VNode}
+ */
+export function untrustedText(text) {
+  if (text === null || text === undefined) return dash();
+  return h("bdi", null, escapeInvisible(text));
+}
 
-export const unseen = (text) => h("span", { class: "unseen" }, text);
+/**
+ * Returns a date and time, or a dash if there is none.
+ * @param {string} [time] An RFC 3339 timestamp.
+ * @returns {VNode}
+ */
+export function timestamp(time) {
+  if (!time) return dash();
+  return h("time", { datetime: time }, formatTimestamp(time));
+}
 
-export const client = (name) => h("a", { href: `#/clients/${encodeURIComponent(name)}` }, name);
+/**
+ * Returns an age such as `5m 3s ago`, or a dash if there is none.
+ * @param {?number} [ms]
+ * @returns {VNode}
+ */
+export function timeAgo(ms) {
+  if (ms === null || ms === undefined) return dash();
+  return h("span", { class: "whole" }, `${formatDuration(ms)} ago`);
+}
 
-/** A transaction under its client's name: both can be copied whole. */
-export const transaction = (txn) => [
-  h("a", { href: `#/clients/${encodeURIComponent(txn.clientName)}/${txn.txnId}` }, txn.clientName),
-  h("span", { class: "id" }, txn.txnId),
-];
+/**
+ * Returns text that only screen readers present.
+ * @param {string} text
+ * @returns {VNode}
+ */
+function screenReaderText(text) {
+  return h("span", { class: "unseen" }, text);
+}
 
-/** Rows below the names of their columns. `rows` is a list of `[key, cells]`, optionally with a class. */
+// Links and buttons
+
+/**
+ * Returns the URL of a job's page.
+ * @param {string} jobName
+ * @returns {string}
+ */
+export function jobHref(jobName) {
+  return `#/jobs/${encodeURIComponent(jobName)}`;
+}
+
+/**
+ * Returns the URL of a client's page.
+ * @param {string} clientName
+ * @returns {string}
+ */
+export function clientHref(clientName) {
+  return `#/clients/${encodeURIComponent(clientName)}`;
+}
+
+/**
+ * Returns the URL of a transaction's page.
+ * @param {string} clientName
+ * @param {string} txnId
+ * @returns {string}
+ */
+export function transactionHref(clientName, txnId) {
+  return `${clientHref(clientName)}/${txnId}`;
+}
+
+/**
+ * Returns a link to a client's page.
+ * @param {string} clientName
+ * @returns {VNode}
+ */
+export function clientLink(clientName) {
+  return h("a", { href: clientHref(clientName) }, clientName);
+}
+
+/**
+ * Returns a link to a transaction's page, which shows the client's name above the transaction's id. Neither is
+ * shortened, so the user can copy both.
+ * @param {{clientName: string, txnId: string}} txn
+ * @returns {Content}
+ */
+export function transactionLink({ clientName, txnId }) {
+  return [h("a", { href: transactionHref(clientName, txnId) }, clientName), h("span", { class: "id" }, txnId)];
+}
+
+/**
+ * Returns a button that opens a dialog.
+ * @param {object} options
+ * @param {string} options.label
+ * @param {string} [options.screenReaderSuffix] Distinguishes buttons with the same label in different rows.
+ * @param {string} options.className
+ * @param {() => void} options.onClick
+ * @returns {VNode}
+ */
+export function dialogButton({ label, screenReaderSuffix, className, onClick }) {
+  return h("button", { type: "button", class: className, onclick: onClick },
+    `${label}…`,
+    screenReaderSuffix && screenReaderText(` ${screenReaderSuffix}`),
+  );
+}
+
+// Tables and lists
+
+/**
+ * @typedef {object} Column
+ * @property {string} heading
+ * @property {string} className The class of the column's cells: `number`, `names`, `words`, `acts`, or empty.
+ * @property {boolean} [isHeadingHidden] Whether only screen readers present the heading.
+ */
+
+/**
+ * @typedef {object} Row
+ * @property {string | number} key Identifies the row across refreshes. It must be unique within the table.
+ * @property {Content[]} cells One entry for each column.
+ * @property {string} [className]
+ */
+
+/**
+ * Describes a table column.
+ * @param {string} heading
+ * @param {string} [className]
+ * @returns {Column}
+ */
+export function column(heading, className = "") {
+  return { heading, className };
+}
+
+/**
+ * The column that holds the buttons for operator actions.
+ * @type {Column}
+ */
+export const ACTIONS_COLUMN = { heading: "Actions", className: "acts", isHeadingHidden: true };
+
+/**
+ * Returns a table. Its container takes the focus, so that a wide table can be scrolled by keyboard.
+ * @param {string} caption The table's name for screen readers.
+ * @param {Column[]} columns
+ * @param {Row[]} rows
+ * @returns {VNode}
+ */
 export function table(caption, columns, rows) {
-  const cell = (column, content) => h("td", { class: column.class }, content);
+  const headerCell = ({ heading, className, isHeadingHidden }) =>
+    h("th", { scope: "col", class: className }, isHeadingHidden ? screenReaderText(heading) : heading);
+  const bodyCell = (content, index) => h("td", { class: columns[index].className }, content);
+  const bodyRow = ({ key, cells, className }) => h("tr", { key, class: className }, cells.map(bodyCell));
+
   return h("div", { class: "scroll", tabindex: "0", role: "region", "aria-label": caption },
     h("table", null,
       h("caption", { class: "unseen" }, caption),
-      h("thead", null, h("tr", null, columns.map((column) =>
-        h("th", { scope: "col", class: column.class }, column.name || unseen(column.spoken))))),
-      h("tbody", null, rows.map(([key, cells, kind]) =>
-        h("tr", { key, class: kind }, cells.map((content, at) => cell(columns[at], content)))))));
+      h("thead", null, h("tr", null, columns.map(headerCell))),
+      h("tbody", null, rows.map(bodyRow)),
+    ),
+  );
 }
 
-export const column = (name, kind = "") => ({ name, class: kind });
-export const actions = { name: "", spoken: "Actions", class: "acts" };
+/**
+ * Returns a list with one labelled value on each line. It omits the lines whose value is null or undefined.
+ * @param {[label: string, value: Content][]} properties
+ * @returns {VNode}
+ */
+export function propertyList(properties) {
+  const present = properties.filter(([, value]) => value !== undefined && value !== null);
+  const lines = present.map(([label, value]) => h("div", { key: label }, h("dt", null, label), h("dd", null, value)));
+  return h("dl", { class: "facts" }, lines);
+}
 
-/** Names and values, a line each; what is not there is left out. */
-export const facts = (lines) =>
-  h("dl", { class: "facts" }, lines
-    .filter(([, value]) => value !== undefined && value !== null)
-    .map(([name, value]) => h("div", { key: name }, h("dt", null, name), h("dd", null, value))));
+/**
+ * Maps each page token to the token of the page before it, because the API only pages forwards. The first page has no
+ * token, so the second page maps to undefined.
+ * @type {Map<string, string | undefined>}
+ */
+const previousPageTokens = new Map();
 
-export const notice = (kind, ...content) => h("p", { class: `notice ${kind}` }, ...content);
+/**
+ * Returns the links to a list's first, previous and next page, or null if the list has only one page. The URL's
+ * `after` parameter holds the current page's token.
+ * @param {Route} route
+ * @param {string} [nextToken] The next page's token, or undefined on the last page.
+ * @returns {?VNode}
+ */
+export function pager(route, nextToken) {
+  const currentToken = route.query.after;
+  if (!currentToken && !nextToken) return null;
+  if (nextToken) previousPageTokens.set(nextToken, currentToken);
+  const previousToken = currentToken && previousPageTokens.get(currentToken);
 
-/** Readiness and warnings of an overview response. */
-export const problems = ({ ready, warnings }) => [
-  !ready && notice("bad", h("strong", null, "Not ready. "), "Requests may fail, and this page may be out of date."),
-  warnings.map((warning) => notice("late", h("strong", null, "Warning: "), plain(warning))),
-];
-
-export const empty = (...content) => h("p", { class: "empty" }, ...content);
-
-/** Says that a list is cut to what the caller may see. */
-export const cut = (visible) =>
-  visible && h("p", { class: "note above" }, `Your permissions cover only ${visible.join(", ")}.`);
-
-/** A button that opens a dialog; spoken with what it is about. */
-export const button = (name, about, onclick, kind = "") =>
-  h("button", { type: "button", class: kind, onclick }, `${name}…`, about && unseen(` ${about}`));
-
-const before = new Map();
-
-/** The way to the next hundred, and back. */
-export function pager(place, next) {
-  const here = place.query.after;
-  if (!here && !next) return null;
-  if (next) before.set(next, here);
-  const to = (name, after) => h("a", { class: "button", href: place.with({ after }), key: name }, name);
+  const link = (label, after) => h("a", { class: "button", href: route.hrefWith({ after }), key: label }, label);
   return h("nav", { class: "pager", "aria-label": "Pagination" },
-    here && to("First page", undefined),
-    here && before.has(here) && before.get(here) && to("Previous page", before.get(here)),
-    next && to("Next page", next));
+    currentToken && link("First page", undefined),
+    previousToken && link("Previous page", previousToken),
+    nextToken && link("Next page", nextToken),
+  );
 }
 
-const JOINED = 3;
-const POINTS = 120;
-const HEIGHT = 36;
+// Messages
 
-/** The last hour as a line; its right end is now. Each point is the highest of half a minute. */
-export function spark(all, label) {
-  const values = [];
-  for (let end = all.length; end > 0; end -= JOINED) values.unshift(Math.max(...all.slice(Math.max(0, end - JOINED), end)));
-  const highest = Math.max(1, ...values);
-  const first = POINTS - values.length;
-  const point = (value, at) => `${first + at} ${(HEIGHT - 1 - (value / highest) * (HEIGHT - 3)).toFixed(1)}`;
-  const line = values.map(point).join("L");
-  const attributes = { class: "spark", viewBox: `0 0 ${POINTS - 1} ${HEIGHT}`, preserveAspectRatio: "none", role: "img" };
-  return h("svg", { ...attributes, "aria-label": label },
-    h("path", { class: "ground", d: `M0 ${HEIGHT - 0.5}H${POINTS}` }),
-    values.length > 1 && h("path", { class: "area", d: `M${line}V${HEIGHT}H${first}Z` }),
-    values.length > 1 && h("path", { class: "line", d: `M${line}` }));
+/**
+ * Returns a coloured message box.
+ * @param {"bad" | "late" | "hint" | "parked" | "paused"} className `bad` is for errors, and `late` for warnings.
+ * @param {...Content} content
+ * @returns {VNode}
+ */
+export function notice(className, ...content) {
+  return h("p", { class: `notice ${className}` }, ...content);
+}
+
+/**
+ * Returns an error notice if the coordinator is not ready, and a notice for each of its warnings.
+ * @param {{ready: boolean, warnings: string[]}} overview The response of `/v1/overview`.
+ * @returns {Content}
+ */
+export function healthNotices({ ready, warnings }) {
+  return [
+    !ready && notice("bad", h("strong", null, "Not ready. "), "Requests may fail, and this page may be out of date."),
+    warnings.map((warning) => notice("late", h("strong", null, "Warning: "), escapeInvisible(warning))),
+  ];
+}
+
+/**
+ * Returns the message that takes the place of an empty list.
+ * @param {string} text
+ * @returns {VNode}
+ */
+export function emptyMessage(text) {
+  return h("p", { class: "empty" }, text);
+}
+
+/**
+ * Returns a note that the user's permissions may hide items of a list, or null if they hide none.
+ * @param {string[]} [visible] The name patterns that the user may read. A complete list has no such field.
+ * @returns {?VNode}
+ */
+export function permissionsNote(visible) {
+  if (!visible) return null;
+  return h("p", { class: "note above" }, `Your permissions cover only ${visible.join(", ")}.`);
+}
+
+// Sparkline
+
+/** The coordinator takes a sample every ten seconds, so one point covers half a minute. */
+const SAMPLES_PER_POINT = 3;
+/** The number of points in an hour. A point is one unit wide. */
+const SPARKLINE_POINTS = 120;
+const SPARKLINE_HEIGHT = 36;
+
+/**
+ * Returns a small line chart of the last hour, with the newest sample at its right edge.
+ * @param {number[]} samples Oldest first.
+ * @param {string} label The chart's description for screen readers.
+ * @returns {VNode}
+ */
+export function sparkline(samples, label) {
+  const points = downsample(samples);
+  const highest = Math.max(1, ...points);
+  // With less than an hour of samples, the left part of the chart stays empty.
+  const firstX = SPARKLINE_POINTS - points.length;
+  const coordinates = points.map((value, index) => {
+    // In SVG, y grows downwards. The margins keep the stroke inside the chart.
+    const y = SPARKLINE_HEIGHT - 1 - (value / highest) * (SPARKLINE_HEIGHT - 3);
+    return `${firstX + index} ${y.toFixed(1)}`;
+  });
+  const line = `M${coordinates.join("L")}`;
+  const hasLine = points.length > 1;
+
+  const attributes = {
+    class: "spark",
+    viewBox: `0 0 ${SPARKLINE_POINTS - 1} ${SPARKLINE_HEIGHT}`,
+    preserveAspectRatio: "none",
+    role: "img",
+    "aria-label": label,
+  };
+  return h("svg", attributes,
+    h("path", { class: "ground", d: `M0 ${SPARKLINE_HEIGHT - 0.5}H${SPARKLINE_POINTS}` }),
+    hasLine && h("path", { class: "area", d: `${line}V${SPARKLINE_HEIGHT}H${firstX}Z` }),
+    hasLine && h("path", { class: "line", d: line }),
+  );
+}
+
+/**
+ * Returns the maximum of each group of `SAMPLES_PER_POINT` samples. Only the oldest group can be incomplete.
+ * @param {number[]} samples Oldest first.
+ * @returns {number[]}
+ */
+function downsample(samples) {
+  const points = [];
+  for (let end = samples.length; end > 0; end -= SAMPLES_PER_POINT) {
+    const start = Math.max(0, end - SAMPLES_PER_POINT);
+    points.unshift(Math.max(...samples.slice(start, end)));
+  }
+  return points;
 }

@@ -1,141 +1,279 @@
-// Before anything is changed: what it would do, and why it is done. Afterwards: what is true now.
+// The modal dialog that confirms and runs an operator action, such as aborting a transaction (see `actions.js`).
+//
+// 1. `loadPreview` sends the action as a dry run, which changes nothing.
+// 2. `showForm` shows the effect that the action would have, and prompts for a reason for the audit log.
+// 3. `submitAction` validates the form and sends the action.
+// 4. `showResult` shows the new state, or `showError` shows the failure and offers a retry.
 
-import { Refused, Unanswered, ask } from "./api.js";
-import { h, show } from "./dom.js";
-import { refresh } from "./refresh.js";
-import { facts, notice, standing } from "./components.js";
-import { me } from "./permissions.js";
-import { plain } from "./format.js";
+import { ApiError, NoResponseError, request } from "./api.js";
+import { emptyMessage, notice, propertyList, stateBadge } from "./components.js";
+import { h, render } from "./dom.js";
+import { escapeInvisible } from "./format.js";
+import { currentUser } from "./permissions.js";
+import { refreshNow } from "./refresh.js";
 
-const ACTOR = "ratified.actor";
-const MAX_BYTES = 256;
-const NEXT_STEP = "start its participants, or retire those that are gone for good. Until then the transaction stays in Stuck";
+/** @typedef {import("./actions.js").Action} Action */
+/** @typedef {import("./dom.js").Content} Content */
+
+/**
+ * @typedef {object} Preview The result of a dry run.
+ * @property {string} before The target's current state.
+ * @property {string} after The state that it would have after the action.
+ * @property {string} means The coordinator's description of the effect on the job.
+ */
+
+/** The local storage key under which the operator's name is remembered for the next action. */
+const ACTOR_KEY = "ratified.actor";
+/** The coordinator's limit for the reason and for the operator's name, in UTF-8. */
+const MAX_FIELD_BYTES = 256;
+/** The advice for a transaction that is decided, but still waits for its participants' acknowledgements. */
+const PENDING_ACKS_ADVICE =
+  "start its participants, or retire those that are gone for good. Until then the transaction stays in Stuck";
 
 const dialog = document.getElementById("dialog");
-const close = () => dialog.close();
 
-/** Opens the dialog of an act. */
-export function offer(act) {
-  draw(act, h("p", { class: "empty" }, "Loading preview…"), [h("button", { type: "button", onclick: close }, "Cancel")]);
+/**
+ * Opens the dialog for an action, and starts to load its preview.
+ * @param {Action} action
+ */
+export function openActionDialog(action) {
+  const cancelButton = h("button", { type: "button", onclick: closeDialog }, "Cancel");
+  renderDialog(action, emptyMessage("Loading preview…"), [cancelButton]);
   dialog.showModal();
-  attempt(act);
+  loadPreview(action);
 }
 
-function draw(act, content, buttons, onsubmit) {
-  const submit = (event) => {
+/** Closes the dialog. A request that was already sent is not cancelled. */
+function closeDialog() {
+  dialog.close();
+}
+
+/**
+ * Renders one step of the dialog, below a heading that names the action and its target.
+ * @param {Action} action
+ * @param {Content} content
+ * @param {Content[]} buttons
+ * @param {(fields: HTMLFormControlsCollection) => void} [onSubmit]
+ */
+function renderDialog(action, content, buttons, onSubmit) {
+  const handleSubmit = (event) => {
     event.preventDefault();
-    onsubmit?.(event.target.elements);
+    onSubmit?.(event.target.elements);
   };
-  show(dialog, h("form", { key: `${act.verb} ${act.subject}`, onsubmit: submit, novalidate: true },
-    h("h2", { id: "dialog-title" }, `${act.verb} ${act.subject[0]}`),
-    act.subject[1] && h("p", { class: "id" }, act.subject[1]),
+  // The steps of one action share a form, which keeps the user's input. Another action gets a new form.
+  const key = `${action.verb} ${action.targetName} ${action.txnId ?? ""}`;
+  const form = h("form", { key, onsubmit: handleSubmit, novalidate: true },
+    h("h2", { id: "dialog-title" }, `${action.verb} ${action.targetName}`),
+    action.txnId && h("p", { class: "id" }, action.txnId),
     content,
-    h("div", { class: "buttons" }, buttons)));
+    h("div", { class: "buttons" }, buttons),
+  );
+  render(dialog, form);
 }
 
-/** Tries it without effect, and asks. */
-async function attempt(act) {
+/**
+ * Sends the action as a dry run, and shows the confirmation form.
+ * @param {Action} action
+ * @returns {Promise<void>}
+ */
+async function loadPreview(action) {
   try {
-    const query = { dryRun: true };
-    const { dryRun: preview } = await ask(act.where, { query, body: { ...act.body, reason: "dry run" } });
-    if (preview.before === preview.after) return end(act, preview.after, preview);
-    question(act, preview);
+    const body = { ...action.body, reason: "dry run" };
+    const response = await request(action.path, { query: { dryRun: true }, body });
+    const preview = response.dryRun;
+    if (preview.before === preview.after) {
+      // The action would change nothing, so there is nothing to confirm.
+      showResult(action, preview.after, preview);
+    } else {
+      showForm(action, preview);
+    }
   } catch (error) {
-    fail(act, error, null);
+    showError(action, error);
   }
 }
 
-function question(act, preview, problem = null) {
-  const buttons = [
-    h("button", { type: "button", onclick: close, key: "no" }, "Cancel"),
-    h("button", { type: "submit", class: act.kind, key: "yes", id: "dialog-do" }, `${act.verb} ${act.subject[1] ? "this transaction" : act.subject[0]}`),
-  ];
-  draw(act, [
-    act.better && notice("hint", h("strong", null, "Restart the job instead if you can: "), plain(act.better), "."),
-    facts([
-      ["Current state", standing(preview.before)],
-      ["New state", standing(preview.after)],
-      ["Effect", plain(preview.means)],
+/**
+ * Shows the preview, the fields for the reason and the operator's name, and the confirm button.
+ * @param {Action} action
+ * @param {Preview} preview
+ * @param {?string} [errorMessage] Why the previous submission failed, if there was one.
+ */
+function showForm(action, preview, errorMessage = null) {
+  const userName = currentUser().name;
+  const actorLabel = userName ? `Your name (signed in as ${userName})` : "Your name";
+  const errorProps = { class: "notice bad", id: "dialog-problem", role: "alert", key: "error", hidden: !errorMessage };
+  const content = [
+    action.restartAdvice && restartHint(action.restartAdvice),
+    propertyList([
+      ["Current state", stateBadge(preview.before)],
+      ["New state", stateBadge(preview.after)],
+      ["Effect", escapeInvisible(preview.means)],
     ]),
-    field("reason", "Reason", "Recorded in the audit log", ""),
-    field("actor", me().name ? `Your name (signed in as ${me().name})` : "Your name", "", localStorage.getItem(ACTOR) ?? ""),
-    h("p", { class: "notice bad", id: "dialog-problem", role: "alert", key: "problem", hidden: !problem }, problem ?? ""),
-  ], buttons, (elements) => confirm(act, preview, elements));
-  if (!problem) document.getElementById("dialog-reason").focus();
+    textField({ name: "reason", label: "Reason", value: "", hint: "Recorded in the audit log", required: true }),
+    textField({ name: "actor", label: actorLabel, value: localStorage.getItem(ACTOR_KEY) ?? "", hint: "" }),
+    h("p", errorProps, errorMessage ?? ""),
+  ];
+
+  const confirmLabel = `${action.verb} ${action.txnId ? "this transaction" : action.targetName}`;
+  const buttons = [
+    h("button", { type: "button", onclick: closeDialog, key: "cancel" }, "Cancel"),
+    h("button", { type: "submit", class: action.buttonClass, key: "confirm", id: "dialog-do" }, confirmLabel),
+  ];
+
+  renderDialog(action, content, buttons, (fields) => submitAction(action, preview, fields));
+  if (!errorMessage) document.getElementById("dialog-reason").focus();
 }
 
-const field = (name, label, hint, value) =>
-  h("div", { class: "field", key: name },
-    h("label", { for: `dialog-${name}` }, label),
-    h("input", {
-      id: `dialog-${name}`, name, value, autocomplete: "off", onkeydown: onward,
-      required: name === "reason", "aria-describedby": hint ? `dialog-${name}-hint` : undefined,
-    }),
-    hint && h("span", { class: "note", id: `dialog-${name}-hint` }, hint));
+/**
+ * Returns the hint that restarting the job is safer than resolving its transaction by hand.
+ * @param {string} advice
+ * @returns {Content}
+ */
+function restartHint(advice) {
+  return notice("hint", h("strong", null, "Restart the job instead if you can: "), escapeInvisible(advice), ".");
+}
 
-/** Enter in a field goes to the button that names the act, and does not do it yet. */
-function onward(event) {
+/**
+ * Returns a labelled text field.
+ * @param {{name: string, label: string, value: string, hint: string, required?: boolean}} options `hint` may be empty.
+ * @returns {Content}
+ */
+function textField({ name, label, value, hint, required = false }) {
+  const id = `dialog-${name}`;
+  const hintId = `${id}-hint`;
+  return h("div", { class: "field", key: name },
+    h("label", { for: id }, label),
+    h("input", {
+      id,
+      name,
+      value,
+      autocomplete: "off",
+      onkeydown: focusConfirmOnEnter,
+      required,
+      "aria-describedby": hint ? hintId : undefined,
+    }),
+    hint && h("span", { class: "note", id: hintId }, hint),
+  );
+}
+
+/**
+ * Makes Enter in a field focus the confirm button instead of submitting the form. The user then sees the button that
+ * names the action before a second Enter runs it.
+ * @param {KeyboardEvent} event
+ */
+function focusConfirmOnEnter(event) {
   if (event.key !== "Enter" || event.isComposing) return;
   event.preventDefault();
   document.getElementById("dialog-do").focus();
 }
 
-async function confirm(act, preview, { reason, actor }) {
-  const said = { reason: reason.value.trim(), actor: actor.value.trim() };
-  const wrong = !said.reason ? [reason, "Enter a reason for the audit log."] : tooLong(reason) ?? tooLong(actor);
-  if (wrong) {
-    question(act, preview, wrong[1]);
-    return wrong[0].focus();
+/**
+ * Validates the form, sends the action and shows its result.
+ * @param {Action} action
+ * @param {Preview} preview
+ * @param {{reason: HTMLInputElement, actor: HTMLInputElement}} fields `actor` holds the operator's name.
+ * @returns {Promise<void>}
+ */
+async function submitAction(action, preview, fields) {
+  const invalid = findInvalidField(fields);
+  if (invalid) {
+    showForm(action, preview, invalid.message);
+    invalid.field.focus();
+    return;
   }
-  localStorage.setItem(ACTOR, said.actor);
-  const go = document.getElementById("dialog-do");
-  go.disabled = true;
+
+  const reason = fields.reason.value.trim();
+  const actor = fields.actor.value.trim();
+  localStorage.setItem(ACTOR_KEY, actor);
+  const confirmButton = document.getElementById("dialog-do");
+  confirmButton.disabled = true;
   try {
-    const body = { ...act.body, ...act.guard?.(preview), reason: said.reason, ...(said.actor && { actor: said.actor }) };
-    const answer = await ask(act.where, { body });
-    end(act, act.became(answer), preview);
+    const body = { ...action.body, ...action.precondition?.(preview), reason };
+    if (actor) body.actor = actor;
+    const response = await request(action.path, { body });
+    showResult(action, action.resultingState(response), preview);
   } catch (error) {
-    fail(act, error, preview);
+    if (error instanceof NoResponseError) {
+      // Operator actions are idempotent, so the user can submit the same form again.
+      showForm(action, preview, "No response. The action may have taken effect; it is safe to retry.");
+    } else {
+      showError(action, error);
+    }
   } finally {
-    go.disabled = false;
-    refresh();
+    confirmButton.disabled = false;
+    refreshNow();
   }
 }
 
-function tooLong(input) {
-  const bytes = new TextEncoder().encode(input.value.trim()).length;
-  return bytes > MAX_BYTES ? [input, `The text is ${bytes} bytes long; the limit is ${MAX_BYTES}.`] : null;
-}
-
-function end(act, became, { before, after, means }) {
-  const done = h("button", { type: "button", class: "main", onclick: close, key: "close", id: "dialog-close" }, "Close");
-  draw(act, h("div", { role: "status", key: "end" }, facts([
-    ["Current state", standing(became)],
-    ["Effect", plain(means)],
-    ["Next step", ["COMMITTING", "ABORTING"].includes(became) ? NEXT_STEP : null],
-  ]), before !== after && h("p", { class: "note" }, "Recorded in the audit log.")), [done]);
-  document.getElementById("dialog-close").focus();
-}
-
-function fail(act, error, preview) {
-  if (error instanceof Unanswered && preview) {
-    return question(act, preview, "No response. The action may have taken effect; it is safe to retry.");
+/**
+ * Returns the first invalid field with its error message, or null if the form is valid.
+ * @param {{reason: HTMLInputElement, actor: HTMLInputElement}} fields
+ * @returns {?{field: HTMLInputElement, message: string}}
+ */
+function findInvalidField({ reason, actor }) {
+  if (reason.value.trim() === "") return { field: reason, message: "Enter a reason for the audit log." };
+  for (const field of [reason, actor]) {
+    const bytes = new TextEncoder().encode(field.value.trim()).length;
+    if (bytes > MAX_FIELD_BYTES) {
+      return { field, message: `The text is ${bytes} bytes long; the limit is ${MAX_FIELD_BYTES}.` };
+    }
   }
-  const isChanged = error instanceof Refused && error.txn;
-  draw(act, [
-    h("div", { role: "alert", key: "refused" }, notice("bad", plain(error.message))),
-    isChanged && facts([["Current state", standing(error.txn.state)]]),
-  ], [
-    h("button", { type: "button", onclick: close, key: "no", id: "dialog-close" }, "Close"),
-    h("button", { type: "button", class: "main", key: "again", onclick: () => attempt(act) }, "Retry"),
-  ]);
+  return null;
+}
+
+/**
+ * Shows the target's state after the action.
+ * @param {Action} action
+ * @param {string} state
+ * @param {Preview} preview
+ */
+function showResult(action, state, preview) {
+  const awaitsAcks = state === "COMMITTING" || state === "ABORTING";
+  // The coordinator audits only the actions that change something.
+  const isAudited = preview.before !== preview.after;
+  const content = h("div", { role: "status", key: "result" },
+    propertyList([
+      ["Current state", stateBadge(state)],
+      ["Effect", escapeInvisible(preview.means)],
+      ["Next step", awaitsAcks ? PENDING_ACKS_ADVICE : null],
+    ]),
+    isAudited && h("p", { class: "note" }, "Recorded in the audit log."),
+  );
+  const buttons = [
+    h("button", { type: "button", class: "main", onclick: closeDialog, key: "close", id: "dialog-close" }, "Close"),
+  ];
+  renderDialog(action, content, buttons);
   document.getElementById("dialog-close").focus();
 }
 
-// It closes by itself at Escape; a click beside it means the same. The focus goes back to the button that opened it, or, if
-// that is gone with what it was about, to the page.
-dialog.addEventListener("click", (event) => event.target === dialog && close());
+/**
+ * Shows why the dry run or the action failed. Retry starts again from a new preview, as the state may have changed.
+ * @param {Action} action
+ * @param {Error} error
+ */
+function showError(action, error) {
+  const currentTxn = error instanceof ApiError ? error.txn : undefined;
+  const content = [
+    h("div", { role: "alert", key: "failure" }, notice("bad", escapeInvisible(error.message))),
+    currentTxn && propertyList([["Current state", stateBadge(currentTxn.state)]]),
+  ];
+  const buttons = [
+    h("button", { type: "button", onclick: closeDialog, key: "cancel", id: "dialog-close" }, "Close"),
+    h("button", { type: "button", class: "main", key: "retry", onclick: () => loadPreview(action) }, "Retry"),
+  ];
+  renderDialog(action, content, buttons);
+  document.getElementById("dialog-close").focus();
+}
+
+// The browser closes the dialog on Escape. A click on the backdrop, whose target is the dialog, closes it too.
+dialog.addEventListener("click", (event) => {
+  if (event.target === dialog) closeDialog();
+});
+
+// The browser returns the focus to the button that opened the dialog. If the action has removed that button's row,
+// the focus moves to the page's content instead.
 dialog.addEventListener("close", () => {
   const { activeElement } = document;
-  if (activeElement === document.body || dialog.contains(activeElement)) document.getElementById("main").focus();
+  const isFocusLost = activeElement === document.body || dialog.contains(activeElement);
+  if (isFocusLost) document.getElementById("main").focus();
 });

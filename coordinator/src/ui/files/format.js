@@ -1,44 +1,75 @@
-// Answers as people read them, in the words and units of `ratify`.
+// Formats text, durations, times and counts for display, in the same style as the `ratify` command line tool.
 
-const STEERING =
+/** Control characters, invisible characters, and characters that change the direction of writing. */
+const INVISIBLE_CHARS =
   /[\p{Cc}\u061c\u180e\u200b-\u200f\u2028-\u202e\u2060-\u206f\ufeff\ufff9-\ufffb\u{e0000}-\u{e007f}]/gu;
-const WRITTEN = { "\n": "\\n", "\r": "\\r", "\t": "\\t" };
+const SHORT_ESCAPES = { "\n": "\\n", "\r": "\\r", "\t": "\\t" };
+const NUMBER_FORMAT = new Intl.NumberFormat("en");
 
-/** A text of others: what is invisible or turns the direction of writing is written out, as `\u{202e}`. */
-export function plain(text) {
-  return String(text).replace(STEERING, (c) => WRITTEN[c] ?? `\\u{${c.codePointAt(0).toString(16)}}`);
+/**
+ * Replaces each invisible character with an escape such as `\u{202e}`, so that untrusted text cannot hide or reorder
+ * the text around it.
+ * @param {string} text
+ * @returns {string}
+ */
+export function escapeInvisible(text) {
+  const escapeChar = (char) => SHORT_ESCAPES[char] ?? `\\u{${char.codePointAt(0).toString(16)}}`;
+  return String(text).replace(INVISIBLE_CHARS, escapeChar);
 }
 
-/** A duration in its two greatest units. */
-export function age(ms) {
+/**
+ * Formats a duration in its largest unit and the next smaller one, such as `2h 5m`. A zero count is omitted.
+ * @param {number} ms
+ * @returns {string}
+ */
+export function formatDuration(ms) {
   const seconds = Math.floor(ms / 1000);
   const parts = [
-    [Math.floor(seconds / 86_400), "d"],
-    [Math.floor(seconds / 3600) % 24, "h"],
-    [Math.floor(seconds / 60) % 60, "m"],
-    [seconds % 60, "s"],
+    { count: Math.floor(seconds / 86_400), unit: "d" },
+    { count: Math.floor(seconds / 3600) % 24, unit: "h" },
+    { count: Math.floor(seconds / 60) % 60, unit: "m" },
+    { count: seconds % 60, unit: "s" },
   ];
-  const first = parts.findIndex(([count]) => count > 0);
-  if (first < 0) return "0s";
-  const told = parts.slice(first, first + 2).filter(([count]) => count > 0);
-  return told.map(([count, unit]) => count + unit).join(" ");
+  const largest = parts.findIndex(({ count }) => count > 0);
+  if (largest < 0) return "0s";
+  const shown = parts.slice(largest, largest + 2).filter(({ count }) => count > 0);
+  return shown.map(({ count, unit }) => `${count}${unit}`).join(" ");
 }
 
-/** An instant of the coordinator's clock, to the second, in UTC as in its log. */
-export function instant(time) {
+/**
+ * Formats a timestamp to the second, such as `2025-01-31 12:00:05Z`. It stays in UTC, like the coordinator's log.
+ * @param {string} time An RFC 3339 timestamp from the coordinator.
+ * @returns {string}
+ */
+export function formatTimestamp(time) {
   return time.replace("T", " ").replace(/(\.\d+)?Z$/, "Z");
 }
 
-/** The time of day alone, for what is of today. */
-export const clock = (time) => instant(time).split(" ")[1];
-
-const DIGITS = new Intl.NumberFormat("en");
-
-export function number(count) {
-  return DIGITS.format(count);
+/**
+ * Formats a recent timestamp without its date, such as `12:00:05Z`.
+ * @param {string} time An RFC 3339 timestamp from the coordinator.
+ * @returns {string}
+ */
+export function formatTimeOfDay(time) {
+  return formatTimestamp(time).split(" ")[1];
 }
 
-/** `1 client`, `2 clients`. */
-export function many(count, one, more = `${one}s`) {
-  return `${number(count)} ${count === 1 ? one : more}`;
+/**
+ * Formats a count with thousands separators.
+ * @param {number} count
+ * @returns {string}
+ */
+export function formatNumber(count) {
+  return NUMBER_FORMAT.format(count);
+}
+
+/**
+ * Formats a count with its noun, such as `1 client` or `2 clients`.
+ * @param {number} count
+ * @param {string} singular
+ * @param {string} [plural]
+ * @returns {string}
+ */
+export function pluralize(count, singular, plural = `${singular}s`) {
+  return `${formatNumber(count)} ${count === 1 ? singular : plural}`;
 }

@@ -1,53 +1,111 @@
-// Loads all jobs, and finds a transaction among them.
+// Loads the data for the Jobs and Overview pages: the list of jobs, and the transactions with a given id.
+//
+// The API has no list of jobs. This module reads the list of clients (the names under which jobs commit) page by page,
+// and `grouping.js` groups them into jobs.
 
-import { ask } from "./api.js";
+import { request } from "./api.js";
 import { groupByJob } from "./grouping.js";
 
+/** @typedef {import("./api.js").Txn} Txn */
+/** @typedef {import("./grouping.js").Job} Job */
+
+/**
+ * @typedef {object} JobListing
+ * @property {Job[]} jobs Ordered by name.
+ * @property {string[]} [visible] The name patterns that the user may read, if permissions may have hidden clients.
+ * @property {boolean} isTruncated Whether there are more than `MAX_CLIENTS` clients, so that jobs may be missing.
+ */
+
+/** A listing stops after this many clients. */
 export const MAX_CLIENTS = 20_000;
 const PAGE_SIZE = 1000;
-/** Each page after the first is reused for this long, which bounds the load on the coordinator. */
-const REUSE_MS = 500;
+/** A listing is cached for this long for each page after its first. That bounds the load on a large coordinator. */
+const CACHE_MS_PER_PAGE = 500;
 
-const listings = new Map();
+/** A version 7 UUID in lower case. */
+const TXN_ID = /^[0-9a-f]{8}-[0-9a-f]{4}-7[0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f]{12}$/;
 
-async function readPages(where, query, signal, limit = Infinity) {
-  const all = { items: [], pages: 0 };
-  let pageToken;
-  do {
-    const page = await ask(where, { query: { ...query, pageSize: PAGE_SIZE, pageToken }, signal });
-    all.items.push(...page.items);
-    all.visible = page.visible;
-    all.pages += 1;
-    pageToken = page.nextPageToken;
-  } while (pageToken && all.items.length < limit);
-  return { ...all, isCut: Boolean(pageToken) };
-}
+/** @type {Map<string, {listing: JobListing, expiresAt: number}>} */
+const cacheByPrefix = new Map();
 
-/** The jobs of the clients with this prefix. `isCut` means that there are more than `MAX_CLIENTS`. */
+/**
+ * Returns the jobs of all clients whose name starts with `prefix`. Clients that an operator has deleted are omitted.
+ * @param {string} prefix
+ * @param {AbortSignal} signal
+ * @returns {Promise<JobListing>}
+ */
 export async function loadJobs(prefix, signal) {
-  for (const [key, { expires }] of listings) if (expires <= Date.now()) listings.delete(key);
-  if (listings.has(prefix)) {
-    // A page must not claim to be live while the coordinator is down.
-    const listing = listings.get(prefix);
-    await ask("/v1/clients", { query: { prefix, pageSize: 1 }, signal });
-    return listing;
+  evictExpiredListings();
+  const cached = cacheByPrefix.get(prefix);
+  if (cached) {
+    // This small request fails if the coordinator is down. Without it, the page would still show "Live".
+    await request("/v1/clients", { query: { prefix, pageSize: 1 }, signal });
+    return cached.listing;
   }
-  const { items, pages, visible, isCut } = await readPages("/v1/clients", { prefix }, signal, MAX_CLIENTS);
+
+  const { items, pageCount, visible, isTruncated } = await readPages("/v1/clients", { prefix }, signal, MAX_CLIENTS);
   const jobs = groupByJob(items.filter((client) => !client.forgotten));
-  const listing = { jobs, visible, isCut, expires: Date.now() + (pages - 1) * REUSE_MS };
-  listings.set(prefix, listing);
+  const listing = { jobs, visible, isTruncated };
+  const expiresAt = Date.now() + (pageCount - 1) * CACHE_MS_PER_PAGE;
+  cacheByPrefix.set(prefix, { listing, expiresAt });
   return listing;
 }
 
-export const isTxnId = (text) => /^[0-9a-f]{8}-[0-9a-f]{4}-7[0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f]{12}$/.test(text);
+/** Removes the expired listings from the cache. */
+function evictExpiredListings() {
+  for (const [prefix, { expiresAt }] of cacheByPrefix) {
+    if (expiresAt <= Date.now()) cacheByPrefix.delete(prefix);
+  }
+}
 
-/** The unfinished and the retained transactions with this id. Different clients may use the same one. */
+/**
+ * Returns whether the text is a complete transaction id in lower case.
+ * @param {string} text
+ * @returns {boolean}
+ */
+export function isTxnId(text) {
+  return TXN_ID.test(text);
+}
+
+/**
+ * Returns the unfinished and the retained transactions with this id. There can be several, because an id is unique
+ * only within a client.
+ * @param {string} txnId
+ * @param {AbortSignal} signal
+ * @returns {Promise<Txn[]>}
+ */
 export async function findTransactions(txnId, signal) {
-  const found = new Map();
-  // In this order, a transaction that ends meanwhile is not missed.
+  const txnsByClient = new Map();
+  // Without a state, the API lists the unfinished transactions. Those are read first, so that a transaction that
+  // finishes between two requests is not missed.
   for (const state of [undefined, "COMMITTED", "ABORTED"]) {
     const { items } = await readPages("/v1/txns", { txnId, state }, signal, PAGE_SIZE);
-    for (const txn of items) found.set(txn.clientName, txn);
+    for (const txn of items) {
+      txnsByClient.set(txn.clientName, txn);
+    }
   }
-  return [...found.values()];
+  return [...txnsByClient.values()];
+}
+
+/**
+ * Reads the pages of a list until it ends, or until at least `maxItems` items have arrived.
+ * @param {string} path
+ * @param {Record<string, any>} query
+ * @param {AbortSignal} signal
+ * @param {number} maxItems
+ * @returns {Promise<{items: any[], pageCount: number, visible?: string[], isTruncated: boolean}>}
+ */
+async function readPages(path, query, signal, maxItems) {
+  const items = [];
+  let pageCount = 0;
+  let visible;
+  let pageToken;
+  do {
+    const page = await request(path, { query: { ...query, pageSize: PAGE_SIZE, pageToken }, signal });
+    items.push(...page.items);
+    pageCount += 1;
+    visible = page.visible;
+    pageToken = page.nextPageToken;
+  } while (pageToken && items.length < maxItems);
+  return { items, pageCount, visible, isTruncated: Boolean(pageToken) };
 }

@@ -1,154 +1,361 @@
-// Jobs, each with its partitions, workers and helper clients.
+// The Jobs page, and the page of one job. They show each job's source position, last commit, owner and unfinished
+// transactions.
+//
+// A job commits under one or more names, called clients: one for each Kafka partition or worker, and some helpers.
+// `grouping.js` groups the clients into jobs, and calls them the job's members.
 
-import { Refused, serverNow } from "./api.js";
-import { MAX_CLIENTS, findTransactions, isTxnId, loadJobs } from "./job-search.js";
+import { ApiError, serverNow } from "./api.js";
+import {
+  clientHref, column, dash, emptyMessage, jobHref, notice, pager, permissionsNote, propertyList, stateBadge, table,
+  timeAgo, timestamp, transactionHref, transactionLink, untrustedText,
+} from "./components.js";
 import { h } from "./dom.js";
-import { search } from "./filters.js";
-import { interruptions } from "./interruptions.js";
-import { ago, column, cut, empty, facts, none, notice, other, pager, standing, table, time, transaction } from "./components.js";
-import { age, many, number } from "./format.js";
+import { filterForm, searchFilter } from "./filters.js";
+import { formatDuration, formatNumber, pluralize } from "./format.js";
+import { findInterruptions } from "./interruptions.js";
+import { MAX_CLIENTS, findTransactions, isTxnId, loadJobs } from "./job-search.js";
+
+/** @typedef {import("./api.js").Txn} Txn */
+/** @typedef {import("./components.js").Column} Column */
+/** @typedef {import("./components.js").Row} Row */
+/** @typedef {import("./dom.js").Content} Content */
+/** @typedef {import("./grouping.js").Job} Job */
+/** @typedef {import("./grouping.js").Member} Member */
+
+/**
+ * @typedef {object} Match A job that matches the search.
+ * @property {Job} job
+ * @property {Member[]} matchingMembers
+ */
 
 const JOBS_PER_PAGE = 50;
-const MEMBERS_IN_LIST = 6;
+/** The list of jobs shows this many members of each job, and links to the job's page for the others. */
+const MAX_MEMBERS_IN_LIST = 6;
 const MEMBERS_PER_PAGE = 100;
+/** A shorter search text is not compared with transaction ids, because it would match too many by chance. */
+const MIN_TXN_ID_CHARS = 8;
 
-const columns = (first) =>
-  [column(first, "names"), column("Position", "words"), column("Last commit"), column("Owner", "names"), column("Pending")];
+const UNFINISHED_STATES = ["OPEN", "PREPARED", "COMMITTING", "ABORTING"];
 
-export const jobs = {
+/**
+ * The list of all jobs, at `#/jobs`. The parameter `q` searches it by client name or transaction id.
+ * @type {import("./app.js").Page}
+ */
+export const jobsPage = {
   title: "Jobs",
-  async load({ query }, signal) {
-    const text = query.q ?? "";
-    const txns = isTxnId(text.toLowerCase()) ? await findTransactions(text.toLowerCase(), signal) : [];
-    const all = await loadJobs("", signal);
-    const byPrefix = all.isCut && text && txns.length === 0;
-    return { ...(byPrefix ? await loadJobs(text, signal) : all), isLarge: all.isCut, text, txns };
+
+  async load(route, signal) {
+    const searchText = route.query.q ?? "";
+    const possibleTxnId = searchText.toLowerCase();
+    const foundTxns = isTxnId(possibleTxnId) ? await findTransactions(possibleTxnId, signal) : [];
+
+    let listing = await loadJobs("", signal);
+    const hasTooManyClients = listing.isTruncated;
+    // The search normally runs in the browser. If the list is incomplete, the coordinator searches by prefix instead.
+    if (hasTooManyClients && searchText !== "" && foundTxns.length === 0) {
+      listing = await loadJobs(searchText, signal);
+    }
+    return { listing, hasTooManyClients, searchText, foundTxns };
   },
-  view({ jobs: all, visible, isLarge, text, txns }, place) {
-    const found = matching(all, text.toLowerCase(), new Set(txns.map((txn) => txn.clientName)));
-    const rest = found.filter(({ job }) => job.name > (place.query.after ?? ""));
-    const page = rest.slice(0, JOBS_PER_PAGE);
+
+  view({ listing, hasTooManyClients, searchText, foundTxns }, route) {
+    const matches = searchJobs(listing.jobs, searchText.toLowerCase(), foundTxns);
+
+    // The page token is the name of the last job on the previous page.
+    const previousName = route.query.after ?? "";
+    const remaining = matches.filter(({ job }) => job.name > previousName);
+    const shown = remaining.slice(0, JOBS_PER_PAGE);
+    const nextToken = remaining.length > shown.length ? shown.at(-1).job.name : undefined;
+
+    const isEmpty = shown.length === 0 && foundTxns.length === 0;
     return [
-      h("form", { class: "filters", role: "search", onsubmit: (event) => event.preventDefault() },
-        search(place, "Search", "name or transaction id", "q")),
-      cut(visible),
-      isLarge && tooMany("Search by the beginning of a name to find the others."),
-      txns.length > 0 && h("div", { class: "found", key: "found" },
-        table("Transactions with this id", [column("Transaction"), column("State"), column("Ended")],
-          txns.slice(0, JOBS_PER_PAGE).map((txn) => [txn.clientName, [transaction(txn), standing(txn.state), time(txn.endTime)]]))),
-      page.length > 0 && table("Jobs by name", columns("Job"), page.flatMap(rows)),
-      page.length > 0 && h("p", { class: "note" }, many(found.length, "job")),
-      page.length + txns.length === 0 && empty(text ? "No job or retained transaction matches." : "No job has started yet."),
-      pager(place, rest.length > page.length ? page.at(-1).job.name : undefined),
+      filterForm(searchFilter(route, { parameter: "q", label: "Search", placeholder: "name or transaction id" })),
+      permissionsNote(listing.visible),
+      hasTooManyClients && truncationNotice("Search by the beginning of a name to find the others."),
+      foundTxns.length > 0 && foundTransactionsTable(foundTxns),
+      shown.length > 0 && [
+        table("Jobs by name", columns("Job"), shown.flatMap(jobRows)),
+        h("p", { class: "note" }, pluralize(matches.length, "job")),
+      ],
+      isEmpty && emptyMessage(searchText ? "No job or retained transaction matches." : "No job has started yet."),
+      pager(route, nextToken),
     ];
   },
 };
 
-const tooMany = (remedy) => notice("hint", `Only the first ${number(MAX_CLIENTS)} clients are listed. ${remedy}`);
+/**
+ * The page at `#/jobs/<job>`, with all of the job's members.
+ * @type {import("./app.js").Page}
+ */
+export const jobPage = {
+  title: (route) => route.params[0],
 
-/** The jobs that match a search, each with the members to show. */
-function matching(all, text, clientNames) {
-  const matches = ({ clientName, lastCommitted }) =>
-    clientNames.has(clientName) || clientName.toLowerCase().includes(text) || (text.length >= 8 && lastCommitted?.txnId.includes(text));
-  return all.map((job) => ({ job, members: job.members.filter(matches) })).filter(({ members }) => members.length > 0);
-}
-
-const jobLink = (name, text = name) => h("a", { href: `#/jobs/${encodeURIComponent(name)}` }, text);
-
-function rows({ job, members }) {
-  const name = h("strong", null, jobLink(job.name));
-  if (job.members.length === 1 && job.members[0].role === "job") return [[job.name, [name, ...cells(job.members[0])], "job"]];
-  const hidden = members.length - MEMBERS_IN_LIST;
-  return [
-    [`${job.name}/`, [name, composition(job), lastCommits(job), owners(job), pending(job.members)], "job"],
-    ...members.slice(0, MEMBERS_IN_LIST).map((member) => [member.clientName, [memberLink(job, member), ...cells(member)], "member"]),
-    ...(hidden > 0 ? [[`${job.name}/more`, [jobLink(job.name, `${number(hidden)} more`), null, null, null, null], "member"]] : []),
-  ];
-}
-
-function memberLink(job, { clientName }) {
-  const href = `#/clients/${encodeURIComponent(clientName)}`;
-  return h("a", { href }, h("span", { class: "usual" }, job.name), clientName.slice(job.name.length));
-}
-
-const ageOf = (commit) => Math.max(0, serverNow() - Date.parse(commit.endTime));
-
-/** An engine keeps its source positions itself, so only its checkpoint is known. */
-function position({ clientName, lastCommitted: last, role }) {
-  const note = (text) => h("span", { class: "usual" }, text);
-  if (clientName.endsWith(".standby")) return note("pause and parking");
-  if (role === "helper") return note(clientName.endsWith("-start") ? "start positions" : "redriven dead letters");
-  return !last?.position && last?.checkpointId ? note(`checkpoint ${last.checkpointId}`) : other(last?.position);
-}
-
-function cells(member) {
-  const { clientName, lastCommitted: last, owner } = member;
-  const href = last && `#/clients/${encodeURIComponent(clientName)}/${last.txnId}`;
-  return [
-    position(member),
-    last ? [h("a", { href }, ago(ageOf(last))), h("span", { class: "id" }, time(last.endTime))] : none(),
-    other(owner),
-    pending([member]),
-  ];
-}
-
-/** Helper clients commit rarely, so their age and owner say nothing about the job. */
-const working = (job) => job.members.filter((member) => member.role !== "helper");
-
-function composition({ members }) {
-  const counts = ["partition", "worker"].map((role) => [members.filter((member) => member.role === role).length, role]);
-  const parts = counts.filter(([count]) => count > 0).map(([count, role]) => many(count, role));
-  return parts.join(", ") || other(members.find((member) => member.role === "job")?.lastCommitted?.position);
-}
-
-/** The newest commit alone would hide one stalled partition. */
-function lastCommits(job) {
-  const members = working(job);
-  const ages = members.filter((member) => member.lastCommitted).map((member) => ageOf(member.lastCommitted));
-  if (ages.length === 0) return none();
-  const without = members.length - ages.length;
-  const oldest = without > 0 ? `${number(without)} without a commit` : `oldest ${age(Math.max(...ages))} ago`;
-  return [ago(Math.min(...ages)), members.length > 1 && h("span", { class: "id" }, oldest)];
-}
-
-function owners(job) {
-  const stopped = interruptions(job).map(({ name, state, cause }) =>
-    h("div", { key: name }, standing(state), name === job.name ? " " : ` ${name}: `, other(cause)));
-  if (stopped.length > 0) return stopped;
-  const names = new Set(working(job).map((member) => member.owner).filter(Boolean));
-  return names.size > 1 ? many(names.size, "owner") : other([...names][0]);
-}
-
-function pending(members) {
-  const count = (state) => members.reduce((sum, member) => sum + (state === "RESTORED" ? Number(Boolean(member.unaccepted)) : member.counts[state] ?? 0), 0);
-  const counts = ["RESTORED", "OPEN", "PREPARED", "COMMITTING", "ABORTING"].map((state) => [state, count(state)]);
-  const lines = counts.filter(([, total]) => total > 0).map(([state, total]) => h("span", { class: "since" }, standing(state), ` ${number(total)}`));
-  return lines.length > 0 ? lines : none();
-}
-
-/** One job, with all of its clients. */
-export const oneJob = {
-  title: (place) => place.names[0],
-  async load({ names: [name] }, signal) {
-    const { jobs: all, isCut } = await loadJobs(name, signal);
-    const job = all.find((one) => one.name === name);
-    if (!job) throw new Refused(404, { detail: `job ${name} not found`, code: "CLIENT_NOT_FOUND" });
-    return { job, isCut };
+  async load(route, signal) {
+    const [jobName] = route.params;
+    // The name of each member starts with the job's name.
+    const { jobs, isTruncated } = await loadJobs(jobName, signal);
+    const job = jobs.find(({ name }) => name === jobName);
+    if (!job) throw new ApiError(404, { detail: `job ${jobName} not found`, code: "CLIENT_NOT_FOUND" });
+    return { job, isTruncated };
   },
-  view({ job, isCut }, place) {
-    const from = Math.max(0, Number(place.query.after) || 0);
-    const next = from + MEMBERS_PER_PAGE;
+
+  view({ job, isTruncated }, route) {
+    // The page token is the number of members to skip.
+    const start = Math.max(0, Number(route.query.after) || 0);
+    const end = start + MEMBERS_PER_PAGE;
+    const nextToken = end < job.members.length ? String(end) : undefined;
+    const rows = job.members.slice(start, end).map((member) => memberRow(job, member));
     return [
-      isCut && tooMany("The Clients page has the others."),
-      facts([
-        ["Clients", number(job.members.length)],
-        ["Last commit", lastCommits(job)],
-        ["Owner", owners(job)],
-        ["Pending", pending(job.members)],
+      isTruncated && truncationNotice("The Clients page has the others."),
+      propertyList([
+        ["Clients", formatNumber(job.members.length)],
+        ["Last commit", jobLastCommit(job)],
+        ["Owner", jobOwner(job)],
+        ["Pending", pendingCounts(job.members)],
       ]),
-      table("Clients of the job", columns("Client"),
-        job.members.slice(from, next).map((member) => [member.clientName, [memberLink(job, member), ...cells(member)]])),
-      pager(place, next < job.members.length ? String(next) : undefined),
+      table("Clients of the job", columns("Client"), rows),
+      pager(route, nextToken),
     ];
   },
 };
+
+// Searching
+
+/**
+ * Returns the jobs with at least one member that matches the search. An empty search matches every member.
+ * @param {Job[]} jobs
+ * @param {string} searchText In lower case.
+ * @param {Txn[]} foundTxns The transactions whose id is `searchText`.
+ * @returns {Match[]}
+ */
+function searchJobs(jobs, searchText, foundTxns) {
+  const clientsWithFoundTxn = new Set(foundTxns.map((txn) => txn.clientName));
+  const isMatch = ({ clientName, lastCommitted }) => {
+    if (clientsWithFoundTxn.has(clientName)) return true;
+    if (clientName.toLowerCase().includes(searchText)) return true;
+    return searchText.length >= MIN_TXN_ID_CHARS && lastCommitted?.txnId.includes(searchText);
+  };
+  return jobs
+    .map((job) => ({ job, matchingMembers: job.members.filter(isMatch) }))
+    .filter(({ matchingMembers }) => matchingMembers.length > 0);
+}
+
+/**
+ * Returns the table of the transactions that a search by id has found.
+ * @param {Txn[]} txns
+ * @returns {Content}
+ */
+function foundTransactionsTable(txns) {
+  const rows = txns.slice(0, JOBS_PER_PAGE).map((txn) => ({
+    key: txn.clientName,
+    cells: [transactionLink(txn), stateBadge(txn.state), timestamp(txn.endTime)],
+  }));
+  return h("div", { class: "found", key: "found" },
+    table("Transactions with this id", [column("Transaction"), column("State"), column("Ended")], rows),
+  );
+}
+
+/**
+ * Returns the notice that the coordinator has more clients than the page loads.
+ * @param {string} remedy How to find the other clients.
+ * @returns {Content}
+ */
+function truncationNotice(remedy) {
+  return notice("hint", `Only the first ${formatNumber(MAX_CLIENTS)} clients are listed. ${remedy}`);
+}
+
+// Rows
+
+/**
+ * Returns the columns of a table of jobs or members.
+ * @param {string} firstHeading
+ * @returns {Column[]}
+ */
+function columns(firstHeading) {
+  return [
+    column(firstHeading, "names"),
+    column("Position", "words"),
+    column("Last commit"),
+    column("Owner", "names"),
+    column("Pending"),
+  ];
+}
+
+/**
+ * Returns a job's rows in the list of jobs: a summary, followed by its first matching members. A job whose only client
+ * has the job's own name needs just one row.
+ * @param {Match} match
+ * @returns {Row[]}
+ */
+function jobRows({ job, matchingMembers }) {
+  const href = jobHref(job.name);
+  const nameCell = h("strong", null, h("a", { href }, job.name));
+  if (job.members.length === 1 && job.members[0].role === "job") {
+    return [{ key: job.name, cells: [nameCell, ...memberCells(job.members[0])], className: "job" }];
+  }
+
+  // Client names contain no slash, so the keys with one cannot collide with a member's key.
+  const summaryCells = [nameCell, jobComposition(job), jobLastCommit(job), jobOwner(job), pendingCounts(job.members)];
+  const rows = [{ key: `${job.name}/`, cells: summaryCells, className: "job" }];
+  for (const member of matchingMembers.slice(0, MAX_MEMBERS_IN_LIST)) {
+    rows.push({ ...memberRow(job, member), className: "member" });
+  }
+  const omitted = matchingMembers.length - MAX_MEMBERS_IN_LIST;
+  if (omitted > 0) {
+    const moreLink = h("a", { href }, `${formatNumber(omitted)} more`);
+    rows.push({ key: `${job.name}/more`, cells: [moreLink, null, null, null, null], className: "member" });
+  }
+  return rows;
+}
+
+/**
+ * Returns the row for one member of a job. The job's name, with which the member's name starts, is greyed out.
+ * @param {Job} job
+ * @param {Member} member
+ * @returns {Row}
+ */
+function memberRow(job, member) {
+  const { clientName } = member;
+  const nameCell = h("a", { href: clientHref(clientName) }, greyText(job.name), clientName.slice(job.name.length));
+  return { key: clientName, cells: [nameCell, ...memberCells(member)] };
+}
+
+// The cells of a member
+
+/**
+ * Returns a member's cells for all columns after the name.
+ * @param {Member} member
+ * @returns {Content[]}
+ */
+function memberCells(member) {
+  return [memberPosition(member), memberLastCommit(member), untrustedText(member.owner), pendingCounts([member])];
+}
+
+/**
+ * Returns the source position of a member's last commit. For a helper, it returns the helper's purpose instead.
+ * @param {Member} member
+ * @returns {Content}
+ */
+function memberPosition({ clientName, lastCommitted, role }) {
+  if (clientName.endsWith(".standby")) return greyText("pause and parking");
+  if (role === "helper") return greyText(clientName.endsWith("-start") ? "start positions" : "redriven dead letters");
+  // An engine such as Flink keeps its source positions itself, so the coordinator knows only its checkpoint id.
+  if (!lastCommitted?.position && lastCommitted?.checkpointId) {
+    return greyText(`checkpoint ${lastCommitted.checkpointId}`);
+  }
+  return untrustedText(lastCommitted?.position);
+}
+
+/**
+ * Returns the age and the time of a member's last commit, with a link to that transaction.
+ * @param {Member} member
+ * @returns {Content}
+ */
+function memberLastCommit({ clientName, lastCommitted }) {
+  if (!lastCommitted) return dash();
+  return [
+    h("a", { href: transactionHref(clientName, lastCommitted.txnId) }, timeAgo(commitAgeMs(lastCommitted))),
+    h("span", { class: "id" }, timestamp(lastCommitted.endTime)),
+  ];
+}
+
+// The cells of a job's summary
+
+/**
+ * Returns a job's numbers of partitions and workers. If it has neither, returns the position of its main client.
+ * @param {Job} job
+ * @returns {Content}
+ */
+function jobComposition({ members }) {
+  const parts = [];
+  for (const role of ["partition", "worker"]) {
+    const count = members.filter((member) => member.role === role).length;
+    if (count > 0) parts.push(pluralize(count, role));
+  }
+  if (parts.length > 0) return parts.join(", ");
+
+  const mainClient = members.find((member) => member.role === "job");
+  return untrustedText(mainClient?.lastCommitted?.position);
+}
+
+/**
+ * Returns the age of a job's newest commit. That alone would hide a stalled partition, so a job with several members
+ * also shows how many have never committed, or else the age of the oldest last commit.
+ * @param {Job} job
+ * @returns {Content}
+ */
+function jobLastCommit(job) {
+  const members = withoutHelpers(job.members);
+  const lastCommits = members.map((member) => member.lastCommitted).filter(Boolean);
+  if (lastCommits.length === 0) return dash();
+
+  const agesMs = lastCommits.map(commitAgeMs);
+  const neverCommitted = members.length - lastCommits.length;
+  const slowest = neverCommitted > 0
+    ? `${formatNumber(neverCommitted)} without a commit`
+    : `oldest ${formatDuration(Math.max(...agesMs))} ago`;
+  return [timeAgo(Math.min(...agesMs)), members.length > 1 && h("span", { class: "id" }, slowest)];
+}
+
+/**
+ * Returns a job's owner, or the number of its owners. For a parked or paused job, returns that state and its cause.
+ * @param {Job} job
+ * @returns {Content}
+ */
+function jobOwner(job) {
+  const interruptions = findInterruptions(job);
+  if (interruptions.length > 0) {
+    return interruptions.map(({ jobName, state, cause }) => {
+      const label = jobName === job.name ? " " : ` ${jobName}: `;
+      return h("div", { key: jobName }, stateBadge(state), label, untrustedText(cause));
+    });
+  }
+
+  const owners = withoutHelpers(job.members).map((member) => member.owner).filter(Boolean);
+  const distinctOwners = new Set(owners).size;
+  return distinctOwners > 1 ? pluralize(distinctOwners, "owner") : untrustedText(owners[0]);
+}
+
+/**
+ * Returns the number of restored members that wait for an operator, and of unfinished transactions in each state.
+ * @param {Member[]} members
+ * @returns {Content}
+ */
+function pendingCounts(members) {
+  const totals = [{ state: "RESTORED", count: members.filter((member) => member.unaccepted).length }];
+  for (const state of UNFINISHED_STATES) {
+    const count = members.reduce((sum, member) => sum + (member.counts[state] ?? 0), 0);
+    totals.push({ state, count });
+  }
+  const lines = totals
+    .filter(({ count }) => count > 0)
+    .map(({ state, count }) => h("span", { class: "since" }, stateBadge(state), ` ${formatNumber(count)}`));
+  return lines.length > 0 ? lines : dash();
+}
+
+/**
+ * Omits the helper clients. They commit rarely, so their last commit and owner do not reflect the job's health.
+ * @param {Member[]} members
+ * @returns {Member[]}
+ */
+function withoutHelpers(members) {
+  return members.filter((member) => member.role !== "helper");
+}
+
+/**
+ * Returns the time since a commit, by the coordinator's clock.
+ * @param {{endTime: string}} commit
+ * @returns {number}
+ */
+function commitAgeMs(commit) {
+  return Math.max(0, serverNow() - Date.parse(commit.endTime));
+}
+
+/**
+ * Returns text in the secondary colour.
+ * @param {string} text
+ * @returns {Content}
+ */
+function greyText(text) {
+  return h("span", { class: "usual" }, text);
+}

@@ -1,66 +1,107 @@
-// Keeps what is shown as it is now: asked every two seconds, and at once when a transaction has changed. Nothing is asked
-// while nobody looks.
+// Keeps the current page up to date. `app.js` starts two loops, which both pause while the tab is hidden:
+//
+// - `runPollLoop` reloads the page's data every two seconds.
+// - `watchEvents` long-polls the coordinator's event feed, and wakes the poll loop early when a transaction changes.
 
-import { Refused, ask } from "./api.js";
+import { ApiError, request } from "./api.js";
 
-const EVERY_MS = 2000;
-const AT_MOST_EVERY_MS = 1000;
-const FOLLOWED_MS = 25_000;
+const POLL_INTERVAL_MS = 2000;
+/** The pause between two reads of the event feed. It limits how often a busy coordinator triggers a reload. */
+const EVENT_INTERVAL_MS = 1000;
+/** How long the coordinator may hold a read of the event feed while there is no new event. */
+const LONG_POLL_MS = 25_000;
 
-let wake = () => {};
-let turn = new AbortController();
+/** Ends the poll loop's sleep. It has no effect while a poll is in progress. */
+let wakePollLoop = () => {};
+/** Cancels the poll that is in progress. */
+let currentPoll = new AbortController();
 
-/** Asks anew: at once, and without waiting for what is being asked now. */
-export function refresh() {
-  turn.abort();
-  wake();
+/** Reloads the page's data immediately, cancelling any poll in progress. */
+export function refreshNow() {
+  currentPoll.abort();
+  wakePollLoop();
 }
 
-const pause = (ms) =>
-  new Promise((resolve) => {
-    const timer = setTimeout(resolve, ms);
-    wake = () => (clearTimeout(timer), resolve());
-  });
-
-const sleep = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
-
-const seen = () =>
-  new Promise((resolve) => {
-    if (!document.hidden) return resolve();
-    document.addEventListener("visibilitychange", resolve, { once: true });
-  });
-
-/** Calls `look` with a signal, again and again. */
-export async function follow(look) {
-  document.addEventListener("visibilitychange", refresh);
+/**
+ * Calls `poll` repeatedly, one call at a time, and never returns.
+ * @param {(signal: AbortSignal) => Promise<void>} poll Loads and renders the page. `refreshNow` aborts its signal.
+ * @returns {Promise<never>}
+ */
+export async function runPollLoop(poll) {
+  document.addEventListener("visibilitychange", refreshNow);
   for (;;) {
-    await seen();
-    turn = new AbortController();
-    const { signal } = turn;
-    await look(signal).catch(console.error);
-    if (!signal.aborted) await pause(EVERY_MS);
+    await waitUntilVisible();
+    currentPoll = new AbortController();
+    const { signal } = currentPoll;
+    await poll(signal).catch(console.error);
+    // After `refreshNow` has cancelled a poll, the next one starts without a pause.
+    if (!signal.aborted) await sleepUntilWoken(POLL_INTERVAL_MS);
   }
 }
 
-/** Has the page look at once when something has changed, if the caller may be told of changes. */
-export async function listen() {
-  let after;
+/**
+ * Wakes the poll loop whenever a transaction changes. Returns only if the user may not read the event feed.
+ * @returns {Promise<void>}
+ */
+export async function watchEvents() {
+  let cursor;
   for (;;) {
-    await seen();
-    const left = new AbortController();
-    const leave = () => left.abort();
-    document.addEventListener("visibilitychange", leave, { once: true });
+    await waitUntilVisible();
+    const longPoll = new AbortController();
+    const cancelLongPoll = () => longPoll.abort();
+    document.addEventListener("visibilitychange", cancelLongPoll, { once: true });
     try {
-      const query = after === undefined ? { pageSize: 1 } : { after, waitMs: FOLLOWED_MS, pageSize: 1000 };
-      const feed = await ask("/v1/events", { query, signal: left.signal });
-      if (after !== undefined && feed.items.length > 0) wake();
-      after = feed.cursor;
-      await sleep(AT_MOST_EVERY_MS);
+      // The first request only fetches the cursor at the end of the feed.
+      const isFirst = cursor === undefined;
+      const query = isFirst ? { pageSize: 1 } : { after: cursor, waitMs: LONG_POLL_MS, pageSize: 1000 };
+      const feed = await request("/v1/events", { query, signal: longPoll.signal });
+      if (!isFirst && feed.items.length > 0) wakePollLoop();
+      cursor = feed.cursor;
+      await sleep(EVENT_INTERVAL_MS);
     } catch (error) {
-      if (error instanceof Refused && [401, 403].includes(error.status)) return;
-      if (!left.signal.aborted) await sleep(EVERY_MS);
+      const isDenied = error instanceof ApiError && [401, 403].includes(error.status);
+      if (isDenied) return;
+      if (!longPoll.signal.aborted) await sleep(POLL_INTERVAL_MS);
     } finally {
-      document.removeEventListener("visibilitychange", leave);
+      document.removeEventListener("visibilitychange", cancelLongPoll);
     }
   }
+}
+
+/**
+ * Waits for the given time.
+ * @param {number} ms
+ * @returns {Promise<void>}
+ */
+function sleep(ms) {
+  return new Promise((resolve) => setTimeout(resolve, ms));
+}
+
+/**
+ * Waits for the given time, or until `wakePollLoop` is called.
+ * @param {number} ms
+ * @returns {Promise<void>}
+ */
+function sleepUntilWoken(ms) {
+  return new Promise((resolve) => {
+    const timer = setTimeout(resolve, ms);
+    wakePollLoop = () => {
+      clearTimeout(timer);
+      resolve();
+    };
+  });
+}
+
+/**
+ * Waits until the tab is visible.
+ * @returns {Promise<void>}
+ */
+function waitUntilVisible() {
+  return new Promise((resolve) => {
+    if (document.hidden) {
+      document.addEventListener("visibilitychange", resolve, { once: true });
+    } else {
+      resolve();
+    }
+  });
 }

@@ -1,60 +1,155 @@
-// What is unfinished: who holds it, what it waits for, and what can be done.
+// The Stuck page: the unfinished transactions above a minimum age, oldest first. Each row shows what the transaction
+// waits for, which process owns its client, and the buttons with which an operator can resolve it.
 
-import { choicesOf } from "./actions.js";
-import { ask } from "./api.js";
+import { nextStepButtons } from "./actions.js";
+import { request } from "./api.js";
+import {
+  ACTIONS_COLUMN, column, emptyMessage, pager, permissionsNote, stateBadge, table, timeAgo, transactionLink,
+  untrustedText,
+} from "./components.js";
 import { h } from "./dom.js";
-import { actions, ago, column, cut, empty, other, pager, standing, table, transaction } from "./components.js";
-import { age, plain } from "./format.js";
-import { search, select } from "./filters.js";
+import { filterForm, searchFilter, selectFilter } from "./filters.js";
+import { escapeInvisible, formatDuration } from "./format.js";
 
-const AGES = [["0", "none"], ["60000", "1 minute"], ["600000", "10 minutes"], ["3600000", "1 hour"], ["86400000", "1 day"]];
-const LISTED = 3;
+/** @typedef {import("./api.js").StuckItem} StuckItem */
+/** @typedef {import("./components.js").Row} Row */
+/** @typedef {import("./dom.js").Content} Content */
 
-export const stuck = {
-  title: "Stuck",
-  load: ({ query }, signal) =>
-    ask("/v1/stuck", {
-      query: { olderThanMs: query.olderThanMs ?? AGES[1][0], clientPrefix: query.prefix, pageSize: 100, pageToken: query.after },
-      signal,
-    }),
-  view: (list, place) => [
-    h("form", { class: "filters", role: "search", onsubmit: (event) => event.preventDefault() },
-      search(place, "Client", "prefix"),
-      select(place, "olderThanMs", "Minimum age", AGES, AGES[1][0])),
-    cut(list.visible),
-    list.items.length === 0
-      ? empty("No stuck transactions match these filters.")
-      : table("Stuck transactions, oldest first", COLUMNS, list.items.map(row)),
-    pager(place, list.nextPageToken),
+/** The values are in milliseconds. They are strings, because they are compared with the URL's query. */
+const MINIMUM_AGE_FILTER = {
+  parameter: "olderThanMs",
+  label: "Minimum age",
+  choices: [
+    { value: "0", text: "none" },
+    { value: "60000", text: "1 minute" },
+    { value: "600000", text: "10 minutes" },
+    { value: "3600000", text: "1 hour" },
+    { value: "86400000", text: "1 day" },
   ],
+  defaultValue: "60000",
 };
 
+/** How many of the participants that a transaction waits for are listed by name. */
+const MAX_NAMED_PARTICIPANTS = 3;
+
 const COLUMNS = [
-  column("Transaction"), column("State"), column("Waiting for", "words"), column("Owner", "names"), column("Last seen"), actions,
+  column("Transaction"),
+  column("State"),
+  column("Waiting for", "words"),
+  column("Owner", "names"),
+  column("Last seen"),
+  ACTIONS_COLUMN,
 ];
 
-const needsNote = ({ kind, decidingSink }) => kind === "ACKS" || decidingSink !== undefined;
+/** @type {import("./app.js").Page} */
+export const stuckPage = {
+  title: "Stuck",
 
-const row = (item) => [item.txn.clientName + item.txn.txnId, [
-  transaction(item.txn),
-  since(item),
-  [waits(item), needsNote(item.waitsFor) && h("p", { class: "note" }, `Next: ${plain(item.choices[0].means)}.`)],
-  [other(item.owner), item.openedBy && h("span", { class: "id" }, plain(item.openedBy))],
-  ago(item.clientSeenMs),
-  choicesOf(item),
-]];
+  load(route, signal) {
+    const query = {
+      olderThanMs: route.query.olderThanMs ?? MINIMUM_AGE_FILTER.defaultValue,
+      clientPrefix: route.query.prefix,
+      pageSize: 100,
+      pageToken: route.query.after,
+    };
+    return request("/v1/stuck", { query, signal });
+  },
 
-/** Its state, and for how long. */
-export const since = (item) => [standing(item.txn.state), h("span", { class: "since" }, `age ${age(item.sinceMs)}`)];
+  view(list, route) {
+    return [
+      filterForm(
+        searchFilter(route, { parameter: "prefix", label: "Client", placeholder: "prefix" }),
+        selectFilter(route, MINIMUM_AGE_FILTER),
+      ),
+      permissionsNote(list.visible),
+      list.items.length === 0
+        ? emptyMessage("No stuck transactions match these filters.")
+        : table("Stuck transactions, oldest first", COLUMNS, list.items.map(stuckRow)),
+      pager(route, list.nextPageToken),
+    ];
+  },
+};
 
-/** What it waits for. */
-export function waits({ txn, waitsFor: { kind, participants = [], decidingSink } }) {
-  const rest = participants.length - LISTED;
-  const names = participants.slice(0, LISTED).join(", ") + (rest > 0 ? ` and ${rest} more` : "");
-  const commit = decidingSink === undefined ? "its job to commit" : `its job to settle it in ${plain(decidingSink)}`;
-  const told = {
-    JOB: "its job", JOB_COMMIT: commit, CHECK: `a check result from ${txn.checkBack?.group ?? "its group"}`,
-    ACKS: `acknowledgement from ${names}`, ACCEPT: "an operator to accept the restore",
+/**
+ * Returns the table row for a stuck transaction.
+ * @param {StuckItem} item
+ * @returns {Row}
+ */
+function stuckRow(item) {
+  return {
+    key: item.txn.clientName + item.txn.txnId,
+    cells: [
+      transactionLink(item.txn),
+      stateAndAge(item),
+      [describeWait(item), nextStepNote(item)],
+      ownerAndCredential(item),
+      timeAgo(item.clientSeenMs),
+      nextStepButtons(item),
+    ],
   };
-  return told[kind] ?? plain(kind);
+}
+
+/**
+ * Returns a note with the safest next step, or null. A transaction needs one if it is decided and waits for
+ * acknowledgements, or if a sink's own commit decides it, because committing or aborting it here is not the remedy.
+ * @param {StuckItem} item
+ * @returns {Content}
+ */
+function nextStepNote({ waitsFor, choices }) {
+  const needsNote = waitsFor.kind === "ACKS" || waitsFor.decidingSink !== undefined;
+  if (!needsNote) return null;
+  return h("p", { class: "note" }, `Next: ${escapeInvisible(choices[0].means)}.`);
+}
+
+/**
+ * Returns the transaction's state, and how long it has been waiting.
+ * @param {StuckItem} item
+ * @returns {Content}
+ */
+export function stateAndAge(item) {
+  return [stateBadge(item.txn.state), h("span", { class: "since" }, `age ${formatDuration(item.sinceMs)}`)];
+}
+
+/**
+ * Returns the client's owner, and the credential and address with which that owner opened the client.
+ * @param {StuckItem} item
+ * @returns {Content}
+ */
+export function ownerAndCredential({ owner, openedBy }) {
+  return [untrustedText(owner), openedBy && h("span", { class: "id" }, escapeInvisible(openedBy))];
+}
+
+/**
+ * Returns the words that complete "Waiting for" for a transaction.
+ * @param {StuckItem} item
+ * @returns {string}
+ */
+export function describeWait({ txn, waitsFor }) {
+  switch (waitsFor.kind) {
+    case "JOB":
+      return "its job";
+    case "JOB_COMMIT":
+      if (waitsFor.decidingSink === undefined) return "its job to commit";
+      return `its job to settle it in ${escapeInvisible(waitsFor.decidingSink)}`;
+    case "CHECK":
+      return `a check result from ${txn.checkBack?.group ?? "its group"}`;
+    case "ACKS":
+      return `acknowledgement from ${listParticipants(waitsFor.participants ?? [])}`;
+    case "ACCEPT":
+      return "an operator to accept the restore";
+    default:
+      // A newer coordinator in the cluster can report a kind that this page does not know.
+      return escapeInvisible(waitsFor.kind);
+  }
+}
+
+/**
+ * Lists the first few names and counts the others, as in `a, b, c and 2 more`.
+ * @param {string[]} names
+ * @returns {string}
+ */
+function listParticipants(names) {
+  const listed = names.slice(0, MAX_NAMED_PARTICIPANTS).join(", ");
+  const omitted = names.length - MAX_NAMED_PARTICIPANTS;
+  return omitted > 0 ? `${listed} and ${omitted} more` : listed;
 }
