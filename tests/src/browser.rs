@@ -1,5 +1,6 @@
-//! A real browser, driven by the protocol of WebDriver itself: the few calls that tests of pages need. A library for it would
-//! cost the gate a minute of building.
+//! A minimal WebDriver client that drives a headless Chromium for the dashboard's tests.
+//!
+//! It implements only the few commands that those tests need. A WebDriver library would add a minute to CI's build.
 
 use std::{
     io::{BufRead, BufReader, Read},
@@ -15,63 +16,65 @@ use tempfile::TempDir;
 
 use crate::poll;
 
-/// Keys as WebDriver names them.
+/// WebDriver's codes for special keys, for use with [`Browser::press`].
 pub mod key {
-    /// Tab.
+    /// The Tab key.
     pub const TAB: &str = "\u{e004}";
-    /// Enter.
+    /// The Enter key.
     pub const ENTER: &str = "\u{e007}";
-    /// Escape.
+    /// The Escape key.
     pub const ESCAPE: &str = "\u{e00c}";
 }
 
-/// Chromium with one window and a profile of its own. It ends when this is dropped.
+/// A Chromium process with one window and a temporary profile. Dropping this value kills the process.
 #[derive(Debug)]
 pub struct Browser {
     driver: Child,
-    /// Kept open: the driver may say more.
-    _said: BufReader<ChildStdout>,
+    /// Keeps the pipe open, so that the driver's later output does not fail.
+    _driver_stdout: BufReader<ChildStdout>,
     http: reqwest::Client,
-    session: String,
+    /// The URL of the WebDriver session, to which each command's path is appended.
+    session_url: String,
     profile: TempDir,
 }
 
 impl Browser {
-    /// Starts one.
+    /// Starts `chromedriver` and a browser.
     ///
     /// # Panics
-    /// When Chromium or its driver is not installed, or does not start.
+    /// Panics if Chromium or its driver is not installed, or fails to start.
     pub async fn start() -> Self {
         let mut driver = Command::new("chromedriver")
-            // With port 0 it chooses one for IPv6, and exits if that port is taken for IPv4.
+            // Given port 0, the driver picks a port that is free for IPv6, and exits if it is taken for IPv4.
             .arg(format!("--port={}", ratified_servers::process::lasting_port()))
             .process_group(0)
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
             .stderr(Stdio::null())
             .spawn()
-            .expect("chromedriver runs: Debian has it as chromium-driver");
-        let mut said = BufReader::new(driver.stdout.take().unwrap());
-        let port = said.by_ref().lines().map_while(Result::ok).find_map(|line| {
+            .expect("cannot start chromedriver; on Debian, install chromium-driver");
+        let mut stdout = BufReader::new(driver.stdout.take().unwrap());
+        let port = stdout.by_ref().lines().map_while(Result::ok).find_map(|line| {
             let (_, port) = line.split_once("successfully on port ")?;
             Some(port.trim_end_matches('.').to_owned())
         });
-        let port = port.expect("chromedriver says its port");
+        let port = port.expect("chromedriver did not print its port");
         let profile = tempfile::Builder::new().prefix("ratified-").tempdir().unwrap();
         let http = ratified_servers::http::client().timeout(Duration::from_secs(60)).build().unwrap();
-        let mut browser =
-            Self { driver, _said: said, http, session: format!("http://127.0.0.1:{port}/session"), profile };
-        browser.begin().await;
+        let session_url = format!("http://127.0.0.1:{port}/session");
+        let mut browser = Self { driver, _driver_stdout: stdout, http, session_url, profile };
+        browser.create_session().await;
         browser
     }
 
-    async fn begin(&mut self) {
+    /// Launches Chromium, and appends the new session's id to `session_url`.
+    async fn create_session(&mut self) {
         let mut args = vec![format!("--user-data-dir={}", self.profile.path().display())];
         let quiet = ["headless=new", "disable-gpu", "disable-quic", "no-first-run", "disable-sync", "no-proxy-server"];
         let offline = ["disable-background-networking", "disable-component-update", "disable-dev-shm-usage"];
         args.extend(quiet.iter().chain(&offline).map(|name| format!("--{name}")));
         if geteuid().is_root() {
-            // It does not start as root otherwise.
+            // Chromium's sandbox does not work as root.
             args.push("--no-sandbox".to_owned());
         }
         let options = json!({
@@ -79,79 +82,82 @@ impl Browser {
             "goog:loggingPrefs": {"browser": "ALL"},
             "timeouts": {"script": 60_000},
         });
-        let begun = self.say("", json!({"capabilities": {"alwaysMatch": options}})).await;
-        self.session = format!("{}/{}", self.session, begun["sessionId"].as_str().unwrap());
+        let session = self.command("", json!({"capabilities": {"alwaysMatch": options}})).await;
+        self.session_url = format!("{}/{}", self.session_url, session["sessionId"].as_str().unwrap());
         let size = json!({"width": 1280, "height": 800, "deviceScaleFactor": 1, "mobile": false});
         self.devtools("Emulation.setDeviceMetricsOverride", size).await;
     }
 
-    async fn say(&self, what: &str, body: Value) -> Value {
-        let answer = self.http.post(format!("{}{what}", self.session)).json(&body).send().await.unwrap();
-        let is_done = answer.status().is_success();
-        let mut answer: Value = answer.json().await.unwrap();
-        assert!(is_done, "{what}: {answer}");
-        answer["value"].take()
+    /// Sends a WebDriver command and returns its result. Panics if the command fails.
+    async fn command(&self, path: &str, body: Value) -> Value {
+        let response = self.http.post(format!("{}{path}", self.session_url)).json(&body).send().await.unwrap();
+        let is_success = response.status().is_success();
+        let mut result: Value = response.json().await.unwrap();
+        assert!(is_success, "{path}: {result}");
+        result["value"].take()
     }
 
+    /// Sends a command of the Chrome DevTools Protocol.
     async fn devtools(&self, cmd: &str, params: Value) {
-        self.say("/goog/cdp/execute", json!({"cmd": cmd, "params": params})).await;
+        self.command("/goog/cdp/execute", json!({"cmd": cmd, "params": params})).await;
     }
 
-    /// Opens a page.
-    pub async fn go(&self, url: &str) {
-        self.say("/url", json!({"url": url})).await;
+    /// Navigates to a URL.
+    pub async fn goto(&self, url: &str) {
+        self.command("/url", json!({"url": url})).await;
     }
 
-    /// What the body of a function returns in the page; a promise is waited for.
+    /// Runs `script` in the page as the body of a function, and returns its result. A returned promise is awaited.
     pub async fn run(&self, script: &str) -> Value {
-        self.say("/execute/sync", json!({"script": script, "args": []})).await
+        self.command("/execute/sync", json!({"script": script, "args": []})).await
     }
 
-    /// Waits until the expression is true in the page, or not empty; what it is then.
+    /// Waits until a JavaScript expression is truthy in the page, and returns its value.
     ///
     /// # Panics
-    /// When it does not come to it.
-    pub async fn until(&self, expression: &str) -> Value {
+    /// Panics if the wait times out.
+    pub async fn wait_until(&self, expression: &str) -> Value {
         let script = format!("return ({expression}) || null");
-        poll::until(expression, async || Some(self.run(&script).await).filter(|found| !found.is_null())).await
+        poll::until(expression, async || Some(self.run(&script).await).filter(|value| !value.is_null())).await
     }
 
-    /// Types, as somebody at a keyboard does.
+    /// Presses and releases the key for each character, as a user at a keyboard does.
     pub async fn press(&self, keys: &str) {
         let strokes = keys.chars().flat_map(|key| ["keyDown", "keyUp"].map(|kind| json!({"type": kind, "value": key})));
-        let typed = json!({"type": "key", "id": "keyboard", "actions": strokes.collect::<Vec<_>>()});
-        self.say("/actions", json!({"actions": [typed]})).await;
+        let keyboard = json!({"type": "key", "id": "keyboard", "actions": strokes.collect::<Vec<_>>()});
+        self.command("/actions", json!({"actions": [keyboard]})).await;
     }
 
-    /// Has the user prefer `light` or `dark`.
-    pub async fn prefer(&self, scheme: &str) {
+    /// Sets the preferred colour scheme to `light` or `dark`.
+    pub async fn set_color_scheme(&self, scheme: &str) {
         let feature = json!({"name": "prefers-color-scheme", "value": scheme});
         self.devtools("Emulation.setEmulatedMedia", json!({"features": [feature]})).await;
     }
 
-    /// What it shows, as PNG.
+    /// Returns a screenshot of the window in PNG format.
     ///
     /// # Panics
-    /// When it shows nothing.
-    pub async fn picture(&self) -> Vec<u8> {
-        let answer = self.http.get(format!("{}/screenshot", self.session)).send().await.unwrap();
-        let answer: Value = answer.json().await.unwrap();
-        STANDARD.decode(answer["value"].as_str().unwrap()).unwrap()
+    /// Panics if the driver returns no image.
+    pub async fn screenshot(&self) -> Vec<u8> {
+        let response = self.http.get(format!("{}/screenshot", self.session_url)).send().await.unwrap();
+        let result: Value = response.json().await.unwrap();
+        STANDARD.decode(result["value"].as_str().unwrap()).unwrap()
     }
 
-    /// What the page complained of since the last time: errors of scripts, what its policy refused, answers that failed.
+    /// Returns the console's messages since the previous call, such as script errors, violations of the Content
+    /// Security Policy and failed requests.
     ///
     /// # Panics
-    /// When the driver does not tell.
-    pub async fn complaints(&self) -> Vec<String> {
-        let log = self.say("/se/log", json!({"type": "browser"})).await;
+    /// Panics if the driver returns no log.
+    pub async fn console_messages(&self) -> Vec<String> {
+        let log = self.command("/se/log", json!({"type": "browser"})).await;
         log.as_array().unwrap().iter().map(|entry| entry["message"].as_str().unwrap().to_owned()).collect()
     }
 }
 
 impl Drop for Browser {
     fn drop(&mut self) {
-        // The browser is in the group of its driver, and would outlive it.
+        // Chromium would outlive its driver, so this kills the process group that they share.
         let _ = kill_process_group(Pid::from_child(&self.driver), Signal::KILL);
         let _ = self.driver.wait();
     }

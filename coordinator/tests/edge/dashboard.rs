@@ -1,4 +1,4 @@
-//! The files of the dashboard, as a browser asks for them.
+//! Requests the dashboard's static files over raw HTTP, and checks their headers, caching and cross-origin rules.
 
 use crate::{
     raw_http::{say, short},
@@ -6,19 +6,21 @@ use crate::{
     token_files::Tokens,
 };
 
-fn header<'a>(answer: &'a str, name: &str) -> &'a str {
-    let lines = answer.lines().take_while(|line| !line.is_empty());
-    lines.filter_map(|line| line.split_once(": ")).find(|(found, _)| *found == name).unwrap_or_default().1
+/// Returns a header's value from a raw HTTP response, or an empty string if the header is missing.
+fn header<'a>(response: &'a str, name: &str) -> &'a str {
+    let head = response.lines().take_while(|line| !line.is_empty());
+    let mut headers = head.filter_map(|line| line.split_once(": "));
+    headers.find(|(header_name, _)| *header_name == name).map_or("", |(_, value)| value)
 }
 
 #[tokio::test]
-async fn they_are_everybodys_and_may_run_and_load_only_what_comes_from_here() {
+async fn files_need_no_token_and_have_security_headers_and_etags() {
     let mut tokens = Tokens::new();
     tokens.give("metrics = true\n");
     let handle = start(&Control::new(), tokens.config()).await;
-    let ask = async |line: &str, more: &str| {
-        say(handle.local_addr(), &format!("{line} HTTP/1.1\r\nHost: localhost\r\n{more}Connection: close\r\n\r\n"))
-            .await
+    let send = async |line: &str, headers: &str| {
+        let request = format!("{line} HTTP/1.1\r\nHost: localhost\r\n{headers}Connection: close\r\n\r\n");
+        say(handle.local_addr(), &request).await
     };
     let policy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; base-uri 'none'; \
                   form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'";
@@ -29,8 +31,8 @@ async fn they_are_everybodys_and_may_run_and_load_only_what_comes_from_here() {
         ("/ui/app.css", "text/css; charset=utf-8"),
         ("/ui/icon.svg", "image/svg+xml"),
     ] {
-        let answer = ask(&format!("GET {path}"), "").await;
-        assert_eq!(short(&answer), ("200", ""), "{path}");
+        let response = send(&format!("GET {path}"), "").await;
+        assert_eq!(short(&response), ("200", ""), "{path}");
         for (name, value) in [
             ("content-type", media_type),
             ("content-security-policy", policy),
@@ -40,26 +42,32 @@ async fn they_are_everybodys_and_may_run_and_load_only_what_comes_from_here() {
             ("cross-origin-resource-policy", "same-origin"),
             ("cache-control", "no-cache"),
         ] {
-            assert_eq!(header(&answer, name), value, "{path} {name}");
+            assert_eq!(header(&response, name), value, "{path} {name}");
         }
-        let known =
-            ask(&format!("GET {path}"), &format!("If-None-Match: \"x\", W/{}\r\n", header(&answer, "etag"))).await;
-        assert_eq!((short(&known).0, known.ends_with("\r\n\r\n")), ("304", true), "{path}");
+        // A matching tag, even a weak one in a list, gets a 304 without a body.
+        let if_none_match = format!("If-None-Match: \"x\", W/{}\r\n", header(&response, "etag"));
+        let revalidated = send(&format!("GET {path}"), &if_none_match).await;
+        assert_eq!((short(&revalidated).0, revalidated.ends_with("\r\n\r\n")), ("304", true), "{path}");
     }
-    let changed = ask("GET /ui/app.js", "If-None-Match: \"1-1\"\r\n").await;
-    assert_eq!(short(&changed).0, "200");
-    assert_eq!(short(&ask("GET /ui/secret", "").await), ("404", "ROUTE_NOT_FOUND"));
-    let posted = ask("POST /ui", "Content-Length: 0\r\n").await;
+    let outdated = send("GET /ui/app.js", "If-None-Match: \"1-1\"\r\n").await;
+    assert_eq!(short(&outdated).0, "200");
+    assert_eq!(short(&send("GET /ui/secret", "").await), ("404", "ROUTE_NOT_FOUND"));
+    let posted = send("POST /ui", "Content-Length: 0\r\n").await;
     assert_eq!((short(&posted), header(&posted, "allow")), (("405", "METHOD_NOT_ALLOWED"), "GET, HEAD"));
-    assert_eq!(short(&ask("GET /v1/whoami", "").await), ("401", "UNAUTHENTICATED"), "only the files are free");
+    assert_eq!(
+        short(&send("GET /v1/whoami", "").await),
+        ("401", "UNAUTHENTICATED"),
+        "the API must still require a token"
+    );
 }
 
 #[tokio::test]
-async fn a_link_may_lead_there_from_anywhere_and_no_foreign_page_may_read_them() {
+async fn other_sites_may_link_to_the_dashboard_but_not_read_its_files() {
     let handle = start(&Control::new(), crate::support::config()).await;
-    let here = handle.local_addr();
+    let address = handle.local_addr();
+    // A browser sends these headers when the user follows a link from another site.
     let link = "Sec-Fetch-Site: cross-site\r\nSec-Fetch-Mode: navigate\r\n";
-    for (path, host, page, expected) in [
+    for (path, host, headers, expected) in [
         ("/ui", "localhost", link, ("200", "")),
         ("/ui", "evil.example", link, ("403", "CROSS_ORIGIN")),
         (
@@ -71,7 +79,7 @@ async fn a_link_may_lead_there_from_anywhere_and_no_foreign_page_may_read_them()
         ("/ui", "localhost", &format!("Origin: http://evil.example\r\n{link}"), ("403", "CROSS_ORIGIN")),
         ("/v1", "localhost", link, ("403", "CROSS_ORIGIN")),
     ] {
-        let request = format!("GET {path} HTTP/1.1\r\nHost: {host}\r\n{page}Connection: close\r\n\r\n");
-        assert_eq!(short(&say(here, &request).await), expected, "{path} {host} {page}");
+        let request = format!("GET {path} HTTP/1.1\r\nHost: {host}\r\n{headers}Connection: close\r\n\r\n");
+        assert_eq!(short(&say(address, &request).await), expected, "{path} {host} {headers}");
     }
 }

@@ -1,4 +1,7 @@
-//! The dashboard in a real Chromium.
+//! End-to-end tests of the web dashboard. Each starts a `ratifyd` process, creates clients and transactions through its
+//! HTTP API, and drives the pages at `/ui` in a headless Chromium.
+//!
+//! A client is a name under which a job commits. A job is *parked* when it has stopped after an error.
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "a failure here is a failed test")]
 
 use std::{collections::BTreeMap, env, fs, net::SocketAddr, path::PathBuf, process::Command, time::Duration};
@@ -20,28 +23,30 @@ use ratified_tests::{
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-/// What must stay text: markup, a script, a terminal's sequence, a line of its own, another direction of writing.
+/// Untrusted text with markup, a script, a terminal escape sequence, a line break and a right-to-left override.
 const HOSTILE: &str = "<img src=x onerror=\"document.title='taken'\">\u{1b}[2J\n\u{202e}";
-const SHOWN: &str = "<img src=x onerror=\"document.title='taken'\">\\u{1b}[2J\\n\\u{202e}";
+/// [`HOSTILE`] as the dashboard must display it.
+const HOSTILE_ESCAPED: &str = "<img src=x onerror=\"document.title='taken'\">\\u{1b}[2J\\n\\u{202e}";
 
+/// Returns the visible text of the first element that matches, or an empty string if none does.
 async fn text(browser: &Browser, selector: &str) -> String {
-    let found = browser.run(&format!("return document.querySelector('{selector}')?.innerText ?? ''")).await;
-    found.as_str().unwrap().to_owned()
+    let value = browser.run(&format!("return document.querySelector('{selector}')?.innerText ?? ''")).await;
+    value.as_str().unwrap().to_owned()
 }
 
-/// Goes on with Tab until this has the focus.
-async fn tab_to(browser: &Browser, name: &str) {
+/// Presses Tab until the focused element's text starts with `label`.
+async fn tab_to(browser: &Browser, label: &str) {
     for _ in 0..50 {
         browser.press(key::TAB).await;
-        let found = browser.run("return document.activeElement.textContent").await;
-        if found.as_str().is_some_and(|found| found.starts_with(name)) {
+        let focused = browser.run("return document.activeElement.textContent").await;
+        if focused.as_str().is_some_and(|text| text.starts_with(label)) {
             return;
         }
     }
-    panic!("{name} cannot be reached by keyboard");
+    panic!("{label} cannot be reached by keyboard");
 }
 
-/// A prepared transaction of checkpoint 42.
+/// Opens a client, and prepares its transaction 1 for checkpoint 42.
 async fn prepare(ratifyd: &Ratifyd, client: &str) -> Session {
     let job = Session::open(&ratifyd.raw(), client, 1).await;
     job.begin(1, json!({})).await.ok(201);
@@ -50,82 +55,99 @@ async fn prepare(ratifyd: &Ratifyd, client: &str) -> Session {
 }
 
 #[tokio::test]
-async fn from_an_alert_to_a_resolved_transaction_by_keyboard_alone() {
+async fn stuck_transaction_can_be_aborted_by_keyboard_alone() {
     let ratifyd = Ratifyd::start(Config::new()).await;
     let job = prepare(&ratifyd, "orders.0").await;
     let browser = Browser::start().await;
-    browser.go(&format!("{}/ui#/stuck?olderThanMs=0", ratifyd.url())).await;
-    browser.until("document.querySelector('td.acts button') !== null").await;
+    browser.goto(&format!("{}/ui#/stuck?olderThanMs=0", ratifyd.url())).await;
+    browser.wait_until("document.querySelector('td.acts button') !== null").await;
     tab_to(&browser, "Abort… orders.0").await;
     browser.press(key::ENTER).await;
-    browser.until("document.activeElement.id === 'dialog-reason'").await;
-    let told = text(&browser, "dialog").await;
+    browser.wait_until("document.activeElement.id === 'dialog-reason'").await;
+    let dialog = text(&browser, "dialog").await;
     for part in ["Restart the job instead if you can", "a job restored from checkpoint 42 fails"] {
-        assert!(told.contains(part), "{told}");
+        assert!(dialog.contains(part), "{dialog}");
     }
 
+    // The first Enter moves the focus to the confirm button, and the second submits the form without a reason.
     browser.press(&format!("{0}{0}", key::ENTER)).await;
-    browser.until("document.activeElement.id === 'dialog-reason'").await;
+    browser.wait_until("document.activeElement.id === 'dialog-reason'").await;
     assert_eq!(text(&browser, "[role=alert]").await, "Enter a reason for the audit log.");
     browser.press(&format!("the job was removed{}", key::ENTER)).await;
     assert_eq!(browser.run("return document.activeElement.textContent").await, "Abort this transaction");
-    assert_eq!(job.get(1).await.ok(200)["state"], "PREPARED", "nothing was changed so far");
+    assert_eq!(job.get(1).await.ok(200)["state"], "PREPARED", "the abort must wait for the confirmation");
     browser.press(key::ENTER).await;
-    browser.until("document.activeElement.id === 'dialog-close'").await;
+    browser.wait_until("document.activeElement.id === 'dialog-close'").await;
     assert!(text(&browser, "dialog").await.contains("ABORTED"));
     assert_eq!(job.get(1).await.ok(200)["state"], "ABORTED");
     browser.press(key::ENTER).await;
-    browser.until("!document.querySelector('dialog').open && document.querySelector('main .empty') !== null").await;
+    browser
+        .wait_until("!document.querySelector('dialog').open && document.querySelector('main .empty') !== null")
+        .await;
     assert_ne!(
         browser.run("return document.activeElement.tagName").await,
         "BODY",
-        "the keyboard goes on from somewhere"
+        "closing the dialog must not lose the focus"
     );
 
-    let acts = ratifyd.raw().get("/v1/audit").await.ok(200)["items"].clone();
-    assert_eq!((acts.as_array().unwrap().len(), &acts[0]["reason"]), (1, &json!("the job was removed")));
-    assert_eq!(browser.complaints().await, [""; 0]);
+    let audit = ratifyd.raw().get("/v1/audit").await.ok(200)["items"].clone();
+    assert_eq!((audit.as_array().unwrap().len(), &audit[0]["reason"]), (1, &json!("the job was removed")));
+    assert_eq!(browser.console_messages().await, [""; 0]);
 }
 
-/// Something of everything, some of it written by somebody who means harm.
-async fn furnish(ratifyd: &Ratifyd) {
+/// Creates data for every page, with [`HOSTILE`] as an owner, a label, a sink name, a reason and an actor.
+async fn populate(ratifyd: &Ratifyd) {
     let raw = ratifyd.raw();
     for n in 0..3 {
         prepare(ratifyd, &format!("orders.{n}")).await;
     }
-    let owner = json!({"incarnation": incarnation(9), "owner": HOSTILE, "create": true});
-    let epoch = raw.post("/v1/clients/strange/open", owner).await.ok(200)["epoch"].clone();
+    let open = json!({"incarnation": incarnation(9), "owner": HOSTILE, "create": true});
+    let epoch = raw.post("/v1/clients/strange/open", open).await.ok(200)["epoch"].clone();
     let begin = json!({"epoch": epoch, "labels": {HOSTILE: HOSTILE}, "participants": ["shard"]});
     let path = format!("/v1/clients/strange/txns/{}", id(1));
     raw.put(&path, begin).await.ok(201);
-    // "<b>bold</b>"
+    // The payload is `<b>bold</b>` in Base64.
     raw.post(&format!("{path}/prepare"), json!({"epoch": epoch, "payload": "PGI+Ym9sZDwvYj4="})).await.ok(200);
+
+    // This payload marks a direct commit, which the sink's own commit decides. The Stuck page shows the sink's name.
     let length = u32::try_from(HOSTILE.len()).unwrap().to_le_bytes();
     let payload = [b"\x02\x02\0\0\0\0", &length[..], HOSTILE.as_bytes(), b"\x01\0\0\x007\x02\0\0\0\x017"].concat();
     let direct = Session::open(&raw, "direct", 1).await;
     direct.begin(2, json!({})).await.ok(201);
     direct.prepare(2, json!({"payload": STANDARD.encode(payload)})).await.ok(200);
-    let why = json!({"reason": HOSTILE, "actor": HOSTILE});
-    raw.post("/v1/participants/gone/retire", why).await.ok(200);
+
+    let retire = json!({"reason": HOSTILE, "actor": HOSTILE});
+    raw.post("/v1/participants/gone/retire", retire).await.ok(200);
 }
 
+/// Returns a URL fragment for every kind of page, given the data of [`populate`].
 fn pages() -> [String; 11] {
-    let of_client = |more: &str| format!("clients/strange{more}");
-    let names = ["", "stuck?olderThanMs=0", "clients", "participants", "audit", "cluster"].map(str::to_owned);
-    let [a, b, c, d, e, f] = names;
-    let [g, h, i] = ["jobs".to_owned(), "jobs/strange".to_owned(), format!("jobs?q={}", id(1))];
-    [a, b, c, d, e, f, g, h, i, of_client(""), of_client(&format!("/{}", id(1)))]
+    [
+        String::new(),
+        "stuck?olderThanMs=0".to_owned(),
+        "clients".to_owned(),
+        "participants".to_owned(),
+        "audit".to_owned(),
+        "cluster".to_owned(),
+        "jobs".to_owned(),
+        "jobs/strange".to_owned(),
+        format!("jobs?q={}", id(1)),
+        "clients/strange".to_owned(),
+        format!("clients/strange/{}", id(1)),
+    ]
 }
 
+/// Navigates to a page, and waits until it has loaded its data.
 async fn visit(browser: &Browser, ratifyd: &Ratifyd, page: &str) {
-    browser.go(&format!("{}/ui#/{page}", ratifyd.url())).await;
-    let way = page.split('?').next().unwrap_or_default();
-    let is_there = format!("document.querySelector('.page')?.dataset.way === '{way}'");
-    browser.until(&format!("{is_there} && document.getElementById('live').textContent === 'Live'")).await;
+    browser.goto(&format!("{}/ui#/{page}", ratifyd.url())).await;
+    let path = page.split('?').next().unwrap_or_default();
+    let is_current = format!("document.querySelector('.page')?.dataset.way === '{path}'");
+    browser.wait_until(&format!("{is_current} && document.getElementById('live').textContent === 'Live'")).await;
 }
 
-/// axe-core, which `scripts/test` fetches; `AXE_CORE` names another place.
-fn axe() -> String {
+/// Returns the source of axe-core, an accessibility checker. `scripts/test` downloads it, and `AXE_CORE` overrides its
+/// path.
+fn axe_source() -> String {
     let target = env::var_os("CARGO_TARGET_DIR")
         .map_or_else(|| PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/../target")), PathBuf::from);
     let file = env::var_os("AXE_CORE").map_or_else(|| target.join("axe-core/axe.min.js"), PathBuf::from);
@@ -133,43 +155,43 @@ fn axe() -> String {
         .unwrap_or_else(|e| panic!("{}: {e}; run scripts/test downloads, or set AXE_CORE", file.display()))
 }
 
-/// What keeps somebody from using what is shown: rules, and where they are broken.
-async fn barriers(browser: &Browser) -> Value {
-    let found = "const { violations } = await axe.run(); \
-                 return violations.map((one) => [one.id, one.nodes.map((node) => node.html + node.failureSummary)])";
-    browser.run(&format!("return (async () => {{ {found} }})()")).await
+/// Runs axe-core, which the page must have loaded. Returns each violated rule with the elements that violate it.
+async fn accessibility_violations(browser: &Browser) -> Value {
+    let script = "const { violations } = await axe.run(); \
+                  return violations.map((one) => [one.id, one.nodes.map((node) => node.html + node.failureSummary)])";
+    browser.run(&format!("return (async () => {{ {script} }})()")).await
 }
 
 #[tokio::test]
-async fn every_page_is_accessible_in_both_schemes_and_texts_of_others_stay_text() {
+async fn every_page_is_accessible_in_both_schemes_and_escapes_untrusted_text() {
     let ratifyd = Ratifyd::start(Config::new()).await;
-    furnish(&ratifyd).await;
+    populate(&ratifyd).await;
     let browser = Browser::start().await;
     visit(&browser, &ratifyd, "").await;
-    browser.run(&axe()).await;
+    browser.run(&axe_source()).await;
     for scheme in ["light", "dark"] {
-        browser.prefer(scheme).await;
+        browser.set_color_scheme(scheme).await;
         for page in pages() {
             visit(&browser, &ratifyd, &page).await;
-            assert_eq!(barriers(&browser).await, json!([]), "{scheme} {page}");
+            assert_eq!(accessibility_violations(&browser).await, json!([]), "{scheme} {page}");
             let shown = text(&browser, "body").await;
-            let is_told =
+            let has_hostile_text =
                 ["jobs", "stuck", "clients", "participants", "audit"].iter().any(|name| page.starts_with(name));
-            assert_eq!(shown.contains(SHOWN), is_told, "{page}: {shown}");
+            assert_eq!(shown.contains(HOSTILE_ESCAPED), has_hostile_text, "{page}: {shown}");
             assert!(!shown.contains(['\u{1b}', '\u{202e}']), "{page}: {shown}");
         }
         visit(&browser, &ratifyd, "stuck?olderThanMs=0").await;
         let shown = text(&browser, "main").await;
         for part in ["its job to settle it in", "the job will settle the transaction when it starts and reaches"] {
-            assert!(shown.contains(&format!("{part} {SHOWN}")), "{shown}");
+            assert!(shown.contains(&format!("{part} {HOSTILE_ESCAPED}")), "{shown}");
         }
         browser.run("document.querySelector('td.acts button').click()").await;
-        browser.until("document.activeElement.id === 'dialog-reason'").await;
-        assert_eq!(barriers(&browser).await, json!([]), "{scheme}: the dialog");
+        browser.wait_until("document.activeElement.id === 'dialog-reason'").await;
+        assert_eq!(accessibility_violations(&browser).await, json!([]), "{scheme}: the dialog");
         browser.press(key::ESCAPE).await;
     }
     assert_eq!(browser.run("return document.querySelectorAll('main img, main b').length").await, 0);
-    assert_eq!(browser.complaints().await, [""; 0]);
+    assert_eq!(browser.console_messages().await, [""; 0]);
 }
 
 /// Restarts the coordinator with a token for each set of permissions, and returns the tokens.
@@ -179,21 +201,21 @@ async fn require_tokens<const N: usize>(ratifyd: &mut Ratifyd, permissions: [&st
     let tokens = permissions.map(|permissions| {
         let name = format!("viewer{}", entries.len());
         let file = ratifyd.side_dir().join(&name);
-        let made = Command::new(binary::ratifyd()).args(["token", &name, "--out"]).arg(&file).output().unwrap();
-        // The printed entry may write the clients of its own name.
-        let entry = String::from_utf8(made.stdout).unwrap().replace("\nwrite", "\n# write");
+        let output = Command::new(binary::ratifyd()).args(["token", &name, "--out"]).arg(&file).output().unwrap();
+        // The generated entry grants write access to the clients named after the token, so comment that line out.
+        let entry = String::from_utf8(output.stdout).unwrap().replace("\nwrite", "\n# write");
         entries.push(format!("{entry}\n{permissions}\n"));
         fs::read_to_string(file).unwrap().trim().to_owned()
     });
-    let table = ratifyd.side_dir().join("tokens.toml");
-    fs::write(&table, entries.concat()).unwrap();
-    ratifyd.configure(&Config::new().with("token_file", format!("{table:?}")));
+    let token_file = ratifyd.side_dir().join("tokens.toml");
+    fs::write(&token_file, entries.concat()).unwrap();
+    ratifyd.configure(&Config::new().with("token_file", format!("{token_file:?}")));
     ratifyd.start_again().await;
     tokens
 }
 
 #[tokio::test]
-async fn a_token_shows_what_its_holder_may_see_and_do() {
+async fn token_permissions_limit_the_pages_rows_and_buttons() {
     let mut ratifyd = Ratifyd::start(Config::new()).await;
     for client in ["orders.0", "billing"] {
         prepare(&ratifyd, client).await;
@@ -201,12 +223,12 @@ async fn a_token_shows_what_its_holder_may_see_and_do() {
     let [token] = require_tokens(&mut ratifyd, ["read = [\"orders.*\"]"]).await;
 
     let browser = Browser::start().await;
-    browser.go(&format!("{}/ui#/clients", ratifyd.url())).await;
-    browser.until("document.activeElement.id === 'token'").await;
+    browser.goto(&format!("{}/ui#/clients", ratifyd.url())).await;
+    browser.wait_until("document.activeElement.id === 'token'").await;
     browser.press(&format!("rtf1_wrong{}", key::ENTER)).await;
-    browser.until("document.getElementById('refused') !== null").await;
+    browser.wait_until("document.getElementById('refused') !== null").await;
     browser.press(&format!("{token}{}", key::ENTER)).await;
-    browser.until("document.querySelector('td') !== null").await;
+    browser.wait_until("document.querySelector('td') !== null").await;
     let shown = text(&browser, "body").await;
     assert!(shown.contains("orders.0") && !shown.contains("billing"), "{shown}");
     assert!(shown.contains("only orders.*"), "{shown}");
@@ -216,6 +238,7 @@ async fn a_token_shows_what_its_holder_may_see_and_do() {
     assert!(shown.contains("orders.0") && !shown.contains("billing"), "{shown}");
     visit(&browser, &ratifyd, &format!("clients/orders.0/{}", id(1))).await;
     assert!(!text(&browser, "main").await.contains("Abort…"));
+    // The token must not be stored anywhere that outlives the tab.
     assert_eq!(browser.run("return localStorage.length + document.cookie.length").await, 0);
 }
 
@@ -224,16 +247,17 @@ async fn the_position_of_a_job_is_shown_as_text() {
     let ratifyd = Ratifyd::start(Config::new()).await;
     let job = Session::open(&ratifyd.raw(), "orders", 1).await;
     job.begin(1, json!({})).await.ok(201);
+    // The payload holds a checkpoint whose position is `<b>in.csv line 7`.
     job.commit(1, json!({"payload": "AQMAAAAAHAAAAAMQAAAAPGI+aW4uY3N2IGxpbmUgNwMAAAACAwc="})).await.ok(200);
     let browser = Browser::start().await;
     for page in ["clients", "clients/orders", "jobs", "jobs/orders"] {
         visit(&browser, &ratifyd, page).await;
-        browser.until("document.querySelector('main').innerText.includes('<b>in.csv line 7')").await;
+        browser.wait_until("document.querySelector('main').innerText.includes('<b>in.csv line 7')").await;
     }
 }
 
 #[tokio::test]
-async fn long_lists_have_pages_and_what_is_stale_says_so() {
+async fn long_lists_are_paginated_and_stale_data_is_marked() {
     let ratifyd = Ratifyd::start(Config::new()).await;
     let raw = ratifyd.raw();
     for n in 0..=200 {
@@ -244,43 +268,46 @@ async fn long_lists_have_pages_and_what_is_stale_says_so() {
     }
     let browser = Browser::start().await;
     let rows = "[...document.querySelectorAll('tbody tr')].map((row) => row.cells[0].textContent)";
-    let turn = async |name: &str, first: &str, count: usize| {
-        let link = format!("[...document.querySelectorAll('.pager a')].find((a) => a.textContent === '{name}')");
+    // Clicks a link of the pager, and waits for a page with that first cell and that number of rows.
+    let turn_page = async |label: &str, first: &str, count: usize| {
+        let link = format!("[...document.querySelectorAll('.pager a')].find((a) => a.textContent === '{label}')");
         browser.run(&format!("{link}.click()")).await;
-        browser.until(&format!("{rows}[0] === '{first}' && {rows}.length === {count}")).await;
+        browser.wait_until(&format!("{rows}[0] === '{first}' && {rows}.length === {count}")).await;
     };
     visit(&browser, &ratifyd, "audit").await;
-    turn("Next page", "1", 1).await;
-    turn("First page", "101", 100).await;
+    turn_page("Next page", "1", 1).await;
+    turn_page("First page", "101", 100).await;
     visit(&browser, &ratifyd, "clients").await;
-    turn("Next page", "c100", 100).await;
-    turn("Next page", "c200", 1).await;
-    turn("Previous page", "c100", 100).await;
-    turn("First page", "c000", 100).await;
+    turn_page("Next page", "c100", 100).await;
+    turn_page("Next page", "c200", 1).await;
+    turn_page("Previous page", "c100", 100).await;
+    turn_page("First page", "c000", 100).await;
 
+    // The page picks up a new client by itself, and is marked as stale while the coordinator is suspended.
     Session::open(&raw, "a", 1).await;
-    browser.until(&format!("{rows}[0] === 'a'")).await;
+    browser.wait_until(&format!("{rows}[0] === 'a'")).await;
     ratifyd.signal(Signal::STOP);
-    browser.until("document.getElementById('live').textContent.startsWith('Stale')").await;
+    browser.wait_until("document.getElementById('live').textContent.startsWith('Stale')").await;
     assert!(text(&browser, "[role=status]").await.contains("stale"));
     ratifyd.signal(Signal::CONT);
-    browser.until("document.getElementById('live').textContent === 'Live'").await;
+    browser.wait_until("document.getElementById('live').textContent === 'Live'").await;
 }
 
-/// Commits a position as a job does: an envelope around a checkpoint with its description.
+/// Commits transaction `n` with the payload that a job writes: an envelope around a checkpoint, which holds the
+/// description of the source position.
 async fn commit_position(client: &Session, n: u64, description: &str) {
-    let counted = |bytes: &[u8]| [&u32::try_from(bytes.len()).unwrap().to_le_bytes(), bytes].concat();
-    let checkpoint = [vec![3], counted(description.as_bytes()), counted(&[2, 0])].concat();
-    let payload = STANDARD.encode([vec![1, 3, 0, 0, 0, 0], counted(&checkpoint)].concat());
+    let length_prefixed = |bytes: &[u8]| [&u32::try_from(bytes.len()).unwrap().to_le_bytes(), bytes].concat();
+    let checkpoint = [vec![3], length_prefixed(description.as_bytes()), length_prefixed(&[2, 0])].concat();
+    let payload = STANDARD.encode([vec![1, 3, 0, 0, 0, 0], length_prefixed(&checkpoint)].concat());
     client.begin(n, json!({})).await.ok(201);
     client.commit(n, json!({"payload": payload})).await.ok(200);
 }
 
-/// The first cells of the job table's rows, joined by commas.
+/// A JavaScript expression for the first cell of each row in the table of jobs, joined by commas.
 const JOB_ROWS: &str =
     "[...document.querySelectorAll('tr.job, tr.member')].map((row) => row.cells[0].textContent).join()";
 
-/// Sets the owner by which a job reports that it is parked or paused.
+/// Reports a job as parked or paused in the way that the SDK does: as the owner of the client `<job>.standby`.
 async fn report_state(ratifyd: &Ratifyd, job: &str, owner: &str) {
     let open = json!({"incarnation": uuid::Uuid::new_v4(), "owner": owner, "create": true});
     ratifyd.raw().post(&format!("/v1/clients/{job}.standby/open"), open).await.ok(200);
@@ -304,16 +331,17 @@ async fn each_parked_job_of_a_group_shows_its_cause_as_text() {
     }
 }
 
-/// The text and the colours of each state that the page shows.
-const STATES: &str = "[...document.querySelectorAll('.standing')].map((state) => \
+/// A JavaScript expression for the text, the text colour and the background colour of each state badge.
+const STATE_BADGES: &str = "[...document.querySelectorAll('.standing')].map((state) => \
     [state.textContent, getComputedStyle(state).color, getComputedStyle(state).backgroundColor])";
 
 /// Checks that PARKED and PAUSED share their colour with no other state on the page.
 async fn assert_distinct_colours(browser: &Browser) {
-    let states: Vec<[String; 3]> = serde_json::from_value(browser.run(&format!("return {STATES}")).await).unwrap();
-    let colours = BTreeMap::from_iter(states.iter().map(|[state, ink, fill]| {
-        let is_filled = fill != "rgba(0, 0, 0, 0)";
-        (state.as_str(), if is_filled { fill } else { ink })
+    let states: Vec<[String; 3]> =
+        serde_json::from_value(browser.run(&format!("return {STATE_BADGES}")).await).unwrap();
+    let colours = BTreeMap::from_iter(states.iter().map(|[state, foreground, background]| {
+        let is_filled = background != "rgba(0, 0, 0, 0)";
+        (state.as_str(), if is_filled { background } else { foreground })
     }));
     assert!(colours.contains_key("PREPARED"), "{colours:?}");
     for stopped in ["PARKED", "PAUSED"] {
@@ -326,6 +354,7 @@ async fn the_overview_shows_a_parked_and_a_paused_job_until_they_run_again() {
     let ratifyd = Ratifyd::start(Config::new()).await;
     let dir = tempfile::tempdir().unwrap();
     fs::write(dir.path().join("in.jsonl"), "1\n").unwrap();
+    // The job `orders` fails, and so parks, until the file `table` exists.
     let job = |name: &'static str| {
         let table = dir.path().join("table");
         Job::named(name)
@@ -350,43 +379,46 @@ async fn the_overview_shows_a_parked_and_a_paused_job_until_they_run_again() {
 
         visit(&browser, &ratifyd, "").await;
         job("billing").execute(JobCommand::Resume, CommandOptions::default()).await.unwrap();
-        browser.until("document.querySelector('.parked') && !document.querySelector('.paused')").await;
+        browser.wait_until("document.querySelector('.parked') && !document.querySelector('.paused')").await;
         fs::write(dir.path().join("table"), "").unwrap();
         job("orders").execute(JobCommand::Resume, CommandOptions::default()).await.unwrap();
-        browser.until("!/parked|paused/i.test(document.querySelector('main').textContent)").await;
-        assert_eq!(browser.complaints().await, [""; 0]);
+        browser.wait_until("!/parked|paused/i.test(document.querySelector('main').textContent)").await;
+        assert_eq!(browser.console_messages().await, [""; 0]);
     };
     tokio::select! {
-        ended = Box::pin(billing.run()) => panic!("billing has ended: {ended:?}"),
-        ended = Box::pin(orders.run()) => panic!("orders has ended: {ended:?}"),
+        result = Box::pin(billing.run()) => panic!("billing stopped unexpectedly: {result:?}"),
+        result = Box::pin(orders.run()) => panic!("orders stopped unexpectedly: {result:?}"),
         () = Box::pin(operate) => {}
     }
 }
 
+/// Checks that the overview begins with `orders` as parked and `billing` as paused, and links to the job's page.
 async fn assert_parked_and_paused(browser: &Browser, ratifyd: &Ratifyd) {
     visit(browser, ratifyd, "").await;
-    browser.until("document.querySelectorAll('.attention tbody tr').length === 2").await;
+    browser.wait_until("document.querySelectorAll('.attention tbody tr').length === 2").await;
     let shown = text(browser, ".page > :first-child").await;
     for part in
         ["1 job is parked.", "1 job is paused.", "orders\tPARKED\t", "<b>no table", "billing\tPAUSED\ta migration"]
     {
         assert!(shown.contains(part), "{part}: {shown}");
     }
-    browser.run(&axe()).await;
+    browser.run(&axe_source()).await;
     for scheme in ["light", "dark"] {
-        browser.prefer(scheme).await;
+        browser.set_color_scheme(scheme).await;
         for page in ["jobs", ""] {
             visit(browser, ratifyd, page).await;
             assert_distinct_colours(browser).await;
         }
-        assert_eq!(barriers(browser).await, json!([]), "{scheme}");
+        assert_eq!(accessibility_violations(browser).await, json!([]), "{scheme}");
     }
     browser.run("document.querySelector('.attention a').click()").await;
-    browser.until("document.title.startsWith('orders') && document.querySelector('.facts .parked') !== null").await;
+    browser
+        .wait_until("document.title.startsWith('orders') && document.querySelector('.facts .parked') !== null")
+        .await;
 }
 
 #[tokio::test]
-async fn the_overview_says_which_jobs_a_token_cannot_see() {
+async fn the_overview_warns_when_permissions_may_hide_jobs() {
     let mut ratifyd = Ratifyd::start(Config::new()).await;
     for job in ["orders", "billing"] {
         report_state(&ratifyd, job, "(parked) HTTP 401").await;
@@ -394,14 +426,15 @@ async fn the_overview_says_which_jobs_a_token_cannot_see() {
     let tokens = require_tokens(&mut ratifyd, ["metrics = true", "metrics = true\nread = [\"orders.*\"]"]).await;
     let browser = Browser::start().await;
     let expected = [("your token may not read any client", false), ("your permissions cover only orders.*", true)];
-    browser.go(&format!("{}/ui", ratifyd.url())).await;
-    for (token, (why, sees_orders)) in tokens.iter().zip(expected) {
-        browser.until("document.activeElement.id === 'token'").await;
+    browser.goto(&format!("{}/ui", ratifyd.url())).await;
+    for (token, (reason, sees_orders)) in tokens.iter().zip(expected) {
+        browser.wait_until("document.activeElement.id === 'token'").await;
         browser.press(&format!("{token}{}", key::ENTER)).await;
-        browser.until("document.querySelector('.tiles') !== null").await;
+        browser.wait_until("document.querySelector('.tiles') !== null").await;
         let shown = text(&browser, "main").await;
-        assert!(shown.contains(&format!("Parked and paused jobs may be missing: {why}.")), "{shown}");
+        assert!(shown.contains(&format!("Parked and paused jobs may be missing: {reason}.")), "{shown}");
         assert_eq!((shown.contains("orders\tPARKED"), shown.contains("billing")), (sees_orders, false), "{shown}");
+        // Sign out.
         browser.run("document.querySelector('#who button').click()").await;
     }
 }
@@ -436,17 +469,17 @@ async fn a_job_shows_its_clients_together_and_is_found_by_name_or_transaction_id
 
     browser.run("document.querySelector('input[name=q]').focus()").await;
     browser.press("LAKE").await;
-    browser.until(&format!("{JOB_ROWS} === '{lake}'")).await;
-    // The first id is retained, and no longer the last commit.
-    let of_partition = "prod.lake,prod.lake.shop.orders-2";
-    for (txn, state, rows) in [(20, "COMMITTED", of_partition), (1, "PREPARED", "flink,flink.0,flink.1")] {
+    browser.wait_until(&format!("{JOB_ROWS} === '{lake}'")).await;
+    // Transaction 20 is not its client's last commit, so the search must find it among the retained outcomes.
+    let partition_rows = "prod.lake,prod.lake.shop.orders-2";
+    for (txn, state, rows) in [(20, "COMMITTED", partition_rows), (1, "PREPARED", "flink,flink.0,flink.1")] {
         visit(&browser, &ratifyd, &format!("jobs?q={}", id(txn))).await;
-        browser.until(&format!("{JOB_ROWS} === '{rows}'")).await;
+        browser.wait_until(&format!("{JOB_ROWS} === '{rows}'")).await;
         assert!(text(&browser, ".found").await.contains(state));
     }
     visit(&browser, &ratifyd, &format!("jobs?q={}", id(99))).await;
-    browser.until("document.querySelector('main .empty')?.textContent.startsWith('No job or')").await;
-    assert_eq!(browser.complaints().await, [""; 0]);
+    browser.wait_until("document.querySelector('main .empty')?.textContent.startsWith('No job or')").await;
+    assert_eq!(browser.console_messages().await, [""; 0]);
 }
 
 #[tokio::test]
@@ -465,15 +498,15 @@ async fn thousands_of_clients_are_grouped_paged_and_searched() {
     );
     assert!(text(&browser, "tbody").await.contains("2,000 workers"));
     browser.run("document.querySelector('.pager a').click()").await;
-    browser.until(&format!("/^job49,.*job59$/.test({JOB_ROWS})")).await;
+    browser.wait_until(&format!("/^job49,.*job59$/.test({JOB_ROWS})")).await;
     visit(&browser, &ratifyd, "jobs?q=g.1999").await;
-    browser.until(&format!("{JOB_ROWS} === 'big,big.1999'")).await;
+    browser.wait_until(&format!("{JOB_ROWS} === 'big,big.1999'")).await;
     visit(&browser, &ratifyd, "jobs/big?after=1900").await;
     assert_eq!(text(&browser, "tbody tr:last-child td").await, "big.1999");
     assert_eq!(browser.run("return document.querySelectorAll('tbody tr').length").await, 100);
 }
 
-/// A reverse proxy that serves the coordinator below `/ops/ratified` and rewrites `Host`.
+/// Starts a reverse proxy that serves the coordinator below `/ops/ratified` and rewrites `Host`.
 fn proxy(upstream: SocketAddr, dropped_headers: &'static [&str]) -> HttpProxy {
     HttpProxy::start(move |mut request| {
         let Some(path) = request.path.strip_prefix("/ops/ratified") else {
@@ -489,7 +522,7 @@ fn proxy(upstream: SocketAddr, dropped_headers: &'static [&str]) -> HttpProxy {
 async fn behind_a_proxy_with_a_path_prefix_an_abort_works_and_shows_the_next_step() {
     let ratifyd = Ratifyd::start(Config::new()).await;
     let browser = Browser::start().await;
-    // A page polls through its proxy until the next one has loaded.
+    // Each proxy must stay alive, because its page keeps polling until the next page has loaded.
     let mut proxies = Vec::new();
     // Over plain HTTP to another machine, browsers send no Sec-Fetch-Site.
     for (client, page, dropped) in [("a", "ui", &["host"][..]), ("b", "ui/", &["host", "sec-fetch-site"])] {
@@ -499,16 +532,16 @@ async fn behind_a_proxy_with_a_path_prefix_an_abort_works_and_shows_the_next_ste
         let proxy = proxy(ratifyd.address().current().unwrap(), dropped);
         let url = format!("{}/ops/ratified", proxy.url());
         proxies.push(proxy);
-        browser.go(&format!("{url}/{page}#/stuck?olderThanMs=0&prefix={client}")).await;
-        browser.until("document.querySelector('td.acts .danger') !== null").await;
+        browser.goto(&format!("{url}/{page}#/stuck?olderThanMs=0&prefix={client}")).await;
+        browser.wait_until("document.querySelector('td.acts .danger') !== null").await;
         browser.run("document.querySelector('td.acts .danger').click()").await;
-        browser.until("document.activeElement.id === 'dialog-reason'").await;
+        browser.wait_until("document.activeElement.id === 'dialog-reason'").await;
         browser.press(&format!("job removed{0}{0}", key::ENTER)).await;
-        browser.until("document.activeElement.id === 'dialog-close'").await;
+        browser.wait_until("document.activeElement.id === 'dialog-close'").await;
         assert_eq!(job.get(1).await.ok(200)["state"], "ABORTING");
         assert!(text(&browser, "dialog").await.contains("stays in Stuck"));
-        browser.until("document.querySelector('tbody').textContent.includes('Next: start shard')").await;
-        assert_eq!(browser.complaints().await, [""; 0]);
+        browser.wait_until("document.querySelector('tbody').textContent.includes('Next: start shard')").await;
+        assert_eq!(browser.console_messages().await, [""; 0]);
     }
 }
 
@@ -522,7 +555,9 @@ mod etcd {
         let browser = Browser::start().await;
         for page in ["", "cluster"] {
             visit(&browser, &ratifyd, page).await;
-            browser.until("/Not ready.*etcd is unavailable/s.test(document.querySelector('main').innerText)").await;
+            browser
+                .wait_until("/Not ready.*etcd is unavailable/s.test(document.querySelector('main').innerText)")
+                .await;
         }
         let status = Command::new(binary::ratify())
             .args(["status", "--timeout", "1m", "--url", &ratifyd.url()])
