@@ -128,7 +128,7 @@ impl EtcdVersion {
 impl Gateway {
     /// The former name of [`Self::highest_revision`].
     #[deprecated(since = "0.8.0", note = "use `highest_revision`")]
-    pub fn known(&self) -> Revision {
+    pub fn known(&self) -> ratified_cluster::etcd::Revision {
         self.highest_revision()
     }
 
