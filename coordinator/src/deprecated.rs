@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ratified_core::{Answer, Input, Now, Request, Revision, Sweep, Ticket};
+use ratified_core::{Answer, Input, Now, Request, Sweep, Ticket};
 use ratified_protocol::{Code, TraceId};
 use tokio::sync::oneshot;
 

@@ -7,7 +7,7 @@ CORE_PACKAGES=(ratified-protocol ratified-core ratified-cluster ratified-coordin
 # The tests that a plain `scripts/test` runs, as a nextest filter.
 CORE_TESTS='(
     package(/^(ratified(-(protocol|core|cluster|coordinator|cli|runtime|postgres|postgres-connect))?|quickstart)$/)
-    | (package(ratified-tests) & (binary(wire) | binary(retries) | test(/^retry_faults::/)))
+    | (package(ratified-tests) & (binary(module_order) | binary(wire) | binary(retries) | test(/^retry_faults::/)))
     | (package(ratified-crash) & test(/^main_points::(files::|postgres::(direct|prepared|ledger)$)/))
     | (package(ratified-crash) & test(/^diskless::(files::jobs_and_own_loops|postgres::direct_commits)/))
   )

@@ -14,7 +14,7 @@
 //
 // Start with `client/mod.rs`, the shortest form of these steps. `commit/mod.rs` has the form for jobs and engines.
 //
-// A module imports only from the rows below its own. `module_order.rs` has the exact order, and checks it.
+// A module imports only from the rows below its own. `tests/tests/module_order.rs` has the exact order, and checks it.
 //
 //   deprecated.rs, runtime.rs   Public names and paths of earlier releases
 //   files/, topic/              The built-in sources and sinks
@@ -44,8 +44,6 @@ mod files;
 pub mod half;
 mod ids;
 pub mod job;
-#[cfg(test)]
-mod module_order;
 pub mod participant;
 pub mod pending;
 mod redact;

@@ -1,4 +1,5 @@
-//! Checks that the crate's modules depend one way.
+//! Checks that the modules of each crate on the commit path depend one way.
+#![allow(clippy::unwrap_used, clippy::panic, reason = "a failure here is a failed test")]
 
 use std::{
     collections::BTreeMap,
@@ -6,9 +7,31 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// A module may use only those before it.
+// In each list, a module may use only those before it.
+
 #[rustfmt::skip]
-const ORDER: &[&str] = &[
+const PROTOCOL: &[&str] = &[
+    "escaped", "forwarding", "job_position", "trace", "json", "ids", "value", "txn_state", "check_back", "store", "backup",
+    "response", "request", "access", "deprecated",
+];
+
+const CORE: &[&str] =
+    &["types", "client_map", "preserver", "waiting", "state", "requests", "machine", "recovery", "deprecated"];
+
+#[rustfmt::skip]
+const CLUSTER: &[&str] = &[
+    "limits", "partition", "etcd", "schema", "machine", "membership", "ownership", "compaction", "log", "migration",
+    "routing", "deprecated",
+];
+
+#[rustfmt::skip]
+const SERVER: &[&str] = &[
+    "clock", "secure_file", "systemd", "config", "tls", "access", "store", "telemetry", "reload", "writer", "error",
+    "partitions", "cluster", "backup", "migration", "ui", "http", "coordinator", "deprecated",
+];
+
+#[rustfmt::skip]
+const RUNTIME: &[&str] = &[
     // Leaves.
     "beginning", "redact", "boxed", "ids", "store_identity", "span", "warnings", "error", "disk", "value", "backoff",
     // The pending ids, and the coordinator's HTTP API.
@@ -28,18 +51,28 @@ const ORDER: &[&str] = &[
     "deprecated", "runtime",
 ];
 
-/// The same for the folders of `job`. Its single files come before all of them.
+/// The folders of the runtime's `job`. Its single files come before all of them.
 const JOB_ORDER: &[&str] =
     &["state", "step", "sources", "rejects", "driver", "definition", "advice", "checks", "run", "commands", "builder"];
 
 /// A macro, which Rust exports at the crate's root.
 const ROOT_MACRO: &str = "deprecated_flags";
 
+fn in_workspace(path: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(path)
+}
+
+/// The Rust files of a library, without its root, its tests and the binary `ratifyd`.
 fn sources(path: &Path) -> Vec<PathBuf> {
-    match path.file_stem().and_then(|name| name.to_str()) {
-        Some("tests" | "lib" | "module_order") => Vec::new(),
-        _ if path.is_dir() => fs::read_dir(path).unwrap().flat_map(|entry| sources(&entry.unwrap().path())).collect(),
-        _ => vec![path.to_owned()],
+    let name = path.file_stem().unwrap().to_str().unwrap();
+    if name.ends_with("tests") || ["src/lib.rs", "src/main.rs", "src/cli"].iter().any(|other| path.ends_with(other)) {
+        Vec::new()
+    } else if path.is_dir() {
+        fs::read_dir(path).unwrap().flat_map(|entry| sources(&entry.unwrap().path())).collect()
+    } else if path.extension().is_some_and(|extension| extension == "rs") {
+        vec![path.to_owned()]
+    } else {
+        Vec::new()
     }
 }
 
@@ -74,28 +107,51 @@ fn used_modules<'a>(code: &'a str, root: &str) -> Vec<&'a str> {
     modules
 }
 
-#[test]
-fn each_module_uses_only_earlier_ones() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
-    let rank = |module: &str| ORDER.iter().position(|listed| *listed == module);
-    let file_connectors = Vec::from_iter(sources(&root.join("files")).iter().map(|path| code(path))).join(" ");
-    let file_types = Vec::from_iter(file_connectors.split("pub struct ").skip(1).map(first_word));
+/// Describes each import of a later module.
+fn upward_imports(source_dir: &str, order: &[&str]) -> Vec<String> {
+    let root = in_workspace(source_dir);
+    let rank = |module: &str| order.iter().position(|listed| *listed == module);
     let mut wrong = Vec::new();
     for path in sources(&root) {
         let relative = path.strip_prefix(&root).unwrap().to_str().unwrap();
-        let own = rank(first_word(relative)).unwrap_or_else(|| panic!("add the module of {relative} to ORDER"));
+        let own = rank(first_word(relative)).unwrap_or_else(|| panic!("add {source_dir}/{relative} to its list"));
+        // Aliases are defined in terms of the public paths.
+        if relative == "deprecated.rs" {
+            continue;
+        }
         let code = code(&path);
         let mut used = used_modules(&code, "crate::");
         let depth = relative.trim_end_matches("/mod.rs").split('/').count();
         used.extend(used_modules(&code, &"super::".repeat(depth)));
-        // They could also be reached through their public path in `job`.
-        if used_modules(&code, "job::").iter().any(|name| file_types.contains(name)) {
-            used.push("files");
-        }
         // A name that is not listed is a re-export at the root, which would hide its module.
         used.retain(|module| rank(module).is_none_or(|other| other > own));
-        wrong.extend(used.iter().map(|module| format!("{relative} uses {module}")));
+        wrong.extend(used.iter().map(|module| format!("{source_dir}/{relative} uses {module}")));
     }
+    wrong
+}
+
+#[test]
+fn each_module_uses_only_earlier_ones() {
+    let wrong = [
+        upward_imports("sdk/protocol/src", PROTOCOL),
+        upward_imports("coordinator/core/src", CORE),
+        upward_imports("coordinator/cluster/src", CLUSTER),
+        upward_imports("coordinator/src", SERVER),
+        upward_imports("sdk/runtime/src", RUNTIME),
+    ]
+    .concat();
+    assert!(wrong.is_empty(), "{wrong:#?}");
+}
+
+#[test]
+fn no_earlier_module_uses_the_file_connectors_through_their_public_path_in_job() {
+    let root = in_workspace("sdk/runtime/src");
+    let file_connectors = Vec::from_iter(sources(&root.join("files")).iter().map(|path| code(path))).join(" ");
+    let file_types = Vec::from_iter(file_connectors.split("pub struct ").skip(1).map(first_word));
+    let earlier = Vec::from_iter(RUNTIME.iter().copied().take_while(|module| *module != "files"));
+    let mut wrong = sources(&root);
+    wrong.retain(|path| earlier.contains(&first_word(path.strip_prefix(&root).unwrap().to_str().unwrap())));
+    wrong.retain(|path| used_modules(&code(path), "job::").iter().any(|name| file_types.contains(name)));
     assert!(wrong.is_empty(), "{wrong:#?}");
 }
 
@@ -122,7 +178,7 @@ fn job_exports(code: &str) -> BTreeMap<&str, &str> {
 
 #[test]
 fn each_folder_of_job_uses_only_earlier_ones() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/job");
+    let root = in_workspace("sdk/runtime/src/job");
     let rank = |module: &str| JOB_ORDER.iter().position(|listed| *listed == module);
     let root_code = code(&root.join("mod.rs"));
     let exports = job_exports(&root_code);
