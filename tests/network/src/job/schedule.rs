@@ -16,6 +16,8 @@ use crate::model::entropy::Rng;
 
 /// The job must catch up within this time after the last event, or after the last command that a stop has advised.
 const CATCH_UP_MS: u64 = 120_000;
+/// The longest wait of a parked job before it retries by itself.
+const LONGEST_PARKING_MS: u64 = 300_000;
 const MAX_FINAL_COMMANDS: u32 = 40;
 
 pub(super) async fn run(sim: &Sim, seed: u64) -> Checked {
@@ -123,6 +125,10 @@ async fn finish(fleet: &mut Fleet) -> Checked {
         input.has_ended = sim.is_finite();
     });
     let mut deadline = sim.world.now_ms() + CATCH_UP_MS;
+    // No command follows the repair of a sink, and the delay of the retry doubles with each parking.
+    if sim.has(Choice::BrokenSink) && sim.has(Choice::Parks) {
+        deadline += LONGEST_PARKING_MS;
+    }
     let mut commands = 0;
     while let Err(difference) = check_caught_up(fleet, end) {
         if fleet.has_finished || sim.world.now_ms() > deadline || commands > MAX_FINAL_COMMANDS {
