@@ -1,4 +1,7 @@
-//! Things by the name of their client. What a step does is about one client mostly: that one is looked for once.
+//! An ordered map from client names to values, with a lookup cache.
+//!
+//! Handling one request looks up the same client many times. The cache reduces that to at most one search of the tree.
+//! A lookup tries the last name used, then a small hash table of recent names, and only then the tree.
 
 use std::{
     borrow::Borrow,
@@ -8,137 +11,153 @@ use std::{
 
 use ratified_protocol::ClientName;
 
-/// So few names are as soon looked for as remembered.
-const FEW: usize = 16;
-/// How many names are remembered at most.
-const MAX_RECENT: usize = 1024;
+/// Up to this many names, searching the tree is as fast as the hash table, so the table is not allocated.
+const SMALL_MAP_LEN: usize = 16;
+/// The number of slots in the hash table of recent names.
+const CACHE_SLOTS: usize = 1024;
 
-/// An ordered map that remembers where it found what was changed of late.
+/// An ordered map by client name. Every lookup reads the cache, but only `get_mut` and `intern` fill it.
 #[derive(Debug, Clone)]
 pub(crate) struct ClientMap<T> {
-    places: BTreeMap<ClientName, usize>,
-    things: Vec<Option<Box<T>>>,
-    /// Places that were given up.
-    free: Vec<usize>,
-    last: Option<Found>,
-    /// Those before it, each where [`slot`] says; empty while there are few names.
-    recent: Vec<Option<Found>>,
+    /// Each name's index in `values`. An index is stable until its name is removed, so it can be cached.
+    indexes: BTreeMap<ClientName, usize>,
+    values: Vec<Option<Box<T>>>,
+    /// The indexes of removed values, for reuse.
+    free_indexes: Vec<usize>,
+    /// The name that was most recently passed to `get_mut` or `intern`.
+    last_used: Option<CacheEntry>,
+    /// Recently used names, each at its [`cache_slot`]. A collision replaces the older name. Empty in a small map.
+    cache: Vec<Option<CacheEntry>>,
 }
 
-/// A name as it is held, and its place.
-type Found = (ClientName, usize);
+/// The map's own copy of a name, and its index in `values`.
+type CacheEntry = (ClientName, usize);
 
-/// Where a name is remembered. Names differ in their last characters mostly.
-fn slot(name: &ClientName) -> usize {
-    /// An odd number without a pattern: by it, texts that are alike come to lie apart.
-    const SPREAD: u64 = 0x9e37_79b9_7f4a_7c15;
-    let text = name.as_str().as_bytes();
-    let end = text.iter().skip(text.len().saturating_sub(8)).fold(0, |end: u64, byte| end << 8 | u64::from(*byte));
-    usize::try_from(end.wrapping_mul(SPREAD) >> 54).unwrap_or_default() % MAX_RECENT
+/// Hashes a name to its slot in the cache. It reads only the last 8 bytes, because names mostly differ at the end.
+fn cache_slot(name: &ClientName) -> usize {
+    /// The multiplier of Fibonacci hashing, which spreads similar names over distant slots.
+    const MULTIPLIER: u64 = 0x9e37_79b9_7f4a_7c15;
+    let bytes = name.as_str().as_bytes();
+    let last_bytes = bytes.iter().skip(bytes.len().saturating_sub(8));
+    let suffix = last_bytes.fold(0, |suffix: u64, byte| suffix << 8 | u64::from(*byte));
+    // The top 10 bits of the product select one of the 1024 slots.
+    usize::try_from(suffix.wrapping_mul(MULTIPLIER) >> 54).unwrap_or_default() % CACHE_SLOTS
 }
 
 impl<T> ClientMap<T> {
     pub(crate) const fn new() -> Self {
-        Self { places: BTreeMap::new(), things: Vec::new(), free: Vec::new(), last: None, recent: Vec::new() }
+        Self {
+            indexes: BTreeMap::new(),
+            values: Vec::new(),
+            free_indexes: Vec::new(),
+            last_used: None,
+            cache: Vec::new(),
+        }
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.places.len()
+        self.indexes.len()
     }
 
     pub(crate) fn get(&self, name: &ClientName) -> Option<&T> {
-        let place = match &self.last {
-            Some((last, place)) if last == name => *place,
-            _ => match self.recent(name) {
-                Some((_, place)) => *place,
-                None => *self.places.get(name)?,
+        let index = match &self.last_used {
+            Some((last_name, index)) if last_name == name => *index,
+            _ => match self.cached(name) {
+                Some((_, index)) => *index,
+                None => *self.indexes.get(name)?,
             },
         };
-        self.things.get(place)?.as_deref()
+        self.values.get(index)?.as_deref()
     }
 
     pub(crate) fn get_mut(&mut self, name: &ClientName) -> Option<&mut T> {
-        let place = self.find_and_cache(name)?.1;
-        self.things.get_mut(place)?.as_deref_mut()
+        let (_, index) = self.find_and_cache(name)?;
+        self.values.get_mut(index)?.as_deref_mut()
     }
 
-    /// The name as it is held here, so that its text is there once.
+    /// Returns the map's own copy of `name`, if it is a key. Clones of that copy share its allocation, and compare
+    /// equal by pointer.
     pub(crate) fn intern(&mut self, name: &ClientName) -> Option<&ClientName> {
         self.find_and_cache(name).map(|(name, _)| name)
     }
 
-    /// From here on this one is found at once, until another one is changed.
+    /// Returns the map's copy of `name` and its index in `values`, and makes it the last used name.
     fn find_and_cache(&mut self, name: &ClientName) -> Option<(&ClientName, usize)> {
-        if self.last.as_ref().is_none_or(|(last, _)| last != name) {
-            let found = match self.recent(name) {
-                Some(found) => found.clone(),
+        let is_last_used = self.last_used.as_ref().is_some_and(|(last_name, _)| last_name == name);
+        if !is_last_used {
+            let entry = match self.cached(name) {
+                Some(entry) => entry.clone(),
                 None => {
-                    let (held, place) = self.places.get_key_value(name)?;
-                    let found = (held.clone(), *place);
-                    self.remember(found.clone());
-                    found
+                    let (interned, index) = self.indexes.get_key_value(name)?;
+                    let entry = (interned.clone(), *index);
+                    self.add_to_cache(entry.clone());
+                    entry
                 }
             };
-            self.last = Some(found);
+            self.last_used = Some(entry);
         }
-        self.last.as_ref().map(|(name, place)| (name, *place))
+        self.last_used.as_ref().map(|(name, index)| (name, *index))
     }
 
-    fn recent(&self, name: &ClientName) -> Option<&Found> {
-        if self.recent.is_empty() {
+    fn cached(&self, name: &ClientName) -> Option<&CacheEntry> {
+        if self.cache.is_empty() {
             return None;
         }
-        self.recent.get(slot(name))?.as_ref().filter(|(recent, _)| recent == name)
+        self.cache.get(cache_slot(name))?.as_ref().filter(|(cached_name, _)| cached_name == name)
     }
 
-    fn remember(&mut self, found: Found) {
-        if self.recent.is_empty() && self.places.len() > FEW {
-            self.recent.resize(MAX_RECENT, None);
+    fn add_to_cache(&mut self, entry: CacheEntry) {
+        if self.cache.is_empty() && self.indexes.len() > SMALL_MAP_LEN {
+            self.cache.resize(CACHE_SLOTS, None);
         }
-        if let Some(place) = self.recent.get_mut(slot(&found.0)) {
-            *place = Some(found);
+        if let Some(slot) = self.cache.get_mut(cache_slot(&entry.0)) {
+            *slot = Some(entry);
         }
     }
 
-    /// Puts a thing in its place, and gives what was there before.
-    pub(crate) fn insert(&mut self, name: ClientName, thing: T) -> Option<Box<T>> {
-        let next = self.free.last().copied().unwrap_or(self.things.len());
-        let place = *self.places.entry(name).or_insert(next);
-        if place == next {
-            self.free.pop();
+    /// Inserts a value, and returns the value that it replaces.
+    pub(crate) fn insert(&mut self, name: ClientName, value: T) -> Option<Box<T>> {
+        let unused_index = self.free_indexes.last().copied().unwrap_or(self.values.len());
+        let index = *self.indexes.entry(name).or_insert(unused_index);
+        let is_new_name = index == unused_index;
+        if is_new_name {
+            self.free_indexes.pop();
         }
-        if place == self.things.len() {
-            self.things.push(None);
+        if index == self.values.len() {
+            self.values.push(None);
         }
-        self.things.get_mut(place)?.replace(Box::new(thing))
+        self.values.get_mut(index)?.replace(Box::new(value))
     }
 
     pub(crate) fn remove(&mut self, name: &ClientName) -> Option<Box<T>> {
-        let place = self.places.remove(name)?;
-        self.last = None;
-        self.recent.get_mut(slot(name)).into_iter().for_each(|recent| *recent = None);
-        self.free.push(place);
-        self.things.get_mut(place)?.take()
+        let index = self.indexes.remove(name)?;
+        // Another name will reuse the index, so no cache may keep it.
+        self.last_used = None;
+        if let Some(slot) = self.cache.get_mut(cache_slot(name)) {
+            *slot = None;
+        }
+        self.free_indexes.push(index);
+        self.values.get_mut(index)?.take()
     }
 
-    /// In the order of names.
+    /// Iterates over the entries in name order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&ClientName, &T)> {
-        self.places.iter().filter_map(|(name, place)| Some((name, self.things.get(*place)?.as_deref()?)))
+        self.indexes.iter().filter_map(|(name, index)| Some((name, self.values.get(*index)?.as_deref()?)))
     }
 
-    /// All names, in their order.
+    /// Iterates over the names in order.
     pub(crate) fn names(&self) -> impl Iterator<Item = &ClientName> {
-        self.places.keys()
+        self.indexes.keys()
     }
 
-    /// The names in a range, each with its place.
+    /// Iterates over the names in `range`. Each comes with its internal index, not with its value.
     pub(crate) fn range<N, R>(&self, range: R) -> btree_map::Range<'_, ClientName, usize>
     where
         ClientName: Borrow<N>,
         N: Ord + ?Sized,
         R: RangeBounds<N>,
     {
-        self.places.range(range)
+        self.indexes.range(range)
     }
 }
 
@@ -151,44 +170,45 @@ mod tests {
     }
 
     #[test]
-    fn what_was_found_last_is_forgotten_with_it_and_its_place_is_used_again() {
-        let mut things = ClientMap::new();
-        assert_eq!(things.insert(name("b"), 1), None);
-        assert_eq!(things.insert(name("a"), 2), None);
-        assert_eq!(things.get_mut(&name("b")), Some(&mut 1));
-        assert_eq!(things.remove(&name("b")), Some(Box::new(1)));
-        assert_eq!(things.get(&name("b")), None);
-        assert_eq!(things.get_mut(&name("b")), None);
-        assert_eq!(things.remove(&name("b")), None);
-        assert_eq!(things.insert(name("c"), 3), None);
-        assert_eq!(things.insert(name("c"), 4), Some(Box::new(3)));
-        assert_eq!(things.insert(name("d"), 5), None);
-        assert_eq!(things.things.len(), 3);
-        assert!(things.iter().eq([(&name("a"), &2), (&name("c"), &4), (&name("d"), &5)]));
-        assert!(things.range(name("b")..).map(|(name, _)| name).eq([&name("c"), &name("d")]));
-        assert_eq!(things.len(), 3);
+    fn removal_clears_the_last_used_name_and_frees_its_index() {
+        let mut map = ClientMap::new();
+        assert_eq!(map.insert(name("b"), 1), None);
+        assert_eq!(map.insert(name("a"), 2), None);
+        assert_eq!(map.get_mut(&name("b")), Some(&mut 1));
+        assert_eq!(map.remove(&name("b")), Some(Box::new(1)));
+        assert_eq!(map.get(&name("b")), None);
+        assert_eq!(map.get_mut(&name("b")), None);
+        assert_eq!(map.remove(&name("b")), None);
+        assert_eq!(map.insert(name("c"), 3), None);
+        assert_eq!(map.insert(name("c"), 4), Some(Box::new(3)));
+        assert_eq!(map.insert(name("d"), 5), None);
+        assert_eq!(map.values.len(), 3);
+        assert!(map.iter().eq([(&name("a"), &2), (&name("c"), &4), (&name("d"), &5)]));
+        assert!(map.range(name("b")..).map(|(name, _)| name).eq([&name("c"), &name("d")]));
+        assert_eq!(map.len(), 3);
     }
 
     #[test]
-    fn each_of_many_is_found_again_and_none_that_is_gone() {
-        let names: Vec<_> = (0..2 * MAX_RECENT).map(|n| name(&format!("sink.{n}"))).collect();
-        let alike = [name("a.12345678"), name("b.12345678")];
-        assert_eq!(slot(&alike[0]), slot(&alike[1]));
-        let mut things = ClientMap::new();
-        for (n, name) in names.iter().chain(&alike).enumerate() {
-            assert_eq!(things.insert(name.clone(), n), None);
+    fn lookups_stay_correct_after_cache_collisions_and_removals() {
+        let names: Vec<_> = (0..2 * CACHE_SLOTS).map(|n| name(&format!("sink.{n}"))).collect();
+        let colliding = [name("a.12345678"), name("b.12345678")];
+        assert_eq!(cache_slot(&colliding[0]), cache_slot(&colliding[1]));
+        let mut map = ClientMap::new();
+        for (n, name) in names.iter().chain(&colliding).enumerate() {
+            assert_eq!(map.insert(name.clone(), n), None);
         }
+        // The first pass fills the cache, and the second reads from it.
         for _ in 0..2 {
-            for (n, name) in names.iter().chain(&alike).enumerate() {
-                assert_eq!((things.get(name).copied(), things.get_mut(name).copied()), (Some(n), Some(n)), "{name}");
+            for (n, name) in names.iter().chain(&colliding).enumerate() {
+                assert_eq!((map.get(name).copied(), map.get_mut(name).copied()), (Some(n), Some(n)), "{name}");
             }
         }
-        assert!(things.recent(&names[2 * MAX_RECENT - 1]).is_some(), "it is remembered");
+        assert!(map.cached(&names[2 * CACHE_SLOTS - 1]).is_some(), "a recently used name is cached");
         for (n, gone) in names.iter().enumerate() {
-            assert_eq!(things.remove(gone), Some(Box::new(n)));
-            assert_eq!(things.insert(name(&format!("new.{n}")), n + 1), None);
-            assert!(things.get(gone).is_none() && things.get_mut(gone).is_none(), "{gone}");
+            assert_eq!(map.remove(gone), Some(Box::new(n)));
+            assert_eq!(map.insert(name(&format!("new.{n}")), n + 1), None);
+            assert!(map.get(gone).is_none() && map.get_mut(gone).is_none(), "{gone}");
         }
-        assert_eq!(things.get(&alike[0]), Some(&(2 * MAX_RECENT)));
+        assert_eq!(map.get(&colliding[0]), Some(&(2 * CACHE_SLOTS)));
     }
 }

@@ -1,4 +1,6 @@
-//! Removes preserved outcomes, oldest first. Three rules apply to each client's commits, and separately to its aborts:
+//! Removes outcomes from the preserver, which keeps them for retried commits and aborts.
+//!
+//! Three rules apply to each client's commits, and separately to its aborts. Each removes the oldest outcome first:
 //!
 //! - Expiry removes an outcome after `persist_time_ms`. It spares the newest `min_committed_per_client` commits.
 //! - Eviction removes outcomes beyond the newest `persist_count`, once they are older than `gc_retention_ms`.
@@ -11,16 +13,17 @@ use ratified_protocol::{ClientName, Outcome, TxnId};
 use super::{ClientOutcomes, OutcomeEntry, TransactionMetadataPreserver, ring::OutcomeRing};
 use crate::types::Uptime;
 
-/// An outcome that was dropped.
+/// An outcome that was removed from memory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct RemovedOutcome {
     pub(crate) client: ClientName,
     pub(crate) txn_id: TxnId,
+    /// Whether the store holds the outcome, in which case the caller must delete it there too.
     pub(crate) flushed: bool,
 }
 
 impl TransactionMetadataPreserver {
-    /// Drops one outcome that is older than the persist time, if there is one.
+    /// Removes the next outcome that is due for expiry, if there is one.
     pub(crate) fn expire_next(&mut self, now: Uptime) -> Option<RemovedOutcome> {
         let (ended, client, outcome) = self.expiry_index.first()?.clone();
         if now.millis_since(ended) < self.limits.persist_time_ms {
@@ -29,7 +32,7 @@ impl TransactionMetadataPreserver {
         self.remove_oldest(&client, outcome)
     }
 
-    /// Drops one outcome beyond N that is older than the retention, if there is one.
+    /// Removes the next outcome that is due for eviction, if there is one.
     pub(crate) fn evict_next(&mut self, now: Uptime) -> Option<RemovedOutcome> {
         let (ended, client, outcome) = self.eviction_index.first()?.clone();
         if now.millis_since(ended) < self.limits.gc_retention_ms {
@@ -38,36 +41,38 @@ impl TransactionMetadataPreserver {
         self.remove_oldest(&client, outcome)
     }
 
-    /// Drops what is beyond `max_outcomes_per_client`, whatever its age.
+    /// Removes the client's oldest outcomes of this kind until it is within `max_outcomes_per_client`.
     pub(crate) fn trim(&mut self, client: &ClientName, outcome: Outcome) -> Vec<RemovedOutcome> {
-        let most = self.max_outcomes();
-        let mut dropped = Vec::new();
-        while self.terminal_count(client, outcome) > most {
-            dropped.extend(self.remove_oldest(client, outcome));
+        let limit = self.max_outcomes();
+        let mut removed = Vec::new();
+        while self.terminal_count(client, outcome) > limit {
+            removed.extend(self.remove_oldest(client, outcome));
         }
-        dropped
+        removed
     }
 
-    /// The clients of which more is kept.
+    /// Returns the clients that need trimming.
     pub(crate) fn clients_over_limit(&self) -> Vec<ClientName> {
-        let most = self.max_outcomes();
-        let is_overfull = |kept: &ClientOutcomes| kept.committed.len().max(kept.aborted.len()) > most;
-        self.clients.iter().filter(|(_, kept)| is_overfull(kept)).map(|(name, _)| name.clone()).collect()
+        let limit = self.max_outcomes();
+        let is_over_limit = |outcomes: &ClientOutcomes| outcomes.committed.len().max(outcomes.aborted.len()) > limit;
+        self.clients.iter().filter(|(_, outcomes)| is_over_limit(outcomes)).map(|(name, _)| name.clone()).collect()
     }
 
-    /// How many outcomes of a kind are kept of a client at most.
+    /// Returns the hard limit on one client's outcomes of one kind. It is never below `persist_count`.
     fn max_outcomes(&self) -> usize {
         self.limits.max_outcomes_per_client.max(self.limits.persist_count)
     }
 
-    /// How much longer an outcome is kept, whatever comes: eviction by count may take it once its retention is over,
-    /// since N newer ones may come meanwhile.
+    /// Returns how much longer the outcome is safe from expiry and eviction.
+    ///
+    /// This assumes that eviction applies as soon as `gc_retention_ms` allows, because `persist_count` newer outcomes
+    /// may arrive at any time.
     pub(super) fn remaining_retention_ms(&self, entry: OutcomeEntry, now: Uptime) -> u64 {
-        let age = entry.terminal.map_or(0, |t| now.millis_since(t.ended));
-        self.limits.persist_time_ms.min(self.limits.gc_retention_ms).saturating_sub(age)
+        let age_ms = entry.terminal.map_or(0, |record| now.millis_since(record.ended));
+        self.limits.persist_time_ms.min(self.limits.gc_retention_ms).saturating_sub(age_ms)
     }
 
-    /// How many of the newest outcomes of a client expiry leaves, however old they are.
+    /// Returns how many of a client's newest outcomes of this kind expiry spares, however old they are.
     pub(super) const fn min_retained(&self, outcome: Outcome) -> usize {
         match outcome {
             Outcome::Committed => self.limits.min_committed_per_client,
@@ -75,29 +80,31 @@ impl TransactionMetadataPreserver {
         }
     }
 
-    /// Has sweeps pass over what is kept of a client, or look at it again.
-    pub(crate) fn set_expiry_paused(&mut self, client: &ClientName, is_held: bool) {
+    /// Pauses or resumes expiry and eviction for a client. They are paused while a client that was restored from a
+    /// backup is read-only.
+    pub(crate) fn set_expiry_paused(&mut self, client: &ClientName, is_paused: bool) {
         for outcome in Outcome::ALL {
-            self.update_ring(client, outcome, |ring| ring.set_expiry_paused(is_held));
+            self.update_ring(client, outcome, |ring| ring.set_expiry_paused(is_paused));
         }
     }
 
-    /// Drops everything of a client; the caller must know that it has no live header.
+    /// Removes all outcomes of a client. The client must have no unfinished transactions.
     pub(crate) fn remove_client(&mut self, client: &ClientName) -> Vec<RemovedOutcome> {
-        let mut dropped = Vec::new();
+        let mut removed = Vec::new();
         for outcome in Outcome::ALL {
-            while let Some(one) = self.remove_oldest(client, outcome) {
-                dropped.push(one);
+            while let Some(oldest) = self.remove_oldest(client, outcome) {
+                removed.push(oldest);
             }
         }
-        dropped
+        removed
     }
 
     fn remove_oldest(&mut self, client: &ClientName, outcome: Outcome) -> Option<RemovedOutcome> {
-        let (id, entry) = self.update_ring(client, outcome, OutcomeRing::pop_oldest)??;
+        let (id, entry) = self.update_ring(client, outcome, OutcomeRing::pop_oldest).flatten()?;
         if self.clients.get(client).is_some_and(ClientOutcomes::is_empty) {
             self.clients.remove(client);
         }
+        // The outcome may be removed before its first flush, and then it is never written.
         if let Some(ids) = self.unflushed.get_mut(client) {
             ids.remove(&id);
             if ids.is_empty() {

@@ -3,7 +3,7 @@
 //! It follows Pulsar's PIP-255. An outcome goes through these stages:
 //!
 //! 1. `append` adds it in memory when the transaction is decided. From then on, `lookup.rs` finds it.
-//! 2. `mark_terminal` moves it into the client's ring (`ring.rs`) once every participant has acknowledged.
+//! 2. `mark_terminal` moves it into the client's ring buffer (`ring.rs`) once every participant has acknowledged.
 //! 3. `flush` returns it for writing. This is separate from `append`, so that one write covers many outcomes.
 //! 4. `expiry.rs` removes it when it is too old, or when the client has too many newer ones.
 //!
@@ -28,24 +28,24 @@ use crate::{
     types::{Limits, Now, OutcomeRecord, Revision, Uptime},
 };
 
-/// An outcome in memory.
+/// The outcome of one decided transaction.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct OutcomeEntry {
     pub(crate) outcome: Outcome,
     pub(crate) end_reason: EndReason,
     pub(crate) checkpoint_id: Option<CheckpointId>,
-    /// `None` while the header is live: exempt from eviction and expiry.
+    /// The record to store. `None` while acknowledgements are missing, and such an entry is never evicted or expired.
     pub(crate) terminal: Option<OutcomeRecord>,
-    /// Whether the store holds it, or will with the batch at hand.
+    /// Whether the store holds the outcome, or will hold it after the current batch.
     pub(crate) flushed: bool,
-    /// The newest step that changed it.
+    /// The revision of its latest change, which must be durable before a response reports the outcome.
     pub(crate) revision: Revision,
 }
 
-/// What is kept of a client.
+/// The outcomes of one client.
 #[derive(Debug, Clone)]
 struct ClientOutcomes {
-    /// Decided, and their headers live.
+    /// The decided transactions that still await acknowledgements.
     pending: BTreeMap<TxnId, OutcomeEntry>,
     committed: OutcomeRing,
     aborted: OutcomeRing,
@@ -78,21 +78,19 @@ impl ClientOutcomes {
         self.pending.is_empty() && self.committed.len() == 0 && self.aborted.len() == 0
     }
 
-    fn bytes(&self) -> u64 {
-        (self.committed.bytes() + self.aborted.bytes()) as u64
-    }
-
     fn get(&self, id: TxnId) -> Option<OutcomeEntry> {
         let pending = self.pending.get(&id).copied();
         pending.or_else(|| self.committed.get(id)).or_else(|| self.aborted.get(id))
     }
 
+    /// Returns the smallest id in the range that has an outcome.
     fn first_id(&self, ids: (Bound<TxnId>, Bound<TxnId>)) -> Option<TxnId> {
         let pending = self.pending.range(ids).next().map(|(id, _)| *id);
-        pending.into_iter().chain(self.committed.first_id(ids)).chain(self.aborted.first_id(ids)).min()
+        [pending, self.committed.first_id(ids), self.aborted.first_id(ids)].into_iter().flatten().min()
     }
 }
 
+/// Rings, ordered by the end time of their oldest outcome. The client and the kind of outcome identify a ring.
 type ExpiryIndex = BTreeSet<(Uptime, ClientName, Outcome)>;
 
 /// The outcomes of every client.
@@ -100,26 +98,28 @@ type ExpiryIndex = BTreeSet<(Uptime, ClientName, Outcome)>;
 pub(crate) struct TransactionMetadataPreserver {
     limits: Limits,
     clients: ClientMap<ClientOutcomes>,
-    /// The oldest entry of each queue, by its end, unless it is among the newest that never expire: what expires next.
+    /// The rings that hold more than the minimum that expiry spares. The first has the next outcome to expire.
     expiry_index: ExpiryIndex,
-    /// The oldest entry of each queue longer than N: what may be evicted next.
+    /// The rings that hold more than `persist_count` outcomes. The first has the next outcome to evict.
     eviction_index: ExpiryIndex,
-    /// Terminal and not yet written.
+    /// The terminal outcomes that `flush` has not returned yet.
     unflushed: BTreeMap<ClientName, BTreeSet<TxnId>>,
+    /// The sequence number of the next transaction to finish. It is stored, so that rings keep their order on restart.
     next_termination: u64,
-    totals: PerOutcome<u64>,
+    /// The number of outcomes in all rings.
+    totals: OutcomeCounts,
+    /// The memory that all rings have allocated.
     bytes: u64,
 }
 
-/// One of a kind for each outcome.
 #[derive(Debug, Clone, Default)]
-struct PerOutcome<T> {
-    committed: T,
-    aborted: T,
+struct OutcomeCounts {
+    committed: u64,
+    aborted: u64,
 }
 
-impl<T> PerOutcome<T> {
-    const fn of_mut(&mut self, outcome: Outcome) -> &mut T {
+impl OutcomeCounts {
+    const fn get_mut(&mut self, outcome: Outcome) -> &mut u64 {
         match outcome {
             Outcome::Committed => &mut self.committed,
             Outcome::Aborted => &mut self.aborted,
@@ -136,17 +136,20 @@ impl TransactionMetadataPreserver {
             eviction_index: ExpiryIndex::new(),
             unflushed: BTreeMap::new(),
             next_termination: 1,
-            totals: PerOutcome::default(),
+            totals: OutcomeCounts::default(),
             bytes: 0,
         }
     }
 
-    /// Remembers a decision, in memory only; from here a lookup answers it. A second append is a no-op.
+    /// Adds a decision, in memory only. Returns `false` and changes nothing if the transaction already has an entry.
     pub(crate) fn append(&mut self, client: &ClientName, id: TxnId, entry: OutcomeEntry) -> bool {
         assert!(entry.terminal.is_none(), "a decision is appended before its header is terminal");
         self.ensure_client(client);
-        let Some(kept) = self.clients.get_mut(client).filter(|kept| kept.get(id).is_none()) else { return false };
-        kept.pending.insert(id, entry);
+        let Some(outcomes) = self.clients.get_mut(client) else { return false };
+        if outcomes.get(id).is_some() {
+            return false;
+        }
+        outcomes.pending.insert(id, entry);
         true
     }
 
@@ -161,17 +164,18 @@ impl TransactionMetadataPreserver {
         }
     }
 
-    /// The header is terminal: the outcome gets its place in the order of eviction and waits for the flush. Returns
-    /// what `max_outcomes_per_client` drops for it.
+    /// Moves a fully acknowledged outcome to the end of its ring, and queues it for the next flush.
+    ///
+    /// Returns the older outcomes that were removed to stay within `max_outcomes_per_client`.
     pub(crate) fn mark_terminal(
         &mut self,
         client: &ClientName,
         id: TxnId,
         now: Now,
-        at: Revision,
+        revision: Revision,
     ) -> Vec<RemovedOutcome> {
         let termination = self.next_termination;
-        let Some(entry) = self.clients.get_mut(client).and_then(|kept| kept.pending.remove(&id)) else {
+        let Some(entry) = self.clients.get_mut(client).and_then(|outcomes| outcomes.pending.remove(&id)) else {
             debug_assert!(false, "terminal without append, or twice");
             return Vec::new();
         };
@@ -186,56 +190,58 @@ impl TransactionMetadataPreserver {
             termination,
         };
         self.unflushed.entry(client.clone()).or_default().insert(id);
-        self.update_ring(client, outcome, |ring| ring.push(id, &record, at));
+        self.update_ring(client, outcome, |ring| ring.push(id, &record, revision));
         self.trim(client, outcome)
     }
 
-    /// Takes the outcomes of a client that the store holds, of one kind and in order of termination.
-    pub(crate) fn load(&mut self, client: &ClientName, outcome: Outcome, outcomes: &[(TxnId, OutcomeRecord)]) {
-        let Some((_, newest)) = outcomes.last() else { return };
+    /// Loads a client's stored commits or its stored aborts. `records` must be in the order in which they finished.
+    pub(crate) fn load(&mut self, client: &ClientName, outcome: Outcome, records: &[(TxnId, OutcomeRecord)]) {
+        let Some((_, newest)) = records.last() else { return };
         self.next_termination = self.next_termination.max(newest.termination + 1);
         self.ensure_client(client);
-        self.update_ring(client, outcome, |ring| ring.load(outcomes));
+        self.update_ring(client, outcome, |ring| ring.load(records));
     }
 
-    /// Clients with outcomes to write.
+    /// Returns the clients that have outcomes to write.
     pub(crate) fn unflushed_clients(&self) -> Vec<ClientName> {
         self.unflushed.keys().cloned().collect()
     }
 
-    /// Everything of this client that is terminal and not yet written; nothing when it is clean.
+    /// Returns the client's unwritten terminal outcomes and marks them as flushed. The caller must write them.
     pub(crate) fn flush(&mut self, client: &ClientName) -> Vec<(TxnId, OutcomeRecord)> {
         let ids = self.unflushed.remove(client).unwrap_or_default();
-        let Some(kept) = self.clients.get_mut(client) else { return Vec::new() };
+        let Some(outcomes) = self.clients.get_mut(client) else { return Vec::new() };
         let mut records = Vec::with_capacity(ids.len());
         for id in ids {
-            let record = kept.committed.mark_flushed(id).or_else(|| kept.aborted.mark_flushed(id));
-            records.extend(record.map(|record| (id, record)));
+            if let Some(record) = outcomes.committed.mark_flushed(id).or_else(|| outcomes.aborted.mark_flushed(id)) {
+                records.push((id, record));
+            }
         }
         records
     }
 
-    /// What is told about an outcome changes with this step.
-    pub(crate) fn set_revision(&mut self, client: &ClientName, id: TxnId, at: Revision) {
-        let Some(kept) = self.clients.get_mut(client) else { return };
-        if let Some(entry) = kept.pending.get_mut(&id) {
-            entry.revision = at;
+    /// Makes responses about this outcome wait until `revision` is durable, because that revision changes them.
+    pub(crate) fn set_revision(&mut self, client: &ClientName, id: TxnId, revision: Revision) {
+        let Some(outcomes) = self.clients.get_mut(client) else { return };
+        if let Some(entry) = outcomes.pending.get_mut(&id) {
+            entry.revision = revision;
         }
-        kept.committed.set_revision(id, at);
-        kept.aborted.set_revision(id, at);
+        outcomes.committed.set_revision(id, revision);
+        outcomes.aborted.set_revision(id, revision);
     }
 
-    /// Outcomes kept: COMMITTED, ABORTED.
+    /// Returns the number of terminal outcomes, as `[committed, aborted]`.
     pub(crate) const fn totals(&self) -> [u64; 2] {
         [self.totals.committed, self.totals.aborted]
     }
 
-    /// What the outcomes take in memory, in bytes.
+    /// Returns the memory that the terminal outcomes occupy.
     pub(crate) const fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// The door to a ring: what is next to go, and the sums, follow.
+    /// Applies `change` to one ring, and updates the totals and both indexes to match. Returns `None` if the client has
+    /// no outcomes. Every change to a ring's length or expiry must go through this method.
     fn update_ring<R>(
         &mut self,
         client: &ClientName,
@@ -243,32 +249,43 @@ impl TransactionMetadataPreserver {
         change: impl FnOnce(&mut OutcomeRing) -> R,
     ) -> Option<R> {
         let name = self.clients.intern(client)?.clone();
-        let kept = self.clients.get_mut(client)?;
-        let (bytes, len, oldest) = (kept.bytes(), kept.ring(outcome).len(), kept.ring(outcome).oldest_expirable());
-        let result = change(kept.ring_mut(outcome));
-        let (bytes_now, len_now, oldest_now) =
-            (kept.bytes(), kept.ring(outcome).len(), kept.ring(outcome).oldest_expirable());
-        self.bytes = self.bytes - bytes + bytes_now;
-        let total = self.totals.of_mut(outcome);
-        *total = *total - len as u64 + len_now as u64;
-        let (most, least) = (self.limits.persist_count, self.min_retained(outcome));
+        let ring = self.clients.get_mut(client)?.ring_mut(outcome);
+        let before = RingSummary::of(ring);
+        let result = change(ring);
+        let after = RingSummary::of(ring);
+
+        self.bytes = self.bytes - before.bytes + after.bytes;
+        let total = self.totals.get_mut(outcome);
+        *total = *total - before.len as u64 + after.len as u64;
+
         let key = |ended: Uptime| (ended, name.clone(), outcome);
-        update_index(
-            &mut self.eviction_index,
-            oldest.filter(|_| len > most),
-            oldest_now.filter(|_| len_now > most),
-            key,
-        );
-        update_index(
-            &mut self.expiry_index,
-            oldest.filter(|_| len > least),
-            oldest_now.filter(|_| len_now > least),
-            key,
-        );
+        let persist_count = self.limits.persist_count;
+        update_index(&mut self.eviction_index, before.removable(persist_count), after.removable(persist_count), key);
+        let min_retained = self.min_retained(outcome);
+        update_index(&mut self.expiry_index, before.removable(min_retained), after.removable(min_retained), key);
         Some(result)
     }
 }
 
+/// The properties of a ring on which the totals and the indexes depend.
+struct RingSummary {
+    bytes: u64,
+    len: usize,
+    oldest_expirable: Option<Uptime>,
+}
+
+impl RingSummary {
+    fn of(ring: &OutcomeRing) -> Self {
+        Self { bytes: ring.bytes() as u64, len: ring.len(), oldest_expirable: ring.oldest_expirable() }
+    }
+
+    /// Returns the end time of the oldest outcome, if a rule that spares the newest `spared` outcomes may remove it.
+    fn removable(&self, spared: usize) -> Option<Uptime> {
+        if self.len > spared { self.oldest_expirable } else { None }
+    }
+}
+
+/// Moves a ring's entry in `index` from the time `before` to the time `after`. `None` means that it has no entry.
 fn update_index<K: Ord>(
     index: &mut BTreeSet<K>,
     before: Option<Uptime>,

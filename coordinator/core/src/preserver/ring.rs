@@ -1,5 +1,7 @@
-//! The terminal outcomes of one client and one kind: in order of termination, found by id, and as small as they can be,
-//! since most of what a coordinator holds in memory are these.
+//! A ring buffer of one client's finished commits, or of its finished aborts.
+//!
+//! It keeps outcomes in the order in which their transactions finished, so that the oldest is removed first. A sorted
+//! index finds them by transaction id. Outcomes take most of a coordinator's memory, so the layout is compact.
 
 use std::{cmp::Ordering, collections::VecDeque, ops::Bound};
 
@@ -8,14 +10,14 @@ use ratified_protocol::{CheckpointId, EndReason, Outcome, TxnId, WallTime};
 use super::OutcomeEntry;
 use crate::types::{OutcomeRecord, Revision, Uptime};
 
-/// An outcome without anything that lies elsewhere: its kind is that of its ring.
+/// The compact form of an [`OutcomeEntry`]. It omits the kind of outcome, which is the same for the whole ring.
 #[derive(Debug, Clone, Copy)]
-struct Packed {
+struct PackedEntry {
     id: TxnId,
     termination: u64,
     ended: Uptime,
     end_time: WallTime,
-    /// 0 without one, if `has_checkpoint` says so.
+    /// Valid only if `has_checkpoint` is set. An `Option` would take 8 more bytes.
     checkpoint_id: u64,
     revision: Revision,
     end_reason: EndReason,
@@ -23,22 +25,22 @@ struct Packed {
     flushed: bool,
 }
 
-impl Packed {
-    fn new(id: TxnId, record: &OutcomeRecord, changed: Revision) -> Self {
+impl PackedEntry {
+    fn new(id: TxnId, record: &OutcomeRecord, revision: Revision) -> Self {
         Self {
             id,
             termination: record.termination,
             ended: record.ended,
             end_time: record.end_time,
             checkpoint_id: record.checkpoint_id.map_or(0, CheckpointId::as_u64),
-            revision: changed,
+            revision,
             end_reason: record.end_reason,
             has_checkpoint: record.checkpoint_id.is_some(),
             flushed: false,
         }
     }
 
-    fn entry(&self, outcome: Outcome) -> OutcomeEntry {
+    fn unpack(&self, outcome: Outcome) -> OutcomeEntry {
         let checkpoint_id = self.has_checkpoint.then(|| CheckpointId::new(self.checkpoint_id));
         let record = OutcomeRecord {
             outcome,
@@ -59,50 +61,54 @@ impl Packed {
     }
 }
 
-/// An outcome takes this many bytes, its place among the ids included, and at most a quarter more.
-const BYTES_PER_OUTCOME: usize = size_of::<Packed>() + size_of::<u32>();
+/// The size of one outcome, including its slot in the id index. Growing a ring reserves up to a quarter more.
+const BYTES_PER_OUTCOME: usize = size_of::<PackedEntry>() + size_of::<u32>();
 const _: () = assert!(BYTES_PER_OUTCOME * 5 / 4 <= 100, "an outcome is compact");
 
-/// Outcomes in order of termination.
 #[derive(Debug, Clone)]
 pub(super) struct OutcomeRing {
+    /// The kind of every outcome in this ring.
     outcome: Outcome,
-    entries: VecDeque<Packed>,
-    /// The entries by id, each as its number: the numbers go on from `first`, the number of the oldest entry.
+    /// The outcomes, oldest first. They have consecutive, wrapping sequence numbers, starting at `first_sequence`.
+    entries: VecDeque<PackedEntry>,
+    /// The entries' sequence numbers, sorted by transaction id. Unlike positions, they survive removal of the oldest.
     by_id: VecDeque<u32>,
-    first: u32,
-    /// Whether sweeps pass over it.
+    first_sequence: u32,
+    /// Whether expiry and eviction skip this ring.
     is_expiry_paused: bool,
 }
 
 impl OutcomeRing {
     pub(super) const fn new(outcome: Outcome) -> Self {
-        Self { outcome, entries: VecDeque::new(), by_id: VecDeque::new(), first: 0, is_expiry_paused: false }
+        Self { outcome, entries: VecDeque::new(), by_id: VecDeque::new(), first_sequence: 0, is_expiry_paused: false }
     }
 
     pub(super) fn len(&self) -> usize {
         self.entries.len()
     }
 
-    /// What it takes in memory.
+    /// Returns the allocated memory, including spare capacity.
     pub(super) fn bytes(&self) -> usize {
-        self.entries.capacity() * size_of::<Packed>() + self.by_id.capacity() * size_of::<u32>()
+        self.entries.capacity() * size_of::<PackedEntry>() + self.by_id.capacity() * size_of::<u32>()
     }
 
-    /// When the oldest one ended, unless sweeps pass over it.
+    /// Returns when the oldest transaction finished, or `None` if the ring is empty or its expiry is paused.
     pub(super) fn oldest_expirable(&self) -> Option<Uptime> {
-        self.entries.front().filter(|_| !self.is_expiry_paused).map(|oldest| oldest.ended)
+        if self.is_expiry_paused {
+            return None;
+        }
+        self.entries.front().map(|oldest| oldest.ended)
     }
 
-    pub(super) const fn set_expiry_paused(&mut self, is_held: bool) {
-        self.is_expiry_paused = is_held;
+    pub(super) const fn set_expiry_paused(&mut self, is_paused: bool) {
+        self.is_expiry_paused = is_paused;
     }
 
-    /// Takes many that are flushed, in order of termination.
-    pub(super) fn load(&mut self, outcomes: &[(TxnId, OutcomeRecord)]) {
-        self.entries.reserve_exact(outcomes.len());
-        self.by_id.reserve_exact(outcomes.len());
-        for (id, record) in outcomes {
+    /// Appends outcomes that were read from the store. `records` must be in the order in which they finished.
+    pub(super) fn load(&mut self, records: &[(TxnId, OutcomeRecord)]) {
+        self.entries.reserve_exact(records.len());
+        self.by_id.reserve_exact(records.len());
+        for (id, record) in records {
             self.push(*id, record, Revision::default());
             if let Some(newest) = self.entries.back_mut() {
                 newest.flushed = true;
@@ -110,87 +116,95 @@ impl OutcomeRing {
         }
     }
 
-    /// Takes the newest one. It is new: an id is terminal once.
-    pub(super) fn push(&mut self, id: TxnId, record: &OutcomeRecord, changed: Revision) {
-        let Err(place) = self.search(id) else {
+    /// Appends the newest outcome. The id must be new, because a transaction finishes only once.
+    pub(super) fn push(&mut self, id: TxnId, record: &OutcomeRecord, revision: Revision) {
+        let Err(index) = self.search(id) else {
             debug_assert!(false, "an id is terminal once");
             return;
         };
-        grow(&mut self.entries);
-        grow(&mut self.by_id);
-        let number = self.first.wrapping_add(u32::try_from(self.entries.len()).unwrap_or(u32::MAX));
-        self.entries.push_back(Packed::new(id, record, changed));
-        self.by_id.insert(place, number);
+        grow_if_full(&mut self.entries);
+        grow_if_full(&mut self.by_id);
+        let sequence = self.first_sequence.wrapping_add(u32::try_from(self.entries.len()).unwrap_or(u32::MAX));
+        self.entries.push_back(PackedEntry::new(id, record, revision));
+        self.by_id.insert(index, sequence);
     }
 
-    /// Gives up the oldest one; and whether the store holds it.
     pub(super) fn pop_oldest(&mut self) -> Option<(TxnId, OutcomeEntry)> {
         let oldest = *self.entries.front()?;
-        // Mostly its id is the smallest, too.
-        let place = if self.by_id.front() == Some(&self.first) { Ok(0) } else { self.search(oldest.id) };
-        if let Ok(place) = place {
-            self.by_id.remove(place);
+        // The oldest outcome usually has the smallest id too, which saves the search.
+        let has_smallest_id = self.by_id.front() == Some(&self.first_sequence);
+        let index = if has_smallest_id { Ok(0) } else { self.search(oldest.id) };
+        if let Ok(index) = index {
+            self.by_id.remove(index);
         }
         self.entries.pop_front();
-        self.first = self.first.wrapping_add(1);
-        shrink(&mut self.entries);
-        shrink(&mut self.by_id);
-        Some((oldest.id, oldest.entry(self.outcome)))
+        self.first_sequence = self.first_sequence.wrapping_add(1);
+        shrink_if_sparse(&mut self.entries);
+        shrink_if_sparse(&mut self.by_id);
+        Some((oldest.id, oldest.unpack(self.outcome)))
     }
 
     pub(super) fn get(&self, id: TxnId) -> Option<OutcomeEntry> {
-        let place = self.search(id).ok()?;
-        Some(self.at(*self.by_id.get(place)?)?.entry(self.outcome))
+        let index = self.search(id).ok()?;
+        Some(self.nth_by_id(index)?.unpack(self.outcome))
     }
 
-    /// Takes one as written; what has to be written of it.
+    /// Marks an outcome as flushed and returns its record for writing. Returns `None` if the id is not in this ring.
     pub(super) fn mark_flushed(&mut self, id: TxnId) -> Option<OutcomeRecord> {
         let outcome = self.outcome;
-        let one = self.find_mut(id)?;
-        one.flushed = true;
-        one.entry(outcome).terminal
+        let entry = self.find_mut(id)?;
+        entry.flushed = true;
+        entry.unpack(outcome).terminal
     }
 
-    /// What is told about one changes.
-    pub(super) fn set_revision(&mut self, id: TxnId, at: Revision) {
-        if let Some(one) = self.find_mut(id) {
-            one.revision = at;
+    /// Sets the revision that responses about this outcome wait for. Does nothing if the id is not in this ring.
+    pub(super) fn set_revision(&mut self, id: TxnId, revision: Revision) {
+        if let Some(entry) = self.find_mut(id) {
+            entry.revision = revision;
         }
     }
 
-    /// The first id in a range.
+    /// Returns the smallest id in the range.
     pub(super) fn first_id(&self, (from, to): (Bound<TxnId>, Bound<TxnId>)) -> Option<TxnId> {
-        let place = match from {
+        let index = match from {
             Bound::Unbounded => 0,
-            Bound::Included(id) => self.search(id).unwrap_or_else(|place| place),
-            Bound::Excluded(id) => self.search(id).map_or_else(|place| place, |place| place + 1),
+            Bound::Included(id) => match self.search(id) {
+                Ok(index) | Err(index) => index,
+            },
+            Bound::Excluded(id) => match self.search(id) {
+                Ok(index) => index + 1,
+                Err(index) => index,
+            },
         };
-        let id = self.at(*self.by_id.get(place)?)?.id;
-        let is_within = match to {
+        let id = self.nth_by_id(index)?.id;
+        let is_in_range = match to {
             Bound::Unbounded => true,
             Bound::Included(last) => id <= last,
             Bound::Excluded(end) => id < end,
         };
-        is_within.then_some(id)
+        is_in_range.then_some(id)
     }
 
-    /// Where an id is among the ids, or would be. Ids grow with time, and mostly one of the newest is looked for: so from the
-    /// end, by steps that double.
+    /// Searches `by_id`. Like `binary_search`, it returns `Ok` with the id's index or `Err` with its insertion point.
+    ///
+    /// Ids grow with time, and most lookups are for a recent one. So this is an exponential search from the end.
     fn search(&self, id: TxnId) -> Result<usize, usize> {
-        let compare = |place: usize| {
-            let one = self.by_id.get(place).and_then(|number| self.at(*number));
-            one.map_or(Ordering::Greater, |one| one.id.cmp(&id))
-        };
-        let (mut end, mut step) = (self.by_id.len(), 1_usize);
+        let compare = |index: usize| self.nth_by_id(index).map_or(Ordering::Greater, |entry| entry.id.cmp(&id));
+
+        // Move backwards in doubling strides until `begin..end` brackets the id.
+        let mut end = self.by_id.len();
+        let mut stride = 1_usize;
         let mut begin = loop {
-            let Some(place) = end.checked_sub(step) else { break 0 };
-            match compare(place) {
-                Ordering::Less => break place + 1,
-                Ordering::Equal => return Ok(place),
-                Ordering::Greater => end = place,
+            let Some(index) = end.checked_sub(stride) else { break 0 };
+            match compare(index) {
+                Ordering::Less => break index + 1,
+                Ordering::Equal => return Ok(index),
+                Ordering::Greater => end = index,
             }
-            step = step.saturating_mul(2);
+            stride = stride.saturating_mul(2);
         };
+
+        // Finish with a binary search of that range.
         while begin < end {
             let middle = begin + (end - begin) / 2;
             match compare(middle) {
@@ -202,32 +216,35 @@ impl OutcomeRing {
         Err(begin)
     }
 
-    fn position(&self, number: u32) -> usize {
-        number.wrapping_sub(self.first) as usize
+    /// Converts a sequence number to a position in `entries`.
+    fn position(&self, sequence: u32) -> usize {
+        sequence.wrapping_sub(self.first_sequence) as usize
     }
 
-    fn at(&self, number: u32) -> Option<&Packed> {
-        self.entries.get(self.position(number))
+    /// Returns the entry that `by_id[index]` refers to.
+    fn nth_by_id(&self, index: usize) -> Option<&PackedEntry> {
+        let sequence = *self.by_id.get(index)?;
+        self.entries.get(self.position(sequence))
     }
 
-    fn find_mut(&mut self, id: TxnId) -> Option<&mut Packed> {
-        let number = *self.by_id.get(self.search(id).ok()?)?;
-        let position = self.position(number);
+    fn find_mut(&mut self, id: TxnId) -> Option<&mut PackedEntry> {
+        let index = self.search(id).ok()?;
+        let position = self.position(*self.by_id.get(index)?);
         self.entries.get_mut(position)
     }
 }
 
-/// Room for one more, and at most a quarter more than there is.
-fn grow<T>(entries: &mut VecDeque<T>) {
-    if entries.len() == entries.capacity() {
-        entries.reserve_exact((entries.len() / 4).max(2));
+/// Grows a full queue by a quarter, which wastes less memory than the default doubling.
+fn grow_if_full<T>(queue: &mut VecDeque<T>) {
+    if queue.len() == queue.capacity() {
+        queue.reserve_exact((queue.len() / 4).max(2));
     }
 }
 
-/// Gives back room when less than half of it is used.
-fn shrink<T>(entries: &mut VecDeque<T>) {
-    if entries.capacity() > entries.len() * 2 + 8 {
-        entries.shrink_to(entries.len() + entries.len() / 4);
+/// Releases memory when less than half of the capacity is in use.
+fn shrink_if_sparse<T>(queue: &mut VecDeque<T>) {
+    if queue.capacity() > queue.len() * 2 + 8 {
+        queue.shrink_to(queue.len() + queue.len() / 4);
     }
 }
 
@@ -235,6 +252,7 @@ fn shrink<T>(entries: &mut VecDeque<T>) {
 mod tests {
     use super::{super::tests::id, *};
 
+    /// Returns the record of the transaction that finished in this position. Every second one has a checkpoint id.
     fn record(termination: u64) -> OutcomeRecord {
         OutcomeRecord {
             outcome: Outcome::Aborted,
@@ -246,29 +264,31 @@ mod tests {
         }
     }
 
+    /// Returns a ring whose transactions finished in the given order.
     fn ring(ids: &[u8]) -> OutcomeRing {
         let mut ring = OutcomeRing::new(Outcome::Aborted);
-        for (n, one) in ids.iter().enumerate() {
-            ring.push(id(*one), &record(n as u64 + 1), Revision(7));
+        for (position, n) in ids.iter().enumerate() {
+            ring.push(id(*n), &record(position as u64 + 1), Revision(7));
         }
         ring
     }
 
     #[test]
-    fn what_is_put_in_any_order_of_ids_is_found_and_given_up_in_order_of_termination() {
+    fn outcomes_are_found_by_id_and_popped_in_finishing_order() {
         let mut ring = ring(&[5, 9, 1, 7]);
-        for (n, one) in [5, 9, 1, 7].iter().enumerate() {
-            assert_eq!(ring.get(id(*one)).and_then(|entry| entry.terminal), Some(record(n as u64 + 1)));
+        for (position, n) in [5, 9, 1, 7].iter().enumerate() {
+            assert_eq!(ring.get(id(*n)).and_then(|entry| entry.terminal), Some(record(position as u64 + 1)));
         }
         assert_eq!(ring.get(id(2)).map(|entry| entry.outcome), None);
-        let left: Vec<_> = std::iter::from_fn(|| ring.pop_oldest()).map(|(id, _)| id).collect();
-        assert_eq!(left, [id(5), id(9), id(1), id(7)]);
+        let popped: Vec<_> = std::iter::from_fn(|| ring.pop_oldest()).map(|(id, _)| id).collect();
+        assert_eq!(popped, [id(5), id(9), id(1), id(7)]);
         assert_eq!(ring.oldest_expirable(), None);
     }
 
     #[test]
-    fn every_id_is_found_wherever_it_is_and_every_other_one_has_its_place() {
+    fn search_returns_the_index_or_the_insertion_point() {
         for count in 0..=40 {
+            // The ring holds the odd ids, so each even id is missing.
             let ring = ring(&(0..count).map(|n| 2 * n + 1).collect::<Vec<_>>());
             for n in 0..count {
                 assert_eq!(ring.search(id(2 * n + 1)), Ok(n.into()), "{n} of {count}");
@@ -279,9 +299,9 @@ mod tests {
     }
 
     #[test]
-    fn numbers_wrap_around_and_ids_are_found_all_the_same() {
+    fn lookups_work_after_sequence_numbers_wrap_around() {
         let mut ring = OutcomeRing::new(Outcome::Aborted);
-        ring.first = u32::MAX - 1;
+        ring.first_sequence = u32::MAX - 1;
         for n in 1..=4 {
             ring.push(id(n), &record(n.into()), Revision(0));
         }
@@ -292,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn ids_are_walked_in_their_order() {
+    fn first_id_returns_the_smallest_id_within_the_bounds() {
         let ring = ring(&[5, 9, 1]);
         let next = |from| ring.first_id((from, Bound::Unbounded));
         assert_eq!(next(Bound::Unbounded), Some(id(1)));
@@ -305,7 +325,7 @@ mod tests {
     }
 
     #[test]
-    fn room_follows_what_is_there() {
+    fn memory_use_tracks_the_number_of_outcomes() {
         let mut ring = ring(&(0..200).collect::<Vec<_>>());
         assert!(ring.bytes() <= 200 * 100, "{} bytes", ring.bytes());
         while ring.len() > 4 {

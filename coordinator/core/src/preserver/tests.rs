@@ -1,4 +1,6 @@
-//! What is kept, and what goes when.
+//! Tests of the preserver, which keeps recent transaction outcomes: when it writes them, and when it removes them.
+//!
+//! `expiry.rs` describes the three rules of removal: expiry, eviction and trimming.
 
 use super::*;
 
@@ -13,10 +15,11 @@ fn limits() -> Limits {
     }
 }
 
-fn name() -> ClientName {
+fn client() -> ClientName {
     "c".parse().unwrap()
 }
 
+/// Returns a valid UUIDv7 that sorts by `n`.
 pub(super) fn id(n: u8) -> TxnId {
     let mut bytes = [0; 16];
     bytes[6] = 0x70;
@@ -25,7 +28,7 @@ pub(super) fn id(n: u8) -> TxnId {
     TxnId::from_bytes(bytes).unwrap()
 }
 
-fn entry(outcome: Outcome) -> OutcomeEntry {
+fn pending_entry(outcome: Outcome) -> OutcomeEntry {
     OutcomeEntry {
         outcome,
         end_reason: EndReason::Client,
@@ -40,83 +43,85 @@ fn at(ms: u64) -> Now {
     Now { uptime: Uptime::from_millis(ms), ..Now::default() }
 }
 
-fn end(p: &mut TransactionMetadataPreserver, n: u8, outcome: Outcome, ms: u64) -> Vec<TxnId> {
-    p.append(&name(), id(n), entry(outcome));
-    p.mark_terminal(&name(), id(n), at(ms), Revision(1)).into_iter().map(|d| d.txn_id).collect()
+/// Decides and finishes transaction `n` at uptime `ms`. Returns the ids that trimming removed as a result.
+fn finish(preserver: &mut TransactionMetadataPreserver, n: u8, outcome: Outcome, ms: u64) -> Vec<TxnId> {
+    preserver.append(&client(), id(n), pending_entry(outcome));
+    preserver.mark_terminal(&client(), id(n), at(ms), Revision(1)).into_iter().map(|removed| removed.txn_id).collect()
 }
 
 #[test]
-fn a_flush_writes_every_earlier_append_and_the_next_one_nothing() {
-    let mut p = TransactionMetadataPreserver::new(limits());
-    end(&mut p, 1, Outcome::Committed, 1);
-    end(&mut p, 2, Outcome::Committed, 1);
-    let written: Vec<_> = p.flush(&name()).into_iter().map(|(id, r)| (id, r.termination)).collect();
+fn flush_returns_each_finished_outcome_once() {
+    let mut preserver = TransactionMetadataPreserver::new(limits());
+    finish(&mut preserver, 1, Outcome::Committed, 1);
+    finish(&mut preserver, 2, Outcome::Committed, 1);
+    let written: Vec<_> = preserver.flush(&client()).into_iter().map(|(id, record)| (id, record.termination)).collect();
     assert_eq!(written, [(id(1), 1), (id(2), 2)]);
-    assert_eq!(p.flush(&name()), []);
+    assert_eq!(preserver.flush(&client()), []);
 }
 
 #[test]
-fn an_appended_outcome_answers_but_is_neither_flushed_nor_dropped_before_it_is_terminal() {
-    let mut p = TransactionMetadataPreserver::new(limits());
-    assert!(p.append(&name(), id(1), entry(Outcome::Aborted)));
-    assert!(!p.append(&name(), id(1), entry(Outcome::Aborted)));
-    assert_eq!(p.lookup(&name(), id(1)).map(|e| e.outcome), Some(Outcome::Aborted));
-    assert_eq!(p.flush(&name()), []);
-    assert_eq!(p.expire_next(Uptime::from_millis(u64::MAX)), None);
-    assert_eq!(p.evict_next(Uptime::from_millis(u64::MAX)), None);
+fn unacknowledged_outcome_is_found_but_not_flushed_or_removed() {
+    let mut preserver = TransactionMetadataPreserver::new(limits());
+    assert!(preserver.append(&client(), id(1), pending_entry(Outcome::Aborted)));
+    assert!(!preserver.append(&client(), id(1), pending_entry(Outcome::Aborted)));
+    assert_eq!(preserver.lookup(&client(), id(1)).map(|entry| entry.outcome), Some(Outcome::Aborted));
+    assert_eq!(preserver.flush(&client()), []);
+    assert_eq!(preserver.expire_next(Uptime::from_millis(u64::MAX)), None);
+    assert_eq!(preserver.evict_next(Uptime::from_millis(u64::MAX)), None);
 }
 
 #[test]
-fn aborts_never_push_out_a_commit() {
-    let mut p = TransactionMetadataPreserver::new(limits());
-    end(&mut p, 1, Outcome::Committed, 0);
+fn aborts_never_evict_a_commit() {
+    let mut preserver = TransactionMetadataPreserver::new(limits());
+    finish(&mut preserver, 1, Outcome::Committed, 0);
     for n in 2..=5 {
-        end(&mut p, n, Outcome::Aborted, 0);
+        finish(&mut preserver, n, Outcome::Aborted, 0);
     }
-    let gone: Vec<_> = std::iter::from_fn(|| p.evict_next(Uptime::from_millis(100))).map(|d| d.txn_id).collect();
-    assert_eq!(gone, [id(2), id(3)]);
-    assert!(p.lookup(&name(), id(1)).is_some());
+    let evicted: Vec<_> =
+        std::iter::from_fn(|| preserver.evict_next(Uptime::from_millis(100))).map(|removed| removed.txn_id).collect();
+    assert_eq!(evicted, [id(2), id(3)]);
+    assert!(preserver.lookup(&client(), id(1)).is_some());
 }
 
 #[test]
-fn count_evicts_only_what_is_older_than_the_retention() {
-    let mut p = TransactionMetadataPreserver::new(limits());
+fn eviction_waits_for_the_gc_retention() {
+    let mut preserver = TransactionMetadataPreserver::new(limits());
     for n in 1..=3 {
-        end(&mut p, n, Outcome::Committed, 10);
+        finish(&mut preserver, n, Outcome::Committed, 10);
     }
-    assert_eq!(p.evict_next(Uptime::from_millis(109)), None);
-    assert_eq!(p.evict_next(Uptime::from_millis(110)).map(|d| d.txn_id), Some(id(1)));
-    assert_eq!(p.evict_next(Uptime::from_millis(110)), None);
+    assert_eq!(preserver.evict_next(Uptime::from_millis(109)), None);
+    assert_eq!(preserver.evict_next(Uptime::from_millis(110)).map(|removed| removed.txn_id), Some(id(1)));
+    assert_eq!(preserver.evict_next(Uptime::from_millis(110)), None);
 }
 
 #[test]
-fn the_limit_drops_the_oldest_termination_at_once() {
-    let mut p = TransactionMetadataPreserver::new(limits());
-    assert_eq!(end(&mut p, 9, Outcome::Committed, 0), []);
+fn trimming_removes_the_earliest_finished_outcome_immediately() {
+    let mut preserver = TransactionMetadataPreserver::new(limits());
+    assert_eq!(finish(&mut preserver, 9, Outcome::Committed, 0), []);
     for n in 1..=3 {
-        assert_eq!(end(&mut p, n, Outcome::Committed, 0), []);
+        assert_eq!(finish(&mut preserver, n, Outcome::Committed, 0), []);
     }
-    assert_eq!(end(&mut p, 4, Outcome::Committed, 0), [id(9)]);
-    assert_eq!(p.totals(), [4, 0]);
+    assert_eq!(finish(&mut preserver, 4, Outcome::Committed, 0), [id(9)]);
+    assert_eq!(preserver.totals(), [4, 0]);
 }
 
 #[test]
-fn expiry_takes_what_is_old_enough_in_order_of_termination() {
-    let mut p = TransactionMetadataPreserver::new(limits());
-    end(&mut p, 2, Outcome::Committed, 0);
-    end(&mut p, 1, Outcome::Committed, 5);
-    assert_eq!(p.expire_next(Uptime::from_millis(999)), None);
-    assert_eq!(p.expire_next(Uptime::from_millis(1000)).map(|d| d.txn_id), Some(id(2)));
-    assert_eq!(p.expire_next(Uptime::from_millis(1004)), None);
-    assert_eq!(p.expire_next(Uptime::from_millis(1005)).map(|d| d.txn_id), Some(id(1)));
-    assert_eq!(p.totals(), [0, 0]);
+fn outcomes_expire_after_the_persist_time_in_finishing_order() {
+    let mut preserver = TransactionMetadataPreserver::new(limits());
+    finish(&mut preserver, 2, Outcome::Committed, 0);
+    finish(&mut preserver, 1, Outcome::Committed, 5);
+    assert_eq!(preserver.expire_next(Uptime::from_millis(999)), None);
+    assert_eq!(preserver.expire_next(Uptime::from_millis(1000)).map(|removed| removed.txn_id), Some(id(2)));
+    assert_eq!(preserver.expire_next(Uptime::from_millis(1004)), None);
+    assert_eq!(preserver.expire_next(Uptime::from_millis(1005)).map(|removed| removed.txn_id), Some(id(1)));
+    assert_eq!(preserver.totals(), [0, 0]);
 }
 
 #[test]
-fn a_count_of_zero_keeps_nothing_past_the_retention() {
-    let mut p = TransactionMetadataPreserver::new(Limits { persist_count: 0, ..limits() });
-    end(&mut p, 1, Outcome::Committed, 0);
-    assert!(p.lookup(&name(), id(1)).is_some());
-    assert_eq!(p.evict_next(Uptime::from_millis(100)).map(|d| d.txn_id), Some(id(1)));
-    assert!(p.lookup(&name(), id(1)).is_none());
+fn zero_persist_count_keeps_outcomes_only_for_the_gc_retention() {
+    let mut preserver = TransactionMetadataPreserver::new(Limits { persist_count: 0, ..limits() });
+    finish(&mut preserver, 1, Outcome::Committed, 0);
+    assert!(preserver.lookup(&client(), id(1)).is_some());
+    assert_eq!(preserver.evict_next(Uptime::from_millis(100)).map(|removed| removed.txn_id), Some(id(1)));
+    assert!(preserver.lookup(&client(), id(1)).is_none());
 }
