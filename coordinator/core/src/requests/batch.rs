@@ -1,4 +1,7 @@
-//! batch: many calls of one client, or of many, in one step, so in one durable write.
+//! The batch endpoints: they run several transaction calls in one step, so that one durable write covers them all.
+//!
+//! A batch is not atomic. Each item succeeds or fails on its own, and sees the effects of the items before it.
+//! Each function also returns a [`Revision`]: the latest change that must be durable before the response is sent.
 
 use ratified_protocol::{BatchAnswer, BatchItem, BatchOp, BatchResult, ClientName, ManyAnswer, ManyItem, Problem};
 
@@ -6,7 +9,9 @@ use super::context::{PayloadBudget, Rejection, Step};
 use crate::types::{Revision, TxnCall};
 
 impl Step<'_> {
-    /// Each item succeeds or fails alone and sees the items before it.
+    /// Handles `POST /v1/clients/{client}/batch`. If `ordered` is set, it stops at the first item that fails.
+    ///
+    /// An item that the server could not parse arrives as an `Err`, and fails when its turn comes.
     pub(crate) fn batch(
         &mut self,
         name: &ClientName,
@@ -16,14 +21,14 @@ impl Step<'_> {
         self.require_client(name)?;
         let mut results = Vec::with_capacity(items.len());
         let mut stopped_at = None;
-        let mut after = Revision::default();
+        let mut revision = Revision::default();
         let mut budget = PayloadBudget::new();
         for (index, item) in items.into_iter().enumerate() {
-            let (result, depends_on) = match item {
+            let (result, item_revision) = match item {
                 Ok(item) => self.batch_item(name, item, &mut budget),
                 Err(problem) => (BatchResult::rejected(problem), Revision::default()),
             };
-            after = after.max(depends_on);
+            revision = revision.max(item_revision);
             let failed = result.problem.is_some();
             results.push(result);
             if failed && ordered {
@@ -31,25 +36,27 @@ impl Step<'_> {
                 break;
             }
         }
-        Ok((BatchAnswer::new(results, stopped_at), after))
+        Ok((BatchAnswer::new(results, stopped_at), revision))
     }
 
-    /// As [`Self::batch`] over many clients: whatever ails an operation, its client included, it fails alone.
+    /// Handles `POST /v1/batch`, in which each item names its own client. It never stops early, and an unknown client
+    /// fails only that client's items.
     pub(crate) fn multi_client_batch(&mut self, items: Vec<Result<ManyItem, Problem>>) -> (ManyAnswer, Revision) {
-        let mut after = Revision::default();
+        let mut results = Vec::with_capacity(items.len());
+        let mut revision = Revision::default();
         let mut budget = PayloadBudget::new();
-        let mut one = |item: Result<ManyItem, Problem>| {
-            let (result, depends_on) = match item {
+        for item in items {
+            let (result, item_revision) = match item {
                 Ok(ManyItem { client_name, item }) => self.batch_item(&client_name, item, &mut budget),
                 Err(problem) => (BatchResult::rejected(problem), Revision::default()),
             };
-            after = after.max(depends_on);
-            result
-        };
-        let results = items.into_iter().map(&mut one).collect();
-        (ManyAnswer::new(results), after)
+            revision = revision.max(item_revision);
+            results.push(result);
+        }
+        (ManyAnswer::new(results), revision)
     }
 
+    /// Runs one item through the same handler as a single request.
     fn batch_item(
         &mut self,
         name: &ClientName,
@@ -65,16 +72,16 @@ impl Step<'_> {
             BatchOp::Get => TxnCall::Get,
         };
         match self.dispatch_txn_call(name, item.txn_id, &call) {
-            Ok(mut told) => {
-                budget.spend_or_omit(&mut told.txn);
-                let status = told.success.status();
-                (BatchResult::succeeded(status, told.txn), told.depends_on)
+            Ok(mut response) => {
+                budget.spend_or_omit(&mut response.txn);
+                let status = response.success.status();
+                (BatchResult::succeeded(status, response.txn), response.depends_on)
             }
-            Err(mut refusal) => {
-                if let Some(txn) = refusal.problem.txn.as_deref_mut() {
+            Err(mut rejection) => {
+                if let Some(txn) = rejection.problem.txn.as_deref_mut() {
                     budget.spend_or_omit(txn);
                 }
-                (BatchResult::rejected(refusal.problem), refusal.depends_on)
+                (BatchResult::rejected(rejection.problem), rejection.depends_on)
             }
         }
     }

@@ -1,75 +1,64 @@
-//! Passes each request to its handler, and turns the result into a response.
-
-use std::ops::Bound;
+//! Passes each request to its handler, and turns the handler's result into a response.
+//!
+//! The [`Ticket`] identifies the request to the server. A handler that receives it sends its own response, possibly in
+//! a later step. Other handlers return their result. Some also return a revision: the sequence number of the latest
+//! change that must be durable before the response is sent. The rest wait for every change so far.
 
 use super::context::Step;
-use crate::{
-    types::{Answer, Request, Ticket},
-    waiting::PagedRequest,
-};
+use crate::types::{Answer, Request, Ticket};
 
 impl Step<'_> {
-    /// Answers a request, or parks it.
+    /// Handles a request. Every request gets exactly one response, in this step or a later one.
     pub(crate) fn dispatch(&mut self, ticket: Ticket, request: Request) {
         match request {
             Request::Open { client, body, by } => self.open(ticket, client, body, by),
             Request::OpenRestored { client, body, by } => match self.check_reopen_accepted(&client) {
                 Ok(()) => self.open(ticket, client, body, by),
-                Err(refusal) => self.reply(ticket, Err(refusal)),
+                Err(rejection) => self.reply(ticket, Err(rejection)),
             },
             Request::Txn { client, txn_id, call, wait_ms } => {
                 let result = self.dispatch_txn_call(&client, txn_id, &call);
-                self.reply_or_park(ticket, &client, txn_id, (&call, wait_ms), result);
+                self.reply_or_park(ticket, &client, txn_id, &call, wait_ms, result);
             }
             Request::Batch { client, items, ordered } => {
                 let result = self.batch(&client, items, ordered);
-                self.reply(ticket, result.map(|(answer, after)| (Answer::Batch(answer), after)));
+                self.reply(ticket, result.map(|(response, revision)| (Answer::Batch(response), revision)));
             }
             Request::Many { items } => {
-                let (answer, after) = self.multi_client_batch(items);
-                self.reply(ticket, Ok((Answer::Many(answer), after)));
+                let (response, revision) = self.multi_client_batch(items);
+                self.reply(ticket, Ok((Answer::Many(response), revision)));
             }
             Request::Decisions { participant, after, wait_ms } => {
                 self.poll_decisions(ticket, participant, after.as_deref(), wait_ms);
             }
-            Request::Checks { group, most, wait_ms } => self.poll_checks(ticket, group, most, wait_ms),
-            Request::Operate(operate) => self.dispatch_operator_action(ticket, &operate),
+            Request::Checks { group, most: max_checks, wait_ms } => {
+                self.poll_checks(ticket, group, max_checks, wait_ms);
+            }
+            Request::Operate(request) => self.dispatch_operator_action(ticket, &request),
             Request::Stuck { filter, visible, page } => {
-                let answer = self.list_stuck(&filter, &visible, &page);
-                let after = self.state().revision();
-                self.reply(ticket, answer.map(|list| (Answer::Stuck(list), after)));
+                let result = self.list_stuck(&filter, &visible, &page);
+                self.reply_result_at_latest_revision(ticket, result.map(Answer::Stuck));
             }
             Request::Participants { prefix, visible, page } => {
-                let answer = self.list_participants(&prefix, &visible, &page);
-                let after = self.state().revision();
-                self.reply(ticket, answer.map(|list| (Answer::Participants(list), after)));
+                let result = self.list_participants(&prefix, &visible, &page);
+                self.reply_result_at_latest_revision(ticket, result.map(Answer::Participants));
             }
             Request::Audit { from, visible, size } => {
                 let result = self.list_audit(&from, &visible, size);
-                self.reply(ticket, result.map(|(feed, after)| (Answer::Audit(feed), after)));
+                self.reply_result_at_latest_revision(ticket, result.map(Answer::Audit));
             }
-            Request::Preserver { client } => match self.require_client(&client).map(drop) {
-                Ok(()) => self.run_paged(PagedRequest::ListOutcomes {
-                    ticket,
-                    client,
-                    from: Bound::Unbounded,
-                    collected: None,
-                }),
-                Err(refusal) => self.reply(ticket, Err(refusal)),
-            },
+            Request::Preserver { client } => self.list_outcomes(ticket, client),
             Request::PreserverLookup { client, txn_id } => {
                 let result = self.get_outcome(&client, txn_id);
-                self.reply(ticket, result.map(|(answer, after)| (Answer::Preserved(answer), after)));
+                self.reply(ticket, result.map(|(outcome, revision)| (Answer::Preserved(outcome), revision)));
             }
             Request::Clients { names, visible, page } => {
-                let answer = self.list_clients(&names, &visible, &page);
-                let after = self.state().revision();
-                self.reply(ticket, answer.map(|list| (Answer::Clients(list), after)));
+                let result = self.list_clients(&names, &visible, &page);
+                self.reply_result_at_latest_revision(ticket, result.map(Answer::Clients));
             }
             Request::Txns { filter, visible, page } => {
-                let answer = self.list_txns(&filter, &visible, &page);
-                let after = self.state().revision();
-                self.reply(ticket, answer.map(|list| (Answer::Txns(list), after)));
+                let result = self.list_txns(&filter, &visible, &page);
+                self.reply_result_at_latest_revision(ticket, result.map(Answer::Txns));
             }
         }
     }

@@ -1,4 +1,4 @@
-//! `GET /v1/preserver/{client}/{id}`: returns the preserved outcome of one transaction.
+//! `GET /v1/preserver/{client}/{id}`: returns one transaction's outcome from the preserver, which keeps recent ones.
 
 use ratified_protocol::{ClientName, Code, Outcome, PreservedOutcome, TxnId};
 
@@ -6,7 +6,9 @@ use super::context::{Rejection, Step};
 use crate::types::Revision;
 
 impl Step<'_> {
-    /// One outcome. COMMITTING counts as COMMITTED, ABORTING as ABORTED (PIP-255).
+    /// Returns the outcome, and the revision that must be durable before the response is sent.
+    ///
+    /// As in Pulsar's PIP-255, COMMITTING counts as COMMITTED, and ABORTING as ABORTED.
     pub(crate) fn get_outcome(
         &mut self,
         name: &ClientName,
@@ -15,16 +17,20 @@ impl Step<'_> {
         self.require_client(name)?;
         self.abort_if_stale(name, id);
         if let Some(entry) = self.state().outcome(name, id) {
-            let found = (self.state().preserved_outcome(id, entry), entry.revision);
+            let outcome = self.state().preserved_outcome(id, entry);
             self.stats_mut().lookup_hits += 1;
-            return Ok(found);
+            return Ok((outcome, entry.revision));
         }
         if self.unfinished_txn(name, id).is_some() {
             let detail = "the transaction has no outcome yet; retry after it is committed or aborted";
             return Err(self.reject_with_txn(name, id, Code::InvalidTxnState, detail));
         }
-        let last = self.client(name).and_then(|c| c.record().last_committed).filter(|last| last.txn_id == id);
-        let Some(last) = last else { return Err(self.reject_missing(name, id)) };
+
+        // The client's record keeps its last commit even after the preserver has removed it.
+        let last_commit = self.client(name).and_then(|client| client.record().last_committed);
+        let Some(last) = last_commit.filter(|last| last.txn_id == id) else {
+            return Err(self.reject_missing(name, id));
+        };
         self.stats_mut().lookup_hits += 1;
         let mut outcome = PreservedOutcome::new(id, Outcome::Committed, last.end_reason);
         outcome.checkpoint_id = last.checkpoint_id;

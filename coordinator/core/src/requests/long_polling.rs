@@ -1,52 +1,57 @@
-//! Requests that wait: parked with `waitMs`, and answered with how things stand when their time has come.
+//! Parks and wakes long polls: requests that carry `waitMs` and wait for an event.
+//!
+//! A parked request (`waiting/parked.rs`) is woken by its event or by its deadline. Either way, its response reports
+//! the state at that moment, so a timeout is not an error.
 
 use ratified_protocol::{ClientName, TxnId};
 
-use super::context::{Step, TxnResponse, TxnResult};
+use super::context::{Step, TxnResult};
 use crate::{
     types::{Answer, Success, Ticket, TxnCall},
     waiting::WaitFor,
 };
 
 impl Step<'_> {
-    /// Answers a call about one transaction, or parks it until the transaction is terminal.
+    /// Sends the `result` of a call about one transaction. A successful commit, abort or get with `wait_ms` is parked
+    /// instead, until the transaction is COMMITTED or ABORTED.
     pub(crate) fn reply_or_park(
         &mut self,
         ticket: Ticket,
         name: &ClientName,
         id: TxnId,
-        (call, wait_ms): (&TxnCall, u64),
+        call: &TxnCall,
+        wait_ms: u64,
         result: TxnResult,
     ) {
         let is_commit_or_abort = matches!(call, TxnCall::Commit(_) | TxnCall::Abort(_));
-        let waits = wait_ms > 0 && (is_commit_or_abort || matches!(call, TxnCall::Get));
+        let wants_to_wait = wait_ms > 0 && (is_commit_or_abort || matches!(call, TxnCall::Get));
         match result {
-            Ok(told) if waits && !told.txn.state.is_terminal() && self.can_park() => {
-                let replayed = told.txn.replayed;
-                let what = WaitFor::Terminal { client: name.clone(), txn_id: id, replayed, is_commit_or_abort };
-                self.park(ticket, wait_ms, what);
+            Ok(response) if wants_to_wait && !response.txn.state.is_terminal() && self.can_park() => {
+                let replayed = response.txn.replayed;
+                let wait_for = WaitFor::Terminal { client: name.clone(), txn_id: id, replayed, is_commit_or_abort };
+                self.park(ticket, wait_ms, wait_for);
             }
             result => self.reply_txn(ticket, result),
         }
     }
 
-    /// Answers a parked request with how things stand now.
-    pub(crate) fn wake_parked(&mut self, ticket: Ticket, what: &WaitFor) {
-        match what {
+    /// Responds to a parked request with the current state. Only a poll for check-backs may be parked again.
+    pub(crate) fn wake_parked(&mut self, ticket: Ticket, wait_for: &WaitFor) {
+        match wait_for {
             WaitFor::Terminal { client, txn_id, replayed, is_commit_or_abort } => {
-                let result = self.txn_response(client, *txn_id, Success::Ok, *replayed).map(|told| {
-                    let success = if *is_commit_or_abort && !told.txn.state.is_terminal() {
-                        Success::Accepted
-                    } else {
-                        Success::Ok
-                    };
-                    TxnResponse { success, ..told }
-                });
+                let mut result = if *is_commit_or_abort {
+                    self.decision_response(client, *txn_id)
+                } else {
+                    self.txn_response(client, *txn_id, Success::Ok)
+                };
+                if let Ok(response) = &mut result {
+                    response.txn.replayed = *replayed;
+                }
                 self.reply_txn(ticket, result);
             }
             WaitFor::Decision { participant, after } => {
-                let answer = self.pending_decisions(participant, *after);
-                self.reply_at_latest_revision(ticket, Answer::Decisions(answer));
+                let response = self.pending_decisions(participant, *after);
+                self.reply_at_latest_revision(ticket, Answer::Decisions(response));
             }
             WaitFor::Check(poll) => self.reply_or_park_checks(ticket, poll.clone()),
         }

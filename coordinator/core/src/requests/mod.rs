@@ -5,19 +5,19 @@
 //! 1. `dispatch.rs` selects the handler.
 //! 2. The handler validates the request against the state (`context/preconditions.rs`).
 //! 3. It applies its change through `Step::update`, which also wakes the requests that wait for that change.
-//! 4. It responds (`context/response.rs`). The response names the revision that must be durable before it is sent.
+//! 4. It responds (`context/response.rs`). The server holds the response until the changes that it reports are durable.
 //!
 //! A request may instead wait for an event (`long_polling.rs`) or continue in later steps (`paging.rs`).
 
-//   open.rs         Take over a client with a new epoch
+//   open.rs         Give a client a new epoch, like Kafka's InitProducerId
 //   txn/            Calls about one transaction: begin, prepare, commit, abort and others
 //   batch.rs        Several of those calls in one step
-//   get_outcome.rs  Read one outcome from the preserver
-//   poll_*.rs       Long polls for decisions and check-backs
-//   list/           Listings
-//   operator/       Operator actions
+//   get_outcome.rs  Read the outcome of one decided transaction
+//   poll_*.rs       Long polls: participants fetch decisions, and producers fetch check-backs
+//   list/           Listings of clients, transactions, outcomes, participants and the audit log
+//   operator/       Operator actions, such as forcing the outcome of a stuck transaction
 //   sweep.rs        Periodic cleanup: timeouts, expiry and compaction
-//   context/        What the handlers share
+//   context/        `Step` and the helpers that the handlers share
 
 mod batch;
 mod context;

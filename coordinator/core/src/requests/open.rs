@@ -1,6 +1,11 @@
-//! `open`: gives the client a new epoch, aborts what older epochs left OPEN, and returns its unfinished transactions.
+//! `open`: makes the caller the owner of a client, which is a named writer. It corresponds to Kafka's `InitProducerId`.
 //!
-//! It corresponds to Kafka's `InitProducerId`.
+//! 1. Claim. The client gets a new epoch, which fences its previous owner.
+//! 2. Fence. The transactions that older epochs left OPEN are aborted, over several steps if needed (`paging.rs`).
+//! 3. Respond. The response has the epoch, the last commit, and the unfinished transactions, such as PREPARED ones.
+//!
+//! The request carries an *incarnation*, a random id that the caller reuses only to retry. A retry therefore gets the
+//! same epoch again. It may also carry a *generation*, a fencing token of the caller's own, such as an attempt number.
 
 use std::ops::Bound;
 
@@ -13,30 +18,41 @@ use crate::{
     waiting::{Cursor, PagedRequest},
 };
 
-/// Most transactions in the answer to `open`; the rest by list.
+/// The maximum number of unfinished transactions in the response. The caller gets the rest from `GET /v1/txns`.
 const MAX_UNFINISHED: usize = 1000;
 
 impl Step<'_> {
-    pub(super) fn open(&mut self, ticket: Ticket, client: ClientName, body: OpenRequest, by: Option<ShortText>) {
-        match self.claim_client(&client, &body, by) {
-            Ok(epoch) => {
-                let (ticket, request) = (Some(ticket), Some(Box::new(body)));
-                self.run_paged(PagedRequest::Open { ticket, client, epoch, request, from: Bound::Unbounded });
-            }
-            Err(refusal) => self.reply(ticket, Err(refusal)),
+    /// Handles `open`. `opened_by` describes the caller's credential and address, for operators.
+    pub(super) fn open(
+        &mut self,
+        ticket: Ticket,
+        client: ClientName,
+        request: OpenRequest,
+        opened_by: Option<ShortText>,
+    ) {
+        match self.claim_client(&client, &request, opened_by) {
+            // This calls `fence_next_page` until it is done, and then `finish_open`.
+            Ok(epoch) => self.run_paged(PagedRequest::Open {
+                ticket: Some(ticket),
+                client,
+                epoch,
+                request: Some(Box::new(request)),
+                from: Bound::Unbounded,
+            }),
+            Err(rejection) => self.reply(ticket, Err(rejection)),
         }
     }
 
-    /// `open` of a client by one incarnation: who holds it from now on, and with which epoch. What older epochs have left
-    /// OPEN is still to be ended before it is answered.
-    pub(crate) fn claim_client(
+    /// Makes the request's incarnation the client's owner, and returns its epoch.
+    fn claim_client(
         &mut self,
         name: &ClientName,
         request: &OpenRequest,
-        by: Option<ShortText>,
+        opened_by: Option<ShortText>,
     ) -> Result<Epoch, Rejection> {
-        let is_there = self.client(name).is_some_and(|c| !c.record().forgotten);
-        if !is_there && !request.create {
+        // A forgotten client is only a tombstone, and counts as absent.
+        let exists = self.client(name).is_some_and(|client| !client.record().forgotten);
+        if !exists && !request.create {
             let detail = format!(
                 "unknown client {name}. For a new job, open it with create:true. Otherwise check the coordinator \
                  URL and its store: starting over would duplicate output"
@@ -45,72 +61,68 @@ impl Step<'_> {
         }
         self.check_accepted(name)?;
         self.check_generation(name, request)?;
-        match self.client(name).and_then(|c| c.is_current_incarnation(request.incarnation)) {
+        match self.client(name).and_then(|client| client.is_current_incarnation(request.incarnation)) {
+            // A delayed duplicate from an earlier owner must not fence the current one.
             Some(false) => return Err(self.reject_superseded(name, request)),
-            Some(true) if is_there => self.update(|book| book.raise_generation(name, request.generation)),
+            // A retry by the current owner keeps its epoch.
+            Some(true) if exists => self.update(|state| state.raise_generation(name, request.generation)),
+            // A retry by the last owner of a forgotten client revives it, with the same epoch.
             Some(true) => {
-                self.check_room(name, is_there)?;
-                self.take_back(name, request, by);
+                self.check_client_capacity(name)?;
+                self.update(|state| state.revive_client(name, request, opened_by));
+                self.log_ownership(name, OwnershipEvent::Opened { generation: request.generation });
             }
+            // A new incarnation takes the client over.
             None => {
                 self.check_required_epoch(name, request)?;
-                self.check_room(name, is_there)?;
-                self.take_over(name, request, by)?;
+                if !exists {
+                    self.check_client_capacity(name)?;
+                }
+                self.start_next_epoch(name, request, opened_by)?;
             }
         }
         Ok(self.client(name).map_or(Epoch::new(0), |client| client.record().epoch))
     }
 
-    /// Whoever knows a store that this one was restored from may go on here once its client is accepted, also if that is not
-    /// known, or was opened anew.
-    pub(crate) fn check_reopen_accepted(&self, name: &ClientName) -> Result<(), Rejection> {
+    /// Checks an `open` from a caller that last used the store from whose backup this one was restored.
+    ///
+    /// The backup may lack that caller's latest commits, so an operator must first accept the client. This also applies
+    /// if the client is missing from the backup, or was created again after the restore.
+    pub(super) fn check_reopen_accepted(&self, name: &ClientName) -> Result<(), Rejection> {
         let is_accepted = self.client(name).is_some_and(|client| client.record().origin == Origin::Accepted);
         if is_accepted { Ok(()) } else { Err(self.reject_restored(name)) }
     }
 
-    /// An engine that numbers its attempts cannot be overtaken back by a late `open` of an earlier one.
+    /// Rejects a generation below the greatest one seen, so that a delayed attempt cannot fence its successor.
     fn check_generation(&mut self, name: &ClientName, request: &OpenRequest) -> Result<(), Rejection> {
-        let greatest = self.client(name).and_then(|c| c.record().generation);
-        let (Some(given), Some(greatest)) = (request.generation, greatest) else { return Ok(()) };
+        let Some(given) = request.generation else { return Ok(()) };
+        let Some(greatest) = self.client(name).and_then(|client| client.record().generation) else { return Ok(()) };
         if given >= greatest {
             return Ok(());
         }
         let detail =
             format!("generation {given} of {name} was superseded by generation {greatest}; stop this instance");
-        Err(self.reject_open(name, request, detail))
+        Err(self.reject_fenced_open(name, request, detail))
     }
 
+    /// Checks the optional `ifEpoch` condition. An unknown or forgotten client counts as epoch 0.
     fn check_required_epoch(&mut self, name: &ClientName, request: &OpenRequest) -> Result<(), Rejection> {
-        let current = self.client(name).filter(|c| !c.record().forgotten).map_or(Epoch::new(0), |c| c.record().epoch);
-        let Some(required) = request.incarnation.required_epoch().filter(|epoch| *epoch != current) else {
-            return Ok(());
+        let Some(required) = request.incarnation.required_epoch() else { return Ok(()) };
+        let current = match self.client(name) {
+            Some(client) if !client.record().forgotten => client.record().epoch,
+            _ => Epoch::new(0),
         };
-        let detail = format!("{name} has epoch {current}, but ifEpoch requires {required}; stop this instance");
-        Err(self.reject_open(name, request, detail))
-    }
-
-    pub(crate) fn reject_superseded(&mut self, name: &ClientName, request: &OpenRequest) -> Rejection {
-        let current = self.client(name).map(|c| (c.record().epoch, c.owner()));
-        let (epoch, owner) = current.unwrap_or((Epoch::new(0), None));
-        let who = owner.as_deref().unwrap_or("an unnamed owner");
-        self.reject_open(
-            name,
-            request,
-            format!("this incarnation of {name} was superseded by epoch {epoch} of {who}; stop this instance"),
-        )
-    }
-
-    fn reject_open(&mut self, name: &ClientName, request: &OpenRequest, detail: String) -> Rejection {
-        let event = OwnershipEvent::OpenFenced { by: request.owner.clone(), generation: request.generation };
-        self.reject_fenced(name, detail, event)
-    }
-
-    fn check_room(&self, name: &ClientName, is_there: bool) -> Result<(), Rejection> {
-        let clients = self.state().client_count();
-        if is_there {
+        if required == current {
             return Ok(());
         }
+        let detail = format!("{name} has epoch {current}, but ifEpoch requires {required}; stop this instance");
+        Err(self.reject_fenced_open(name, request, detail))
+    }
+
+    /// Checks that the store has the space and the quota for one more client.
+    fn check_client_capacity(&self, name: &ClientName) -> Result<(), Rejection> {
         self.check_store_space(name)?;
+        let clients = self.state().client_count();
         if clients < self.state().limits().max_clients {
             return Ok(());
         }
@@ -121,30 +133,70 @@ impl Step<'_> {
         Err(self.reject(name, Code::TooManyClients, detail))
     }
 
-    /// Makes the client, or hands it over.
-    fn take_over(&mut self, name: &ClientName, request: &OpenRequest, by: Option<ShortText>) -> Result<(), Rejection> {
-        let current =
-            self.client(name).map_or_else(|| self.state().unopened_client().record().epoch, |c| c.record().epoch);
-        let Some(epoch) = current.next() else {
-            return Err(self.reject(
-                name,
-                Code::InvalidArgument,
-                "epoch: the client has exhausted its epochs; use a new client name",
-            ));
+    fn reject_superseded(&mut self, name: &ClientName, request: &OpenRequest) -> Rejection {
+        let client = self.client(name);
+        let epoch = client.map_or(Epoch::new(0), |client| client.record().epoch);
+        let owner = client.and_then(Client::owner);
+        let who = owner.as_deref().unwrap_or("an unnamed owner");
+        let detail = format!("this incarnation of {name} was superseded by epoch {epoch} of {who}; stop this instance");
+        self.reject_fenced_open(name, request, detail)
+    }
+
+    fn reject_fenced_open(&mut self, name: &ClientName, request: &OpenRequest, detail: String) -> Rejection {
+        let event = OwnershipEvent::OpenFenced { by: request.owner.clone(), generation: request.generation };
+        self.reject_fenced(name, detail, event)
+    }
+
+    /// Increments the client's epoch and records its new owner. Creates the client if necessary.
+    fn start_next_epoch(
+        &mut self,
+        name: &ClientName,
+        request: &OpenRequest,
+        opened_by: Option<ShortText>,
+    ) -> Result<(), Rejection> {
+        let current = match self.client(name) {
+            Some(client) => client.record().epoch,
+            // This is 0, unless the store was restored. Then it is above any epoch that the lost store issued.
+            None => self.state().unopened_client().record().epoch,
         };
-        self.update(|book| book.start_epoch(name, epoch, request, by));
+        let Some(epoch) = current.next() else {
+            let detail = "epoch: the client has exhausted its epochs; use a new client name";
+            return Err(self.reject(name, Code::InvalidArgument, detail));
+        };
+        self.update(|state| state.start_epoch(name, epoch, request, opened_by));
         self.log_ownership(name, OwnershipEvent::Opened { generation: request.generation });
         Ok(())
     }
 
-    /// Revives the client: a retry of the very open that held it when it was forgotten.
-    fn take_back(&mut self, name: &ClientName, request: &OpenRequest, by: Option<ShortText>) {
-        self.update(|book| book.revive_client(name, request, by));
-        self.log_ownership(name, OwnershipEvent::Opened { generation: request.generation });
+    /// Scans one page of the client's transactions, and aborts those that older epochs left OPEN.
+    ///
+    /// Returns where to continue, or `None` when no such transaction remains.
+    pub(super) fn fence_next_page(&mut self, name: &ClientName, from: Cursor) -> Option<Cursor> {
+        let has_more_to_fence = |step: &Self| step.client(name).is_some_and(Client::is_being_fenced);
+        if !has_more_to_fence(self) {
+            return None;
+        }
+        // At the end, the scan starts over if needed. A transaction may have begun at an id that the scan had already
+        // passed, and a later `open` may have superseded its epoch.
+        let next = self.abort_stale_from(name, from).unwrap_or(Bound::Unbounded);
+        has_more_to_fence(self).then_some(next)
     }
 
-    /// Nothing that is over is told as unfinished.
-    pub(crate) fn abort_stale_listed(&mut self, name: &ClientName) {
+    /// Responds to an `open` whose fencing is complete. `epoch` is the epoch that it claimed.
+    pub(super) fn finish_open(&mut self, ticket: Ticket, name: &ClientName, epoch: Epoch, request: &OpenRequest) {
+        self.abort_stale_listed(name);
+        let result = match self.client(name) {
+            // Another `open` or a `forget` ran between this request's pages.
+            Some(client) if client.record().epoch != epoch || client.record().forgotten => {
+                Err(self.reject_superseded(name, request))
+            }
+            _ => Ok(self.open_response(name)),
+        };
+        self.reply(ticket, result.map(|(response, revision)| (Answer::Open(Box::new(response)), revision)));
+    }
+
+    /// Aborts any timed-out transaction among those that the response will list, so that none is reported as usable.
+    fn abort_stale_listed(&mut self, name: &ClientName) {
         let Some(client) = self.client(name) else { return };
         let listed: Vec<_> = client.unfinished().keys().copied().take(MAX_UNFINISHED).collect();
         for id in listed {
@@ -152,10 +204,13 @@ impl Step<'_> {
         }
     }
 
-    pub(crate) fn open_response(&self, name: &ClientName) -> (OpenAnswer, Revision) {
+    /// Returns the response, and the revision that must be durable before it is sent.
+    fn open_response(&self, name: &ClientName) -> (OpenAnswer, Revision) {
         let unopened = self.state().unopened_client();
         let client = self.client(name).unwrap_or(&unopened);
         let last_committed = client.last_committed();
+
+        // The last commit's payload is always included, so it is counted first.
         let mut budget = PayloadBudget::new();
         budget.spend(client.last_payload().map_or(0, bytes::Bytes::len));
         let mut unfinished = Vec::new();
@@ -164,46 +219,18 @@ impl Step<'_> {
             budget.spend_or_omit(&mut view);
             unfinished.push(view);
         }
-        let mut answer = OpenAnswer::new(client.record().epoch);
-        answer.previous_epoch = client.previous_epoch();
-        answer.previous_owner = client.record().previous_owner.clone().map(String::from);
-        answer.unfinished = unfinished;
-        answer.last_committed = last_committed;
-        answer.newest_txn_id = client.record().newest_txn_id;
-        answer.evicted_through = client.record().evicted_through;
+
+        let mut response = OpenAnswer::new(client.record().epoch);
+        response.previous_epoch = client.previous_epoch();
+        response.previous_owner = client.record().previous_owner.clone().map(String::from);
+        response.unfinished = unfinished;
+        response.last_committed = last_committed;
+        response.newest_txn_id = client.record().newest_txn_id;
+        response.evicted_through = client.record().evicted_through;
         if client.record().origin == Origin::Accepted {
-            answer.accepted_from = self.state().lineage().stores().to_vec();
+            // These are the stores that this one replaces. A caller that used one of them may switch to this one.
+            response.accepted_from = self.state().lineage().stores().to_vec();
         }
-        (answer, self.client_revision(name))
-    }
-
-    /// Ends what older epochs have left OPEN among the next transactions of a client. Where to go on, if any is left.
-    pub(super) fn fence_next_page(&mut self, name: &ClientName, from: Cursor) -> Option<Cursor> {
-        let is_left = |step: &Self| step.client(name).is_some_and(Client::is_being_fenced);
-        if !is_left(self) {
-            return None;
-        }
-        // One that began after the walk had passed its id, under an epoch that was overtaken since: from the beginning.
-        let next = self.abort_stale_from(name, from).unwrap_or(Bound::Unbounded);
-        is_left(self).then_some(next)
-    }
-
-    /// Answers an `open` that has fenced all there was.
-    pub(super) fn finish_open(
-        &mut self,
-        ticket: Option<Ticket>,
-        name: &ClientName,
-        epoch: Epoch,
-        request: Option<&OpenRequest>,
-    ) {
-        let (Some(ticket), Some(request)) = (ticket, request) else { return };
-        self.abort_stale_listed(name);
-        let result = match self.client(name) {
-            Some(client) if client.record().epoch != epoch || client.record().forgotten => {
-                Err(self.reject_superseded(name, request))
-            }
-            _ => Ok(self.open_response(name)),
-        };
-        self.reply(ticket, result.map(|(answer, after)| (Answer::Open(Box::new(answer)), after)));
+        (response, self.client_revision(name))
     }
 }

@@ -1,7 +1,8 @@
-//! Runs the requests whose work grows with the data, one bounded page per step, so that none delays the others.
+//! Runs the requests whose work grows with the data, one bounded page per step, so that none delays other requests.
 //!
-//! Each page's changes are durable like those of any step. The response follows the last page. After a restart, an
-//! interrupted `open` or `retire` continues.
+//! Between pages, a request waits in a queue (`waiting/paged.rs`). Each page's changes are written like those of any
+//! step, and the response follows the last page. A request without a ticket has no caller waiting, and runs in the
+//! background. That is how an interrupted `open` or `retire` continues after a restart.
 
 use std::ops::Bound;
 
@@ -11,67 +12,73 @@ use super::context::Step;
 use crate::{types::Answer, waiting::PagedRequest};
 
 impl Step<'_> {
-    /// Takes a call's first page, or its next one.
-    pub(crate) fn run_paged(&mut self, one: PagedRequest) {
-        let Some(rest) = self.run_one_page(one) else { return };
-        let rest = match rest.ticket() {
-            // Only the answer is left to do, and it is as large as it is.
-            Some(_) if !self.can_park() && matches!(rest, PagedRequest::ListOutcomes { .. }) => {
-                return self.run_paged(rest);
-            }
+    /// Runs one page of a request, and queues the request again if it has work left.
+    pub(crate) fn run_paged(&mut self, request: PagedRequest) {
+        let Some(remainder) = self.run_one_page(request) else { return };
+        match remainder.ticket() {
+            // Too many callers are waiting already (`max_waiting`), so this one needs a response now.
             Some(ticket) if !self.can_park() => {
+                // A listing is useless without its caller, so it runs to completion in this step.
+                if matches!(remainder, PagedRequest::ListOutcomes { .. }) {
+                    return self.run_paged(remainder);
+                }
                 let detail = "too many waiting requests (max_waiting); the operation continues, retry the same \
                      request for its result";
                 let problem = Problem::new(Code::Overloaded, detail);
                 self.reply_at_latest_revision(ticket, Answer::Problem(Box::new(problem)));
-                rest.detach()
+                if let Some(background) = remainder.detach() {
+                    self.push_paged(background);
+                }
             }
-            _ => Some(rest),
-        };
-        if let Some(rest) = rest {
-            self.push_paged(rest);
+            _ => self.push_paged(remainder),
         }
     }
 
-    /// The next page of the call whose turn it is.
+    /// Runs one page of the request at the front of the queue.
     pub(crate) fn run_next_paged(&mut self) {
-        if let Some(one) = self.pop_paged() {
-            self.run_paged(one);
+        if let Some(request) = self.pop_paged() {
+            self.run_paged(request);
         }
         self.schedule_paged();
     }
 
-    /// What is left after one page; nothing, and the call is answered.
-    fn run_one_page(&mut self, one: PagedRequest) -> Option<PagedRequest> {
-        match one {
+    /// Runs one page and returns the remaining work. After the last page, it responds and returns `None`.
+    fn run_one_page(&mut self, paged: PagedRequest) -> Option<PagedRequest> {
+        match paged {
             PagedRequest::Open { ticket, client, epoch, request, from } => {
                 if let Some(from) = self.fence_next_page(&client, from) {
                     return Some(PagedRequest::Open { ticket, client, epoch, request, from });
                 }
-                self.finish_open(ticket, &client, epoch, request.as_deref());
+                if let Some(ticket) = ticket
+                    && let Some(request) = &request
+                {
+                    self.finish_open(ticket, &client, epoch, request);
+                }
                 None
             }
             PagedRequest::Retire { ticket, participant } => {
-                if self.retire_next_page(&participant) {
+                let has_more = self.retire_next_page(&participant);
+                if has_more {
                     return Some(PagedRequest::Retire { ticket, participant });
                 }
                 if let Some(ticket) = ticket {
-                    let answer = self.participant_response(&participant);
-                    self.reply_at_latest_revision(ticket, Answer::Participant(answer));
+                    let response = self.participant_response(&participant);
+                    self.reply_at_latest_revision(ticket, Answer::Participant(response));
                 }
                 None
             }
-            PagedRequest::Forget { ticket, client, operate } => {
-                if self.abort_some_stale(&client) {
-                    return Some(PagedRequest::Forget { ticket, client, operate });
+            PagedRequest::Forget { ticket, client, request } => {
+                let has_more = self.abort_some_stale(&client);
+                if has_more {
+                    return Some(PagedRequest::Forget { ticket, client, request });
                 }
-                let result = self.finish_forget(&client, &operate);
+                let result = self.finish_forget(&client, &request);
                 if let Some(ticket) = ticket {
-                    let after = self.state().revision();
-                    self.reply(ticket, result.map(|item| (Answer::Client(Box::new(item)), after)));
+                    self.reply_result_at_latest_revision(ticket, result.map(|item| Answer::Client(Box::new(item))));
                 }
                 None
             }
+            // The listing's first scan aborts timed-out and fenced transactions, so that their outcomes are included.
             PagedRequest::ListOutcomes { ticket, client, from, collected: None } => {
                 if let Some(from) = self.abort_stale_from(&client, from) {
                     return Some(PagedRequest::ListOutcomes { ticket, client, from, collected: None });
@@ -83,15 +90,14 @@ impl Step<'_> {
                     collected: Some(Vec::new()),
                 })
             }
+            // Its second scan collects the outcomes.
             PagedRequest::ListOutcomes { ticket, client, from, collected: Some(mut collected) } => {
-                match self.collect_outcomes(&client, from, &mut collected) {
-                    Some(from) => Some(PagedRequest::ListOutcomes { ticket, client, from, collected: Some(collected) }),
-                    None => {
-                        let result = self.outcomes_response(&client, collected);
-                        self.reply(ticket, result.map(|(answer, after)| (Answer::Preserver(Box::new(answer)), after)));
-                        None
-                    }
+                if let Some(from) = self.collect_outcomes(&client, from, &mut collected) {
+                    return Some(PagedRequest::ListOutcomes { ticket, client, from, collected: Some(collected) });
                 }
+                let result = self.outcomes_response(&client, collected);
+                self.reply(ticket, result.map(|(list, revision)| (Answer::Preserver(Box::new(list)), revision)));
+                None
             }
         }
     }

@@ -1,4 +1,10 @@
-//! decisions: what a participant still has to apply, pulled by it.
+//! `GET /v1/participants/{participant}/decisions`: a long poll for the decisions that a participant must apply.
+//!
+//! The coordinator never calls a participant, such as a sink. The participant polls here, applies each commit or abort,
+//! and acknowledges it (`txn/ack.rs`). Until then, every poll without a cursor returns the decision again.
+//!
+//! Decisions have sequence numbers. A cursor is `<load number>.<decision number>`, where the load number counts the
+//! coordinator's starts.
 
 use ratified_protocol::{
     Code, Decision, DecisionsAnswer, MAX_RESPONSE_PAYLOAD_BYTES, ParticipantName, Payload, Problem,
@@ -10,11 +16,10 @@ use crate::{
     waiting::WaitFor,
 };
 
-/// Most decisions of one answer; the cursor leads on.
-const MAX_DECISIONS: usize = 1000;
+const MAX_DECISIONS_PER_RESPONSE: usize = 1000;
 
 impl Step<'_> {
-    /// Decided and not acknowledged, oldest first; waits when there is nothing newer than the cursor.
+    /// Responds with the unacknowledged decisions after `cursor`, oldest first. Waits up to `wait_ms` for one.
     pub(crate) fn poll_decisions(
         &mut self,
         ticket: Ticket,
@@ -22,39 +27,47 @@ impl Step<'_> {
         cursor: Option<&str>,
         wait_ms: u64,
     ) {
-        let Some(after) = self.parse_cursor(cursor) else {
+        let Some(after) = self.parse_decision_cursor(cursor) else {
             let problem = Problem::new(Code::InvalidArgument, "after: must be the cursor of an earlier response");
             self.reply_at_latest_revision(ticket, Answer::Problem(Box::new(problem)));
             return;
         };
-        self.update(|book| book.record_poll(&participant));
-        let nothing = self.state().unacked_decisions(&participant, after).next().is_none();
-        if nothing && wait_ms > 0 && self.can_park() {
+        self.update(|state| state.record_poll(&participant));
+        let has_decisions = self.state().unacked_decisions(&participant, after).next().is_some();
+        if !has_decisions && wait_ms > 0 && self.can_park() {
             self.park(ticket, wait_ms, WaitFor::Decision { participant, after });
             return;
         }
-        let answer = self.pending_decisions(&participant, after);
-        self.reply_at_latest_revision(ticket, Answer::Decisions(answer));
+        let response = self.pending_decisions(&participant, after);
+        self.reply_at_latest_revision(ticket, Answer::Decisions(response));
     }
 
-    /// The decision number in a cursor. One of an earlier load counts as absent: numbers begin anew with each load.
-    fn parse_cursor(&self, cursor: Option<&str>) -> Option<u64> {
+    /// Returns the decision number in a cursor, 0 to start from the beginning, or `None` if the cursor is malformed.
+    ///
+    /// A cursor from before a restart is ignored, because a restart may reuse decision numbers.
+    fn parse_decision_cursor(&self, cursor: Option<&str>) -> Option<u64> {
         let Some(cursor) = cursor else { return Some(0) };
-        let (loads, number) = cursor.split_once('.')?;
-        let (loads, number): (u64, u64) = (loads.parse().ok()?, number.parse().ok()?);
-        Some(if loads == self.state().load_number() { number } else { 0 })
+        let (load_number, decision_number) = cursor.split_once('.')?;
+        let load_number: u64 = load_number.parse().ok()?;
+        let decision_number: u64 = decision_number.parse().ok()?;
+        Some(if load_number == self.state().load_number() { decision_number } else { 0 })
     }
 
+    /// Builds a response with the participant's unacknowledged decisions whose numbers are greater than `after`.
     pub(crate) fn pending_decisions(&self, participant: &ParticipantName, after: u64) -> DecisionsAnswer {
         let mut decisions = Vec::new();
         let mut last = after;
-        let mut room = MAX_RESPONSE_PAYLOAD_BYTES;
-        for (number, (client, id)) in self.state().unacked_decisions(participant, after).take(MAX_DECISIONS) {
+        let mut remaining_bytes = MAX_RESPONSE_PAYLOAD_BYTES;
+        let unacked = self.state().unacked_decisions(participant, after);
+        for (number, (client, id)) in unacked.take(MAX_DECISIONS_PER_RESPONSE) {
             let Some(txn) = self.unfinished_txn(client, *id) else { continue };
             let Some(outcome) = txn.state().outcome() else { continue };
-            let bytes = txn.payload().map_or(0, bytes::Bytes::len);
-            let Some(left) = room.checked_sub(bytes) else { break };
-            room = left;
+            // The participant needs the payload, so a decision that does not fit is left for the next poll.
+            let payload_bytes = txn.payload().map_or(0, bytes::Bytes::len);
+            if payload_bytes > remaining_bytes {
+                break;
+            }
+            remaining_bytes -= payload_bytes;
             last = number;
             let payload = txn.payload().cloned().map(Payload::new);
             decisions.push(Decision::new(client.clone(), *id, outcome, payload));

@@ -1,50 +1,52 @@
-//! Sweeps: they walk an index, so that their cost follows what is due, and act through the same step as a client.
+//! Runs sweeps: background tasks such as aborting timed-out transactions and expiring old outcomes.
+//!
+//! The server submits a sweep to the state machine like a request, so the two never run concurrently. The cleanups read
+//! indexes that are ordered by time, so their cost depends on how much is due and not on the size of the state.
 
 use super::context::Step;
 use crate::types::Sweep;
 
-/// Most entries that one step of a sweep acts on.
-const SWEEP_PAGE: usize = 256;
+/// The maximum number of entries that a cleanup processes in one step.
+const MAX_ENTRIES_PER_SWEEP: usize = 256;
 
 impl Step<'_> {
-    /// One bounded step of a sweep.
+    /// Runs one bounded step of a sweep, and schedules another if the step reached its limit.
     pub(crate) fn sweep(&mut self, sweep: Sweep) {
-        let mut more = false;
-        let page = match sweep {
+        let max_entries = match sweep {
             Sweep::Rewrite => self.entries_per_step(),
-            _ => SWEEP_PAGE,
+            _ => MAX_ENTRIES_PER_SWEEP,
         };
-        // What is left follows in later steps, between requests.
-        for left in (0..page).rev() {
-            let acted = match sweep {
+        for _ in 0..max_entries {
+            let found_work = match sweep {
                 Sweep::Timeouts => self.sweep_timeout(),
-                Sweep::Expiry => self.update(|book| book.expire_next_outcome() || book.expire_next_audit_record()),
-                Sweep::Gc => self.update(|book| book.evict_next_outcome()),
-                Sweep::IdleClients => self.update(|book| book.forget_next_idle_client()),
-                Sweep::Rewrite => self.update(|book| book.compact_next()),
+                Sweep::Expiry => self.update(|state| state.expire_next_outcome() || state.expire_next_audit_record()),
+                Sweep::Gc => self.update(|state| state.evict_next_outcome()),
+                Sweep::IdleClients => self.update(|state| state.forget_next_idle_client()),
+                // Log compaction.
+                Sweep::Rewrite => self.update(|state| state.compact_next()),
+                // A paged request limits its own work, and schedules its own next step.
                 Sweep::Calls => return self.run_next_paged(),
             };
-            if !acted {
-                break;
+            if !found_work {
+                return;
             }
-            more = left == 0;
         }
-        if more {
-            self.sweep_again(sweep);
-        }
+        // Queued requests run before the sweep continues.
+        self.sweep_again(sweep);
     }
 
+    /// Aborts one timed-out transaction, or else wakes one timed-out long poll. Returns `false` if neither exists.
     fn sweep_timeout(&mut self) -> bool {
-        if let Some(due) = self.state().first_passed_deadline() {
-            let (_, name, id) = &due;
+        if let Some(deadline) = self.state().first_passed_deadline() {
+            let (_, name, id) = &deadline;
             if !self.abort_if_stale(name, *id) {
-                // One bad entry must never stop the rest.
-                self.update(|book| book.drop_stray_deadline(&due));
+                // Only a bug leaves such an index entry. Drop it, so that it cannot block the entries after it.
+                self.update(|state| state.drop_stray_deadline(&deadline));
             }
             return true;
         }
-        if let Some((ticket, what)) = self.take_expired_parked(self.now().uptime) {
-            self.wake_parked(ticket, &what);
+        if let Some((ticket, wait_for)) = self.take_expired_parked(self.now().uptime) {
+            self.wake_parked(ticket, &wait_for);
             return true;
         }
         false

@@ -1,4 +1,8 @@
-//! The queue of paged requests. Their work grows with the data, so they take turns and do one page per step.
+//! The queue of paged requests: those whose work grows with the data, such as an `open` that aborts many transactions.
+//!
+//! They take turns, and each does one bounded page of work per step of the state machine (`requests/paging.rs`).
+//! A request's [`Ticket`] identifies the caller that waits for its response. A request without a ticket runs in the
+//! background, because its caller was rejected as overloaded or the coordinator restarted.
 
 use std::{collections::VecDeque, ops::Bound};
 
@@ -6,19 +10,24 @@ use ratified_protocol::{ClientName, Epoch, OpenRequest, ParticipantName, Preserv
 
 use crate::types::{OperatorRequest, Ticket};
 
-/// Where a walk over the ids of a client goes on.
+/// The position at which a scan of one client's transaction ids continues.
 pub(crate) type Cursor = Bound<TxnId>;
 
-/// A call on its way.
+/// The outcomes that a listing has collected so far, each with its sort key: the order in which they finished.
+pub(crate) type CollectedOutcomes = Vec<(u64, PreservedOutcome)>;
+
+/// A paged request and its progress.
 #[derive(Debug, Clone)]
 pub(crate) enum PagedRequest {
-    /// `open`: what older epochs have left OPEN is aborted, ascending by id. The epoch was raised with the first page.
+    /// `open`: aborts the transactions that older epochs left OPEN, in id order. The client already has its new
+    /// `epoch`. `request` is needed only for the response, so it is `None` when `ticket` is.
     Open { ticket: Option<Ticket>, client: ClientName, epoch: Epoch, request: Option<Box<OpenRequest>>, from: Cursor },
-    /// `retire`: the participant leaves what it takes part in. It is retired since the first page.
+    /// `retire`: removes a participant from its transactions. The participant is already marked as retired.
     Retire { ticket: Option<Ticket>, participant: ParticipantName },
-    /// `forget`: what is over of the client is ended, then it is forgotten.
-    Forget { ticket: Option<Ticket>, client: ClientName, operate: Box<OperatorRequest> },
-    /// The preserver's list: first what is over is ended, then outcomes are collected.
+    /// `forget`: aborts the client's timed-out and fenced transactions, then deletes its history.
+    Forget { ticket: Option<Ticket>, client: ClientName, request: Box<OperatorRequest> },
+    /// Lists a client's outcomes in two scans. While `collected` is `None`, the first scan aborts timed-out and fenced
+    /// transactions. The second collects the outcomes.
     ListOutcomes { ticket: Ticket, client: ClientName, from: Cursor, collected: Option<CollectedOutcomes> },
 }
 
@@ -30,7 +39,8 @@ impl PagedRequest {
         }
     }
 
-    fn is_about_the_same(&self, other: &Self) -> bool {
+    /// Returns whether both requests apply the same operation to the same client or participant.
+    fn does_same_work_as(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Open { client, .. }, Self::Open { client: other, .. })
             | (Self::Forget { client, .. }, Self::Forget { client: other, .. }) => client == other,
@@ -39,50 +49,59 @@ impl PagedRequest {
         }
     }
 
-    /// The rest of it for nobody who waits, from the beginning: it may take the place of one that has seen less. Nothing
-    /// if only the answer mattered.
+    /// Converts the request into a background request. Returns `None` for a listing, which is useless without a caller.
+    ///
+    /// An `open` restarts its scan, because it may replace a queued background request that has made less progress.
     pub(crate) fn detach(self) -> Option<Self> {
         match self {
             Self::Open { client, epoch, .. } => {
                 Some(Self::Open { ticket: None, client, epoch, request: None, from: Bound::Unbounded })
             }
             Self::Retire { participant, .. } => Some(Self::Retire { ticket: None, participant }),
-            Self::Forget { client, operate, .. } => Some(Self::Forget { ticket: None, client, operate }),
+            Self::Forget { client, request, .. } => Some(Self::Forget { ticket: None, client, request }),
             Self::ListOutcomes { .. } => None,
         }
     }
 }
 
-/// Outcomes with their order of termination.
-pub(crate) type CollectedOutcomes = Vec<(u64, PreservedOutcome)>;
+/// A paged request that a restart interrupted. It has already taken effect, so it must finish even without its caller.
+#[derive(Debug)]
+pub(crate) enum InterruptedRequest {
+    /// An `open` of this client, which was given this epoch.
+    Open(ClientName, Epoch),
+    /// A `retire` of this participant.
+    Retire(ParticipantName),
+}
 
-/// The calls that are not done, in the order of their turns.
+/// The paged requests that have work left, in round-robin order.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct PagedQueue(VecDeque<PagedRequest>);
 
 impl PagedQueue {
-    /// What is left of calls that were half done when the coordinator ended.
-    pub(crate) fn resume(half_done: Vec<InterruptedRequest>) -> Self {
-        let rest = half_done.into_iter().map(|one| match one {
+    /// Creates a queue that finishes the interrupted requests in the background.
+    pub(crate) fn resume(interrupted: Vec<InterruptedRequest>) -> Self {
+        let requests = interrupted.into_iter().map(|request| match request {
             InterruptedRequest::Open(client, epoch) => {
                 PagedRequest::Open { ticket: None, client, epoch, request: None, from: Bound::Unbounded }
             }
             InterruptedRequest::Retire(participant) => PagedRequest::Retire { ticket: None, participant },
         });
-        Self(rest.collect())
+        Self(requests.collect())
     }
 
-    /// The call whose turn it is.
+    /// Removes the request whose turn is next.
     pub(crate) fn pop(&mut self) -> Option<PagedRequest> {
         self.0.pop_front()
     }
 
-    /// Takes a call that is not done. Of those that nobody waits for there is one of each client and participant.
-    pub(crate) fn push(&mut self, one: PagedRequest) {
-        let known = self.0.iter_mut().find(|known| known.ticket().is_none() && known.is_about_the_same(&one));
-        match (one.ticket(), known) {
-            (None, Some(known)) => *known = one,
-            _ => self.0.push_back(one),
+    /// Queues a request. A background request replaces a queued background request that does the same work, so that
+    /// retries cannot grow the queue without limit.
+    pub(crate) fn push(&mut self, request: PagedRequest) {
+        let duplicate =
+            self.0.iter_mut().find(|queued| queued.ticket().is_none() && queued.does_same_work_as(&request));
+        match (request.ticket(), duplicate) {
+            (None, Some(duplicate)) => *duplicate = request,
+            _ => self.0.push_back(request),
         }
     }
 
@@ -90,27 +109,18 @@ impl PagedQueue {
         self.0.is_empty()
     }
 
-    /// How many of them somebody waits for.
+    /// Counts the requests that a caller is waiting for.
     pub(crate) fn waiting_count(&self) -> usize {
-        self.0.iter().filter(|one| one.ticket().is_some()).count()
+        self.0.iter().filter(|request| request.ticket().is_some()).count()
     }
 
-    /// Whether this client is being fenced.
+    /// Returns whether an `open` of this client is still aborting the transactions of older epochs.
     pub(crate) fn is_fencing(&self, name: &ClientName) -> bool {
-        self.0.iter().any(|one| matches!(one, PagedRequest::Open { client, .. } if client == name))
+        self.0.iter().any(|request| matches!(request, PagedRequest::Open { client, .. } if client == name))
     }
 
-    /// Whether this participant is being retired.
+    /// Returns whether a `retire` is still removing this participant from its transactions.
     pub(crate) fn is_retiring(&self, name: &ParticipantName) -> bool {
-        self.0.iter().any(|one| matches!(one, PagedRequest::Retire { participant, .. } if participant == name))
+        self.0.iter().any(|request| matches!(request, PagedRequest::Retire { participant, .. } if participant == name))
     }
-}
-
-/// What a call was about when the coordinator ended: nobody waits for it any longer, and it is done all the same.
-#[derive(Debug)]
-pub(crate) enum InterruptedRequest {
-    /// An `open`: its client, and the epoch it was given.
-    Open(ClientName, Epoch),
-    /// A `retire`.
-    Retire(ParticipantName),
 }

@@ -1,5 +1,7 @@
-//! Requests parked by `waitMs`: answered when their transaction is terminal, their participant has something to apply or a
-//! check of their group is due, and at the latest when they have waited long enough.
+//! Holds long polls (requests with `waitMs`) until their event or their deadline, like Kafka's request purgatory.
+//!
+//! Each parked request is identified by its [`Ticket`], which the server uses to route the response. This file only
+//! indexes the requests. `requests/long_polling.rs` responds to them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,112 +9,116 @@ use ratified_protocol::{ClientName, ParticipantName, TxnId};
 
 use crate::types::{Ticket, Uptime};
 
-/// Somebody who asks for the checks of a group.
+/// A poll for check-backs, in which the coordinator asks a group of producers for the outcome of prepared transactions.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct CheckPoll {
     pub(crate) group: ParticipantName,
-    /// At most so many.
+    /// The maximum number of check-backs in the response.
     pub(crate) max_checks: usize,
-    /// How long it waits for the first.
+    /// When the poll gets an empty response if no check-back has become due.
     pub(crate) deadline: Uptime,
 }
 
-/// What a parked request waits for.
+/// The event that a parked request waits for.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum WaitFor {
-    /// A terminal state.
+    /// The transaction becomes COMMITTED or ABORTED.
     Terminal {
         client: ClientName,
         txn_id: TxnId,
-        /// What the request's own step said.
+        /// The `replayed` flag for the response: whether the request repeated an earlier one.
         replayed: bool,
-        /// Whether it asked for an outcome (202 while acknowledgements are missing) or only looked (200).
+        /// If the wait times out, a commit or abort gets status 202, whereas a GET gets 200.
         is_commit_or_abort: bool,
     },
-    /// A decision numbered above `after`.
+    /// The participant has a decision to apply whose sequence number is greater than `after`.
     Decision { participant: ParticipantName, after: u64 },
-    /// A check that is due. It is looked at when the next one is, so that only a group that somebody waits for wakes anybody.
+    /// A check-back of the group becomes due. The poll is parked until that time, and check-backs have no timer of
+    /// their own. A group that is not polling therefore causes no wake-ups.
     Check(CheckPoll),
 }
 
+/// The key under which an event finds the requests that wait for it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-enum Topic {
+enum WatchKey {
     Txn(ClientName, TxnId),
     Participant(ParticipantName),
     Group(ParticipantName),
 }
 
 impl WaitFor {
-    fn topic(&self) -> Topic {
+    fn watch_key(&self) -> WatchKey {
         match self {
-            Self::Terminal { client, txn_id, .. } => Topic::Txn(client.clone(), *txn_id),
-            Self::Decision { participant, .. } => Topic::Participant(participant.clone()),
-            Self::Check(poll) => Topic::Group(poll.group.clone()),
+            Self::Terminal { client, txn_id, .. } => WatchKey::Txn(client.clone(), *txn_id),
+            Self::Decision { participant, .. } => WatchKey::Participant(participant.clone()),
+            Self::Check(poll) => WatchKey::Group(poll.group.clone()),
         }
     }
 }
 
-/// The parked requests.
+/// The parked requests. Each `take_*` method removes the requests that it returns from all three indexes.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ParkedRequests {
-    parked: BTreeMap<Ticket, (Uptime, WaitFor)>,
-    by_topic: BTreeMap<Topic, BTreeSet<Ticket>>,
+    /// Each request's deadline and the event that it waits for.
+    by_ticket: BTreeMap<Ticket, (Uptime, WaitFor)>,
+    by_watch_key: BTreeMap<WatchKey, BTreeSet<Ticket>>,
     by_deadline: BTreeSet<(Uptime, Ticket)>,
 }
 
 impl ParkedRequests {
     pub(crate) fn len(&self) -> usize {
-        self.parked.len()
+        self.by_ticket.len()
     }
 
-    pub(crate) fn park(&mut self, ticket: Ticket, until: Uptime, what: WaitFor) {
-        self.by_topic.entry(what.topic()).or_default().insert(ticket);
-        self.by_deadline.insert((until, ticket));
-        self.parked.insert(ticket, (until, what));
+    pub(crate) fn park(&mut self, ticket: Ticket, deadline: Uptime, wait_for: WaitFor) {
+        self.by_watch_key.entry(wait_for.watch_key()).or_default().insert(ticket);
+        self.by_deadline.insert((deadline, ticket));
+        self.by_ticket.insert(ticket, (deadline, wait_for));
     }
 
     pub(crate) fn next_deadline(&self) -> Option<Uptime> {
-        self.by_deadline.first().map(|(until, _)| *until)
+        self.by_deadline.first().map(|(deadline, _)| *deadline)
     }
 
+    /// Takes the request with the earliest deadline, if that deadline is `now` or earlier.
     pub(crate) fn take_expired(&mut self, now: Uptime) -> Option<(Ticket, WaitFor)> {
-        let (until, ticket) = *self.by_deadline.first()?;
-        if until > now { None } else { self.take(ticket) }
+        let (deadline, ticket) = *self.by_deadline.first()?;
+        if deadline > now { None } else { self.take(ticket) }
     }
 
     pub(crate) fn take_for_txn(&mut self, client: &ClientName, id: TxnId) -> Vec<(Ticket, WaitFor)> {
-        self.take_topic(&Topic::Txn(client.clone(), id))
+        self.take_watchers(&WatchKey::Txn(client.clone(), id))
     }
 
     pub(crate) fn take_for_participant(&mut self, name: &ParticipantName) -> Vec<(Ticket, WaitFor)> {
-        self.take_topic(&Topic::Participant(name.clone()))
+        self.take_watchers(&WatchKey::Participant(name.clone()))
     }
 
     pub(crate) fn take_for_group(&mut self, group: &ParticipantName) -> Vec<(Ticket, WaitFor)> {
-        self.take_topic(&Topic::Group(group.clone()))
+        self.take_watchers(&WatchKey::Group(group.clone()))
     }
 
-    /// Each with when it is looked at again.
+    /// Iterates over each request's deadline and the event that it waits for.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &(Uptime, WaitFor)> {
-        self.parked.values()
+        self.by_ticket.values()
     }
 
-    fn take_topic(&mut self, topic: &Topic) -> Vec<(Ticket, WaitFor)> {
-        let tickets = self.by_topic.get(topic).cloned().unwrap_or_default();
+    fn take_watchers(&mut self, key: &WatchKey) -> Vec<(Ticket, WaitFor)> {
+        let tickets = self.by_watch_key.get(key).cloned().unwrap_or_default();
         tickets.into_iter().filter_map(|ticket| self.take(ticket)).collect()
     }
 
     fn take(&mut self, ticket: Ticket) -> Option<(Ticket, WaitFor)> {
-        let (until, what) = self.parked.remove(&ticket)?;
-        self.by_deadline.remove(&(until, ticket));
-        let topic = what.topic();
-        if let Some(tickets) = self.by_topic.get_mut(&topic) {
+        let (deadline, wait_for) = self.by_ticket.remove(&ticket)?;
+        self.by_deadline.remove(&(deadline, ticket));
+        let key = wait_for.watch_key();
+        if let Some(tickets) = self.by_watch_key.get_mut(&key) {
             tickets.remove(&ticket);
             if tickets.is_empty() {
-                self.by_topic.remove(&topic);
+                self.by_watch_key.remove(&key);
             }
         }
-        Some((ticket, what))
+        Some((ticket, wait_for))
     }
 }
 
@@ -125,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn a_parked_request_is_given_back_once() {
+    fn parked_request_is_taken_only_once_by_event_or_deadline() {
         let mut waiting = ParkedRequests::default();
         let at = Uptime::from_millis;
         waiting.park(Ticket(1), at(5), decision("a"));

@@ -1,4 +1,8 @@
-//! Finds a transaction by its id: among the unfinished ones, in the preserver, or as its client's last commit.
+//! Finds a transaction by its id, and explains a miss. The lookup tries three places:
+//!
+//! 1. The client's unfinished transactions, which are undecided or await acknowledgements.
+//! 2. The preserver, which keeps the outcomes of recently finished transactions.
+//! 3. The client's last commit, which is kept even after its outcome has expired from the preserver.
 
 use ratified_protocol::{ClientName, Code, Outcome, Payload, Txn, TxnId};
 
@@ -6,14 +10,13 @@ use super::{Step, response::Rejection};
 use crate::{preserver::preserved_txn, types::Revision};
 
 impl Step<'_> {
-    /// The transaction as it stands, live or preserved.
+    /// Returns the transaction's current state, and the revision that must be durable before a response reports it.
     pub(crate) fn find_txn(&self, name: &ClientName, id: TxnId) -> Option<(Txn, Revision)> {
         let client = self.client(name)?;
         if let Some(txn) = client.unfinished().get(&id) {
             return Some((txn.view(name, id, self.now().uptime), txn.revision()));
         }
-        let payload = client.last_payload().filter(|_| client.is_last_committed(id));
-        let mut txn = if let Some(entry) = self.state().outcome(name, id) {
+        let (mut txn, revision) = if let Some(entry) = self.state().outcome(name, id) {
             (preserved_txn(name, id, entry), entry.revision)
         } else {
             let last = client.record().last_committed.filter(|last| last.txn_id == id)?;
@@ -23,11 +26,17 @@ impl Step<'_> {
             txn.end_reason = Some(last.end_reason.into());
             (txn, client.revision())
         };
-        txn.0.payload = payload.cloned().map(Payload::new);
-        Some(txn)
+        // Among finished transactions, only the last commit keeps its payload.
+        if client.is_last_committed(id) {
+            txn.payload = client.last_payload().cloned().map(Payload::new);
+        }
+        Some((txn, revision))
     }
 
-    /// Why an absent id is absent: it never began here, or nobody knows any more.
+    /// Builds the rejection for an id that was not found.
+    ///
+    /// The client's `evictedThrough` watermark is the greatest id whose outcome was removed. An id at or below it may
+    /// have committed, so it gets `OUTCOME_EXPIRED`. An id above it never began here, and gets `TXN_NOT_FOUND`.
     pub(crate) fn reject_missing(&mut self, name: &ClientName, id: TxnId) -> Rejection {
         if self.client(name).is_some_and(|client| client.may_have_evicted(id)) {
             self.stats_mut().lookup_expired += 1;
@@ -38,11 +47,8 @@ impl Step<'_> {
             self.reject(name, Code::OutcomeExpired, detail)
         } else {
             self.stats_mut().lookup_misses += 1;
-            self.reject(
-                name,
-                Code::TxnNotFound,
-                format!("transaction {id} not found; check the id, the client name and the coordinator URL"),
-            )
+            let detail = format!("transaction {id} not found; check the id, the client name and the coordinator URL");
+            self.reject(name, Code::TxnNotFound, detail)
         }
     }
 }

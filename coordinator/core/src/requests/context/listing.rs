@@ -1,4 +1,6 @@
 //! Helpers for listings: page sizes, page tokens, and skipping the names that the caller has no permission to see.
+//!
+//! The server passes each listing a [`NameSet`] called `visible`: the names and prefixes that the caller may read.
 
 use std::{borrow::Borrow, ops::Bound};
 
@@ -12,12 +14,12 @@ use crate::{
 
 const DEFAULT_PAGE_SIZE: u64 = 50;
 const MAX_PAGE_SIZE: u64 = 1000;
-/// Most entries one step looks at; a page may come out short, or empty, with a token.
+/// The maximum number of entries that one request scans. A page may therefore be short or empty and still have a token.
 pub(crate) const MAX_SCANNED: usize = 5000;
 
-/// How many items a page has that was asked for with this `pageSize`.
-pub(crate) fn page_size(asked: Option<u64>) -> usize {
-    asked.unwrap_or(DEFAULT_PAGE_SIZE).clamp(1, MAX_PAGE_SIZE) as usize
+/// Applies the default and the limits to a requested `pageSize`.
+pub(crate) fn page_size(requested: Option<u64>) -> usize {
+    requested.unwrap_or(DEFAULT_PAGE_SIZE).clamp(1, MAX_PAGE_SIZE) as usize
 }
 
 pub(crate) fn invalid_page_token() -> Rejection {
@@ -29,9 +31,15 @@ impl Page {
     pub(crate) fn size(&self) -> usize {
         page_size(self.size)
     }
+
+    /// Decodes the page token with `parse`. Returns `Ok(None)` for the first page, which has no token.
+    pub(crate) fn parse_token<T>(&self, parse: impl FnOnce(&str) -> Option<T>) -> Result<Option<T>, Rejection> {
+        let Some(token) = &self.token else { return Ok(None) };
+        parse(token).map(Some).ok_or_else(invalid_page_token)
+    }
 }
 
-/// The place of the first name with a prefix, behind the last one seen.
+/// Returns where a scan of the names with `prefix` starts. `after` is the last name of the previous page, if any.
 pub(crate) fn start_bound<'a>(prefix: &'a str, after: Option<&'a str>) -> Bound<&'a str> {
     match after {
         Some(after) if after >= prefix => Bound::Excluded(after),
@@ -39,29 +47,36 @@ pub(crate) fn start_bound<'a>(prefix: &'a str, after: Option<&'a str>) -> Bound<
     }
 }
 
-/// What the caller may be shown of the names from a place on. What lies between its ranges is not walked through: a step
-/// looks at one hidden name per range at most. `names` gives what there is in a range, in order.
+/// Iterates over the visible names, starting at `from`. `names_in` must return the existing names in a range, in order.
+///
+/// On reaching a hidden name, the scan seeks to the next visible range. It therefore reads at most one hidden name per
+/// range, however many there are.
 pub(crate) fn visible_names<'a, N: Borrow<str> + 'a, I: Iterator<Item = &'a N>>(
     visible: &NameSet,
     from: Bound<&str>,
-    names: impl Fn(NameRange<'_>) -> I,
+    names_in: impl Fn(NameRange<'_>) -> I,
 ) -> impl Iterator<Item = &'a N> {
-    let jump = move |from: Bound<&str>| visible.seek(from).map(|from| names((from, Bound::Unbounded)));
-    let mut range = jump(from);
+    // `seek` returns `None` after the last visible range, which ends the iteration.
+    let seek = move |from: Bound<&str>| visible.seek(from).map(|from| names_in((from, Bound::Unbounded)));
+    let mut names = seek(from);
     std::iter::from_fn(move || {
         loop {
-            let next = range.as_mut()?.next()?;
-            if visible.covers(next.borrow()) {
-                return Some(next);
+            let name = names.as_mut()?.next()?;
+            if visible.covers(name.borrow()) {
+                return Some(name);
             }
-            range = jump(Bound::Included(next.borrow()));
+            names = seek(Bound::Included(name.borrow()));
         }
     })
 }
 
-/// A page, and what the caller may be shown if that is not all it asked for.
-pub(crate) fn list_page<T>(items: Vec<T>, token: Option<String>, visible: Option<Vec<String>>) -> List<T> {
-    let mut list = List::new(items, token);
-    list.visible = visible;
+/// Builds one page of a listing. `visible_patterns` is set if the caller's permissions may have hidden some items.
+pub(crate) fn list_page<T>(
+    items: Vec<T>,
+    next_page_token: Option<String>,
+    visible_patterns: Option<Vec<String>>,
+) -> List<T> {
+    let mut list = List::new(items, next_page_token);
+    list.visible = visible_patterns;
     list
 }

@@ -1,7 +1,8 @@
-//! [`Step`], the context that all handlers share, and their common helpers.
+//! [`Step`], the context that all request handlers share, and their common helpers.
 //!
 //! A handler reads the state through `Step::state`. It changes the state through `Step::update`, which then logs the
-//! transitions and wakes the parked requests.
+//! transitions and wakes the long polls that wait for them. A handler does no I/O: it appends responses and log events
+//! to a list of effects, which the server carries out.
 
 mod find_txn;
 mod listing;
@@ -11,12 +12,12 @@ mod replay_decision;
 mod response;
 mod timeout_and_fencing;
 
-use ratified_protocol::{ClientName, TxnId};
+use ratified_protocol::{ClientName, MAX_WAIT_MS, TxnId};
 
 pub(crate) use self::{
     listing::{MAX_SCANNED, invalid_page_token, list_page, page_size, start_bound, visible_names},
     payload_budget::PayloadBudget,
-    response::{ListResult, Rejection, TxnResponse, TxnResult},
+    response::{Rejection, TxnResponse, TxnResult},
 };
 use crate::{
     state::{Client, State, StateEvent, Transaction},
@@ -24,10 +25,12 @@ use crate::{
     waiting::{PagedQueue, PagedRequest, ParkedRequests, WaitFor},
 };
 
-/// A step on its way.
+/// The context of one step of the state machine, which handles one request or one page of background work.
 pub(crate) struct Step<'a> {
     state: &'a mut State,
+    /// Long polls that wait for an event or their deadline.
     parked: &'a mut ParkedRequests,
+    /// Large requests that continue over several steps.
     paged: &'a mut PagedQueue,
     now: Now,
     effects: &'a mut Vec<Effect>,
@@ -35,21 +38,20 @@ pub(crate) struct Step<'a> {
 
 impl<'a> Step<'a> {
     pub(crate) const fn new(
-        book: &'a mut State,
-        waiting: &'a mut ParkedRequests,
-        pages: &'a mut PagedQueue,
+        state: &'a mut State,
+        parked: &'a mut ParkedRequests,
+        paged: &'a mut PagedQueue,
         now: Now,
-        out: &'a mut Vec<Effect>,
+        effects: &'a mut Vec<Effect>,
     ) -> Self {
-        Self { state: book, parked: waiting, paged: pages, now, effects: out }
+        Self { state, parked, paged, now, effects }
     }
 
-    /// What is known.
     pub(crate) const fn state(&self) -> &State {
         self.state
     }
 
-    /// When this step is judged.
+    /// Returns the time at which this step is evaluated. For a request, that is its arrival time.
     pub(crate) const fn now(&self) -> Now {
         self.now
     }
@@ -58,31 +60,31 @@ impl<'a> Step<'a> {
         self.state.client(name)
     }
 
+    /// Returns the transaction if it is undecided or still awaits acknowledgements.
     pub(crate) fn unfinished_txn(&self, name: &ClientName, id: TxnId) -> Option<&Transaction> {
         self.state.unfinished_txn(name, id)
     }
 
-    /// See [`State::cache_client`].
+    /// Speeds up the following lookups of this client. They are fastest with the returned copy of its name.
     pub(crate) fn cache_client(&mut self, name: &ClientName) -> ClientName {
         self.state.cache_client(name)
     }
 
-    /// The door: changes the book, and tells what came of it.
+    /// Applies `change` to the state, then handles the events that the change raised.
     pub(crate) fn update<R>(&mut self, change: impl FnOnce(&mut State) -> R) -> R {
         let result = change(self.state);
         self.dispatch_events();
         result
     }
 
-    /// Counts what is asked and answered.
     pub(crate) const fn stats_mut(&mut self) -> &mut Stats {
         self.state.stats_mut()
     }
 
-    /// Logs what has moved, and answers who waits for it.
+    /// Drains the state's events: logs each transition, and wakes the parked requests that wait for the other events.
     pub(crate) fn dispatch_events(&mut self) {
-        while let Some(news) = self.state.pop_event() {
-            let told = match news {
+        while let Some(event) = self.state.pop_event() {
+            let woken = match event {
                 StateEvent::Transition(transition) => {
                     self.effects.push(Effect::Transition(transition));
                     continue;
@@ -91,67 +93,23 @@ impl<'a> Step<'a> {
                 StateEvent::DecisionPending(participant) => self.parked.take_for_participant(&participant),
                 StateEvent::CheckDueEarlier(group) => self.parked.take_for_group(&group),
             };
-            for (ticket, what) in told {
-                self.wake_parked(ticket, &what);
+            for (ticket, wait_for) in woken {
+                self.wake_parked(ticket, &wait_for);
             }
         }
     }
 
-    /// One line in the log about an operator's act.
-    pub(crate) fn log_operator_action(&mut self, number: u64, act: AuditRecord) {
-        self.effects.push(Effect::Audit(number, Box::new(act)));
+    /// Logs an operator action. `number` is its sequence number in the audit log.
+    pub(crate) fn log_operator_action(&mut self, number: u64, record: AuditRecord) {
+        self.effects.push(Effect::Audit(number, Box::new(record)));
     }
 
-    /// One line in the log about the answer to a check.
-    pub(crate) fn log_check(&mut self, checked: CheckBackEvent) {
-        self.effects.push(Effect::Checked(Box::new(checked)));
+    /// Logs a producer's response to a check-back.
+    pub(crate) fn log_check(&mut self, event: CheckBackEvent) {
+        self.effects.push(Effect::Checked(Box::new(event)));
     }
 
-    /// A sweep has stopped at its bound.
-    pub(crate) fn sweep_again(&mut self, sweep: Sweep) {
-        let again = Effect::SweepAgain(sweep);
-        if self.effects.last() != Some(&again) {
-            self.effects.push(again);
-        }
-    }
-
-    /// Whether one more request may be parked; beyond the bound the current state is answered at once.
-    pub(crate) fn can_park(&self) -> bool {
-        self.parked.len() + self.paged.waiting_count() < self.state.limits().max_waiting
-    }
-
-    pub(crate) fn park(&mut self, ticket: Ticket, wait_ms: u64, what: WaitFor) {
-        self.park_until(ticket, self.now.uptime.plus_millis(wait_ms.min(ratified_protocol::MAX_WAIT_MS)), what);
-    }
-
-    pub(crate) fn park_until(&mut self, ticket: Ticket, until: Uptime, what: WaitFor) {
-        self.parked.park(ticket, until, what);
-    }
-
-    /// A request that has waited long enough by now.
-    pub(crate) fn take_expired_parked(&mut self, now: Uptime) -> Option<(Ticket, WaitFor)> {
-        self.parked.take_expired(now)
-    }
-
-    /// A call is not done: it will have its turn again.
-    pub(crate) fn push_paged(&mut self, rest: PagedRequest) {
-        self.paged.push(rest);
-        self.schedule_paged();
-    }
-
-    /// The call whose turn it is.
-    pub(crate) fn pop_paged(&mut self) -> Option<PagedRequest> {
-        self.paged.pop()
-    }
-
-    /// Has calls that are not done go on in a later step.
-    pub(crate) fn schedule_paged(&mut self) {
-        if !self.paged.is_empty() {
-            self.sweep_again(Sweep::Calls);
-        }
-    }
-
-    /// One line in the log about who holds a client.
+    /// Logs that a client has a new owner, or that a superseded owner was fenced.
     pub(crate) fn log_ownership(&mut self, name: &ClientName, event: OwnershipEvent) {
         let Some(client) = self.state.client(name) else { return };
         let record = client.record();
@@ -165,7 +123,57 @@ impl<'a> Step<'a> {
         self.effects.push(Effect::Ownership { after: client.revision(), ownership });
     }
 
-    /// Most entries of a page.
+    /// Schedules another step of a sweep (a background task) that has work left.
+    pub(crate) fn sweep_again(&mut self, sweep: Sweep) {
+        let effect = Effect::SweepAgain(sweep);
+        if self.effects.last() != Some(&effect) {
+            self.effects.push(effect);
+        }
+    }
+
+    /// Returns whether one more caller may wait. Parked and paged requests share the `max_waiting` limit.
+    pub(crate) fn can_park(&self) -> bool {
+        self.parked.len() + self.paged.waiting_count() < self.state.limits().max_waiting
+    }
+
+    /// Returns the deadline of a long poll that starts now, capped at the protocol's maximum wait.
+    pub(crate) fn wait_deadline(&self, wait_ms: u64) -> Uptime {
+        self.now.uptime.plus_millis(wait_ms.min(MAX_WAIT_MS))
+    }
+
+    /// Parks a request until its event occurs, for at most `wait_ms`. The caller must check [`Self::can_park`] first.
+    pub(crate) fn park(&mut self, ticket: Ticket, wait_ms: u64, wait_for: WaitFor) {
+        self.park_until(ticket, self.wait_deadline(wait_ms), wait_for);
+    }
+
+    pub(crate) fn park_until(&mut self, ticket: Ticket, deadline: Uptime, wait_for: WaitFor) {
+        self.parked.park(ticket, deadline, wait_for);
+    }
+
+    /// Removes and returns one parked request whose deadline has passed.
+    pub(crate) fn take_expired_parked(&mut self, now: Uptime) -> Option<(Ticket, WaitFor)> {
+        self.parked.take_expired(now)
+    }
+
+    /// Queues a paged request that has work left, and schedules a step to continue it.
+    pub(crate) fn push_paged(&mut self, request: PagedRequest) {
+        self.paged.push(request);
+        self.schedule_paged();
+    }
+
+    /// Removes the paged request whose turn is next.
+    pub(crate) fn pop_paged(&mut self) -> Option<PagedRequest> {
+        self.paged.pop()
+    }
+
+    /// Schedules another step if any paged request is queued.
+    pub(crate) fn schedule_paged(&mut self) {
+        if !self.paged.is_empty() {
+            self.sweep_again(Sweep::Calls);
+        }
+    }
+
+    /// Returns how many entries a paged request or compaction may process in one step.
     pub(crate) fn entries_per_step(&self) -> usize {
         self.state().limits().page.max(1)
     }

@@ -1,25 +1,29 @@
 //! Limits the total size of the payloads in one response.
+//!
+//! A payload is the opaque data that a client attaches to a transaction at prepare or commit. A response that lists
+//! many transactions omits the payloads that do not fit, and the caller can fetch those transactions one by one.
 
 use ratified_protocol::{MAX_RESPONSE_PAYLOAD_BYTES, Txn};
 
-/// What is left of the payload bytes one answer may carry.
-pub(crate) struct PayloadBudget(usize);
+pub(crate) struct PayloadBudget {
+    remaining_bytes: usize,
+}
 
 impl PayloadBudget {
     pub(crate) const fn new() -> Self {
-        Self(MAX_RESPONSE_PAYLOAD_BYTES)
+        Self { remaining_bytes: MAX_RESPONSE_PAYLOAD_BYTES }
     }
 
-    /// Counts bytes that are in the answer anyway.
+    /// Accounts for a payload that the response always includes.
     pub(crate) fn spend(&mut self, bytes: usize) {
-        self.0 = self.0.saturating_sub(bytes);
+        self.remaining_bytes = self.remaining_bytes.saturating_sub(bytes);
     }
 
-    /// Takes the payload out of a transaction when there is no room for it.
+    /// Accounts for the transaction's payload if it fits. Otherwise removes it and sets `payload_omitted`.
     pub(crate) fn spend_or_omit(&mut self, txn: &mut Txn) {
         let Some(payload) = &txn.payload else { return };
-        if payload.len() <= self.0 {
-            self.0 -= payload.len();
+        if payload.len() <= self.remaining_bytes {
+            self.remaining_bytes -= payload.len();
         } else {
             txn.payload = None;
             txn.payload_omitted = true;

@@ -1,4 +1,7 @@
 //! Checks that handlers share: the client exists and is writable, its epoch is current, and the store has space.
+//!
+//! A client is a named writer, like Kafka's transactional id. Each new owner `open`s it and gets a higher epoch, which
+//! fences the previous owner.
 
 use ratified_protocol::{ClientName, Code, Epoch};
 
@@ -6,7 +9,7 @@ use super::{Step, response::Rejection};
 use crate::{state::Client, types::OwnershipEvent};
 
 impl Step<'_> {
-    /// Refuses a client that never opened here.
+    /// Returns the client, or rejects the request if the client was never opened in this store.
     pub(crate) fn require_client(&self, name: &ClientName) -> Result<&Client, Rejection> {
         self.client(name).ok_or_else(|| {
             let detail = format!(
@@ -16,12 +19,13 @@ impl Step<'_> {
         })
     }
 
-    /// Refuses to change a client that was restored from a backup, until an operator accepts that.
+    /// Rejects a change to a client that was restored from a backup. The backup may lack the client's latest
+    /// transactions, so the client is read-only until an operator accepts that risk.
     pub(crate) fn check_accepted(&self, name: &ClientName) -> Result<(), Rejection> {
         if self.client(name).is_some_and(Client::is_awaiting_accept) { Err(self.reject_restored(name)) } else { Ok(()) }
     }
 
-    /// What is said of a client that may have done more than this store knows.
+    /// Builds the rejection for a client whose latest transactions may be missing from this restored store.
     pub(crate) fn reject_restored(&self, name: &ClientName) -> Rejection {
         let detail = format!(
             "this store was restored from a backup and lacks later transactions of {name}; nothing was changed. \
@@ -31,7 +35,8 @@ impl Step<'_> {
         self.reject(name, Code::StoreRestored, detail)
     }
 
-    /// Whether the store has room for something new; what ends something is never asked.
+    /// Rejects a new client or transaction while the store is low on space. Requests that finish existing work skip
+    /// this check.
     pub(crate) fn check_store_space(&self, name: &ClientName) -> Result<(), Rejection> {
         if !self.state.is_low_on_space() {
             return Ok(());
@@ -41,7 +46,8 @@ impl Step<'_> {
         Err(self.reject(name, Code::Overloaded, detail))
     }
 
-    /// Refuses an epoch that is not the client's current one.
+    /// Rejects the request unless it carries the client's current epoch. A match also updates when the client was last
+    /// seen. An unknown client passes, because [`Self::require_client`] checks for that.
     pub(crate) fn check_epoch(&mut self, name: &ClientName, given: Option<Epoch>) -> Result<(), Rejection> {
         let Some(current) = self.state.observe_epoch(name, given) else { return Ok(()) };
         let Some(given) = given else {
@@ -64,14 +70,14 @@ impl Step<'_> {
         Err(self.reject_fenced(name, detail, OwnershipEvent::CallFenced { given }))
     }
 
-    /// Refuses an owner that was superseded.
+    /// Counts and logs a request from a superseded owner, and builds a rejection that names the current owner.
     pub(crate) fn reject_fenced(&mut self, name: &ClientName, detail: String, event: OwnershipEvent) -> Rejection {
         self.stats_mut().fenced_calls += 1;
         self.log_ownership(name, event);
-        let mut refusal = self.reject(name, Code::Fenced, detail);
+        let mut rejection = self.reject(name, Code::Fenced, detail);
         if let Some(client) = self.client(name) {
-            refusal.problem = refusal.problem.with_owner(client.record().epoch, client.owner());
+            rejection.problem = rejection.problem.with_owner(client.record().epoch, client.owner());
         }
-        refusal
+        rejection
     }
 }

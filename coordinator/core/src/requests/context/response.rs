@@ -1,4 +1,8 @@
-//! Builds responses and rejections. Each carries the revision that must be durable before the server sends it.
+//! Builds responses and rejections, and hands them to the server.
+//!
+//! Memory is ahead of the disk, so a response may report a change that a crash would undo. Each response therefore
+//! carries a [`Revision`], the sequence number of the latest change that it depends on. The server holds the response
+//! until that revision is durable. A [`Ticket`] identifies the request that it belongs to.
 
 use ratified_protocol::{ClientName, Code, Problem, Txn, TxnId};
 
@@ -8,96 +12,119 @@ use crate::{
     types::{Answer, Effect, Revision, Success, Ticket},
 };
 
-/// A transaction, told to a caller.
+/// A successful response to a request about one transaction.
 #[derive(Debug)]
 pub(crate) struct TxnResponse {
+    /// The HTTP status: 200, 201 or 202.
     pub(crate) success: Success,
     pub(crate) txn: Txn,
-    /// The newest step the answer depends on.
     pub(crate) depends_on: Revision,
 }
 
-/// A refusal, and the newest step it depends on.
+/// An error response. It waits for its revision too, because an error such as `FENCED` also reveals state.
 #[derive(Debug)]
 pub(crate) struct Rejection {
     pub(crate) problem: Problem,
     pub(crate) depends_on: Revision,
 }
 
-/// What a call about one transaction comes to.
 pub(crate) type TxnResult = Result<TxnResponse, Rejection>;
 
-/// What a listing comes to; as any answer it leaves when the step it depends on is synced.
-pub(crate) type ListResult<T> = Result<(T, Revision), Rejection>;
-
 impl Step<'_> {
+    /// Emits a response or a rejection.
     pub(crate) fn reply(&mut self, ticket: Ticket, result: Result<(Answer, Revision), Rejection>) {
         let (answer, after) = match result {
-            Ok(told) => told,
-            Err(refusal) => (Answer::Problem(Box::new(refusal.problem)), refusal.depends_on),
+            Ok(response) => response,
+            Err(rejection) => (Answer::Problem(Box::new(rejection.problem)), rejection.depends_on),
         };
         self.effects.push(Effect::Reply { ticket, after, answer });
     }
 
-    /// Answers with what depends on everything that has happened.
+    /// Emits a response that waits until every change so far is durable.
     pub(crate) fn reply_at_latest_revision(&mut self, ticket: Ticket, answer: Answer) {
-        self.effects.push(Effect::Reply { ticket, after: self.state.revision(), answer });
+        self.effects.push(Effect::Reply { ticket, after: self.latest_revision(), answer });
+    }
+
+    /// Emits a success like [`Self::reply_at_latest_revision`]. A rejection keeps its own revision.
+    pub(crate) fn reply_result_at_latest_revision(&mut self, ticket: Ticket, result: Result<Answer, Rejection>) {
+        let revision = self.latest_revision();
+        self.reply(ticket, result.map(|answer| (answer, revision)));
     }
 
     pub(crate) fn reply_txn(&mut self, ticket: Ticket, result: TxnResult) {
-        self.reply(ticket, result.map(|told| (Answer::Txn(told.success, Box::new(told.txn)), told.depends_on)));
+        let result = result.map(|TxnResponse { success, txn, depends_on }| {
+            let answer = Answer::Txn(success, Box::new(txn));
+            (answer, depends_on)
+        });
+        self.reply(ticket, result);
     }
 
-    /// The transaction as it stands, in the answer to a call that succeeded.
-    pub(crate) fn txn_response(&mut self, name: &ClientName, id: TxnId, success: Success, replayed: bool) -> TxnResult {
-        let Some((mut txn, after)) = self.find_txn(name, id) else { return Err(self.reject_missing(name, id)) };
-        txn.replayed = replayed;
-        Ok(TxnResponse { success, txn, depends_on: after })
+    /// Builds a response with the transaction's current state.
+    pub(crate) fn txn_response(&mut self, name: &ClientName, id: TxnId, success: Success) -> TxnResult {
+        let Some((txn, revision)) = self.find_txn(name, id) else { return Err(self.reject_missing(name, id)) };
+        Ok(TxnResponse { success, txn, depends_on: revision })
     }
 
-    /// The same after a decision: 202 while acknowledgements are missing.
+    /// Builds the response to a request that had already taken effect: status 200, with the `replayed` flag set.
+    pub(crate) fn replayed_response(&mut self, name: &ClientName, id: TxnId) -> TxnResult {
+        let mut response = self.txn_response(name, id, Success::Ok)?;
+        response.txn.replayed = true;
+        Ok(response)
+    }
+
+    /// Builds the response to a new decision: status 200 if the transaction is finished, or 202 while acknowledgements
+    /// are missing.
     pub(crate) fn decision_response(&mut self, name: &ClientName, id: TxnId) -> TxnResult {
-        let mut told = self.txn_response(name, id, Success::Ok, false)?;
-        if !told.txn.state.is_terminal() {
-            told.success = Success::Accepted;
+        let mut response = self.txn_response(name, id, Success::Ok)?;
+        if !response.txn.state.is_terminal() {
+            response.success = Success::Accepted;
         }
-        Ok(told)
+        Ok(response)
     }
 
-    /// A refusal that depends on the client's newest change.
-    pub(crate) fn reject(&self, name: &ClientName, code: Code, detail: impl Into<String>) -> Rejection {
-        Rejection { problem: Problem::new(code, detail), depends_on: self.client_revision(name) }
+    /// Returns the revision of the latest change to any stored data.
+    pub(crate) const fn latest_revision(&self) -> Revision {
+        self.state().revision()
     }
 
-    /// The newest step of a client.
+    /// Returns the revision of the latest change to this client or its transactions.
     pub(crate) fn client_revision(&self, name: &ClientName) -> Revision {
         self.client(name).map_or(Revision::default(), Client::revision)
     }
 
-    /// A refusal that tells the live transaction.
+    /// Builds a rejection that depends on the client's latest change.
+    pub(crate) fn reject(&self, name: &ClientName, code: Code, detail: impl Into<String>) -> Rejection {
+        Rejection { problem: Problem::new(code, detail), depends_on: self.client_revision(name) }
+    }
+
+    /// Builds a rejection that includes the transaction, if it is unfinished.
     pub(crate) fn reject_with_txn(&self, name: &ClientName, id: TxnId, code: Code, detail: &str) -> Rejection {
-        let mut refusal = self.reject(name, code, detail);
+        let mut rejection = self.reject(name, code, detail);
         if let Some(txn) = self.unfinished_txn(name, id) {
-            refusal.problem = refusal.problem.with_txn(txn.view(name, id, self.now().uptime));
+            rejection.problem = rejection.problem.with_txn(txn.view(name, id, self.now().uptime));
         }
-        refusal
+        rejection
     }
 
-    /// Every refusal about a transaction that is there tells it, one for the epoch too.
-    pub(crate) fn attach_unfinished_txn(&self, name: &ClientName, id: TxnId, mut refusal: Rejection) -> Rejection {
-        if let Some(txn) = self.unfinished_txn(name, id).filter(|_| refusal.problem.txn.is_none()) {
-            refusal.problem = refusal.problem.with_txn(txn.view(name, id, self.now().uptime));
-            refusal.depends_on = refusal.depends_on.max(txn.revision());
+    /// Adds the unfinished transaction to a rejection that lacks it. Every rejection about an unfinished transaction
+    /// includes its state, even a rejection for a wrong epoch.
+    pub(crate) fn attach_unfinished_txn(&self, name: &ClientName, id: TxnId, mut rejection: Rejection) -> Rejection {
+        if rejection.problem.txn.is_none()
+            && let Some(txn) = self.unfinished_txn(name, id)
+        {
+            rejection.problem = rejection.problem.with_txn(txn.view(name, id, self.now().uptime));
+            rejection.depends_on = rejection.depends_on.max(txn.revision());
         }
-        refusal
+        rejection
     }
 
+    /// Builds an `INVALID_TXN_STATE` rejection that includes the transaction, even if it is finished.
     pub(crate) fn reject_invalid_state(&self, name: &ClientName, id: TxnId, detail: &str) -> Rejection {
-        let mut refusal = self.reject(name, Code::InvalidTxnState, detail);
-        if let Some((txn, after)) = self.find_txn(name, id) {
-            refusal.depends_on = refusal.depends_on.max(after);
-            refusal.problem = refusal.problem.with_txn(txn);
+        let mut rejection = self.reject(name, Code::InvalidTxnState, detail);
+        if let Some((txn, revision)) = self.find_txn(name, id) {
+            rejection.depends_on = rejection.depends_on.max(revision);
+            rejection.problem = rejection.problem.with_txn(txn);
         }
-        refusal
+        rejection
     }
 }

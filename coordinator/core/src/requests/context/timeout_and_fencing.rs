@@ -1,6 +1,7 @@
 //! Aborts stale transactions: those past their deadline, and those that an older epoch left OPEN.
 //!
-//! The first step that encounters a stale transaction aborts it, even if that step is only a GET.
+//! The first request that encounters a stale transaction aborts it, even a GET. A stale transaction therefore cannot
+//! commit just because the background cleanup (`requests/sweep.rs`) has not reached it yet.
 
 use std::ops::Bound;
 
@@ -10,14 +11,14 @@ use super::Step;
 use crate::waiting::Cursor;
 
 impl Step<'_> {
-    /// Aborts a transaction that is over: its deadline has passed, or a newer epoch than its own was opened and it is
-    /// OPEN.
+    /// Aborts the transaction if it is stale, and returns whether it did.
     pub(crate) fn abort_if_stale(&mut self, name: &ClientName, id: TxnId) -> bool {
         let Some(reason) = self.stale_reason(name, id) else { return false };
-        self.update(|book| book.decide(name, id, Outcome::Aborted, reason));
+        self.update(|state| state.decide(name, id, Outcome::Aborted, reason));
         true
     }
 
+    /// Returns why the transaction must be aborted, or `None` if it is not stale.
     fn stale_reason(&self, name: &ClientName, id: TxnId) -> Option<EndReason> {
         let client = self.client(name)?;
         let txn = client.unfinished().get(&id)?;
@@ -28,32 +29,29 @@ impl Step<'_> {
         client.has_superseded(txn).then_some(EndReason::Fenced)
     }
 
-    /// Aborts transactions of a client that are over, a page of them at most; whether there may be more.
+    /// Aborts up to `entries_per_step` stale transactions of a client. Returns whether more may remain.
     pub(crate) fn abort_some_stale(&mut self, name: &ClientName) -> bool {
         let Some(client) = self.client(name) else { return false };
-        let over = client.unfinished().keys().copied().filter(|id| self.stale_reason(name, *id).is_some());
-        let page: Vec<_> = over.take(self.entries_per_step()).collect();
+        let stale_ids = client.unfinished().keys().copied().filter(|id| self.stale_reason(name, *id).is_some());
+        let page: Vec<_> = stale_ids.take(self.entries_per_step()).collect();
         for id in &page {
             self.abort_if_stale(name, *id);
         }
         page.len() == self.entries_per_step()
     }
 
-    /// Ends what is over among the next transactions of a client. Where to go on, if there are more.
+    /// Scans up to `entries_per_step` transactions of a client, starting at `from`, and aborts the stale ones.
+    ///
+    /// Returns where to continue, or `None` if the scan reached the end.
     pub(crate) fn abort_stale_from(&mut self, name: &ClientName, from: Cursor) -> Option<Cursor> {
         let client = self.client(name)?;
-        let page: Vec<_> = client
-            .unfinished()
-            .range((from, Bound::Unbounded))
-            .map(|(id, _)| *id)
-            .take(self.entries_per_step())
-            .collect();
+        let ids = client.unfinished().range((from, Bound::Unbounded)).map(|(id, _)| *id);
+        let page: Vec<_> = ids.take(self.entries_per_step()).collect();
         for id in &page {
             self.abort_if_stale(name, *id);
         }
-        let last = *page.last()?;
-        let rest = (Bound::Excluded(last), Bound::Unbounded);
-        let is_more = self.client(name).is_some_and(|client| client.unfinished().range(rest).next().is_some());
-        is_more.then_some(Bound::Excluded(last))
+        let next = Bound::Excluded(*page.last()?);
+        let has_more = self.client(name)?.unfinished().range((next, Bound::Unbounded)).next().is_some();
+        has_more.then_some(next)
     }
 }

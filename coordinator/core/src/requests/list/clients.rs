@@ -1,21 +1,18 @@
-//! `GET /v1/clients`: lists clients by name.
+//! `GET /v1/clients`: lists clients, the named writers that own transactions, in name order.
+//!
+//! The listing includes the tombstones of forgotten clients. The page token is the last name scanned.
 
 use std::{borrow::Cow, collections::BTreeMap};
 
 use ratified_protocol::{ClientItem, ClientName, List, NameSet, Outcome, TxnState};
 
 use crate::{
-    requests::context::{MAX_SCANNED, Rejection, Step, invalid_page_token, list_page, start_bound, visible_names},
+    requests::context::{MAX_SCANNED, Rejection, Step, list_page, start_bound, visible_names},
     types::{ClientNames, Page},
 };
 
-impl Page {
-    fn client_position(&self) -> Result<Option<ClientName>, Rejection> {
-        self.token.as_deref().map(|token| token.parse().map_err(|_| invalid_page_token())).transpose()
-    }
-}
-
 impl ClientNames {
+    /// Returns the prefix that all matching names share.
     fn prefix(&self) -> Cow<'_, str> {
         match self {
             Self::All => Cow::Borrowed(""),
@@ -24,48 +21,48 @@ impl ClientNames {
         }
     }
 
-    /// Whether it is one of these, given that it begins with their prefix.
-    fn takes(&self, name: &ClientName) -> bool {
+    /// Returns whether a name that starts with [`Self::prefix`] matches. A sink's clients are named `<sink>.<digits>`.
+    fn matches(&self, name: &ClientName) -> bool {
         let Self::Of(sink) = self else { return true };
-        let slot = name.as_str().get(sink.as_str().len() + 1..).unwrap_or_default();
-        !slot.is_empty() && slot.bytes().all(|b| b.is_ascii_digit())
+        let suffix = name.as_str().get(sink.as_str().len() + 1..).unwrap_or_default();
+        !suffix.is_empty() && suffix.bytes().all(|byte| byte.is_ascii_digit())
     }
 }
 
 impl Step<'_> {
-    /// These clients, tombstones included.
+    /// Returns one page of the clients that match `filter`. `visible` holds those that the caller may see.
     pub(crate) fn list_clients(
         &self,
-        which: &ClientNames,
+        filter: &ClientNames,
         visible: &NameSet,
         page: &Page,
     ) -> Result<List<ClientItem>, Rejection> {
         let size = page.size();
-        let after = page.client_position()?;
-        let prefix = which.prefix();
-        let cut = visible.visible_patterns(&prefix);
-        let names = visible_names(visible, start_bound(&prefix, after.as_ref().map(ClientName::as_str)), |names| {
-            self.state().clients_in(names)
-        });
+        let after: Option<ClientName> = page.parse_token(|token| token.parse().ok())?;
+        let prefix = filter.prefix();
+        let visible_patterns = visible.visible_patterns(&prefix);
+        let from = start_bound(&prefix, after.as_ref().map(ClientName::as_str));
+        let names = visible_names(visible, from, |range| self.state().clients_in(range));
         let mut items = Vec::new();
-        let mut seen = None;
-        for (visits, name) in names.take_while(|name| name.as_str().starts_with(&*prefix)).enumerate() {
-            if items.len() == size || visits == MAX_SCANNED {
-                return Ok(list_page(items, seen.map(ClientName::to_string), cut));
+        let mut last_scanned = None;
+        for (scanned, name) in names.take_while(|name| name.as_str().starts_with(&*prefix)).enumerate() {
+            if items.len() == size || scanned == MAX_SCANNED {
+                return Ok(list_page(items, last_scanned.map(ClientName::to_string), visible_patterns));
             }
-            if which.takes(name) {
+            if filter.matches(name) {
                 items.push(self.client_item(name));
             }
-            seen = Some(name);
+            last_scanned = Some(name);
         }
-        Ok(list_page(items, None, cut))
+        Ok(list_page(items, None, visible_patterns))
     }
 
+    /// Summarizes a client. An unknown client, as in a dry run of `accept`, appears as one that was never opened.
     pub(crate) fn client_item(&self, name: &ClientName) -> ClientItem {
         let unopened = self.state().unopened_client();
         let client = self.client(name).unwrap_or(&unopened);
-        let live = [TxnState::Open, TxnState::Prepared, TxnState::Committing, TxnState::Aborting];
-        let mut counts: BTreeMap<_, _> = live.into_iter().zip(client.unfinished_counts()).collect();
+        let unfinished_states = [TxnState::Open, TxnState::Prepared, TxnState::Committing, TxnState::Aborting];
+        let mut counts: BTreeMap<_, _> = unfinished_states.into_iter().zip(client.unfinished_counts()).collect();
         for outcome in Outcome::ALL {
             counts.insert(outcome.terminal(), self.state().outcome_count(name, outcome));
         }

@@ -1,51 +1,62 @@
-//! `GET /v1/preserver/{client}`: lists a client's preserved outcomes. `requests/paging.rs` collects them in pages.
+//! `GET /v1/preserver/{client}`: lists a client's outcomes from the preserver, which keeps the recent ones.
+//!
+//! One response holds all of them. To avoid delaying other requests, `requests/paging.rs` collects them over several
+//! steps of the state machine.
 
-use std::ops::Bound;
+use std::{cmp::Reverse, ops::Bound};
 
 use ratified_protocol::{ClientName, PreserverAnswer};
 
 use crate::{
-    requests::context::{ListResult, Step},
-    state::Client,
-    waiting::{CollectedOutcomes, Cursor},
+    requests::context::{Rejection, Step},
+    types::{Revision, Ticket},
+    waiting::{CollectedOutcomes, Cursor, PagedRequest},
 };
 
 impl Step<'_> {
+    /// Starts the listing. It calls [`Self::collect_outcomes`] for each page, and then [`Self::outcomes_response`].
+    pub(crate) fn list_outcomes(&mut self, ticket: Ticket, client: ClientName) {
+        if let Err(rejection) = self.require_client(&client) {
+            return self.reply(ticket, Err(rejection));
+        }
+        self.run_paged(PagedRequest::ListOutcomes { ticket, client, from: Bound::Unbounded, collected: None });
+    }
+
+    /// Adds one page of outcomes to `collected`, in id order. Returns where to continue, or `None` at the end.
     pub(crate) fn collect_outcomes(
         &self,
         name: &ClientName,
         from: Cursor,
         collected: &mut CollectedOutcomes,
     ) -> Option<Cursor> {
-        let mut last = None;
-        let entries = self.state().outcomes_from(name, from).take(self.entries_per_step() + 1);
-        for (n, (id, entry)) in entries.enumerate() {
-            if n == self.entries_per_step() {
-                return last;
+        let limit = self.entries_per_step();
+        let mut next_cursor = None;
+        for (index, (id, entry)) in self.state().outcomes_from(name, from).enumerate() {
+            if index == limit {
+                return next_cursor;
             }
-            last = Some(Bound::Excluded(id));
-            // What is not terminal yet is newer than anything that is.
-            let order = entry.terminal.map_or(u64::MAX, |terminal| terminal.termination);
-            collected.push((order, self.state().preserved_outcome(id, entry)));
+            next_cursor = Some(Bound::Excluded(id));
+            // An outcome that still awaits acknowledgements sorts as newer than every finished one.
+            let finish_order = entry.terminal.map_or(u64::MAX, |record| record.termination);
+            collected.push((finish_order, self.state().preserved_outcome(id, entry)));
         }
         None
     }
 
-    /// All outcomes of a client that were collected and are still kept, newest first.
+    /// Returns the collected outcomes, newest first, and the revision that must be durable before they are sent.
     pub(crate) fn outcomes_response(
         &self,
         name: &ClientName,
         mut collected: CollectedOutcomes,
-    ) -> ListResult<PreserverAnswer> {
-        self.require_client(name)?;
-        // Somebody may have been told since that one of them is no longer known.
+    ) -> Result<(PreserverAnswer, Revision), Rejection> {
+        let client = self.require_client(name)?;
+        // An outcome may have expired since it was collected, and another response may already have reported that.
         collected.retain(|(_, outcome)| self.state().outcome(name, outcome.txn_id).is_some());
-        collected.sort_by_key(|(order, outcome)| std::cmp::Reverse((*order, outcome.txn_id)));
+        collected.sort_by_key(|(finish_order, outcome)| Reverse((*finish_order, outcome.txn_id)));
         let outcomes = collected.into_iter().map(|(_, outcome)| outcome).collect();
-        let client = self.client(name);
-        let mut answer = PreserverAnswer::new(name.clone(), self.state().limits().persist_count as u64, outcomes);
-        answer.evicted_through = client.and_then(|c| c.record().evicted_through);
-        answer.last_committed = client.and_then(Client::last_committed);
-        Ok((answer, self.client_revision(name)))
+        let mut response = PreserverAnswer::new(name.clone(), self.state().limits().persist_count as u64, outcomes);
+        response.evicted_through = client.record().evicted_through;
+        response.last_committed = client.last_committed();
+        Ok((response, client.revision()))
     }
 }

@@ -1,4 +1,8 @@
-//! `GET /v1/txns`: lists unfinished transactions or preserved outcomes, by client and id.
+//! `GET /v1/txns`: lists transactions, ordered by client and then by id.
+//!
+//! It lists unfinished transactions, unless the filter's state is COMMITTED or ABORTED. Then it lists the recent
+//! outcomes that the preserver keeps. `visible` holds the clients that the caller has permission to see.
+//! The page token is `<client>,<id>` of the last transaction scanned.
 
 use std::ops::Bound;
 
@@ -12,44 +16,47 @@ use crate::{
     types::{Page, TxnFilter, Uptime},
 };
 
-/// Separates a page token from the only transaction id to list.
-const ONLY: char = '=';
+/// Separates a page token from the id that [`Page::only_txn`] appends to it.
+const ONLY_ID_SEPARATOR: char = '=';
 
 impl Page {
     /// Narrows a listing of transactions to one id. The id travels with the token, because [`TxnFilter`] cannot gain a
     /// field without breaking its users.
     #[must_use]
     pub fn only_txn(self, id: TxnId) -> Self {
-        Self { token: Some(format!("{}{ONLY}{id}", self.token.unwrap_or_default())), ..self }
+        Self { token: Some(format!("{}{ONLY_ID_SEPARATOR}{id}", self.token.unwrap_or_default())), ..self }
     }
 
-    /// Reverses [`only_txn`](Self::only_txn).
+    /// Reverses [`only_txn`](Self::only_txn): returns the original page, and the id if one was appended.
     fn split_only_txn(&self) -> Result<(Self, Option<TxnId>), Rejection> {
-        let Some((token, id)) = self.token.as_deref().and_then(|token| token.split_once(ONLY)) else {
+        let Some((token, id)) = self.token.as_deref().and_then(|token| token.split_once(ONLY_ID_SEPARATOR)) else {
             return Ok((self.clone(), None));
         };
-        let token = Some(token.to_owned()).filter(|token| !token.is_empty());
-        Ok((Self { token, size: self.size }, Some(id.parse().map_err(|_| invalid_page_token())?)))
-    }
-
-    fn txn_position(&self) -> Result<Option<(ClientName, TxnId)>, Rejection> {
-        let parse = |token: &str| {
-            let (client, id) = token.split_once(',')?;
-            client.parse().ok().zip(id.parse().ok())
-        };
-        self.token.as_deref().map(|token| parse(token).ok_or_else(invalid_page_token)).transpose()
+        let token = if token.is_empty() { None } else { Some(token.to_owned()) };
+        let id = id.parse().map_err(|_| invalid_page_token())?;
+        Ok((Self { token, size: self.size }, Some(id)))
     }
 }
 
+/// Decodes a page token. Returns `None` if it is malformed.
+fn decode_position(token: &str) -> Option<(ClientName, TxnId)> {
+    let (client, id) = token.split_once(',')?;
+    Some((client.parse().ok()?, id.parse().ok()?))
+}
+
 impl TxnFilter {
-    /// Whether transactions of this client may match.
-    fn takes(&self, client: &ClientName) -> bool {
+    fn matches_client(&self, client: &ClientName) -> bool {
         self.client.as_ref().is_none_or(|wanted| wanted == client)
             && self.client_prefix.as_deref().is_none_or(|prefix| client.as_str().starts_with(prefix))
     }
 
-    /// What the caller may be shown, if that is not all that may match.
-    fn cut(&self, visible: &NameSet) -> Option<Vec<String>> {
+    /// Returns whether the filter selects COMMITTED or ABORTED transactions, which only the preserver has.
+    fn selects_finished(&self) -> bool {
+        self.state.is_some_and(TxnState::is_terminal)
+    }
+
+    /// Returns the name patterns that the caller may see, or `None` if its permissions cannot hide any match.
+    fn visible_patterns(&self, visible: &NameSet) -> Option<Vec<String>> {
         if self.client.as_ref().is_some_and(|client| visible.covers(client.as_str())) {
             return None;
         }
@@ -58,28 +65,29 @@ impl TxnFilter {
 }
 
 impl Step<'_> {
-    /// Transactions: live headers, or what the preserver keeps when `state` asks for a terminal one.
+    /// Returns one page of the transactions that match `filter`.
     pub(crate) fn list_txns(
         &mut self,
         filter: &TxnFilter,
         visible: &NameSet,
         page: &Page,
     ) -> Result<List<Txn>, Rejection> {
-        let (page, only) = page.split_only_txn()?;
+        let (page, only_id) = page.split_only_txn()?;
         let size = page.size();
-        let cut = filter.cut(visible);
-        let mut position = page.txn_position()?;
-        if position.as_ref().is_some_and(|(client, _)| !filter.takes(client)) {
+        let visible_patterns = filter.visible_patterns(visible);
+        let mut position = page.parse_token(decode_position)?;
+        // Such a token belongs to a listing with another filter.
+        if position.as_ref().is_some_and(|(client, _)| !filter.matches_client(client)) {
             return Err(invalid_page_token());
         }
         let mut items = Vec::new();
         let mut budget = PayloadBudget::new();
         for _ in 0..MAX_SCANNED {
-            let Some((client, id)) = self.next_candidate(filter, only, visible, position.as_ref()) else {
-                return Ok(list_page(items, None, cut));
+            let Some((client, id)) = self.next_candidate(filter, only_id, visible, position.as_ref()) else {
+                return Ok(list_page(items, None, visible_patterns));
             };
             self.abort_if_stale(&client, id);
-            if let Some(mut txn) = self.matching(filter, &client, id) {
+            if let Some(mut txn) = self.txn_if_matching(filter, &client, id) {
                 if items.len() == size {
                     break;
                 }
@@ -89,82 +97,87 @@ impl Step<'_> {
             position = Some((client, id));
         }
         let token = position.map(|(client, id)| format!("{client},{id}"));
-        Ok(list_page(items, token, cut))
+        Ok(list_page(items, token, visible_patterns))
     }
 
-    /// The first transaction behind the position that may match.
+    /// Returns the first transaction after `position` whose client matches. Its state and age are not checked yet.
     fn next_candidate(
         &self,
         filter: &TxnFilter,
-        only: Option<TxnId>,
+        only_id: Option<TxnId>,
         visible: &NameSet,
         position: Option<&(ClientName, TxnId)>,
     ) -> Option<(ClientName, TxnId)> {
+        // Continue within the same client. Its name may come from the caller's token, so check the permission.
         if let Some((client, id)) = position
             && visible.covers(client.as_str())
-            && let Some(next) = self.next_id(filter, only, client, Some(*id))
+            && let Some(next) = self.next_id(filter, only_id, client, Some(*id))
         {
             return Some((client.clone(), next));
         }
-        let after = position.map(|(client, _)| client);
+
+        // Move on to the next client.
+        let previous_client = position.map(|(client, _)| client);
         let client = match &filter.client {
+            // The filter names one client, so there is no next client after it.
             Some(client) => {
-                let may_match = after.is_none() && filter.takes(client) && visible.covers(client.as_str());
-                Some(client).filter(|_| may_match)?
+                if previous_client.is_some() || !filter.matches_client(client) || !visible.covers(client.as_str()) {
+                    return None;
+                }
+                client
             }
             None => {
                 let prefix = filter.client_prefix.as_deref().unwrap_or_default();
-                let first = |names: NameRange<'_>| {
-                    let book = self.state();
-                    let name = if wants_ended(filter) {
-                        book.first_client_with_outcomes(names)
+                let first_client_in = |range: NameRange<'_>| {
+                    let name = if filter.selects_finished() {
+                        self.state().first_client_with_outcomes(range)
                     } else {
-                        book.first_client_with_unfinished(names)
+                        self.state().first_client_with_unfinished(range)
                     };
                     name.into_iter()
                 };
-                visible_names(visible, start_bound(prefix, after.map(ClientName::as_str)), first)
-                    .next()
-                    .filter(|name| name.as_str().starts_with(prefix))?
+                let from = start_bound(prefix, previous_client.map(ClientName::as_str));
+                visible_names(visible, from, first_client_in).next().filter(|name| name.as_str().starts_with(prefix))?
             }
         };
-        Some((client.clone(), self.next_id(filter, only, client, None)?))
+        let id = self.next_id(filter, only_id, client, None)?;
+        Some((client.clone(), id))
     }
 
+    /// Returns the client's next transaction id to scan. `after` is `None` at the start of the client.
     fn next_id(
         &self,
         filter: &TxnFilter,
-        only: Option<TxnId>,
+        only_id: Option<TxnId>,
         client: &ClientName,
         after: Option<TxnId>,
     ) -> Option<TxnId> {
-        if only.is_some() {
-            // One visit per client, whether or not it has this transaction.
-            return only.filter(|_| after < only);
+        if let Some(only_id) = only_id {
+            // The scan tries this id once for each client, whether or not the client has such a transaction.
+            let is_scanned = after.is_some_and(|after| after >= only_id);
+            return if is_scanned { None } else { Some(only_id) };
         }
         let range = (after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
-        if wants_ended(filter) {
+        if filter.selects_finished() {
             self.state().first_outcome_id(client, range)
         } else {
             self.client(client)?.unfinished().range(range).next().map(|(id, _)| *id)
         }
     }
 
-    fn matching(&self, filter: &TxnFilter, name: &ClientName, id: TxnId) -> Option<Txn> {
-        let old_enough =
-            |since: Uptime| filter.older_than_ms.is_none_or(|age| self.now().uptime.millis_since(since) >= age);
-        if wants_ended(filter) {
+    /// Returns the transaction if its state and age match. The age counts from its end if it has finished, and
+    /// otherwise from its `begin`.
+    fn txn_if_matching(&self, filter: &TxnFilter, name: &ClientName, id: TxnId) -> Option<Txn> {
+        let now = self.now().uptime;
+        let is_old_enough = |since: Uptime| filter.older_than_ms.is_none_or(|age| now.millis_since(since) >= age);
+        if filter.selects_finished() {
             let entry = self.state().outcome(name, id)?;
             let ended = entry.terminal?.ended;
-            let wanted = Some(entry.outcome.terminal()) == filter.state && old_enough(ended);
-            return self.find_txn(name, id).filter(|_| wanted).map(|(txn, _)| txn);
+            let is_match = Some(entry.outcome.terminal()) == filter.state && is_old_enough(ended);
+            return if is_match { self.find_txn(name, id).map(|(txn, _)| txn) } else { None };
         }
         let txn = self.unfinished_txn(name, id)?;
-        let wanted = filter.state.is_none_or(|state| state == txn.state()) && old_enough(txn.record().begun);
-        wanted.then(|| txn.view(name, id, self.now().uptime))
+        let is_match = filter.state.is_none_or(|state| state == txn.state()) && is_old_enough(txn.record().begun);
+        is_match.then(|| txn.view(name, id, now))
     }
-}
-
-fn wants_ended(filter: &TxnFilter) -> bool {
-    filter.state.is_some_and(TxnState::is_terminal)
 }

@@ -1,4 +1,7 @@
-//! accept: a client of a restored backup goes on.
+//! `accept`: an operator lets a client resume after the store was restored from a backup.
+//!
+//! The backup may lack the client's latest commits, so resuming could duplicate output. A restored client is therefore
+//! read-only until an operator accepts that risk.
 
 use ratified_protocol::{ClientItem, ClientName, OperatorActionKind, SubjectState};
 
@@ -9,34 +12,33 @@ use crate::{
 };
 
 impl Step<'_> {
-    /// Lets a client go on in a store that was restored from a backup, whether the backup knew it or not. In any other store
-    /// there is nothing to accept.
-    pub(super) fn accept(&mut self, name: &ClientName, operate: &OperatorRequest) -> Result<ClientItem, Rejection> {
-        if self.state().lineage().stores().is_empty() {
+    /// Makes the client writable, and creates it if the backup lacks it. In a store that was never restored, the client
+    /// must exist and nothing changes.
+    pub(super) fn accept(&mut self, name: &ClientName, request: &OperatorRequest) -> Result<ClientItem, Rejection> {
+        if !self.is_restored_store() {
             self.require_client(name)?;
         }
-        let tried = self.apply_or_preview(operate, self.plan_accept(name), |book| book.accept_client(name))?;
+        let plan = self.plan_accept(name);
+        let preview = self.apply_or_preview(request, plan, |state| state.accept_client(name))?;
         let mut item = self.client_item(name);
-        item.dry_run = tried;
+        item.dry_run = preview;
         Ok(item)
+    }
+
+    /// Returns whether the store has a lineage: earlier stores from whose backups it was restored.
+    fn is_restored_store(&self) -> bool {
+        !self.state().lineage().stores().is_empty()
     }
 
     fn plan_accept(&self, name: &ClientName) -> ActionPlan {
         let client = self.client(name);
         let affected = client.map_or(0, |client| client.unfinished().len() as u64);
-        let is_done = self.state().lineage().stores().is_empty()
-            || client.is_some_and(|client| client.record().origin == Origin::Accepted);
-        let (before, means) = if is_done {
-            (SubjectState::Accepted, consequences::NO_CHANGE.to_owned())
-        } else {
+        let is_accepted = client.is_some_and(|client| client.record().origin == Origin::Accepted);
+        let (before, consequence) = if self.is_restored_store() && !is_accepted {
             (SubjectState::Restored, consequences::ACCEPT.to_owned())
+        } else {
+            (SubjectState::Accepted, consequences::NO_CHANGE.to_owned())
         };
-        ActionPlan {
-            kind: OperatorActionKind::Accept,
-            before,
-            after: SubjectState::Accepted,
-            affected,
-            consequence: means,
-        }
+        ActionPlan { kind: OperatorActionKind::Accept, before, after: SubjectState::Accepted, affected, consequence }
     }
 }

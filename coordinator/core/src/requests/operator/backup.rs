@@ -5,20 +5,23 @@ use ratified_protocol::{AuditItem, Feed, OperatorActionKind, SubjectState};
 use super::ActionPlan;
 use crate::{
     requests::context::{Rejection, Step},
-    types::{OperatorRequest, Revision},
+    types::OperatorRequest,
 };
 
 impl Step<'_> {
-    /// Records that a backup is begun. Tells how far the records go, and none of them.
-    pub(super) fn record_backup(
-        &mut self,
-        operate: &OperatorRequest,
-    ) -> Result<(Feed<AuditItem>, Revision), Rejection> {
-        let (before, after) = (SubjectState::Active, SubjectState::BackedUp);
-        let judged =
-            ActionPlan { kind: OperatorActionKind::Backup, before, after, affected: 0, consequence: String::new() };
-        self.apply_or_preview(operate, judged, |_| {})?;
+    /// Appends the audit record. Returns an empty audit feed whose cursor is the number of the newest record.
+    pub(super) fn record_backup(&mut self, request: &OperatorRequest) -> Result<Feed<AuditItem>, Rejection> {
+        let plan = ActionPlan {
+            kind: OperatorActionKind::Backup,
+            before: SubjectState::Active,
+            after: SubjectState::BackedUp,
+            affected: 0,
+            consequence: String::new(),
+        };
+        // The audit record is the only change.
+        self.apply_or_preview(request, plan, |_| {})?;
         let newest = self.state().audit_numbers().end.saturating_sub(1);
-        Ok((Feed::new(Vec::new(), newest.to_string(), false), self.latest_revision()))
+        let has_gap = false;
+        Ok(Feed::new(Vec::new(), newest.to_string(), has_gap))
     }
 }

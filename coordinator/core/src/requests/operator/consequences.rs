@@ -1,20 +1,27 @@
-//! What acts and choices do to a job, worded once for every tool.
+//! The sentences that explain to an operator how an action affects a job.
+//!
+//! Dry runs and the list of stuck transactions return them, so the CLI and the dashboard show the same wording.
+//! Two kinds of transaction need their own sentences:
+//!
+//! - A *direct commit* is decided by a sink's own commit, which writes a marker there. The coordinator only records it.
+//! - A *half message* stays invisible until its producer's local transaction commits. The coordinator can request that
+//!   outcome from any producer in the same group, which is called a check-back.
 
 use ratified_protocol::{CheckpointId, Outcome, ParticipantName, TxnState};
 
-/// Names that a sentence lists before it only counts the rest.
+/// The maximum number of participants that a sentence names.
 const MAX_LISTED: usize = 3;
 
-/// What resolving a transaction does. `members`: who has to apply the outcome.
+/// Describes forcing the outcome of an ordinary transaction, which its `participants` must then apply.
 pub(super) fn resolve(
     outcome: Outcome,
     state: TxnState,
     checkpoint: Option<CheckpointId>,
-    members: &[ParticipantName],
+    participants: &[ParticipantName],
 ) -> String {
     match (outcome, state) {
         (Outcome::Committed, _) => {
-            let who = if members.is_empty() { "the job".to_owned() } else { list(members) };
+            let who = if participants.is_empty() { "the job".to_owned() } else { join_names(participants) };
             format!("its data becomes visible once the commit is applied by {who}, which must be running")
         }
         (Outcome::Aborted, TxnState::Open) => {
@@ -31,7 +38,7 @@ pub(super) fn resolve(
     }
 }
 
-/// What forcing the outcome of a direct commit does.
+/// Describes forcing the outcome of a direct commit.
 pub(super) fn force_direct_commit(outcome: Outcome, sink: &str) -> String {
     let contradiction = if outcome == Outcome::Committed { "has not committed" } else { "has committed" };
     format!(
@@ -40,7 +47,7 @@ pub(super) fn force_direct_commit(outcome: Outcome, sink: &str) -> String {
     )
 }
 
-/// What starting the job does to a direct commit that it has not settled.
+/// Describes starting a job that has not yet read the outcome of its direct commit from the sink.
 pub(super) fn start_job_for_direct_commit(state: TxnState, sink: &str) -> String {
     match state {
         TxnState::Prepared => format!(
@@ -52,52 +59,52 @@ pub(super) fn start_job_for_direct_commit(state: TxnState, sink: &str) -> String
     }
 }
 
-/// What retiring participants does to a direct commit.
+/// Describes retiring participants that a direct commit waits for.
 pub(super) fn retire_from_direct_commit(names: &[ParticipantName], sink: &str) -> String {
     format!(
         "the transaction stops waiting for {}. This neither commits nor undoes it in {sink}. Possible data loss: data \
          staged in the job's other sinks is never published or cleaned up. New transactions cannot use a retired participant",
-        list(names)
+        join_names(names)
     )
 }
 
-/// What aborting does to what a group is asked for.
+/// Describes aborting a half message.
 pub(super) fn discard_half_message(group: &ParticipantName) -> String {
     format!("the message is discarded even if the local transaction of {group} committed; check that transaction first")
 }
 
-/// What starting an instance of the group does that is asked for the outcome.
+/// Describes starting a producer that can respond to a half message's check-back.
 pub(super) fn start_check_back_group(group: &ParticipantName) -> String {
     format!("start any instance of {group}: it checks the local transaction and reports the outcome")
 }
 
-/// What starting the job, or a participant, does.
-pub(super) fn start_job(state: TxnState, missing: &[ParticipantName]) -> String {
+/// Describes starting the job of an undecided transaction, or the participants that a decided one waits for.
+pub(super) fn start_job(state: TxnState, missing_acks: &[ParticipantName]) -> String {
     match state {
         TxnState::Open => "on restart the job aborts the transaction and rewrites its records".to_owned(),
         TxnState::Prepared => "on restart the job finishes the transaction; nothing is lost or duplicated".to_owned(),
-        _ => format!("start {} to apply and acknowledge the outcome", list(missing)),
+        _ => format!("start {} to apply and acknowledge the outcome", join_names(missing_acks)),
     }
 }
 
-/// What retiring participants does; to how many transactions, if it is not about one.
+/// Describes retiring participants. `transactions` is the number affected, or `None` for one specific transaction.
 pub(super) fn retire(names: &[ParticipantName], transactions: Option<u64>) -> String {
-    let whose = list(names);
+    let participants = join_names(names);
     let waits = match transactions {
         None => "the transaction stops waiting".to_owned(),
         Some(1) => "1 unfinished transaction stops waiting".to_owned(),
         Some(count) => format!("{count} unfinished transactions stop waiting"),
     };
     format!(
-        "{waits} for {whose}. Possible data loss: data staged there is never published or cleaned up. New \
+        "{waits} for {participants}. Possible data loss: data staged there is never published or cleaned up. New \
          transactions cannot use a retired participant"
     )
 }
 
-/// What taking a participant back does.
+/// Describes reinstating a retired participant.
 pub(super) const REINSTATE: &str = "new transactions can use the participant again; it does not rejoin earlier ones";
 
-/// What forgetting a client does.
+/// Describes deleting the history of a client that has this many retained outcomes.
 pub(super) fn forget(outcomes: u64) -> String {
     format!(
         "{outcomes} retained outcomes and the client's last position are permanently deleted; a job that reuses \
@@ -105,13 +112,15 @@ pub(super) fn forget(outcomes: u64) -> String {
     )
 }
 
-/// What accepting a client of a backup does.
+/// Describes accepting a client that was restored from a backup.
 pub(super) const ACCEPT: &str = "the job resumes from its position in the backup, so output written since the \
      backup may be duplicated; check the sink's contents first";
-/// What there is to say when there is nothing left to do.
+
+/// Describes an action that has already taken effect.
 pub(super) const NO_CHANGE: &str = "no change: already in that state";
 
-fn list(names: &[ParticipantName]) -> String {
+/// Formats names as "a, b, c and 2 more".
+fn join_names(names: &[ParticipantName]) -> String {
     let shown: Vec<_> = names.iter().take(MAX_LISTED).map(ParticipantName::as_str).collect();
     let rest = names.len().saturating_sub(MAX_LISTED);
     match rest {

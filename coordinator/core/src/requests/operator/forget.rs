@@ -1,4 +1,9 @@
-//! forget: a client that will never come back.
+//! `forget`: an operator deletes the history of a client (a named writer) that will not be used again.
+//!
+//! 1. The client's timed-out and fenced transactions are aborted, over several steps if needed (`requests/paging.rs`).
+//! 2. The request is rejected if any transaction is still unfinished.
+//! 3. The client's outcomes and its last commit are deleted. A tombstone remains forever, so that no epoch is reused
+//!    and no old transaction id can begin again.
 
 use ratified_protocol::{ClientItem, ClientName, Code, OperatorActionKind, Outcome, SubjectState};
 
@@ -10,56 +15,57 @@ use crate::{
 };
 
 impl Step<'_> {
-    /// Drops what is kept about a client without unfinished transactions; the tombstone stays for ever, so that no
-    /// epoch is reused and no old id begins again. What is over by itself is ended first, page by page.
-    pub(super) fn forget(&mut self, ticket: Ticket, name: &ClientName, operate: &OperatorRequest) {
-        match self.require_client(name).map(drop).and_then(|()| self.check_accepted(name)) {
-            Ok(()) => {
-                let (client, operate) = (name.clone(), Box::new(operate.clone()));
-                self.run_paged(PagedRequest::Forget { ticket: Some(ticket), client, operate });
-            }
-            Err(refusal) => self.reply(ticket, Err(refusal)),
+    pub(super) fn forget(&mut self, ticket: Ticket, name: &ClientName, request: &OperatorRequest) {
+        match self.require_client(name).and_then(|_| self.check_accepted(name)) {
+            // This aborts the stale transactions, and then calls `finish_forget`.
+            Ok(()) => self.run_paged(PagedRequest::Forget {
+                ticket: Some(ticket),
+                client: name.clone(),
+                request: Box::new(request.clone()),
+            }),
+            Err(rejection) => self.reply(ticket, Err(rejection)),
         }
     }
 
-    /// The same, once nothing is left of the client that is over by itself.
+    /// Deletes the client's history, or previews the deletion in a dry run.
     pub(crate) fn finish_forget(
         &mut self,
         name: &ClientName,
-        operate: &OperatorRequest,
+        request: &OperatorRequest,
     ) -> Result<ClientItem, Rejection> {
-        let unfinished = self.client(name).map_or(0, |c| c.unfinished().len());
-        if unfinished > 0 {
-            let is_direct =
-                self.client(name).is_some_and(|c| c.unfinished().values().any(|txn| deciding_sink_name(txn).is_some()));
-            let remedy = if is_direct { "start the job once to settle them" } else { "resolve them first" };
-            let detail = format!(
-                "{name} has {unfinished} unfinished transactions; list them with `ratify show {name}` and {remedy}"
-            );
-            return Err(self.reject(name, Code::ClientBusy, detail));
-        }
-        let tried = self.apply_or_preview(operate, self.plan_forget(name), |book| {
-            book.forget_client(name);
+        self.check_nothing_unfinished(name)?;
+        let plan = self.plan_forget(name);
+        let preview = self.apply_or_preview(request, plan, |state| {
+            state.forget_client(name);
         })?;
         let mut item = self.client_item(name);
-        item.dry_run = tried;
+        item.dry_run = preview;
         Ok(item)
+    }
+
+    fn check_nothing_unfinished(&self, name: &ClientName) -> Result<(), Rejection> {
+        let Some(client) = self.client(name) else { return Ok(()) };
+        let unfinished = client.unfinished().len();
+        if unfinished == 0 {
+            return Ok(());
+        }
+        // In a direct commit, a sink's own commit decides the outcome. An operator's `resolve` could contradict it.
+        let has_direct_commit = client.unfinished().values().any(|txn| deciding_sink_name(txn).is_some());
+        let remedy = if has_direct_commit { "start the job once to settle them" } else { "resolve them first" };
+        let detail = format!(
+            "{name} has {unfinished} unfinished transactions; list them with `ratify show {name}` and {remedy}"
+        );
+        Err(self.reject(name, Code::ClientBusy, detail))
     }
 
     fn plan_forget(&self, name: &ClientName) -> ActionPlan {
         let is_forgotten = self.client(name).is_some_and(|client| client.record().forgotten);
         let affected = Outcome::ALL.into_iter().map(|outcome| self.state().outcome_count(name, outcome)).sum();
-        let (before, means) = if is_forgotten {
+        let (before, consequence) = if is_forgotten {
             (SubjectState::Forgotten, consequences::NO_CHANGE.to_owned())
         } else {
             (SubjectState::Known, consequences::forget(affected))
         };
-        ActionPlan {
-            kind: OperatorActionKind::Forget,
-            before,
-            after: SubjectState::Forgotten,
-            affected,
-            consequence: means,
-        }
+        ActionPlan { kind: OperatorActionKind::Forget, before, after: SubjectState::Forgotten, affected, consequence }
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! 1. The action's handler validates the request and builds an [`ActionPlan`].
 //! 2. A dry run returns that plan as a preview, and changes nothing.
-//! 3. Otherwise the change and its audit record, which says who acted and why, are written in one batch.
+//! 3. Otherwise the change is written atomically with an audit record of who requested it and why.
 //!
 //! `consequences.rs` has the sentences that explain each action to the operator.
 
@@ -20,123 +20,122 @@ use ratified_protocol::{Code, OperatorActionKind, ParticipantName, Preview, Prob
 use super::context::{Rejection, Step};
 use crate::{
     state::State,
-    types::{Answer, AuditRecord, OperatorAction, OperatorRequest, Revision, SubjectRecord, Ticket},
+    types::{Answer, AuditRecord, OperatorAction, OperatorRequest, SubjectRecord, Ticket},
 };
 
-/// What retiring a participant does that is in so many unfinished transactions: for those who add up what several partitions
-/// say.
+/// Describes the effect of retiring a participant that has this many unfinished transactions.
+///
+/// A server with several partitions uses it to describe the total of their counts.
 pub fn describe_retirement(name: &ParticipantName, transactions: u64) -> String {
     consequences::retire(std::slice::from_ref(name), Some(transactions))
 }
 
-/// What an act comes to: where its subject stands, and where it will.
+/// The effect that an action would have on its subject: a transaction, a client, a participant or the store.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct ActionPlan {
     kind: OperatorActionKind,
     before: SubjectState,
     after: SubjectState,
-    /// How many transactions or outcomes it concerns.
+    /// The number of transactions or outcomes that the action affects.
     affected: u64,
-    /// What it does to the job.
+    /// A sentence that explains to the operator how the action affects the job.
     consequence: String,
 }
 
 impl ActionPlan {
-    /// Whether there is anything left to do.
+    /// Returns `false` if the subject is already in the target state, as it is when an action is retried.
     fn has_effect(&self) -> bool {
         self.before != self.after
     }
 
-    fn preview(self) -> Box<Preview> {
+    fn into_preview(self) -> Box<Preview> {
         Box::new(Preview::new(self.kind, self.before, self.after, self.affected, self.consequence))
     }
 }
 
 impl Step<'_> {
-    /// An operator's call.
-    pub(crate) fn dispatch_operator_action(&mut self, ticket: Ticket, operate: &OperatorRequest) {
-        match &operate.act {
+    /// Passes an operator action to its handler. `retire` and `forget` may take several steps, so they send their own
+    /// responses.
+    pub(crate) fn dispatch_operator_action(&mut self, ticket: Ticket, request: &OperatorRequest) {
+        match &request.act {
             OperatorAction::Resolve { client, txn_id, outcome, if_state } => {
-                let result = self.resolve(client, *txn_id, (*outcome, *if_state), operate);
+                let result = self.run_txn_call(client, *txn_id, |step, client| {
+                    step.resolve(client, *txn_id, *outcome, *if_state, request)
+                });
                 self.reply_txn(ticket, result);
             }
-            OperatorAction::Retire(participant) => self.retire(ticket, participant, operate),
+            OperatorAction::Retire(participant) => self.retire(ticket, participant, request),
             OperatorAction::Reinstate(participant) => {
-                let result = self.reinstate(participant, operate);
-                let after = self.state().revision();
-                self.reply(ticket, result.map(|answer| (Answer::Participant(answer), after)));
+                let result = self.reinstate(participant, request);
+                self.reply_result_at_latest_revision(ticket, result.map(Answer::Participant));
             }
             OperatorAction::Accept(client) => {
-                let result = self.accept(client, operate);
-                let after = self.state().revision();
-                self.reply(ticket, result.map(|item| (Answer::Client(Box::new(item)), after)));
+                let result = self.accept(client, request);
+                self.reply_result_at_latest_revision(ticket, result.map(|item| Answer::Client(Box::new(item))));
             }
-            OperatorAction::Forget(client) => self.forget(ticket, client, operate),
+            OperatorAction::Forget(client) => self.forget(ticket, client, request),
             OperatorAction::Backup(_) => {
-                let result = self.record_backup(operate);
-                self.reply(ticket, result.map(|(record, after)| (Answer::Audit(record), after)));
+                let result = self.record_backup(request);
+                self.reply_result_at_latest_revision(ticket, result.map(Answer::Audit));
             }
         }
     }
 
-    /// Does what was judged, with its record, if there is anything to do. If it is only tried, this says what it would do.
+    /// Returns the plan's preview if the request is a dry run. Otherwise audits the action, applies `change` and
+    /// returns `None`. An action without effect is neither audited nor applied.
     fn apply_or_preview(
         &mut self,
-        operate: &OperatorRequest,
-        judged: ActionPlan,
+        request: &OperatorRequest,
+        plan: ActionPlan,
         change: impl FnOnce(&mut State),
     ) -> Result<Option<Box<Preview>>, Rejection> {
-        if judged.has_effect() {
+        // A dry run is checked too, so that it fails whenever the real action would.
+        if plan.has_effect() {
             self.check_audit_capacity()?;
         }
-        if operate.is_dry_run {
-            return Ok(Some(judged.preview()));
+        if request.is_dry_run {
+            return Ok(Some(plan.into_preview()));
         }
-        if judged.has_effect() {
-            self.record_action(operate, &judged);
+        if plan.has_effect() {
+            self.record_action(request, &plan);
             self.update(change);
         }
         Ok(None)
     }
 
-    /// The revision of an answer that depends on everything that has happened.
-    pub(super) const fn latest_revision(&self) -> Revision {
-        self.state().revision()
-    }
-
-    /// Refuses an act for which no record can make room.
+    /// Rejects the action if the audit log is full and its oldest record is too recent to remove.
     fn check_audit_capacity(&self) -> Result<(), Rejection> {
         if self.state().has_audit_capacity() {
             return Ok(());
         }
-        let most = self.state().limits().max_audit_records;
+        let limit = self.state().limits().max_audit_records;
         let detail = format!(
-            "the audit log is full: {most} actions were recorded in the last 24 hours; raise \
+            "the audit log is full: {limit} actions were recorded in the last 24 hours; raise \
                  max_audit_records or retry later"
         );
         Err(Rejection { problem: Problem::new(Code::Overloaded, detail), depends_on: self.latest_revision() })
     }
 
-    /// Records an act in the batch of what it changes. The caller must have asked whether there is room.
-    fn record_action(&mut self, operate: &OperatorRequest, judged: &ActionPlan) {
-        let act = AuditRecord {
+    /// Appends the action to the audit log and logs it. The caller must have checked the audit log's capacity.
+    fn record_action(&mut self, request: &OperatorRequest, plan: &ActionPlan) {
+        let record = AuditRecord {
             time: self.now().wall,
             at: self.state().uptime(),
-            act: judged.kind,
-            subject: subject(&operate.act),
-            by: operate.by.clone(),
-            reason: operate.reason.clone(),
-            before: judged.before,
-            after: judged.after,
-            affected: judged.affected,
+            act: plan.kind,
+            subject: subject_of(&request.act),
+            by: request.by.clone(),
+            reason: request.reason.clone(),
+            before: plan.before,
+            after: plan.after,
+            affected: plan.affected,
         };
-        let number = self.update(|book| book.append_audit_record(act.clone()));
-        self.log_operator_action(number, act);
+        let number = self.update(|state| state.append_audit_record(record.clone()));
+        self.log_operator_action(number, record);
     }
 }
 
-fn subject(act: &OperatorAction) -> SubjectRecord {
-    match act {
+fn subject_of(action: &OperatorAction) -> SubjectRecord {
+    match action {
         OperatorAction::Resolve { client, txn_id, .. } => SubjectRecord::Transaction(client.clone(), *txn_id),
         OperatorAction::Retire(name) | OperatorAction::Reinstate(name) => SubjectRecord::Participant(name.clone()),
         OperatorAction::Forget(client) | OperatorAction::Accept(client) => SubjectRecord::Client(client.clone()),

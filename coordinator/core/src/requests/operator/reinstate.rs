@@ -1,4 +1,6 @@
-//! `reinstate`: allows new transactions to use a retired participant again.
+//! `reinstate`: an operator allows new transactions to use a participant again, after `retire` declared it gone.
+//!
+//! The participant does not rejoin the transactions from which `retire` removed it.
 
 use ratified_protocol::{OperatorActionKind, ParticipantAnswer, ParticipantName};
 
@@ -8,15 +10,16 @@ use crate::{
 };
 
 impl Step<'_> {
-    /// Takes a retired participant back; transactions it was dropped from stay as they are.
     pub(super) fn reinstate(
         &mut self,
         name: &ParticipantName,
-        operate: &OperatorRequest,
+        request: &OperatorRequest,
     ) -> Result<ParticipantAnswer, Rejection> {
-        let record = ParticipantRecord { retired: false, reason: operate.reason.clone() };
-        let judged = self.plan_participant_action(name, OperatorActionKind::Reinstate);
-        let tried = self.apply_or_preview(operate, judged, |book| book.set_participant(name, record))?;
-        Ok(self.participant_response_with_preview(name, tried))
+        let record = ParticipantRecord { retired: false, reason: request.reason.clone() };
+        let plan = self.plan_participant_action(name, OperatorActionKind::Reinstate);
+        let preview = self.apply_or_preview(request, plan, |state| state.set_participant(name, record))?;
+        let mut response = self.participant_response(name);
+        response.dry_run = preview;
+        Ok(response)
     }
 }

@@ -1,4 +1,6 @@
-//! resolve: an operator's decision, by the same outcome table as a client's.
+//! `resolve`: an operator forces the outcome of an undecided transaction.
+//!
+//! It needs no epoch. As with a client's commit or abort, repeating a decision succeeds and reversing one is rejected.
 
 use ratified_protocol::{
     ClientName, Code, EndReason, OperatorActionKind, Outcome, ParticipantName, TxnId, TxnState, deciding_sink,
@@ -13,50 +15,47 @@ use crate::{
 
 const MAX_SINK_NAME_BYTES: usize = 200;
 
-/// What is asked for, and in which state only.
-type Asked = (Outcome, Option<TxnState>);
-
 impl Step<'_> {
-    /// Decides a transaction, whoever holds its client.
+    /// Decides the transaction, or previews the decision in a dry run.
+    ///
+    /// `if_state` is the state that the operator saw. It guards against a change since then.
     pub(super) fn resolve(
         &mut self,
         name: &ClientName,
         id: TxnId,
-        asked: Asked,
-        operate: &OperatorRequest,
+        outcome: Outcome,
+        if_state: Option<TxnState>,
+        request: &OperatorRequest,
     ) -> TxnResult {
-        self.run_txn_call(name, id, |step, name| step.resolve_settled(name, id, asked, operate))
-    }
-
-    fn resolve_settled(&mut self, name: &ClientName, id: TxnId, asked: Asked, operate: &OperatorRequest) -> TxnResult {
-        let outcome = asked.0;
-        if let Some(mut told) = self.replay_decision(name, id, outcome)? {
-            if operate.is_dry_run {
-                told.success = Success::Ok;
-                told.txn.dry_run = told.txn.state.known().map(|state| repeated(state).preview());
+        if let Some(mut response) = self.replay_decision(name, id, outcome)? {
+            if request.is_dry_run {
+                response.success = Success::Ok;
+                response.txn.dry_run = response.txn.state.known().map(|state| no_change_plan(state).into_preview());
             }
-            return Ok(told);
+            return Ok(response);
         }
         self.check_accepted(name)?;
-        let judged = self.plan_resolve(name, id, asked)?;
-        let decide = |book: &mut State| book.decide(name, id, outcome, EndReason::Operator);
-        let tried = self.apply_or_preview(operate, judged, decide)?;
-        if tried.is_none() {
+        let plan = self.plan_resolve(name, id, outcome, if_state)?;
+        let decide = |state: &mut State| state.decide(name, id, outcome, EndReason::Operator);
+        let Some(preview) = self.apply_or_preview(request, plan, decide)? else {
             return self.decision_response(name, id);
-        }
-        let mut told = self.txn_response(name, id, Success::Ok, false)?;
-        told.txn.dry_run = tried;
-        Ok(told)
+        };
+        let mut response = self.txn_response(name, id, Success::Ok)?;
+        response.txn.dry_run = Some(preview);
+        Ok(response)
     }
 
-    /// What the decision would make of an undecided transaction.
-    fn plan_resolve(&self, name: &ClientName, id: TxnId, (outcome, if_state): Asked) -> Result<ActionPlan, Rejection> {
+    /// Checks that the undecided transaction may get this outcome, and describes the effect.
+    fn plan_resolve(
+        &self,
+        name: &ClientName,
+        id: TxnId,
+        outcome: Outcome,
+        if_state: Option<TxnState>,
+    ) -> Result<ActionPlan, Rejection> {
         let Some(txn) = self.unfinished_txn(name, id) else {
-            return Err(self.reject(
-                name,
-                Code::TxnNotFound,
-                format!("transaction {id} not found; check the id and the client name"),
-            ));
+            let detail = format!("transaction {id} not found; check the id and the client name");
+            return Err(self.reject(name, Code::TxnNotFound, detail));
         };
         let state = txn.state();
         if let Some(expected) = if_state.filter(|expected| *expected != state) {
@@ -69,36 +68,49 @@ impl Step<'_> {
             let detail = "cannot commit an OPEN transaction because its data was never flushed; abort it instead";
             return Err(self.reject_with_txn(name, id, Code::TxnNotPrepared, detail));
         }
-        let members: Vec<ParticipantName> = txn.active_participants().cloned().collect();
-        let after = if members.is_empty() { outcome.terminal() } else { outcome.ending() };
-        let means = decision_consequence(txn, outcome, &members);
+        let participants: Vec<ParticipantName> = txn.active_participants().cloned().collect();
+        // With participants, the transaction stays COMMITTING or ABORTING until they acknowledge.
+        let next_state = if participants.is_empty() { outcome.terminal() } else { outcome.ending() };
         Ok(ActionPlan {
             kind: OperatorActionKind::Resolve,
             before: state.into(),
-            after: after.into(),
+            after: next_state.into(),
             affected: 1,
-            consequence: means,
+            consequence: decision_consequence(txn, outcome, &participants),
         })
     }
 }
 
-/// What a decision does to the job of an undecided transaction.
-pub(super) fn decision_consequence(txn: &Transaction, outcome: Outcome, members: &[ParticipantName]) -> String {
-    let asked = txn.record().check_back.as_ref().filter(|_| outcome == Outcome::Aborted);
-    match (asked, deciding_sink_name(txn)) {
-        (Some(asked), _) => consequences::discard_half_message(&asked.group),
-        (None, Some(sink)) => consequences::force_direct_commit(outcome, sink),
-        (None, None) => consequences::resolve(outcome, txn.state(), txn.record().checkpoint_id, members),
+/// Describes to the operator how forcing this outcome affects the transaction's job.
+pub(super) fn decision_consequence(txn: &Transaction, outcome: Outcome, participants: &[ParticipantName]) -> String {
+    if outcome == Outcome::Aborted
+        && let Some(check_back) = &txn.record().check_back
+    {
+        return consequences::discard_half_message(&check_back.group);
+    }
+    match deciding_sink_name(txn) {
+        Some(sink) => consequences::force_direct_commit(outcome, sink),
+        None => consequences::resolve(outcome, txn.state(), txn.record().checkpoint_id, participants),
     }
 }
 
-/// The sink that decides a direct commit. The name is cut, since any client can send a payload.
+/// Returns the sink's name if the transaction is a *direct commit*: one that the sink's own commit decides, while the
+/// coordinator only records the outcome.
+///
+/// The name comes from the payload, which any client can set, so it is truncated at a character boundary.
 pub(super) fn deciding_sink_name(txn: &Transaction) -> Option<&str> {
     let name = deciding_sink(txn.payload()?)?;
-    (0..=name.len().min(MAX_SINK_NAME_BYTES)).rev().find_map(|end| name.get(..end))
+    let max_len = name.len().min(MAX_SINK_NAME_BYTES);
+    (0..=max_len).rev().find_map(|len| name.get(..len))
 }
 
-fn repeated(state: TxnState) -> ActionPlan {
-    let (before, means) = (state.into(), consequences::NO_CHANGE.to_owned());
-    ActionPlan { kind: OperatorActionKind::Resolve, before, after: before, affected: 0, consequence: means }
+/// Returns the plan for a transaction that already has the requested outcome.
+fn no_change_plan(state: TxnState) -> ActionPlan {
+    ActionPlan {
+        kind: OperatorActionKind::Resolve,
+        before: state.into(),
+        after: state.into(),
+        affected: 0,
+        consequence: consequences::NO_CHANGE.to_owned(),
+    }
 }

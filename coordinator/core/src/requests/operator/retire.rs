@@ -1,87 +1,77 @@
-//! `retire`: declares that a participant is gone, so that no transaction waits for its acknowledgement.
+//! `retire`: an operator declares that a participant, such as a sink, is permanently gone.
+//!
+//! 1. The participant is marked as retired, so that no new transaction can use it.
+//! 2. It is removed from its unfinished transactions, which stop waiting for its acknowledgement. This may take several
+//!    steps (`requests/paging.rs`), and the response follows the last one.
 
-use ratified_protocol::{
-    ClientName, OperatorActionKind, ParticipantAnswer, ParticipantName, Preview, SubjectState, TxnId,
-};
+use ratified_protocol::{ClientName, OperatorActionKind, ParticipantAnswer, ParticipantName, SubjectState, TxnId};
 
 use super::{ActionPlan, consequences};
 use crate::{
-    requests::context::{Rejection, Step},
+    requests::context::Step,
     types::{Answer, OperatorRequest, ParticipantRecord, Ticket},
     waiting::PagedRequest,
 };
 
 impl Step<'_> {
-    /// Declares a vanished participant gone: nothing waits for it any more, and nothing new may name it.
-    ///
-    /// What it takes part in it has still to leave, page by page; the answer leaves after the last one.
-    pub(super) fn retire(&mut self, ticket: Ticket, name: &ParticipantName, operate: &OperatorRequest) {
-        match self.begin_retirement(name, operate) {
-            Ok(Some(answer)) => self.reply_at_latest_revision(ticket, Answer::Participant(answer)),
+    pub(super) fn retire(&mut self, ticket: Ticket, name: &ParticipantName, request: &OperatorRequest) {
+        let record = ParticipantRecord { retired: true, reason: request.reason.clone() };
+        let plan = self.plan_participant_action(name, OperatorActionKind::Retire);
+        match self.apply_or_preview(request, plan, |state| state.set_participant(name, record)) {
+            Ok(Some(preview)) => {
+                let mut response = self.participant_response(name);
+                response.dry_run = Some(preview);
+                self.reply_at_latest_revision(ticket, Answer::Participant(response));
+            }
+            // This calls `retire_next_page` until it is done, and then responds.
             Ok(None) => self.run_paged(PagedRequest::Retire { ticket: Some(ticket), participant: name.clone() }),
-            Err(refusal) => self.reply(ticket, Err(refusal)),
+            Err(rejection) => self.reply(ticket, Err(rejection)),
         }
     }
 
-    /// The answer, if that is all.
-    fn begin_retirement(
-        &mut self,
-        name: &ParticipantName,
-        operate: &OperatorRequest,
-    ) -> Result<Option<ParticipantAnswer>, Rejection> {
-        let record = ParticipantRecord { retired: true, reason: operate.reason.clone() };
-        let judged = self.plan_participant_action(name, OperatorActionKind::Retire);
-        let tried = self.apply_or_preview(operate, judged, |book| book.set_participant(name, record))?;
-        Ok(tried.is_some().then(|| self.participant_response_with_preview(name, tried)))
-    }
-
+    /// Describes the effect of retiring or reinstating a participant.
     pub(super) fn plan_participant_action(&self, name: &ParticipantName, kind: OperatorActionKind) -> ActionPlan {
-        let standing = |is_retired| if is_retired { SubjectState::Retired } else { SubjectState::Active };
-        let before = standing(self.state().is_retired(name));
-        let after = standing(kind == OperatorActionKind::Retire);
-        let affected = if kind == OperatorActionKind::Retire { self.state().membership_count(name) as u64 } else { 0 };
-        let means = match kind {
-            _ if before == after => consequences::NO_CHANGE.to_owned(),
-            OperatorActionKind::Retire => consequences::retire(std::slice::from_ref(name), Some(affected)),
-            _ => consequences::REINSTATE.to_owned(),
+        let is_retiring = kind == OperatorActionKind::Retire;
+        let before = if self.state().is_retired(name) { SubjectState::Retired } else { SubjectState::Active };
+        let after = if is_retiring { SubjectState::Retired } else { SubjectState::Active };
+        let affected = if is_retiring { self.state().membership_count(name) as u64 } else { 0 };
+        let consequence = if before == after {
+            consequences::NO_CHANGE.to_owned()
+        } else if is_retiring {
+            consequences::retire(std::slice::from_ref(name), Some(affected))
+        } else {
+            consequences::REINSTATE.to_owned()
         };
-        ActionPlan { kind, before, after, affected, consequence: means }
+        ActionPlan { kind, before, after, affected, consequence }
     }
 
-    pub(super) fn participant_response_with_preview(
-        &self,
-        name: &ParticipantName,
-        tried: Option<Box<Preview>>,
-    ) -> ParticipantAnswer {
-        let mut answer = self.participant_response(name);
-        answer.dry_run = tried;
-        answer
-    }
-
-    /// A retired participant leaves some of the transactions it takes part in; whether there are more. One that was
-    /// reinstated meanwhile stays in those that are left.
+    /// Removes a retired participant from one page of its transactions. Returns whether more remain.
+    ///
+    /// If an operator reinstates the participant between pages, it stays in the remaining transactions.
     pub(crate) fn retire_next_page(&mut self, name: &ParticipantName) -> bool {
         for _ in 0..self.entries_per_step() {
             if !self.state().is_retired(name) {
                 return false;
             }
             let Some((client, id)) = self.state().first_membership(name) else { return false };
-            self.drop_participant(name, &client, id);
+            self.remove_participant_from_txn(name, &client, id);
         }
         self.state().is_retired(name) && self.state().first_membership(name).is_some()
     }
 
-    fn drop_participant(&mut self, name: &ParticipantName, client: &ClientName, id: TxnId) {
-        let left = self.update(|book| book.update_txn(client, id, |txn| txn.retire_participant(name)));
-        if left.is_none() {
-            // One bad entry must never stop the rest.
-            self.update(|book| book.drop_stray_membership(name, client, id));
+    fn remove_participant_from_txn(&mut self, name: &ParticipantName, client: &ClientName, id: TxnId) {
+        let updated = self.update(|state| state.update_txn(client, id, |txn| txn.retire_participant(name)));
+        if updated.is_none() {
+            // Only a bug leaves an index entry without a transaction. Drop it, so that it cannot block the others.
+            self.update(|state| state.drop_stray_membership(name, client, id));
         }
     }
 
+    /// Builds the response to `retire` or `reinstate` from the participant's current record.
     pub(crate) fn participant_response(&self, name: &ParticipantName) -> ParticipantAnswer {
         let record = self.state().participant(name);
-        let reason = record.and_then(|r| r.reason.clone()).map(String::from);
-        ParticipantAnswer::new(name.clone(), record.is_some_and(|r| r.retired), reason)
+        let is_retired = record.is_some_and(|record| record.retired);
+        let reason = record.and_then(|record| record.reason.clone()).map(String::from);
+        ParticipantAnswer::new(name.clone(), is_retired, reason)
     }
 }

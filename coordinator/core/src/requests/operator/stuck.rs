@@ -1,4 +1,7 @@
-//! What is unfinished, the longest first: who holds it, what it waits for, and what can be done.
+//! `GET /v1/stuck`: lists unfinished transactions for an operator, the longest waiting first.
+//!
+//! Each item shows the transaction's owner, what it waits for, and the operator's choices with their consequences.
+//! The scan follows an index of [`TimedTxn`] keys: (waiting since, client, transaction id).
 
 use std::ops::Bound;
 
@@ -12,57 +15,64 @@ use super::{
     resolve::{deciding_sink_name, decision_consequence},
 };
 use crate::{
-    requests::context::{MAX_SCANNED, Rejection, Step, invalid_page_token, list_page, page_size},
+    requests::context::{MAX_SCANNED, Rejection, Step, list_page},
     state::{TimedTxn, Transaction},
     types::{Page, StuckFilter, Uptime},
 };
 
 impl Step<'_> {
-    /// Unfinished transactions by how long they have been in their state.
+    /// Returns one page of stuck transactions. `visible` holds the clients that the caller has permission to see.
     pub(crate) fn list_stuck(
         &mut self,
         filter: &StuckFilter,
         visible: &NameSet,
         page: &Page,
     ) -> Result<List<StuckItem>, Rejection> {
-        let (size, cut) = (page_size(page.size), visible.visible_patterns(&filter.client_prefix));
-        let place = page.token.as_deref().map(|token| parse(token).ok_or_else(invalid_page_token)).transpose()?;
-        let mut place = place.unwrap_or(Bound::Unbounded);
+        let size = page.size();
+        let visible_patterns = visible.visible_patterns(&filter.client_prefix);
+        let mut position = page.parse_token(decode_position)?.unwrap_or(Bound::Unbounded);
+        let now = self.now().uptime;
         let mut items = Vec::new();
         for _ in 0..MAX_SCANNED {
-            let now = self.now().uptime;
-            let next = self.state().next_oldest_unfinished(place.as_ref());
+            let next = self.state().next_oldest_unfinished(position.as_ref());
+            // The index is ordered by age, so the first transaction that is too recent ends the listing.
             let Some((since, name, id)) = next.filter(|(since, ..)| now.millis_since(*since) >= filter.older_than_ms)
             else {
-                return Ok(list_page(items, None, cut));
+                return Ok(list_page(items, None, visible_patterns));
             };
             if !visible.covers(name.as_str()) {
-                place = behind_hidden(visible, since, &name);
+                position = skip_hidden_client(visible, since, &name);
                 continue;
             }
-            // One that is over by itself is not stuck.
-            if name.as_str().starts_with(&filter.client_prefix) && !self.abort_if_stale(&name, id) {
-                if items.len() == size {
-                    break;
+            if name.as_str().starts_with(&filter.client_prefix) {
+                // A transaction that has timed out or been fenced needs no operator, so it is aborted instead.
+                let was_aborted = self.abort_if_stale(&name, id);
+                if !was_aborted {
+                    if items.len() == size {
+                        break;
+                    }
+                    items.extend(self.stuck_item(since, &name, id));
                 }
-                items.extend(self.stuck_item(since, &name, id));
             }
-            place = Bound::Excluded((since, name, id));
+            position = Bound::Excluded((since, name, id));
         }
-        Ok(list_page(items, token(&place), cut))
+        Ok(list_page(items, encode_position(&position), visible_patterns))
     }
 
     fn stuck_item(&self, since: Uptime, name: &ClientName, id: TxnId) -> Option<StuckItem> {
-        let (now, client) = (self.now().uptime, self.client(name)?);
+        let now = self.now().uptime;
+        let client = self.client(name)?;
         let txn = client.unfinished().get(&id)?;
         let mut view = txn.view(name, id, now);
-        view.payload_omitted = view.payload.take().is_some();
-        let missing: Vec<_> = txn.missing_acks().cloned().collect();
+        view.payload_omitted = view.payload.is_some();
+        view.payload = None;
+        let missing_acks: Vec<_> = txn.missing_acks().cloned().collect();
         let (mut waits_for, choices) = if client.is_awaiting_accept() {
+            // The client was restored from a backup, and is read-only until an operator accepts it.
             let accept = Choice::new(ChoiceKind::Accept, consequences::ACCEPT.to_owned());
             (WaitsFor::new(WaitsForKind::Accept, Vec::new()), vec![accept])
         } else {
-            (waits_for(txn, &missing), choices(txn, &missing))
+            (waits_for(txn, &missing_acks), choices(txn, &missing_acks))
         };
         waits_for.deciding_sink = deciding_sink_name(txn).map(str::to_owned);
         let mut item = StuckItem::new(view, now.millis_since(since), waits_for, choices);
@@ -73,63 +83,76 @@ impl Step<'_> {
     }
 }
 
-fn waits_for(txn: &Transaction, missing: &[ParticipantName]) -> WaitsFor {
+fn waits_for(txn: &Transaction, missing_acks: &[ParticipantName]) -> WaitsFor {
     match txn.state() {
         TxnState::Open => WaitsFor::new(WaitsForKind::Job, Vec::new()),
         TxnState::Prepared if txn.record().check_back.is_some() => WaitsFor::new(WaitsForKind::Check, Vec::new()),
         TxnState::Prepared => WaitsFor::new(WaitsForKind::JobCommit, Vec::new()),
-        _ => WaitsFor::new(WaitsForKind::Acks, missing.to_vec()),
+        _ => WaitsFor::new(WaitsForKind::Acks, missing_acks.to_vec()),
     }
 }
 
-/// What can be done, the best first: whoever owns the transaction ends it without loss.
-fn choices(txn: &Transaction, missing: &[ParticipantName]) -> Vec<Choice> {
-    let members: Vec<_> = txn.active_participants().cloned().collect();
-    let asked = txn.record().check_back.as_ref().filter(|_| txn.state() == TxnState::Prepared);
-    let decider = deciding_sink_name(txn);
-    let is_settled = txn.record().decision.as_ref().is_some_and(|decision| decision.reason != EndReason::Operator);
-    let start = match (asked, decider) {
-        (Some(asked), _) => consequences::start_check_back_group(&asked.group),
-        (None, Some(sink)) if !is_settled => consequences::start_job_for_direct_commit(txn.state(), sink),
-        (None, _) => consequences::start_job(txn.state(), missing),
-    };
-    let start = Choice::new(ChoiceKind::StartJob, start);
-    let abort = || Choice::new(ChoiceKind::Abort, decision_consequence(txn, Outcome::Aborted, &members));
-    let commit = || Choice::new(ChoiceKind::Commit, decision_consequence(txn, Outcome::Committed, &members));
+/// Returns the operator's choices, the safest first. That is always to start the transaction's job, because the job
+/// finishes the transaction without losing data.
+fn choices(txn: &Transaction, missing_acks: &[ParticipantName]) -> Vec<Choice> {
+    let participants: Vec<_> = txn.active_participants().cloned().collect();
+    let start = Choice::new(ChoiceKind::StartJob, start_consequence(txn, missing_acks));
+    let abort = || Choice::new(ChoiceKind::Abort, decision_consequence(txn, Outcome::Aborted, &participants));
+    let commit = || Choice::new(ChoiceKind::Commit, decision_consequence(txn, Outcome::Committed, &participants));
     match txn.state() {
         TxnState::Open => vec![start, abort()],
         TxnState::Prepared => vec![start, commit(), abort()],
+        // The transaction is decided. The only alternative is to stop waiting for its participants.
         _ => {
-            let retire = decider.map_or_else(
-                || consequences::retire(missing, None),
-                |sink| consequences::retire_from_direct_commit(missing, sink),
-            );
-            vec![start, Choice::new(ChoiceKind::Retire, retire)]
+            let consequence = match deciding_sink_name(txn) {
+                Some(sink) => consequences::retire_from_direct_commit(missing_acks, sink),
+                None => consequences::retire(missing_acks, None),
+            };
+            vec![start, Choice::new(ChoiceKind::Retire, consequence)]
         }
     }
 }
 
-/// The first place behind a hidden name where one may be that is not: what a token names must not be hidden.
-fn behind_hidden(visible: &NameSet, since: Uptime, hidden: &ClientName) -> Bound<TimedTxn> {
-    let next = match visible.seek(Bound::Included(hidden.as_str())) {
+/// Describes what happens to the transaction when the process that it waits for starts again.
+fn start_consequence(txn: &Transaction, missing_acks: &[ParticipantName]) -> String {
+    if txn.state() == TxnState::Prepared
+        && let Some(check_back) = &txn.record().check_back
+    {
+        return consequences::start_check_back_group(&check_back.group);
+    }
+    // In a direct commit, a sink's own commit decides the outcome. The job has yet to read that outcome from the sink
+    // if the coordinator has no decision, or only one that an operator forced.
+    let is_settled = txn.record().decision.as_ref().is_some_and(|decision| decision.reason != EndReason::Operator);
+    match deciding_sink_name(txn) {
+        Some(sink) if !is_settled => consequences::start_job_for_direct_commit(txn.state(), sink),
+        _ => consequences::start_job(txn.state(), missing_acks),
+    }
+}
+
+/// Returns the next position at which a visible client can appear: the next visible name with the same `since`, or else
+/// the next millisecond. The position may become a page token, so it must not contain the hidden name.
+fn skip_hidden_client(visible: &NameSet, since: Uptime, hidden: &ClientName) -> Bound<TimedTxn> {
+    let next_visible: Option<ClientName> = match visible.seek(Bound::Included(hidden.as_str())) {
         Some(Bound::Included(name)) => name.parse().ok(),
         _ => None,
     };
-    let (since, name) =
-        next.map_or_else(|| (since.plus_millis(1), ClientName::first()), |name: ClientName| (since, name));
-    Bound::Included((since, name, TxnId::FIRST))
+    match next_visible {
+        Some(name) => Bound::Included((since, name, TxnId::FIRST)),
+        None => Bound::Included((since.plus_millis(1), ClientName::first(), TxnId::FIRST)),
+    }
 }
 
-/// A place as text: behind a transaction, or from a name on.
-fn token(place: &Bound<TimedTxn>) -> Option<String> {
-    match place {
+/// Encodes a page token. `<since>,<client>` resumes at that client, and `<since>,<client>,<id>` after that transaction.
+fn encode_position(position: &Bound<TimedTxn>) -> Option<String> {
+    match position {
         Bound::Unbounded => None,
         Bound::Included((since, name, _)) => Some(format!("{},{name}", since.as_millis())),
         Bound::Excluded((since, name, id)) => Some(format!("{},{name},{id}", since.as_millis())),
     }
 }
 
-fn parse(token: &str) -> Option<Bound<TimedTxn>> {
+/// Reverses [`encode_position`]. Returns `None` if the token is malformed.
+fn decode_position(token: &str) -> Option<Bound<TimedTxn>> {
     let (since, rest) = token.split_once(',')?;
     let since = Uptime::from_millis(since.parse().ok()?);
     match rest.split_once(',') {

@@ -1,16 +1,19 @@
-//! `get`: returns the current state or the outcome of a transaction.
+//! `get`: returns the current state of a transaction, or its outcome if it has finished. It needs no epoch.
 
 use ratified_protocol::{ClientName, TxnId};
 
 use crate::{
-    requests::context::{Step, TxnResponse, TxnResult},
+    requests::context::{Step, TxnResult},
     types::Success,
 };
 
 impl Step<'_> {
     pub(super) fn get(&mut self, name: &ClientName, id: TxnId) -> TxnResult {
-        let Some((txn, after)) = self.find_txn(name, id) else { return Err(self.reject_missing(name, id)) };
-        self.stats_mut().lookup_hits += u64::from(txn.state.is_terminal());
-        Ok(TxnResponse { success: Success::Ok, txn, depends_on: after })
+        let response = self.txn_response(name, id, Success::Ok)?;
+        // This metric counts the outcomes that were still retained when a caller needed them.
+        if response.txn.state.is_terminal() {
+            self.stats_mut().lookup_hits += 1;
+        }
+        Ok(response)
     }
 }

@@ -1,4 +1,6 @@
-//! `keep-alive`: restarts the timeout of an OPEN transaction.
+//! `keep-alive`: restarts the timeout of an OPEN transaction. It has no effect on a PREPARED one.
+//!
+//! The new deadline is kept in memory only, because a restart gives every transaction a full timeout anyway.
 
 use ratified_protocol::{ClientName, EpochRequest, Outcome, TxnId, TxnState};
 
@@ -8,16 +10,16 @@ use crate::{
 };
 
 impl Step<'_> {
-    /// `keep-alive`: renews begin's timeout, in memory only.
     pub(super) fn keep_alive(&mut self, name: &ClientName, id: TxnId, request: EpochRequest) -> TxnResult {
-        if let Some(told) = self.replay_decision(name, id, Outcome::Committed)? {
-            return Ok(TxnResponse { success: Success::Ok, ..told });
+        // A late keep-alive succeeds if the transaction has committed, and is rejected if it has aborted.
+        if let Some(response) = self.replay_decision(name, id, Outcome::Committed)? {
+            return Ok(TxnResponse { success: Success::Ok, ..response });
         }
         self.check_epoch(name, request.epoch)?;
         let now = self.now().uptime;
         if self.unfinished_txn(name, id).is_some_and(|txn| txn.state() == TxnState::Open) {
-            self.update(|book| book.update_txn(name, id, |txn| txn.renew_deadline(now)));
+            self.update(|state| state.update_txn(name, id, |txn| txn.renew_deadline(now)));
         }
-        self.txn_response(name, id, Success::Ok, false)
+        self.txn_response(name, id, Success::Ok)
     }
 }
