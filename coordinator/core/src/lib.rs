@@ -1,22 +1,24 @@
 //! The transaction state machine of the Ratified coordinator.
 //!
-//! It decides every rule of the protocol, and is deterministic: the same inputs give the same effects. It does no I/O.
-//! The server passes in the time with each [`Input`], and gets writes and responses back as [`Effect`]s.
+//! It implements every rule of the protocol, and is deterministic: the same inputs give the same effects. It does no
+//! I/O. The server passes in the time with each [`Input`], and gets writes and responses back as [`Effect`]s.
 //!
-//! Start with [`Recovery`], which builds a [`StateMachine`] from stored records.
+//! Start with [`Recovery`], which builds a [`StateMachine`] from stored records. A *step* processes one input in
+//! memory. A *batch* is a series of steps whose changes are written atomically. Each step that changes stored data gets
+//! the next [`Revision`], and each response names the revision that must be durable before the server sends it.
 //!
 //! # The path of a commit
 //!
-//! A *client* is a named writer, like Kafka's transactional id. A *participant* applies a decision and acknowledges it.
-//! The *preserver* keeps recent outcomes, so that a retried commit gets its outcome instead of "not found". The
-//! sequence follows Pulsar's PIP-255, and every step is idempotent.
+//! A *client* is a named writer, like Kafka's transactional id. A *participant*, such as a sink, applies a decision and
+//! acknowledges it. The *preserver* keeps recent outcomes, so that a retried commit gets its outcome instead of "not
+//! found". The sequence follows Pulsar's PIP-255, and every stage is idempotent.
 //!
 //! 1. Dispatch. [`StateMachine::step`] passes the request to its handler (`requests/txn/commit.rs`).
 //! 2. Replay. If the transaction is already decided, the handler returns that outcome and changes nothing
 //!    (`requests/context/replay_decision.rs`, `preserver/lookup.rs`).
-//! 3. Decide. Record the decision (`COMMITTING` or `ABORTING`) and the client's last commit
+//! 3. Decide. The state records the decision (`COMMITTING` or `ABORTING`) and the client's last commit
 //!    (`state/transaction_updates.rs`). No response reports a decision before it is durable.
-//! 4. Preserve. Add the outcome to the preserver in memory, where lookups find it (`preserver/mod.rs`).
+//! 4. Preserve. The preserver adds the outcome in memory, where lookups find it (`preserver/mod.rs`).
 //! 5. Notify. Participants poll for the decision and acknowledge it (`requests/poll_decisions.rs`,
 //!    `requests/txn/ack.rs`).
 //! 6. Write. [`StateMachine::seal`] writes the fully acknowledged outcomes, once per client and batch. Only then does
@@ -25,8 +27,8 @@
 //! 8. Expire. Later, a *sweep*, which is a periodic cleanup, removes the outcome by age or by count
 //!    (`requests/sweep.rs`, `preserver/expiry.rs`).
 //!
-//! Without participants, steps 3 to 7 take one atomic batch and one sync. After a restart, a decided transaction
-//! resumes at step 4 (`state/load.rs`).
+//! Without participants, stages 3 to 7 take one atomic batch and one sync. After a restart, a decided transaction
+//! resumes at stage 4 (`state/load.rs`).
 //!
 //! # Time
 //!
@@ -34,8 +36,8 @@
 //! downtime therefore have no effect. A request is evaluated at its arrival time, and a sweep at that of the oldest
 //! queued request. Sweeps run in the same state machine as requests, so a race with a commit has one winner.
 //!
-//! Each step does bounded work. A sweep handles 256 entries per step. Sweeps and large `open` or `retire` requests run
-//! in pages between other requests. They take effect from the first page, and resume after a restart.
+//! Each step does bounded work. A sweep handles up to 256 entries per step. Sweeps and large `open` or `retire`
+//! requests run in pages between other requests. They take effect from the first page, and resume after a restart.
 
 // A module imports only from the rows below its own.
 //

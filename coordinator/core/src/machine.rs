@@ -1,4 +1,7 @@
-//! The state machine: the only way anything changes.
+//! [`StateMachine`], the crate's entry point. Every change to the coordinator's state passes through its `step`.
+//!
+//! An input is a request or a sweep (a periodic cleanup). The handlers in `requests/` process it, and append writes,
+//! responses and log events to a list of effects, which the server carries out.
 
 use crate::{
     requests::Step,
@@ -7,22 +10,26 @@ use crate::{
     waiting::{InterruptedRequest, PagedQueue, ParkedRequests},
 };
 
-/// The state machine: all that the coordinator knows, and all rules by which it changes.
+/// The coordinator's state, and the rules by which it changes.
 ///
-/// A batch is any number of [`StateMachine::step`]s and one [`StateMachine::seal`]. The shell writes what `seal` gives as one
-/// atomic batch, and lets replies go only when the revision they depend on is synced.
+/// A batch is any number of calls to [`StateMachine::step`], followed by one call to [`StateMachine::seal`]. The server
+/// writes the batch's changes atomically. It sends each response only after the [`Revision`] that the response depends
+/// on is synced.
 #[derive(Debug, Clone)]
 pub struct StateMachine {
     state: State,
+    /// Long polls that wait for an event or their deadline.
     parked: ParkedRequests,
-    /// Calls that take several steps.
+    /// Large requests that continue over several steps.
     paged: PagedQueue,
 }
 
 impl StateMachine {
-    /// Goes on from what was recovered; and what has to be written before anything is served.
-    pub(crate) fn resume(book: State, half_done: Vec<InterruptedRequest>) -> (Self, Vec<Effect>) {
-        let mut machine = Self { state: book, parked: ParkedRequests::default(), paged: PagedQueue::resume(half_done) };
+    /// Builds the machine from the recovered state, and requeues the requests that the restart interrupted.
+    ///
+    /// Also returns the effects of recovery. The server must write them before it serves any request.
+    pub(crate) fn resume(state: State, interrupted: Vec<InterruptedRequest>) -> (Self, Vec<Effect>) {
+        let mut machine = Self { state, parked: ParkedRequests::default(), paged: PagedQueue::resume(interrupted) };
         let mut effects = Vec::new();
         let now = machine.state.now();
         machine.new_step(now, &mut effects).dispatch_events();
@@ -30,85 +37,88 @@ impl StateMachine {
         (machine, effects)
     }
 
-    /// Carries out one input and appends what the shell has to do. Memory is ahead of the disk until the batch that
-    /// [`StateMachine::seal`] ends is synced.
-    pub fn step(&mut self, now: Now, input: Input, out: &mut Vec<Effect>) {
+    /// Processes one input, and appends its responses and log events to `effects`.
+    ///
+    /// The step changes memory only. Its changes are durable once the writes from [`StateMachine::seal`] are synced.
+    pub fn step(&mut self, now: Now, input: Input, effects: &mut Vec<Effect>) {
         self.state.begin_step(now);
-        let mut step = self.new_step(now, out);
+        let mut step = self.new_step(now, effects);
         match input {
             Input::Request { ticket, request } => step.dispatch(ticket, request),
             Input::Sweep(sweep) => step.sweep(sweep),
         }
     }
 
-    /// Ends a batch: appends what has to be written. Outcomes that ended since the last call are flushed first, one
-    /// flush per client whatever their number (PIP-255); in the same batch the headers go.
-    pub fn seal(&mut self, out: &mut Vec<Effect>) {
-        self.state.seal(out);
+    /// Ends the batch, and appends its writes to `effects`.
+    ///
+    /// The outcomes of newly finished transactions come first, in one flush per client (Pulsar's PIP-255). The same
+    /// batch deletes the records of those transactions.
+    pub fn seal(&mut self, effects: &mut Vec<Effect>) {
+        self.state.seal(effects);
     }
 
-    /// Tells whether the store is short of room: then nothing new is begun and no client is made; what ends something
-    /// goes on.
-    pub const fn set_low_on_space(&mut self, is_short: bool) {
-        self.state.set_low_on_space(is_short);
+    /// Sets whether the store is low on space. While it is, the coordinator rejects new transactions and new clients,
+    /// but existing transactions can still finish.
+    pub const fn set_low_on_space(&mut self, is_low: bool) {
+        self.state.set_low_on_space(is_low);
     }
 
-    /// The newest step that changed something durable.
+    /// Returns the revision of the latest step that changed stored data.
     pub const fn revision(&self) -> Revision {
         self.state.revision()
     }
 
-    /// The greatest uptime a step was judged at; to be written with every batch.
+    /// Returns the greatest uptime at which a step has run. The server stores it with every batch.
     pub const fn uptime(&self) -> Uptime {
         self.state.uptime()
     }
 
-    /// When [`Sweep::Timeouts`](crate::types::Sweep::Timeouts) next has something to do.
+    /// Returns when [`Sweep::Timeouts`](crate::types::Sweep::Timeouts) next has work: the earliest deadline of a
+    /// transaction or a long poll.
     pub fn next_deadline(&self) -> Option<Uptime> {
         self.state.next_deadline().into_iter().chain(self.parked.next_deadline()).min()
     }
 
-    /// Counters since the start.
+    /// Returns the counters accumulated since startup.
     pub const fn stats(&self) -> &Stats {
         self.state.stats()
     }
 
-    /// What is there now.
+    /// Returns the current counts, sizes and ages, for metrics.
     pub fn gauges(&self, now: Uptime) -> Gauges {
         Gauges { waiting: self.parked.len() as u64, ..self.state.gauges(now) }
     }
 
-    /// Everything durable, as records: what a store would hold if the batch at hand were written. For tests and
-    /// tools; the order is that of the keys.
+    /// Returns all records that the store will hold after the current batch, in key order. For tests and tools.
     pub fn records(&self) -> Vec<Record> {
         self.state.records()
     }
 
-    /// The keys the batch at hand has touched so far. For tests and simulations, which check every change at the step
-    /// that makes it.
+    /// Returns the keys that the current batch has changed so far. Tests and simulations use it to check each change in
+    /// the step that makes it.
     pub fn dirty_keys(&self) -> impl Iterator<Item = &Key> {
         self.state.dirty_keys()
     }
 
-    /// How many keys the batch at hand has touched so far: about as many changes as it will have.
+    /// Returns how many keys the current batch has changed so far, which approximates its number of writes.
     pub fn dirty_key_count(&self) -> usize {
         self.state.dirty_key_count()
     }
 
-    /// What lies at one key, as [`StateMachine::records`] has it.
+    /// Returns the record that [`StateMachine::records`] has at `key`, if any.
     pub fn record_at(&self, key: &Key) -> Option<Record> {
         self.state.record_at(key)
     }
 
-    fn new_step<'a>(&'a mut self, now: Now, out: &'a mut Vec<Effect>) -> Step<'a> {
-        Step::new(&mut self.state, &mut self.parked, &mut self.paged, now, out)
+    fn new_step<'a>(&'a mut self, now: Now, effects: &'a mut Vec<Effect>) -> Step<'a> {
+        Step::new(&mut self.state, &mut self.parked, &mut self.paged, now, effects)
     }
 
     pub(crate) const fn invariant_view(&self) -> InvariantView<'_> {
         InvariantView { state: &self.state, parked: &self.parked, paged: &self.paged }
     }
 
-    /// For tests that break one thing.
+    /// Lets a test corrupt the state on purpose.
     #[cfg(test)]
     pub(crate) const fn state_mut(&mut self) -> &mut State {
         &mut self.state
@@ -118,7 +128,7 @@ impl StateMachine {
 /// Checks every invariant of the state machine.
 ///
 /// # Errors
-/// The first invariant that does not hold, and where.
+/// Describes the first invariant that is violated, and where.
 pub fn check_invariants(machine: &StateMachine) -> Result<(), String> {
     machine.invariant_view().check_all()
 }
