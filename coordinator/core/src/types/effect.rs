@@ -1,4 +1,6 @@
 //! The outputs of the state machine: writes, responses and log events, which the server carries out.
+//!
+//! A *step* handles one input. The server writes the changes of several steps as one atomic *batch*.
 
 use ratified_protocol::{
     ClientName, EndReason, Epoch, Generation, ParticipantName, ShortText, TxnId, TxnState, Verdict,
@@ -10,109 +12,114 @@ use super::{
     response::Answer,
 };
 
-/// Counts the steps that changed something durable. A reply that carries a revision must not leave before the batch
-/// holding that revision is synced.
+/// The sequence number of a step that changed durable state.
+///
+/// Memory is ahead of the store. Each response therefore names the revision that it depends on, and the server holds
+/// the response until the batch with that revision is synced.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Revision(pub u64);
 
-/// Something the shell has to do. Effects of one step are carried out in order; none before the step's batch is synced
-/// except replies whose revision already is.
+/// An instruction to the server.
+///
+/// The server carries out the effects of a step in order, after the step's batch is synced. Only an effect whose
+/// `after` revision is already synced may be carried out earlier.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Effect {
-    /// Part of the batch.
+    /// Adds a write to the current batch.
     Persist(Write),
-    /// Answer a request, once everything up to `after` is synced.
+    /// Sends a response, once every revision up to `after` is synced.
     Reply {
-        /// Who is answered.
+        /// The ticket of the request.
         ticket: Ticket,
-        /// The newest unsynced step the answer may depend on.
+        /// The newest revision that the response may depend on.
         after: Revision,
-        /// The answer.
+        /// The response.
         answer: Answer,
     },
-    /// A transaction changed its state: one line in the log (PIP-31).
+    /// Logs a change of a transaction's state (PIP-31).
     Transition(Transition),
-    /// A check was answered by one of its group: one line in the log (PIP-31).
+    /// Logs a response to a check-back (PIP-31).
     Checked(Box<CheckBackEvent>),
-    /// A client has a new owner, or an old one was refused: one line in the log, once everything up to `after` is
-    /// synced.
+    /// Logs that a client has a new owner or that an old owner was fenced, once every revision up to `after` is synced.
     Ownership {
-        /// The newest unsynced step it may depend on.
+        /// The newest revision that the event may depend on.
         after: Revision,
-        /// What happened.
+        /// The event to log.
         ownership: Ownership,
     },
-    /// An operator's call took effect: one line in the log, beside its record.
+    /// Logs an operator action that took effect. The number is that of its record in the audit log.
     Audit(u64, Box<AuditRecord>),
-    /// A sweep stopped at its bound; run it again in a later step.
+    /// Reports that a sweep (a background cleanup) reached its limit for one step. The server must run it again.
     SweepAgain(Sweep),
 }
 
 /// A change of a transaction's state.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Transition {
-    /// Whose.
+    /// The client that owns the transaction.
     pub client: ClientName,
-    /// Which one.
+    /// The transaction's id.
     pub txn_id: TxnId,
-    /// `None` = it was begun.
+    /// The previous state, or `None` if the transaction has just begun.
     pub from: Option<TxnState>,
     /// The new state.
     pub to: TxnState,
-    /// Who or what decided; `None` before a decision.
+    /// What caused the decision, or `None` if the transaction is undecided.
     pub reason: Option<EndReason>,
 }
 
-/// The answer to a check that changed something.
+/// A response to a check-back, in which the coordinator asks a group of producers for the outcome of a PREPARED
+/// transaction. Only a response that changes the state produces this event.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CheckBackEvent {
-    /// Whose transaction.
+    /// The client that owns the transaction.
     pub client: ClientName,
-    /// Which one.
+    /// The transaction's id.
     pub txn_id: TxnId,
-    /// Who was asked.
+    /// The group that received the check.
     pub group: ParticipantName,
-    /// What it knew.
+    /// The group's response: COMMIT, ABORT or UNKNOWN.
     pub answer: Verdict,
-    /// The number of the check.
+    /// The number of the check for this transaction, from 1.
     pub number: u64,
-    /// Which instance answered, as it said itself.
+    /// The name that the responding instance gave for itself.
     pub by: Option<ShortText>,
 }
 
-/// Who holds a client, and who does not any more.
+/// An ownership event, with the client's current and previous owners.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Ownership {
-    /// Which client.
+    /// The client's name.
     pub client: ClientName,
     /// The current epoch.
     pub epoch: Epoch,
-    /// Who holds it.
+    /// The owner of the current epoch.
     pub owner: Option<ShortText>,
-    /// Who held the epoch before.
+    /// The owner of the previous epoch.
     pub previous_owner: Option<ShortText>,
-    /// What happened.
+    /// The kind of event.
     pub event: OwnershipEvent,
 }
 
-/// What happened to the ownership of a client.
+/// A change of a client's owner, or a rejected request from a superseded owner.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum OwnershipEvent {
-    /// `open` raised the epoch.
+    /// An `open` raised the epoch.
     Opened {
-        /// The generation it was given.
+        /// The generation in the request. It is the caller's own fencing token, such as an attempt number.
         generation: Option<Generation>,
     },
-    /// A call with a superseded epoch was refused.
+    /// A request with a superseded epoch was rejected.
     CallFenced {
-        /// The epoch it carried.
+        /// The epoch in the request.
         given: Epoch,
     },
-    /// An `open` was refused: its incarnation was superseded, or its generation is smaller than the greatest seen.
+    /// An `open` was rejected: a later `open` had superseded it, its generation was below the greatest seen, or its
+    /// `ifEpoch` condition failed.
     OpenFenced {
-        /// Who asked.
+        /// The owner name in the request.
         by: Option<ShortText>,
-        /// The generation it carried.
+        /// The generation in the request.
         generation: Option<Generation>,
     },
 }

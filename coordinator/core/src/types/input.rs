@@ -2,43 +2,45 @@
 
 use super::request::Request;
 
-/// Names a request to the shell; the state machine gives it back with the one reply it makes to it.
+/// The server's correlation id for a request. Each request gets exactly one response, which carries the same ticket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Ticket(pub u64);
 
-/// Something that happens to the state machine. Sweeps and operator calls take the same way as a client's request.
+/// One input of the state machine. Sweeps and operator actions take the same path as a client's request.
 #[derive(Debug, Clone)]
 pub enum Input {
-    /// Somebody asks.
+    /// A request from a client, a participant or an operator.
     Request {
-        /// Who is to be answered.
+        /// Matches the response to this request.
         ticket: Ticket,
-        /// What is asked.
+        /// The parsed request.
         request: Request,
     },
-    /// It is time to look for what is due. Bounded per step: see [`Effect::SweepAgain`](super::Effect::SweepAgain).
+    /// Runs one step of a sweep. If work remains, the step emits [`Effect::SweepAgain`](super::Effect::SweepAgain).
     Sweep(Sweep),
 }
 
-/// The periodic sweeps.
+/// A background task. It does a bounded amount of work per step, so that requests can run between its steps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Sweep {
-    /// Aborts what is past its deadline, and answers those who have waited long enough.
+    /// Aborts transactions that are past their deadline, and responds to long polls that have timed out.
     Timeouts,
-    /// Drops outcomes older than `transaction_meta_persist_time_in_hour`, and operators' acts beyond their retention.
+    /// Removes outcomes older than `transaction_meta_persist_time_in_hour`, and audit records past their retention.
     Expiry,
-    /// Drops outcomes beyond N that are older than `gc_retention_seconds`.
+    /// Removes a client's outcomes beyond the newest `transaction_meta_persist_count`, once they are older than
+    /// `gc_retention_seconds`.
     Gc,
-    /// Shrinks clients idle for `client_retention_hours` to a tombstone.
+    /// Reduces clients that have been idle for `client_retention_hours` to tombstones.
     IdleClients,
-    /// Goes on with calls that take several steps.
+    /// Continues the requests that take several steps, such as an `open` that aborts many transactions.
     Calls,
-    /// Puts everything again, a page per step, for a store that is a log. A step that stops at its bound is to go on in a
-    /// later batch; one that does not ends the round.
+    /// Compaction: writes every record again, one page per step, so that a log store can delete its older files.
+    ///
+    /// If the step emits `SweepAgain`, the round must continue in a later batch. Otherwise the round is complete.
     Rewrite,
 }
 
 impl Sweep {
-    /// Those that follow the clock; rewriting follows what is written.
+    /// The sweeps that run on a timer. `Rewrite` is not among them, because the volume of writes drives compaction.
     pub const ALL: [Self; 5] = [Self::Timeouts, Self::Expiry, Self::Gc, Self::IdleClients, Self::Calls];
 }

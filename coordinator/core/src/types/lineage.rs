@@ -5,10 +5,10 @@
 
 use ratified_protocol::{Epoch, StoreId, TxnId};
 
-/// How far epochs are raised by a restore: further than any client is opened between a backup and its loss.
+/// How much a restore adds to every epoch. No client is opened this often between a backup and the loss of its store.
 pub(crate) const EPOCHS_PER_RESTORE: u64 = 1 << 32;
 
-/// The stores that this one was restored from, oldest first; none for a store that is its own.
+/// The stores that this store was restored from, oldest first. It is empty if the store was never restored.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Lineage {
     pub(crate) stores: Vec<StoreId>,
@@ -16,30 +16,32 @@ pub struct Lineage {
 }
 
 impl Lineage {
-    /// Most stores that are remembered.
+    /// The maximum number of stores in a lineage, and therefore of successive restores.
     pub const MAX_STORES: usize = 1024;
 
-    /// The lineage that was stored: the stores, and the greatest id that may have been used in any of them.
+    /// Creates a lineage from its stored form. `used_through` is the greatest transaction id that any of the stores may
+    /// have accepted.
     pub const fn new(stores: Vec<StoreId>, used_through: Option<TxnId>) -> Self {
         Self { stores, used_through }
     }
 
-    /// The stores, oldest first.
+    /// Returns the earlier stores, oldest first.
     pub fn stores(&self) -> &[StoreId] {
         &self.stores
     }
 
-    /// The greatest id that a client that is not known here may have used before.
+    /// Returns the greatest transaction id that a client unknown to this store may have used in an earlier one.
     pub const fn used_through(&self) -> Option<TxnId> {
         self.used_through
     }
 
-    /// Whether the store was restored from one that `known` is a load of.
+    /// Returns whether this store was restored from the store `known`, whatever the load count in that id.
     pub fn has(&self, known: &StoreId) -> bool {
         self.stores.iter().any(|store| store.cluster_id() == known.cluster_id())
     }
 
-    /// The lineage of a store that several become which were parts of one: they were restored together.
+    /// Merges the lineages of two partitions that become one store. The partitions were restored together, so the
+    /// longer list of stores covers both.
     #[must_use]
     pub fn join(self, other: Self) -> Self {
         let used_through = self.used_through.max(other.used_through);
@@ -47,7 +49,7 @@ impl Lineage {
         Self { stores, used_through }
     }
 
-    /// The epoch before the first one of a client that is not known here.
+    /// Returns the epoch of a client before its first `open`. The next epoch exceeds all that earlier stores issued.
     pub(crate) fn initial_epoch(&self) -> Epoch {
         Epoch::new(EPOCHS_PER_RESTORE.saturating_mul(self.stores.len() as u64))
     }

@@ -4,54 +4,54 @@ use ratified_protocol::{ClientName, Outcome, ParticipantName, ShortText, StoreId
 
 use super::record::ByRecord;
 
-/// An operator's call: judged like any other, and recorded with who and why.
+/// An operator's request. The state machine validates it like any other, and records it in the audit log.
 #[derive(Debug, Clone)]
 pub struct OperatorRequest {
-    /// What is to be done.
+    /// The action to perform.
     pub act: OperatorAction,
-    /// Why.
+    /// The operator's reason, for the audit log.
     pub reason: Option<ShortText>,
-    /// Who asks.
+    /// The operator's identity, for the audit log.
     pub by: ByRecord,
-    /// Whether only to say what it would do.
+    /// Whether to return a preview of the action instead of performing it.
     pub is_dry_run: bool,
 }
 
 impl OperatorRequest {
-    /// An act of somebody who is not known.
+    /// Creates a request from an anonymous operator.
     pub fn new(act: OperatorAction, reason: Option<ShortText>) -> Self {
         Self { act, reason, by: ByRecord::default(), is_dry_run: false }
     }
 }
 
-/// What an operator does.
+/// An action that an operator can request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum OperatorAction {
-    /// `POST .../txns/{id}/resolve`
+    /// `POST .../txns/{id}/resolve`: commits or aborts a transaction in place of its client.
     Resolve {
-        /// Whose.
+        /// The client that owns the transaction.
         client: ClientName,
-        /// Which one.
+        /// The transaction's id.
         txn_id: TxnId,
-        /// What to decide.
+        /// Whether to commit or abort.
         outcome: Outcome,
-        /// Only in this state.
+        /// If set, the action applies only while the transaction is in this state.
         if_state: Option<TxnState>,
     },
-    /// `POST /v1/participants/{p}/retire`
+    /// `POST /v1/participants/{p}/retire`: stops transactions from waiting for this participant's acknowledgement.
     Retire(ParticipantName),
-    /// `POST /v1/participants/{p}/reinstate`
+    /// `POST /v1/participants/{p}/reinstate`: lets new transactions use a retired participant again.
     Reinstate(ParticipantName),
-    /// `POST /v1/clients/{c}/forget`
+    /// `POST /v1/clients/{c}/forget`: removes a client's outcomes, and leaves only a tombstone.
     Forget(ClientName),
-    /// `POST /v1/clients/{c}/accept`
+    /// `POST /v1/clients/{c}/accept`: makes a client writable again after a restore from a backup.
     Accept(ClientName),
-    /// `POST /v1/backup` of this store: only the record that it was begun.
+    /// `POST /v1/backup`: records that a backup of this store has begun. The server writes the backup itself.
     Backup(StoreId),
 }
 
 impl OperatorAction {
-    /// The client that it is about.
+    /// Returns the client that the action targets, if it targets one.
     pub const fn client(&self) -> Option<&ClientName> {
         match self {
             Self::Resolve { client, .. } | Self::Forget(client) | Self::Accept(client) => Some(client),

@@ -1,4 +1,8 @@
-//! What is durable. The shell turns these into bytes (a version byte first) and back; it never looks inside.
+//! The records that make the state durable. The server encodes them, with a leading version byte, and stores them.
+//!
+//! A *client* is a named writer, like Kafka's transactional id. Each of its transactions has a [`TransactionRecord`]
+//! while it is *unfinished*: from `begin` until it is decided and every *participant* has acknowledged that it applied
+//! the decision. An [`OutcomeRecord`] then replaces that record, so that a retried commit still gets its outcome.
 
 use bytes::Bytes;
 use ratified_protocol::{
@@ -10,46 +14,47 @@ use serde::{Deserialize, Serialize};
 
 use super::time::Uptime;
 
-/// One durable fact.
+/// One stored record: the fields of its [`Key`], followed by its value.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Record {
     /// A client.
     Client(ClientName, ClientRecord),
-    /// A transaction's header.
+    /// An unfinished transaction.
     Transaction(ClientName, TxnId, TransactionRecord),
-    /// A participant's acknowledgement.
+    /// A participant's acknowledgement of a decision. It has no value besides its key.
     Ack(ClientName, TxnId, ParticipantName),
-    /// A transaction's payload; written once, never rewritten.
+    /// The opaque bytes attached to a transaction. They are a separate record, so that a change of the transaction's
+    /// state does not write them again. They never change.
     Payload(ClientName, TxnId, Bytes),
-    /// A preserved outcome.
+    /// The outcome of a finished transaction.
     Outcome(ClientName, TxnId, OutcomeRecord),
-    /// What is recorded about a participant.
+    /// Whether an operator has retired a participant.
     Participant(ParticipantName, ParticipantRecord),
-    /// An operator's act, by its number.
+    /// An operator action, with its sequence number in the audit log.
     Audit(u64, AuditRecord),
 }
 
-/// Where a record lies.
+/// The key of a [`Record`].
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Key {
-    /// Of a client.
+    /// The key of a client.
     Client(ClientName),
-    /// Of a header.
+    /// The key of an unfinished transaction.
     Transaction(ClientName, TxnId),
-    /// Of an acknowledgement.
+    /// The key of an acknowledgement.
     Ack(ClientName, TxnId, ParticipantName),
-    /// Of a payload.
+    /// The key of a payload.
     Payload(ClientName, TxnId),
-    /// Of a preserved outcome.
+    /// The key of an outcome.
     Outcome(ClientName, TxnId),
-    /// Of a participant.
+    /// The key of a participant.
     Participant(ParticipantName),
-    /// Of an operator's act.
+    /// The key of an audit record.
     Audit(u64),
 }
 
 impl Record {
-    /// Where this record lies.
+    /// Returns the key of this record.
     pub fn key(&self) -> Key {
         match self {
             Self::Client(client, _) => Key::Client(client.clone()),
@@ -63,44 +68,49 @@ impl Record {
     }
 }
 
-/// One change of what is durable; applied atomically with the rest of its batch, in order.
+/// One change to the store. The writes of a batch are applied in order and atomically.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Write {
-    /// Insert or replace.
+    /// Inserts or replaces a record.
     Put(Record),
-    /// Remove; harmless when absent.
+    /// Deletes a record. Does nothing if the record is absent.
     Delete(Key),
 }
 
-/// A client.
+/// The stored state of a client.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClientRecord {
-    /// The current epoch.
+    /// The current epoch. Each new owner raises it with `open`, which fences the previous owner.
     pub epoch: Epoch,
-    /// The last 16 incarnations, the current one last.
+    /// The idempotency keys of the last 16 `open` requests that raised the epoch. The current owner's is last.
     pub incarnations: Vec<Incarnation>,
-    /// Who holds the epoch.
+    /// The name that the current owner gave in `open`.
     pub owner: Option<ShortText>,
-    /// Who held the epoch before.
+    /// The name of the previous epoch's owner.
     pub previous_owner: Option<ShortText>,
-    /// The greatest id of which the last trace was removed.
+    /// The watermark: the greatest transaction id of which all records have been removed. The coordinator cannot know
+    /// whether an absent id at or below it ever began.
     pub evicted_through: Option<TxnId>,
-    /// The greatest id begun when this was written; ids with a trace may be greater.
+    /// The greatest transaction id begun when this record was written. `begin` does not write this record, so a stored
+    /// transaction or outcome may have a greater id.
     pub newest_txn_id: Option<TxnId>,
     /// The committed transaction with the greatest id.
     pub last_committed: Option<LastCommittedRecord>,
-    /// Whether only this tombstone is left.
+    /// Whether this record is a tombstone, which remains only so that no epoch or transaction id is used twice.
     pub forgotten: bool,
-    /// When this was written.
+    /// When this record last changed.
     pub written: Uptime,
-    /// The greatest generation it was opened with. Not part of the derived form: only a later version of the record
-    /// holds it.
+    /// The greatest generation given in any `open`. A generation is the caller's own fencing token, such as an attempt
+    /// number.
+    ///
+    /// The first version of the stored format lacks this field and the next two. Serde therefore skips them, and the
+    /// server's codec writes them separately.
     #[serde(skip)]
     pub generation: Option<Generation>,
-    /// By which credential and from which address its owner opened it. As the generation, no part of the derived form.
+    /// The credential name and address of the current owner's `open`.
     #[serde(skip)]
     pub opened_by: Option<ShortText>,
-    /// Whether a backup told of it. Not part of the derived form either.
+    /// Whether the client was restored from a backup.
     #[serde(skip)]
     pub origin: Origin,
 }
@@ -108,173 +118,179 @@ pub struct ClientRecord {
 /// How a client came into this store.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Origin {
-    /// It was opened here.
+    /// The client was created by an `open` in this store.
     #[default]
     Opened,
-    /// From a backup: what it did since is not known, and nothing changes it until an operator accepts that.
+    /// The client comes from a backup, which lacks its later transactions. It is read-only until an operator accepts
+    /// it.
     Restored,
-    /// An operator has accepted that this store may have forgotten something of it.
+    /// An operator has accepted that this store may lack some of the client's transactions.
     Accepted,
 }
 
-/// The committed transaction of a client with the greatest id; its payload is a record of its own.
+/// A client's last commit: its committed transaction with the greatest id. The payload is a separate record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LastCommittedRecord {
-    /// Which one.
+    /// The transaction's id.
     pub txn_id: TxnId,
-    /// The checkpoint it was committed with.
+    /// The checkpoint that the transaction was committed with.
     pub checkpoint_id: Option<CheckpointId>,
-    /// When it became terminal; the time of the decision before.
+    /// When the transaction finished. While acknowledgements are missing, this is the time of the decision.
     pub end_time: WallTime,
-    /// Who decided it.
+    /// What caused the decision.
     pub end_reason: EndReason,
 }
 
-/// A transaction's header: there from begin until it is terminal.
+/// The stored state of an unfinished transaction.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TransactionRecord {
-    /// OPEN, PREPARED, COMMITTING or ABORTING; a terminal transaction has no header.
+    /// OPEN, PREPARED, COMMITTING or ABORTING. A finished transaction has an [`OutcomeRecord`] instead.
     pub state: TxnState,
-    /// The epoch that began it.
+    /// The client's epoch at `begin`.
     pub epoch: Epoch,
-    /// How long it may stay OPEN without a keep-alive.
+    /// How long the transaction may stay OPEN without a keep-alive.
     pub timeout_ms: TimeoutMs,
-    /// How long it may stay PREPARED; `None` = held.
+    /// How long the transaction may stay PREPARED. `None` means until it is decided.
     pub prepared_timeout_ms: Option<TimeoutMs>,
-    /// Whether commit from OPEN is refused.
+    /// Whether a commit is rejected while the transaction is OPEN.
     pub require_prepare: bool,
-    /// The checkpoint that lists it.
+    /// The job's checkpoint that contains this transaction.
     pub checkpoint_id: Option<CheckpointId>,
-    /// As given at begin.
+    /// The labels given in `begin`.
     pub labels: Labels,
-    /// Who takes part, in order of names.
+    /// The participants, sorted by name.
     pub participants: Vec<ParticipantEntry>,
-    /// When it began, for people.
+    /// The wall-clock time of `begin`, for display only.
     pub begin_time: WallTime,
-    /// When it was prepared, for people.
+    /// The wall-clock time of `prepare`, for display only.
     pub prepare_time: Option<WallTime>,
-    /// When it began.
+    /// The coordinator's uptime at `begin`.
     pub begun: Uptime,
-    /// When it was prepared.
+    /// The coordinator's uptime at `prepare`.
     pub prepared: Option<Uptime>,
-    /// The decision, once there is one.
+    /// The decision. It is set exactly when the state is COMMITTING or ABORTING.
     pub decision: Option<DecisionRecord>,
-    /// Who is asked for the outcome while it is PREPARED. Not part of the derived form: only a later version of the record
-    /// holds it.
+    /// The check-back that `prepare` requested. The first version of the stored format lacks this field, so serde skips
+    /// it and the server's codec writes it separately.
     #[serde(skip)]
     pub check_back: Option<Box<CheckBackRecord>>,
 }
 
-/// Who is asked for the outcome of a transaction, how often, and how often the answer was UNKNOWN.
+/// The settings and progress of a check-back, in which the coordinator asks a group of producers for the outcome of a
+/// PREPARED transaction.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CheckBackRecord {
-    /// Who is asked.
+    /// The group that receives the checks.
     pub group: ParticipantName,
-    /// How long after `prepare`, and after a load, the first check is due.
+    /// The delay from `prepare`, or from a restart, to the first check.
     pub after_ms: TimeoutMs,
-    /// How long after it was told a check is due again.
+    /// The delay from the delivery of one check to the next.
     pub every_ms: TimeoutMs,
-    /// How many UNKNOWN answers abort the transaction.
+    /// The number of UNKNOWN responses that aborts the transaction. `None` means no limit.
     pub max_checks: Option<CheckCount>,
-    /// How many there were.
+    /// The number of UNKNOWN responses so far.
     pub unknown_answers: u64,
 }
 
 impl CheckBackRecord {
-    /// As `prepare` asks for it.
-    pub fn new(asked: &CheckBack) -> Self {
-        let CheckBack { group, after_ms, every_ms, max_checks } = asked.clone();
+    /// Creates the record from the settings in a `prepare` request.
+    pub fn new(settings: &CheckBack) -> Self {
+        let CheckBack { group, after_ms, every_ms, max_checks } = settings.clone();
         Self { group, after_ms, every_ms, max_checks, unknown_answers: 0 }
     }
 
-    /// What `prepare` asked for.
+    /// Returns the settings that the `prepare` request gave.
     pub fn terms(&self) -> CheckBack {
-        let mut terms = CheckBack::new(self.group.clone());
-        (terms.after_ms, terms.every_ms, terms.max_checks) = (self.after_ms, self.every_ms, self.max_checks);
-        terms
+        let mut settings = CheckBack::new(self.group.clone());
+        settings.after_ms = self.after_ms;
+        settings.every_ms = self.every_ms;
+        settings.max_checks = self.max_checks;
+        settings
     }
 
-    /// As it is told.
+    /// Returns the check-back as it appears in a response.
     pub(crate) fn view(&self) -> CheckBackState {
         CheckBackState::new(&self.terms(), self.unknown_answers)
     }
 
-    /// Whether as many answers were UNKNOWN as are allowed.
+    /// Returns whether the UNKNOWN responses have reached `max_checks`.
     pub(crate) fn is_exhausted(&self) -> bool {
-        self.max_checks.is_some_and(|most| self.unknown_answers >= most.as_u64())
+        self.max_checks.is_some_and(|max| self.unknown_answers >= max.as_u64())
     }
 }
 
-/// A decision.
+/// The decision to commit or abort. The transaction's state shows which of the two it is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DecisionRecord {
-    /// Who or what decided.
+    /// What caused the decision, such as a client's request or a timeout.
     pub reason: EndReason,
-    /// The place among all decisions of this store; participants are told in this order.
+    /// The sequence number among this store's decisions. Participants receive decisions in this order.
     pub number: u64,
 }
 
 /// A participant of a transaction.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ParticipantEntry {
-    /// Its name.
+    /// The participant's name.
     pub name: ParticipantName,
-    /// Whether begin named it (rather than a later registration): a repeat of begin must name the same ones.
+    /// Whether `begin` listed the participant, as opposed to a later registration. A retried `begin` must list the same
+    /// participants.
     pub at_begin: bool,
-    /// Whether it was dropped by a retirement: no acknowledgement is awaited, and a late one is welcome.
+    /// Whether an operator's `retire` removed the participant. The transaction does not wait for its acknowledgement,
+    /// but a late one still succeeds.
     pub retired: bool,
 }
 
-/// A preserved outcome.
+/// The outcome of a finished transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OutcomeRecord {
-    /// What was decided.
+    /// Whether the transaction committed or aborted.
     pub outcome: Outcome,
-    /// Who or what decided it.
+    /// What caused the decision.
     pub end_reason: EndReason,
-    /// The checkpoint it was prepared or committed with.
+    /// The checkpoint that the transaction was prepared or committed with.
     pub checkpoint_id: Option<CheckpointId>,
-    /// When it became terminal, for people.
+    /// The wall-clock time at which the transaction finished, for display only.
     pub end_time: WallTime,
-    /// When it became terminal.
+    /// The coordinator's uptime when the transaction finished. Retention counts from here.
     pub ended: Uptime,
-    /// The place among all terminations of this store; eviction follows it.
+    /// The sequence number among this store's finished transactions. Outcomes are evicted in this order.
     pub termination: u64,
 }
 
-/// What is recorded about a participant.
+/// The stored state of a participant. It exists only once an operator has retired the participant.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ParticipantRecord {
-    /// Whether it was declared gone.
+    /// Whether the participant is retired, so that no transaction waits for it. `reinstate` clears this.
     pub retired: bool,
-    /// Why.
+    /// The operator's reason for the last `retire` or `reinstate`.
     pub reason: Option<ShortText>,
 }
 
-/// An operator's act: written with what it changed, in one batch.
+/// The record of an operator action. It is written in the same batch as the action's changes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuditRecord {
-    /// When, for people.
+    /// The wall-clock time of the action, for display only.
     pub time: WallTime,
-    /// When.
+    /// The coordinator's uptime at the action. Retention counts from here.
     pub at: Uptime,
-    /// What was done.
+    /// The kind of action.
     pub act: OperatorActionKind,
-    /// To what.
+    /// The target of the action.
     pub subject: SubjectRecord,
-    /// By whom.
+    /// The operator who requested the action.
     pub by: ByRecord,
-    /// Why.
+    /// The reason that the operator gave.
     pub reason: Option<ShortText>,
-    /// Where the subject stood.
+    /// The subject's state before the action.
     pub before: SubjectState,
-    /// Where it stands since.
+    /// The subject's state after the action.
     pub after: SubjectState,
-    /// How many transactions or outcomes it concerned.
+    /// The number of transactions or outcomes that the action affected.
     pub affected: u64,
 }
 
-/// What an act was about.
+/// The target of an operator action.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SubjectRecord {
     /// A transaction.
@@ -283,19 +299,19 @@ pub enum SubjectRecord {
     Client(ClientName),
     /// A participant.
     Participant(ParticipantName),
-    /// The store as a whole, as it was before.
+    /// A whole store, with the id that it had before the action.
     Store(StoreId),
 }
 
-/// Who acted.
+/// The identity of the operator who requested an action.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ByRecord {
-    /// As whom the shell knows the caller: the name of its credential.
+    /// The name of the credential with which the caller authenticated.
     pub name: Option<ShortText>,
-    /// Who the caller said it was.
+    /// The name that the caller gave for itself. It is not verified.
     pub actor: Option<ShortText>,
-    /// From where.
+    /// The caller's network address.
     pub address: Option<ShortText>,
-    /// The trace of the call.
+    /// The trace context of the request.
     pub trace: Option<ShortText>,
 }

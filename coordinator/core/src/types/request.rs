@@ -1,4 +1,7 @@
 //! The requests of the protocol, after the server has parsed them, and the filters of the listings.
+//!
+//! A *client* is a named writer, like Kafka's transactional id. A *participant* applies a transaction's decision and
+//! acknowledges it. The *preserver* retains the outcomes of finished transactions.
 
 use ratified_protocol::{
     AbortRequest, AckRequest, BatchItem, BeginRequest, CheckRequest, ClientName, CommitRequest, EpochRequest, ManyItem,
@@ -7,133 +10,138 @@ use ratified_protocol::{
 
 use super::operator_action::OperatorRequest;
 
-/// A call of the protocol, its body already read.
+/// A parsed request.
 #[derive(Debug, Clone)]
 pub enum Request {
-    /// `POST /v1/clients/{c}/open`
+    /// `POST /v1/clients/{c}/open`: takes over a client with a new epoch.
     Open {
-        /// Whose.
+        /// The client to open.
         client: ClientName,
-        /// The body.
+        /// The request body.
         body: OpenRequest,
-        /// By which credential and from which address.
+        /// The caller's credential name and address.
         by: Option<ShortText>,
     },
-    /// The same by a caller that knows a store which this one was restored from: see `LoadHistory::admit`.
+    /// An `open` from a caller that last used a store which this one was restored from. It succeeds only after an
+    /// operator has accepted the client. `LoadHistory::admit` converts an `Open` into this variant.
     OpenRestored {
-        /// Whose.
+        /// The client to open.
         client: ClientName,
-        /// The body.
+        /// The request body.
         body: OpenRequest,
-        /// By which credential and from which address.
+        /// The caller's credential name and address.
         by: Option<ShortText>,
     },
-    /// A call about one transaction.
+    /// A request about one transaction.
     Txn {
-        /// Whose.
+        /// The client that owns the transaction.
         client: ClientName,
-        /// Which one.
+        /// The transaction's id.
         txn_id: TxnId,
-        /// What to do with it.
+        /// The operation.
         call: TxnCall,
-        /// How long commit, abort and get wait for a terminal state, in milliseconds; 0 elsewhere.
+        /// How long `commit`, `abort` or `get` waits for the transaction to finish, in milliseconds. It is 0 for the
+        /// other operations.
         wait_ms: u64,
     },
-    /// `POST /v1/clients/{c}/batch`
+    /// `POST /v1/clients/{c}/batch`: several operations on one client's transactions.
     Batch {
-        /// Whose.
+        /// The client that owns the transactions.
         client: ClientName,
-        /// The operations; a malformed one is refused at its turn.
+        /// The operations. An `Err` is an operation that failed to parse, and becomes the result at its position.
         items: Vec<Result<BatchItem, Problem>>,
-        /// Whether to stop at the first item that is not a 2xx.
+        /// Whether to stop at the first operation that fails.
         ordered: bool,
     },
-    /// `POST /v1/batch`
+    /// `POST /v1/batch`: operations on the transactions of several clients.
     Many {
-        /// The operations; a malformed one is refused at its turn.
+        /// The operations. An `Err` is an operation that failed to parse, and becomes the result at its position.
         items: Vec<Result<ManyItem, Problem>>,
     },
-    /// `GET /v1/participants/{p}/decisions`
+    /// `GET /v1/participants/{p}/decisions`: polls for the decisions that a participant has yet to acknowledge.
     Decisions {
-        /// Who asks.
+        /// The participant that polls.
         participant: ParticipantName,
-        /// The cursor of an earlier answer.
+        /// The cursor of an earlier response. `None` starts at the oldest unacknowledged decision.
         after: Option<String>,
-        /// How long to wait for something to apply, in milliseconds.
+        /// How long to wait if there is no decision to return, in milliseconds.
         wait_ms: u64,
     },
-    /// `GET /v1/groups/{g}/checks`
+    /// `GET /v1/groups/{g}/checks`: polls for check-backs, which are PREPARED transactions whose outcome a producer
+    /// group must report.
     Checks {
-        /// Who asks.
+        /// The group that polls.
         group: ParticipantName,
-        /// At most this many; `None` = 100; coerced to 1..=1000.
+        /// The maximum number of checks to return. It defaults to 100, and is clamped to 1..=1000.
         most: Option<u64>,
-        /// How long to wait for the first that is due, in milliseconds.
+        /// How long to wait if no check is due, in milliseconds.
         wait_ms: u64,
     },
-    /// An operator's call.
+    /// An operator action, such as resolving a transaction.
     Operate(Box<OperatorRequest>),
-    /// `GET /v1/stuck`
+    /// `GET /v1/stuck`: lists unfinished transactions, longest waiting first.
     Stuck {
-        /// Which ones.
+        /// Selects the transactions.
         filter: StuckFilter,
-        /// The clients whose transactions the caller may be shown.
+        /// The clients whose transactions the caller has permission to see.
         visible: NameSet,
-        /// Which page.
+        /// The page to return.
         page: Page,
     },
-    /// `GET /v1/participants`
+    /// `GET /v1/participants`: lists participants.
     Participants {
-        /// Those whose names start so.
+        /// Selects the participants whose names have this prefix.
         prefix: String,
-        /// Those that the caller may be shown.
+        /// The participants that the caller has permission to see.
         visible: NameSet,
-        /// Which page.
+        /// The page to return.
         page: Page,
     },
-    /// `GET /v1/audit`
+    /// `GET /v1/audit`: lists recorded operator actions.
     Audit {
-        /// Which records.
+        /// Where the page starts.
         from: AuditFrom,
-        /// The clients and participants of which the caller may be told what was done to them.
+        /// The clients and participants whose audit records the caller has permission to see.
         visible: NameSet,
-        /// At most this many; `None` = 50; coerced to 1..=1000.
+        /// The maximum number of records to return. It defaults to 50, and is clamped to 1..=1000.
         size: Option<u64>,
     },
-    /// `GET /v1/preserver/{c}`
+    /// `GET /v1/preserver/{c}`: lists a client's retained outcomes.
     Preserver {
-        /// Whose.
+        /// The client whose outcomes to list.
         client: ClientName,
     },
-    /// `GET /v1/preserver/{c}/{id}`
+    /// `GET /v1/preserver/{c}/{id}`: returns one retained outcome.
     PreserverLookup {
-        /// Whose.
+        /// The client that owns the transaction.
         client: ClientName,
-        /// Which one.
+        /// The transaction's id.
         txn_id: TxnId,
     },
-    /// `GET /v1/clients`
+    /// `GET /v1/clients`: lists clients.
     Clients {
-        /// Which ones.
+        /// Selects the clients.
         names: ClientNames,
-        /// Those that the caller may be shown.
+        /// The clients that the caller has permission to see.
         visible: NameSet,
-        /// Which page.
+        /// The page to return.
         page: Page,
     },
-    /// `GET /v1/txns`
+    /// `GET /v1/txns`: lists unfinished transactions or retained outcomes.
     Txns {
-        /// Which ones.
+        /// Selects the transactions.
         filter: TxnFilter,
-        /// The clients whose transactions the caller may be shown.
+        /// The clients whose transactions the caller has permission to see.
         visible: NameSet,
-        /// Which page.
+        /// The page to return.
         page: Page,
     },
 }
 
 impl Request {
-    /// The one client that it is about; `None`: it is about several, or about none.
+    /// Returns the client that the request concerns, or `None` if it concerns several clients or none.
+    ///
+    /// A cluster uses this name to route the request to a partition.
     pub fn client(&self) -> Option<&ClientName> {
         match self {
             Self::Open { client, .. }
@@ -142,8 +150,8 @@ impl Request {
             | Self::Preserver { client }
             | Self::PreserverLookup { client, .. }
             | Self::OpenRestored { client, .. } => Some(client),
-            Self::Operate(operate) => operate.act.client(),
-            // The clients of a sink share their partition with its name.
+            Self::Operate(request) => request.act.client(),
+            // All clients of a sink are in the partition that the sink's name maps to.
             Self::Clients { names: ClientNames::Of(sink), .. } => Some(sink),
             Self::Txns { filter, .. } => filter.client.as_ref(),
             Self::Clients { .. }
@@ -157,7 +165,7 @@ impl Request {
     }
 }
 
-/// A call about one transaction.
+/// An operation on one transaction.
 #[derive(Debug, Clone)]
 pub enum TxnCall {
     /// `PUT /v1/clients/{c}/txns/{id}`
@@ -180,58 +188,60 @@ pub enum TxnCall {
     Check(CheckRequest),
 }
 
-/// A page of a listing.
+/// Selects one page of a listing.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Page {
-    /// At most this many items; `None` = 50; coerced to 1..=1000.
+    /// The maximum number of items. It defaults to 50, and is clamped to 1..=1000.
     pub size: Option<u64>,
-    /// The `nextPageToken` of the page before.
+    /// The `nextPageToken` of the previous page, or `None` for the first page.
     pub token: Option<String>,
 }
 
-/// Which transactions to list; every given member must match.
+/// Selects the transactions to list. A transaction must match every field that is set.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TxnFilter {
-    /// In this state; COMMITTED and ABORTED ask the preserver, everything else the live headers.
+    /// The state. COMMITTED and ABORTED list retained outcomes. Any other state, or `None`, lists unfinished
+    /// transactions.
     pub state: Option<TxnState>,
-    /// Of this client.
+    /// The exact name of the client.
     pub client: Option<ClientName>,
-    /// Of clients whose name starts so.
+    /// A prefix of the client's name.
     pub client_prefix: Option<String>,
-    /// Begun (live) or ended (preserved) at least this many milliseconds ago.
+    /// The minimum age in milliseconds. It counts from `begin` for an unfinished transaction, and from the end for a
+    /// finished one.
     pub older_than_ms: Option<u64>,
 }
 
-/// Which unfinished transactions an operator looks for.
+/// Selects the unfinished transactions that `GET /v1/stuck` lists.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct StuckFilter {
-    /// In their state for at least so many milliseconds.
+    /// The minimum time that the transaction has spent in its state, in milliseconds.
     pub older_than_ms: u64,
-    /// Of clients whose names start so.
+    /// A prefix of the client's name.
     pub client_prefix: String,
 }
 
-/// Where in the audit to begin.
+/// Where a page of the audit log starts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum AuditFrom {
-    /// Behind the cursor of an earlier answer.
+    /// After this cursor, which comes from an earlier response.
     After(String),
-    /// With the oldest that is kept.
+    /// At the oldest retained record.
     Oldest,
-    /// With the newest, as many as the page holds.
+    /// At the end of the log: the page holds the newest records.
     Newest,
-    /// With those before them, by the token that came with them.
+    /// Before an earlier page, given by its `nextPageToken`. This pages backwards from `Newest`.
     Before(String),
 }
 
-/// Which clients a listing shows.
+/// Selects the clients to list.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum ClientNames {
-    /// Every one.
+    /// All clients.
     #[default]
     All,
-    /// Those whose names start so.
+    /// The clients whose names have this prefix.
     From(String),
-    /// Those of this sink: `<name>.<digits>`.
+    /// The numbered clients of one sink, which are named `<sink>.<digits>`.
     Of(ClientName),
 }

@@ -5,19 +5,19 @@ use ratified_protocol::{
     OpenAnswer, ParticipantAnswer, ParticipantItem, PreservedOutcome, PreserverAnswer, Problem, StuckItem, Txn,
 };
 
-/// How a transaction answer succeeded.
+/// The status of a successful response about one transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Success {
-    /// 200
+    /// 200 OK.
     Ok,
-    /// 201
+    /// 201 Created: the request began the transaction or added a participant.
     Created,
-    /// 202: decided and durable, acknowledgements are missing.
+    /// 202 Accepted: the decision is durable, but some participants have not acknowledged it yet.
     Accepted,
 }
 
 impl Success {
-    /// The HTTP status.
+    /// Returns the HTTP status code.
     pub const fn status(self) -> u16 {
         match self {
             Self::Ok => 200,
@@ -27,53 +27,55 @@ impl Success {
     }
 }
 
-/// The answer to a request.
+/// The response to a request.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Answer {
-    /// A transaction.
+    /// The response to a request about one transaction, such as `commit`.
     Txn(Success, Box<Txn>),
-    /// `open`
+    /// The response to `open`.
     Open(Box<OpenAnswer>),
-    /// `batch`
+    /// The response to a batch for one client.
     Batch(BatchAnswer),
-    /// `batch` over many clients
+    /// The response to a batch for several clients.
     Many(ManyAnswer),
-    /// `decisions`
+    /// The decisions that a participant has yet to acknowledge.
     Decisions(DecisionsAnswer),
-    /// `checks`
+    /// The check-backs that are due: PREPARED transactions whose outcome a producer group must report.
     Checks(ChecksAnswer),
-    /// `retire`, `reinstate`
+    /// The response to `retire` or `reinstate`.
     Participant(ParticipantAnswer),
-    /// The preserver's list.
+    /// The outcomes that the coordinator retains for one client.
     Preserver(Box<PreserverAnswer>),
-    /// The preserver's lookup.
+    /// One retained outcome.
     Preserved(PreservedOutcome),
-    /// Clients.
+    /// A page of clients.
     Clients(List<ClientItem>),
-    /// Transactions.
+    /// A page of transactions.
     Txns(List<Txn>),
-    /// `forget`, `accept`
+    /// The response to `forget` or `accept`.
     Client(Box<ClientItem>),
-    /// Operators' acts; to [`Act::Backup`](super::Act::Backup) only how far they go.
+    /// A page of the audit log. For [`OperatorAction::Backup`](super::OperatorAction::Backup) it has no items, only the
+    /// cursor of the newest record.
     Audit(Feed<AuditItem>),
-    /// What is unfinished.
+    /// A page of unfinished transactions, longest waiting first.
     Stuck(List<StuckItem>),
-    /// Participants.
+    /// A page of participants.
     Participants(List<ParticipantItem>),
-    /// A refusal.
+    /// A rejection.
     Problem(Box<Problem>),
 }
 
 impl Answer {
-    /// Whether it stays true whatever happens to the store and to whoever owns it: it tells a terminal outcome, and nothing
-    /// that may change.
+    /// Returns whether the response reports only terminal outcomes, which can never change.
+    ///
+    /// Such a response stays correct even if another node has taken over the store.
     pub fn is_final(&self) -> bool {
         match self {
             Self::Txn(_, txn) => txn.state.is_terminal(),
             Self::Preserved(_) => true,
-            Self::Batch(batch) => batch.results.iter().all(is_lasting_result),
-            Self::Many(batch) => batch.results.iter().all(is_lasting_result),
-            Self::Problem(problem) => is_lasting_problem(problem),
+            Self::Batch(batch) => batch.results.iter().all(is_final_result),
+            Self::Many(batch) => batch.results.iter().all(is_final_result),
+            Self::Problem(problem) => is_final_problem(problem),
             Self::Open(_)
             | Self::Decisions(_)
             | Self::Checks(_)
@@ -89,16 +91,19 @@ impl Answer {
     }
 }
 
-fn is_lasting_result(result: &BatchResult) -> bool {
+fn is_final_result(result: &BatchResult) -> bool {
     match (&result.txn, &result.problem) {
         (Some(txn), None) => txn.state.is_terminal(),
-        (None, Some(problem)) => is_lasting_problem(problem),
+        (None, Some(problem)) => is_final_problem(problem),
         _ => false,
     }
 }
 
-/// A refusal that names the current owner of the client tells more than the outcome.
-fn is_lasting_problem(problem: &Problem) -> bool {
-    let tells_outcome = matches!(problem.code.known(), Some(Code::OutcomeCommitted | Code::OutcomeAborted));
-    tells_outcome && problem.current_epoch.is_none() && problem.txn.as_ref().is_some_and(|txn| txn.state.is_terminal())
+/// Returns whether a rejection reports only a terminal outcome. One that also names the client's current epoch does not
+/// qualify, because the epoch can change.
+fn is_final_problem(problem: &Problem) -> bool {
+    let reports_outcome = matches!(problem.code.known(), Some(Code::OutcomeCommitted | Code::OutcomeAborted));
+    reports_outcome
+        && problem.current_epoch.is_none()
+        && problem.txn.as_ref().is_some_and(|txn| txn.state.is_terminal())
 }

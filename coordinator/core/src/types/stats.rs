@@ -1,48 +1,51 @@
-//! Numbers for the metrics endpoint. Counters only ever grow; no label has unbounded values.
+//! The counters and gauges that the state machine provides for the metrics endpoint.
+//!
+//! Counters never decrease. No metric has a label with an unbounded set of values, such as a client name.
 
 use ratified_protocol::{EndReason, Outcome};
 
-/// Counters since the start.
+/// Counters since the state machine started.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Stats {
     /// Transactions begun.
     pub begun: u64,
     /// Transactions decided, by outcome (`Outcome::ALL` order), then by reason (`EndReason::ALL` order).
     pub decided: [[u64; EndReason::ALL.len()]; 2],
-    /// Requests answered `replayed: true`.
+    /// Responses with `replayed: true`, which mark a request as a repeat of an earlier one.
     pub replays: u64,
-    /// Outcomes found for a caller that asked about a decided transaction.
+    /// Lookups that found the outcome of a decided transaction.
     pub lookup_hits: u64,
-    /// Callers told that a transaction never began here.
+    /// Lookups of a transaction that never began in this store.
     pub lookup_misses: u64,
-    /// Callers told that an outcome is no longer kept.
+    /// Lookups of a transaction whose outcome is no longer retained.
     pub lookup_expired: u64,
-    /// Calls refused because a newer owner has opened the client.
+    /// Requests rejected because a newer owner has opened the client.
     pub fenced_calls: u64,
-    /// Checks told to groups (PIP-31).
+    /// Check-backs delivered. A check-back asks a producer group for the outcome of a PREPARED transaction (PIP-31).
     pub checks_told: u64,
-    /// Checks answered UNKNOWN.
+    /// Check-backs to which the group responded UNKNOWN.
     pub checks_unknown: u64,
-    /// Outcomes appended to the preserver (PIP-255).
+    /// Outcomes added to the preserver, which retains recent outcomes for retried requests (PIP-255).
     pub preserver_appends: u64,
-    /// Flushes of a client's outcomes that wrote something (PIP-255: appends per write is the coalescing).
+    /// Non-empty flushes of one client's outcomes. Appends divided by flushes shows how well writes coalesce (PIP-255).
     pub preserver_flush_writes: u64,
-    /// Outcomes dropped by count.
+    /// Outcomes removed because their client had `transaction_meta_persist_count` newer ones.
     pub evicted_by_count: u64,
-    /// Outcomes dropped because `max_outcomes_per_client` was reached before their retention was over.
+    /// Outcomes removed before the end of their retention, because their client exceeded `max_outcomes_per_client`.
     pub evicted_by_limit: u64,
-    /// Outcomes dropped by age.
+    /// Outcomes removed because of their age.
     pub expired: u64,
-    /// Index entries that named nothing; always 0 unless there is a defect.
+    /// Index entries that matched no transaction or idle client. Anything but 0 indicates a bug.
     pub stray_index_entries: u64,
 }
 
 impl Stats {
-    /// The same counters of another state machine, counted together with these.
+    /// Adds the counters of another state machine, such as that of another partition.
     #[must_use]
     pub fn plus(mut self, other: &Self) -> Self {
-        let own = self.decided.iter_mut().flatten();
-        own.zip(other.decided.iter().flatten()).for_each(|(own, other)| *own += other);
+        for (counts, other_counts) in self.decided.iter_mut().zip(&other.decided) {
+            add_counts(counts, other_counts);
+        }
         Self {
             begun: self.begun + other.begun,
             decided: self.decided,
@@ -62,55 +65,56 @@ impl Stats {
         }
     }
 
+    /// Increments the counter in `decided` for this outcome and reason.
     pub(crate) fn count_decision(&mut self, outcome: Outcome, reason: EndReason) {
-        let by_outcome = Outcome::ALL.iter().position(|one| *one == outcome);
-        let by_reason = EndReason::ALL.iter().position(|one| *one == reason);
-        let (Some(outcome), Some(reason)) = (by_outcome, by_reason) else { return };
-        if let Some(count) = self.decided.get_mut(outcome).and_then(|counts| counts.get_mut(reason)) {
+        let Some(row) = Outcome::ALL.iter().position(|candidate| *candidate == outcome) else { return };
+        let Some(column) = EndReason::ALL.iter().position(|candidate| *candidate == reason) else { return };
+        if let Some(count) = self.decided.get_mut(row).and_then(|counts| counts.get_mut(column)) {
             *count += 1;
         }
     }
 }
 
-/// What is there now.
+/// Measurements of the current state.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Gauges {
     /// Clients, without tombstones.
     pub clients: u64,
-    /// Tombstones of forgotten clients.
+    /// Forgotten clients, of which only the epoch and the id watermark remain.
     pub tombstones: u64,
-    /// Live transactions: OPEN, PREPARED, COMMITTING, ABORTING.
+    /// Unfinished transactions by state: OPEN, PREPARED, COMMITTING, ABORTING.
     pub live: [u64; 4],
     /// Outcomes in the preserver: COMMITTED, ABORTED.
     pub preserved: [u64; 2],
-    /// Acknowledgements that are missing.
+    /// Acknowledgements that participants have yet to send.
     pub pending_acks: u64,
-    /// PREPARED transactions whose group is asked for the outcome.
+    /// PREPARED transactions that have a check-back scheduled.
     pub checks: u64,
-    /// Requests parked by `waitMs`.
+    /// Long polls (requests with `waitMs`) that are waiting.
     pub waiting: u64,
     /// Payload bytes held in memory.
     pub payload_bytes: u64,
-    /// Bytes that outcomes take in memory.
+    /// Memory used by outcomes, in bytes.
     pub outcome_bytes: u64,
-    /// Bytes that live transactions take in memory, without their texts and payloads.
+    /// Memory used by unfinished transactions, in bytes, excluding their strings and payloads.
     pub transaction_bytes: u64,
-    /// Bytes that clients take in memory, without their texts and payloads.
+    /// Memory used by clients, in bytes, excluding their strings and payloads.
     pub client_bytes: u64,
-    /// Age of the oldest OPEN transaction, in milliseconds; 0 without one.
+    /// Age of the oldest OPEN transaction in milliseconds, or 0 if there is none.
     pub oldest_open_ms: u64,
-    /// Age of the oldest PREPARED transaction, in milliseconds; 0 without one.
+    /// Age of the oldest PREPARED transaction in milliseconds, or 0 if there is none.
     pub oldest_prepared_ms: u64,
-    /// How long the oldest decision has waited for acknowledgements, in milliseconds, at most since the load; 0 without one.
+    /// How long the oldest decision has waited for acknowledgements in milliseconds, or 0 if there is none. A restart
+    /// resets it.
     pub oldest_ending_ms: u64,
 }
 
 impl Gauges {
-    /// What is there in two state machines together; of two ages the greater one.
+    /// Combines the gauges of two state machines: adds the counts and sizes, and keeps the greater of two ages.
     #[must_use]
     pub fn plus(mut self, other: &Self) -> Self {
-        self.live.iter_mut().zip(other.live).for_each(|(own, other)| *own += other);
-        self.preserved.iter_mut().zip(other.preserved).for_each(|(own, other)| *own += other);
+        add_counts(&mut self.live, &other.live);
+        add_counts(&mut self.preserved, &other.preserved);
         Self {
             clients: self.clients + other.clients,
             tombstones: self.tombstones + other.tombstones,
@@ -130,12 +134,19 @@ impl Gauges {
     }
 }
 
+/// Adds each of `counts` to the total at the same position.
+fn add_counts(totals: &mut [u64], counts: &[u64]) {
+    for (total, count) in totals.iter_mut().zip(counts) {
+        *total += count;
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn what_two_state_machines_count_is_added_and_the_older_age_stays() {
+    fn plus_adds_counts_and_keeps_the_greater_age() {
         let one =
             Stats { begun: 2, decided: [[1, 0, 0, 0, 0, 0, 0], [0, 0, 0, 0, 5, 0, 0]], expired: 3, ..Stats::default() };
         let other = Stats { begun: 40, decided: [[2, 0, 0, 0, 0, 0, 0], [0, 0, 0, 0, 1, 0, 0]], ..Stats::default() };

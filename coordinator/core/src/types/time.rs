@@ -1,42 +1,44 @@
-//! Time, which is always an argument.
+//! The time types. The state machine never reads a clock: the server passes the time into each step.
 
 use ratified_protocol::WallTime;
 use serde::{Deserialize, Serialize};
 
-/// The coordinator's own clock, in milliseconds: the greatest uptime on disk plus what has passed since the start.
-/// Deadlines, retention and expiry run on it, so that jumps of the wall clock and downtime change nothing.
+/// The coordinator's own clock, in milliseconds: the greatest stored uptime plus the time since startup.
+///
+/// Deadlines and retention use this clock, so that wall-clock jumps and downtime do not affect them.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Uptime(u64);
 
 impl Uptime {
-    /// An uptime from its milliseconds.
+    /// Creates an uptime from milliseconds.
     pub const fn from_millis(millis: u64) -> Self {
         Self(millis)
     }
 
-    /// The uptime in milliseconds.
+    /// Returns the uptime in milliseconds.
     pub const fn as_millis(self) -> u64 {
         self.0
     }
 
-    /// The uptime this many milliseconds later.
+    /// Returns the uptime `millis` milliseconds later.
     #[must_use]
     pub const fn plus_millis(self, millis: u64) -> Self {
         Self(self.0.saturating_add(millis))
     }
 
-    /// Milliseconds since `earlier`; 0 when that lies ahead.
+    /// Returns the milliseconds since `earlier`, or 0 if `earlier` is in the future.
     pub const fn millis_since(self, earlier: Self) -> u64 {
         self.0.saturating_sub(earlier.0)
     }
 }
 
-/// When a step is judged: at the arrival of its request, not at its place in the queue.
+/// The time at which a step is evaluated. For a request this is its arrival time, so that a wait in the server's queue
+/// cannot make it miss a deadline.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Now {
-    /// What everything is decided by.
+    /// The time that all deadlines and retention periods use.
     pub uptime: Uptime,
-    /// Only ever shown to people.
+    /// The wall-clock time, for display only.
     pub wall: WallTime,
 }
