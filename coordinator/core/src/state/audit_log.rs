@@ -1,58 +1,59 @@
-//! Operators' acts, numbered without a gap. The oldest go, never one of the last day.
+//! The audit log: one record for each operator action, numbered consecutively from 1.
+//!
+//! Records are removed oldest first, when the log is full or they pass their retention, but never within a day.
 
 use std::collections::VecDeque;
 
 use super::State;
 use crate::types::{AuditRecord, Key, Limits, Uptime};
 
-/// No act younger than this makes room for another: nobody can push out what was just done.
-const MIN_KEPT_MS: u64 = 24 * 3_600_000;
+/// The minimum age at which a record is removed. A caller cannot erase a recent action by flooding the log with others.
+const MIN_RETENTION_MS: u64 = 24 * 3_600_000;
 
-/// The acts that are kept.
+/// The retained audit records, oldest first.
 #[derive(Debug, Clone, Default)]
 pub(super) struct AuditLog {
-    /// The number of the oldest one.
-    first: u64,
+    /// The number of the oldest record.
+    first_number: u64,
     records: VecDeque<AuditRecord>,
 }
 
 impl AuditLog {
-    /// Acts that a store holds, by number.
-    ///
-    /// The number of the one that is missing, if there is a gap.
-    pub(super) fn load(acts: impl IntoIterator<Item = (u64, AuditRecord)>) -> Result<Self, u64> {
-        let mut trail = Self::default();
-        for (number, act) in acts {
-            if trail.records.is_empty() {
-                trail.first = number;
+    /// Builds the log from stored records in ascending order. If the numbers have a gap, the error is the first missing
+    /// number.
+    pub(super) fn load(records: impl IntoIterator<Item = (u64, AuditRecord)>) -> Result<Self, u64> {
+        let mut log = Self::default();
+        for (number, record) in records {
+            if log.records.is_empty() {
+                log.first_number = number;
             }
-            if number != trail.next() {
-                return Err(trail.next());
+            if number != log.next_number() {
+                return Err(log.next_number());
             }
-            trail.records.push_back(act);
+            log.records.push_back(record);
         }
-        Ok(trail)
+        Ok(log)
     }
 
-    /// The number of the next one; the first of a store is 1.
-    fn next(&self) -> u64 {
-        if self.records.is_empty() { self.first.max(1) } else { self.first + self.records.len() as u64 }
+    /// Returns the number that the next record gets.
+    fn next_number(&self) -> u64 {
+        if self.records.is_empty() { self.first_number.max(1) } else { self.first_number + self.records.len() as u64 }
     }
 
     pub(super) fn get(&self, number: u64) -> Option<&AuditRecord> {
-        self.records.get(usize::try_from(number.checked_sub(self.first)?).ok()?)
+        let offset = number.checked_sub(self.first_number)?;
+        self.records.get(usize::try_from(offset).ok()?)
     }
 
-    /// The acts from a number on, with their numbers.
+    /// Returns the records numbered `number` and above, each with its number.
     pub(super) fn iter_from(&self, number: u64) -> impl Iterator<Item = (u64, &AuditRecord)> {
-        let skipped = usize::try_from(number.saturating_sub(self.first)).unwrap_or(usize::MAX);
-        let first = self.first;
-        (first..).zip(&self.records).skip(skipped)
+        let skipped = usize::try_from(number.saturating_sub(self.first_number)).unwrap_or(usize::MAX);
+        (self.first_number..).zip(&self.records).skip(skipped)
     }
 
-    /// How old the oldest is.
-    fn oldest_ms(&self, now: Uptime) -> Option<u64> {
-        self.records.front().map(|act| now.millis_since(act.at))
+    /// Returns the age of the oldest record, or `None` if the log is empty.
+    fn oldest_age_ms(&self, now: Uptime) -> Option<u64> {
+        self.records.front().map(|record| now.millis_since(record.at))
     }
 
     fn is_full(&self, limits: &Limits) -> bool {
@@ -60,66 +61,72 @@ impl AuditLog {
     }
 
     pub(super) fn numbers(&self) -> std::ops::Range<u64> {
-        self.first..self.first + self.records.len() as u64
+        self.first_number..self.first_number + self.records.len() as u64
     }
 
-    /// When each was done, oldest first.
+    /// Returns the time of each record, oldest first.
     pub(super) fn times(&self) -> impl Iterator<Item = Uptime> {
-        self.records.iter().map(|act| act.at)
+        self.records.iter().map(|record| record.at)
     }
 }
 
 impl State {
-    /// Whether there is room for one more act, once the oldest has gone if it may.
+    /// Returns whether a record can be appended: the log is not full, or its oldest record is old enough to remove.
     pub(crate) fn has_audit_capacity(&self) -> bool {
-        !self.audit_log.is_full(&self.limits) || self.audit_log.oldest_ms(self.now.uptime) >= Some(MIN_KEPT_MS)
+        !self.audit_log.is_full(&self.limits)
+            || self.audit_log.oldest_age_ms(self.now.uptime).is_some_and(|age_ms| age_ms >= MIN_RETENTION_MS)
     }
 
-    /// Records an act in the batch of what it changes; its number. The caller must know that there is room.
-    pub(crate) fn append_audit_record(&mut self, act: AuditRecord) -> u64 {
+    /// Appends a record and returns its number. The record is written in the same batch as the action's changes.
+    ///
+    /// The caller must have checked [`Self::has_audit_capacity`].
+    pub(crate) fn append_audit_record(&mut self, record: AuditRecord) -> u64 {
         debug_assert!(self.has_audit_capacity(), "an act without room is refused");
         if self.audit_log.is_full(&self.limits) {
             self.remove_oldest_audit_record();
         }
-        let number = self.audit_log.next();
-        self.audit_log.first = if self.audit_log.records.is_empty() { number } else { self.audit_log.first };
-        self.audit_log.records.push_back(act);
+        let number = self.audit_log.next_number();
+        if self.audit_log.records.is_empty() {
+            self.audit_log.first_number = number;
+        }
+        self.audit_log.records.push_back(record);
         self.mark_dirty(Key::Audit(number), false);
         number
     }
 
-    /// Drops one act that is beyond its retention, or beyond the count and not of the last day; `false` when there is none.
-    /// The newest one never goes by itself, so that no number is used twice.
+    /// Removes the oldest record if it has expired. Returns whether it did.
     pub(crate) fn expire_next_audit_record(&mut self) -> bool {
-        let Some(age_ms) = self.audit_log.oldest_ms(self.now.uptime) else { return false };
-        let has_surplus = self.audit_log.records.len() > self.limits.max_audit_records.max(1);
-        let kept_ms = if has_surplus { MIN_KEPT_MS } else { self.limits.audit_retention_ms.max(MIN_KEPT_MS) };
-        let may_go = self.audit_log.records.len() > 1 && age_ms >= kept_ms;
-        if may_go {
+        let Some(age_ms) = self.audit_log.oldest_age_ms(self.now.uptime) else { return false };
+        // The log can exceed its capacity after `max_audit_records` was lowered.
+        let is_over_capacity = self.audit_log.records.len() > self.limits.max_audit_records.max(1);
+        let retention_ms =
+            if is_over_capacity { MIN_RETENTION_MS } else { self.limits.audit_retention_ms.max(MIN_RETENTION_MS) };
+        // The newest record never expires. A restart continues the numbering from it, so no number is used twice.
+        let is_expired = self.audit_log.records.len() > 1 && age_ms >= retention_ms;
+        if is_expired {
             self.remove_oldest_audit_record();
         }
-        may_go
+        is_expired
     }
 
     fn remove_oldest_audit_record(&mut self) {
-        let number = self.audit_log.first;
+        let number = self.audit_log.first_number;
         if self.audit_log.records.pop_front().is_some() {
-            self.audit_log.first += 1;
+            self.audit_log.first_number += 1;
             self.mark_dirty(Key::Audit(number), true);
         }
     }
 
-    /// Acts from a number on, with their numbers, oldest first.
+    /// Returns the records numbered `number` and above, oldest first, each with its number.
     pub(crate) fn audit_records_from(&self, number: u64) -> impl Iterator<Item = (u64, &AuditRecord)> {
         self.audit_log.iter_from(number)
     }
 
-    /// An act by its number.
     pub(crate) fn audit_record(&self, number: u64) -> Option<&AuditRecord> {
         self.audit_log.get(number)
     }
 
-    /// The numbers of the acts that are kept.
+    /// Returns the numbers of the retained records.
     pub(crate) fn audit_numbers(&self) -> std::ops::Range<u64> {
         self.audit_log.numbers()
     }

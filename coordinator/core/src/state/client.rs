@@ -1,4 +1,8 @@
-//! One client: its epoch, its watermarks, its last commit, and its live transactions.
+//! One client in memory: its epoch, its id watermark, its last commit and its unfinished transactions.
+//!
+//! A client is a named writer, like Kafka's transactional id. A process becomes its owner with `open`, which raises the
+//! epoch and so fences the previous owner. Each `open` carries an *incarnation*: a random id that its retries share.
+//! A *forgotten* client is a tombstone, which remains only so that no epoch or transaction id is used twice.
 
 use std::collections::BTreeMap;
 
@@ -10,34 +14,34 @@ use ratified_protocol::{
 use super::Transaction;
 use crate::types::{ClientRecord, LastCommittedRecord, Lineage, Origin, Revision, Uptime};
 
-/// How many incarnations of a client are remembered: late duplicates of an `open` among them disturb nobody.
+/// How many incarnations a client remembers. A delayed duplicate of one of these `open`s cannot fence a newer owner.
 pub(crate) const MAX_INCARNATIONS: usize = 16;
 
-/// A client in memory.
+/// A client's stored record, with its unfinished transactions and the data derived from them.
 #[derive(Debug, Clone)]
 pub(crate) struct Client {
     pub(super) record: ClientRecord,
-    /// Live transactions.
+    /// The transactions that are undecided or still wait for acknowledgements.
     pub(super) unfinished: BTreeMap<TxnId, Transaction>,
     /// The payload of `record.last_committed`.
     pub(super) last_payload: Option<Bytes>,
-    /// How many live transactions are in each of OPEN, PREPARED, COMMITTING, ABORTING.
+    /// The number of transactions that are OPEN, PREPARED, COMMITTING and ABORTING.
     pub(super) unfinished_counts: [u64; 4],
-    /// How many are OPEN under an older epoch than the current one: they are still to be fenced.
+    /// The number of transactions that an older epoch left OPEN. They have yet to be aborted.
     pub(super) superseded_open_count: u64,
-    /// The newest step that changed anything of this client.
+    /// The newest step that changed the client, its transactions or its outcomes.
     pub(super) revision: Revision,
-    /// When anything of this client last changed.
+    /// The time of that step.
     pub(super) last_changed: Uptime,
-    /// When its job was last heard of; memory only.
+    /// When the current owner last sent a request. Not stored.
     pub(super) last_seen: Option<Uptime>,
-    /// Under which time it stands in the index of idle clients.
+    /// The time under which the index of idle clients lists this client, or `None` if it does not list it.
     pub(super) idle_since: Option<Uptime>,
 }
 
 const _: () = assert!(size_of::<Client>() <= 400, "a client is compact");
 
-/// Where a live state is counted; `None` for a terminal one.
+/// Returns the position of a state in `unfinished_counts`, or `None` for COMMITTED and ABORTED.
 pub(super) const fn unfinished_index(state: TxnState) -> Option<usize> {
     match state {
         TxnState::Open => Some(0),
@@ -49,11 +53,13 @@ pub(super) const fn unfinished_index(state: TxnState) -> Option<usize> {
 }
 
 impl Client {
-    /// What a client takes in memory, in bytes: itself, its incarnations and its place among the others. Texts come on top.
+    /// The memory that a client uses, excluding strings: the struct, its incarnations and its entry in the client map.
     pub(super) const BYTES: u64 =
         (size_of::<Self>() + MAX_INCARNATIONS * size_of::<Incarnation>() + 2 * size_of::<usize>() * 3) as u64;
 
-    /// A name that was never opened here: the next epoch is the first that no store before this one can have given out.
+    /// Creates a client that has never been opened in this store.
+    ///
+    /// After a restore from a backup, its epoch and watermark start above any that the earlier stores can have used.
     pub(super) fn unopened(now: Uptime, lineage: &Lineage) -> Self {
         Self::from_record(ClientRecord {
             epoch: lineage.initial_epoch(),
@@ -72,7 +78,7 @@ impl Client {
     }
 
     pub(super) fn from_record(record: ClientRecord) -> Self {
-        let active = record.written;
+        let last_changed = record.written;
         Self {
             record,
             unfinished: BTreeMap::new(),
@@ -80,7 +86,7 @@ impl Client {
             unfinished_counts: [0; 4],
             superseded_open_count: 0,
             revision: Revision::default(),
-            last_changed: active,
+            last_changed,
             last_seen: None,
             idle_since: None,
         }
@@ -90,17 +96,16 @@ impl Client {
         &self.record
     }
 
-    /// Live transactions.
     pub(crate) const fn unfinished(&self) -> &BTreeMap<TxnId, Transaction> {
         &self.unfinished
     }
 
-    /// The payload of the last commit.
+    /// Returns the payload of the last commit.
     pub(crate) const fn last_payload(&self) -> Option<&Bytes> {
         self.last_payload.as_ref()
     }
 
-    /// How many live transactions are in each of OPEN, PREPARED, COMMITTING, ABORTING.
+    /// Returns the number of transactions that are OPEN, PREPARED, COMMITTING and ABORTING.
     pub(crate) const fn unfinished_counts(&self) -> [u64; 4] {
         self.unfinished_counts
     }
@@ -109,44 +114,48 @@ impl Client {
         self.unfinished_counts[0]
     }
 
-    /// Whether an older epoch has left something OPEN that is still to be fenced.
+    /// Returns whether an older epoch left OPEN transactions that have yet to be aborted.
     pub(crate) const fn is_being_fenced(&self) -> bool {
         self.superseded_open_count > 0
     }
 
-    /// Whether it is from a backup, and no operator has accepted that: nothing changes it.
+    /// Returns whether the client was restored from a backup, and is read-only until an operator accepts it.
     pub(crate) fn is_awaiting_accept(&self) -> bool {
         self.record.origin == Origin::Restored
     }
 
-    /// The newest step that changed anything of this client.
+    /// Returns the newest step that changed the client, its transactions or its outcomes.
     pub(crate) const fn revision(&self) -> Revision {
         self.revision
     }
 
-    /// By which credential and from which address its owner opened it.
+    /// Returns the credential name and address of the current owner's `open`.
     pub(crate) const fn opened_by(&self) -> Option<&ShortText> {
         self.record.opened_by.as_ref()
     }
 
-    /// When its job was last heard of; `None`: not since the coordinator started.
+    /// Returns when the owner last sent a request, or `None` if it has sent none since the coordinator started.
     pub(crate) const fn last_seen(&self) -> Option<Uptime> {
         self.last_seen
     }
 
-    /// The epoch before the current one; `None` at first. Every `open` raises the epoch by exactly one.
+    /// Returns the previous epoch, or `None` during the first. Every `open` raises the epoch by exactly one.
     pub(crate) fn previous_epoch(&self) -> Option<Epoch> {
-        self.record.epoch.as_u64().checked_sub(1).filter(|e| *e > 0).map(Epoch::new)
+        self.record.epoch.as_u64().checked_sub(1).filter(|epoch| *epoch > 0).map(Epoch::new)
     }
 
-    /// Whether this incarnation holds the client; `None` when it is not remembered.
+    /// Returns `Some(true)` for the current owner's incarnation, `Some(false)` for a superseded one, and `None` for one
+    /// that the client does not remember.
     pub(crate) fn is_current_incarnation(&self, incarnation: Incarnation) -> Option<bool> {
+        // Incarnations are stored without the request's `ifEpoch` condition.
         let incarnation = incarnation.if_epoch(None);
-        let known = self.record.incarnations.contains(&incarnation);
-        known.then(|| self.record.incarnations.last() == Some(&incarnation))
+        if !self.record.incarnations.contains(&incarnation) {
+            return None;
+        }
+        Some(self.record.incarnations.last() == Some(&incarnation))
     }
 
-    /// Gives the client to a new incarnation.
+    /// Hands the client to a new owner. `by` is the caller's credential name and address.
     pub(super) fn start_epoch(&mut self, epoch: Epoch, request: &OpenRequest, by: Option<ShortText>) {
         assert!(epoch > self.record.epoch, "an epoch is never reused");
         self.record.epoch = epoch;
@@ -160,7 +169,7 @@ impl Client {
         self.record.forgotten = false;
     }
 
-    /// Gives a client that was forgotten back to the incarnation that held it.
+    /// Turns a tombstone back into a client, for the incarnation that last owned it. The epoch stays the same.
     pub(super) fn revive(&mut self, request: &OpenRequest, by: Option<ShortText>) {
         self.record.forgotten = false;
         self.record.owner.clone_from(&request.owner);
@@ -168,7 +177,7 @@ impl Client {
         self.record.generation = self.record.generation.max(request.generation);
     }
 
-    /// Leaves nothing but the epoch and the watermark.
+    /// Clears the owner and the last commit, and raises the watermark to cover every id that the client has used.
     pub(super) fn make_tombstone(&mut self) {
         assert!(self.unfinished.is_empty() && !self.record.forgotten, "only an idle client shrinks");
         self.record.forgotten = true;
@@ -180,36 +189,43 @@ impl Client {
         self.last_payload = None;
     }
 
-    /// The last commit.
+    /// Returns the greatest id of a committed transaction.
     pub(super) fn last_committed_id(&self) -> Option<TxnId> {
         self.record.last_committed.map(|last| last.txn_id)
     }
 
-    /// How long the payload of the last commit is, if its header is gone: a live header has its own.
+    /// Returns the size of the last commit's payload, if that commit has one and is finished.
+    ///
+    /// While the commit is unfinished, its transaction holds the same payload and accounts for the size.
     pub(super) fn unshared_payload_bytes(&self) -> Option<u64> {
-        let is_spare = self.last_committed_id().is_some_and(|last| !self.unfinished.contains_key(&last));
-        self.last_payload.as_ref().filter(|_| is_spare).map(|payload| payload.len() as u64)
+        let id = self.last_committed_id()?;
+        if self.unfinished.contains_key(&id) {
+            return None;
+        }
+        self.last_payload.as_ref().map(|payload| payload.len() as u64)
     }
 
-    /// Whether a transaction was left OPEN by an older epoch.
+    /// Returns whether an older epoch left this transaction OPEN.
     pub(crate) fn has_superseded(&self, txn: &Transaction) -> bool {
         txn.is_superseded_by(self.record.epoch)
     }
 
-    /// Whether an id lies at or below the watermark: if it is absent, it is not known whether it ever began.
+    /// Returns whether an id is at or below the `evicted_through` watermark. If such an id is absent, the coordinator
+    /// cannot know whether it ever began.
     pub(crate) fn may_have_evicted(&self, id: TxnId) -> bool {
-        self.record.evicted_through.is_some_and(|through| id <= through)
+        self.record.evicted_through.is_some_and(|watermark| id <= watermark)
     }
 
     pub(crate) fn is_last_committed(&self, id: TxnId) -> bool {
         self.record.last_committed.is_some_and(|last| last.txn_id == id)
     }
 
+    /// Returns the last commit as it appears in a response, with its payload.
     pub(crate) fn last_committed(&self) -> Option<LastCommitted> {
         self.record.last_committed.map(|last| last_committed_view(&last, self.last_payload.clone()))
     }
 
-    /// Without payload, for listings.
+    /// Returns the last commit for a listing. Instead of the payload, it describes the job's position in that payload.
     pub(crate) fn last_committed_summary(&self) -> Option<LastCommitted> {
         let mut view = last_committed_view(self.record.last_committed.as_ref()?, None);
         view.position = self.last_payload.as_deref().and_then(describe_position);
@@ -220,6 +236,7 @@ impl Client {
         self.record.owner.clone().map(String::from)
     }
 
+    /// Adds `change` to the number of transactions in `state`.
     pub(super) fn adjust_count(&mut self, state: TxnState, change: i64) {
         if let Some(count) = unfinished_index(state).and_then(|i| self.unfinished_counts.get_mut(i)) {
             *count = count.saturating_add_signed(change);

@@ -1,4 +1,7 @@
-//! The door to the clients.
+//! Every change to a client's record goes through this file: a new epoch, a new last commit, a higher watermark.
+//!
+//! The *last commit* is the client's committed transaction with the greatest id. The *watermark* (`evicted_through`) is
+//! the greatest id of which all records have been removed. It lets a lookup distinguish "expired" from "never began".
 
 use ratified_protocol::{CheckpointId, ClientName, EndReason, Epoch, Generation, OpenRequest, ShortText, TxnId};
 
@@ -6,33 +9,52 @@ use super::{Client, State};
 use crate::types::{Key, LastCommittedRecord, Origin};
 
 impl State {
-    /// Changes a client's record and has it written; `None` when there is no such client. What is nowhere kept any longer
-    /// is removed, and leaves the watermark behind.
+    /// Applies `change` to a client, and marks its record for writing. Returns `None` if there is no such client.
+    ///
+    /// If the change replaces a finished last commit, this deletes that commit's payload and may raise the watermark.
     pub(super) fn update_client<R>(&mut self, name: &ClientName, change: impl FnOnce(&mut Client) -> R) -> Option<R> {
-        let written = self.uptime;
         let client = self.clients.get_mut(name)?;
-        let (was_forgotten, spare, last) =
-            (client.record.forgotten, client.unshared_payload_bytes(), client.last_committed_id());
+        let was_forgotten = client.record.forgotten;
+        let old_payload_bytes = client.unshared_payload_bytes();
+        let old_last_commit = client.last_committed_id();
+
         let result = change(client);
-        client.record.written = written;
-        self.payload_bytes = self.payload_bytes - spare.unwrap_or(0) + client.unshared_payload_bytes().unwrap_or(0);
-        self.tombstone_count = self.tombstone_count - usize::from(was_forgotten) + usize::from(client.record.forgotten);
-        let gone =
-            last.filter(|last| client.last_committed_id() != Some(*last) && !client.unfinished.contains_key(last));
+
+        client.record.written = self.uptime;
+        self.payload_bytes -= old_payload_bytes.unwrap_or(0);
+        self.payload_bytes += client.unshared_payload_bytes().unwrap_or(0);
+        if was_forgotten {
+            self.tombstone_count -= 1;
+        }
+        if client.record.forgotten {
+            self.tombstone_count += 1;
+        }
+        // A replaced commit that is still unfinished keeps its records until it finishes.
+        let replaced_commit =
+            old_last_commit.filter(|id| client.last_committed_id() != Some(*id) && !client.unfinished.contains_key(id));
         self.mark_dirty(Key::Client(name.clone()), true);
         self.mark_client_changed(name);
-        if let Some(gone) = gone {
-            if spare.is_some() {
-                self.mark_dirty(Key::Payload(name.clone(), gone), true);
-                // From here the old one is told without payload: that must not leave before this step is synced.
-                self.preserver.set_revision(name, gone, self.revision);
+        if let Some(id) = replaced_commit {
+            if old_payload_bytes.is_some() {
+                self.mark_dirty(Key::Payload(name.clone(), id), true);
+                // Responses about the old commit lose their payload, so they must wait until this step is durable.
+                self.preserver.set_revision(name, id, self.revision);
             }
-            self.advance_evicted_through(name, gone);
+            self.advance_evicted_through(name, id);
         }
         Some(result)
     }
 
-    /// The epoch of a client. A call that carries it is its owner's, who is heard of by it.
+    fn create_client_if_absent(&mut self, name: &ClientName) {
+        if self.clients.get(name).is_none() {
+            self.mark_dirty(Key::Client(name.clone()), false);
+            self.clients.insert(name.clone(), self.unopened_client());
+        }
+    }
+
+    /// Returns the client's current epoch, or `None` if there is no such client.
+    ///
+    /// If `given` is that epoch, the request comes from the owner, so this also updates `last_seen`.
     pub(crate) fn observe_epoch(&mut self, name: &ClientName, given: Option<Epoch>) -> Option<Epoch> {
         let now = self.now.uptime;
         let client = self.clients.get_mut(name)?;
@@ -42,7 +64,7 @@ impl State {
         Some(client.record.epoch)
     }
 
-    /// Gives a client to a new incarnation with a greater epoch; makes it, and revives it, where that has to be.
+    /// Hands a client to a new owner with a greater epoch. Creates the client, or revives its tombstone, if necessary.
     pub(crate) fn start_epoch(
         &mut self,
         name: &ClientName,
@@ -50,49 +72,46 @@ impl State {
         request: &OpenRequest,
         by: Option<ShortText>,
     ) {
-        if self.clients.get(name).is_none() {
-            self.mark_dirty(Key::Client(name.clone()), false);
-            self.clients.insert(name.clone(), self.unopened_client());
-        }
+        self.create_client_if_absent(name);
         self.update_client(name, |client| client.start_epoch(epoch, request, by));
         self.observe_epoch(name, Some(epoch));
     }
 
-    /// Lets a client that was restored from a backup go on from what is known of it; one that is not known is made, with
-    /// nothing.
+    /// Makes a client writable again after a restore from a backup, and lets its outcomes expire again.
+    ///
+    /// Creates an empty client if the backup did not contain it.
     pub(crate) fn accept_client(&mut self, name: &ClientName) {
-        if self.clients.get(name).is_none() {
-            self.mark_dirty(Key::Client(name.clone()), false);
-            self.clients.insert(name.clone(), self.unopened_client());
-        }
+        self.create_client_if_absent(name);
         self.update_client(name, |client| client.record.origin = Origin::Accepted);
         self.preserver.set_expiry_paused(name, false);
     }
 
-    /// Takes back a client that was forgotten, with the epoch it had: a retry of the very open that held it.
+    /// Revives a tombstone with its old epoch. This serves a retry of the `open` that last owned the client.
     pub(crate) fn revive_client(&mut self, name: &ClientName, request: &OpenRequest, by: Option<ShortText>) {
         self.update_client(name, |client| client.revive(request, by));
     }
 
+    /// Stores `generation`, the caller's own fencing token, if it is greater than the stored one.
     pub(crate) fn raise_generation(&mut self, name: &ClientName, generation: Option<Generation>) {
         if self.client(name).is_some_and(|client| client.record.generation < generation) {
             self.update_client(name, |client| client.record.generation = generation);
         }
     }
 
-    /// Makes a tombstone of a client that has no live transaction. Returns how many outcomes it had.
+    /// Reduces a client to a tombstone, and returns the number of outcomes that this removed.
+    ///
+    /// The client must have no unfinished transactions.
     pub(crate) fn forget_client(&mut self, name: &ClientName) -> u64 {
         self.update_client(name, Client::make_tombstone);
-        let dropped = self.preserver.remove_client(name);
-        for one in &dropped {
-            self.mark_dirty(Key::Outcome(name.clone(), one.txn_id), one.flushed);
+        let removed = self.preserver.remove_client(name);
+        for outcome in &removed {
+            self.mark_dirty(Key::Outcome(name.clone(), outcome.txn_id), outcome.flushed);
         }
         self.mark_client_changed(name);
-        dropped.len() as u64
+        removed.len() as u64
     }
 
-    /// `lastCommitted` is the committed transaction with the greatest id, whatever the order of arrival; the one
-    /// before loses its payload, and its last trace, if nothing else keeps them.
+    /// Makes `id` the client's last commit, unless a transaction with a greater id has already committed.
     pub(super) fn advance_last_committed(
         &mut self,
         name: &ClientName,
@@ -110,7 +129,7 @@ impl State {
         });
     }
 
-    /// The client's last commit is terminal.
+    /// Sets the end time of the client's last commit, whose final acknowledgement has just arrived.
     pub(super) fn set_last_committed_end_time(&mut self, name: &ClientName) {
         let wall = self.now.wall;
         self.update_client(name, |client| {
@@ -120,12 +139,14 @@ impl State {
         });
     }
 
-    /// Raises `evictedThrough` if nothing is left of an id: in the same batch as the removal, so that an absent id is
-    /// never mistaken for one that never began.
+    /// Raises the watermark to `id` if no record of that transaction remains.
+    ///
+    /// The watermark is written in the same batch as the removal. Otherwise a crash could make the id look as if it had
+    /// never begun.
     pub(super) fn advance_evicted_through(&mut self, name: &ClientName, id: TxnId) {
-        let preserved = self.preserver.lookup(name, id).is_some();
+        let has_outcome = self.preserver.lookup(name, id).is_some();
         let Some(client) = self.client(name) else { return };
-        if preserved || client.unfinished.contains_key(&id) || client.is_last_committed(id) {
+        if has_outcome || client.unfinished.contains_key(&id) || client.is_last_committed(id) {
             return;
         }
         if !client.may_have_evicted(id) {

@@ -1,5 +1,8 @@
-//! Rewriting: everything that is there is put again, client by client, so that a store that is a log may give up what it
-//! wrote before the round began. What is new meanwhile is put by its own step, what is removed meanwhile is not put.
+//! Compaction for a store that is an append-only log.
+//!
+//! A compaction *round* writes every record again from memory, a few per step. The store can then delete all that it
+//! wrote before the round began. Requests continue during a round: a record that they create is written by its own
+//! step, and one that they remove is skipped.
 
 use std::ops::Bound::{Excluded, Unbounded};
 
@@ -8,98 +11,116 @@ use ratified_protocol::{ClientName, ParticipantName, TxnId};
 use super::State;
 use crate::types::Key;
 
-/// What was put last in this round.
+/// The item that the current round wrote last.
+///
+/// A round visits the first four kinds for each client in turn, then all participants, then the audit log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum CompactionCursor {
-    /// A client.
+    /// A client's own record.
     Client(ClientName),
-    /// A live transaction, its payload and its acknowledgements.
+    /// An unfinished transaction, with its payload and acknowledgements.
     Transaction(ClientName, TxnId),
-    /// A preserved outcome.
+    /// The outcome of a transaction.
     Outcome(ClientName, TxnId),
-    /// The payload of a client's last commit. Behind its transactions: one that ends before the round comes to it leaves its
-    /// payload here, unwritten since it was prepared.
+    /// The payload of a client's last commit.
+    ///
+    /// This must come after the client's transactions. One of them may commit and finish before the round reaches it.
+    /// Its payload, which was last written by `prepare`, is then found only here.
     LastPayload(ClientName),
-    /// A participant; the clients are through.
+    /// A participant's record.
     Participant(ParticipantName),
-    /// An operator's act; the participants are through.
+    /// An audit record.
     Audit(u64),
 }
 
 impl State {
-    /// What follows a place; `None` ends the round.
-    fn place_behind(&self, place: Option<&CompactionCursor>) -> Option<CompactionCursor> {
-        match place {
-            None => self.client_behind(None),
-            Some(CompactionCursor::Client(name)) => self.transaction_behind(name, None),
-            Some(CompactionCursor::Transaction(name, id)) => self.transaction_behind(name, Some(*id)),
-            Some(CompactionCursor::Outcome(name, id)) => self.outcome_behind(name, Some(*id)),
-            Some(CompactionCursor::LastPayload(name)) => self.client_behind(Some(name)),
-            Some(CompactionCursor::Participant(name)) => self.participant_behind(Some(name)),
-            Some(CompactionCursor::Audit(number)) => self.act_behind(*number),
-        }
-    }
-
-    fn client_behind(&self, name: Option<&ClientName>) -> Option<CompactionCursor> {
-        let next = self.clients.range::<ClientName, _>((name.map_or(Unbounded, Excluded), Unbounded)).next();
-        next.map(|(name, _)| CompactionCursor::Client(name.clone())).or_else(|| self.participant_behind(None))
-    }
-
-    fn transaction_behind(&self, name: &ClientName, id: Option<TxnId>) -> Option<CompactionCursor> {
-        let txns = self.clients.get(name).map(|client| &client.unfinished);
-        let next = txns.and_then(|txns| txns.range((id.map_or(Unbounded, Excluded), Unbounded)).next());
-        next.map(|(id, _)| CompactionCursor::Transaction(name.clone(), *id)).or_else(|| self.outcome_behind(name, None))
-    }
-
-    fn outcome_behind(&self, name: &ClientName, id: Option<TxnId>) -> Option<CompactionCursor> {
-        let next = self.preserver.first_id(name, (id.map_or(Unbounded, Excluded), Unbounded));
-        let has_payload = self.clients.get(name).is_some_and(|client| client.last_payload.is_some());
-        let payload = || {
-            if has_payload { Some(CompactionCursor::LastPayload(name.clone())) } else { self.client_behind(Some(name)) }
-        };
-        next.map(|id| CompactionCursor::Outcome(name.clone(), id)).or_else(payload)
-    }
-
-    fn participant_behind(&self, name: Option<&ParticipantName>) -> Option<CompactionCursor> {
-        let next = self.participants.name_after(name).map(|name| CompactionCursor::Participant(name.clone()));
-        next.or_else(|| self.act_behind(0))
-    }
-
-    fn act_behind(&self, number: u64) -> Option<CompactionCursor> {
-        self.audit_records_from(number + 1).next().map(|(number, _)| CompactionCursor::Audit(number))
-    }
-
-    fn keys_at(&self, place: &CompactionCursor) -> Vec<Key> {
-        match place {
-            CompactionCursor::Client(name) => vec![Key::Client(name.clone())],
-            CompactionCursor::LastPayload(name) => {
-                let last = self.clients.get(name).and_then(|client| client.record.last_committed);
-                last.map(|last| Key::Payload(name.clone(), last.txn_id)).into_iter().collect()
-            }
-            CompactionCursor::Transaction(name, id) => {
-                let acks = self.clients.get(name).and_then(|client| client.unfinished.get(id)).map(|txn| &txn.acks);
-                let acks =
-                    acks.into_iter().flatten().map(|participant| Key::Ack(name.clone(), *id, participant.clone()));
-                let own = [Key::Transaction(name.clone(), *id), Key::Payload(name.clone(), *id)];
-                own.into_iter().chain(acks).collect()
-            }
-            CompactionCursor::Outcome(name, id) => vec![Key::Outcome(name.clone(), *id)],
-            CompactionCursor::Participant(name) => vec![Key::Participant(name.clone())],
-            CompactionCursor::Audit(number) => vec![Key::Audit(*number)],
-        }
-    }
-
-    /// Puts what follows in this round; `false`: the round is done, and the next call begins another one. Nothing
-    /// changes by it, so that no reply has to wait for it.
+    /// Marks the round's next item for writing. Returns false if the round is complete. The next call starts a new one.
     pub(crate) fn compact_next(&mut self) -> bool {
-        let place = self.place_behind(self.compaction_cursor.as_ref());
-        let keys = place.as_ref().map(|place| self.keys_at(place));
-        for key in keys.into_iter().flatten() {
+        self.compaction_cursor = self.item_after(self.compaction_cursor.as_ref());
+        let Some(cursor) = &self.compaction_cursor else { return false };
+        for key in self.keys_at(cursor) {
             if self.record_at(&key).is_some() {
+                // Unlike `mark_dirty`, this does not raise the revision. No value changes, so no response has to wait.
                 self.dirty.add(key, true);
             }
         }
-        self.compaction_cursor = place;
-        self.compaction_cursor.is_some()
+        true
+    }
+
+    /// Returns the item after `cursor`, or the first item if `cursor` is `None`. Returns `None` after the last item.
+    ///
+    /// The `*_after` methods below each search one kind of item, and fall through to the next kind if none is left.
+    fn item_after(&self, cursor: Option<&CompactionCursor>) -> Option<CompactionCursor> {
+        match cursor {
+            None => self.client_after(None),
+            Some(CompactionCursor::Client(name)) => self.transaction_after(name, None),
+            Some(CompactionCursor::Transaction(name, id)) => self.transaction_after(name, Some(*id)),
+            Some(CompactionCursor::Outcome(name, id)) => self.outcome_after(name, Some(*id)),
+            Some(CompactionCursor::LastPayload(name)) => self.client_after(Some(name)),
+            Some(CompactionCursor::Participant(name)) => self.participant_after(Some(name)),
+            Some(CompactionCursor::Audit(number)) => self.audit_record_after(*number),
+        }
+    }
+
+    fn client_after(&self, previous: Option<&ClientName>) -> Option<CompactionCursor> {
+        let start = previous.map_or(Unbounded, Excluded);
+        match self.clients.range::<ClientName, _>((start, Unbounded)).next() {
+            Some((name, _)) => Some(CompactionCursor::Client(name.clone())),
+            None => self.participant_after(None),
+        }
+    }
+
+    fn transaction_after(&self, name: &ClientName, previous: Option<TxnId>) -> Option<CompactionCursor> {
+        let start = previous.map_or(Unbounded, Excluded);
+        match self.clients.get(name).and_then(|client| client.unfinished.range((start, Unbounded)).next()) {
+            Some((id, _)) => Some(CompactionCursor::Transaction(name.clone(), *id)),
+            None => self.outcome_after(name, None),
+        }
+    }
+
+    fn outcome_after(&self, name: &ClientName, previous: Option<TxnId>) -> Option<CompactionCursor> {
+        let start = previous.map_or(Unbounded, Excluded);
+        if let Some(id) = self.preserver.first_id(name, (start, Unbounded)) {
+            return Some(CompactionCursor::Outcome(name.clone(), id));
+        }
+        if self.clients.get(name).is_some_and(|client| client.last_payload.is_some()) {
+            return Some(CompactionCursor::LastPayload(name.clone()));
+        }
+        self.client_after(Some(name))
+    }
+
+    fn participant_after(&self, previous: Option<&ParticipantName>) -> Option<CompactionCursor> {
+        match self.participants.name_after(previous) {
+            Some(name) => Some(CompactionCursor::Participant(name.clone())),
+            // Audit records are numbered from 1.
+            None => self.audit_record_after(0),
+        }
+    }
+
+    fn audit_record_after(&self, previous: u64) -> Option<CompactionCursor> {
+        self.audit_records_from(previous + 1).next().map(|(number, _)| CompactionCursor::Audit(number))
+    }
+
+    /// Returns the keys that an item can have. Some may have no record, such as that of an absent payload.
+    fn keys_at(&self, cursor: &CompactionCursor) -> Vec<Key> {
+        match cursor {
+            CompactionCursor::Client(name) => vec![Key::Client(name.clone())],
+            CompactionCursor::Transaction(name, id) => {
+                let mut keys = vec![Key::Transaction(name.clone(), *id), Key::Payload(name.clone(), *id)];
+                if let Some(txn) = self.unfinished_txn(name, *id) {
+                    keys.extend(txn.acks.iter().map(|participant| Key::Ack(name.clone(), *id, participant.clone())));
+                }
+                keys
+            }
+            CompactionCursor::Outcome(name, id) => vec![Key::Outcome(name.clone(), *id)],
+            CompactionCursor::LastPayload(name) => {
+                match self.client(name).and_then(|client| client.last_committed_id()) {
+                    Some(id) => vec![Key::Payload(name.clone(), id)],
+                    None => Vec::new(),
+                }
+            }
+            CompactionCursor::Participant(name) => vec![Key::Participant(name.clone())],
+            CompactionCursor::Audit(number) => vec![Key::Audit(*number)],
+        }
     }
 }

@@ -1,4 +1,4 @@
-//! What the batch at hand changes.
+//! The keys of the records that changed since the last write batch. `persistence.rs` turns them into puts and deletes.
 
 use std::collections::BTreeMap;
 
@@ -6,28 +6,31 @@ use ratified_protocol::{ClientName, TxnId};
 
 use crate::types::Key;
 
-/// Keys, each with whether the store had it before.
+/// A set of changed keys.
 #[derive(Debug, Clone, Default)]
 pub(super) struct DirtyKeys {
+    /// Each key, with whether the store may hold its record from an earlier batch. If not, a removal needs no delete.
     keys: BTreeMap<Key, bool>,
-    /// Those that came last: a step changes the same two several times.
+    /// The last two keys added, newest first. A step marks its transaction and its client several times, and this cache
+    /// avoids searching the map each time.
     recent: [Option<Key>; 2],
+    /// Whether any outcome key was added. Usually none was, and `remove_outcome` can skip its search.
     has_outcomes: bool,
 }
 
 impl DirtyKeys {
-    /// Takes a key; what was said of it first counts.
-    pub(super) fn add(&mut self, key: Key, existed: bool) {
-        if self.recent.iter().flatten().any(|known| *known == key) {
+    /// Adds a key. If the key is already present, its first `may_be_stored` stays, because the store has not changed.
+    pub(super) fn add(&mut self, key: Key, may_be_stored: bool) {
+        if self.recent.iter().flatten().any(|recent| *recent == key) {
             return;
         }
         self.has_outcomes |= matches!(key, Key::Outcome(..));
-        let [last, _] = std::mem::take(&mut self.recent);
-        self.recent = [Some(key.clone()), last];
-        self.keys.entry(key).or_insert(existed);
+        let [previous, _] = std::mem::take(&mut self.recent);
+        self.recent = [Some(key.clone()), previous];
+        self.keys.entry(key).or_insert(may_be_stored);
     }
 
-    /// Gives up the key of an outcome, if it is there.
+    /// Removes the key of an outcome, if it is present.
     pub(super) fn remove_outcome(&mut self, client: &ClientName, id: TxnId) {
         if self.has_outcomes {
             self.recent = [None, None];
@@ -35,7 +38,7 @@ impl DirtyKeys {
         }
     }
 
-    /// Gives all of them up, in their order.
+    /// Empties the set, and returns each key with its `may_be_stored` flag.
     pub(super) fn take(&mut self) -> BTreeMap<Key, bool> {
         std::mem::take(self).keys
     }
@@ -54,20 +57,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_is_there_once_and_what_was_said_first_counts() {
+    fn repeated_key_is_kept_once_with_its_first_flag() {
         let key = Key::Audit;
         let mut dirty = DirtyKeys::default();
-        for (number, existed) in [(1, true), (1, false), (2, false), (3, false), (1, false), (2, true)] {
-            dirty.add(key(number), existed);
+        for (number, may_be_stored) in [(1, true), (1, false), (2, false), (3, false), (1, false), (2, true)] {
+            dirty.add(key(number), may_be_stored);
         }
         assert_eq!(dirty.len(), 3);
         assert!(dirty.take().into_iter().eq([(key(1), true), (key(2), false), (key(3), false)]));
         dirty.add(key(2), true);
-        assert!(dirty.keys().eq([&key(2)]), "nothing is remembered of the batch before");
+        assert!(dirty.keys().eq([&key(2)]), "no key of the previous batch remains");
     }
 
     #[test]
-    fn an_outcome_that_was_given_up_can_come_again() {
+    fn removed_outcome_key_can_be_added_again() {
         let (client, id): (ClientName, _) = ("c".parse().unwrap(), TxnId::FIRST);
         let mut dirty = DirtyKeys::default();
         dirty.add(Key::Outcome(client.clone(), id), false);

@@ -1,13 +1,13 @@
-//! Finds clients that have been idle for `client_retention_hours`, and reduces them to tombstones.
+//! Finds clients that have been idle for `client_retention_hours`, and *forgets* them: reduces them to tombstones.
 //!
-//! A tombstone keeps the epoch and the `evictedThrough` watermark, so that no epoch or transaction id is used twice.
+//! A tombstone keeps the epoch and the `evicted_through` watermark, so that no epoch or transaction id is used twice.
 
 use ratified_protocol::ClientName;
 
 use super::State;
 
 impl State {
-    /// Shrinks one client that has been idle for `client_retention_hours`; `false` when there is none.
+    /// Forgets the longest idle client if its retention has passed. Returns false if no client is due.
     pub(crate) fn forget_next_idle_client(&mut self) -> bool {
         let Some(retention_ms) = self.limits.client_retention_ms else { return false };
         let Some((since, name)) = self.timers.first_idle() else { return false };
@@ -17,13 +17,16 @@ impl State {
         if self.is_idle(&name) {
             self.forget_client(&name);
         } else {
+            // Only a bug leaves such an entry. Remove it, so that it cannot block the entries after it.
             self.stats.stray_index_entries += 1;
             self.timers.set_idle(Some(since), None, &name);
         }
         true
     }
 
-    /// Whether a client has nothing left but its epoch and watermark, so that it may shrink to a tombstone.
+    /// Returns whether a client has no transactions, outcomes or last commit, so that forgetting it loses none of them.
+    ///
+    /// A tombstone is not idle. Neither is a client that was restored from a backup and awaits an operator's `accept`.
     pub(super) fn is_idle(&self, name: &ClientName) -> bool {
         self.clients.get(name).is_some_and(|client| {
             !client.record.forgotten
@@ -34,15 +37,17 @@ impl State {
         })
     }
 
-    /// Puts every idle client into the index.
+    /// Builds the index of idle clients at startup.
     pub(super) fn reindex_all_idle(&mut self) {
-        // Whoever has committed is not idle.
-        let uncommitted = self.clients.iter().filter(|(_, client)| client.last_committed_id().is_none());
-        let names: Vec<_> = uncommitted.map(|(name, _)| name.clone()).collect();
-        names.iter().for_each(|name| self.reindex_idle(name));
+        // A client with a last commit is never idle, so skip those early.
+        let candidates = self.clients.iter().filter(|(_, client)| client.last_committed_id().is_none());
+        let names: Vec<_> = candidates.map(|(name, _)| name.clone()).collect();
+        for name in &names {
+            self.reindex_idle(name);
+        }
     }
 
-    /// Brings the index of idle clients up to date after a change.
+    /// Updates a client's entry in the index of idle clients. Without a retention period, the index stays empty.
     pub(super) fn reindex_idle(&mut self, name: &ClientName) {
         if self.limits.client_retention_ms.is_none() {
             return;
@@ -50,9 +55,9 @@ impl State {
         let is_idle = self.is_idle(name);
         let Some(client) = self.clients.get_mut(name) else { return };
         let since = is_idle.then_some(client.last_changed);
-        let before = std::mem::replace(&mut client.idle_since, since);
-        if before != since {
-            self.timers.set_idle(before, since, name);
+        let previous = std::mem::replace(&mut client.idle_since, since);
+        if previous != since {
+            self.timers.set_idle(previous, since, name);
         }
     }
 }

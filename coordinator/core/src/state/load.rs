@@ -26,7 +26,8 @@ impl State {
 
     /// Adds a stored client with the payload of its last commit.
     ///
-    /// `is_payload_shared` says that this commit is unfinished. Its payload is then counted with its transaction.
+    /// `is_payload_shared` is true if that commit is unfinished. The payload's size is then counted with its
+    /// transaction.
     pub(crate) fn load_client(
         &mut self,
         name: ClientName,
@@ -34,8 +35,11 @@ impl State {
         last_payload: Option<Bytes>,
         is_payload_shared: bool,
     ) {
-        self.tombstone_count += usize::from(record.forgotten);
+        if record.forgotten {
+            self.tombstone_count += 1;
+        }
         let mut client = Client::from_record(record);
+        // The stored `newest_txn_id` can lag, because `begin` does not write it. Each loaded id therefore raises it.
         client.record.newest_txn_id = client.record.newest_txn_id.max(client.last_committed_id());
         if !is_payload_shared {
             self.payload_bytes += last_payload.as_ref().map_or(0, |payload| payload.len() as u64);
@@ -49,20 +53,24 @@ impl State {
         let name = self.clients.intern(&name).cloned().unwrap_or(name);
         let Some(client) = self.clients.get_mut(&name) else { return };
         client.record.newest_txn_id = client.record.newest_txn_id.max(outcomes.last().map(|(id, _)| *id));
-        let is_held = client.is_awaiting_accept();
-        // Commits first, and both in order of termination.
+        let is_awaiting_accept = client.is_awaiting_accept();
+        // The preserver takes commits and aborts separately, each in the order in which they finished.
         let is_commit = |record: &OutcomeRecord| record.outcome == Outcome::Committed;
         outcomes.sort_unstable_by_key(|(_, record)| (!is_commit(record), record.termination));
-        let commits = outcomes.partition_point(|(_, record)| is_commit(record));
-        let (committed, aborted) = outcomes.split_at(commits);
+        let commit_count = outcomes.partition_point(|(_, record)| is_commit(record));
+        let (committed, aborted) = outcomes.split_at(commit_count);
         self.preserver.load(&name, Outcome::Committed, committed);
         self.preserver.load(&name, Outcome::Aborted, aborted);
-        if is_held {
+        // A client that was restored from a backup keeps its outcomes until an operator accepts it.
+        if is_awaiting_accept {
             self.preserver.set_expiry_paused(&name, true);
         }
     }
 
-    /// Adds a stored unfinished transaction of a loaded client. If it is decided, the preserver gets its outcome again.
+    /// Adds a stored unfinished transaction of a loaded client.
+    ///
+    /// If the transaction is decided, this also adds its outcome to the preserver, where retried requests find it. An
+    /// outcome has no stored record of its own until its transaction finishes.
     pub(crate) fn load_transaction(
         &mut self,
         name: &ClientName,
@@ -77,42 +85,48 @@ impl State {
             self.next_decision_number = self.next_decision_number.max(decision.number + 1);
         }
         client.record.newest_txn_id = client.record.newest_txn_id.max(Some(id));
-        let appended = pending_outcome(&txn);
+        let outcome = pending_outcome(&txn);
         self.insert_txn(name, id, txn);
-        if let Some(entry) = appended {
+        if let Some(entry) = outcome {
             self.preserver.append(name, id, entry);
         }
     }
 
     /// Completes the load, and finishes each `decided` transaction that has all its acknowledgements.
     ///
-    /// Returns the paged requests that the restart interrupted.
+    /// Returns the requests that take several steps and were interrupted by the restart.
     pub(crate) fn finish_load(&mut self, decided: Vec<(ClientName, TxnId)>) -> Vec<InterruptedRequest> {
         for (name, id) in decided {
             self.finish_if_acked(&name, id);
         }
-        let half_done = self.interrupted_requests();
+        let interrupted = self.interrupted_requests();
         self.trim_all_outcomes();
         self.reindex_all_idle();
-        half_done
+        interrupted
     }
 
+    /// Infers the interrupted requests from the work that they left: an `open` has transactions of an older epoch to
+    /// abort, and a `retire` has transactions to remove its participant from.
     fn interrupted_requests(&self) -> Vec<InterruptedRequest> {
-        let fenced = self.clients.iter().filter(|(_, client)| client.is_being_fenced());
-        let is_half_gone = |participant: &&ParticipantName| {
-            self.participants.is_retired(participant) && self.participants.first_membership(participant).is_some()
-        };
-        let retired = self.participants.names().filter(is_half_gone);
-        fenced
-            .map(|(name, client)| InterruptedRequest::Open(name.clone(), client.record.epoch))
-            .chain(retired.map(|participant| InterruptedRequest::Retire(participant.clone())))
-            .collect()
+        let mut requests = Vec::new();
+        for (name, client) in self.clients.iter() {
+            if client.is_being_fenced() {
+                requests.push(InterruptedRequest::Open(name.clone(), client.record.epoch));
+            }
+        }
+        for participant in self.participants.names() {
+            if self.participants.is_retired(participant) && self.participants.first_membership(participant).is_some() {
+                requests.push(InterruptedRequest::Retire(participant.clone()));
+            }
+        }
+        requests
     }
 }
 
-/// The preserver's entry of a header that was ending: step 3 of the chain, taken again.
+/// Rebuilds the preserver's entry for a COMMITTING or ABORTING transaction. Returns `None` for an undecided one.
 fn pending_outcome(txn: &Transaction) -> Option<OutcomeEntry> {
-    let (outcome, decision) = (txn.record.state.outcome()?, txn.record.decision?);
+    let outcome = txn.record.state.outcome()?;
+    let decision = txn.record.decision?;
     Some(OutcomeEntry {
         outcome,
         end_reason: decision.reason,

@@ -1,14 +1,15 @@
 //! The coordinator's state in memory: clients, their unfinished transactions, outcomes, participants and the audit log.
 //!
 //! A transaction is *unfinished* from `begin` until it is decided and every participant has acknowledged. After that,
-//! only its outcome remains, in the preserver.
+//! only its outcome remains, in the preserver. A *step* handles one input, and a *batch* is the atomic write that makes
+//! several steps durable.
 //!
 //! Other modules change the state only through the methods of [`State`]. Each update does four things:
 //!
 //! 1. It changes a transaction, a client or an outcome (`*_updates.rs`).
 //! 2. It adjusts the derived data: counts, byte totals and indexes (`timers.rs`, `*_index.rs`, `idle_clients.rs`).
 //! 3. It marks the changed keys (`dirty_keys.rs`). At the end of the batch, `persistence.rs` turns them into writes.
-//! 4. It queues a [`StateEvent`] if a transition must be logged or a parked request woken.
+//! 4. It queues a [`StateEvent`] if a transition must be logged or a parked request (a waiting long poll) woken.
 //!
 //! `queries.rs` reads the state, `load.rs` fills it at startup, and `invariants/` checks it in tests and simulations.
 
@@ -53,31 +54,34 @@ use crate::{
     types::{Key, Limits, Lineage, Now, ParticipantRecord, Revision, Stats, Transition, Uptime},
 };
 
-/// Names in a range.
+/// The lower and upper bound of a range of client or participant names.
 pub(crate) type NameRange<'a> = (Bound<&'a str>, Bound<&'a str>);
 
-/// What came of a change, for those who wait for it and for the log.
+/// A result of an update that the request handlers must log, or that wakes a parked request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum StateEvent {
-    /// A transaction has another state.
+    /// A transaction changed its state.
     Transition(Transition),
-    /// A transaction is terminal, and its header is gone.
+    /// A transaction became COMMITTED or ABORTED, and only its outcome remains.
     Finished(ClientName, TxnId),
-    /// A decision waits for this participant.
+    /// This participant has a new decision to acknowledge.
     DecisionPending(ParticipantName),
-    /// This group's next check is due earlier than it was.
+    /// This producer group's next check-back is due earlier than before.
     CheckDueEarlier(ParticipantName),
 }
 
-/// All that the coordinator knows.
+/// The whole state of one coordinator, or of one partition of a cluster.
 #[derive(Debug, Clone)]
 pub(crate) struct State {
     limits: Limits,
+    /// How many times the store has been loaded, including this start.
     load_number: u64,
+    /// The earlier stores that this one was restored from.
     lineage: Lineage,
     clients: ClientMap<Client>,
-    /// Clients with live transactions, so that listings need not look at the others.
+    /// The clients that have unfinished transactions, so that listings can skip the others.
     clients_with_unfinished: BTreeSet<ClientName>,
+    /// How many entries of `clients` are tombstones of forgotten clients.
     tombstone_count: usize,
     preserver: TransactionMetadataPreserver,
     participants: ParticipantIndex,
@@ -85,29 +89,32 @@ pub(crate) struct State {
     audit_log: AuditLog,
     timers: Timers,
     dirty: DirtyKeys,
+    /// The number of the newest step that changed durable state.
     revision: Revision,
-    /// Whether the step at hand has changed something durable.
+    /// Whether the current step has changed durable state, and so has already incremented `revision`.
     step_has_writes: bool,
-    /// What the step at hand is judged at.
+    /// The time of the current step. It is the request's arrival time, so it can be earlier than the previous step's.
     now: Now,
-    /// The greatest uptime a step was judged at.
+    /// The greatest uptime of any step so far. Unlike `now`, it never decreases.
     uptime: Uptime,
     next_decision_number: u64,
+    /// The number of transactions that are OPEN, PREPARED, COMMITTING and ABORTING.
     unfinished_counts: [u64; 4],
+    /// The total size of all payloads. A payload that a transaction shares with its client's last commit counts once.
     payload_bytes: u64,
     stats: Stats,
-    /// How far rewriting is.
+    /// The position of the current compaction round, or `None` between rounds.
     compaction_cursor: Option<CompactionCursor>,
-    /// Whether the store has no room for anything new.
+    /// Whether the store is too full for new clients and transactions.
     is_low_on_space: bool,
     events: VecDeque<StateEvent>,
 }
 
 impl State {
-    pub(crate) fn empty(limits: Limits, loads: u64, lineage: Lineage, now: Now) -> Self {
+    pub(crate) fn empty(limits: Limits, load_number: u64, lineage: Lineage, now: Now) -> Self {
         Self {
             limits,
-            load_number: loads,
+            load_number,
             lineage,
             clients: ClientMap::new(),
             clients_with_unfinished: BTreeSet::new(),
@@ -132,66 +139,68 @@ impl State {
         }
     }
 
-    /// A new step: what it changes has one revision.
+    /// Starts a step. All changes until the next call share one revision.
     pub(crate) fn begin_step(&mut self, now: Now) {
         self.now = now;
         self.uptime = self.uptime.max(now.uptime);
         self.step_has_writes = false;
     }
 
-    /// What comes next is about this client, if it is known: from here on it is found at once, and the soonest by the name
-    /// that is held, which this gives.
+    /// Caches the position of a client, if it exists, to speed up the lookups that follow.
+    ///
+    /// Returns the map's own copy of the name. Lookups with that copy are the fastest.
     pub(crate) fn cache_client(&mut self, name: &ClientName) -> ClientName {
-        let held = self.clients.intern(name).unwrap_or(name).clone();
-        self.preserver.cache_client(&held);
-        held
+        let interned = self.clients.intern(name).unwrap_or(name).clone();
+        self.preserver.cache_client(&interned);
+        interned
     }
 
-    /// What came of the changes, oldest first; each is told once.
+    /// Removes and returns the oldest queued event.
     pub(crate) fn pop_event(&mut self) -> Option<StateEvent> {
         self.events.pop_front()
     }
 
-    pub(crate) const fn set_low_on_space(&mut self, is_short: bool) {
-        self.is_low_on_space = is_short;
+    pub(crate) const fn set_low_on_space(&mut self, is_low: bool) {
+        self.is_low_on_space = is_low;
     }
 
-    /// Marks a durable thing as changed by this step; `existed` says whether the store may hold it already.
-    fn mark_dirty(&mut self, key: Key, existed: bool) {
+    /// Marks a record as changed, so that the current batch writes or deletes it.
+    ///
+    /// `may_be_stored` is false for a new record. If the same batch removes such a record again, it needs no delete.
+    fn mark_dirty(&mut self, key: Key, may_be_stored: bool) {
         if !self.step_has_writes {
             self.step_has_writes = true;
             self.revision.0 += 1;
         }
-        self.dirty.add(key, existed);
+        self.dirty.add(key, may_be_stored);
     }
 
-    /// Something of this client has changed in this step.
+    /// Records that the current step changed the client, one of its transactions or one of its outcomes.
     fn mark_client_changed(&mut self, name: &ClientName) {
-        let (revision, uptime) = (self.revision, self.uptime);
         if let Some(client) = self.clients.get_mut(name) {
-            client.revision = revision;
-            client.last_changed = uptime;
+            client.revision = self.revision;
+            client.last_changed = self.uptime;
         }
         self.reindex_idle(name);
     }
 
-    /// Sets what is recorded about a participant.
+    /// Stores whether a participant is retired.
     pub(crate) fn set_participant(&mut self, name: &ParticipantName, record: ParticipantRecord) {
-        let existed = self.participants.record(name).is_some();
+        let may_be_stored = self.participants.record(name).is_some();
         self.participants.set_record(name.clone(), record);
-        self.mark_dirty(Key::Participant(name.clone()), existed);
+        self.mark_dirty(Key::Participant(name.clone()), may_be_stored);
     }
 
     pub(crate) const fn stats(&self) -> &Stats {
         &self.stats
     }
 
-    /// Counters of what is asked and answered.
+    /// Returns the counters, for the request handlers to increment.
     pub(crate) const fn stats_mut(&mut self) -> &mut Stats {
         &mut self.stats
     }
 
-    /// A participant has asked for decisions.
+    /// Records that a participant has polled for decisions, or a group for check-backs.
     pub(crate) fn record_poll(&mut self, name: &ParticipantName) {
         self.participants.record_poll(name, self.now.uptime);
     }

@@ -1,4 +1,7 @@
-//! The door to the preserver: what it drops leaves the store, and maybe the watermark behind.
+//! Applies changes of the preserver, which retains the outcomes of finished transactions, to the rest of the state.
+//!
+//! The preserver chooses which outcome to remove (`preserver/expiry.rs`). This file deletes the stored record and
+//! raises the client's `evicted_through` watermark, so that a later lookup reports "expired" instead of "not found".
 
 use ratified_protocol::{ClientName, Outcome, TxnId};
 
@@ -9,50 +12,53 @@ use crate::{
 };
 
 impl State {
-    /// A header is gone: its outcome takes its place.
+    /// Starts the retention of an outcome whose transaction has just finished. The current batch writes the outcome.
     pub(super) fn mark_outcome_terminal(&mut self, name: &ClientName, id: TxnId) {
         let now = Now { uptime: self.uptime, wall: self.now.wall };
-        let dropped = self.preserver.mark_terminal(name, id, now, self.revision);
-        self.drop_surplus(&dropped);
+        let trimmed = self.preserver.mark_terminal(name, id, now, self.revision);
+        self.delete_trimmed_outcomes(&trimmed);
     }
 
-    /// Drops what is beyond `max_outcomes_per_client`: the bound may be lower than when these outcomes were kept.
+    /// Removes every client's outcomes beyond `max_outcomes_per_client`. This runs at startup, because the limit may
+    /// have been lowered since the outcomes were stored.
     pub(super) fn trim_all_outcomes(&mut self) {
         for name in self.preserver.clients_over_limit() {
             for outcome in Outcome::ALL {
-                let dropped = self.preserver.trim(&name, outcome);
-                self.drop_surplus(&dropped);
+                let trimmed = self.preserver.trim(&name, outcome);
+                self.delete_trimmed_outcomes(&trimmed);
             }
         }
     }
 
-    fn drop_surplus(&mut self, dropped: &[RemovedOutcome]) {
-        self.stats.evicted_by_limit += dropped.len() as u64;
-        for one in dropped {
-            self.outcome_dropped(one);
+    /// Counts and deletes outcomes that the preserver removed because of `max_outcomes_per_client`.
+    fn delete_trimmed_outcomes(&mut self, trimmed: &[RemovedOutcome]) {
+        self.stats.evicted_by_limit += trimmed.len() as u64;
+        for removed in trimmed {
+            self.delete_outcome(removed);
         }
     }
 
-    /// Drops one outcome that is older than the persist time; `false` when there is none.
+    /// Removes one outcome that is older than `persist_time_ms`. Returns false if there is none.
     pub(crate) fn expire_next_outcome(&mut self) -> bool {
-        let Some(one) = self.preserver.expire_next(self.now.uptime) else { return false };
+        let Some(removed) = self.preserver.expire_next(self.now.uptime) else { return false };
         self.stats.expired += 1;
-        self.outcome_dropped(&one);
+        self.delete_outcome(&removed);
         true
     }
 
-    /// Drops one outcome beyond N that is older than the retention; `false` when there is none.
+    /// Removes one outcome that is beyond its client's newest `persist_count` and older than `gc_retention_ms`. Returns
+    /// false if there is none.
     pub(crate) fn evict_next_outcome(&mut self) -> bool {
-        let Some(one) = self.preserver.evict_next(self.now.uptime) else { return false };
+        let Some(removed) = self.preserver.evict_next(self.now.uptime) else { return false };
         self.stats.evicted_by_count += 1;
-        self.outcome_dropped(&one);
+        self.delete_outcome(&removed);
         true
     }
 
-    /// The preserver has dropped an outcome.
-    fn outcome_dropped(&mut self, one: &RemovedOutcome) {
-        self.mark_dirty(Key::Outcome(one.client.clone(), one.txn_id), one.flushed);
-        self.advance_evicted_through(&one.client, one.txn_id);
-        self.mark_client_changed(&one.client);
+    /// Deletes the stored record of an outcome that the preserver has removed, and raises the watermark.
+    fn delete_outcome(&mut self, removed: &RemovedOutcome) {
+        self.mark_dirty(Key::Outcome(removed.client.clone(), removed.txn_id), removed.flushed);
+        self.advance_evicted_through(&removed.client, removed.txn_id);
+        self.mark_client_changed(&removed.client);
     }
 }

@@ -1,4 +1,7 @@
-//! Participants: who is retired, who takes part in what, and who still has to acknowledge which decision.
+//! Indexes the state by participant. A participant applies a transaction's decision and then acknowledges it.
+//!
+//! For each participant, the index has its unfinished transactions, the decisions that it has yet to acknowledge, its
+//! last poll, and whether an operator has retired it (declared it gone).
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,30 +15,34 @@ use crate::types::{ParticipantRecord, Uptime};
 
 type TxnKey = (ClientName, TxnId);
 
-/// The index by participant. The truth is in the headers; this follows them.
+/// The index. `members` and `pending` are derived from the transactions, and `transaction_updates.rs` maintains them.
 #[derive(Debug, Clone, Default)]
 pub(super) struct ParticipantIndex {
+    /// The stored records, which exist only for participants that have been retired at some time.
     records: BTreeMap<ParticipantName, ParticipantRecord>,
+    /// The unfinished transactions that include each participant.
     members: BTreeMap<ParticipantName, BTreeSet<TxnKey>>,
+    /// The transactions whose decision each participant has yet to acknowledge, by decision number.
     pending: BTreeMap<ParticipantName, BTreeMap<u64, TxnKey>>,
+    /// The total number of entries in `pending`.
     pending_acks: u64,
-    polls: Polls,
+    polls: LastPolls,
 }
 
-/// Most participants of which is known when they last asked for decisions; those that asked the longest ago are forgotten.
+/// The maximum number of participants whose last poll is remembered. The one that polled longest ago is evicted first.
 const MAX_POLLS: usize = 10_000;
 
-/// When participants last asked for decisions; memory only.
+/// When each participant last polled. Not stored.
 #[derive(Debug, Clone, Default)]
-struct Polls {
+struct LastPolls {
     by_name: BTreeMap<ParticipantName, Uptime>,
     by_time: BTreeSet<(Uptime, ParticipantName)>,
 }
 
-impl Polls {
-    fn note(&mut self, name: &ParticipantName, now: Uptime) {
-        if let Some(before) = self.by_name.insert(name.clone(), now) {
-            self.by_time.remove(&(before, name.clone()));
+impl LastPolls {
+    fn record(&mut self, name: &ParticipantName, now: Uptime) {
+        if let Some(previous) = self.by_name.insert(name.clone(), now) {
+            self.by_time.remove(&(previous, name.clone()));
         }
         self.by_time.insert((now, name.clone()));
         if self.by_name.len() > MAX_POLLS
@@ -46,17 +53,17 @@ impl Polls {
     }
 }
 
-/// What is known of a participant.
+/// A summary of one participant, for listings.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ParticipantStatus<'a> {
     pub(crate) record: Option<&'a ParticipantRecord>,
-    /// In how many unfinished transactions it takes part.
+    /// The number of unfinished transactions that include the participant.
     pub(crate) transactions: usize,
-    /// How many decisions wait for it.
+    /// The number of decisions that the participant has yet to acknowledge.
     pub(crate) pending_acks: usize,
-    /// The oldest of them.
+    /// The transaction with the oldest of those decisions.
     pub(crate) oldest_pending: Option<&'a TxnKey>,
-    /// When it last asked for decisions.
+    /// When the participant last polled, or `None` if no poll since startup is remembered.
     pub(crate) last_poll: Option<Uptime>,
 }
 
@@ -65,25 +72,25 @@ impl ParticipantIndex {
         self.records.get(name)
     }
 
+    /// Returns the participants that have a stored record.
     pub(super) fn names(&self) -> impl Iterator<Item = &ParticipantName> {
         self.records.keys()
     }
 
+    /// Returns the next participant after `name` that has a stored record. `None` starts at the beginning.
     pub(super) fn name_after(&self, name: Option<&ParticipantName>) -> Option<&ParticipantName> {
-        self.records
-            .range::<ParticipantName, _>((name.map_or(Unbounded, Excluded), Unbounded))
-            .next()
-            .map(|(name, _)| name)
+        let start = name.map_or(Unbounded, Excluded);
+        self.records.range::<ParticipantName, _>((start, Unbounded)).next().map(|(name, _)| name)
     }
 
-    /// The first name in a range of whatever is known.
+    /// Returns the first participant in the range that has a stored record, an unfinished transaction or a recent poll.
     pub(super) fn first_name(&self, names: NameRange<'_>) -> Option<&ParticipantName> {
-        let firsts = [
+        let candidates = [
             self.records.range::<str, _>(names).next().map(|(name, _)| name),
             self.members.range::<str, _>(names).next().map(|(name, _)| name),
             self.polls.by_name.range::<str, _>(names).next().map(|(name, _)| name),
         ];
-        firsts.into_iter().flatten().min()
+        candidates.into_iter().flatten().min()
     }
 
     pub(super) fn status(&self, name: &ParticipantName) -> ParticipantStatus<'_> {
@@ -98,7 +105,7 @@ impl ParticipantIndex {
     }
 
     pub(super) fn record_poll(&mut self, name: &ParticipantName, now: Uptime) {
-        self.polls.note(name, now);
+        self.polls.record(name, now);
     }
 
     pub(super) fn set_record(&mut self, name: ParticipantName, record: ParticipantRecord) {
@@ -106,40 +113,42 @@ impl ParticipantIndex {
     }
 
     pub(super) fn is_retired(&self, name: &ParticipantName) -> bool {
-        self.records.get(name).is_some_and(|r| r.retired)
+        self.records.get(name).is_some_and(|record| record.retired)
     }
 
+    /// Records that an unfinished transaction includes this participant.
     pub(super) fn join(&mut self, name: &ParticipantName, client: &ClientName, id: TxnId) {
         self.members.entry(name.clone()).or_default().insert((client.clone(), id));
     }
 
+    /// Reverses [`Self::join`].
     pub(super) fn leave(&mut self, name: &ParticipantName, client: &ClientName, id: TxnId) {
-        if let Some(set) = self.members.get_mut(name) {
-            set.remove(&(client.clone(), id));
-            if set.is_empty() {
+        if let Some(txns) = self.members.get_mut(name) {
+            txns.remove(&(client.clone(), id));
+            if txns.is_empty() {
                 self.members.remove(name);
             }
         }
     }
 
-    /// How many unfinished transactions a participant takes part in.
+    /// Returns the number of unfinished transactions that include this participant.
     pub(super) fn membership_count(&self, name: &ParticipantName) -> usize {
         self.members.get(name).map_or(0, BTreeSet::len)
     }
 
-    /// The first of them.
+    /// Returns the first unfinished transaction that includes this participant, by client name and id.
     pub(super) fn first_membership(&self, name: &ParticipantName) -> Option<TxnKey> {
         self.members.get(name)?.first().cloned()
     }
 
-    /// A decision waits for this participant.
+    /// Records that this participant must acknowledge the decision with the number `decision`.
     pub(super) fn expect_ack(&mut self, name: &ParticipantName, decision: u64, client: &ClientName, id: TxnId) {
-        let before = self.pending.entry(name.clone()).or_default().insert(decision, (client.clone(), id));
-        debug_assert!(before.is_none(), "decision numbers are unique");
+        let previous = self.pending.entry(name.clone()).or_default().insert(decision, (client.clone(), id));
+        debug_assert!(previous.is_none(), "decision numbers are unique");
         self.pending_acks += 1;
     }
 
-    /// A decision does not wait for this participant any more.
+    /// Reverses [`Self::expect_ack`].
     pub(super) fn remove_expected_ack(&mut self, name: &ParticipantName, decision: u64) {
         if let Some(decisions) = self.pending.get_mut(name) {
             if decisions.remove(&decision).is_some() {
@@ -151,20 +160,26 @@ impl ParticipantIndex {
         }
     }
 
-    /// Decisions that wait for a participant, oldest first, those numbered above `after`.
+    /// Returns the decisions numbered above `after` that a participant has yet to acknowledge, oldest first. Each item
+    /// is the decision's number and its transaction.
     pub(super) fn unacked_decisions(&self, name: &ParticipantName, after: u64) -> impl Iterator<Item = (u64, &TxnKey)> {
-        let above = (std::ops::Bound::Excluded(after), std::ops::Bound::Unbounded);
-        self.pending.get(name).into_iter().flat_map(move |d| d.range(above)).map(|(number, key)| (*number, key))
+        let numbers = (Excluded(after), Unbounded);
+        let decisions = self.pending.get(name).map(|decisions| decisions.range(numbers)).unwrap_or_default();
+        decisions.map(|(number, key)| (*number, key))
     }
 
     pub(super) const fn pending_acks(&self) -> u64 {
         self.pending_acks
     }
 
+    /// Returns every missing acknowledgement as participant, decision number and transaction, for the invariant checks.
     pub(super) fn all_pending(&self) -> impl Iterator<Item = (&ParticipantName, u64, &TxnKey)> {
-        self.pending.iter().flat_map(|(name, d)| d.iter().map(move |(number, key)| (name, *number, key)))
+        self.pending
+            .iter()
+            .flat_map(|(name, decisions)| decisions.iter().map(move |(number, key)| (name, *number, key)))
     }
 
+    /// Returns every pair of a participant and one of its transactions, for the invariant checks.
     pub(super) fn all_members(&self) -> impl Iterator<Item = (&ParticipantName, &TxnKey)> {
         self.members.iter().flat_map(|(name, keys)| keys.iter().map(move |key| (name, key)))
     }

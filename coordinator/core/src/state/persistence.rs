@@ -1,4 +1,7 @@
-//! What is durable, as records: what a batch writes, and what a store would hold.
+//! Converts the state in memory into records for the store.
+//!
+//! An update only marks its keys as dirty. At the end of a batch of steps, `seal` reads the current value of each dirty
+//! key. A record is therefore written once per batch, however many steps changed it.
 
 use std::collections::BTreeSet;
 
@@ -6,27 +9,31 @@ use super::State;
 use crate::types::{Effect, Key, Record, Write};
 
 impl State {
-    /// Ends a batch: appends what has to be written. Outcomes that ended since the last call are flushed first, one
-    /// flush per client whatever their number (PIP-255); in the same batch the headers go.
-    pub(crate) fn seal(&mut self, out: &mut Vec<Effect>) {
+    /// Ends a batch, and appends its writes to `effects`. The server must apply them atomically.
+    pub(crate) fn seal(&mut self, effects: &mut Vec<Effect>) {
+        // Outcomes come first, before the deletes of their transactions. One flush covers all of a client's (PIP-255).
         for client in self.preserver.unflushed_clients() {
             let records = self.preserver.flush(&client);
-            self.stats.preserver_flush_writes += u64::from(!records.is_empty());
+            if !records.is_empty() {
+                self.stats.preserver_flush_writes += 1;
+            }
             for (id, record) in records {
+                // Compaction may have marked this key too. The loop below must not write it a second time.
                 self.dirty.remove_outcome(&client, id);
-                out.push(Effect::Persist(Write::Put(Record::Outcome(client.clone(), id, record))));
+                effects.push(Effect::Persist(Write::Put(Record::Outcome(client.clone(), id, record))));
             }
         }
-        for (key, existed) in self.dirty.take() {
+        for (key, may_be_stored) in self.dirty.take() {
             match self.record_at(&key) {
-                Some(record) => out.push(Effect::Persist(Write::Put(record))),
-                None if existed => out.push(Effect::Persist(Write::Delete(key))),
+                Some(record) => effects.push(Effect::Persist(Write::Put(record))),
+                None if may_be_stored => effects.push(Effect::Persist(Write::Delete(key))),
+                // The record was created and removed within this batch, so the store never had it.
                 None => {}
             }
         }
     }
 
-    /// Everything durable, in the order of the keys.
+    /// Returns every record that the store holds once the current batch is written, sorted by key.
     pub(crate) fn records(&self) -> Vec<Record> {
         let mut keys = BTreeSet::new();
         for (name, client) in self.clients.iter() {
@@ -37,26 +44,26 @@ impl State {
             for (id, txn) in &client.unfinished {
                 keys.insert(Key::Transaction(name.clone(), *id));
                 keys.insert(Key::Payload(name.clone(), *id));
-                keys.extend(txn.acks.iter().map(|p| Key::Ack(name.clone(), *id, p.clone())));
+                keys.extend(txn.acks.iter().map(|participant| Key::Ack(name.clone(), *id, participant.clone())));
             }
             keys.extend(self.preserver.entries(name).map(|(id, _)| Key::Outcome(name.clone(), id)));
         }
         keys.extend(self.participants.names().cloned().map(Key::Participant));
         keys.extend(self.audit_numbers().map(Key::Audit));
+        // Some of these keys have no record, such as the payload key of a transaction without a payload.
         keys.iter().filter_map(|key| self.record_at(key)).collect()
     }
 
-    /// The keys the batch at hand has touched so far.
+    /// Returns the keys that the current batch has changed so far.
     pub(crate) fn dirty_keys(&self) -> impl Iterator<Item = &Key> {
         self.dirty.keys()
     }
 
-    /// How many they are.
     pub(crate) fn dirty_key_count(&self) -> usize {
         self.dirty.len()
     }
 
-    /// What lies at one key.
+    /// Builds the record for a key from the state in memory. Returns `None` if the store should have no such record.
     pub(crate) fn record_at(&self, key: &Key) -> Option<Record> {
         match key {
             Key::Client(name) => Some(Record::Client(name.clone(), self.clients.get(name)?.record.clone())),
@@ -69,9 +76,11 @@ impl State {
                 acks.contains(participant).then(|| Record::Ack(name.clone(), *id, participant.clone()))
             }
             Key::Payload(name, id) => {
+                // A payload is stored while its transaction is unfinished or is the client's last commit.
                 let client = self.clients.get(name)?;
-                let last = client.last_payload.as_ref().filter(|_| client.is_last_committed(*id));
-                let payload = client.unfinished.get(id).and_then(|txn| txn.payload.as_ref()).or(last)?;
+                let txn_payload = client.unfinished.get(id).and_then(|txn| txn.payload.as_ref());
+                let last_payload = if client.is_last_committed(*id) { client.last_payload.as_ref() } else { None };
+                let payload = txn_payload.or(last_payload)?;
                 Some(Record::Payload(name.clone(), *id, payload.clone()))
             }
             Key::Outcome(name, id) => {

@@ -1,4 +1,7 @@
 //! Read-only access to the state, for request handlers and metrics.
+//!
+//! A transaction is *unfinished* until it is decided and every participant has acknowledged. The *preserver* holds its
+//! outcome from the decision on. A *check-back* asks a group of producers for the outcome of a PREPARED transaction.
 
 use std::ops::Bound;
 
@@ -19,29 +22,32 @@ impl State {
         &self.limits
     }
 
-    /// The number of this start.
+    /// Returns how many times the store has been loaded, including this start.
     pub(crate) const fn load_number(&self) -> u64 {
         self.load_number
     }
 
-    /// The stores that this one was restored from.
+    /// Returns the earlier stores that this one was restored from.
     pub(crate) const fn lineage(&self) -> &Lineage {
         &self.lineage
     }
 
-    /// A client that is not known.
+    /// Returns the initial state of a client that has never been opened. It is not added to the state.
     pub(crate) fn unopened_client(&self) -> Client {
         Client::unopened(self.uptime, &self.lineage)
     }
 
+    /// Returns the number of the newest step that changed durable state.
     pub(crate) const fn revision(&self) -> Revision {
         self.revision
     }
 
+    /// Returns the time of the current step, which is its request's arrival time.
     pub(crate) const fn now(&self) -> Now {
         self.now
     }
 
+    /// Returns the greatest uptime of any step so far.
     pub(crate) const fn uptime(&self) -> Uptime {
         self.uptime
     }
@@ -54,17 +60,16 @@ impl State {
         self.clients.get(name)
     }
 
-    /// A live transaction.
     pub(crate) fn unfinished_txn(&self, name: &ClientName, id: TxnId) -> Option<&Transaction> {
         self.clients.get(name)?.unfinished.get(&id)
     }
 
-    /// A decided transaction, live or not.
+    /// Returns the outcome of a decided transaction, whether or not it is finished.
     pub(crate) fn outcome(&self, name: &ClientName, id: TxnId) -> Option<OutcomeEntry> {
         self.preserver.lookup(name, id)
     }
 
-    /// The outcomes of a client by id, from one on.
+    /// Returns a client's outcomes in order of transaction id, starting at `from`.
     pub(crate) fn outcomes_from(
         &self,
         name: &ClientName,
@@ -73,37 +78,37 @@ impl State {
         self.preserver.entries_from(name, from)
     }
 
-    /// How many terminal outcomes of a kind are kept of a client.
+    /// Returns how many finished transactions with this outcome the preserver retains for a client.
     pub(crate) fn outcome_count(&self, name: &ClientName, outcome: Outcome) -> u64 {
         self.preserver.terminal_count(name, outcome) as u64
     }
 
-    /// An outcome as the preserver's endpoints return it.
+    /// Converts an outcome to the form that `/v1/preserver` returns.
     pub(crate) fn preserved_outcome(&self, id: TxnId, entry: OutcomeEntry) -> PreservedOutcome {
         self.preserver.preserved_outcome(id, entry, self.now.uptime)
     }
 
-    /// How many clients are known, tombstones not counted.
+    /// Returns the number of clients, excluding the tombstones of forgotten ones.
     pub(crate) fn client_count(&self) -> usize {
         self.clients.len() - self.tombstone_count
     }
 
-    /// Clients, tombstones included.
+    /// Returns the client names in a range, including those of tombstones.
     pub(crate) fn clients_in<'a>(&'a self, names: NameRange<'_>) -> impl Iterator<Item = &'a ClientName> + use<'a> {
         self.clients.range::<str, _>(names).map(|(name, _)| name)
     }
 
-    /// The first client with a live transaction.
+    /// Returns the first client in the range that has an unfinished transaction.
     pub(crate) fn first_client_with_unfinished(&self, names: NameRange<'_>) -> Option<&ClientName> {
         self.clients_with_unfinished.range::<str, _>(names).next()
     }
 
-    /// The first client with a decided transaction.
+    /// Returns the first client in the range that has an outcome in the preserver.
     pub(crate) fn first_client_with_outcomes(&self, names: NameRange<'_>) -> Option<&ClientName> {
         self.preserver.first_client(names)
     }
 
-    /// The first decided transaction of a client.
+    /// Returns the first id in the range for which the client has an outcome in the preserver.
     pub(crate) fn first_outcome_id(&self, name: &ClientName, ids: (Bound<TxnId>, Bound<TxnId>)) -> Option<TxnId> {
         self.preserver.first_id(name, ids)
     }
@@ -116,42 +121,42 @@ impl State {
         self.participants.is_retired(name)
     }
 
-    /// The first participant in a range of names of whom anything is known.
+    /// Returns the first participant in the range that has a stored record, an unfinished transaction or a recent poll.
     pub(crate) fn first_participant(&self, names: NameRange<'_>) -> Option<&ParticipantName> {
         self.participants.first_name(names)
     }
 
-    /// What is known of a participant.
     pub(crate) fn participant_status(&self, name: &ParticipantName) -> ParticipantStatus<'_> {
         self.participants.status(name)
     }
 
-    /// Since when a decided transaction waits for acknowledgements, at most since the load.
+    /// Returns when a decided transaction began to wait for acknowledgements. A restart resets this time.
     pub(crate) fn awaiting_acks_since(&self, (name, id): &(ClientName, TxnId)) -> Option<Uptime> {
         self.unfinished_txn(name, *id)?.awaiting_acks_since
     }
 
-    /// How many unfinished transactions a participant takes part in.
+    /// Returns the number of unfinished transactions that include this participant.
     pub(crate) fn membership_count(&self, name: &ParticipantName) -> usize {
         self.participants.membership_count(name)
     }
 
-    /// The first of them.
+    /// Returns the first unfinished transaction that includes this participant, by client name and id.
     pub(crate) fn first_membership(&self, name: &ParticipantName) -> Option<(ClientName, TxnId)> {
         self.participants.first_membership(name)
     }
 
-    /// The transaction that has been in its state the longest, of those from a place on.
+    /// Returns the next entry of the list of stuck transactions, starting at `from`. The longest waiting comes first.
     pub(crate) fn next_oldest_unfinished(&self, from: Bound<&TimedTxn>) -> Option<TimedTxn> {
         self.timers.next_oldest_unfinished(from).cloned()
     }
 
-    /// When a group's next check is due.
+    /// Returns when a group's next check-back is due.
     pub(crate) fn next_check_time(&self, group: &ParticipantName) -> Option<Uptime> {
-        self.checks.first(group).map(|(at, ..)| *at)
+        self.checks.first(group).map(|(due, ..)| *due)
     }
 
-    /// Decisions that wait for a participant, oldest first, those numbered above `after`.
+    /// Returns the decisions numbered above `after` that a participant has yet to acknowledge, oldest first. Each item
+    /// is the decision's number and its transaction.
     pub(crate) fn unacked_decisions(
         &self,
         name: &ParticipantName,
@@ -160,9 +165,9 @@ impl State {
         self.participants.unacked_decisions(name, after)
     }
 
-    /// What is there now, but for those who wait.
+    /// Returns the current gauges. `waiting` is 0, because the state does not hold the waiting requests.
     pub(crate) fn gauges(&self, now: Uptime) -> Gauges {
-        let age = |since: Option<Uptime>| since.map_or(0, |s| now.millis_since(s));
+        let age = |since: Option<Uptime>| since.map_or(0, |since| now.millis_since(since));
         Gauges {
             clients: self.client_count() as u64,
             tombstones: self.tombstone_count as u64,
@@ -181,18 +186,18 @@ impl State {
         }
     }
 
-    /// When a deadline passes next.
+    /// Returns the earliest deadline of any transaction.
     pub(crate) fn next_deadline(&self) -> Option<Uptime> {
         self.timers.next_deadline()
     }
 
-    /// The first deadline that has passed.
+    /// Returns the earliest deadline and its transaction, if that deadline has passed.
     pub(crate) fn first_passed_deadline(&self) -> Option<Deadline> {
         self.timers.first_passed_deadline(self.now.uptime)
     }
 
-    /// The check of a group that is due the longest.
+    /// Returns a group's earliest check-back, if it is due.
     pub(crate) fn first_due_check(&self, group: &ParticipantName) -> Option<TimedTxn> {
-        self.checks.first(group).filter(|(at, ..)| *at <= self.now.uptime).cloned()
+        self.checks.first(group).filter(|(due, ..)| *due <= self.now.uptime).cloned()
     }
 }

@@ -10,19 +10,19 @@ use super::{
 };
 
 impl State {
-    /// Drops a deadline that names nothing that is over.
-    pub(crate) fn drop_stray_deadline(&mut self, due: &Deadline) {
+    /// Removes a passed deadline whose transaction is missing or has not timed out.
+    pub(crate) fn drop_stray_deadline(&mut self, deadline: &Deadline) {
         self.stats.stray_index_entries += 1;
-        self.timers.remove_deadline(due);
+        self.timers.remove_deadline(deadline);
     }
 
-    /// Drops a check that names no transaction.
-    pub(crate) fn drop_stray_check(&mut self, group: &ParticipantName, (at, client, id): &TimedTxn) {
+    /// Removes a scheduled check-back whose transaction is missing.
+    pub(crate) fn drop_stray_check(&mut self, group: &ParticipantName, (due, client, id): &TimedTxn) {
         self.stats.stray_index_entries += 1;
-        self.checks.remove(&(group.clone(), *at), client, *id);
+        self.checks.remove(&(group.clone(), *due), client, *id);
     }
 
-    /// Drops a membership that names no transaction.
+    /// Removes a participant's index entry for a transaction that is missing.
     pub(crate) fn drop_stray_membership(&mut self, participant: &ParticipantName, client: &ClientName, id: TxnId) {
         self.stats.stray_index_entries += 1;
         self.participants.leave(participant, client, id);

@@ -1,4 +1,4 @@
-//! One bad entry of an index never stops the rest.
+//! Tests that a stray index entry, which only a bug can leave, is counted and does not block the entries after it.
 
 use ratified_protocol::{BeginRequest, Epoch, EpochRequest, Incarnation, OpenRequest, ParticipantName};
 use uuid::Uuid;
@@ -20,7 +20,7 @@ fn step(machine: &mut StateMachine, ms: u64, input: Input) -> Vec<Effect> {
     effects
 }
 
-/// Client `c` with one OPEN transaction that is due at 60000.
+/// Builds a state machine with client `c` and one OPEN transaction that times out at 60,000 ms.
 fn machine() -> (StateMachine, ClientName, TxnId) {
     let limits = Limits { client_retention_ms: Some(1000), ..Limits::default() };
     let (mut machine, _) = Recovery::new(limits, 1).finish(at(0)).unwrap();
@@ -37,10 +37,10 @@ fn machine() -> (StateMachine, ClientName, TxnId) {
 }
 
 #[test]
-fn one_bad_deadline_is_dropped_and_counted_and_the_rest_goes_on() {
+fn timeout_sweep_counts_and_removes_stray_deadlines_and_continues() {
     let (mut machine, client, txn_id) = machine();
-    let stranger = "stranger".parse().unwrap();
-    machine.state_mut().timers.insert_deadline((Uptime::from_millis(1), stranger, txn_id));
+    let unknown_client = "stranger".parse().unwrap();
+    machine.state_mut().timers.insert_deadline((Uptime::from_millis(1), unknown_client, txn_id));
     machine.state_mut().timers.insert_deadline((Uptime::from_millis(2), client.clone(), txn_id));
     step(&mut machine, 60_000, Input::Sweep(Sweep::Timeouts));
     assert_eq!(machine.stats().stray_index_entries, 2);
@@ -49,7 +49,7 @@ fn one_bad_deadline_is_dropped_and_counted_and_the_rest_goes_on() {
 }
 
 #[test]
-fn one_bad_membership_is_counted_and_the_retirement_goes_on() {
+fn retirement_counts_a_stray_membership_and_continues() {
     let (mut machine, client, txn_id) = machine();
     let participant: ParticipantName = "p".parse().unwrap();
     machine.state_mut().participants.join(&participant, &"a-stranger".parse().unwrap(), txn_id);
@@ -59,23 +59,12 @@ fn one_bad_membership_is_counted_and_the_retirement_goes_on() {
     let retire = Request::Operate(Box::new(OperatorRequest::new(OperatorAction::Retire(participant), None)));
     step(&mut machine, 0, Input::Request { ticket: Ticket(4), request: retire });
     assert_eq!(machine.stats().stray_index_entries, 1);
-    assert_eq!(
-        machine
-            .state_mut()
-            .clients
-            .get(&client)
-            .unwrap()
-            .unfinished
-            .get(&txn_id)
-            .unwrap()
-            .active_participants()
-            .count(),
-        0
-    );
+    let txn = machine.state_mut().clients.get(&client).unwrap().unfinished.get(&txn_id).unwrap();
+    assert_eq!(txn.active_participants().count(), 0);
 }
 
 #[test]
-fn one_bad_idle_client_is_dropped_and_counted_and_the_rest_goes_on() {
+fn idle_sweep_counts_and_removes_stray_entries_and_continues() {
     let (mut machine, client, _) = machine();
     machine.state_mut().timers.set_idle(None, Some(Uptime::from_millis(0)), &client);
     machine.state_mut().timers.set_idle(None, Some(Uptime::from_millis(0)), &"stranger".parse().unwrap());

@@ -1,4 +1,7 @@
-//! What is due when: indexes by time, so that the cost of a sweep follows what is due.
+//! Indexes transactions and idle clients by time.
+//!
+//! The periodic cleanups read only the entries that are due, instead of scanning the whole state. The same indexes
+//! provide the age gauges and the operator's list of stuck transactions.
 
 use std::{collections::BTreeSet, ops::Bound};
 
@@ -7,27 +10,32 @@ use ratified_protocol::{ClientName, EndReason, TxnId, TxnState};
 use super::Transaction;
 use crate::types::Uptime;
 
-/// A deadline that has passed.
+/// The time at which a transaction times out, followed by the transaction's client and id.
 pub(crate) type Deadline = (Uptime, ClientName, TxnId);
 
-/// Since when a transaction has been in its state.
+/// An entry of an index by time: the time, followed by the transaction's client and id.
 pub(crate) type TimedTxn = (Uptime, ClientName, TxnId);
 
-type ByTime = BTreeSet<TimedTxn>;
+type TimeIndex = BTreeSet<TimedTxn>;
 
-/// What is due when. The truth is in the headers; this follows them.
+/// The indexes. They are derived from the transactions and clients, and updated with every change to those.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Timers {
-    deadlines: ByTime,
-    open_since: ByTime,
-    prepared_since: ByTime,
-    awaiting_acks_since: ByTime,
-    /// The same transactions as `ending_since`, by their age in the list of stuck ones.
-    stalled_since: ByTime,
+    /// The transactions that can time out, by deadline.
+    deadlines: TimeIndex,
+    /// OPEN transactions, by the time of `begin`.
+    open_since: TimeIndex,
+    /// PREPARED transactions, by the time of `prepare`.
+    prepared_since: TimeIndex,
+    /// Decided transactions, by the time at which they began to wait for acknowledgements.
+    awaiting_acks_since: TimeIndex,
+    /// The same decided transactions, by the time from which they count as stuck. See [`stalled_since`].
+    stalled_since: TimeIndex,
+    /// Clients without transactions, outcomes or a last commit, by the time of their last change.
     idle_since: BTreeSet<(Uptime, ClientName)>,
 }
 
-/// Under which times a header stands.
+/// A transaction's time in each index of [`Timers`]. `None` means that the index has no entry for the transaction.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct TxnTimes {
     deadline: Option<Uptime>,
@@ -40,21 +48,25 @@ pub(super) struct TxnTimes {
 impl TxnTimes {
     pub(super) fn of(txn: &Transaction) -> Self {
         let record = &txn.record;
-        let is = |state| record.state == state;
+        let is_open = record.state == TxnState::Open;
+        let is_prepared = record.state == TxnState::Prepared;
         Self {
             deadline: txn.deadline,
-            open_since: is(TxnState::Open).then_some(record.begun),
-            prepared_since: is(TxnState::Prepared).then(|| record.prepared.unwrap_or(record.begun)),
+            open_since: is_open.then_some(record.begun),
+            prepared_since: is_prepared.then(|| record.prepared.unwrap_or(record.begun)),
             awaiting_acks_since: txn.awaiting_acks_since,
             stalled_since: stalled_since(txn),
         }
     }
 }
 
-/// Since when a decided transaction counts as stuck. A job's own commit is progress and restarts the clock. After an abort
-/// or an operator's decision the age is kept: otherwise the transaction would leave the list before it is finished.
+/// Returns the time from which a decided transaction counts as stuck, or `None` if it awaits no acknowledgement.
+///
+/// A job's own commit is progress, and resets the age. An abort or an operator's decision keeps the earlier age.
+/// Otherwise the transaction would drop off the list of stuck transactions before it is finished.
 fn stalled_since(txn: &Transaction) -> Option<Uptime> {
-    let (decided, record) = (txn.awaiting_acks_since?, &txn.record);
+    let decided = txn.awaiting_acks_since?;
+    let record = &txn.record;
     let keeps_age = record.state == TxnState::Aborting || record.decision?.reason == EndReason::Operator;
     Some(if keeps_age { record.prepared.unwrap_or(record.begun) } else { decided })
 }
@@ -68,7 +80,7 @@ impl Timers {
         self.replace(name, id, times, TxnTimes::default());
     }
 
-    /// Most changes of a header leave most of its times as they are.
+    /// Moves a transaction's entries from the times in `before` to those in `after`.
     pub(super) fn replace(&mut self, name: &ClientName, id: TxnId, before: TxnTimes, after: TxnTimes) {
         let indexes = [
             (&mut self.deadlines, before.deadline, after.deadline),
@@ -77,7 +89,11 @@ impl Timers {
             (&mut self.awaiting_acks_since, before.awaiting_acks_since, after.awaiting_acks_since),
             (&mut self.stalled_since, before.stalled_since, after.stalled_since),
         ];
-        for (index, before, after) in indexes.into_iter().filter(|(_, before, after)| before != after) {
+        for (index, before, after) in indexes {
+            // Most updates leave most of the times unchanged.
+            if before == after {
+                continue;
+            }
             if let Some(at) = before {
                 index.remove(&(at, name.clone(), id));
             }
@@ -103,41 +119,44 @@ impl Timers {
         self.awaiting_acks_since.first().map(|(since, _, _)| *since)
     }
 
-    /// The transaction that has been stuck the longest, of those from a place on.
+    /// Returns the next entry of the list of stuck transactions, starting at `from`. The longest waiting comes first.
     pub(super) fn next_oldest_unfinished(&self, from: Bound<&TimedTxn>) -> Option<&TimedTxn> {
         let range = (from, Bound::Unbounded);
         let indexes = [&self.open_since, &self.prepared_since, &self.stalled_since];
         indexes.into_iter().filter_map(|index| index.range::<TimedTxn, _>(range).next()).min()
     }
 
-    pub(super) fn first_passed_deadline(&self, now: Uptime) -> Option<(Uptime, ClientName, TxnId)> {
+    /// Returns the earliest deadline, if it has passed.
+    pub(super) fn first_passed_deadline(&self, now: Uptime) -> Option<Deadline> {
         self.deadlines.first().filter(|(deadline, _, _)| *deadline <= now).cloned()
     }
 
+    /// Returns the client that has been idle the longest, and the time at which it became idle.
     pub(super) fn first_idle(&self) -> Option<(Uptime, ClientName)> {
         self.idle_since.first().cloned()
     }
 
-    /// For tests of what a stray entry does.
+    /// Inserts a deadline without a transaction, to test the handling of stray entries.
     #[cfg(test)]
-    pub(super) fn insert_deadline(&mut self, entry: (Uptime, ClientName, TxnId)) {
+    pub(super) fn insert_deadline(&mut self, entry: Deadline) {
         self.deadlines.insert(entry);
     }
 
-    pub(super) fn remove_deadline(&mut self, entry: &(Uptime, ClientName, TxnId)) {
+    pub(super) fn remove_deadline(&mut self, entry: &Deadline) {
         self.deadlines.remove(entry);
     }
 
-    pub(super) fn set_idle(&mut self, before: Option<Uptime>, since: Option<Uptime>, name: &ClientName) {
+    /// Moves a client's entry in the idle index from the time `before` to `after`. `None` means no entry.
+    pub(super) fn set_idle(&mut self, before: Option<Uptime>, after: Option<Uptime>, name: &ClientName) {
         if let Some(before) = before {
             self.idle_since.remove(&(before, name.clone()));
         }
-        if let Some(since) = since {
-            self.idle_since.insert((since, name.clone()));
+        if let Some(after) = after {
+            self.idle_since.insert((after, name.clone()));
         }
     }
 
-    /// For the invariants: how many entries each index of transactions has.
+    /// Returns the size of each transaction index in the order of the fields, for the invariant checks.
     pub(super) fn sizes(&self) -> [usize; 5] {
         [
             self.deadlines.len(),
@@ -148,20 +167,21 @@ impl Timers {
         ]
     }
 
-    /// For the invariants: whether every index names this transaction as it should.
+    /// Returns whether each index has the entry that this transaction requires, for the invariant checks.
     pub(super) fn has_entries_for(&self, name: &ClientName, id: TxnId, txn: &Transaction) -> bool {
-        let has = |set: &ByTime, at: Uptime| set.contains(&(at, name.clone(), id));
-        let deadline = txn.deadline.is_none_or(|d| has(&self.deadlines, d));
-        let since = match txn.record.state {
+        let has = |index: &TimeIndex, at: Uptime| index.contains(&(at, name.clone(), id));
+        let deadline_ok = txn.deadline.is_none_or(|deadline| has(&self.deadlines, deadline));
+        let state_ok = match txn.record.state {
             TxnState::Open => has(&self.open_since, txn.record.begun),
             TxnState::Prepared => has(&self.prepared_since, txn.record.prepared.unwrap_or(txn.record.begun)),
             _ => true,
         };
-        let ending = match (txn.record.decision, txn.awaiting_acks_since) {
+        let awaiting_acks_ok = match (txn.record.decision, txn.awaiting_acks_since) {
             (Some(_), Some(at)) => has(&self.awaiting_acks_since, at),
             (decision, since) => decision.is_none() && since.is_none(),
         };
-        deadline && since && ending && stalled_since(txn).is_none_or(|at| has(&self.stalled_since, at))
+        let stalled_ok = stalled_since(txn).is_none_or(|at| has(&self.stalled_since, at));
+        deadline_ok && state_ok && awaiting_acks_ok && stalled_ok
     }
 
     pub(super) fn idle_clients(&self) -> impl Iterator<Item = &(Uptime, ClientName)> {

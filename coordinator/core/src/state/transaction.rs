@@ -1,4 +1,8 @@
-//! One header: a transaction from `begin` until it is terminal.
+//! One unfinished transaction in memory, from `begin` until every participant has acknowledged its decision.
+//!
+//! It moves from OPEN, optionally through PREPARED, to COMMITTING or ABORTING. The methods here change only the
+//! transaction. `transaction_updates.rs` calls them, and then updates the indexes and schedules the writes.
+//! A *check-back* asks a group of producers for the outcome of a PREPARED transaction.
 
 use std::collections::BTreeSet;
 
@@ -11,25 +15,27 @@ use ratified_protocol::{
 use super::check_index::NextCheck;
 use crate::types::{CheckBackRecord, DecisionRecord, Now, ParticipantEntry, Revision, TransactionRecord, Uptime};
 
-/// A live transaction.
+/// A transaction's stored records, with the timers that exist only in memory. A restart starts those timers again.
 #[derive(Debug, Clone)]
 pub(crate) struct Transaction {
     pub(super) record: TransactionRecord,
+    /// The participants that have acknowledged the decision.
     pub(super) acks: BTreeSet<ParticipantName>,
+    /// Opaque bytes from `prepare` or `commit`, such as a job's source position.
     pub(super) payload: Option<Bytes>,
-    /// When it is aborted unless something happens before; memory only (a restart gives one full new period).
+    /// When the transaction times out and is aborted, or `None` if it cannot time out. Not stored.
     pub(super) deadline: Option<Uptime>,
-    /// When its group is asked for the outcome; memory only (a restart begins anew).
+    /// When the next check-back is due, or `None` if none is scheduled. Not stored.
     pub(super) next_check: Option<Uptime>,
-    /// Since when its decision waits for acknowledgements; memory only (a restart begins anew).
+    /// When the decision began to wait for acknowledgements, or `None` if it does not wait. Not stored.
     pub(super) awaiting_acks_since: Option<Uptime>,
-    /// The newest step that changed it.
+    /// The newest step that changed the transaction's stored records.
     pub(super) revision: Revision,
-    /// What the change at hand has to have written.
+    /// The records that the update in progress has changed.
     pending_writes: PendingWrites,
 }
 
-/// What a change of a header has to have written.
+/// Which of a transaction's records an update has changed, and must therefore be written.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct PendingWrites {
     pub(super) record: bool,
@@ -38,8 +44,11 @@ pub(super) struct PendingWrites {
 }
 
 impl Transaction {
+    /// Creates an OPEN transaction.
     pub(super) fn begin(request: &BeginRequest, epoch: Epoch, now: Now) -> Self {
-        let participants = request.participants.as_set().iter();
+        let new_entry =
+            |name: &ParticipantName| ParticipantEntry { name: name.clone(), at_begin: true, retired: false };
+        let participants = request.participants.as_set().iter().map(new_entry).collect();
         Self {
             record: TransactionRecord {
                 state: TxnState::Open,
@@ -49,9 +58,7 @@ impl Transaction {
                 require_prepare: request.require_prepare,
                 checkpoint_id: None,
                 labels: request.labels.clone(),
-                participants: participants
-                    .map(|name| ParticipantEntry { name: name.clone(), at_begin: true, retired: false })
-                    .collect(),
+                participants,
                 begin_time: now.wall,
                 prepare_time: None,
                 begun: now.uptime,
@@ -69,26 +76,26 @@ impl Transaction {
         }
     }
 
-    /// A header that the store holds: it gets one full new period.
+    /// Rebuilds a stored transaction at startup. Its timeout and check-back delay restart in full, because downtime
+    /// does not count against them.
     pub(super) fn load(
         record: TransactionRecord,
         acks: BTreeSet<ParticipantName>,
         payload: Option<Bytes>,
         now: Uptime,
     ) -> Self {
-        let (changed, touched) = (Revision::default(), PendingWrites::default());
-        let ending_since = record.decision.map(|_| now);
+        let awaiting_acks_since = record.decision.is_some().then_some(now);
         let mut txn = Self {
             record,
             acks,
             payload,
             deadline: None,
             next_check: None,
-            awaiting_acks_since: ending_since,
-            revision: changed,
-            pending_writes: touched,
+            awaiting_acks_since,
+            revision: Revision::default(),
+            pending_writes: PendingWrites::default(),
         };
-        txn.deadline = txn.period_from(now);
+        txn.deadline = txn.deadline_from(now);
         txn.next_check = txn.first_check_from(now);
         txn
     }
@@ -97,7 +104,7 @@ impl Transaction {
         std::mem::take(&mut self.pending_writes)
     }
 
-    /// From here the transaction is held until somebody decides.
+    /// Moves the transaction from OPEN to PREPARED. Unless the request sets a timeout, it stays so until it is decided.
     pub(crate) fn prepare(&mut self, request: &PrepareRequest, now: Now) {
         assert!(self.record.state.may_become(TxnState::Prepared), "prepare of {}", self.record.state);
         self.record.state = TxnState::Prepared;
@@ -106,20 +113,20 @@ impl Transaction {
         self.record.prepare_time = Some(now.wall);
         self.record.prepared = Some(now.uptime);
         self.record.check_back = request.check_back.as_ref().map(CheckBackRecord::new).map(Box::new);
-        self.deadline = self.period_from(now.uptime);
+        self.deadline = self.deadline_from(now.uptime);
         self.next_check = self.first_check_from(now.uptime);
         self.pending_writes.record = true;
         self.set_payload(request.payload.as_ref());
     }
 
-    /// What a commit from OPEN brings with it.
+    /// Sets the checkpoint id and payload of a commit that skips `prepare`.
     pub(crate) fn set_commit_data(&mut self, checkpoint_id: Option<CheckpointId>, payload: Option<&Payload>) {
         self.record.checkpoint_id = checkpoint_id;
         self.pending_writes.record = true;
         self.set_payload(payload);
     }
 
-    /// A payload is written once, with the step that sets it.
+    /// Sets the payload, if there is one. This happens at most once.
     fn set_payload(&mut self, payload: Option<&Payload>) {
         let Some(payload) = payload else { return };
         assert!(self.payload.is_none(), "a payload is never rewritten");
@@ -127,12 +134,13 @@ impl Transaction {
         self.pending_writes.payload = true;
     }
 
-    /// Renews begin's timeout, in memory only.
+    /// Restarts the timeout, for a keep-alive. This writes nothing.
     pub(crate) fn renew_deadline(&mut self, now: Uptime) {
-        // A request that waited in the queue must not shorten what a later one has already renewed.
-        self.deadline = self.deadline.max(self.period_from(now));
+        // `now` is the request's arrival time. A keep-alive that was queued for long must not shorten a later deadline.
+        self.deadline = self.deadline.max(self.deadline_from(now));
     }
 
+    /// Records the decision, which moves the transaction to COMMITTING or ABORTING, and cancels its timers.
     pub(super) fn decide(&mut self, outcome: Outcome, decision: DecisionRecord, now: Uptime) {
         let from = self.record.state;
         assert!(from.may_become(outcome.ending()), "{from} decided for {outcome}");
@@ -140,46 +148,55 @@ impl Transaction {
         self.record.decision = Some(decision);
         self.deadline = None;
         self.next_check = None;
-        // Who waits for nobody ends with the same step, and need not be looked for.
-        let is_awaited = self.missing_acks().next().is_some();
-        self.awaiting_acks_since = is_awaited.then_some(now);
+        // With no acknowledgement to wait for, the transaction finishes in this step and needs no timer.
+        let needs_acks = self.missing_acks().next().is_some();
+        self.awaiting_acks_since = needs_acks.then_some(now);
         self.pending_writes.record = true;
     }
 
-    /// Its group was asked, and is not asked again for a while; in memory only.
+    /// Schedules the next check-back one interval after the one that is being delivered. This writes nothing.
     pub(crate) fn postpone_check(&mut self, now: Uptime) {
-        let asked = self.record.check_back.as_ref().filter(|_| self.next_check.is_some());
-        self.next_check = asked.map(|asked| now.plus_millis(asked.every_ms.as_millis()));
+        if self.next_check.is_some() {
+            let interval = self.record.check_back.as_ref().map(|check_back| check_back.every_ms);
+            self.next_check = interval.map(|interval| now.plus_millis(interval.as_millis()));
+        }
     }
 
-    /// A check was answered by somebody who does not know. Whether that was the last one that is asked.
+    /// Counts an UNKNOWN response to a check-back. Returns whether the count has reached `max_checks`.
     pub(crate) fn count_unknown_answer(&mut self) -> bool {
-        let Some(asked) = &mut self.record.check_back else { return false };
-        asked.unknown_answers += 1;
+        let Some(check_back) = &mut self.record.check_back else { return false };
+        check_back.unknown_answers += 1;
         self.pending_writes.record = true;
-        asked.is_exhausted()
+        check_back.is_exhausted()
     }
 
-    /// A participant joins, or joins again.
+    /// Adds a participant, or reactivates one that was retired from this transaction.
     pub(crate) fn add_participant(&mut self, participant: &ParticipantName) {
         let entries = &mut self.record.participants;
-        match entries.binary_search_by(|p| p.name.cmp(participant)) {
-            Ok(at) => entries.get_mut(at).into_iter().for_each(|entry| entry.retired = false),
-            Err(at) => {
-                entries.insert(at, ParticipantEntry { name: participant.clone(), at_begin: false, retired: false });
+        match entries.binary_search_by(|entry| entry.name.cmp(participant)) {
+            Ok(index) => {
+                if let Some(entry) = entries.get_mut(index) {
+                    entry.retired = false;
+                }
+            }
+            Err(index) => {
+                entries.insert(index, ParticipantEntry { name: participant.clone(), at_begin: false, retired: false });
             }
         }
         self.pending_writes.record = true;
     }
 
-    /// A participant was retired: nothing waits for it any longer.
+    /// Stops waiting for the acknowledgement of a participant that an operator has retired.
     pub(crate) fn retire_participant(&mut self, participant: &ParticipantName) {
-        let entries = self.record.participants.iter_mut();
-        entries.filter(|p| p.name == *participant).for_each(|entry| entry.retired = true);
+        for entry in &mut self.record.participants {
+            if entry.name == *participant {
+                entry.retired = true;
+            }
+        }
         self.pending_writes.record = true;
     }
 
-    /// A participant has applied the outcome.
+    /// Records that a participant has applied the decision.
     pub(crate) fn acknowledge(&mut self, participant: &ParticipantName) {
         self.acks.insert(participant.clone());
         self.pending_writes.acks.push(participant.clone());
@@ -197,88 +214,95 @@ impl Transaction {
         self.payload.as_ref()
     }
 
-    /// The newest step that changed it.
+    /// Returns the newest step that changed the transaction's stored records.
     pub(crate) const fn revision(&self) -> Revision {
         self.revision
     }
 
-    /// Whether it was left OPEN by an older epoch than this.
+    /// Returns whether an epoch older than `epoch` left the transaction OPEN. A PREPARED one survives a new epoch.
     pub(super) fn is_superseded_by(&self, epoch: Epoch) -> bool {
         self.record.state == TxnState::Open && self.record.epoch < epoch
     }
 
-    /// Whether a repeat of `begin` asks for the same transaction; epoch and later registrations do not count.
+    /// Returns whether `request` repeats the original `begin`. The epoch and later registrations are not compared.
     pub(crate) fn was_begun_with(&self, request: &BeginRequest) -> bool {
-        let at_begin = self.record.participants.iter().filter(|p| p.at_begin).map(|p| &p.name);
+        let at_begin = self.record.participants.iter().filter(|entry| entry.at_begin).map(|entry| &entry.name);
         self.record.timeout_ms == request.timeout_ms
             && self.record.require_prepare == request.require_prepare
             && self.record.labels == request.labels
             && at_begin.eq(request.participants.as_set().iter())
     }
 
+    /// Returns whether `request` repeats the original `prepare`.
     pub(crate) fn was_prepared_with(&self, request: &PrepareRequest) -> bool {
         self.record.checkpoint_id == request.checkpoint_id
             && self.record.prepared_timeout_ms == request.prepared_timeout_ms
-            && self.record.check_back.as_ref().map(|asked| asked.terms()) == request.check_back
+            && self.record.check_back.as_ref().map(|check_back| check_back.terms()) == request.check_back
             && self.payload.as_deref() == request.payload.as_ref().map(Payload::as_bytes)
     }
 
-    /// Whether its deadline has passed: at the deadline itself it has.
+    /// Returns whether the transaction has timed out. That includes the instant of the deadline.
     pub(crate) fn is_past_deadline(&self, now: Uptime) -> bool {
         self.deadline.is_some_and(|deadline| deadline <= now)
     }
 
-    /// One full period from now, for a state that has one.
-    fn period_from(&self, now: Uptime) -> Option<Uptime> {
-        let period = match self.record.state {
+    /// Returns the deadline of a timeout that starts at `now`, or `None` if the current state has no timeout.
+    fn deadline_from(&self, now: Uptime) -> Option<Uptime> {
+        let timeout = match self.record.state {
             TxnState::Open => Some(self.record.timeout_ms),
             TxnState::Prepared => self.record.prepared_timeout_ms,
             _ => None,
         };
-        period.map(|p| now.plus_millis(p.as_millis()))
+        timeout.map(|timeout| now.plus_millis(timeout.as_millis()))
     }
 
-    /// When the group is asked first, for a state in which it is.
+    /// Returns when the first check-back is due, or `None` unless the transaction is PREPARED with a check-back.
     fn first_check_from(&self, now: Uptime) -> Option<Uptime> {
-        let asked = self.record.check_back.as_ref().filter(|_| self.record.state == TxnState::Prepared)?;
-        Some(now.plus_millis(asked.after_ms.as_millis()))
+        if self.record.state != TxnState::Prepared {
+            return None;
+        }
+        let check_back = self.record.check_back.as_ref()?;
+        Some(now.plus_millis(check_back.after_ms.as_millis()))
     }
 
-    /// Who is asked for the outcome next, and when.
+    /// Returns the group and the due time of the next check-back.
     pub(super) fn next_check(&self) -> Option<NextCheck> {
-        Some((self.record.check_back.as_ref()?.group.clone(), self.next_check?))
+        let check_back = self.record.check_back.as_ref()?;
+        Some((check_back.group.clone(), self.next_check?))
     }
 
     pub(crate) fn participant(&self, name: &ParticipantName) -> Option<&ParticipantEntry> {
-        self.record.participants.iter().find(|p| p.name == *name)
+        self.record.participants.iter().find(|entry| entry.name == *name)
     }
 
-    /// Who takes part and was not retired.
+    /// Returns the participants that have not been retired from this transaction.
     pub(crate) fn active_participants(&self) -> impl Iterator<Item = &ParticipantName> {
-        self.record.participants.iter().filter(|p| !p.retired).map(|p| &p.name)
+        self.record.participants.iter().filter(|entry| !entry.retired).map(|entry| &entry.name)
     }
 
-    /// Whose acknowledgement is missing.
+    /// Returns the active participants that have not acknowledged.
     pub(crate) fn missing_acks(&self) -> impl Iterator<Item = &ParticipantName> {
         self.active_participants().filter(|name| !self.acks.contains(*name))
     }
 
-    /// The transaction as told to a caller.
+    /// Returns the transaction as it appears in a response.
     pub(crate) fn view(&self, client: &ClientName, id: TxnId, now: Uptime) -> Txn {
         let record = &self.record;
-        let participants =
-            self.active_participants().map(|n| ParticipantState::new(n.clone(), self.acks.contains(n))).collect();
+        let participants = self
+            .active_participants()
+            .map(|name| ParticipantState::new(name.clone(), self.acks.contains(name)))
+            .collect();
         let mut view = Txn::new(client.clone(), id, record.state);
         view.epoch = Some(record.epoch);
         view.checkpoint_id = record.checkpoint_id;
         view.begin_time = Some(record.begin_time);
         view.prepare_time = record.prepare_time;
-        view.deadline_in_ms = self.deadline.map(|d| d.millis_since(now));
-        view.end_reason = record.decision.map(|d| d.reason.into());
+        view.deadline_in_ms = self.deadline.map(|deadline| deadline.millis_since(now));
+        view.end_reason = record.decision.map(|decision| decision.reason.into());
         view.participants = Some(participants);
         view.labels = Some(record.labels.clone());
         view.payload = self.payload.clone().map(Payload::new);
-        view.check_back = record.check_back.as_ref().map(|asked| Box::new(asked.view()));
+        view.check_back = record.check_back.as_ref().map(|check_back| Box::new(check_back.view()));
         view
     }
 }

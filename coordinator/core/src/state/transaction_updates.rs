@@ -1,4 +1,11 @@
-//! The door to the headers.
+//! Applies every change to an unfinished transaction, and keeps the indexes and counts consistent with it.
+//!
+//! 1. `begin` inserts an OPEN transaction.
+//! 2. `update_txn` applies a change, such as a prepare or an acknowledgement.
+//! 3. `decide` records the commit or abort, and adds the outcome to the preserver, where retried requests find it.
+//! 4. `finish` removes the transaction once every participant has acknowledged. Only its outcome remains.
+//!
+//! `state/mod.rs` explains steps, batches and dirty keys.
 
 use ratified_protocol::{BeginRequest, ClientName, EndReason, Outcome, ParticipantName, TxnId, TxnState};
 
@@ -11,24 +18,27 @@ use crate::{
     types::{DecisionRecord, Key, Transition},
 };
 
-/// What is derived from a header beside its timers.
+/// The values of a transaction that the counts and indexes depend on. [`TxnTimes`] has those for the timers.
+///
+/// An update compares these values before and after its change, to find the indexes that it must adjust.
 #[derive(PartialEq, Eq)]
-struct Derived {
+struct IndexedValues {
     state: TxnState,
     payload_bytes: u64,
-    members: Vec<ParticipantName>,
-    /// The decision's number, and who still has to acknowledge it.
+    /// The participants that have not been retired.
+    participants: Vec<ParticipantName>,
+    /// The decision's number and the participants that have yet to acknowledge it. `None` if undecided.
     awaited: Option<(u64, Vec<ParticipantName>)>,
     next_check: Option<NextCheck>,
 }
 
-impl Derived {
+impl IndexedValues {
     fn of(txn: &Transaction) -> Self {
         let awaited = txn.record.decision.map(|decision| (decision.number, txn.missing_acks().cloned().collect()));
         Self {
             state: txn.record.state,
             payload_bytes: payload_len(txn),
-            members: txn.active_participants().cloned().collect(),
+            participants: txn.active_participants().cloned().collect(),
             awaited,
             next_check: txn.next_check(),
         }
@@ -40,7 +50,7 @@ fn payload_len(txn: &Transaction) -> u64 {
 }
 
 impl State {
-    /// Begins a transaction; the caller must know that the id is new and the client there.
+    /// Begins a transaction. The caller must have checked that the client exists and that the id is new.
     pub(crate) fn begin(&mut self, name: &ClientName, id: TxnId, request: &BeginRequest) {
         let Some(client) = self.clients.get_mut(name) else { return };
         let txn = Transaction::begin(request, client.record.epoch, self.now);
@@ -52,7 +62,9 @@ impl State {
         self.emit_transition(name, id, None, TxnState::Open);
     }
 
-    /// Changes a header; `None` when there is none. It ends when it is decided and waits for nobody any longer.
+    /// Applies `change` to an unfinished transaction, and finishes it if it is decided and fully acknowledged.
+    ///
+    /// Returns the result of `change`, or `None` if there is no such transaction.
     pub(crate) fn update_txn<R>(
         &mut self,
         name: &ClientName,
@@ -64,51 +76,58 @@ impl State {
         Some(result)
     }
 
-    /// The decision: made once, for an OPEN or PREPARED transaction, and never reverted.
+    /// Commits or aborts an OPEN or PREPARED transaction. A decision is made once and never reverted.
     pub(crate) fn decide(&mut self, name: &ClientName, id: TxnId, outcome: Outcome, reason: EndReason) {
         self.decide_with(name, id, (outcome, reason), |_| ());
     }
 
-    /// The same, with what the call that decides brings with it.
+    /// Works like [`Self::decide`], but first calls `attach_data`, with which a commit sets its payload.
     pub(crate) fn decide_with(
         &mut self,
         name: &ClientName,
         id: TxnId,
         (outcome, reason): (Outcome, EndReason),
-        give: impl FnOnce(&mut Transaction),
+        attach_data: impl FnOnce(&mut Transaction),
     ) {
         let decision = DecisionRecord { reason, number: self.next_decision_number };
         let now = self.now.uptime;
-        let decided = self.update_and_reindex(name, id, |txn| {
-            give(txn);
+        let updated = self.update_and_reindex(name, id, |txn| {
+            attach_data(txn);
             txn.decide(outcome, decision, now);
             txn.record.checkpoint_id
         });
-        let Some(checkpoint_id) = decided else { return };
+        let Some(checkpoint_id) = updated else { return };
         self.next_decision_number += 1;
         self.stats.count_decision(outcome, reason);
         if outcome == Outcome::Committed {
             self.advance_last_committed(name, id, checkpoint_id, reason);
         }
-        // PIP-255 `append`: in memory only; from here a lookup answers the outcome.
-        let changed = self.revision;
+
+        // This is PIP-255's `append`. It writes nothing, but from here on a lookup finds the outcome.
         let entry = OutcomeEntry {
             outcome,
             end_reason: reason,
             checkpoint_id,
             terminal: None,
             flushed: false,
-            revision: changed,
+            revision: self.revision,
         };
-        // Names are held once.
-        let held = self.clients.intern(name).unwrap_or(name).clone();
-        self.stats.preserver_appends += u64::from(self.preserver.append(&held, id, entry));
-        let missing: Vec<_> =
-            self.unfinished_txn(name, id).into_iter().flat_map(Transaction::missing_acks).cloned().collect();
-        self.events.extend(missing.into_iter().map(StateEvent::DecisionPending));
+        // The preserver shares the client map's copy of the name, to save memory.
+        let interned = self.clients.intern(name).unwrap_or(name).clone();
+        let is_new = self.preserver.append(&interned, id, entry);
+        if is_new {
+            self.stats.preserver_appends += 1;
+        }
+
+        // Wake the participants that are polling for decisions.
+        if let Some(txn) = self.unfinished_txn(name, id) {
+            let participants: Vec<_> = txn.missing_acks().cloned().collect();
+            self.events.extend(participants.into_iter().map(StateEvent::DecisionPending));
+        }
         self.finish_if_acked(name, id);
     }
 
+    /// Applies `change` to an unfinished transaction, marks the changed records for writing, and adjusts the indexes.
     fn update_and_reindex<R>(
         &mut self,
         name: &ClientName,
@@ -118,29 +137,33 @@ impl State {
         let client = self.clients.get_mut(name)?;
         let epoch = client.record.epoch;
         let txn = client.unfinished.get_mut(&id)?;
-        let was_overtaken = txn.is_superseded_by(epoch);
-        let (times, before) = (TxnTimes::of(txn), Derived::of(txn));
+        let was_superseded = txn.is_superseded_by(epoch);
+        let times_before = TxnTimes::of(txn);
+        let before = IndexedValues::of(txn);
+
         let result = change(txn);
-        self.timers.replace(name, id, times, TxnTimes::of(txn));
-        let after = Derived::of(txn);
-        let touched = txn.take_pending_writes();
-        if was_overtaken && !txn.is_superseded_by(epoch) {
+
+        self.timers.replace(name, id, times_before, TxnTimes::of(txn));
+        let after = IndexedValues::of(txn);
+        let writes = txn.take_pending_writes();
+        if was_superseded && !txn.is_superseded_by(epoch) {
             client.superseded_open_count -= 1;
         }
         self.payload_bytes = self.payload_bytes - before.payload_bytes + after.payload_bytes;
-        self.mark_txn_dirty(name, id, touched);
+        self.mark_txn_dirty(name, id, writes);
         if before != after {
             self.reindex_txn(name, id, &before, &after);
         }
         Some(result)
     }
 
-    fn reindex_txn(&mut self, name: &ClientName, id: TxnId, before: &Derived, after: &Derived) {
-        if before.members != after.members || before.awaited != after.awaited {
+    /// Adjusts the indexes and counts whose values differ between `before` and `after`.
+    fn reindex_txn(&mut self, name: &ClientName, id: TxnId, before: &IndexedValues, after: &IndexedValues) {
+        if before.participants != after.participants || before.awaited != after.awaited {
             self.unindex_participants(name, id, before);
             self.index_participants(name, id, after);
         }
-        self.reschedule_check((name, id), before.next_check.as_ref(), after.next_check.as_ref());
+        self.reschedule_check(name, id, before.next_check.as_ref(), after.next_check.as_ref());
         if before.state != after.state {
             self.adjust_counts(name, before.state, -1);
             self.adjust_counts(name, after.state, 1);
@@ -148,43 +171,48 @@ impl State {
         }
     }
 
-    /// Whoever waits for a check of the group learns that one is due earlier.
+    /// Moves a transaction's entry in the index of check-backs. If it becomes the earliest of its group, this wakes the
+    /// group's long polls, which are sleeping until a later time.
     fn reschedule_check(
         &mut self,
-        (name, id): (&ClientName, TxnId),
+        name: &ClientName,
+        id: TxnId,
         before: Option<&NextCheck>,
         after: Option<&NextCheck>,
     ) {
         if before == after {
             return;
         }
-        let first = after.and_then(|(group, _)| self.next_check_time(group));
-        before.into_iter().for_each(|before| self.checks.remove(before, name, id));
+        let previous_earliest = after.and_then(|(group, _)| self.next_check_time(group));
+        if let Some(before) = before {
+            self.checks.remove(before, name, id);
+        }
         let Some(after) = after else { return };
         self.checks.add(after, name, id);
-        if first.is_none_or(|first| after.1 < first) {
-            self.events.push_back(StateEvent::CheckDueEarlier(after.0.clone()));
+        let (group, due) = after;
+        if previous_earliest.is_none_or(|earliest| *due < earliest) {
+            self.events.push_back(StateEvent::CheckDueEarlier(group.clone()));
         }
     }
 
-    /// Has written what a change of a header says it has changed.
-    fn mark_txn_dirty(&mut self, name: &ClientName, id: TxnId, touched: PendingWrites) {
-        if touched == PendingWrites::default() {
+    /// Marks the records that an update changed, so that the current batch writes them.
+    fn mark_txn_dirty(&mut self, name: &ClientName, id: TxnId, writes: PendingWrites) {
+        if writes == PendingWrites::default() {
             return;
         }
-        if touched.record {
+        if writes.record {
             self.mark_dirty(Key::Transaction(name.clone(), id), true);
         }
-        if touched.payload {
+        if writes.payload {
             self.mark_dirty(Key::Payload(name.clone(), id), false);
         }
-        for participant in touched.acks {
+        for participant in writes.acks {
             self.mark_dirty(Key::Ack(name.clone(), id, participant), false);
         }
         self.mark_txn_changed(name, id);
     }
 
-    /// What is told about a transaction changes with this step.
+    /// Sets the transaction's revision, so that responses about it wait until the current step is durable.
     fn mark_txn_changed(&mut self, name: &ClientName, id: TxnId) {
         let revision = self.revision;
         if let Some(txn) = self.clients.get_mut(name).and_then(|client| client.unfinished.get_mut(&id)) {
@@ -193,18 +221,14 @@ impl State {
         self.mark_client_changed(name);
     }
 
+    /// Queues a state change for the log. `from` is `None` for a transaction that has just begun.
     fn emit_transition(&mut self, name: &ClientName, id: TxnId, from: Option<TxnState>, to: TxnState) {
         let reason = self.unfinished_txn(name, id).and_then(|txn| txn.record.decision).map(|decision| decision.reason);
-        self.events.push_back(StateEvent::Transition(Transition {
-            client: name.clone(),
-            txn_id: id,
-            from,
-            to,
-            reason,
-        }));
+        let transition = Transition { client: name.clone(), txn_id: id, from, to, reason };
+        self.events.push_back(StateEvent::Transition(transition));
     }
 
-    /// Ends a decided transaction that waits for nobody.
+    /// Finishes the transaction if it is decided and no acknowledgement is missing.
     pub(super) fn finish_if_acked(&mut self, name: &ClientName, id: TxnId) {
         let Some(txn) = self.unfinished_txn(name, id) else { return };
         if txn.record.state.outcome().is_some() && txn.missing_acks().next().is_none() {
@@ -212,76 +236,82 @@ impl State {
         }
     }
 
-    /// Every participant has acknowledged: the outcome takes the header's place, in one batch.
+    /// Replaces a fully acknowledged transaction with its outcome. One batch writes the outcome and deletes the
+    /// transaction's records, so a crash cannot lose both.
     fn finish(&mut self, name: &ClientName, id: TxnId) {
-        let keeps_payload = self.client(name).is_some_and(|client| client.is_last_committed(id));
+        let is_last_commit = self.client(name).is_some_and(|client| client.is_last_committed(id));
         let Some(txn) = self.remove_txn(name, id) else { return };
         assert!(txn.missing_acks().next().is_none(), "terminal only when every participant acked");
-        let ending = txn.record.state;
-        let Some(outcome) = ending.outcome() else {
-            assert!(ending.outcome().is_some(), "terminal only after a decision, not from {ending}");
+        let state = txn.record.state;
+        let Some(outcome) = state.outcome() else {
+            // Unreachable, because `finish_if_acked` checks for a decision.
+            assert!(state.outcome().is_some(), "terminal only after a decision, not from {state}");
             return;
         };
+
+        // These records are no longer in memory, so the batch deletes them.
         self.mark_dirty(Key::Transaction(name.clone(), id), true);
         for participant in &txn.acks {
             self.mark_dirty(Key::Ack(name.clone(), id, participant.clone()), true);
         }
-        if txn.payload.is_some() && !keeps_payload {
+        // The client keeps the payload of its last commit, for the next `open` to return.
+        if txn.payload.is_some() && !is_last_commit {
             self.mark_dirty(Key::Payload(name.clone(), id), true);
         }
-        // What waited for nobody has ended with its decision, and is noted so.
-        if keeps_payload && txn.awaiting_acks_since.is_some() {
+
+        // A commit that waited for no acknowledgement ends at the time of its decision, which is already recorded.
+        if is_last_commit && txn.awaiting_acks_since.is_some() {
             self.set_last_committed_end_time(name);
         }
         self.mark_outcome_terminal(name, id);
         self.mark_client_changed(name);
         let reason = txn.record.decision.map(|decision| decision.reason);
-        let (from, to) = (Some(ending), outcome.terminal());
-        self.events.push_back(StateEvent::Transition(Transition {
-            client: name.clone(),
-            txn_id: id,
-            from,
-            to,
-            reason,
-        }));
+        let transition =
+            Transition { client: name.clone(), txn_id: id, from: Some(state), to: outcome.terminal(), reason };
+        self.events.push_back(StateEvent::Transition(transition));
         self.events.push_back(StateEvent::Finished(name.clone(), id));
     }
 
-    /// Puts a header in its place. Its client must be there; without it nothing is done.
+    /// Adds a transaction to its client and to all indexes. Does nothing if the client does not exist.
     pub(super) fn insert_txn(&mut self, name: &ClientName, id: TxnId, txn: Transaction) {
         let Some(client) = self.clients.get_mut(name) else { return };
-        let derived = Derived::of(&txn);
+        let indexed = IndexedValues::of(&txn);
         self.timers.add(name, id, TxnTimes::of(&txn));
-        self.payload_bytes += derived.payload_bytes;
-        client.superseded_open_count += u64::from(txn.is_superseded_by(client.record.epoch));
-        let before = client.unfinished.insert(id, txn);
-        debug_assert!(before.is_none(), "an id names one transaction for ever");
+        self.payload_bytes += indexed.payload_bytes;
+        // This happens only at startup, if the restart interrupted an `open`.
+        if txn.is_superseded_by(client.record.epoch) {
+            client.superseded_open_count += 1;
+        }
+        let replaced = client.unfinished.insert(id, txn);
+        debug_assert!(replaced.is_none(), "an id names one transaction for ever");
         self.clients_with_unfinished.insert(name.clone());
-        self.adjust_counts(name, derived.state, 1);
-        self.index_participants(name, id, &derived);
-        self.reschedule_check((name, id), None, derived.next_check.as_ref());
+        self.adjust_counts(name, indexed.state, 1);
+        self.index_participants(name, id, &indexed);
+        self.reschedule_check(name, id, None, indexed.next_check.as_ref());
     }
 
-    /// Takes a header away. The payload of the client's last commit stays counted: it outlives its header.
+    /// Removes a transaction from its client and from all indexes.
     fn remove_txn(&mut self, name: &ClientName, id: TxnId) -> Option<Transaction> {
         let client = self.clients.get_mut(name)?;
         let txn = client.unfinished.remove(&id)?;
         if client.unfinished.is_empty() {
             self.clients_with_unfinished.remove(name);
         }
+        // The payload of the client's last commit outlives its transaction, so it stays counted.
         if !client.is_last_committed(id) {
             self.payload_bytes -= payload_len(&txn);
         }
         self.timers.remove(name, id, TxnTimes::of(&txn));
         self.adjust_counts(name, txn.record.state, -1);
-        let derived = Derived::of(&txn);
-        self.unindex_participants(name, id, &derived);
-        self.reschedule_check((name, id), derived.next_check.as_ref(), None);
+        let indexed = IndexedValues::of(&txn);
+        self.unindex_participants(name, id, &indexed);
+        self.reschedule_check(name, id, indexed.next_check.as_ref(), None);
         Some(txn)
     }
 
-    fn adjust_counts(&mut self, client: &ClientName, state: TxnState, change: i64) {
-        if let Some(client) = self.clients.get_mut(client) {
+    /// Adds `change` to the client's and the global number of transactions in `state`.
+    fn adjust_counts(&mut self, name: &ClientName, state: TxnState, change: i64) {
+        if let Some(client) = self.clients.get_mut(name) {
             client.adjust_count(state, change);
         }
         if let Some(count) = unfinished_index(state).and_then(|i| self.unfinished_counts.get_mut(i)) {
@@ -289,22 +319,22 @@ impl State {
         }
     }
 
-    fn index_participants(&mut self, name: &ClientName, id: TxnId, derived: &Derived) {
-        for participant in &derived.members {
+    fn index_participants(&mut self, name: &ClientName, id: TxnId, indexed: &IndexedValues) {
+        for participant in &indexed.participants {
             self.participants.join(participant, name, id);
         }
-        if let Some((number, awaited)) = &derived.awaited {
+        if let Some((number, awaited)) = &indexed.awaited {
             for participant in awaited {
                 self.participants.expect_ack(participant, *number, name, id);
             }
         }
     }
 
-    fn unindex_participants(&mut self, name: &ClientName, id: TxnId, derived: &Derived) {
-        for participant in &derived.members {
+    fn unindex_participants(&mut self, name: &ClientName, id: TxnId, indexed: &IndexedValues) {
+        for participant in &indexed.participants {
             self.participants.leave(participant, name, id);
         }
-        if let Some((number, awaited)) = &derived.awaited {
+        if let Some((number, awaited)) = &indexed.awaited {
             for participant in awaited {
                 self.participants.remove_expected_ack(participant, *number);
             }

@@ -1,21 +1,29 @@
-//! What must hold after every step, one function per property. Tests and simulations ask for all of them.
+//! The invariants that hold after every step of the state machine. Tests and simulations check them all.
+//!
+//! Each function checks one property by scanning the whole state, and returns the location of the first violation.
+//! In the messages, a "header" or "live" transaction is an unfinished one, and an "ending" one is decided but still
+//! waits for acknowledgements. `state/mod.rs` describes the state itself.
 
 use ratified_protocol::{ClientName, Outcome, TxnId, TxnState};
 
 use super::{Client, State, Transaction, client::unfinished_index};
 use crate::waiting::{PagedQueue, ParkedRequests, WaitFor};
 
-/// All that the invariants look at.
+/// The parts of the state machine that the invariants read.
 pub(crate) struct InvariantView<'a> {
     pub(crate) state: &'a State,
+    /// The long polls that are waiting.
     pub(crate) parked: &'a ParkedRequests,
+    /// The requests that take several steps and are still in progress.
     pub(crate) paged: &'a PagedQueue,
 }
 
+/// The error is the location of the violation.
 type CheckResult = Result<(), String>;
 
 type Invariant = fn(&InvariantView<'_>) -> CheckResult;
 
+/// Each invariant, with the name that its error message starts with.
 const INVARIANTS: &[(&str, Invariant)] = &[
     ("a header is live and its decision agrees with its state", states_match_decisions),
     ("an ending header waits for somebody", decided_txns_await_acks),
@@ -37,256 +45,311 @@ const INVARIANTS: &[(&str, Invariant)] = &[
 ];
 
 impl InvariantView<'_> {
-    /// Checks every invariant: the first that does not hold, and where.
+    /// Checks every invariant. The error names the first one that is violated, and the location.
     pub(crate) fn check_all(&self) -> Result<(), String> {
         for (name, check) in INVARIANTS {
-            check(self).map_err(|place| format!("{name}: {place}"))?;
+            check(self).map_err(|location| format!("{name}: {location}"))?;
         }
         Ok(())
     }
 }
 
-fn ensure(holds: bool, place: impl FnOnce() -> String) -> CheckResult {
-    if holds { Ok(()) } else { Err(place()) }
+fn ensure(holds: bool, location: impl FnOnce() -> String) -> CheckResult {
+    if holds { Ok(()) } else { Err(location()) }
 }
 
 fn unfinished_txns<'a>(
-    whole: &InvariantView<'a>,
+    view: &InvariantView<'a>,
 ) -> impl Iterator<Item = (&'a ClientName, &'a Client, TxnId, &'a Transaction)> + use<'a> {
-    let book = whole.state;
-    book.clients.iter().flat_map(|(name, c)| c.unfinished.iter().map(move |(id, txn)| (name, c, *id, txn)))
+    let clients = view.state.clients.iter();
+    clients.flat_map(|(name, client)| client.unfinished.iter().map(move |(id, txn)| (name, client, *id, txn)))
 }
 
-fn states_match_decisions(whole: &InvariantView<'_>) -> CheckResult {
-    for (name, _, id, txn) in unfinished_txns(whole) {
-        let live = unfinished_index(txn.record.state).is_some();
-        let agrees = txn.record.state.outcome().is_some() == txn.record.decision.is_some();
-        ensure(live && agrees, || format!("{name}/{id} {}", txn.record.state))?;
+/// Checks that no unfinished transaction has a terminal state, and that exactly the decided ones have a decision
+/// record.
+fn states_match_decisions(view: &InvariantView<'_>) -> CheckResult {
+    for (name, _, id, txn) in unfinished_txns(view) {
+        let is_unfinished = unfinished_index(txn.record.state).is_some();
+        let decision_matches = txn.record.state.outcome().is_some() == txn.record.decision.is_some();
+        ensure(is_unfinished && decision_matches, || format!("{name}/{id} {}", txn.record.state))?;
     }
     Ok(())
 }
 
-fn decided_txns_await_acks(whole: &InvariantView<'_>) -> CheckResult {
-    for (name, _, id, txn) in unfinished_txns(whole) {
-        let waits = txn.record.state.outcome().is_none() || txn.missing_acks().next().is_some();
-        ensure(waits, || format!("{name}/{id} {}", txn.record.state))?;
+/// Checks that a decided transaction is unfinished only while an acknowledgement is missing.
+fn decided_txns_await_acks(view: &InvariantView<'_>) -> CheckResult {
+    for (name, _, id, txn) in unfinished_txns(view) {
+        let is_waiting = txn.record.state.outcome().is_none() || txn.missing_acks().next().is_some();
+        ensure(is_waiting, || format!("{name}/{id} {}", txn.record.state))?;
     }
     Ok(())
 }
 
-fn open_txns_have_current_epoch(whole: &InvariantView<'_>) -> CheckResult {
-    for (name, client, id, txn) in unfinished_txns(whole) {
-        let current = txn.record.epoch == client.record.epoch || whole.paged.is_fencing(name);
-        let not_ahead = txn.record.epoch <= client.record.epoch;
-        ensure(not_ahead && (current || txn.record.state != TxnState::Open), || format!("{name}/{id}"))?;
+/// Checks that no transaction has a newer epoch than its client. An OPEN one may have an older epoch only while the
+/// `open` that will abort it is in progress.
+fn open_txns_have_current_epoch(view: &InvariantView<'_>) -> CheckResult {
+    for (name, client, id, txn) in unfinished_txns(view) {
+        let is_epoch_issued = txn.record.epoch <= client.record.epoch;
+        let may_be_open = txn.record.epoch == client.record.epoch || view.paged.is_fencing(name);
+        let is_open = txn.record.state == TxnState::Open;
+        ensure(is_epoch_issued && (may_be_open || !is_open), || format!("{name}/{id}"))?;
     }
     Ok(())
 }
 
-fn deadlines_match_states(whole: &InvariantView<'_>) -> CheckResult {
-    for (name, _, id, txn) in unfinished_txns(whole) {
-        let due = match txn.record.state {
+/// Checks that a transaction has a deadline exactly if it is OPEN, or PREPARED with a timeout.
+fn deadlines_match_states(view: &InvariantView<'_>) -> CheckResult {
+    for (name, _, id, txn) in unfinished_txns(view) {
+        let needs_deadline = match txn.record.state {
             TxnState::Open => true,
             TxnState::Prepared => txn.record.prepared_timeout_ms.is_some(),
             _ => false,
         };
-        ensure(txn.deadline.is_some() == due, || format!("{name}/{id} {}", txn.record.state))?;
+        ensure(txn.deadline.is_some() == needs_deadline, || format!("{name}/{id} {}", txn.record.state))?;
     }
     Ok(())
 }
 
-fn timers_match_txns(whole: &InvariantView<'_>) -> CheckResult {
-    let mut sizes = [0; 5];
-    for (name, _, id, txn) in unfinished_txns(whole) {
-        ensure(whole.state.timers.has_entries_for(name, id, txn), || format!("{name}/{id}"))?;
-        sizes[0] += usize::from(txn.deadline.is_some());
-        sizes[1] += usize::from(txn.record.state == TxnState::Open);
-        sizes[2] += usize::from(txn.record.state == TxnState::Prepared);
-        sizes[3] += usize::from(txn.record.decision.is_some());
-        sizes[4] += usize::from(txn.record.decision.is_some());
+/// Checks that the time indexes and `clients_with_unfinished` have no missing or extra entries.
+fn timers_match_txns(view: &InvariantView<'_>) -> CheckResult {
+    let mut with_deadline = 0;
+    let mut open = 0;
+    let mut prepared = 0;
+    let mut decided = 0;
+    for (name, _, id, txn) in unfinished_txns(view) {
+        ensure(view.state.timers.has_entries_for(name, id, txn), || format!("{name}/{id}"))?;
+        if txn.deadline.is_some() {
+            with_deadline += 1;
+        }
+        match txn.record.state {
+            TxnState::Open => open += 1,
+            TxnState::Prepared => prepared += 1,
+            _ => {}
+        }
+        if txn.record.decision.is_some() {
+            decided += 1;
+        }
     }
-    ensure(whole.state.timers.sizes() == sizes, || format!("{:?} entries for {sizes:?}", whole.state.timers.sizes()))?;
-    let busy = whole.state.clients.iter().filter(|(_, c)| !c.unfinished.is_empty()).map(|(name, _)| name);
-    ensure(whole.state.clients_with_unfinished.iter().eq(busy), || "busy clients".to_owned())
+    // Two of the indexes list the decided transactions.
+    let expected = [with_deadline, open, prepared, decided, decided];
+    let actual = view.state.timers.sizes();
+    ensure(actual == expected, || format!("{actual:?} entries for {expected:?}"))?;
+    let with_unfinished =
+        view.state.clients.iter().filter(|(_, client)| !client.unfinished.is_empty()).map(|(name, _)| name);
+    ensure(view.state.clients_with_unfinished.iter().eq(with_unfinished), || "busy clients".to_owned())
 }
 
-fn participant_index_matches_txns(whole: &InvariantView<'_>) -> CheckResult {
+/// Checks that the participant index matches the transactions. A retired participant may be active in a transaction
+/// only while its `retire` is in progress.
+fn participant_index_matches_txns(view: &InvariantView<'_>) -> CheckResult {
     let mut members = Vec::new();
     let mut pending = Vec::new();
-    for (name, _, id, txn) in unfinished_txns(whole) {
-        members.extend(txn.active_participants().map(|p| (p.clone(), (name.clone(), id))));
+    for (name, _, id, txn) in unfinished_txns(view) {
+        members.extend(txn.active_participants().map(|participant| (participant.clone(), (name.clone(), id))));
         if let Some(decision) = txn.record.decision {
-            pending.extend(txn.missing_acks().map(|p| (p.clone(), decision.number, (name.clone(), id))));
+            pending.extend(
+                txn.missing_acks().map(|participant| (participant.clone(), decision.number, (name.clone(), id))),
+            );
         }
-        let retired =
-            txn.active_participants().find(|p| whole.state.participants.is_retired(p) && !whole.paged.is_retiring(p));
-        ensure(retired.is_none(), || format!("{name}/{id} has a retired participant"))?;
+        let has_retired = txn
+            .active_participants()
+            .any(|participant| view.state.participants.is_retired(participant) && !view.paged.is_retiring(participant));
+        ensure(!has_retired, || format!("{name}/{id} has a retired participant"))?;
     }
     members.sort();
     pending.sort();
-    let indexed = whole.state.participants.all_members().map(|(p, key)| (p.clone(), key.clone()));
+    let indexed = view.state.participants.all_members().map(|(participant, key)| (participant.clone(), key.clone()));
     ensure(indexed.eq(members), || "members".to_owned())?;
     let count = pending.len() as u64;
-    let indexed = whole.state.participants.all_pending().map(|(p, n, key)| (p.clone(), n, key.clone()));
+    let indexed = view
+        .state
+        .participants
+        .all_pending()
+        .map(|(participant, number, key)| (participant.clone(), number, key.clone()));
     ensure(indexed.eq(pending), || "pending decisions".to_owned())?;
-    ensure(whole.state.participants.pending_acks() == count, || "number of pending acks".to_owned())
+    ensure(view.state.participants.pending_acks() == count, || "number of pending acks".to_owned())
 }
 
-fn check_index_matches_txns(whole: &InvariantView<'_>) -> CheckResult {
+/// Checks that exactly the PREPARED transactions with a check-back are scheduled, and that none has reached
+/// `max_checks`.
+fn check_index_matches_txns(view: &InvariantView<'_>) -> CheckResult {
     let mut checks = Vec::new();
-    for (name, _, id, txn) in unfinished_txns(whole) {
-        let is_asked = txn.record.state == TxnState::Prepared && txn.record.check_back.is_some();
+    for (name, _, id, txn) in unfinished_txns(view) {
+        let needs_check = txn.record.state == TxnState::Prepared && txn.record.check_back.is_some();
         let next = txn.next_check();
-        ensure(next.is_some() == is_asked, || format!("{name}/{id} {}", txn.record.state))?;
-        let is_exhausted = txn.record.check_back.as_ref().is_some_and(|asked| asked.is_exhausted());
-        ensure(!(is_asked && is_exhausted), || format!("{name}/{id} was asked for often enough"))?;
-        checks.extend(next.map(|(group, at)| (group, (at, name.clone(), id))));
+        ensure(next.is_some() == needs_check, || format!("{name}/{id} {}", txn.record.state))?;
+        let is_exhausted = txn.record.check_back.as_ref().is_some_and(|check_back| check_back.is_exhausted());
+        ensure(!(needs_check && is_exhausted), || format!("{name}/{id} was asked for often enough"))?;
+        if let Some((group, due)) = next {
+            checks.push((group, (due, name.clone(), id)));
+        }
     }
     checks.sort();
-    let indexed = whole.state.checks.iter().map(|(group, check)| (group.clone(), check.clone()));
+    let indexed = view.state.checks.iter().map(|(group, check)| (group.clone(), check.clone()));
     ensure(indexed.eq(checks.iter().cloned()), || "index".to_owned())?;
-    ensure(whole.state.checks.len() == checks.len() as u64, || "number of checks".to_owned())
+    ensure(view.state.checks.len() == checks.len() as u64, || "number of checks".to_owned())
 }
 
-fn preserver_matches_txns(whole: &InvariantView<'_>) -> CheckResult {
-    for (name, _, id, txn) in unfinished_txns(whole) {
-        let entry = whole.state.preserver.lookup(name, id);
-        ensure(entry.map(|e| e.outcome) == txn.record.state.outcome(), || format!("{name}/{id} outcome"))?;
-        ensure(entry.is_none_or(|e| e.terminal.is_none() && !e.flushed), || format!("{name}/{id} early"))?;
+/// Checks that the preserver has the outcome of each decided transaction, and treats it as terminal only once the
+/// transaction has finished.
+fn preserver_matches_txns(view: &InvariantView<'_>) -> CheckResult {
+    for (name, _, id, txn) in unfinished_txns(view) {
+        let entry = view.state.preserver.lookup(name, id);
+        ensure(entry.map(|entry| entry.outcome) == txn.record.state.outcome(), || format!("{name}/{id} outcome"))?;
+        ensure(entry.is_none_or(|entry| entry.terminal.is_none() && !entry.flushed), || format!("{name}/{id} early"))?;
     }
-    for (name, client) in whole.state.clients.iter() {
-        for (id, entry) in whole.state.preserver.entries(name) {
-            let live = client.unfinished.contains_key(&id);
-            ensure(live == entry.terminal.is_none(), || format!("{name}/{id} live {live}"))?;
+    for (name, client) in view.state.clients.iter() {
+        for (id, entry) in view.state.preserver.entries(name) {
+            let is_unfinished = client.unfinished.contains_key(&id);
+            ensure(is_unfinished == entry.terminal.is_none(), || format!("{name}/{id} live {is_unfinished}"))?;
         }
     }
     Ok(())
 }
 
-fn preserver_is_bounded(whole: &InvariantView<'_>) -> CheckResult {
-    let most = whole.state.limits.max_outcomes_per_client.max(whole.state.limits.persist_count);
-    for name in whole.state.clients.names() {
+/// Checks that no client has more commits or more aborts in the preserver than the limit allows.
+fn preserver_is_bounded(view: &InvariantView<'_>) -> CheckResult {
+    let limit = view.state.limits.max_outcomes_per_client.max(view.state.limits.persist_count);
+    for name in view.state.clients.names() {
         for outcome in Outcome::ALL {
-            let kept = whole.state.preserver.terminal_count(name, outcome);
-            ensure(kept <= most, || format!("{name} keeps {kept} {outcome}"))?;
+            let count = view.state.preserver.terminal_count(name, outcome);
+            ensure(count <= limit, || format!("{name} keeps {count} {outcome}"))?;
         }
     }
     Ok(())
 }
 
-fn last_committed_is_newest(whole: &InvariantView<'_>) -> CheckResult {
-    for (name, client) in whole.state.clients.iter() {
+/// Checks that no retained commit is newer than its client's last commit, and that the client has that commit's
+/// payload.
+fn last_committed_is_newest(view: &InvariantView<'_>) -> CheckResult {
+    for (name, client) in view.state.clients.iter() {
         let last = client.record.last_committed.map(|last| last.txn_id);
-        let entries = whole.state.preserver.entries(name).filter(|(_, e)| e.outcome == Outcome::Committed);
-        let newest = entries.map(|(id, _)| id).max();
+        let commits = view.state.preserver.entries(name).filter(|(_, entry)| entry.outcome == Outcome::Committed);
+        let newest = commits.map(|(id, _)| id).max();
         ensure(newest <= last, || format!("{name} last {last:?}, newest {newest:?}"))?;
-        let payload = last.and_then(|id| client.unfinished.get(&id)).is_none_or(|t| t.payload == client.last_payload);
-        ensure(payload && (last.is_some() || client.last_payload.is_none()), || format!("{name} payload"))?;
+        let payload_matches = match last {
+            Some(id) => client.unfinished.get(&id).is_none_or(|txn| txn.payload == client.last_payload),
+            None => client.last_payload.is_none(),
+        };
+        ensure(payload_matches, || format!("{name} payload"))?;
     }
     Ok(())
 }
 
-fn restored_clients_have_no_deadlines(whole: &InvariantView<'_>) -> CheckResult {
-    for (name, client) in whole.state.clients.iter().filter(|(_, client)| client.is_awaiting_accept()) {
-        let rests = |txn: &Transaction| txn.record.state != TxnState::Open && txn.deadline.is_none();
-        ensure(client.unfinished.values().all(rests), || name.to_string())?;
+/// Checks that no transaction can time out while its client, restored from a backup, awaits an operator's `accept`.
+fn restored_clients_have_no_deadlines(view: &InvariantView<'_>) -> CheckResult {
+    for (name, client) in view.state.clients.iter().filter(|(_, client)| client.is_awaiting_accept()) {
+        let cannot_time_out = |txn: &Transaction| txn.record.state != TxnState::Open && txn.deadline.is_none();
+        ensure(client.unfinished.values().all(cannot_time_out), || name.to_string())?;
     }
     Ok(())
 }
 
-fn watermarks_cover_ids_and_times(whole: &InvariantView<'_>) -> CheckResult {
-    for (name, client) in whole.state.clients.iter() {
+/// Checks that `newest_txn_id` is at least every id of its client, and that no client has a timestamp in the future.
+fn watermarks_cover_ids_and_times(view: &InvariantView<'_>) -> CheckResult {
+    for (name, client) in view.state.clients.iter() {
         let record = &client.record;
-        let ids = client.unfinished.keys().copied().chain(whole.state.preserver.entries(name).map(|(id, _)| id));
-        let newest = ids.chain(record.last_committed.map(|l| l.txn_id)).max();
+        let newest_unfinished = client.unfinished.keys().copied().max();
+        let newest_outcome = view.state.preserver.entries(name).map(|(id, _)| id).max();
+        let newest = newest_unfinished.max(newest_outcome).max(client.last_committed_id());
         ensure(newest <= record.newest_txn_id, || format!("{name} newest {:?}", record.newest_txn_id))?;
-        ensure(record.written <= whole.state.uptime && client.last_changed <= whole.state.uptime, || {
-            format!("{name} stamp")
-        })?;
+        let latest_timestamp = record.written.max(client.last_changed);
+        ensure(latest_timestamp <= view.state.uptime, || format!("{name} stamp"))?;
     }
     Ok(())
 }
 
-fn tombstones_are_empty(whole: &InvariantView<'_>) -> CheckResult {
+/// Checks that a forgotten client has no owner, transactions or outcomes, and that its watermark covers all its ids.
+fn tombstones_are_empty(view: &InvariantView<'_>) -> CheckResult {
     let mut tombstones = 0;
-    for (name, client) in whole.state.clients.iter().filter(|(_, c)| c.record.forgotten) {
+    for (name, client) in view.state.clients.iter().filter(|(_, client)| client.record.forgotten) {
         tombstones += 1;
         let record = &client.record;
-        let bare = client.unfinished.is_empty()
+        let is_empty = client.unfinished.is_empty()
             && record.last_committed.is_none()
             && record.owner.is_none()
-            && whole.state.preserver.has_no_outcomes(name);
-        ensure(bare && record.evicted_through >= record.newest_txn_id, || name.to_string())?;
+            && view.state.preserver.has_no_outcomes(name);
+        ensure(is_empty && record.evicted_through >= record.newest_txn_id, || name.to_string())?;
     }
-    ensure(tombstones == whole.state.tombstone_count, || format!("{tombstones} tombstones"))
+    ensure(tombstones == view.state.tombstone_count, || format!("{tombstones} tombstones"))
 }
 
-fn counts_match_contents(whole: &InvariantView<'_>) -> CheckResult {
-    let mut live = [0; 4];
+/// Recomputes the counts and the payload total, and checks that no stray index entry has been found.
+fn counts_match_contents(view: &InvariantView<'_>) -> CheckResult {
+    let mut totals = [0; 4];
     let mut payload_bytes = 0;
-    for (name, client) in whole.state.clients.iter() {
-        let mut own = [0; 4];
+    for (name, client) in view.state.clients.iter() {
+        let mut counts = [0; 4];
         for (id, txn) in &client.unfinished {
-            if let Some(count) = unfinished_index(txn.record.state).and_then(|i| own.get_mut(i)) {
+            if let Some(count) = unfinished_index(txn.record.state).and_then(|i| counts.get_mut(i)) {
                 *count += 1;
             }
-            let shared = client.is_last_committed(*id);
-            payload_bytes += txn.payload.as_ref().filter(|_| !shared).map_or(0, |p| p.len() as u64);
+            // The last commit's payload is counted once, below.
+            if !client.is_last_committed(*id) {
+                payload_bytes += txn.payload.as_ref().map_or(0, |payload| payload.len() as u64);
+            }
         }
-        payload_bytes += client.last_payload.as_ref().map_or(0, |p| p.len() as u64);
-        ensure(client.unfinished_counts == own, || format!("{name} {own:?}"))?;
-        let overtaken = client.unfinished.values().filter(|txn| client.has_superseded(txn)).count() as u64;
-        ensure(client.superseded_open_count == overtaken, || format!("{name} {overtaken} overtaken"))?;
-        live.iter_mut().zip(own).for_each(|(all, own)| *all += own);
+        payload_bytes += client.last_payload.as_ref().map_or(0, |payload| payload.len() as u64);
+        ensure(client.unfinished_counts == counts, || format!("{name} {counts:?}"))?;
+        let superseded = client.unfinished.values().filter(|txn| client.has_superseded(txn)).count() as u64;
+        ensure(client.superseded_open_count == superseded, || format!("{name} {superseded} overtaken"))?;
+        for (total, count) in totals.iter_mut().zip(counts) {
+            *total += count;
+        }
     }
-    ensure(whole.state.unfinished_counts == live, || format!("{live:?}"))?;
-    ensure(whole.state.payload_bytes == payload_bytes, || format!("{payload_bytes} payload bytes"))?;
-    ensure(whole.state.stats.stray_index_entries == 0, || "stray index entries".to_owned())
+    ensure(view.state.unfinished_counts == totals, || format!("{totals:?}"))?;
+    ensure(view.state.payload_bytes == payload_bytes, || format!("{payload_bytes} payload bytes"))?;
+    ensure(view.state.stats.stray_index_entries == 0, || "stray index entries".to_owned())
 }
 
-fn parked_requests_are_pending(whole: &InvariantView<'_>) -> CheckResult {
-    let parked = whole.parked.len() + whole.paged.waiting_count();
-    ensure(parked <= whole.state.limits.max_waiting, || "too many".to_owned())?;
-    for (at, what) in whole.parked.iter() {
-        match what {
+/// Checks that waiting requests are within `max_waiting`, and that no long poll has missed the event it waits for.
+fn parked_requests_are_pending(view: &InvariantView<'_>) -> CheckResult {
+    let waiting = view.parked.len() + view.paged.waiting_count();
+    ensure(waiting <= view.state.limits.max_waiting, || "too many".to_owned())?;
+    for (wake_time, wait_for) in view.parked.iter() {
+        match wait_for {
             WaitFor::Terminal { client, txn_id, .. } => {
-                let live = whole.state.clients.get(client).is_some_and(|c| c.unfinished.contains_key(txn_id));
-                ensure(live, || format!("{client}/{txn_id}"))?;
+                let is_unfinished =
+                    view.state.clients.get(client).is_some_and(|client| client.unfinished.contains_key(txn_id));
+                ensure(is_unfinished, || format!("{client}/{txn_id}"))?;
             }
             WaitFor::Decision { participant, after } => {
-                let nothing = whole.state.participants.unacked_decisions(participant, *after).next().is_none();
-                ensure(nothing, || participant.to_string())?;
+                let has_no_decision = view.state.participants.unacked_decisions(participant, *after).next().is_none();
+                ensure(has_no_decision, || participant.to_string())?;
             }
             WaitFor::Check(poll) => {
-                let first = whole.state.next_check_time(&poll.group);
-                ensure(*at <= poll.deadline && first.is_none_or(|first| *at <= first), || poll.group.to_string())?;
+                let next_check = view.state.next_check_time(&poll.group);
+                let wakes_in_time = *wake_time <= poll.deadline && next_check.is_none_or(|due| *wake_time <= due);
+                ensure(wakes_in_time, || poll.group.to_string())?;
             }
         }
     }
     Ok(())
 }
 
-fn idle_clients_are_indexed(whole: &InvariantView<'_>) -> CheckResult {
-    if whole.state.limits.client_retention_ms.is_none() {
+/// Checks that the idle index lists exactly the idle clients, each under the time of its last change.
+fn idle_clients_are_indexed(view: &InvariantView<'_>) -> CheckResult {
+    if view.state.limits.client_retention_ms.is_none() {
         return Ok(());
     }
-    let idle = whole.state.clients.names().filter(|name| whole.state.is_idle(name)).count();
-    ensure(whole.state.timers.idle_clients().count() == idle, || format!("{idle} idle clients"))?;
-    for (since, name) in whole.state.timers.idle_clients() {
-        let right =
-            whole.state.is_idle(name) && whole.state.clients.get(name).is_some_and(|c| c.last_changed == *since);
-        ensure(right, || name.to_string())?;
+    let idle = view.state.clients.names().filter(|name| view.state.is_idle(name)).count();
+    ensure(view.state.timers.idle_clients().count() == idle, || format!("{idle} idle clients"))?;
+    for (since, name) in view.state.timers.idle_clients() {
+        let is_correct = view.state.is_idle(name)
+            && view.state.clients.get(name).is_some_and(|client| client.last_changed == *since);
+        ensure(is_correct, || name.to_string())?;
     }
     Ok(())
 }
 
-fn audit_log_is_ordered(whole: &InvariantView<'_>) -> CheckResult {
-    let (numbers, times) = (whole.state.audit_numbers(), whole.state.audit_log.times());
-    ensure(times.is_sorted(), || format!("{numbers:?}"))?;
-    let is_numbered = numbers.is_empty() || numbers.start > 0;
-    ensure(is_numbered, || format!("{numbers:?}"))?;
-    let newest = whole.state.audit_log.times().last();
-    ensure(newest <= Some(whole.state.uptime), || format!("a stamp from the future: {newest:?}"))
+/// Checks that audit records are in time order, have positive numbers, and are not from the future.
+fn audit_log_is_ordered(view: &InvariantView<'_>) -> CheckResult {
+    let numbers = view.state.audit_numbers();
+    ensure(view.state.audit_log.times().is_sorted(), || format!("{numbers:?}"))?;
+    let has_positive_numbers = numbers.is_empty() || numbers.start > 0;
+    ensure(has_positive_numbers, || format!("{numbers:?}"))?;
+    let newest = view.state.audit_log.times().last();
+    ensure(newest <= Some(view.state.uptime), || format!("a stamp from the future: {newest:?}"))
 }
 
 #[cfg(test)]
