@@ -1,8 +1,10 @@
-//! From records back to an book.
+//! Rebuilds the state machine from stored records at startup.
 //!
-//! The order is fixed: clients, then the preserver, then transactions; an old outcome must never displace a live
-//! decision. Every COMMITTING and ABORTING header goes on where it stood, and every deadline gets one full new period,
-//! since downtime counts for nothing.
+//! 1. [`Recovery::add`] collects the records.
+//! 2. [`Recovery::finish`] validates and loads them: first clients, then outcomes, then unfinished transactions. The
+//!    order is fixed, so that an old outcome can never replace the decision of an unfinished transaction.
+//! 3. COMMITTING and ABORTING transactions resume waiting for their missing acknowledgements. Every timeout restarts in
+//!    full, because downtime does not count against it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,21 +24,22 @@ use crate::{
 
 type TxnKey = (ClientName, TxnId);
 
-/// The outcomes of a client, by id.
+/// The outcomes of one client, sorted by transaction id.
 type Outcomes = Vec<(TxnId, OutcomeRecord)>;
 
-/// Why records cannot be what a coordinator wrote; it must refuse to start.
+/// The stored records cannot have been written by a correct coordinator. The server must not start.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error("{place}: {problem}")]
 pub struct RecoveryError {
-    /// The record's place, for people.
+    /// The record at fault, in a form for display.
     pub place: String,
-    /// What is wrong with it.
+    /// A description of the fault.
     pub problem: String,
 }
 
-fn damaged(place: &str, client: &ClientName, id: TxnId, problem: impl Into<String>) -> RecoveryError {
-    RecoveryError { place: format!("{place} {client}/{id}"), problem: problem.into() }
+/// Builds the error for one of a transaction's records. `kind` names the type of record, such as "outcome".
+fn invalid_record(kind: &str, client: &ClientName, id: TxnId, problem: impl Into<String>) -> RecoveryError {
+    RecoveryError { place: format!("{kind} {client}/{id}"), problem: problem.into() }
 }
 
 /// Collects records and rebuilds a state machine from them.
@@ -55,7 +58,10 @@ pub struct Recovery {
 }
 
 impl Recovery {
-    /// Starts with nothing. `loads` is the number of this start: cursors of other starts count as absent.
+    /// Starts a recovery without any records.
+    ///
+    /// `loads` is the number of times that the store has been loaded, including this start. Poll cursors contain it, so
+    /// that the state machine can ignore a cursor from another start.
     pub const fn new(limits: Limits, loads: u64) -> Self {
         Self {
             limits,
@@ -71,80 +77,87 @@ impl Recovery {
         }
     }
 
-    /// The same for a store that was restored from backups of these.
+    /// Sets the earlier stores from whose backups this store was restored.
     #[must_use]
     pub fn restored_from(self, lineage: Lineage) -> Self {
         Self { lineage, ..self }
     }
 
-    /// Takes one record, in any order; in that of the keys it is the fastest.
+    /// Adds one record. Any order works, but key order is the fastest.
     ///
     /// # Errors
-    /// A key was given twice; the caller must refuse to start and show the place.
+    /// Fails if a record with the same key was already added. The server must report the error and not start.
     pub fn add(&mut self, record: Record) -> Result<(), RecoveryError> {
-        let twice = match record {
+        let duplicate_key = match record {
             Record::Client(name, record) => {
-                self.clients.insert(name.clone(), record).is_some().then_some(Key::Client(name))
+                let is_duplicate = self.clients.insert(name.clone(), record).is_some();
+                is_duplicate.then_some(Key::Client(name))
             }
             Record::Transaction(name, id, record) => {
-                let before = self.transactions.insert((name.clone(), id), record);
-                before.is_some().then_some(Key::Transaction(name, id))
+                let is_duplicate = self.transactions.insert((name.clone(), id), record).is_some();
+                is_duplicate.then_some(Key::Transaction(name, id))
             }
             Record::Ack(name, id, participant) => {
-                let is_new = self.acks.entry((name.clone(), id)).or_default().insert(participant.clone());
-                (!is_new).then_some(Key::Ack(name, id, participant))
+                let is_duplicate = !self.acks.entry((name.clone(), id)).or_default().insert(participant.clone());
+                is_duplicate.then_some(Key::Ack(name, id, participant))
             }
             Record::Payload(name, id, bytes) => {
-                self.payloads.insert((name.clone(), id), bytes).is_some().then_some(Key::Payload(name, id))
+                let is_duplicate = self.payloads.insert((name.clone(), id), bytes).is_some();
+                is_duplicate.then_some(Key::Payload(name, id))
             }
             Record::Outcome(name, id, record) => {
-                let is_new = self.add_outcome(&name, id, record);
-                (!is_new).then_some(Key::Outcome(name, id))
+                let is_duplicate = !self.add_outcome(&name, id, record);
+                is_duplicate.then_some(Key::Outcome(name, id))
             }
             Record::Participant(name, record) => {
-                self.participants.insert(name.clone(), record).is_some().then_some(Key::Participant(name))
+                let is_duplicate = self.participants.insert(name.clone(), record).is_some();
+                is_duplicate.then_some(Key::Participant(name))
             }
             Record::Audit(number, record) => {
-                self.audit_records.insert(number, record).is_some().then_some(Key::Audit(number))
+                let is_duplicate = self.audit_records.insert(number, record).is_some();
+                is_duplicate.then_some(Key::Audit(number))
             }
         };
-        match twice {
+        match duplicate_key {
             None => Ok(()),
             Some(key) => Err(RecoveryError { place: format!("{key:?}"), problem: "duplicate record".to_owned() }),
         }
     }
 
-    /// Whether there was none of this id.
+    /// Adds an outcome. Returns false if the client already has one with this id.
     fn add_outcome(&mut self, name: &ClientName, id: TxnId, record: OutcomeRecord) -> bool {
-        // In the order of keys it is the client before, whose name need not be looked for among all.
+        // When records arrive in key order, the client is usually the map's last entry, which saves a search.
         if let Some(mut last) = self.outcomes.last_entry().filter(|last| last.key() == name) {
             return insert_by_id(last.get_mut(), id, record);
         }
         insert_by_id(self.outcomes.entry(name.clone()).or_default(), id, record)
     }
 
-    /// The state machine, and what has to be written before anything is served: endings that wait for nobody.
+    /// Validates the records and builds the state machine.
+    ///
+    /// Also returns the effects that the server must make durable before it serves requests. They finish the decided
+    /// transactions that need no further acknowledgement.
     ///
     /// # Errors
-    /// The records contradict each other; the caller must refuse to start and show the place.
+    /// Fails if the records contradict each other. The server must report the error and not start.
     pub fn finish(mut self, now: Now) -> Result<(StateMachine, Vec<Effect>), RecoveryError> {
-        let mut book = State::empty(self.limits, self.load_number, std::mem::take(&mut self.lineage), now);
+        let mut state = State::empty(self.limits, self.load_number, std::mem::take(&mut self.lineage), now);
         for (name, record) in std::mem::take(&mut self.participants) {
-            book.load_participant(name, record);
+            state.load_participant(name, record);
         }
-        book.load_audit_log(std::mem::take(&mut self.audit_records)).map_err(|missing| RecoveryError {
+        state.load_audit_log(std::mem::take(&mut self.audit_records)).map_err(|missing| RecoveryError {
             place: format!("audit {missing}"),
             problem: "the record is missing although later ones exist".to_owned(),
         })?;
-        self.load_clients(&mut book)?;
-        self.load_outcomes(&mut book)?;
-        let ending = self.load_transactions(&mut book)?;
-        self.refuse_orphans()?;
-        let half_done = book.finish_load(ending);
-        Ok(StateMachine::resume(book, half_done))
+        self.load_clients(&mut state)?;
+        self.load_outcomes(&mut state)?;
+        let decided = self.load_transactions(&mut state)?;
+        self.check_no_orphans()?;
+        let interrupted = state.finish_load(decided);
+        Ok(StateMachine::resume(state, interrupted))
     }
 
-    fn load_clients(&mut self, book: &mut State) -> Result<(), RecoveryError> {
+    fn load_clients(&mut self, state: &mut State) -> Result<(), RecoveryError> {
         for (name, record) in std::mem::take(&mut self.clients) {
             check_client(&record)
                 .map_err(|problem| RecoveryError { place: format!("client {name}"), problem: problem.to_owned() })?;
@@ -157,94 +170,108 @@ impl Recovery {
                 last_payload =
                     if is_payload_shared { self.payloads.get(&key).cloned() } else { self.payloads.remove(&key) };
             }
-            book.load_client(name, record, last_payload, is_payload_shared);
+            state.load_client(name, record, last_payload, is_payload_shared);
         }
         Ok(())
     }
 
-    fn load_outcomes(&mut self, book: &mut State) -> Result<(), RecoveryError> {
-        self.refuse_shared_places()?;
+    fn load_outcomes(&mut self, state: &mut State) -> Result<(), RecoveryError> {
+        self.check_unique_termination_numbers()?;
         for (name, outcomes) in std::mem::take(&mut self.outcomes) {
-            self.check_outcomes(book.client(&name), &name, &outcomes)?;
-            book.load_outcomes(name, outcomes);
+            self.check_outcomes(state.client(&name), &name, &outcomes)?;
+            state.load_outcomes(name, outcomes);
         }
         Ok(())
     }
 
-    /// What each outcome of a client says agrees with the client, and with its headers.
+    /// Checks a client's outcomes: each must agree with the client, and its transaction must not be stored as
+    /// unfinished.
     fn check_outcomes(
         &self,
         client: Option<&Client>,
         name: &ClientName,
         outcomes: &[(TxnId, OutcomeRecord)],
     ) -> Result<(), RecoveryError> {
-        let headers = self.transactions.range((name.clone(), TxnId::FIRST)..).map(|(key, _)| key);
-        let live: Vec<_> = headers.take_while(|(of, _)| of == name).map(|(_, id)| *id).collect();
+        let txn_keys = self.transactions.range((name.clone(), TxnId::FIRST)..).map(|(key, _)| key);
+        let unfinished_ids: Vec<_> =
+            txn_keys.take_while(|(client_name, _)| client_name == name).map(|(_, id)| *id).collect();
         for (id, record) in outcomes {
             let Some(client) = client else {
-                return Err(damaged("outcome", name, *id, "its client is missing"));
+                return Err(invalid_record("outcome", name, *id, "its client is missing"));
             };
-            if live.binary_search(id).is_ok() {
-                return Err(damaged("outcome", name, *id, "its transaction is still live"));
+            if unfinished_ids.binary_search(id).is_ok() {
+                return Err(invalid_record("outcome", name, *id, "its transaction is still live"));
             }
-            check_outcome(client, *id, record).map_err(|problem| damaged("outcome", name, *id, problem))?;
+            check_outcome(client, *id, record).map_err(|problem| invalid_record("outcome", name, *id, problem))?;
         }
         Ok(())
     }
 
-    /// The places in the order of termination are each taken once.
-    fn refuse_shared_places(&self) -> Result<(), RecoveryError> {
-        let all = || self.outcomes.iter().flat_map(|(name, outcomes)| outcomes.iter().map(move |one| (name, one)));
-        let mut places: Vec<_> = all().map(|(_, (_, record))| record.termination).collect();
-        places.sort_unstable();
-        let shared = places.iter().zip(places.iter().skip(1)).find(|(a, b)| a == b).map(|(place, _)| *place);
-        let Some(shared) = shared else { return Ok(()) };
-        let Some((name, (id, _))) = all().rfind(|(_, (_, record))| record.termination == shared) else {
-            return Ok(());
-        };
-        Err(damaged("outcome", name, *id, "duplicate termination sequence number"))
+    /// Checks that no two outcomes have the same termination number, which determines the order of eviction.
+    fn check_unique_termination_numbers(&self) -> Result<(), RecoveryError> {
+        let mut numbers: Vec<_> = self.outcomes.values().flatten().map(|(_, record)| record.termination).collect();
+        numbers.sort_unstable();
+        let mut neighbours = numbers.iter().zip(numbers.iter().skip(1));
+        let Some((duplicate, _)) = neighbours.find(|(a, b)| a == b) else { return Ok(()) };
+
+        // Report the last outcome, in key order, that has this number.
+        for (name, outcomes) in self.outcomes.iter().rev() {
+            if let Some((id, _)) = outcomes.iter().rfind(|(_, record)| record.termination == *duplicate) {
+                return Err(invalid_record("outcome", name, *id, "duplicate termination sequence number"));
+            }
+        }
+        Ok(())
     }
 
-    /// Returns the transactions that were ending.
-    fn load_transactions(&mut self, book: &mut State) -> Result<Vec<TxnKey>, RecoveryError> {
-        let mut ending = Vec::new();
-        let mut decisions = BTreeSet::new();
+    /// Validates and loads the unfinished transactions. Returns those that are decided.
+    fn load_transactions(&mut self, state: &mut State) -> Result<Vec<TxnKey>, RecoveryError> {
+        let mut decided = Vec::new();
+        let mut decision_numbers = BTreeSet::new();
         for ((name, id), record) in std::mem::take(&mut self.transactions) {
             let key = (name.clone(), id);
-            let Some(client) = book.client(&name) else {
-                return Err(damaged("transaction", &name, id, "its client is missing"));
+            let Some(client) = state.client(&name) else {
+                return Err(invalid_record("transaction", &name, id, "its client is missing"));
             };
             let payload = self.payloads.remove(&key);
             let acks = self.acks.remove(&key).unwrap_or_default();
-            let header = StoredTxn { id, record: &record, acks: &acks, has_payload: payload.is_some() };
-            check_transaction(client, &header).map_err(|problem| damaged("transaction", &name, id, problem))?;
-            if record.decision.is_some_and(|decision| !decisions.insert(decision.number)) {
-                return Err(damaged("transaction", &name, id, "duplicate decision sequence number"));
+            let txn = StoredTxn { id, record: &record, acks: &acks, has_payload: payload.is_some() };
+            check_transaction(client, &txn).map_err(|problem| invalid_record("transaction", &name, id, problem))?;
+            if let Some(decision) = record.decision {
+                let is_new = decision_numbers.insert(decision.number);
+                if !is_new {
+                    return Err(invalid_record("transaction", &name, id, "duplicate decision sequence number"));
+                }
+                decided.push(key);
             }
-            if record.decision.is_some() {
-                ending.push(key);
-            }
-            book.load_transaction(&name, id, record, acks, payload);
+            state.load_transaction(&name, id, record, acks, payload);
         }
-        Ok(ending)
+        Ok(decided)
     }
 
-    fn refuse_orphans(&self) -> Result<(), RecoveryError> {
+    /// Fails if any payload or acknowledgement is left after the clients and transactions have taken theirs.
+    fn check_no_orphans(&self) -> Result<(), RecoveryError> {
         if let Some((name, id)) = self.payloads.keys().next() {
-            return Err(damaged("payload", name, *id, "no other record references this one"));
+            return Err(invalid_record("payload", name, *id, "no other record references this one"));
         }
         if let Some((name, id)) = self.acks.keys().next() {
-            return Err(damaged("ack", name, *id, "its transaction is missing"));
+            return Err(invalid_record("ack", name, *id, "its transaction is missing"));
         }
         Ok(())
     }
 }
 
-/// Whether there was none of this id.
+/// Inserts an outcome at its sorted position. Returns false, and inserts nothing, if the id is already present.
 fn insert_by_id(outcomes: &mut Outcomes, id: TxnId, record: OutcomeRecord) -> bool {
-    let place = match outcomes.last() {
-        Some((last, _)) if *last >= id => outcomes.binary_search_by_key(&id, |(id, _)| *id),
-        _ => Err(outcomes.len()),
-    };
-    place.map_err(|place| outcomes.insert(place, (id, record))).is_err()
+    // Records usually arrive in key order, and then need no search.
+    if outcomes.last().is_none_or(|(last, _)| *last < id) {
+        outcomes.push((id, record));
+        return true;
+    }
+    match outcomes.binary_search_by_key(&id, |(id, _)| *id) {
+        Ok(_) => false,
+        Err(index) => {
+            outcomes.insert(index, (id, record));
+            true
+        }
+    }
 }

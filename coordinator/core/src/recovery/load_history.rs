@@ -1,4 +1,8 @@
-//! Which loads a store has had: what a caller knows is checked against it before anything is done for it.
+//! Detects a store that was replaced, or rolled back to an older copy, since a caller last used it.
+//!
+//! Each start of a store is a *load*, with an increasing number and a random nonce. A caller sends the last load that
+//! it saw with its requests. If that load is not in the store's history, the store may have lost the caller's
+//! transactions, so the server rejects the request before it reaches the state machine.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,53 +12,58 @@ use uuid::Uuid;
 use super::load::RecoveryError;
 use crate::types::{Lineage, Request};
 
-/// The loads of a store, each with the nonce that was drawn for it; the newest [`LoadHistory::MAX_LOADS`] of them.
+/// The newest [`LoadHistory::MAX_LOADS`] loads (starts) of a store, each as its number and its random nonce.
 ///
-/// A copy of a store that is put back and loaded counts on from where it was copied, so that its store id alone may
-/// equal one that was given out before. Its nonce does not. A store that was made of several partitions has loads of each of them, and
-/// may have two of one number.
+/// A store that is rolled back to an older copy reuses load numbers, so its store id can equal one that callers have
+/// already seen. The nonce distinguishes the two. A store that was joined from several partitions has the loads of all
+/// of them, so a number can occur more than once.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LoadHistory {
     cluster_id: Uuid,
+    /// The number of the current load.
     loads: u64,
+    /// The nonce of the current load.
     nonce: LoadNonce,
+    /// The recent loads, including the current one.
     remembered: BTreeSet<(u64, LoadNonce)>,
+    /// The earlier stores from whose backups this store was restored.
     lineage: Lineage,
-    /// Of a store that has several, each with loads of its own.
+    /// The partition that this history belongs to, or `None` in an unpartitioned store. Each partition counts its own
+    /// loads.
     partition: Option<u16>,
 }
 
 impl LoadHistory {
-    /// How many loads are remembered. A caller that has not been answered for more is refused: whether its store was
-    /// put back meanwhile cannot be told.
+    /// The number of loads that the history keeps. A caller whose last response is from an even older load is rejected,
+    /// because the store cannot prove that it has not been rolled back since.
     pub const MAX_LOADS: usize = 1024;
 
-    /// The history of a store that is new, at its first load.
+    /// Creates the history of a new store, whose first load has the number `loads`.
     pub fn new(cluster_id: Uuid, loads: u64, nonce: LoadNonce) -> Self {
-        let (remembered, lineage) = (BTreeSet::from([(loads, nonce)]), Lineage::default());
-        Self { cluster_id, loads, nonce, remembered, lineage, partition: None }
+        let remembered = BTreeSet::from([(loads, nonce)]);
+        Self { cluster_id, loads, nonce, remembered, lineage: Lineage::default(), partition: None }
     }
 
-    /// The history after one more load: `remembered` is what was read back, `loads` the number of the new load.
+    /// Adds a load with the number `loads` to the stored history `remembered`.
     ///
     /// # Errors
-    /// What was read back cannot have been written: its newest load is not the one before, it is unordered or too
-    /// long. The caller must refuse to start.
+    /// Fails if the stored history is too long, unsorted or empty, or if its newest load is not older than the new one.
+    /// The server must not start.
     pub fn resume(
         cluster_id: Uuid,
         remembered: Vec<(u64, LoadNonce)>,
         loads: u64,
         nonce: LoadNonce,
     ) -> Result<Self, RecoveryError> {
-        let damaged = |problem: &str| RecoveryError { place: "meta history".to_owned(), problem: problem.to_owned() };
+        let invalid = |problem: &str| RecoveryError { place: "meta history".to_owned(), problem: problem.to_owned() };
         if remembered.len() > Self::MAX_LOADS {
-            return Err(damaged("the load history has too many entries"));
+            return Err(invalid("the load history has too many entries"));
         }
         if !remembered.is_sorted_by(|before, after| before < after) {
-            return Err(damaged("the load history is out of order"));
+            return Err(invalid("the load history is out of order"));
         }
         if remembered.last().is_none_or(|(newest, _)| *newest >= loads) {
-            return Err(damaged("the newest recorded load is not older than the current load"));
+            return Err(invalid("the newest recorded load is not older than the current load"));
         }
         let mut remembered: BTreeSet<_> = remembered.into_iter().collect();
         if remembered.len() == Self::MAX_LOADS {
@@ -64,11 +73,12 @@ impl LoadHistory {
         Ok(Self { cluster_id, loads, nonce, remembered, lineage: Lineage::default(), partition: None })
     }
 
-    /// What a store remembers that is made of several parts, each with these loads, oldest first: the newest of each, and so many
-    /// that there is room for one more load.
+    /// Merges the histories of several partitions that become one store. The inputs and the result are oldest first.
+    ///
+    /// Takes loads from the partitions in turn, newest first, and leaves space for one more load.
     pub fn join(parts: &[Vec<(u64, LoadNonce)>]) -> Vec<(u64, LoadNonce)> {
-        let most = parts.iter().map(Vec::len).max().unwrap_or_default();
-        let newest_first = (0..most).flat_map(|age| parts.iter().filter_map(move |part| part.iter().nth_back(age)));
+        let longest = parts.iter().map(Vec::len).max().unwrap_or_default();
+        let newest_first = (0..longest).flat_map(|age| parts.iter().filter_map(move |part| part.iter().nth_back(age)));
         let mut joined = BTreeSet::new();
         for load in newest_first {
             if joined.len() + 1 == Self::MAX_LOADS {
@@ -79,36 +89,42 @@ impl LoadHistory {
         joined.into_iter().collect()
     }
 
-    /// The same of a store that was restored from backups of these.
+    /// Sets the earlier stores from whose backups this store was restored.
     #[must_use]
     pub fn restored_from(self, lineage: Lineage) -> Self {
         Self { lineage, ..self }
     }
 
-    /// The same of one partition of a store; `None`: it has none.
+    /// Sets the partition that this history belongs to. `None` means that the store is not partitioned.
     #[must_use]
     pub fn of_partition(self, partition: Option<u16>) -> Self {
         Self { partition, ..self }
     }
 
-    /// Which store this is, or which partition of it, and which load.
+    /// Returns the id that identifies the store, its partition if any, and the current load.
     pub fn store_id(&self) -> StoreId {
-        let of = |partition| StoreId::partitioned(self.cluster_id, BTreeMap::from([(partition, self.loads)])).ok();
-        self.partition.and_then(of).unwrap_or_else(|| StoreId::new(self.cluster_id, self.loads))
+        if let Some(partition) = self.partition
+            && let Ok(id) = StoreId::partitioned(self.cluster_id, BTreeMap::from([(partition, self.loads)]))
+        {
+            return id;
+        }
+        StoreId::new(self.cluster_id, self.loads)
     }
 
-    /// The nonce of this load.
+    /// Returns the nonce of the current load.
     pub fn nonce(&self) -> LoadNonce {
         self.nonce
     }
 
-    /// What is remembered, oldest first.
+    /// Returns the number and nonce of each remembered load, oldest first.
     pub fn loads(&self) -> impl Iterator<Item = (u64, LoadNonce)> {
         self.remembered.iter().copied()
     }
 
-    /// What becomes of a request by a caller that knows this store. One that knows a store which this one was restored from
-    /// may open its client, and nothing else: whether it may go on here is up to an operator.
+    /// Checks the load that a caller last saw, and returns the request for the state machine to run.
+    ///
+    /// A caller that last used a store which this one was restored from may send only `open`. That request becomes
+    /// [`Request::OpenRestored`], which succeeds once an operator has accepted the client.
     ///
     /// # Errors
     /// See [`Self::check`].
@@ -121,15 +137,15 @@ impl LoadHistory {
         }
     }
 
-    /// Whether the store that a caller knows is this one, as it is now or as it was.
+    /// Checks that `known`, the load that a caller last saw, is the current load of this store or an earlier one.
     ///
     /// # Errors
-    /// `STORE_CHANGED`: another store, a load that is still to come, or one that was another. Nothing may be done for
-    /// the caller.
+    /// Returns `STORE_CHANGED` if the load belongs to another store, is newer than the current load, or is not in the
+    /// history with that nonce. The server must not run the caller's request.
     pub fn check(&self, known: &KnownStore) -> Result<(), Problem> {
-        let changed = |what: &str| {
+        let store_changed = |reason: &str| {
             let detail = format!(
-                "{what}: expected {}, found {}; nothing was changed. Check the coordinator URL and whether its \
+                "{reason}: expected {}, found {}; nothing was changed. Check the coordinator URL and whether its \
                  store was restored from an older copy, then point the job at the expected store",
                 known.store,
                 self.store_id()
@@ -137,27 +153,34 @@ impl LoadHistory {
             Err(Problem::new(Code::StoreChanged, detail))
         };
         if self.lineage.has(&known.store) {
-            return changed("the expected store was replaced by a restored backup");
+            return store_changed("the expected store was replaced by a restored backup");
         }
         if known.store.cluster_id() != self.cluster_id {
-            return changed("another store");
+            return store_changed("another store");
         }
-        // What is known of another partition says nothing about this one.
-        let is_of_another = |part: Option<u16>| part.zip(self.partition).is_some_and(|(known, ours)| known != ours);
-        if known.store.parts().all(|(part, _)| is_of_another(part)) {
+        // A load of another partition proves nothing about this one.
+        let is_other_partition = |partition: Option<u16>| match (partition, self.partition) {
+            (Some(theirs), Some(ours)) => theirs != ours,
+            _ => false,
+        };
+        if known.store.parts().all(|(partition, _)| is_other_partition(partition)) {
             return Ok(());
         }
-        let loads = known.store.max_load_count();
-        if self.remembered.contains(&(loads, known.nonce)) {
+        let known_number = known.store.max_load_count();
+        if self.remembered.contains(&(known_number, known.nonce)) {
             return Ok(());
         }
-        let mut of_this_number = self.remembered.range((loads, LoadNonce::new(Uuid::nil()))..);
-        if of_this_number.next().is_some_and(|(found, _)| *found == loads) {
-            changed("a diverged copy of the store")
-        } else if loads > self.loads {
-            changed("an older copy of the store")
+
+        // The request is rejected. The rest only chooses the message.
+        let smallest_nonce = LoadNonce::new(Uuid::nil());
+        let next_load = self.remembered.range((known_number, smallest_nonce)..).next();
+        let has_other_nonce = next_load.is_some_and(|(number, _)| *number == known_number);
+        if has_other_nonce {
+            store_changed("a diverged copy of the store")
+        } else if known_number > self.loads {
+            store_changed("an older copy of the store")
         } else {
-            changed("the expected load is not in this store's history")
+            store_changed("the expected load is not in this store's history")
         }
     }
 }
@@ -176,73 +199,85 @@ mod tests {
         KnownStore { store: StoreId::new(cluster_id, loads), nonce: nonce(n) }
     }
 
-    fn refused(history: &LoadHistory, known: KnownStore) -> String {
+    /// Asserts that the history rejects `known`, and returns the reason that starts the error message.
+    fn rejection_reason(history: &LoadHistory, known: KnownStore) -> String {
         let problem = history.check(&known).unwrap_err();
         assert_eq!(problem.code, Code::StoreChanged);
         problem.detail.split(':').next().unwrap_or_default().to_owned()
     }
 
-    /// A history with loads 1..=count, the nonce of each its number.
-    fn loaded(count: u64) -> LoadHistory {
-        let first = LoadHistory::new(CLUSTER, 1, nonce(1));
-        (2..=count).fold(first, |history, loads| {
-            LoadHistory::resume(CLUSTER, history.loads().collect(), loads, nonce(loads.into())).unwrap()
-        })
+    /// Builds a history with the loads `1..=count`. Each load's nonce equals its number.
+    fn history_with_loads(count: u64) -> LoadHistory {
+        let mut history = LoadHistory::new(CLUSTER, 1, nonce(1));
+        for loads in 2..=count {
+            history = LoadHistory::resume(CLUSTER, history.loads().collect(), loads, nonce(loads.into())).unwrap();
+        }
+        history
     }
 
     #[test]
-    fn a_load_of_this_store_is_known_again_and_nothing_else_is() {
-        let history = loaded(3);
+    fn only_loads_of_this_store_are_accepted() {
+        let history = history_with_loads(3);
         assert_eq!((history.store_id().max_load_count(), history.nonce()), (3, nonce(3)));
         for n in 1..=3 {
             assert_eq!(history.check(&known(CLUSTER, n, n.into())), Ok(()));
         }
-        assert_eq!(refused(&history, known(Uuid::from_u128(8), 3, 3)), "another store");
-        assert_eq!(refused(&history, known(CLUSTER, 3, 4)), "a diverged copy of the store");
-        assert_eq!(refused(&history, known(CLUSTER, 1, 3)), "a diverged copy of the store");
-        assert_eq!(refused(&history, known(CLUSTER, 4, 4)), "an older copy of the store");
+        assert_eq!(rejection_reason(&history, known(Uuid::from_u128(8), 3, 3)), "another store");
+        assert_eq!(rejection_reason(&history, known(CLUSTER, 3, 4)), "a diverged copy of the store");
+        assert_eq!(rejection_reason(&history, known(CLUSTER, 1, 3)), "a diverged copy of the store");
+        assert_eq!(rejection_reason(&history, known(CLUSTER, 4, 4)), "an older copy of the store");
     }
 
     #[test]
-    fn a_partition_judges_what_is_known_of_itself_or_of_the_whole() {
-        let history = loaded(3).of_partition(Some(5));
+    fn partition_checks_its_own_loads_and_those_of_the_unpartitioned_store() {
+        let history = history_with_loads(3).of_partition(Some(5));
         assert_eq!(history.store_id().to_string(), format!("{CLUSTER}.5:3"));
-        let of = |partition, loads, n: u128| {
+        let known_partition = |partition, loads, n: u128| {
             let store = StoreId::partitioned(CLUSTER, BTreeMap::from([(partition, loads)])).unwrap();
             KnownStore { store, nonce: nonce(n) }
         };
-        assert_eq!(history.check(&of(5, 2, 2)), Ok(()));
-        assert_eq!(refused(&history, of(5, 2, 3)), "a diverged copy of the store");
-        assert_eq!(refused(&history, of(5, 4, 4)), "an older copy of the store");
-        assert_eq!(history.check(&of(4, 9, 9)), Ok(()), "another partition's");
-        assert_eq!(refused(&history, known(CLUSTER, 3, 4)), "a diverged copy of the store", "before it was moved");
+        assert_eq!(history.check(&known_partition(5, 2, 2)), Ok(()));
+        assert_eq!(rejection_reason(&history, known_partition(5, 2, 3)), "a diverged copy of the store");
+        assert_eq!(rejection_reason(&history, known_partition(5, 4, 4)), "an older copy of the store");
+        assert_eq!(history.check(&known_partition(4, 9, 9)), Ok(()), "a load of another partition passes");
+        assert_eq!(
+            rejection_reason(&history, known(CLUSTER, 3, 4)),
+            "a diverged copy of the store",
+            "a load from before the migration to partitions is checked too"
+        );
     }
 
     #[test]
     fn the_newest_1024_loads_are_remembered() {
-        let history = loaded(1024);
+        let history = history_with_loads(1024);
         assert_eq!(history.loads().next(), Some((1, nonce(1))));
         assert_eq!(history.check(&known(CLUSTER, 1, 1)), Ok(()));
-        let history = loaded(1025);
+        let history = history_with_loads(1025);
         assert_eq!(history.loads().count(), 1024);
         assert_eq!(history.check(&known(CLUSTER, 2, 2)), Ok(()));
-        assert_eq!(refused(&history, known(CLUSTER, 1, 1)), "the expected load is not in this store's history");
+        assert_eq!(
+            rejection_reason(&history, known(CLUSTER, 1, 1)),
+            "the expected load is not in this store's history"
+        );
     }
 
     #[test]
-    fn loads_may_be_skipped_and_a_skipped_one_never_was() {
+    fn load_numbers_may_skip_and_a_skipped_number_is_rejected() {
         let history = LoadHistory::resume(CLUSTER, vec![(1, nonce(1))], 900, nonce(900)).unwrap();
         assert_eq!(history.check(&known(CLUSTER, 900, 900)), Ok(()));
-        assert_eq!(refused(&history, known(CLUSTER, 2, 2)), "the expected load is not in this store's history");
+        assert_eq!(
+            rejection_reason(&history, known(CLUSTER, 2, 2)),
+            "the expected load is not in this store's history"
+        );
     }
 
     #[test]
-    fn a_store_made_of_several_knows_the_newest_loads_of_each() {
+    fn joined_history_keeps_the_newest_loads_of_each_partition() {
         let joined = LoadHistory::join(&[vec![(1, nonce(1)), (7, nonce(7))], vec![(1, nonce(1)), (7, nonce(8))]]);
         assert_eq!(joined, [(1, nonce(1)), (7, nonce(7)), (7, nonce(8))]);
         let history = LoadHistory::resume(CLUSTER, joined, 8, nonce(9)).unwrap();
         assert_eq!((history.check(&known(CLUSTER, 7, 7)), history.check(&known(CLUSTER, 7, 8))), (Ok(()), Ok(())));
-        assert_eq!(refused(&history, known(CLUSTER, 7, 9)), "a diverged copy of the store");
+        assert_eq!(rejection_reason(&history, known(CLUSTER, 7, 9)), "a diverged copy of the store");
 
         let many: Vec<_> = (1..=1024).map(|n| (n, nonce(n.into()))).collect();
         let few = vec![(1, nonce(3000)), (2, nonce(3001))];
@@ -252,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_have_been_written_is_refused() {
+    fn invalid_stored_history_is_rejected() {
         let resume = |remembered: &[u64], loads| {
             let remembered = remembered.iter().map(|n| (*n, nonce(1))).collect();
             LoadHistory::resume(CLUSTER, remembered, loads, nonce(1)).unwrap_err().to_string()

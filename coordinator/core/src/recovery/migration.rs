@@ -1,7 +1,8 @@
-//! What becomes of the records of a store when it is moved: one that is whole is cut into the parts of a cluster, or the other
-//! way round.
+//! Converts records for a migration: splits one store into the partitions of a cluster, or joins partitions into one.
 //!
-//! All that is a client's stays together and as it is. What is numbered over all of them is numbered anew, in the same order.
+//! All records of a client stay together. Three sequences span clients: the termination numbers of outcomes, the
+//! decision numbers and the audit numbers. A join renumbers all three, and keeps the order within each partition.
+//! A split renumbers only the audit records, whose numbers must have no gaps.
 
 use std::collections::BTreeMap;
 
@@ -9,56 +10,74 @@ use ratified_protocol::{ClientName, ParticipantName};
 
 use crate::types::{ParticipantRecord, Record, SubjectRecord, Uptime};
 
-/// What a store, or one part of it, holds, apart from what it says of itself.
+/// The contents of a store or of one partition, without metadata such as its id and load history.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct StorePart {
-    /// Its clock when it was written last: all stamps are of it.
+    /// The part's clock at its last write. All uptimes in `records` are on this clock.
     pub uptime: Uptime,
-    /// In any order.
+    /// The records, in any order.
     pub records: Vec<Record>,
 }
 
 impl StorePart {
-    /// Cuts a whole store into so many parts, each client with all that is its to the one that `home` gives. All of them know
-    /// which participants are gone; an operator's act goes with the client that it was about, or to the first part.
+    /// Splits a store into `parts` partitions. `partition_of` must map each client to an index below `parts`.
+    ///
+    /// Every partition gets all participant records. An audit record goes to the partition of the client that it
+    /// concerns, or to the first partition if it concerns none.
     #[must_use]
-    pub fn split(self, parts: usize, home: impl Fn(&ClientName) -> usize) -> Vec<Self> {
+    pub fn split(self, parts: usize, partition_of: impl Fn(&ClientName) -> usize) -> Vec<Self> {
         if parts <= 1 {
             return vec![self];
         }
-        let mut cut = vec![Self { uptime: self.uptime, records: Vec::new() }; parts];
-        let mut acts = vec![BTreeMap::new(); parts];
+        let mut partitions = vec![Self { uptime: self.uptime, records: Vec::new() }; parts];
+        let mut audit_logs = vec![BTreeMap::new(); parts];
         for record in self.records {
-            let at = client_of(&record).map_or(0, &home);
+            let index = client_of(&record).map_or(0, &partition_of);
             match record {
-                Record::Participant(..) => cut.iter_mut().for_each(|part| part.records.push(record.clone())),
-                Record::Audit(number, act) => drop(acts.get_mut(at).map(|acts| acts.insert(number, act))),
-                record => drop(cut.get_mut(at).map(|part| part.records.push(record))),
+                Record::Participant(..) => {
+                    for partition in &mut partitions {
+                        partition.records.push(record.clone());
+                    }
+                }
+                Record::Audit(number, action) => {
+                    if let Some(audit_log) = audit_logs.get_mut(index) {
+                        audit_log.insert(number, action);
+                    }
+                }
+                record => {
+                    if let Some(partition) = partitions.get_mut(index) {
+                        partition.records.push(record);
+                    }
+                }
             }
         }
-        for (part, acts) in cut.iter_mut().zip(acts) {
-            part.records.extend((1..).zip(acts.into_values()).map(|(number, act)| Record::Audit(number, act)));
+        for (partition, audit_log) in partitions.iter_mut().zip(audit_logs) {
+            for (number, action) in (1..).zip(audit_log.into_values()) {
+                partition.records.push(Record::Audit(number, action));
+            }
         }
-        cut
+        partitions
     }
 
-    /// Makes a whole store of all its parts. Stamps are shifted, so that ages are what they were; a participant that one part
-    /// knows to be gone is gone.
+    /// Joins all partitions of a store into one.
+    ///
+    /// Each partition has its own clock. The result uses the one that is furthest ahead, and shifts the other uptimes
+    /// so that all ages stay the same. A participant that is retired in any partition is retired in the result.
     #[must_use]
     pub fn join(parts: Vec<Self>) -> Self {
         if parts.len() <= 1 {
             return parts.into_iter().next().unwrap_or_default();
         }
         let uptime = parts.iter().map(|part| part.uptime).max().unwrap_or_default();
-        let mut joining = Joining::default();
+        let mut joiner = Joiner::default();
         for part in parts {
-            joining.add(part.records, uptime.millis_since(part.uptime));
+            joiner.add_partition(part.records, uptime.millis_since(part.uptime));
         }
-        Self { uptime, records: joining.finish() }
+        Self { uptime, records: joiner.finish() }
     }
 }
 
-/// Whose it is, or whom it was about.
+/// Returns the client that a record belongs to, or that an audit record concerns.
 fn client_of(record: &Record) -> Option<&ClientName> {
     match record {
         Record::Client(client, _)
@@ -67,42 +86,51 @@ fn client_of(record: &Record) -> Option<&ClientName> {
         | Record::Payload(client, ..)
         | Record::Outcome(client, ..) => Some(client),
         Record::Participant(..) => None,
-        Record::Audit(_, act) => match &act.subject {
+        Record::Audit(_, action) => match &action.subject {
             SubjectRecord::Transaction(client, _) | SubjectRecord::Client(client) => Some(client),
             SubjectRecord::Participant(_) | SubjectRecord::Store(_) => None,
         },
     }
 }
 
-/// Something that is numbered: its number in its part, when it was, and its place among the records.
-type Numbered = (u64, Uptime, usize);
-
+/// Collects the records of the partitions that are being joined.
 #[derive(Default)]
-struct Joining {
+struct Joiner {
+    /// All records except those of participants, which are merged by name.
     records: Vec<Record>,
     participants: BTreeMap<ParticipantName, ParticipantRecord>,
-    /// Outcomes, decisions and acts, each in the order of their part: when, and which record.
-    numbered: [Vec<(Uptime, usize)>; 3],
+    outcomes: MergedSequence,
+    decisions: MergedSequence,
+    audit_log: MergedSequence,
 }
 
-impl Joining {
-    fn add(&mut self, records: Vec<Record>, later_by: u64) {
-        let mut numbered: [Vec<Numbered>; 3] = Default::default();
-        let [outcomes, decisions, acts] = &mut numbered;
+impl Joiner {
+    /// Adds the records of a partition whose clock is `clock_lag_ms` behind that of the joined store.
+    fn add_partition(&mut self, records: Vec<Record>, clock_lag_ms: u64) {
+        let mut outcomes = Vec::new();
+        let mut decisions = Vec::new();
+        let mut audit_log = Vec::new();
         for mut record in records {
-            shift(&mut record, later_by);
-            let place = self.records.len();
+            shift_uptimes(&mut record, clock_lag_ms);
+            let index = self.records.len();
             match &record {
-                Record::Outcome(_, _, outcome) => outcomes.push((outcome.termination, outcome.ended, place)),
-                Record::Audit(number, act) => acts.push((*number, act.at, place)),
-                Record::Transaction(_, _, header) => {
-                    let at = header.prepared.unwrap_or(header.begun);
-                    decisions.extend(header.decision.map(|decision| (decision.number, at, place)));
+                Record::Outcome(_, _, outcome) => {
+                    outcomes.push(NumberedRecord { number: outcome.termination, time: outcome.ended, index });
                 }
-                Record::Participant(name, known) => {
-                    let joined = self.participants.entry(name.clone()).or_insert_with(|| known.clone());
-                    if known.retired && !joined.retired {
-                        *joined = known.clone();
+                Record::Audit(number, action) => {
+                    audit_log.push(NumberedRecord { number: *number, time: action.at, index });
+                }
+                Record::Transaction(_, _, txn) => {
+                    if let Some(decision) = txn.decision {
+                        // The time of a decision is not stored, so use the transaction's latest stored time.
+                        let time = txn.prepared.unwrap_or(txn.begun);
+                        decisions.push(NumberedRecord { number: decision.number, time, index });
+                    }
+                }
+                Record::Participant(name, participant) => {
+                    let merged = self.participants.entry(name.clone()).or_insert_with(|| participant.clone());
+                    if participant.retired && !merged.retired {
+                        *merged = participant.clone();
                     }
                     continue;
                 }
@@ -110,48 +138,82 @@ impl Joining {
             }
             self.records.push(record);
         }
-        for (all, mut more) in self.numbered.iter_mut().zip(numbered) {
-            more.sort_unstable();
-            // What came later in its part comes later in the whole, whatever its stamp.
-            let mut latest = Uptime::default();
-            all.extend(more.into_iter().map(|(_, at, place)| {
-                latest = latest.max(at);
-                (latest, place)
-            }));
-        }
+        self.outcomes.add_partition(outcomes);
+        self.decisions.add_partition(decisions);
+        self.audit_log.add_partition(audit_log);
     }
 
+    /// Renumbers the three sequences, and returns the records of the joined store.
     fn finish(self) -> Vec<Record> {
-        let Self { mut records, participants, numbered } = self;
-        for mut places in numbered {
-            places.sort_by_key(|(at, _)| *at);
-            for (number, (_, place)) in (1..).zip(places) {
-                match records.get_mut(place) {
-                    Some(Record::Outcome(_, _, outcome)) => outcome.termination = number,
-                    Some(Record::Audit(old, _)) => *old = number,
-                    Some(Record::Transaction(_, _, header)) => {
-                        header.decision.iter_mut().for_each(|decision| decision.number = number);
-                    }
-                    _ => {}
-                }
-            }
-        }
-        records.extend(participants.into_iter().map(|(name, record)| Record::Participant(name, record)));
+        let mut records = self.records;
+        self.outcomes.renumber(&mut records);
+        self.decisions.renumber(&mut records);
+        self.audit_log.renumber(&mut records);
+        records.extend(self.participants.into_iter().map(|(name, record)| Record::Participant(name, record)));
         records
     }
 }
 
-/// Puts a record into the time of a clock that is so many milliseconds ahead of its own.
-fn shift(record: &mut Record, later_by: u64) {
-    let later = |at: &mut Uptime| *at = at.plus_millis(later_by);
-    match record {
-        Record::Client(_, client) => later(&mut client.written),
-        Record::Transaction(_, _, header) => {
-            later(&mut header.begun);
-            header.prepared.iter_mut().for_each(later);
+/// A record with a sequence number. These sort by that number.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct NumberedRecord {
+    /// The sequence number in the record's own partition.
+    number: u64,
+    time: Uptime,
+    /// The record's position in `Joiner::records`.
+    index: usize,
+}
+
+/// Merges one numbered sequence of all partitions by time, and keeps the order within each partition.
+#[derive(Default)]
+struct MergedSequence {
+    /// Each record's time for sorting, and its position in `Joiner::records`.
+    entries: Vec<(Uptime, usize)>,
+}
+
+impl MergedSequence {
+    fn add_partition(&mut self, mut records: Vec<NumberedRecord>) {
+        records.sort_unstable();
+        // A record can have an earlier time than its predecessor. The running maximum keeps it after that predecessor.
+        let mut latest = Uptime::default();
+        for record in records {
+            latest = latest.max(record.time);
+            self.entries.push((latest, record.index));
         }
-        Record::Outcome(_, _, outcome) => later(&mut outcome.ended),
-        Record::Audit(_, act) => later(&mut act.at),
+    }
+
+    /// Numbers this sequence's records from 1, in merged order.
+    fn renumber(mut self, records: &mut [Record]) {
+        // The sort must be stable, so that records with equal times stay in their partition's order.
+        self.entries.sort_by_key(|(time, _)| *time);
+        for (number, (_, index)) in (1..).zip(self.entries) {
+            match records.get_mut(index) {
+                Some(Record::Outcome(_, _, outcome)) => outcome.termination = number,
+                Some(Record::Audit(audit_number, _)) => *audit_number = number,
+                Some(Record::Transaction(_, _, txn)) => {
+                    if let Some(decision) = &mut txn.decision {
+                        decision.number = number;
+                    }
+                }
+                _ => {}
+            }
+        }
+    }
+}
+
+/// Adds `millis` to every uptime in a record.
+fn shift_uptimes(record: &mut Record, millis: u64) {
+    let shift = |time: &mut Uptime| *time = time.plus_millis(millis);
+    match record {
+        Record::Client(_, client) => shift(&mut client.written),
+        Record::Transaction(_, _, txn) => {
+            shift(&mut txn.begun);
+            if let Some(prepared) = &mut txn.prepared {
+                shift(prepared);
+            }
+        }
+        Record::Outcome(_, _, outcome) => shift(&mut outcome.ended),
+        Record::Audit(_, action) => shift(&mut action.at),
         Record::Ack(..) | Record::Payload(..) | Record::Participant(..) => {}
     }
 }

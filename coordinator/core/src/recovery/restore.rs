@@ -1,7 +1,8 @@
 //! Adjusts the records of a backup before a coordinator serves them.
 //!
-//! After the backup, the lost store went on to issue epochs, begin transactions and report outcomes. The restored store
-//! knows none of these. It must not issue them again, or report that such a transaction never began.
+//! After the backup, the lost store continued to issue epochs, begin transactions and report outcomes. The restored
+//! store knows none of these. It must not issue them again, or report that such a transaction never began. A restore
+//! therefore raises every client's epoch and id watermark, and makes the client read-only until an operator accepts it.
 
 use ratified_protocol::{
     Epoch, Incarnation, OperatorActionKind, ShortText, StoreId, SubjectState, TxnId, TxnState, WallTime,
@@ -13,8 +14,11 @@ use crate::{
     types::{AuditRecord, ByRecord, ClientRecord, EPOCHS_PER_RESTORE, Lineage, Origin, Record, SubjectRecord, Uptime},
 };
 
-/// How far beyond the present, and beyond a client's newest id, ids are taken to have been used: clocks differ.
-const BEYOND_MS: u64 = 7 * 24 * 3_600_000;
+/// The margin for clock skew: one week.
+///
+/// A transaction id contains a timestamp from its client's clock. A restore treats all ids as used up to this long
+/// after the present, and after the client's newest id.
+const CLOCK_SKEW_MARGIN_MS: u64 = 7 * 24 * 3_600_000;
 
 /// So many restores one behind the other are no accident any more: epochs would run out.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
@@ -22,25 +26,35 @@ const BEYOND_MS: u64 = 7 * 24 * 3_600_000;
     "the store has reached the limit of {} successive restores; restore a backup taken before the last restore",
     Lineage::MAX_STORES
 )]
+/// The store has been restored [`Lineage::MAX_STORES`] times in succession.
+///
+/// Each restore uses up a range of epochs, so the number is limited. Normal operation never reaches the limit.
 pub struct LineageFull;
 
-/// A restore of a backup.
+/// One restore of a backup. Pass each record of the backup through [`Self::restore`].
 #[derive(Debug, Clone)]
 pub struct Restoration {
+    /// The store that was backed up.
     from: StoreId,
+    /// The restored store's ancestors, which end with `from`.
     lineage: Lineage,
     now: WallTime,
+    /// The greatest transaction id that any of those stores may have accepted.
     used_through: TxnId,
+    /// The idempotency key of an `open` that no process has sent. It becomes the current one of every client.
     incarnation: Incarnation,
+    /// The name that every client shows as its owner until its next `open`.
     owner: ShortText,
 }
 
 impl Restoration {
-    /// A restore of a backup of the store `from`, which had this lineage, at this time. `incarnation` must have been drawn for
-    /// it: nobody who held a client before holds it afterwards. `owner` is who is told to have it.
+    /// Prepares to restore a backup of the store `from`, whose own lineage was `lineage`.
+    ///
+    /// `incarnation` must be newly generated, so that every previous owner of a client is fenced. `owner` is the name
+    /// that responses then report as each client's owner.
     ///
     /// # Errors
-    /// [`LineageFull`]; the caller must give up.
+    /// Returns [`LineageFull`] after too many successive restores. The caller must abandon the restore.
     pub fn new(
         from: StoreId,
         lineage: Lineage,
@@ -48,44 +62,52 @@ impl Restoration {
         incarnation: Incarnation,
         owner: ShortText,
     ) -> Result<Self, LineageFull> {
-        let Lineage { mut stores, used_through: before } = lineage;
+        let Lineage { mut stores, used_through: previous_bound } = lineage;
         if stores.len() >= Lineage::MAX_STORES {
             return Err(LineageFull);
         }
         stores.push(from.clone());
-        let used_through = TxnId::last_of(now.as_unix_millis().saturating_add(BEYOND_MS));
-        let used_through = before.map_or(used_through, |before| used_through.max(before.plus_millis(BEYOND_MS)));
+        let mut used_through = TxnId::last_of(now.as_unix_millis().saturating_add(CLOCK_SKEW_MARGIN_MS));
+        // After an earlier restore, clients used ids above its bound, which may itself still be in the future.
+        if let Some(previous_bound) = previous_bound {
+            used_through = used_through.max(previous_bound.plus_millis(CLOCK_SKEW_MARGIN_MS));
+        }
         let lineage = Lineage { stores, used_through: Some(used_through) };
         Ok(Self { from, lineage, now, used_through, incarnation, owner })
     }
 
-    /// The lineage of the restored store.
+    /// Returns the lineage of the restored store.
     pub const fn lineage(&self) -> &Lineage {
         &self.lineage
     }
 
-    /// The number of loads that the restored store begins with, if the backup had this one: what a load gave out, a cursor for
-    /// example, is not given out by another one.
+    /// Returns the restored store's initial load count (its number of starts), given that of the backup.
+    ///
+    /// The count skips all that the lost store can have reached, because cursors contain it and must not be reissued.
     pub const fn loads(loads: u64) -> u64 {
         loads.saturating_add(EPOCHS_PER_RESTORE)
     }
 
-    /// What becomes of a record; `None`: it is left out. An OPEN transaction may have been committed since, so that it is
-    /// no longer known rather than open; a PREPARED one is held, whatever timeout it had, until somebody decides.
+    /// Returns the record as the restored store must hold it, or `None` if it must be left out.
+    ///
+    /// The lost store may have committed any transaction that is undecided in the backup. An OPEN transaction is
+    /// therefore left out, so that its outcome is reported as unknown. A PREPARED one loses its timeout, and waits for
+    /// an explicit decision.
     pub fn restore(&self, record: Record) -> Option<Record> {
         match record {
-            Record::Client(name, client) => Some(Record::Client(name, self.client(client))),
-            Record::Transaction(_, _, header) if header.state == TxnState::Open => None,
-            Record::Transaction(name, id, mut header) => {
-                header.prepared_timeout_ms = None;
-                Some(Record::Transaction(name, id, header))
+            Record::Client(name, client) => Some(Record::Client(name, self.restore_client(client))),
+            Record::Transaction(_, _, txn) if txn.state == TxnState::Open => None,
+            Record::Transaction(name, id, mut txn) => {
+                txn.prepared_timeout_ms = None;
+                Some(Record::Transaction(name, id, txn))
             }
             other => Some(other),
         }
     }
 
-    /// The record of the restore, behind the acts that the backup has. `uptime` is that of the backup, `clients` are those that
-    /// wait to be accepted.
+    /// Returns the audit record of this restore, which the caller appends to the backup's audit log.
+    ///
+    /// `uptime` is the backup's uptime. `clients` is the number of clients that an operator must accept.
     pub fn audit_record(&self, uptime: Uptime, clients: u64) -> AuditRecord {
         AuditRecord {
             time: self.now,
@@ -100,16 +122,22 @@ impl Restoration {
         }
     }
 
-    fn client(&self, mut client: ClientRecord) -> ClientRecord {
+    fn restore_client(&self, mut client: ClientRecord) -> ClientRecord {
+        // Fence every owner that the lost store may have had.
         client.epoch = Epoch::new(client.epoch.as_u64().saturating_add(EPOCHS_PER_RESTORE));
         client.incarnations.push(self.incarnation);
-        client.incarnations.drain(..client.incarnations.len().saturating_sub(MAX_INCARNATIONS));
+        let surplus = client.incarnations.len().saturating_sub(MAX_INCARNATIONS);
+        client.incarnations.drain(..surplus);
         client.previous_owner = client.owner.take();
-        client.owner = (!client.forgotten).then(|| self.owner.clone());
-        // The newest id stays what the backup knew: by it a job sees that its sink is further.
+        if !client.forgotten {
+            client.owner = Some(self.owner.clone());
+        }
+
+        // Raise the watermark, so that an id which the lost store may have seen is reported as expired.
+        // `newest_txn_id` stays unchanged: a job compares it with its sink to detect that the sink is ahead.
         let newest = client.newest_txn_id.max(client.evicted_through);
-        let beyond = newest.map(|newest| newest.plus_millis(BEYOND_MS));
-        client.evicted_through = beyond.max(Some(self.used_through));
+        let client_bound = newest.map(|newest| newest.plus_millis(CLOCK_SKEW_MARGIN_MS));
+        client.evicted_through = client_bound.max(Some(self.used_through));
         client.origin = Origin::Restored;
         client
     }

@@ -1,5 +1,7 @@
-//! What records of one store can never say together. Found at load and refused by name: served, it would break a
-//! promise later, or stop the state machine in the middle of a step.
+//! Detects stored records that contradict each other, and so cannot have been written by a correct coordinator.
+//!
+//! `load.rs` runs these checks at startup, and fails with the name of the record. Serving such a store could report a
+//! wrong outcome later, or panic in the middle of a request. `types/record.rs` describes the records.
 
 use std::collections::BTreeSet;
 
@@ -10,13 +12,14 @@ use crate::{
     types::{ClientRecord, OutcomeRecord, TransactionRecord},
 };
 
-type Verdict = Result<(), &'static str>;
+/// The error describes the contradiction.
+type CheckResult = Result<(), &'static str>;
 
-fn refuse_if(contradicts: bool, problem: &'static str) -> Verdict {
-    if contradicts { Err(problem) } else { Ok(()) }
+fn reject_if(is_invalid: bool, problem: &'static str) -> CheckResult {
+    if is_invalid { Err(problem) } else { Ok(()) }
 }
 
-/// A header and what lies beside it.
+/// The record of an unfinished transaction, with the related records that the checks need.
 pub(super) struct StoredTxn<'a> {
     pub(super) id: TxnId,
     pub(super) record: &'a TransactionRecord,
@@ -24,53 +27,63 @@ pub(super) struct StoredTxn<'a> {
     pub(super) has_payload: bool,
 }
 
-pub(super) fn check_client(record: &ClientRecord) -> Verdict {
-    let has_last = record.last_committed.is_some();
-    refuse_if(record.forgotten && has_last, "a forgotten client has a last commit")?;
-    let begins_again = record.forgotten && record.evicted_through < record.newest_txn_id;
-    refuse_if(begins_again, "a forgotten client's evictedThrough is below its newest transaction id")
+/// Checks that a forgotten client (a tombstone) has no last commit, and that none of its ids can begin again.
+pub(super) fn check_client(record: &ClientRecord) -> CheckResult {
+    let has_last_commit = record.last_committed.is_some();
+    reject_if(record.forgotten && has_last_commit, "a forgotten client has a last commit")?;
+    let can_reuse_id = record.forgotten && record.evicted_through < record.newest_txn_id;
+    reject_if(can_reuse_id, "a forgotten client's evictedThrough is below its newest transaction id")
 }
 
-pub(super) fn check_outcome(client: &Client, id: TxnId, record: &OutcomeRecord) -> Verdict {
+/// Checks the outcome of a finished transaction against its client.
+pub(super) fn check_outcome(client: &Client, id: TxnId, record: &OutcomeRecord) -> CheckResult {
+    // `None` sorts before every id, so `last < Some(id)` also holds if the client has no last commit.
     let last = client.record().last_committed.map(|last| last.txn_id);
     let is_commit = record.outcome == Outcome::Committed;
-    refuse_if(record.termination == 0, "termination sequence number is below the minimum")?;
-    refuse_if(record.termination == u64::MAX, "termination sequence number is at the maximum")?;
-    refuse_if(client.record().forgotten, "its client was forgotten")?;
-    refuse_if(is_commit && last < Some(id), "the committed transaction is newer than its client's last commit")?;
-    refuse_if(!is_commit && last == Some(id), "an aborted transaction is recorded as its client's last commit")
+    reject_if(record.termination == 0, "termination sequence number is below the minimum")?;
+    reject_if(record.termination == u64::MAX, "termination sequence number is at the maximum")?;
+    reject_if(client.record().forgotten, "its client was forgotten")?;
+    reject_if(is_commit && last < Some(id), "the committed transaction is newer than its client's last commit")?;
+    reject_if(!is_commit && last == Some(id), "an aborted transaction is recorded as its client's last commit")
 }
 
-pub(super) fn check_transaction(client: &Client, header: &StoredTxn<'_>) -> Verdict {
-    let StoredTxn { id, record, .. } = *header;
-    let decided = record.state.outcome();
-    let last = client.record().last_committed.map(|last| last.txn_id);
-    refuse_if(record.state.is_terminal(), "a finished transaction is stored as a live one")?;
-    refuse_if(decided.is_some() != record.decision.is_some(), "its state and its decision contradict each other")?;
-    refuse_if(record.epoch > client.record().epoch, "its epoch is greater than its client's")?;
+/// Checks an unfinished transaction for internal consistency and against its client.
+pub(super) fn check_transaction(client: &Client, txn: &StoredTxn<'_>) -> CheckResult {
+    let StoredTxn { id, record, .. } = *txn;
     let is_open = record.state == TxnState::Open;
-    let is_commit = decided == Some(Outcome::Committed);
-    refuse_if(is_commit && last < Some(id), "the committed transaction is newer than its client's last commit")?;
-    refuse_if(!is_commit && last == Some(id), "an uncommitted transaction is recorded as its client's last commit")?;
-    refuse_if(client.record().forgotten, "its client was forgotten")?;
-    refuse_if(record.decision.is_some_and(|d| d.number == u64::MAX), "decision sequence number is at the maximum")?;
-    let is_due = is_open || (decided.is_none() && record.prepared_timeout_ms.is_some());
-    refuse_if(
-        client.is_awaiting_accept() && is_due,
+    let is_decided = record.state.outcome().is_some();
+    let is_commit = record.state.outcome() == Some(Outcome::Committed);
+    let last = client.record().last_committed.map(|last| last.txn_id);
+
+    reject_if(record.state.is_terminal(), "a finished transaction is stored as a live one")?;
+    reject_if(is_decided != record.decision.is_some(), "its state and its decision contradict each other")?;
+    reject_if(record.epoch > client.record().epoch, "its epoch is greater than its client's")?;
+    reject_if(is_commit && last < Some(id), "the committed transaction is newer than its client's last commit")?;
+    reject_if(!is_commit && last == Some(id), "an uncommitted transaction is recorded as its client's last commit")?;
+    reject_if(client.record().forgotten, "its client was forgotten")?;
+    let has_max_number = record.decision.is_some_and(|decision| decision.number == u64::MAX);
+    reject_if(has_max_number, "decision sequence number is at the maximum")?;
+
+    // A restore removes OPEN transactions and timeouts, because the lost store may have committed those transactions.
+    let can_time_out = is_open || (!is_decided && record.prepared_timeout_ms.is_some());
+    reject_if(
+        client.is_awaiting_accept() && can_time_out,
         "the transaction could expire although its restored client has not been accepted",
     )?;
-    refuse_if(is_open && header.has_payload, "an OPEN transaction has a payload")?;
-    refuse_if(is_open && record.check_back.is_some(), "an OPEN transaction has a check-back group")?;
-    let is_exhausted = record.check_back.as_ref().is_some_and(|asked| asked.is_exhausted());
-    refuse_if(decided.is_none() && is_exhausted, "the transaction reached maxChecks but is undecided")?;
-    refuse_if(decided.is_none() && !header.acks.is_empty(), "an undecided transaction has an acknowledgement")?;
-    check_participants(header)
+
+    reject_if(is_open && txn.has_payload, "an OPEN transaction has a payload")?;
+    reject_if(is_open && record.check_back.is_some(), "an OPEN transaction has a check-back group")?;
+    let is_exhausted = record.check_back.as_ref().is_some_and(|check_back| check_back.is_exhausted());
+    reject_if(!is_decided && is_exhausted, "the transaction reached maxChecks but is undecided")?;
+    reject_if(!is_decided && !txn.acks.is_empty(), "an undecided transaction has an acknowledgement")?;
+    check_participants(txn)
 }
 
-fn check_participants(header: &StoredTxn<'_>) -> Verdict {
-    let entries = &header.record.participants;
-    let in_order = entries.iter().zip(entries.iter().skip(1)).all(|(a, b)| a.name < b.name);
-    refuse_if(!in_order, "its participants are not sorted")?;
-    let stranger = header.acks.iter().any(|name| entries.iter().all(|p| p.name != *name));
-    refuse_if(stranger, "the transaction has an acknowledgement from a non-participant")
+/// Checks that the participants are sorted and distinct, and that every acknowledgement comes from one of them.
+fn check_participants(txn: &StoredTxn<'_>) -> CheckResult {
+    let entries = &txn.record.participants;
+    let is_sorted = entries.iter().zip(entries.iter().skip(1)).all(|(a, b)| a.name < b.name);
+    reject_if(!is_sorted, "its participants are not sorted")?;
+    let has_unknown_ack = txn.acks.iter().any(|name| entries.iter().all(|entry| entry.name != *name));
+    reject_if(has_unknown_ack, "the transaction has an acknowledgement from a non-participant")
 }
