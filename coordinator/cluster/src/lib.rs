@@ -1,6 +1,7 @@
 //! The protocol by which several coordinators share one etcd. This crate is internal to `ratified-coordinator`.
 //!
-//! Clients are hashed to partitions. Each partition has one owner, and a log in etcd. The crate has no clock,
+//! A *client* is a named writer of transactions, like a `transactional.id` in Kafka. Clients are hashed to partitions.
+//! Each partition has a log in etcd, and is owned by one coordinator process, or *node*. The crate has no clock,
 //! randomness or I/O: each step below is a state machine that returns etcd transactions for the server to send.
 //!
 //! # The protocol

@@ -1,33 +1,37 @@
-//! What is asked of etcd stays within its default limits: 128 operations and 1.5 MiB a request.
+//! Size limits. They keep each request within etcd's defaults of 128 operations and 1.5 MiB.
 
-/// Most compares, and most operations, of one transaction.
+/// The maximum number of compares, and of operations, in one etcd transaction.
 pub const MAX_TXN_OPERATIONS: usize = 100;
 
-/// Most bytes of keys and values that a fold writes at once, unless one record alone has more.
+/// The maximum size of the keys and values in one write of a log compaction. A larger record is written alone.
 pub const MAX_COMPACTION_TXN_BYTES: usize = 512 * 1024;
 
-/// Least that `etcd_max_entry_bytes` may be: the largest record there is fits.
+/// The minimum of `etcd_max_entry_bytes`. The largest possible record fits in a log entry of this size.
 pub const MIN_ENTRY_BYTES: usize = 256 * 1024;
 
-/// Most that `etcd_max_entry_bytes` may be, and what it is unless configured: a request of etcd has room for it.
+/// The maximum and default of `etcd_max_entry_bytes`. A log entry of this size fits in one etcd request.
 pub const MAX_ENTRY_BYTES: usize = 1024 * 1024;
 
-/// Records of the map that a load reads at once.
+/// The maximum number of compacted records per read while a partition is loaded.
 pub const MAP_PAGE: u32 = 500;
 
-/// Entries of the log that a load reads at once. Most are short, and all of them together are no longer than a log may get before it is
-/// folded: writes wait for that.
+/// The maximum number of log entries per read while a partition is loaded.
+///
+/// Most entries are short. Their total size is bounded too, because appends wait for compaction when the log is long.
 pub const LOG_PAGE: u32 = 256;
 
-/// Target size of a page: half of the 4 MiB that early etcd 3.4 gateways can return. etcd limits a range only by key count,
-/// so the count follows the sizes seen so far, and a page that is rejected as too large is retried with fewer keys.
+/// The target size of a page: half of the 4 MiB that early etcd 3.4 gateways can return.
+///
+/// etcd limits a range only by key count, so the count follows the sizes seen so far. A page that is rejected as too
+/// large is retried with fewer keys.
 pub const PAGE_BYTES: usize = 2 * 1024 * 1024;
 
-/// Cells that a fold reads at once: one may be as large as an entry.
+/// The maximum number of [cells](crate::schema::Cell) per read during a log compaction. It is small because one cell
+/// can be as large as a log entry.
 pub const CELL_PAGE: usize = 32;
 
-/// Most nodes of a cluster.
+/// The maximum number of nodes in a cluster.
 pub const MAX_MEMBERS: u32 = 1000;
 
-/// Most partitions that one node claims and loads at the same time.
+/// The maximum number of partitions that one node claims and loads concurrently.
 pub const MAX_LOADS_AT_ONCE: usize = 4;

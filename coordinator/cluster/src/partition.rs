@@ -1,4 +1,7 @@
-//! Which partition a client belongs to.
+//! Maps a client's name to a partition, as Kafka maps a `transactional.id` to a partition of its transaction log.
+//!
+//! A sink with parallel writers uses one client for each, named `<sink>.<digits>` and called a *slot*. The hash ignores
+//! that suffix, so all slots of a sink share a partition.
 
 use std::fmt;
 
@@ -6,75 +9,78 @@ use ratified_protocol::{ClientName, MAX_PARTITIONS};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-/// How many partitions a cluster has: 1 to [`MAX_PARTITIONS`]. Fixed when the cluster is made.
+/// A cluster's partition count, from 1 to [`MAX_PARTITIONS`]. It is fixed when the cluster is created.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "u16", into = "u16")]
 pub struct Partitions(u16);
 
-/// One partition: a state machine, a log and an owner of its own.
+/// The number of a partition. Each partition has its own transaction state, log and owner.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Partition(u16);
 
-/// Not a number of partitions; the caller must name another.
+/// The partition count is out of range.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[error("partitions: {0} is not between 1 and {MAX_PARTITIONS}")]
 pub struct PartitionsError(pub u16);
 
 impl Partitions {
-    /// A store that is not partitioned.
+    /// The count of an unpartitioned store.
     pub const ONE: Self = Self(1);
-    /// As many as there can be.
+    /// The largest supported count.
     pub const MAX: Self = Self(MAX_PARTITIONS);
 
-    /// So many partitions.
+    /// Validates a partition count.
     ///
     /// # Errors
-    /// There are none, or more than [`MAX_PARTITIONS`].
+    /// `count` is 0 or exceeds [`MAX_PARTITIONS`].
     pub const fn new(count: u16) -> Result<Self, PartitionsError> {
         if count >= 1 && count <= MAX_PARTITIONS { Ok(Self(count)) } else { Err(PartitionsError(count)) }
     }
 
-    /// How many.
+    /// Returns the number of partitions.
     pub const fn count(self) -> u16 {
         self.0
     }
 
-    /// Every one, in order.
+    /// Returns all partitions in ascending order.
     pub fn all(self) -> impl DoubleEndedIterator<Item = Partition> {
         (0..self.0).map(Partition)
     }
 
-    /// The one with this number, if there is one.
+    /// Returns the partition with this number, or `None` if the number is out of range.
     pub fn get(self, number: u16) -> Option<Partition> {
         (number < self.0).then_some(Partition(number))
     }
 
-    /// The one that a client belongs to. Clients `<sink>.<digits>` are the slots of one sink and share the partition of
-    /// `<sink>`, so that all of them can be looked at in one step.
+    /// Returns the partition of a client.
+    ///
+    /// Clients named `<sink>.<digits>` are the slots of one sink. They share a partition, so that one request can read
+    /// all of them atomically.
     pub fn of(self, client: &ClientName) -> Partition {
         self.of_name(client.as_str().as_bytes())
     }
 
-    /// The one that the clients `<sink>.<digits>` belong to. It need not be that of a client with the sink's own name: digits
-    /// at its end would be taken for a slot.
+    /// Returns the partition of the clients `<sink>.<digits>`.
+    ///
+    /// This can differ from `of(sink)`. For a sink named `orders.7`, that call would strip `.7` as a slot number.
     pub fn of_sink(self, sink: &ClientName) -> Partition {
         self.of_hash(fnv1a(sink.as_str().as_bytes()))
     }
 
-    /// The same as [`of`](Self::of) for a name as it is stored.
+    /// Returns the partition of a client, like [`of`](Self::of), given its name as stored bytes.
     pub fn of_name(self, name: &[u8]) -> Partition {
         self.of_hash(fnv1a(without_slot(name)))
     }
 
     fn of_hash(self, hash: u64) -> Partition {
-        // The lower half alone spreads names that differ in their last character badly.
-        let folded = hash ^ (hash >> 32);
-        Partition(u16::try_from(folded % u64::from(self.0)).unwrap_or_default())
+        // Mix in the high bits. The low bits alone distribute names poorly if only their last character differs.
+        let mixed = hash ^ (hash >> 32);
+        Partition(u16::try_from(mixed % u64::from(self.0)).unwrap_or_default())
     }
 }
 
-/// What a cluster is made with, unless it is told otherwise.
+/// The partition count of a new cluster, unless another is configured.
 impl Default for Partitions {
     fn default() -> Self {
         Self(16)
@@ -82,10 +88,10 @@ impl Default for Partitions {
 }
 
 impl Partition {
-    /// The one that every store has.
+    /// Partition 0, which every store has.
     pub const FIRST: Self = Self(0);
 
-    /// Its number, from 0.
+    /// Returns the partition's number, counted from 0.
     pub const fn number(self) -> u16 {
         self.0
     }
@@ -116,14 +122,17 @@ impl From<Partitions> for u16 {
     }
 }
 
-/// A name without one trailing `.<digits>`.
+/// Strips one trailing `.<digits>` from a name, if it has one.
 fn without_slot(name: &[u8]) -> &[u8] {
     let digits = name.iter().rev().take_while(|byte| byte.is_ascii_digit()).count();
-    let (before, _) = name.split_at(name.len() - digits);
-    before.strip_suffix(b".").filter(|_| digits > 0).unwrap_or(name)
+    if digits == 0 {
+        return name;
+    }
+    let (before_digits, _) = name.split_at(name.len() - digits);
+    before_digits.strip_suffix(b".").unwrap_or(name)
 }
 
-/// FNV-1a with 64 bits: the same on every machine and in every version.
+/// Computes the 64-bit FNV-1a hash, which is the same on every machine and in every release.
 pub(crate) fn fnv1a(bytes: &[u8]) -> u64 {
     bytes.iter().fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3))
 }
@@ -132,24 +141,24 @@ pub(crate) fn fnv1a(bytes: &[u8]) -> u64 {
 mod tests {
     use super::*;
 
-    fn of(name: &str, count: u16) -> u16 {
+    fn partition_of(name: &str, count: u16) -> u16 {
         Partitions::new(count).unwrap().of(&name.parse().unwrap()).number()
     }
 
     #[test]
-    fn a_client_belongs_to_the_partition_that_the_protocol_gives_it() {
+    fn hash_and_partition_match_fixed_values() {
         assert_eq!(fnv1a(b""), 0xcbf2_9ce4_8422_2325);
         assert_eq!(fnv1a(b"a"), 0xaf63_dc4c_8601_ec8c);
         assert_eq!(fnv1a(b"foobar"), 0x8594_4171_f739_67e8);
-        assert_eq!(of("orders-job.sink.3", 16), 3);
-        assert_eq!(of("orders-job.sink.3", 1), 0);
+        assert_eq!(partition_of("orders-job.sink.3", 16), 3);
+        assert_eq!(partition_of("orders-job.sink.3", 1), 0);
     }
 
     #[test]
-    fn the_slots_of_a_sink_share_a_partition_and_no_more_than_one_number_is_taken_off() {
+    fn slots_share_a_partition_and_only_one_suffix_is_stripped() {
         for count in [2, 16, 64] {
-            assert_eq!(of("orders.0", count), of("orders", count));
-            assert_eq!(of("orders.12345", count), of("orders", count));
+            assert_eq!(partition_of("orders.0", count), partition_of("orders", count));
+            assert_eq!(partition_of("orders.12345", count), partition_of("orders", count));
         }
         assert_eq!(without_slot(b"a.1.2"), b"a.1");
         assert_eq!(without_slot(b"a1"), b"a1");
@@ -160,29 +169,29 @@ mod tests {
     }
 
     #[test]
-    fn a_sink_whose_name_ends_with_digits_lies_where_its_slots_do() {
+    fn sink_whose_name_ends_in_digits_maps_to_the_partition_of_its_slots() {
         for sink in ["orders", "orders.7", "orders.7.7"] {
             for count in [2, 16, 64] {
                 let of_sink = Partitions::new(count).unwrap().of_sink(&sink.parse().unwrap()).number();
-                assert_eq!(of_sink, of(&format!("{sink}.0"), count), "{sink}");
+                assert_eq!(of_sink, partition_of(&format!("{sink}.0"), count), "{sink}");
             }
         }
         let sixteen = Partitions::new(16).unwrap();
         let sink = "orders.7".parse().unwrap();
-        assert_ne!(sixteen.of_sink(&sink), sixteen.of(&sink), "the client of this name is a slot of another sink");
+        assert_ne!(sixteen.of_sink(&sink), sixteen.of(&sink), "as a client name, this is a slot of the sink `orders`");
     }
 
     #[test]
     fn names_spread_evenly() {
         let mut clients = [0_u32; 16];
         for n in 0..16_000 {
-            clients[usize::from(of(&format!("job-{n}"), 16))] += 1;
+            clients[usize::from(partition_of(&format!("job-{n}"), 16))] += 1;
         }
         assert!(clients.iter().all(|n| (800..1200).contains(n)), "{clients:?}");
     }
 
     #[test]
-    fn there_are_1_to_64_partitions() {
+    fn partition_count_must_be_1_to_64() {
         assert_eq!(Partitions::new(0), Err(PartitionsError(0)));
         assert_eq!(Partitions::new(65).unwrap_err().to_string(), "partitions: 65 is not between 1 and 64");
         let all = Partitions::new(64).unwrap();

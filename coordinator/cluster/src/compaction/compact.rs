@@ -1,7 +1,12 @@
-//! Folding: what the log says last of each record goes to the map, then the log is cut.
+//! Runs one log compaction: writes the latest value of each changed record to the partition's *map*, then truncates the
+//! log. The map is the etcd key range that holds the compacted records.
 //!
-//! A fold that dies half-way leaves a map that is ahead in places, and the whole log: replayed over it, it ends right. So the
-//! log is cut last, and only what is acknowledged is folded.
+//! 1. Read the affected *cells*, and merge their changes in. A cell is one etcd value with several records of a client.
+//! 2. Write the changed keys of the map, as many as fit in a transaction. Repeat both steps until none are left.
+//! 3. Delete the log entries before the newest compacted batch.
+//!
+//! A crash can leave a partly updated map. The log is then still whole, and replaying it over that map gives the
+//! correct state. This is why truncation comes last, and why only acknowledged batches are compacted.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -15,185 +20,214 @@ use crate::{
     schema::{Cell, CompactionState, Layout, Record, Seq, map_key},
 };
 
-/// Writes the last change of each record to the map, some at a time, then cuts the log. Each write is bound to the claim and
-/// to the count of the writes before it: a late one of an earlier fold would otherwise set a record back whose log is gone.
+// The indexes of the reads that run if a compare fails.
+const CLAIM_READ: usize = 0;
+const COMPACTION_STATE_READ: usize = 1;
+
+/// Writes the latest value of each changed record to the map in several transactions, then truncates the log.
+///
+/// Each write compares the owner's claim and the write counter in [`CompactionState`]. Without the counter, a delayed
+/// write of an earlier compaction could revert a record after the log entries with its newer value were deleted.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct CompactLog {
     token: FencingToken,
+    /// The compaction state in etcd after the last acknowledged write.
     state: CompactionState,
-    /// By the keys of the map; what is to be done to each.
-    rest: BTreeMap<Bytes, Change>,
-    /// To be written next.
+    /// The changes that have not yet been turned into etcd operations, by map key.
+    pending: BTreeMap<Bytes, MapChange>,
+    /// The etcd operations to write next.
     ready: VecDeque<Op>,
     stage: Stage,
-    /// The newest batch stays in the log, whole: the next entry is bound to the one before it.
+    /// The position of the newest batch. That whole batch stays in the log, because an append requires the previous
+    /// entry to exist.
     keep_from: Seq,
+    /// The number of the newest batch that this compaction covers.
     last_batch: u64,
-    page: PageSize,
+    /// How many cells to read at once.
+    cell_page: PageSize,
 }
 
-/// What is done to a key of the map.
+/// The change to one key of the map. A value of `None` deletes the record.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-enum Change {
+enum MapChange {
+    /// The new value of a record that has its own key.
     Record(Option<Bytes>),
+    /// The new values of some records in a cell, by record key.
     Cell(BTreeMap<Bytes, Option<Bytes>>),
 }
 
+/// The next transaction.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 enum Stage {
-    /// Reads these cells, to merge the changes into them.
-    Read(Vec<Bytes>),
-    /// Writes the first so many of those that are ready.
+    /// Read the cells with these map keys, in order to merge their changes into them.
+    ReadCells(Vec<Bytes>),
+    /// Write this many operations from the front of `ready`.
     Write(usize),
-    Cut,
+    /// Delete the compacted log entries.
+    Truncate,
 }
 
-/// A fold that is done.
+/// The result of a compaction, to be passed to [`Log::finish_compaction`](crate::Log::finish_compaction).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FinishedCompaction {
     pub(crate) state: CompactionState,
-    /// The newest batch that is in the map.
+    /// The number of the newest batch whose changes are in the map.
     pub(crate) last_batch: u64,
 }
 
 impl CompactLog {
+    /// Creates a compaction. `changes` has the key and latest value of each record, with `None` for a deleted record.
     pub(crate) fn new(
-        hold: FencingToken,
+        token: FencingToken,
         layout: Layout,
-        folds: CompactionState,
+        state: CompactionState,
         changes: impl Iterator<Item = (Bytes, Option<Bytes>)>,
         keep_from: Seq,
-        through: u64,
+        last_batch: u64,
     ) -> Self {
-        let mut rest = BTreeMap::new();
-        for (record, value) in changes {
-            let key = map_key(layout, &record);
-            if !Cell::is_cell_key(&key) {
-                rest.insert(key, Change::Record(value));
-            } else if let Change::Cell(cell) = rest.entry(key).or_insert_with(|| Change::Cell(BTreeMap::new())) {
-                cell.insert(record, value);
+        let mut pending = BTreeMap::new();
+        for (record_key, value) in changes {
+            let key = map_key(layout, &record_key);
+            if Cell::is_cell_key(&key) {
+                let change = pending.entry(key).or_insert_with(|| MapChange::Cell(BTreeMap::new()));
+                if let MapChange::Cell(cell_changes) = change {
+                    cell_changes.insert(record_key, value);
+                }
+            } else {
+                pending.insert(key, MapChange::Record(value));
             }
         }
-        let mut folding = Self {
-            token: hold,
-            state: folds,
-            rest,
+        let mut compaction = Self {
+            token,
+            state,
+            pending,
             ready: VecDeque::new(),
-            stage: Stage::Cut,
+            stage: Stage::Truncate,
             keep_from,
-            last_batch: through,
-            page: PageSize::new(CELL_PAGE),
+            last_batch,
+            cell_page: PageSize::new(CELL_PAGE),
         };
-        folding.go_on();
-        folding
+        compaction.plan_next_stage();
+        compaction
     }
 
-    /// Fills the map of a partition that was just begun: nothing is there to merge with, and its log stays.
-    pub(crate) fn for_import(hold: FencingToken, changes: BTreeMap<Bytes, Bytes>) -> Self {
-        let rest = changes.into_iter().map(|(key, value)| (key, Change::Record(Some(value)))).collect();
-        let (folds, ready, keep_from) = (CompactionState::default(), VecDeque::new(), Seq(0));
-        let mut folding = Self {
-            token: hold,
-            state: folds,
-            rest,
-            ready,
-            stage: Stage::Cut,
-            keep_from,
+    /// Creates a compaction that fills the empty map of a new partition with `map`, and deletes no log entries.
+    ///
+    /// There are no stored cells to merge with, so the cells in `map` are already encoded and are written as they are.
+    pub(crate) fn for_import(token: FencingToken, map: BTreeMap<Bytes, Bytes>) -> Self {
+        let mut compaction = Self {
+            token,
+            state: CompactionState::default(),
+            pending: map.into_iter().map(|(key, value)| (key, MapChange::Record(Some(value)))).collect(),
+            ready: VecDeque::new(),
+            stage: Stage::Truncate,
+            keep_from: Seq(0),
             last_batch: 0,
-            page: PageSize::new(CELL_PAGE),
+            cell_page: PageSize::new(CELL_PAGE),
         };
-        folding.go_on();
-        folding
+        compaction.plan_next_stage();
+        compaction
     }
 
-    /// How many keys of the map are still to be written.
+    /// Returns the number of map keys that remain to be written.
     pub fn remaining_keys(&self) -> usize {
-        self.rest.len() + self.ready.len()
+        self.pending.len() + self.ready.len()
     }
 
-    /// Decides what is next: as much as a transaction takes is read, then written.
-    fn go_on(&mut self) {
+    /// Chooses the next transaction. Changes move from `pending` to `ready` until they fill a write or none are left.
+    fn plan_next_stage(&mut self) {
         self.stage = loop {
-            let (count, is_full) = self.writable();
-            if is_full || (self.rest.is_empty() && count > 0) {
-                break Stage::Write(count);
+            let (op_count, is_full) = self.next_write_size();
+            let is_last_write = self.pending.is_empty() && op_count > 0;
+            if is_full || is_last_write {
+                break Stage::Write(op_count);
             }
-            if self.rest.is_empty() {
-                break Stage::Cut;
+            if self.pending.is_empty() {
+                break Stage::Truncate;
             }
-            let cells = self.take_some();
-            if !cells.is_empty() {
-                break Stage::Read(cells);
+            let cell_keys = self.next_cell_keys();
+            if !cell_keys.is_empty() {
+                break Stage::ReadCells(cell_keys);
+            }
+            // The first pending change is not to a cell, so it needs no read.
+            if let Some((key, MapChange::Record(value))) = self.pending.pop_first() {
+                self.ready.push_back(self.write_op(&key, value));
             }
         };
     }
 
-    /// How many of those that are ready one transaction takes, and whether it takes no more.
-    fn writable(&self) -> (usize, bool) {
+    /// Returns how many operations from `ready` fit in one transaction, and whether that transaction is full.
+    fn next_write_size(&self) -> (usize, bool) {
         let mut bytes = 0;
         for (count, op) in self.ready.iter().enumerate() {
             bytes += op.bytes();
-            // The count of the folds is written as well.
-            if count + 1 == MAX_TXN_OPERATIONS || (count > 0 && bytes > MAX_COMPACTION_TXN_BYTES) {
+            // One operation is reserved for the compaction state.
+            let is_at_op_limit = count + 1 == MAX_TXN_OPERATIONS;
+            // The first operation is always included, whatever its size.
+            let is_over_byte_limit = count > 0 && bytes > MAX_COMPACTION_TXN_BYTES;
+            if is_at_op_limit || is_over_byte_limit {
                 return (count, true);
             }
         }
         (self.ready.len(), false)
     }
 
-    /// Readies the next records, up to some cells that have to be read first: their keys.
-    fn take_some(&mut self) -> Vec<Bytes> {
-        let cells = self.rest.iter().take_while(|(_, change)| matches!(change, Change::Cell(_)));
-        let cells: Vec<_> = cells.map(|(key, _)| key.clone()).take(self.page.key_count()).collect();
-        if cells.is_empty()
-            && let Some((key, Change::Record(value))) = self.rest.pop_first()
-        {
-            self.ready.push_back(self.change(&key, value));
+    /// Returns the keys of the cells at the front of `pending`, up to one page of them.
+    fn next_cell_keys(&self) -> Vec<Bytes> {
+        let cells = self.pending.iter().take_while(|(_, change)| matches!(change, MapChange::Cell(_)));
+        cells.map(|(key, _)| key.clone()).take(self.cell_page.key_count()).collect()
+    }
+
+    /// Returns the operation that sets a map key, or deletes it if `value` is `None`.
+    fn write_op(&self, key: &[u8], value: Option<Bytes>) -> Op {
+        let etcd_key = self.token.keys().record(self.token.partition(), key);
+        match value {
+            Some(value) => Op::put(etcd_key, value),
+            None => Op::Delete(KeyRange::one(etcd_key)),
         }
-        cells
     }
 
-    fn change(&self, key: &[u8], value: Option<Bytes>) -> Op {
-        let key = self.token.keys().record(self.token.partition(), key);
-        value.map_or_else(|| Op::Delete(KeyRange::one(key.clone())), |value| Op::put(key.clone(), value))
-    }
-
-    fn merge(&mut self, cells: Vec<Bytes>, answer: &TxnResponse) -> Result<(), MachineError> {
-        for (place, key) in cells.into_iter().enumerate() {
-            let mut cell = match answer.value(place) {
+    /// Applies the pending changes to the cells that were just read, and queues the writes of those cells.
+    fn merge_cells(&mut self, cell_keys: Vec<Bytes>, response: &TxnResponse) -> Result<(), MachineError> {
+        for (index, key) in cell_keys.into_iter().enumerate() {
+            let mut cell = match response.value(index) {
                 Some(bytes) => Cell::decode(&key, bytes)?,
                 None => Cell::default(),
             };
-            if let Some(Change::Cell(changes)) = self.rest.remove(&key) {
-                for (record, value) in changes {
+            if let Some(MapChange::Cell(changes)) = self.pending.remove(&key) {
+                for (record_key, value) in changes {
                     match value {
-                        Some(value) => cell.0.insert(record, value),
-                        None => cell.0.remove(&record),
+                        Some(value) => cell.0.insert(record_key, value),
+                        None => cell.0.remove(&record_key),
                     };
                 }
             }
+            // A cell without records is deleted.
             let value = (!cell.0.is_empty()).then(|| cell.encode());
-            self.ready.push_back(self.change(&key, value));
+            self.ready.push_back(self.write_op(&key, value));
         }
         Ok(())
     }
 
-    /// The count once the write at hand has landed.
-    fn next_folds(&self) -> CompactionState {
-        let log_from = if self.stage == Stage::Cut { self.keep_from } else { self.state.log_from };
+    /// Returns the compaction state that the current write stores.
+    fn next_state(&self) -> CompactionState {
+        let log_from = if self.stage == Stage::Truncate { self.keep_from } else { self.state.log_from };
         CompactionState { done: self.state.done.saturating_add(1), log_from }
     }
 
-    fn check_landed(&self, answer: &TxnResponse) -> Result<(), MachineError> {
-        let (claim, folds) = (answer.value(0), answer.value(1));
-        if answer.succeeded {
+    /// Checks that etcd applied the current write, in this attempt or an earlier one.
+    fn check_applied(&self, response: &TxnResponse) -> Result<(), MachineError> {
+        let claim = response.value(CLAIM_READ);
+        let stored_state = response.value(COMPACTION_STATE_READ);
+        if response.succeeded {
             Ok(())
         } else if !self.token.is_same_claim(claim) {
             Err(self.token.fenced_error(claim, WriteApplied::Unknown))
-        } else if folds == Some(&self.next_folds().encode()) {
-            // An earlier attempt has landed, and its answer was lost.
+        } else if stored_state == Some(&self.next_state().encode()) {
+            // An earlier attempt was applied, and its response was lost.
             Ok(())
         } else {
+            // The claim is unchanged, so no other node can have changed the counter.
             Err(MachineError::Restored("the log compaction counter differs from the owner's"))
         }
     }
@@ -203,50 +237,52 @@ impl Machine for CompactLog {
     type Done = FinishedCompaction;
 
     fn command(&self) -> Txn {
-        let (keys, partition) = (self.token.keys(), self.token.partition());
+        let keys = self.token.keys();
+        let partition = self.token.partition();
         let mut then: Vec<_> = match &self.stage {
-            Stage::Read(cells) => {
-                let cells = cells.iter().map(|key| Op::get(keys.record(partition, key)));
-                return Txn { then: cells.collect(), ..Txn::default() };
+            Stage::ReadCells(cell_keys) => {
+                let reads = cell_keys.iter().map(|key| Op::get(keys.record(partition, key)));
+                return Txn { then: reads.collect(), ..Txn::default() };
             }
-            Stage::Write(count) => self.ready.iter().take(*count).cloned().collect(),
-            Stage::Cut => {
-                let (from, to) = (self.state.log_from, self.keep_from);
-                let cut = KeyRange { from: keys.entry(partition, from), to: Some(keys.entry(partition, to)) };
-                vec![Op::Delete(cut)]
+            Stage::Write(op_count) => self.ready.iter().take(*op_count).cloned().collect(),
+            Stage::Truncate => {
+                let from = keys.entry(partition, self.state.log_from);
+                let to = keys.entry(partition, self.keep_from);
+                vec![Op::Delete(KeyRange { from, to: Some(to) })]
             }
         };
-        let count = keys.compaction_state(partition);
-        then.push(Op::put(count.clone(), self.next_folds().encode()));
+        let state_key = keys.compaction_state(partition);
+        then.push(Op::put(state_key.clone(), self.next_state().encode()));
         Txn {
-            compares: vec![self.token.claim_compare(), Compare::Equals(count.clone(), self.state.encode())],
+            compares: vec![self.token.claim_compare(), Compare::Equals(state_key.clone(), self.state.encode())],
             then,
-            otherwise: vec![Op::get(self.token.claim_key()), Op::get(count)],
+            otherwise: vec![Op::get(self.token.claim_key()), Op::get(state_key)],
         }
     }
 
-    fn answer(&mut self, answer: TxnResponse) -> Result<Progress<FinishedCompaction>, MachineError> {
-        if let Stage::Read(cells) = &mut self.stage {
-            let cells = std::mem::take(cells);
-            self.page.adapt((0..cells.len()).flat_map(|place| answer.key_values(place)));
-            self.merge(cells, &answer)?;
-            self.go_on();
+    fn answer(&mut self, response: TxnResponse) -> Result<Progress<FinishedCompaction>, MachineError> {
+        if let Stage::ReadCells(cell_keys) = &mut self.stage {
+            let cell_keys = std::mem::take(cell_keys);
+            self.cell_page.adapt((0..cell_keys.len()).flat_map(|index| response.key_values(index)));
+            self.merge_cells(cell_keys, &response)?;
+            self.plan_next_stage();
             return Ok(Progress::Goes);
         }
-        self.check_landed(&answer)?;
-        self.state = self.next_folds();
-        if let Stage::Write(count) = self.stage {
-            self.ready.drain(..count);
-            self.go_on();
+        self.check_applied(&response)?;
+        self.state = self.next_state();
+        if let Stage::Write(op_count) = self.stage {
+            self.ready.drain(..op_count);
+            self.plan_next_stage();
             return Ok(Progress::Goes);
         }
+        // The write was the truncation, which is the last step.
         Ok(Progress::Done(FinishedCompaction { state: self.state, last_batch: self.last_batch }))
     }
 
     fn shrink(&mut self) -> bool {
-        let Stage::Read(cells) = &mut self.stage else { return false };
-        let has_shrunk = self.page.shrink();
-        cells.truncate(self.page.key_count());
+        let Stage::ReadCells(cell_keys) = &mut self.stage else { return false };
+        let has_shrunk = self.cell_page.shrink();
+        cell_keys.truncate(self.cell_page.key_count());
         has_shrunk
     }
 }

@@ -1,12 +1,15 @@
-//! What the map of a partition has. Most transactions begin and end between two folds: to remove each of them from a map that
-//! never had it would take more writes than all else that is folded.
+//! Tracks which keys exist in a partition's *map*, the etcd key range that holds its compacted records.
+//!
+//! Most transactions begin and end between two compactions, so their records never reach the map. Sending a delete for
+//! each of them would take more writes than the rest of the compaction. This set lets compaction skip those deletes.
 
 use std::collections::BTreeSet;
 
 use crate::schema::{Change, Layout, Placement};
 
-/// The keys of the map, but for those of cells: a cell is read before it is written. They are known for certain, since nobody but
-/// the owner of a partition writes to its map.
+/// The keys in a partition's map. The set is exact, because only the partition's owner writes to the map.
+///
+/// It omits the records in [cells](crate::schema::Cell), because compaction reads a cell before it writes it.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) struct MapKeys {
     layout: Layout,
@@ -14,22 +17,22 @@ pub(crate) struct MapKeys {
 }
 
 impl MapKeys {
-    /// An empty map.
+    /// Creates the set for an empty map.
     pub(crate) const fn new(layout: Layout) -> Self {
         Self { layout, keys: BTreeSet::new() }
     }
 
-    /// Where records belong.
+    /// Returns the layout, which determines the records that are stored in cells.
     pub(crate) const fn layout(&self) -> Layout {
         self.layout
     }
 
-    /// Takes note of a record that was read from the map under its own key.
-    pub(crate) fn insert(&mut self, record: &[u8]) {
-        self.keys.insert(record.into());
+    /// Adds a record that is stored in the map under its own key.
+    pub(crate) fn insert(&mut self, record_key: &[u8]) {
+        self.keys.insert(record_key.into());
     }
 
-    /// Takes note of a change that was brought into the map.
+    /// Updates the set after compaction has written `change` to the map.
     pub(crate) fn apply(&mut self, change: &Change) {
         if self.is_in_cell(&change.key) {
             return;
@@ -41,12 +44,12 @@ impl MapKeys {
         }
     }
 
-    /// Whether a record has to be removed from the map for it not to be there.
-    pub(crate) fn may_contain(&self, record: &[u8]) -> bool {
-        self.is_in_cell(record) || self.keys.contains(record)
+    /// Returns whether the map may contain this record, so that deleting it needs a write.
+    pub(crate) fn may_contain(&self, record_key: &[u8]) -> bool {
+        self.is_in_cell(record_key) || self.keys.contains(record_key)
     }
 
-    fn is_in_cell(&self, record: &[u8]) -> bool {
-        matches!(self.layout.placement(record), Placement::Cell(_))
+    fn is_in_cell(&self, record_key: &[u8]) -> bool {
+        matches!(self.layout.placement(record_key), Placement::Cell(_))
     }
 }

@@ -1,17 +1,17 @@
 //! The sizes at which a log is compacted, and at which appends wait for compaction.
 
-/// How long the log may get before it is folded.
+/// The sizes at which a partition's log is compacted. Reaching either one starts a compaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CompactionThresholds {
-    /// Bytes of keys and values (`fold_log_bytes`).
+    /// The total size of the uncompacted keys and values. The setting `fold_log_bytes` configures it.
     pub bytes: usize,
-    /// Entries.
+    /// The number of uncompacted log entries.
     pub entries: u64,
 }
 
 impl CompactionThresholds {
-    /// Entries of a log that is to be folded, however short they are: a load reads them one after the other.
+    /// The standard value of `entries`. Even short entries need a limit, because a new owner replays them one by one.
     pub const ENTRIES: u64 = 1000;
-    /// How often longer than this a log gets before appends wait for the fold.
+    /// Appends wait for compaction once the log reaches this multiple of a threshold.
     pub(crate) const BACKPRESSURE_FACTOR: usize = 4;
 }

@@ -1,6 +1,7 @@
 //! Chooses the etcd cluster to use when the configured endpoints may belong to different ones.
 //!
-//! A member that was reinstalled and did not rejoin is a healthy, empty cluster. Using it would create a second store.
+//! An etcd member that was reinstalled and did not rejoin is a healthy, empty cluster. Using it would create a second
+//! *store*, that is, a second set of coordinator data.
 
 use std::collections::BTreeMap;
 
@@ -24,32 +25,44 @@ pub enum Choice {
     Conflict,
 }
 
+/// The combined observations of one etcd cluster.
+#[derive(Default)]
+struct Candidate {
+    /// The number of endpoints that belong to the cluster.
+    votes: usize,
+    has_store: bool,
+}
+
 /// Chooses a cluster at startup, given the responses from `endpoints` configured endpoints.
 ///
 /// A cluster needs more than half of the endpoints, or exactly half if it alone has a store. An empty cluster is never
 /// preferred to one with a store.
-pub fn choose(sightings: &[EndpointObservation], endpoints: usize) -> Choice {
-    let mut clusters = BTreeMap::<u64, (usize, bool)>::new();
-    for sighting in sightings {
-        let (votes, has_store) = clusters.entry(sighting.cluster).or_default();
-        *votes += 1;
-        *has_store |= sighting.has_store;
+pub fn choose(observations: &[EndpointObservation], endpoints: usize) -> Choice {
+    let mut candidates = BTreeMap::<u64, Candidate>::new();
+    for observation in observations {
+        let candidate = candidates.entry(observation.cluster).or_default();
+        candidate.votes += 1;
+        candidate.has_store |= observation.has_store;
     }
-    let stores = clusters.values().filter(|(_, has_store)| *has_store).count();
-    let qualifies = |votes: usize, has_store: bool| match (has_store, stores) {
-        (true, 1) => votes * 2 >= endpoints,
-        (true, _) | (false, 0) => votes * 2 > endpoints,
+    let store_count = candidates.values().filter(|candidate| candidate.has_store).count();
+    let qualifies = |candidate: &Candidate| match (candidate.has_store, store_count) {
+        // This is the only cluster with a store.
+        (true, 1) => candidate.votes * 2 >= endpoints,
+        // Several clusters have a store, or none has.
+        (true, _) | (false, 0) => candidate.votes * 2 > endpoints,
+        // This cluster is empty, and another has a store.
         (false, _) => false,
     };
-    match clusters.into_iter().find(|(_, (votes, has_store))| qualifies(*votes, *has_store)) {
+    match candidates.into_iter().find(|(_, candidate)| qualifies(candidate)) {
         Some((cluster, _)) => Choice::Cluster(cluster),
-        None if sightings.len() < endpoints => Choice::Undecided,
+        None if observations.len() < endpoints => Choice::Undecided,
         None => Choice::Conflict,
     }
 }
 
-/// The cluster that has replaced `current`, given the ID last seen at each endpoint. A snapshot restore can change the ID.
+/// Returns the cluster that has replaced `current`, if any. A snapshot restore can change a cluster's ID.
 ///
+/// `seen` has the ID that each endpoint last reported, or `None` if it is unknown.
 /// A successor has more than half of the endpoints, and `current` has none.
 pub fn successor(current: u64, seen: &[Option<u64>]) -> Option<u64> {
     let votes = |cluster: u64| seen.iter().filter(|id| **id == Some(cluster)).count();
@@ -60,12 +73,13 @@ pub fn successor(current: u64, seen: &[Option<u64>]) -> Option<u64> {
 mod tests {
     use super::*;
 
-    /// One letter per endpoint: its cluster, in capitals if it has a store, or `-` for no response.
+    /// Calls `choose`. Each letter names the cluster of one endpoint, in capitals if it has a store. `-` is an endpoint
+    /// that has not responded.
     fn chosen(endpoints: &str) -> Choice {
-        let sighting =
+        let observe =
             |c: u8| EndpointObservation { cluster: c.to_ascii_lowercase().into(), has_store: c.is_ascii_uppercase() };
-        let sightings: Vec<_> = endpoints.bytes().filter(|c| *c != b'-').map(sighting).collect();
-        choose(&sightings, endpoints.len())
+        let observations: Vec<_> = endpoints.bytes().filter(|c| *c != b'-').map(observe).collect();
+        choose(&observations, endpoints.len())
     }
 
     #[test]
@@ -82,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn a_successor_needs_a_majority_and_the_former_cluster_gone() {
+    fn successor_needs_a_majority_and_no_endpoint_in_the_current_cluster() {
         assert_eq!(successor(1, &[Some(2), Some(2), None]), Some(2));
         assert_eq!(successor(1, &[Some(2), Some(2), Some(1)]), None);
         assert_eq!(successor(1, &[Some(2), None]), None);

@@ -1,38 +1,40 @@
-//! What an error of etcd says about the request that it answers.
+//! Classifies etcd's errors: whether the request may have been applied, and whether a retry can succeed.
 
 use thiserror::Error;
 
-/// Why a request was not answered as it was meant to be.
+/// A failed etcd request.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum EtcdError {
-    /// No whole answer came: it could not be connected, was cut, or took longer than `etcd_request_timeout_ms`.
+    /// No complete response arrived: the connection failed or broke, or `etcd_request_timeout_ms` passed.
     #[error("{0}")]
     Unanswered(String),
-    /// etcd answered with an error.
+    /// etcd returned an error.
     #[error("error {code}: {message}")]
     Error {
-        /// Its gRPC code.
+        /// The gRPC status code.
         code: u32,
-        /// Its text.
+        /// etcd's error message.
         message: String,
     },
 }
 
-/// What is to be done about it.
+/// How to handle an [`EtcdError`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ErrorClass {
-    /// Whether it was carried out is unknown, or it may be next time: the same again.
+    /// The outcome is unknown, or the error is transient. Retry the same request.
     Again,
-    /// It was not carried out, for want of a valid token: authenticate, then the same again.
+    /// The request had no valid auth token and was not applied. Authenticate, then retry it.
     Login,
-    /// It was not carried out: the revision it asks for is compacted.
+    /// The request was not applied, because etcd has compacted the revision that it reads.
     Compacted,
-    /// It was not carried out: the revision it asks for, which was there, is still to come. etcd was restored.
+    /// The request was not applied, because it reads a future revision. That revision existed earlier, so etcd appears
+    /// to have been restored from a snapshot.
     Restored,
-    /// It was not carried out, and never will be.
+    /// etcd rejected the request without applying it, and a retry cannot succeed.
     Refused,
 }
 
+// gRPC status codes.
 const UNKNOWN: u32 = 2;
 const INVALID_ARGUMENT: u32 = 3;
 const NOT_FOUND: u32 = 5;
@@ -42,32 +44,35 @@ const FAILED_PRECONDITION: u32 = 9;
 const OUT_OF_RANGE: u32 = 11;
 const UNAUTHENTICATED: u32 = 16;
 
-/// Some etcd versions and calls report these with the code `UNKNOWN`.
+/// The messages for a missing or outdated auth token. Some etcd versions and calls report them with the code `UNKNOWN`.
 const TOKEN_ERRORS: [&str; 4] =
     ["revision of auth store is old", "revision in header is old", "user name is empty", "invalid auth token"];
 
 impl EtcdError {
-    /// Whether a message exceeded a gRPC size limit. Up to etcd 3.4.16, the JSON gateway limits responses to 4 MiB.
+    /// Returns whether a message exceeded a gRPC size limit. Up to etcd 3.4.16, the JSON gateway limits responses to
+    /// 4 MiB.
     pub fn is_too_large(&self) -> bool {
         matches!(self, Self::Error { code: RESOURCE_EXHAUSTED, message } if message.contains("message larger than max"))
     }
 
-    /// Whether the etcd user lacks a permission.
+    /// Returns whether the etcd user lacks a permission.
     pub fn is_denied(&self) -> bool {
         matches!(self, Self::Error { code, message } if *code == PERMISSION_DENIED || message.contains("permission denied"))
     }
 
-    /// What is known. Only codes that etcd gives before it proposes a request are taken for a refusal. `RESOURCE_EXHAUSTED`
-    /// is none of them: the first write beyond the quota is applied *and* answered so.
+    /// Returns how the caller must handle this error.
+    ///
+    /// Only codes that etcd returns before it proposes a request to Raft count as rejections. `RESOURCE_EXHAUSTED` is
+    /// not one of them: etcd applies the first write that exceeds its quota, and still returns that code.
     pub fn classify(&self) -> ErrorClass {
         let Self::Error { code, message } = self else { return ErrorClass::Again };
-        let says = |words: &str| message.contains(words);
+        let mentions = |text: &str| message.contains(text);
         match *code {
             UNAUTHENTICATED => ErrorClass::Login,
-            // What a token is worth changed while the request was under way, or none came with it.
-            UNKNOWN | INVALID_ARGUMENT if TOKEN_ERRORS.into_iter().any(says) => ErrorClass::Login,
-            OUT_OF_RANGE if says("compacted") => ErrorClass::Compacted,
-            OUT_OF_RANGE if says("future revision") => ErrorClass::Restored,
+            // The token became outdated while the request was in flight, or the request had none.
+            UNKNOWN | INVALID_ARGUMENT if TOKEN_ERRORS.into_iter().any(mentions) => ErrorClass::Login,
+            OUT_OF_RANGE if mentions("compacted") => ErrorClass::Compacted,
+            OUT_OF_RANGE if mentions("future revision") => ErrorClass::Restored,
             INVALID_ARGUMENT | NOT_FOUND | PERMISSION_DENIED | FAILED_PRECONDITION | OUT_OF_RANGE => {
                 ErrorClass::Refused
             }
@@ -81,26 +86,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_etcd_refuses_beforehand_is_determinate() {
-        let verdict = |code, message: &str| EtcdError::Error { code, message: message.to_owned() }.classify();
-        assert_eq!(verdict(16, "etcdserver: invalid auth token"), ErrorClass::Login);
-        assert_eq!(verdict(3, "etcdserver: revision of auth store is old"), ErrorClass::Login);
-        assert_eq!(verdict(3, "etcdserver: user name is empty"), ErrorClass::Login);
-        assert_eq!(verdict(2, "auth: revision in header is old"), ErrorClass::Login);
-        assert_eq!(verdict(2, "auth: invalid auth token"), ErrorClass::Login);
-        assert_eq!(verdict(3, "etcdserver: request is too large"), ErrorClass::Refused);
-        assert_eq!(verdict(5, "etcdserver: requested lease not found"), ErrorClass::Refused);
-        assert_eq!(verdict(7, "etcdserver: permission denied"), ErrorClass::Refused);
-        assert_eq!(verdict(9, "etcdserver: not leader"), ErrorClass::Refused);
-        assert_eq!(verdict(11, "etcdserver: mvcc: required revision has been compacted"), ErrorClass::Compacted);
-        assert_eq!(verdict(11, "etcdserver: mvcc: required revision is a future revision"), ErrorClass::Restored);
+    fn only_errors_raised_before_a_proposal_count_as_rejections() {
+        let classify = |code, message: &str| EtcdError::Error { code, message: message.to_owned() }.classify();
+        assert_eq!(classify(16, "etcdserver: invalid auth token"), ErrorClass::Login);
+        assert_eq!(classify(3, "etcdserver: revision of auth store is old"), ErrorClass::Login);
+        assert_eq!(classify(3, "etcdserver: user name is empty"), ErrorClass::Login);
+        assert_eq!(classify(2, "auth: revision in header is old"), ErrorClass::Login);
+        assert_eq!(classify(2, "auth: invalid auth token"), ErrorClass::Login);
+        assert_eq!(classify(3, "etcdserver: request is too large"), ErrorClass::Refused);
+        assert_eq!(classify(5, "etcdserver: requested lease not found"), ErrorClass::Refused);
+        assert_eq!(classify(7, "etcdserver: permission denied"), ErrorClass::Refused);
+        assert_eq!(classify(9, "etcdserver: not leader"), ErrorClass::Refused);
+        assert_eq!(classify(11, "etcdserver: mvcc: required revision has been compacted"), ErrorClass::Compacted);
+        assert_eq!(classify(11, "etcdserver: mvcc: required revision is a future revision"), ErrorClass::Restored);
         assert_eq!(
-            verdict(8, "etcdserver: mvcc: database space exceeded"),
+            classify(8, "etcdserver: mvcc: database space exceeded"),
             ErrorClass::Again,
-            "it may have been applied"
+            "the write may have been applied"
         );
         for code in [1, 2, 4, 6, 10, 12, 13, 14, 15, 17] {
-            assert_eq!(verdict(code, ""), ErrorClass::Again, "{code}");
+            assert_eq!(classify(code, ""), ErrorClass::Again, "{code}");
         }
         assert_eq!(EtcdError::Unanswered("connection reset".to_owned()).classify(), ErrorClass::Again);
     }

@@ -1,136 +1,141 @@
-//! What is asked of etcd, and what it answers, as data: transactions that compare, put, delete and read.
+//! etcd transactions and their responses as plain data: compares, puts, deletes and range reads.
 //!
-//! A read is a transaction, too, so that there is one kind of request. It has to be linearizable: etcd answers a
-//! transaction without any operation from a member that may be behind, and so none is made here that has no operation.
+//! Reads are sent as transactions too, so that there is only one kind of request. Every request must be linearizable.
+//! etcd serves a transaction without operations from a member that may be stale, so this crate never builds one.
 
 use bytes::Bytes;
 
-/// A revision of all that is in etcd; each transaction that writes makes the next one.
+/// A revision of etcd's whole key space. Each transaction that changes a key creates the next revision.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Revision(pub u64);
 
-/// A lease that keys can be bound to; it says who may try next, and decides nothing.
+/// The id of an etcd lease. Leases only decide which node may attempt a claim. Safety never depends on them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LeaseId(pub i64);
 
-/// A transaction: if every compare holds, `then` is carried out, else `otherwise`; in either case at once.
+/// An etcd transaction. etcd atomically evaluates the compares and runs one of the two branches.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct Txn {
-    /// What has to hold.
+    /// The conditions that select the branch.
     pub compares: Vec<Compare>,
-    /// What is done if it does.
+    /// The operations to run if all compares hold.
     pub then: Vec<Op>,
-    /// What is done if it does not: reads that tell why.
+    /// The operations to run if a compare fails. They usually read the compared keys, to find the cause.
     pub otherwise: Vec<Op>,
 }
 
-/// Something that has to hold.
+/// A condition of a transaction.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Compare {
-    /// The key has exactly this value. Values are compared and never revisions: an etcd that was restored gives out the
-    /// same revisions again.
+    /// The key (first field) has exactly this value (second field). This crate compares values and never revisions,
+    /// because a restored etcd reuses revision numbers.
     Equals(Bytes, Bytes),
-    /// There is such a key (its create revision is not 0).
+    /// The key exists: its create revision is not 0.
     Present(Bytes),
-    /// There is no such key (its create revision is 0).
+    /// The key does not exist: its create revision is 0.
     Absent(Bytes),
 }
 
-/// Something that a transaction does.
+/// An operation in a transaction.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Op {
-    /// Puts a value.
+    /// Writes a value.
     Put {
-        /// Where.
+        /// The key to write.
         key: Bytes,
-        /// What.
+        /// The new value.
         value: Bytes,
-        /// The lease that takes it away; `None`: it stays.
+        /// The lease whose expiry deletes the key, or `None` for a permanent key.
         lease: Option<LeaseId>,
     },
-    /// Removes every key of a range.
+    /// Deletes every key in a range.
     Delete(KeyRange),
-    /// Reads keys and values of a range, in order of keys; linearizable.
+    /// Reads the keys and values of a range, in key order. The read is linearizable.
     Range {
-        /// Which.
+        /// The range to read.
         keys: KeyRange,
-        /// So many at most; 0: all.
+        /// The maximum number of keys to return, or 0 for no limit.
         limit: u32,
-        /// As they were at this revision; `None`: as they are.
+        /// The revision to read at, or `None` for the current one.
         at: Option<Revision>,
     },
 }
 
-/// Some keys.
+/// A half-open range of keys, or a single key.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct KeyRange {
-    /// The first one.
+    /// The inclusive start.
     pub from: Bytes,
-    /// The first one behind them; `None`: `from` alone.
+    /// The exclusive end, or `None` if the range is only the key `from`.
     pub to: Option<Bytes>,
 }
 
-/// What a transaction came to.
+/// etcd's response to a [`Txn`].
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct TxnResponse {
-    /// The revision at which it was carried out, its own included.
+    /// etcd's revision after the transaction, including the transaction's own writes.
     pub revision: Revision,
-    /// Whether the compares held.
+    /// Whether all compares held.
     pub succeeded: bool,
-    /// What each operation came to, in order.
+    /// The result of each operation in the branch that ran, in order.
     pub results: Vec<OpResult>,
 }
 
-/// What an operation came to.
+/// The result of one [`Op`].
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum OpResult {
-    /// It was put.
+    /// The value was written.
     Put,
-    /// It was removed, if it was there.
+    /// The keys in the range were deleted, if there were any.
     Deleted,
-    /// This was read.
+    /// The result of a range read, which may be empty.
     Found(RangeResult),
 }
 
-/// What was read.
+/// The keys and values that a range read returned.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct RangeResult {
-    /// Keys and values, in order of keys.
+    /// The `(key, value)` pairs, in key order.
     pub pairs: Vec<(Bytes, Bytes)>,
-    /// Whether there are more beyond the limit.
+    /// Whether the range has more keys than the limit allowed.
     pub more: bool,
 }
 
 impl Txn {
-    /// Whether neither branch writes. etcd serves such a transaction from one member, without a Raft log entry.
+    /// Returns whether neither branch writes. etcd serves such a transaction from one member, without a Raft log entry.
     pub fn is_read_only(&self) -> bool {
         self.then.iter().chain(&self.otherwise).all(|op| matches!(op, Op::Range { .. }))
     }
 
-    /// A transaction that changes nothing but passes through the Raft log, so that its revision cannot be stale.
+    /// Returns a transaction that changes nothing but passes through the Raft log, so its revision cannot be stale.
     ///
-    /// Without compares the delete never runs. Its key is next to one that `self` reads, to stay within the user's permissions.
+    /// A delete in the `otherwise` branch makes etcd treat it as a write. That branch never runs, because there are no
+    /// compares. The delete's key is next to one that `self` reads, to stay within the etcd user's permissions.
     pub(crate) fn barrier(&self) -> Self {
-        let unused = self.then.iter().chain(&self.otherwise).find_map(|op| match op {
+        let unused_key = self.then.iter().chain(&self.otherwise).find_map(|op| match op {
             Op::Range { keys, .. } => Some(KeyRange::one([keys.from.as_ref(), b"\0barrier"].concat().into())),
             Op::Put { .. } | Op::Delete(_) => None,
         });
-        Self { otherwise: unused.map(Op::Delete).into_iter().collect(), ..Self::default() }
+        let otherwise = match unused_key {
+            Some(key) => vec![Op::Delete(key)],
+            None => Vec::new(),
+        };
+        Self { otherwise, ..Self::default() }
     }
 }
 
 impl Op {
-    /// Puts a value that stays.
+    /// Creates a put without a lease.
     pub const fn put(key: Bytes, value: Bytes) -> Self {
         Self::Put { key, value, lease: None }
     }
 
-    /// Reads one key as it is.
+    /// Creates a read of one key's current value.
     pub const fn get(key: Bytes) -> Self {
         Self::Range { keys: KeyRange::one(key), limit: 0, at: None }
     }
 
-    /// About how many bytes it takes in a request.
+    /// Returns the operation's approximate size in a request.
     pub fn bytes(&self) -> usize {
         match self {
             Self::Put { key, value, .. } => key.len() + value.len(),
@@ -140,20 +145,20 @@ impl Op {
 }
 
 impl KeyRange {
-    /// One key.
+    /// Creates a range of a single key.
     pub const fn one(key: Bytes) -> Self {
         Self { from: key, to: None }
     }
 
-    /// The same range behind a key that was seen.
+    /// Returns the part of this range after `last_key`, for reading the next page.
     #[must_use]
-    pub fn after(&self, seen: &[u8]) -> Self {
-        // The least key that is greater.
-        let from = [seen, &[0]].concat().into();
+    pub fn after(&self, last_key: &[u8]) -> Self {
+        // Appending a zero byte gives the smallest key that is greater than `last_key`.
+        let from = [last_key, &[0]].concat().into();
         Self { from, to: self.to.clone() }
     }
 
-    /// Whether a key is one of them.
+    /// Returns whether `key` is in the range.
     pub fn contains(&self, key: &[u8]) -> bool {
         match &self.to {
             Some(to) => key >= self.from.as_ref() && key < to.as_ref(),
@@ -163,22 +168,22 @@ impl KeyRange {
 }
 
 impl TxnResponse {
-    /// What the operation in this place read; nothing if it read nothing.
-    pub fn key_values(&self, place: usize) -> &[(Bytes, Bytes)] {
-        match self.results.get(place) {
-            Some(OpResult::Found(found)) => &found.pairs,
+    /// Returns the `(key, value)` pairs that operation `index` read. The slice is empty if that was not a read.
+    pub fn key_values(&self, index: usize) -> &[(Bytes, Bytes)] {
+        match self.results.get(index) {
+            Some(OpResult::Found(range)) => &range.pairs,
             _ => &[],
         }
     }
 
-    /// The one value that the operation in this place read.
-    pub fn value(&self, place: usize) -> Option<&Bytes> {
-        self.key_values(place).first().map(|(_, value)| value)
+    /// Returns the first value that operation `index` read, or `None` if it found no key.
+    pub fn value(&self, index: usize) -> Option<&Bytes> {
+        self.key_values(index).first().map(|(_, value)| value)
     }
 
-    /// Whether the operation in this place has left something out.
-    pub fn has_more(&self, place: usize) -> bool {
-        matches!(self.results.get(place), Some(OpResult::Found(found)) if found.more)
+    /// Returns whether the limit of operation `index` left keys unread.
+    pub fn has_more(&self, index: usize) -> bool {
+        matches!(self.results.get(index), Some(OpResult::Found(range)) if range.more)
     }
 }
 
@@ -187,7 +192,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_range_goes_on_behind_the_last_key_seen() {
+    fn range_resumes_after_the_last_key_read() {
         let all = KeyRange { from: "a/".into(), to: Some("a0".into()) };
         let rest = all.after(b"a/x");
         assert!(all.contains(b"a/x") && !rest.contains(b"a/x"));

@@ -1,11 +1,15 @@
 //! The number of keys to read at once, adapted to the size of their values.
+//!
+//! etcd limits a range read only by key count, but its gateway limits a response by size. See [`PAGE_BYTES`].
 
 use bytes::Bytes;
 
 use crate::limits::PAGE_BYTES;
 
+/// An adaptive limit for paged reads. It starts at `max_keys`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) struct PageSize {
+    /// The limit for the next page.
     key_count: usize,
     max_keys: usize,
 }
@@ -19,11 +23,12 @@ impl PageSize {
         self.key_count
     }
 
+    /// Returns the key count as the `limit` of a range read.
     pub(crate) fn limit(self) -> u32 {
         u32::try_from(self.key_count).unwrap_or(u32::MAX)
     }
 
-    /// Returns `false` if the page is a single key already.
+    /// Quarters the page after a response was too large. Returns `false` if the page is already a single key.
     pub(crate) fn shrink(&mut self) -> bool {
         let before = self.key_count;
         self.key_count = before.div_ceil(4);
@@ -32,10 +37,15 @@ impl PageSize {
 
     /// Sizes the next page from the last one. It at most doubles, because large values tend to be adjacent.
     pub(crate) fn adapt<'a>(&mut self, page: impl IntoIterator<Item = &'a (Bytes, Bytes)>) {
-        let (count, bytes) =
-            page.into_iter().fold((0, 0), |(count, bytes), (key, value)| (count + 1, bytes + key.len() + value.len()));
-        if let Some(fitting) = PAGE_BYTES.saturating_mul(count).checked_div(bytes) {
-            self.key_count = fitting.clamp(1, self.max_keys.min(self.key_count * 2));
+        let mut count = 0;
+        let mut bytes = 0;
+        for (key, value) in page {
+            count += 1;
+            bytes += key.len() + value.len();
+        }
+        // An empty page has no average size, and leaves the limit unchanged.
+        if let Some(keys_that_fit) = PAGE_BYTES.saturating_mul(count).checked_div(bytes) {
+            self.key_count = keys_that_fit.clamp(1, self.max_keys.min(self.key_count * 2));
         }
     }
 }

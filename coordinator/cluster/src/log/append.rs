@@ -1,4 +1,11 @@
-//! Writing a batch to the log.
+//! Appends a batch of changes to a partition's log, with one etcd transaction for each entry.
+//!
+//! Each transaction has three compares:
+//!
+//! 1. The partition's claim is still this owner's. This fences earlier owners.
+//! 2. The entry's position is free, so a retry cannot overwrite an entry.
+//! 3. The previous entry exists. Otherwise a delayed duplicate could be applied again after compaction has deleted the
+//!    original.
 
 use std::collections::VecDeque;
 
@@ -12,18 +19,23 @@ use crate::{
     schema::{Batch, EntryError, Seq, encode_batch},
 };
 
-/// Writes the entries of a batch, one behind the other. Each is bound to the claim, to its place being free, and to the
-/// entry before it being there: a late duplicate would otherwise land again when a fold has cut its entry.
+// The indexes of the reads that run if a compare fails.
+const CLAIM_READ: usize = 0;
+const ENTRY_READ: usize = 1;
+const PREVIOUS_ENTRY_READ: usize = 2;
+
+/// Writes the entries of one batch in order. [`Log::append`](super::Log::append) creates it.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct AppendBatch {
     token: FencingToken,
     logged: LoggedBatch,
-    /// Where the next one belongs.
+    /// The position of the next entry to write.
     seq: Seq,
+    /// The encoded entries that remain to be written.
     entries: VecDeque<Bytes>,
 }
 
-/// A batch that is written: it is durable, and its owner was the owner when it was.
+/// Proof that a batch is durable, and that this node owned the partition when etcd applied it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Appended {
     pub(crate) logged: LoggedBatch,
@@ -32,27 +44,33 @@ pub struct Appended {
 
 impl AppendBatch {
     pub(crate) fn new(
-        hold: FencingToken,
-        first: Seq,
+        token: FencingToken,
+        first_seq: Seq,
         batch: Batch,
         max_entry_bytes: usize,
     ) -> Result<Self, EntryError> {
-        let entries = encode_batch(hold.partition(), first, hold.claim().loads, &batch, max_entry_bytes)?;
-        Ok(Self { token: hold, logged: LoggedBatch { first_seq: first, batch }, seq: first, entries: entries.into() })
+        let entries = encode_batch(token.partition(), first_seq, token.claim().loads, &batch, max_entry_bytes)?;
+        Ok(Self { token, logged: LoggedBatch { first_seq, batch }, seq: first_seq, entries: entries.into() })
     }
 
-    fn key(&self, seq: Seq) -> Bytes {
+    fn entry_key(&self, seq: Seq) -> Bytes {
         self.token.keys().entry(self.token.partition(), seq)
     }
 
-    fn why_not(&self, answer: &TxnResponse) -> MachineError {
-        let (claim, there, before) = (answer.value(0), answer.value(1), answer.value(2));
+    /// Returns the error for a failed compare, given that the log does not contain the entry being written.
+    fn diagnose_failure(&self, response: &TxnResponse) -> MachineError {
+        let claim = response.value(CLAIM_READ);
+        let is_position_taken = response.value(ENTRY_READ).is_some();
+        let has_previous_entry = response.value(PREVIOUS_ENTRY_READ).is_some();
         if !self.token.is_same_claim(claim) {
-            // A fold cuts from the front: as long as this place or the one before it is taken, what was here would be.
-            let landed = if there.or(before).is_some() { WriteApplied::No } else { WriteApplied::Unknown };
-            return self.token.fenced_error(claim, landed);
+            // Compaction truncates the log from the front. If this position or the previous one has an entry, an
+            // applied write would still be visible. If neither has, the new owner may have compacted it away.
+            let applied =
+                if is_position_taken || has_previous_entry { WriteApplied::No } else { WriteApplied::Unknown };
+            return self.token.fenced_error(claim, applied);
         }
-        MachineError::Restored(if there.is_some() {
+        // The claim is unchanged, so no other node can have written to the log. Only a restore explains the difference.
+        MachineError::Restored(if is_position_taken {
             "the log has an entry that its owner did not write"
         } else {
             "the log has lost entries that its owner has written"
@@ -64,21 +82,23 @@ impl Machine for AppendBatch {
     type Done = Appended;
 
     fn command(&self) -> Txn {
-        let (key, claim) = (self.key(self.seq), self.token.claim_key());
+        let key = self.entry_key(self.seq);
         let mut compares = vec![self.token.claim_compare(), Compare::Absent(key.clone())];
-        let mut otherwise = vec![Op::get(claim), Op::get(key.clone())];
-        if let Some(before) = self.seq.before() {
-            compares.push(Compare::Present(self.key(before)));
-            otherwise.push(Op::get(self.key(before)));
+        let mut otherwise = vec![Op::get(self.token.claim_key()), Op::get(key.clone())];
+        if let Some(previous) = self.seq.before() {
+            compares.push(Compare::Present(self.entry_key(previous)));
+            otherwise.push(Op::get(self.entry_key(previous)));
         }
         let entry = self.entries.front().cloned().unwrap_or_default();
         Txn { compares, then: vec![Op::put(key, entry)], otherwise }
     }
 
-    fn answer(&mut self, answer: TxnResponse) -> Result<Progress<Appended>, MachineError> {
-        // An earlier attempt may have landed, and its answer was lost; who owns the partition by now does not matter then.
-        if !answer.succeeded && answer.value(1) != self.entries.front() {
-            return Err(self.why_not(&answer));
+    fn answer(&mut self, response: TxnResponse) -> Result<Progress<Appended>, MachineError> {
+        // If the position holds these exact bytes, an earlier attempt was applied and its response was lost. The entry
+        // is then durable, even if the partition has a new owner.
+        let is_written = response.succeeded || response.value(ENTRY_READ) == self.entries.front();
+        if !is_written {
+            return Err(self.diagnose_failure(&response));
         }
         self.entries.pop_front();
         self.seq = self.seq.next();

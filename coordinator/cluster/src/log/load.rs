@@ -1,8 +1,12 @@
-//! Reading a partition back.
+//! Loads a partition from etcd after a node has claimed it.
 //!
-//! It is claimed first, then read in a transaction that sees the claim as well: what is read before others are kept out may miss
-//! what they acknowledge after it. The claim is committed, and so is all before it: nothing that is read can vanish again
-//! (KAFKA-21349). What one answer has no room for is read page by page as it was at that moment.
+//! 1. One transaction reads the claim, the compaction state, and the first pages of the log and of the *map*, which
+//!    holds the compacted records. For most partitions that is all the data.
+//! 2. Any remaining pages are read at the same revision: first those of the map, then those of the log.
+//! 3. The log is replayed over the map's records.
+//!
+//! The claim must come first. A read before the previous owner is fenced could miss writes that this owner acknowledges
+//! later. Since the claim is committed, so is every earlier write, and no loaded data can disappear (KAFKA-21349).
 
 use std::collections::BTreeMap;
 
@@ -19,14 +23,17 @@ use crate::{
     schema::{Cell, CompactionState, CorruptRecord, Layout, Placement, Record},
 };
 
-/// Reads all records of a partition. The caller must recover from them, and append the load record, before it serves, sweeps,
-/// expires or lists anything.
+/// Reads all records of a partition.
+///
+/// The caller must rebuild its state from them, and append a first batch that records this load. Only then may it serve
+/// requests, run its periodic sweep, or expire or list anything.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct LoadPartition {
     token: FencingToken,
     partitions: Partitions,
     layout: Layout,
     stage: Stage,
+    /// The latest value of each record read so far.
     records: BTreeMap<Bytes, Bytes>,
     map_keys: MapKeys,
     replay: Replay,
@@ -34,186 +41,209 @@ pub struct LoadPartition {
     log_page: PageSize,
 }
 
+/// The next read.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 enum Stage {
-    /// Reads the claim, how far the log was folded, and the first pages of the map and of the log: all there is, mostly.
+    /// Read the claim, the compaction state, and the first pages of the map and the log.
     Begin,
-    /// Reads these keys of the map as they were at this revision.
+    /// Read the next page of this range of the map, at the revision of the first read.
     Map(KeyRange, Revision),
-    /// The same of the log.
+    /// Read the next page of this range of the log, at the revision of the first read.
     Log(KeyRange, Revision),
 }
 
-/// Which operation of [`Stage::Begin`] reads what.
-const CLAIM: usize = 0;
-const FOLDS: usize = 1;
-const MAP: usize = 2;
-const LOG: usize = 3;
+// The indexes of the reads in the transaction of `Stage::Begin`.
+const CLAIM_READ: usize = 0;
+const COMPACTION_STATE_READ: usize = 1;
+const MAP_READ: usize = 2;
+const LOG_READ: usize = 3;
 
-/// What was read.
+/// A loaded partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Loaded {
-    /// The records, in order of their keys.
+    /// The latest value of each record, by key.
     pub records: BTreeMap<Bytes, Bytes>,
-    /// Where the log goes on.
+    /// The state of the log, for later appends and compactions.
     pub log: Log,
 }
 
 impl LoadPartition {
-    /// Reads this partition, of so many.
-    pub fn new(hold: FencingToken, partitions: Partitions, layout: Layout) -> Self {
-        let replay = Replay::new(hold.partition(), CompactionState::default());
-        let (records, mapped) = (BTreeMap::new(), MapKeys::new(layout));
-        let (map_page, log_page) = (PageSize::new(MAP_PAGE as usize), PageSize::new(LOG_PAGE as usize));
+    /// Creates a load of the token's partition. `partitions` and `layout` are used to check that each record belongs to
+    /// that partition.
+    pub fn new(token: FencingToken, partitions: Partitions, layout: Layout) -> Self {
+        let replay = Replay::new(token.partition(), CompactionState::default());
         Self {
-            token: hold,
+            token,
             partitions,
             layout,
             stage: Stage::Begin,
-            records,
-            map_keys: mapped,
+            records: BTreeMap::new(),
+            map_keys: MapKeys::new(layout),
             replay,
-            map_page,
-            log_page,
+            map_page: PageSize::new(MAP_PAGE as usize),
+            log_page: PageSize::new(LOG_PAGE as usize),
         }
     }
 
-    /// Gives what is still to be read, if anything is.
-    fn begin(&mut self, answer: &TxnResponse) -> Result<Option<Stage>, MachineError> {
-        if !self.token.is_same_claim(answer.value(CLAIM)) {
-            return Err(self.token.fenced_error(answer.value(CLAIM), WriteApplied::No));
+    /// Handles the response to [`Stage::Begin`]. Returns the next stage, or `None` if everything has been read.
+    fn handle_first_response(&mut self, response: &TxnResponse) -> Result<Option<Stage>, MachineError> {
+        let claim = response.value(CLAIM_READ);
+        if !self.token.is_same_claim(claim) {
+            return Err(self.token.fenced_error(claim, WriteApplied::No));
         }
-        let (keys, partition) = (self.token.keys(), self.token.partition());
-        let (place, map, log) = (keys.compaction_state(partition), keys.map(partition), keys.log(partition));
-        let folds = answer.value(FOLDS).ok_or_else(|| CorruptRecord::at_key(&place, "the record is missing"))?;
-        self.replay = Replay::new(partition, CompactionState::decode(&place, folds)?);
+        let keys = self.token.keys();
+        let partition = self.token.partition();
+        let state_key = keys.compaction_state(partition);
+        let map_range = keys.map(partition);
+        let log_range = keys.log(partition);
+        let state_bytes = response
+            .value(COMPACTION_STATE_READ)
+            .ok_or_else(|| CorruptRecord::at_key(&state_key, "the record is missing"))?;
+
+        // The load may be starting over (see `compacted`), so discard anything that was read before.
+        self.replay = Replay::new(partition, CompactionState::decode(&state_key, state_bytes)?);
         self.records.clear();
         self.map_keys = MapKeys::new(self.layout);
-        if let Some(more) = self.take_map(answer, MAP, &map)? {
-            return Ok(Some(Stage::Map(more, answer.revision)));
+
+        if let Some(unread) = self.apply_map_page(response, MAP_READ, &map_range)? {
+            // The log must be replayed over the complete map, so its first page is dropped and read again later.
+            return Ok(Some(Stage::Map(unread, response.revision)));
         }
-        Ok(self.take_log(answer, LOG, &log)?.map(|more| Stage::Log(more, answer.revision)))
+        let unread = self.apply_log_page(response, LOG_READ, &log_range)?;
+        Ok(unread.map(|unread| Stage::Log(unread, response.revision)))
     }
 
-    /// Gives the keys that are still to be read, if any are; so does [`take_log`](Self::take_log).
-    fn take_map(
+    /// Adds the records in the map page that operation `op_index` read. Returns the unread part of `range`, if any.
+    fn apply_map_page(
         &mut self,
-        answer: &TxnResponse,
-        operation: usize,
-        keys: &KeyRange,
+        response: &TxnResponse,
+        op_index: usize,
+        range: &KeyRange,
     ) -> Result<Option<KeyRange>, MachineError> {
         let partition = self.token.partition();
-        for (key, value) in answer.key_values(operation) {
-            let record = self.token.keys().parse_record(partition, key);
-            let record =
-                record.ok_or_else(|| CorruptRecord::at_key(key, "the key does not belong to this partition"))?;
-            if Cell::is_cell_key(&record) {
-                for (record, value) in Cell::decode(key, value)?.0 {
-                    self.put(key, record, Some(value))?;
+        for (etcd_key, value) in response.key_values(op_index) {
+            let Some(map_key) = self.token.keys().parse_record(partition, etcd_key) else {
+                return Err(CorruptRecord::at_key(etcd_key, "the key does not belong to this partition").into());
+            };
+            if Cell::is_cell_key(&map_key) {
+                // A cell packs several records of one client into one value.
+                for (record_key, value) in Cell::decode(etcd_key, value)?.0 {
+                    self.apply_change(etcd_key, record_key, Some(value))?;
                 }
             } else {
-                self.map_keys.insert(&record);
-                self.put(key, record, Some(value.clone()))?;
+                self.map_keys.insert(&map_key);
+                self.apply_change(etcd_key, map_key, Some(value.clone()))?;
             }
         }
-        self.map_page.adapt(answer.key_values(operation));
-        Ok(rest(answer, operation, keys))
+        self.map_page.adapt(response.key_values(op_index));
+        Ok(unread_range(response, op_index, range))
     }
 
-    fn take_log(
+    /// Replays the log page that operation `op_index` read. Returns the unread part of `range`, if any.
+    fn apply_log_page(
         &mut self,
-        answer: &TxnResponse,
-        operation: usize,
-        keys: &KeyRange,
+        response: &TxnResponse,
+        op_index: usize,
+        range: &KeyRange,
     ) -> Result<Option<KeyRange>, MachineError> {
-        for (key, value) in answer.key_values(operation) {
-            let seq = self.token.keys().parse_entry(self.token.partition(), key);
-            for change in self.replay.apply_entry(seq, key, value)?.to_vec() {
-                self.put(key, change.key, change.value)?;
+        for (etcd_key, value) in response.key_values(op_index) {
+            let seq = self.token.keys().parse_entry(self.token.partition(), etcd_key);
+            for change in self.replay.apply_entry(seq, etcd_key, value)?.to_vec() {
+                self.apply_change(etcd_key, change.key, change.value)?;
             }
         }
-        self.log_page.adapt(answer.key_values(operation));
-        Ok(rest(answer, operation, keys))
+        self.log_page.adapt(response.key_values(op_index));
+        Ok(unread_range(response, op_index, range))
     }
 
-    fn put(&mut self, place: &[u8], record: Bytes, value: Option<Bytes>) -> Result<(), CorruptRecord> {
-        let (Placement::Client(client) | Placement::Cell(client)) = self.layout.placement(&record) else {
-            self.change(record, value);
-            return Ok(());
-        };
-        let belongs_to = self.partitions.of_name(client);
-        if belongs_to != self.token.partition() {
-            let client = client.escape_ascii();
-            return Err(CorruptRecord::at_key(place, format!("client {client} belongs to partition {belongs_to}")));
+    /// Sets a record, or deletes it if `value` is `None`. Fails if the record's client belongs to another partition.
+    fn apply_change(&mut self, etcd_key: &[u8], record_key: Bytes, value: Option<Bytes>) -> Result<(), CorruptRecord> {
+        if let Placement::Client(client) | Placement::Cell(client) = self.layout.placement(&record_key) {
+            let belongs_to = self.partitions.of_name(client);
+            if belongs_to != self.token.partition() {
+                let client = client.escape_ascii();
+                let problem = format!("client {client} belongs to partition {belongs_to}");
+                return Err(CorruptRecord::at_key(etcd_key, problem));
+            }
         }
-        self.change(record, value);
+        match value {
+            Some(value) => self.records.insert(record_key, value),
+            None => self.records.remove(&record_key),
+        };
         Ok(())
     }
 
-    fn change(&mut self, record: Bytes, value: Option<Bytes>) {
-        match value {
-            Some(value) => self.records.insert(record, value),
-            None => self.records.remove(&record),
-        };
-    }
-
+    /// Moves the loaded data out of the machine.
     fn finish(&mut self) -> Result<Loaded, CorruptRecord> {
-        let place = self.token.keys().log(self.token.partition()).from;
-        let none = Replay::new(self.token.partition(), CompactionState::default());
-        let mapped = std::mem::replace(&mut self.map_keys, MapKeys::new(self.layout));
-        let log = std::mem::replace(&mut self.replay, none).finish(&place, mapped)?;
+        let partition = self.token.partition();
+        let log_prefix = self.token.keys().log(partition).from;
+        let map_keys = std::mem::replace(&mut self.map_keys, MapKeys::new(self.layout));
+        let replay = std::mem::replace(&mut self.replay, Replay::new(partition, CompactionState::default()));
+        let log = replay.finish(&log_prefix, map_keys)?;
         Ok(Loaded { records: std::mem::take(&mut self.records), log })
     }
 }
 
-/// What an operation has left out of these keys.
-fn rest(answer: &TxnResponse, operation: usize, keys: &KeyRange) -> Option<KeyRange> {
-    let last = answer.key_values(operation).last().filter(|_| answer.has_more(operation));
-    last.map(|(last, _)| keys.after(last))
+/// Returns the part of `range` after the page that operation `op_index` read, or `None` if that page was the last.
+fn unread_range(response: &TxnResponse, op_index: usize, range: &KeyRange) -> Option<KeyRange> {
+    if !response.has_more(op_index) {
+        return None;
+    }
+    let (last_key, _) = response.key_values(op_index).last()?;
+    Some(range.after(last_key))
 }
 
 impl Machine for LoadPartition {
     type Done = Loaded;
 
     fn command(&self) -> Txn {
-        let (keys, partition) = (self.token.keys(), self.token.partition());
-        let page = |keys: KeyRange, limit, at| Op::Range { keys, limit, at };
+        let keys = self.token.keys();
+        let partition = self.token.partition();
+        let read_page = |range: KeyRange, limit, revision| Op::Range { keys: range, limit, at: revision };
         let then = match &self.stage {
             Stage::Begin => vec![
                 Op::get(self.token.claim_key()),
                 Op::get(keys.compaction_state(partition)),
-                page(keys.map(partition), self.map_page.limit(), None),
-                page(keys.log(partition), self.log_page.limit(), None),
+                read_page(keys.map(partition), self.map_page.limit(), None),
+                read_page(keys.log(partition), self.log_page.limit(), None),
             ],
-            Stage::Map(keys, at) => vec![page(keys.clone(), self.map_page.limit(), Some(*at))],
-            Stage::Log(keys, at) => vec![page(keys.clone(), self.log_page.limit(), Some(*at))],
+            Stage::Map(range, revision) => vec![read_page(range.clone(), self.map_page.limit(), Some(*revision))],
+            Stage::Log(range, revision) => vec![read_page(range.clone(), self.log_page.limit(), Some(*revision))],
         };
         Txn { then, ..Txn::default() }
     }
 
-    fn answer(&mut self, answer: TxnResponse) -> Result<Progress<Loaded>, MachineError> {
-        let next = match std::mem::replace(&mut self.stage, Stage::Begin) {
-            Stage::Begin => self.begin(&answer)?,
-            Stage::Map(keys, at) => Some(match self.take_map(&answer, 0, &keys)? {
-                Some(more) => Stage::Map(more, at),
-                None => Stage::Log(self.token.keys().log(self.token.partition()), at),
-            }),
-            Stage::Log(keys, at) => self.take_log(&answer, 0, &keys)?.map(|more| Stage::Log(more, at)),
+    fn answer(&mut self, response: TxnResponse) -> Result<Progress<Loaded>, MachineError> {
+        let next_stage = match std::mem::replace(&mut self.stage, Stage::Begin) {
+            Stage::Begin => self.handle_first_response(&response)?,
+            Stage::Map(range, revision) => match self.apply_map_page(&response, 0, &range)? {
+                Some(unread) => Some(Stage::Map(unread, revision)),
+                None => Some(Stage::Log(self.token.keys().log(self.token.partition()), revision)),
+            },
+            Stage::Log(range, revision) => {
+                let unread = self.apply_log_page(&response, 0, &range)?;
+                unread.map(|unread| Stage::Log(unread, revision))
+            }
         };
-        let Some(next) = next else { return Ok(Progress::Done(self.finish()?)) };
-        self.stage = next;
+        let Some(next_stage) = next_stage else { return Ok(Progress::Done(self.finish()?)) };
+        self.stage = next_stage;
         Ok(Progress::Goes)
     }
 
     fn shrink(&mut self) -> bool {
         match self.stage {
-            Stage::Begin => self.map_page.shrink() | self.log_page.shrink(),
+            // Either page may be the cause, so shrink both.
+            Stage::Begin => {
+                let map_shrank = self.map_page.shrink();
+                let log_shrank = self.log_page.shrink();
+                map_shrank || log_shrank
+            }
             Stage::Map(..) => self.map_page.shrink(),
             Stage::Log(..) => self.log_page.shrink(),
         }
     }
 
-    /// etcd has forgotten that moment.
+    /// Starts the load over at the current revision, because etcd has compacted the revision of the first read.
     fn compacted(&mut self) -> Result<(), MachineError> {
         self.stage = Stage::Begin;
         Ok(())

@@ -1,4 +1,8 @@
-//! Reading a log back, entry by entry.
+//! Validates a partition's log entries during a load, and reassembles them into batches.
+//!
+//! A large batch is split into *parts*, one for each entry, and takes effect only if all parts are present. If an owner
+//! crashes between two parts, the next owner appends after the incomplete batch, and replay discards that batch. Each
+//! entry carries its writer's *load number*, which grows with each change of owner like a leader epoch in Kafka.
 
 use std::collections::VecDeque;
 
@@ -11,33 +15,36 @@ use crate::{
     schema::{Batch, Change, CompactionState, CorruptRecord, Entry, Part, Seq},
 };
 
-/// What was read so far. A batch counts when all its parts are there; one whose owner died in the midst of it never does.
+/// The state of a replay in progress.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) struct Replay {
     partition: Partition,
     compaction_state: CompactionState,
+    /// The position that the next entry must have.
     next_seq: Seq,
-    /// The newest complete batch and its load.
-    newest: Option<(u64, u64)>,
-    /// Parts of a batch that is not complete.
-    pending: Option<(Part, LoggedBatch)>,
+    /// The load number and the batch number of the newest complete batch.
+    newest_complete: Option<(u64, u64)>,
+    /// The batch that still lacks parts, if any: the header of its latest part, and its changes so far.
+    incomplete: Option<(Part, LoggedBatch)>,
+    /// The complete batches, oldest first.
     batches: VecDeque<LoggedBatch>,
 }
 
 impl Replay {
-    pub(crate) fn new(partition: Partition, folds: CompactionState) -> Self {
-        let next = folds.log_from;
+    pub(crate) fn new(partition: Partition, compaction_state: CompactionState) -> Self {
         Self {
             partition,
-            compaction_state: folds,
-            next_seq: next,
-            newest: None,
-            pending: None,
+            compaction_state,
+            next_seq: compaction_state.log_from,
+            newest_complete: None,
+            incomplete: None,
             batches: VecDeque::new(),
         }
     }
 
-    /// Takes the next entry; gives the changes of the batch that it completes.
+    /// Validates and adds the next entry. If it completes a batch, returns that batch's changes, and otherwise none.
+    ///
+    /// `seq` is the position in the entry's etcd key, or `None` if that key is malformed.
     pub(crate) fn apply_entry(
         &mut self,
         seq: Option<Seq>,
@@ -48,44 +55,51 @@ impl Replay {
             return Err(CorruptRecord::at_key(key, format!("entry {} of the log is missing", self.next_seq)));
         }
         let Entry { part, changes } = Entry::decode(self.partition, self.next_seq, key, bytes)?;
-        self.check(part).map_err(|problem| CorruptRecord::at_key(key, problem))?;
-        let first = self.next_seq;
+        self.check_order(part).map_err(|problem| CorruptRecord::at_key(key, problem))?;
+        let entry_seq = self.next_seq;
         self.next_seq = self.next_seq.next();
-        let begun = self.pending.take().filter(|_| part.index > 0).map(|(_, kept)| kept);
-        let mut kept =
-            begun.unwrap_or(LoggedBatch { first_seq: first, batch: Batch { number: part.batch, changes: Vec::new() } });
-        kept.batch.changes.extend(changes);
+
+        let mut logged = match self.incomplete.take() {
+            Some((_, logged)) if part.index > 0 => logged,
+            // The entry starts a batch. Any incomplete batch is from an earlier owner, and is discarded.
+            _ => LoggedBatch { first_seq: entry_seq, batch: Batch { number: part.batch, changes: Vec::new() } },
+        };
+        logged.batch.changes.extend(changes);
         if !part.is_last {
-            self.pending = Some((part, kept));
+            self.incomplete = Some((part, logged));
             return Ok(&[]);
         }
-        self.newest = Some((part.loads, part.batch));
-        self.batches.push_back(kept);
-        Ok(self.batches.back().map_or(&[], |kept| &kept.batch.changes))
+        self.newest_complete = Some((part.loads, part.batch));
+        self.batches.push_back(logged);
+        Ok(self.batches.back().map_or(&[], |logged| &logged.batch.changes))
     }
 
-    fn check(&self, part: Part) -> Result<(), &'static str> {
-        let pending = self.pending.as_ref().map(|(part, _)| *part);
+    /// Checks that an entry with this header may follow the entries replayed so far.
+    fn check_order(&self, part: Part) -> Result<(), &'static str> {
+        let previous_part = self.incomplete.as_ref().map(|(part, _)| *part);
         if part.index > 0 {
-            let follows =
-                |before: Part| (before.loads, before.batch, before.index + 1) == (part.loads, part.batch, part.index);
-            return if pending.is_some_and(follows) { Ok(()) } else { Err("the first part of the batch is missing") };
+            let continues_batch = previous_part.is_some_and(|previous| {
+                previous.loads == part.loads && previous.batch == part.batch && previous.index + 1 == part.index
+            });
+            return if continues_batch { Ok(()) } else { Err("the first part of the batch is missing") };
         }
-        if pending.is_some_and(|pending| pending.loads >= part.loads) {
+        // Only a later owner may start a batch after an incomplete one.
+        if previous_part.is_some_and(|previous| previous.loads >= part.loads) {
             return Err("the previous batch is incomplete");
         }
-        match self.newest {
+        match self.newest_complete {
             Some((loads, _)) if loads > part.loads => Err("the entry was written by a fenced owner"),
             Some((_, batch)) if batch + 1 != part.batch => Err("the batch number is out of sequence"),
             _ => Ok(()),
         }
     }
 
-    /// The log, once all of it was taken, over a map that has this. It is never empty: the newest batch stays when it is folded.
-    pub(crate) fn finish(self, place: &[u8], mapped: MapKeys) -> Result<Log, CorruptRecord> {
+    /// Returns the state of the log after its last entry. `log_prefix` is only used in the error message.
+    pub(crate) fn finish(self, log_prefix: &[u8], map_keys: MapKeys) -> Result<Log, CorruptRecord> {
+        // A valid log is never empty: the first claim writes a batch, and compaction keeps the newest one.
         if self.batches.is_empty() {
-            return Err(CorruptRecord::at_key(place, "the log is missing"));
+            return Err(CorruptRecord::at_key(log_prefix, "the log is missing"));
         }
-        Ok(Log::new(self.next_seq, self.compaction_state, self.batches, mapped))
+        Ok(Log::new(self.next_seq, self.compaction_state, self.batches, map_keys))
     }
 }

@@ -1,4 +1,7 @@
-//! What the owner of a partition knows of its log: where it goes on, and what of it is not yet in the map.
+//! The owner's in-memory state of a partition's log. Every append and every compaction starts and ends here.
+//!
+//! Compaction copies the latest value of each record from the log to the partition's *map* in etcd. The owner keeps the
+//! uncompacted batches in memory, so compaction never has to read the log.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -11,18 +14,19 @@ use crate::{
     schema::{Batch, CompactionState, EntryError, Seq},
 };
 
-/// See the module.
+/// The state of a partition's log: its next position, and the batches that await compaction.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Log {
     next_seq: Seq,
     compaction_state: CompactionState,
-    /// Complete, acknowledged, and not yet folded; oldest first.
+    /// The complete, durable batches that are not yet compacted, oldest first.
     batches: VecDeque<LoggedBatch>,
+    /// The total size of the keys and values in `batches`.
     uncompacted_bytes: usize,
     map_keys: MapKeys,
 }
 
-/// A batch and where it lies.
+/// A batch and the log position of its first entry.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) struct LoggedBatch {
     pub(crate) first_seq: Seq,
@@ -30,17 +34,22 @@ pub(crate) struct LoggedBatch {
 }
 
 impl Log {
-    pub(crate) fn new(next: Seq, folds: CompactionState, batches: VecDeque<LoggedBatch>, mapped: MapKeys) -> Self {
-        let bytes = batches.iter().map(|kept| kept.batch.bytes()).sum();
-        Self { next_seq: next, compaction_state: folds, batches, uncompacted_bytes: bytes, map_keys: mapped }
+    pub(crate) fn new(
+        next_seq: Seq,
+        compaction_state: CompactionState,
+        batches: VecDeque<LoggedBatch>,
+        map_keys: MapKeys,
+    ) -> Self {
+        let uncompacted_bytes = batches.iter().map(|logged| logged.batch.bytes()).sum();
+        Self { next_seq, compaction_state, batches, uncompacted_bytes, map_keys }
     }
 
-    /// Where the next entry belongs.
+    /// Returns the position of the next entry.
     pub const fn next(&self) -> Seq {
         self.next_seq
     }
 
-    /// Bytes of keys and values that are not yet folded.
+    /// Returns the total size of the keys and values that are not yet compacted.
     pub const fn uncompacted_bytes(&self) -> usize {
         self.uncompacted_bytes
     }
@@ -49,45 +58,52 @@ impl Log {
         self.batches.front().map_or(0, |oldest| self.next_seq.0.saturating_sub(oldest.first_seq.0))
     }
 
-    /// Whether it is time to fold.
-    pub fn needs_compaction(&self, limits: &CompactionThresholds) -> bool {
-        self.uncompacted_bytes >= limits.bytes || self.uncompacted_entries() >= limits.entries
+    /// Returns whether the log has reached either threshold.
+    pub fn needs_compaction(&self, thresholds: &CompactionThresholds) -> bool {
+        self.uncompacted_bytes >= thresholds.bytes || self.uncompacted_entries() >= thresholds.entries
     }
 
-    /// Whether nothing may be appended before a fold is done.
-    pub fn must_wait_for_compaction(&self, limits: &CompactionThresholds) -> bool {
-        self.uncompacted_bytes >= limits.bytes.saturating_mul(CompactionThresholds::BACKPRESSURE_FACTOR)
-            || self.uncompacted_entries()
-                >= limits.entries.saturating_mul(CompactionThresholds::BACKPRESSURE_FACTOR as u64)
+    /// Returns whether the log is so far above a threshold that appends must wait until a compaction finishes.
+    pub fn must_wait_for_compaction(&self, thresholds: &CompactionThresholds) -> bool {
+        let max_bytes = thresholds.bytes.saturating_mul(CompactionThresholds::BACKPRESSURE_FACTOR);
+        let max_entries = thresholds.entries.saturating_mul(CompactionThresholds::BACKPRESSURE_FACTOR as u64);
+        self.uncompacted_bytes >= max_bytes || self.uncompacted_entries() >= max_entries
     }
 
-    /// Writes a batch. One is written at a time; the caller must say [`Log::finish_append`] before the next one.
+    /// Returns the machine that appends `batch`.
+    ///
+    /// Only one append may run at a time. The caller must call [`Log::finish_append`] before it starts the next.
     ///
     /// # Errors
-    /// A record by itself is too large for an entry.
-    pub fn append(&self, hold: FencingToken, batch: Batch, max_entry_bytes: usize) -> Result<AppendBatch, EntryError> {
-        AppendBatch::new(hold, self.next_seq, batch, max_entry_bytes)
+    /// A single record is too large for a log entry.
+    pub fn append(&self, token: FencingToken, batch: Batch, max_entry_bytes: usize) -> Result<AppendBatch, EntryError> {
+        AppendBatch::new(token, self.next_seq, batch, max_entry_bytes)
     }
 
-    /// A batch is written.
+    /// Records a successful append.
     pub fn finish_append(&mut self, appended: Appended) {
         self.next_seq = appended.next_seq;
         self.uncompacted_bytes += appended.logged.batch.bytes();
         self.batches.push_back(appended.logged);
     }
 
-    /// Folds what is written by now: appends go on meanwhile. One fold runs at a time; the caller must say [`Log::finish_compaction`]
-    /// when it is done. Nothing if all is folded.
-    pub fn start_compaction(&self, hold: FencingToken) -> Option<CompactLog> {
+    /// Returns the machine that compacts the batches appended so far, or `None` if all of them are compacted.
+    ///
+    /// Appends may continue while it runs, but only one compaction may run at a time. The caller must pass its result
+    /// to [`Log::finish_compaction`].
+    pub fn start_compaction(&self, token: FencingToken) -> Option<CompactLog> {
         let newest = self.batches.back()?;
-        let mut changes: BTreeMap<&Bytes, Option<&Bytes>> = BTreeMap::new();
-        for change in self.batches.iter().flat_map(|kept| &kept.batch.changes) {
-            changes.insert(&change.key, change.value.as_ref());
+        let mut latest_values: BTreeMap<&Bytes, Option<&Bytes>> = BTreeMap::new();
+        for change in self.batches.iter().flat_map(|logged| &logged.batch.changes) {
+            latest_values.insert(&change.key, change.value.as_ref());
         }
-        let changes = changes.into_iter().filter(|(key, value)| value.is_some() || self.map_keys.may_contain(key));
-        let changes = changes.map(|(key, value)| (key.clone(), value.cloned()));
+        // A deleted record that never reached the map needs no write.
+        let changes = latest_values
+            .into_iter()
+            .filter(|(key, value)| value.is_some() || self.map_keys.may_contain(key))
+            .map(|(key, value)| (key.clone(), value.cloned()));
         Some(CompactLog::new(
-            hold,
+            token,
             self.map_keys.layout(),
             self.compaction_state,
             changes,
@@ -96,13 +112,15 @@ impl Log {
         ))
     }
 
-    /// A fold is done.
-    pub fn finish_compaction(&mut self, folded: FinishedCompaction) {
-        self.compaction_state = folded.state;
-        let rest = self.batches.partition_point(|kept| kept.batch.number <= folded.last_batch);
-        for kept in self.batches.drain(..rest) {
-            kept.batch.changes.iter().for_each(|change| self.map_keys.apply(change));
+    /// Records a successful compaction, and drops the batches that it covered.
+    pub fn finish_compaction(&mut self, finished: FinishedCompaction) {
+        self.compaction_state = finished.state;
+        let compacted_count = self.batches.partition_point(|logged| logged.batch.number <= finished.last_batch);
+        for logged in self.batches.drain(..compacted_count) {
+            for change in &logged.batch.changes {
+                self.map_keys.apply(change);
+            }
         }
-        self.uncompacted_bytes = self.batches.iter().map(|kept| kept.batch.bytes()).sum();
+        self.uncompacted_bytes = self.batches.iter().map(|logged| logged.batch.bytes()).sum();
     }
 }

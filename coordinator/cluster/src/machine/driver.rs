@@ -1,101 +1,117 @@
-//! Drives a machine: sends its command to etcd and passes it the response, until it is done. Retries, backoff and
-//! the detection of a restored etcd are decided here, once for all machines.
+//! Handles retries, backoff and the detection of a restored etcd, once for every [`Machine`].
+//!
+//! The caller loops: it gets a transaction from [`Driver::command`], sends it to etcd, passes the result to
+//! [`Driver::handle_response`], and follows the returned [`NextAction`].
+//!
+//! etcd's revision only decreases if etcd was restored from a snapshot. A read with an old revision can also come from
+//! a stale etcd member, so the driver checks it with a *barrier*: a no-op that passes through etcd's Raft log.
 
 use std::time::Duration;
 
 use super::{Machine, MachineError, Progress};
 use crate::etcd::{ErrorClass, EtcdError, OpResult, Revision, Txn, TxnResponse};
 
-/// What the one who drives a machine does next.
+/// What the caller of a [`Driver`] must do next.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum NextAction<T> {
-    /// Ask [`Driver::command`] and send it.
+    /// Send [`Driver::command`] now.
     Ask,
-    /// Wait this long, then ask [`Driver::command`] and send it to the next endpoint.
+    /// Wait this long, then send [`Driver::command`] to the next etcd endpoint.
     AskAnother(Duration),
-    /// Authenticate, then as [`NextAction::AskAnother`].
+    /// Authenticate, then continue as for [`NextAction::AskAnother`].
     Login(Duration),
-    /// It is done.
+    /// The machine has finished with this result.
     Done(T),
 }
 
-/// A machine on its way. Times are those of any clock that never goes back, from any moment on.
+/// A running [`Machine`] and its retry state.
+///
+/// Each `now` argument is a reading of one monotonic clock, whose origin does not matter.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Driver<M> {
     machine: M,
-    patience: Duration,
-    /// When the command at hand was first sent.
-    since: Option<Duration>,
-    /// What was known when it was sent last.
-    known: Revision,
-    tries: u32,
-    /// A read returned an old revision; a barrier decides whether it was stale or etcd has lost data.
+    /// How long each command is retried.
+    timeout: Duration,
+    /// When the current command was first sent, or `None` if it has not been sent.
+    first_sent_at: Option<Duration>,
+    /// The highest revision that this process had seen when the command was last sent.
+    known_revision: Revision,
+    /// The number of failed attempts since the machine last got a response. It sets the backoff.
+    failures: u32,
+    /// Whether a read returned an old revision, so that the next command is a barrier.
     is_confirming: bool,
 }
 
-/// The first pause before something is asked again; doubled each time.
-const FIRST_PAUSE: Duration = Duration::from_millis(10);
-/// The longest.
-const LONGEST_PAUSE: Duration = Duration::from_millis(500);
+/// The delay before the first retry. It doubles with each further retry, up to [`MAX_BACKOFF`].
+const INITIAL_BACKOFF: Duration = Duration::from_millis(10);
+const MAX_BACKOFF: Duration = Duration::from_millis(500);
 
 impl<M: Machine> Driver<M> {
-    /// Drives a machine whose every command is repeated for so long.
-    pub const fn new(machine: M, patience: Duration) -> Self {
-        Self { machine, patience, since: None, known: Revision(0), tries: 0, is_confirming: false }
+    /// Creates a driver that retries each of the machine's commands for up to `timeout`.
+    pub const fn new(machine: M, timeout: Duration) -> Self {
+        Self { machine, timeout, first_sent_at: None, known_revision: Revision(0), failures: 0, is_confirming: false }
     }
 
-    /// Whether etcd may have lost data and the next command finds out. The caller should send nothing else meanwhile: writes
-    /// would raise the revision and hide the loss.
+    /// Returns whether etcd may have lost data, which the next command checks.
+    ///
+    /// The caller should send nothing else meanwhile, because writes would raise the revision and hide the loss.
     pub const fn is_confirming(&self) -> bool {
         self.is_confirming
     }
 
-    /// What is to be sent now. `known` is the greatest revision that any answer has had so far, to whatever machine of this
-    /// process.
-    pub fn command(&mut self, now: Duration, known: Revision) -> Txn {
-        self.since.get_or_insert(now);
-        self.known = known;
+    /// Returns the transaction to send now.
+    ///
+    /// `known_revision` is the highest revision in any response so far, to any machine in this process.
+    pub fn command(&mut self, now: Duration, known_revision: Revision) -> Txn {
+        self.first_sent_at.get_or_insert(now);
+        self.known_revision = known_revision;
         let txn = self.machine.command();
         if self.is_confirming { txn.barrier() } else { txn }
     }
 
-    /// Takes what was heard of the command that was sent last. Answers to earlier ones must be dropped.
+    /// Handles the result of the command that was sent last. The caller must drop responses to earlier sends.
     ///
     /// # Errors
     /// See [`MachineError`].
     pub fn handle_response(
         &mut self,
         now: Duration,
-        heard: Result<TxnResponse, EtcdError>,
+        result: Result<TxnResponse, EtcdError>,
     ) -> Result<NextAction<M::Done>, MachineError> {
-        match heard {
-            Ok(answer) if self.is_outdated(&answer) => self.suspect(),
+        match result {
+            Ok(response) if self.is_outdated(&response) => self.handle_old_revision(),
+            // The barrier's revision is current, so etcd has lost nothing. Retry the read on another member.
             Ok(_) if self.is_confirming => {
                 self.is_confirming = false;
-                self.failed(now, EtcdError::Unanswered("an etcd member returned a stale read".to_owned()))
+                self.handle_error(now, EtcdError::Unanswered("an etcd member returned a stale read".to_owned()))
             }
-            Ok(answer) => {
-                (self.since, self.tries) = (None, 0);
-                self.machine.answer(answer).map(|progress| match progress {
-                    Progress::Goes => NextAction::Ask,
-                    Progress::Done(done) => NextAction::Done(done),
-                })
+            Ok(response) => {
+                self.first_sent_at = None;
+                self.failures = 0;
+                match self.machine.answer(response)? {
+                    Progress::Goes => Ok(NextAction::Ask),
+                    Progress::Done(output) => Ok(NextAction::Done(output)),
+                }
             }
-            Err(fault) if fault.is_too_large() && self.machine.command().is_read_only() => {
-                self.since = None;
-                if self.machine.shrink() { Ok(NextAction::Ask) } else { Err(MachineError::Refused(fault.to_string())) }
+            // A smaller read is a new command, so its timeout starts over.
+            Err(error) if error.is_too_large() && self.machine.command().is_read_only() => {
+                self.first_sent_at = None;
+                if self.machine.shrink() { Ok(NextAction::Ask) } else { Err(MachineError::Refused(error.to_string())) }
             }
-            Err(fault) => self.failed(now, fault),
+            Err(error) => self.handle_error(now, error),
         }
     }
 
-    /// A put creates a revision, so it must exceed every revision known before it was sent.
-    fn is_outdated(&self, answer: &TxnResponse) -> bool {
-        answer.revision < self.known || (answer.revision == self.known && answer.results.contains(&OpResult::Put))
+    /// Returns whether the response's revision is too old, given the revisions seen before the command was sent.
+    fn is_outdated(&self, response: &TxnResponse) -> bool {
+        // A put creates a revision, so its response must be strictly newer.
+        response.revision < self.known_revision
+            || (response.revision == self.known_revision && response.results.contains(&OpResult::Put))
     }
 
-    /// Only a read can be stale: everything else has passed through the Raft log.
-    fn suspect(&mut self) -> Result<NextAction<M::Done>, MachineError> {
+    /// Reports that etcd was restored, or schedules a barrier if a stale read could explain the old revision.
+    fn handle_old_revision(&mut self) -> Result<NextAction<M::Done>, MachineError> {
+        // Barriers and writes pass through the Raft log, so they cannot be stale.
         if self.is_confirming || !self.machine.command().is_read_only() {
             return Err(MachineError::REVISION_DECREASED);
         }
@@ -103,23 +119,25 @@ impl<M: Machine> Driver<M> {
         Ok(NextAction::Ask)
     }
 
-    fn failed(&mut self, now: Duration, fault: EtcdError) -> Result<NextAction<M::Done>, MachineError> {
-        let verdict = fault.classify();
-        match verdict {
-            ErrorClass::Refused => return Err(MachineError::Refused(fault.to_string())),
-            ErrorClass::Restored => return self.suspect(),
+    /// Schedules a retry, unless the error is permanent or the timeout has passed.
+    fn handle_error(&mut self, now: Duration, error: EtcdError) -> Result<NextAction<M::Done>, MachineError> {
+        let class = error.classify();
+        match class {
+            ErrorClass::Refused => return Err(MachineError::Refused(error.to_string())),
+            ErrorClass::Restored => return self.handle_old_revision(),
             ErrorClass::Compacted => {
-                self.since = None;
-                return self.machine.compacted().map(|()| NextAction::Ask);
+                self.first_sent_at = None;
+                self.machine.compacted()?;
+                return Ok(NextAction::Ask);
             }
             ErrorClass::Again | ErrorClass::Login => {}
         }
-        let pause = LONGEST_PAUSE.min(FIRST_PAUSE.saturating_mul(1 << self.tries.min(10)));
-        self.tries = self.tries.saturating_add(1);
-        let since = *self.since.get_or_insert(now);
-        if now.saturating_sub(since) >= self.patience {
-            return Err(MachineError::TimedOut { patience: self.patience, last: fault });
+        let backoff = MAX_BACKOFF.min(INITIAL_BACKOFF.saturating_mul(1 << self.failures.min(10)));
+        self.failures = self.failures.saturating_add(1);
+        let first_sent_at = *self.first_sent_at.get_or_insert(now);
+        if now.saturating_sub(first_sent_at) >= self.timeout {
+            return Err(MachineError::TimedOut { patience: self.timeout, last: error });
         }
-        Ok(if verdict == ErrorClass::Login { NextAction::Login(pause) } else { NextAction::AskAnother(pause) })
+        Ok(if class == ErrorClass::Login { NextAction::Login(backoff) } else { NextAction::AskAnother(backoff) })
     }
 }

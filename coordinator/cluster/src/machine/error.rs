@@ -1,4 +1,4 @@
-//! The errors that end a machine.
+//! The errors that end a [`Machine`](super::Machine), which is one operation on etcd.
 
 use std::time::Duration;
 
@@ -9,34 +9,35 @@ use crate::{
     schema::{Claim, CorruptRecord},
 };
 
-/// Why a machine has stopped. The caller must give the partition up, unless it says otherwise.
+/// Why a machine failed. The caller must stop serving the partition, unless the variant documents another response.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum MachineError {
-    /// Another claim owns the partition.
+    /// This node was fenced: the partition's [`Claim`] is no longer the one that it wrote.
     #[error("another claim owns the partition: {}", found.as_ref().map_or("none".to_owned(), ToString::to_string))]
     Lost {
-        /// The present claim.
+        /// The current claim, or `None` if it is missing or cannot be decoded.
         found: Option<Box<Claim>>,
-        /// Whether what was to be written has landed.
+        /// Whether etcd applied the machine's write before the claim changed.
         landed: WriteApplied,
     },
-    /// etcd has forgotten what it had acknowledged: it was restored from an older snapshot. The caller must halt the
-    /// cluster, see [`crate::membership::SetState`].
+    /// etcd has lost acknowledged writes, so it was restored from an older snapshot. The text names the evidence. The
+    /// caller must halt the cluster with [`SetState`](crate::membership::SetState).
     #[error("etcd was restored from an older snapshot: {0}")]
     Restored(&'static str),
-    /// What is there cannot be served. The caller must refuse the partition for a while: another version may be able to.
+    /// The stored data is corrupt or has an unknown format. The caller must not claim the partition again for a while,
+    /// because a node with another software version may be able to read it.
     #[error(transparent)]
     Damaged(#[from] CorruptRecord),
-    /// etcd does not do this, whoever asks how often; it has not done it.
+    /// etcd rejected the request without applying it. A retry cannot succeed, on this node or any other.
     #[error("etcd rejected the request: {0}")]
     Refused(String),
-    /// No answer came in time; whether it was done is unknown.
+    /// No attempt succeeded within the timeout. The request may have been applied.
     #[error("etcd request timed out after {patience:?}; last error: {last}")]
     TimedOut {
-        /// How long it was tried.
+        /// The timeout: how long the request was retried.
         patience: Duration,
-        /// What was heard last.
+        /// The error of the last attempt.
         last: EtcdError,
     },
 }
@@ -46,11 +47,11 @@ impl MachineError {
     pub const REVISION_DECREASED: Self = Self::Restored("its revision decreased");
 }
 
-/// Whether something has landed.
+/// Whether etcd applied a write of an owner that has since been fenced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WriteApplied {
-    /// It has not, and never will.
+    /// The write was not applied, and never will be.
     No,
-    /// Nobody can tell any more.
+    /// The write may have been applied. This can no longer be determined.
     Unknown,
 }

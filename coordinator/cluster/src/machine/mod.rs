@@ -13,40 +13,42 @@ pub use self::{
 };
 use crate::etcd::{Txn, TxnResponse};
 
-/// Something that takes one or more transactions. Each may be sent again, byte by byte, when whether it was carried out is
-/// unknown; the answer to the second then tells that the first one was.
+/// An operation that takes one or more etcd transactions.
+///
+/// If the outcome of a transaction is unknown, the caller may resend the same bytes. The machine must then recognize
+/// from the response whether an earlier attempt was applied.
 pub trait Machine {
-    /// What it comes to.
+    /// The result of the operation.
     type Done;
 
-    /// What is to be asked now; the same until it was answered.
+    /// Returns the transaction to send next. Repeated calls return the same transaction until the machine advances.
     fn command(&self) -> Txn;
 
-    /// Takes the answer to its command.
+    /// Handles etcd's response to the current command.
     ///
     /// # Errors
     /// See [`MachineError`].
-    fn answer(&mut self, answer: TxnResponse) -> Result<Progress<Self::Done>, MachineError>;
+    fn answer(&mut self, response: TxnResponse) -> Result<Progress<Self::Done>, MachineError>;
 
-    /// The revision it has asked for is compacted.
+    /// Handles the error that etcd has compacted the revision that the command reads.
     ///
     /// # Errors
-    /// It cannot do without.
+    /// The machine cannot continue without that revision. This is the default.
     fn compacted(&mut self) -> Result<(), MachineError> {
         Err(MachineError::Refused("the revision is compacted".to_owned()))
     }
 
-    /// The response to a read was too large. Returns whether the next command reads less.
+    /// Reduces the size of a read whose response was too large. Returns `false` if the machine cannot read less.
     fn shrink(&mut self) -> bool {
         false
     }
 }
 
-/// Whether a machine is done.
+/// The state of a machine after it has handled a response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Progress<T> {
-    /// It has another command.
+    /// The machine continues, and has another command to send.
     Goes,
-    /// It has none.
+    /// The machine has finished with this result.
     Done(T),
 }

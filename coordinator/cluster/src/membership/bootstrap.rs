@@ -6,7 +6,9 @@ use crate::{
     schema::{Keys, Meta, Record, Stored},
 };
 
-/// Makes the cluster if there is none, and tells what it is. The caller must compare: what is there wins.
+/// Writes the cluster's metadata unless it exists, and returns the stored metadata.
+///
+/// Existing metadata wins, so the caller must compare the result with its own configuration.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct BootstrapCluster {
     keys: Keys,
@@ -14,7 +16,7 @@ pub struct BootstrapCluster {
 }
 
 impl BootstrapCluster {
-    /// Makes this one if there is none.
+    /// Creates a bootstrap that writes `wanted` if the cluster has no metadata.
     pub const fn new(keys: Keys, wanted: Meta) -> Self {
         Self { keys, wanted }
     }
@@ -32,11 +34,11 @@ impl Machine for BootstrapCluster {
         }
     }
 
-    fn answer(&mut self, answer: TxnResponse) -> Result<Progress<Stored<Meta>>, MachineError> {
-        if answer.succeeded {
+    fn answer(&mut self, response: TxnResponse) -> Result<Progress<Stored<Meta>>, MachineError> {
+        if response.succeeded {
             return Ok(Progress::Done(Stored { record: self.wanted, bytes: self.wanted.encode() }));
         }
-        let found = answer
+        let found = response
             .value(0)
             .ok_or(MachineError::Refused("the store's metadata is reported as both present and absent".to_owned()))?;
         Ok(Progress::Done(Meta::see(&self.keys.meta(), found)?))

@@ -6,8 +6,10 @@ use crate::{
     schema::Keys,
 };
 
-/// What every node asks before anything else: a compare that cannot hold. An etcd, or something before it, that passes
-/// over compares it does not know would let every write land.
+/// Sends a compare that must fail, as a node's first request.
+///
+/// If etcd, or a proxy in front of it, ignored compares that it does not understand, it would apply the writes of
+/// fenced owners.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct ProbeCompares(pub Keys);
 
@@ -15,14 +17,14 @@ impl Machine for ProbeCompares {
     type Done = ();
 
     fn command(&self) -> Txn {
-        // No cluster has a key that ends so.
-        let nothing = self.0.all().from;
-        let probes = vec![Compare::Present(nothing.clone())];
-        Txn { compares: probes, then: Vec::new(), otherwise: vec![Op::get(nothing)] }
+        // This is the bare prefix and a slash, which no cluster uses as a key.
+        let absent_key = self.0.all().from;
+        let compares = vec![Compare::Present(absent_key.clone())];
+        Txn { compares, then: Vec::new(), otherwise: vec![Op::get(absent_key)] }
     }
 
-    fn answer(&mut self, answer: TxnResponse) -> Result<Progress<()>, MachineError> {
-        if answer.succeeded {
+    fn answer(&mut self, response: TxnResponse) -> Result<Progress<()>, MachineError> {
+        if response.succeeded {
             return Err(MachineError::Refused(
                 "transaction compares are ignored; connect to etcd without the proxy".to_owned(),
             ));

@@ -1,4 +1,4 @@
-//! A node says that it lives, and what of itself.
+//! Registers a node as a member of the cluster, by writing its [`Member`] record under its etcd lease.
 
 use bytes::Bytes;
 
@@ -8,8 +8,9 @@ use crate::{
     schema::{Keys, Member, NodeId, Record},
 };
 
-/// Makes a node a member, or changes what it says of itself. It is one for as long as the lease lives; without the lease
-/// this is refused.
+/// Creates or updates a node's registration.
+///
+/// The node stays a member until its lease expires. If the lease has already expired, etcd rejects the write.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct RegisterMember {
     key: Bytes,
@@ -18,7 +19,7 @@ pub struct RegisterMember {
 }
 
 impl RegisterMember {
-    /// Says this of a node.
+    /// Creates a registration of `node` that is attached to `lease`.
     pub fn new(keys: &Keys, node: NodeId, member: &Member, lease: LeaseId) -> Self {
         Self { key: keys.member(node), value: member.encode(), lease }
     }

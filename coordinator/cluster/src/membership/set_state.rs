@@ -6,22 +6,26 @@ use crate::{
     schema::{ClusterState, Keys, Meta, Record, Stored},
 };
 
-/// Brings a cluster into another state, whatever else changes it meanwhile; gives what it is then.
+/// Sets the state in the cluster's metadata, and returns the resulting metadata.
+///
+/// The write is a compare-and-swap, and is repeated if the metadata changes concurrently.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct SetState {
     keys: Keys,
-    seen: Stored<Meta>,
-    to: ClusterState,
+    /// The metadata as last read, which the write compares.
+    last_read: Stored<Meta>,
+    target: ClusterState,
 }
 
 impl SetState {
-    /// Brings the cluster that was seen so into this state. It does nothing if it is in it already.
-    pub const fn new(keys: Keys, seen: Stored<Meta>, to: ClusterState) -> Self {
-        Self { keys, seen, to }
+    /// Creates a change to the state `target`, given the metadata as last read. It has no effect if the cluster is
+    /// already in that state.
+    pub const fn new(keys: Keys, last_read: Stored<Meta>, target: ClusterState) -> Self {
+        Self { keys, last_read, target }
     }
 
     fn wanted(&self) -> Meta {
-        Meta { state: self.to, ..self.seen.record }
+        Meta { state: self.target, ..self.last_read.record }
     }
 }
 
@@ -31,19 +35,24 @@ impl Machine for SetState {
     fn command(&self) -> Txn {
         let key = self.keys.meta();
         Txn {
-            compares: vec![Compare::Equals(key.clone(), self.seen.bytes.clone())],
+            compares: vec![Compare::Equals(key.clone(), self.last_read.bytes.clone())],
             then: vec![Op::put(key.clone(), self.wanted().encode())],
             otherwise: vec![Op::get(key)],
         }
     }
 
-    fn answer(&mut self, answer: TxnResponse) -> Result<Progress<Stored<Meta>>, MachineError> {
+    fn answer(&mut self, response: TxnResponse) -> Result<Progress<Stored<Meta>>, MachineError> {
         let wanted = self.wanted();
-        if answer.succeeded {
+        if response.succeeded {
             return Ok(Progress::Done(Stored { record: wanted, bytes: wanted.encode() }));
         }
-        let found = answer.value(0).ok_or(MachineError::Restored("the store's metadata key is missing"))?;
-        self.seen = Meta::see(&self.keys.meta(), found)?;
-        Ok(if self.seen.record.state == self.to { Progress::Done(self.seen.clone()) } else { Progress::Goes })
+        let found = response.value(0).ok_or(MachineError::Restored("the store's metadata key is missing"))?;
+        self.last_read = Meta::see(&self.keys.meta(), found)?;
+        // An earlier attempt or another node may have set the state. If not, retry against the new metadata.
+        Ok(if self.last_read.record.state == self.target {
+            Progress::Done(self.last_read.clone())
+        } else {
+            Progress::Goes
+        })
     }
 }

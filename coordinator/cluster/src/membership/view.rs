@@ -1,4 +1,6 @@
-//! One look at the cluster: what it is, which nodes live, who owns what. Every node looks every tenth of a lease's time.
+//! Reads a consistent snapshot of the cluster, called a *view*: its metadata, live nodes and partition owners.
+//!
+//! Each node polls a view about ten times per lease TTL, and uses it to assign partitions and to route requests.
 
 use std::collections::BTreeMap;
 
@@ -10,25 +12,30 @@ use crate::{
     schema::{Claim, CorruptRecord, Keys, Member, Meta, NodeId, Record, Stored},
 };
 
-/// The cluster as it was at one revision.
+// The indexes of the reads in the transaction.
+const META_READ: usize = 0;
+const MEMBERS_READ: usize = 1;
+const CLAIMS_READ: usize = 2;
+
+/// A snapshot of the cluster at one etcd revision.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct View {
-    /// When.
+    /// The revision of the snapshot.
     pub revision: Revision,
-    /// What it is.
+    /// The cluster's metadata.
     pub meta: Stored<Meta>,
-    /// The nodes that live, by id.
+    /// The live nodes, by id.
     pub members: BTreeMap<NodeId, Member>,
-    /// The claims; a partition without one was never owned.
+    /// Each partition's claim, which names its current or last owner. A partition without one was never owned.
     pub claims: BTreeMap<Partition, Stored<Claim>>,
 }
 
-/// Looks at the cluster, in one transaction. The cluster must have been made, see [`Founding`](super::Founding).
+/// Reads a [`View`] in one transaction. [`BootstrapCluster`](super::BootstrapCluster) must have created the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct ReadView(Keys);
 
 impl ReadView {
-    /// A look at the cluster that lies there.
+    /// Creates a read of the cluster with these keys.
     pub const fn new(keys: Keys) -> Self {
         Self(keys)
     }
@@ -43,24 +50,24 @@ impl Machine for ReadView {
         Txn { then: vec![Op::get(self.0.meta()), members, claims], ..Txn::default() }
     }
 
-    fn answer(&mut self, answer: TxnResponse) -> Result<Progress<View>, MachineError> {
+    fn answer(&mut self, response: TxnResponse) -> Result<Progress<View>, MachineError> {
         let keys = &self.0;
-        let meta = answer.value(0).ok_or(MachineError::Restored("the store's metadata key is missing"))?;
+        let meta = response.value(META_READ).ok_or(MachineError::Restored("the store's metadata key is missing"))?;
         let meta = Meta::see(&keys.meta(), meta)?;
-        if answer.has_more(1) {
+        if response.has_more(MEMBERS_READ) {
             return Err(CorruptRecord::at_key(&keys.members().from, format!("more than {MAX_MEMBERS} nodes")).into());
         }
         let mut members = BTreeMap::new();
-        for (key, value) in answer.key_values(1) {
+        for (key, value) in response.key_values(MEMBERS_READ) {
             let node = keys.parse_member(key).ok_or_else(|| CorruptRecord::at_key(key, "invalid coordinator ID"))?;
             members.insert(node, Member::decode(key, value)?);
         }
         let mut claims = BTreeMap::new();
-        for (key, value) in answer.key_values(2) {
+        for (key, value) in response.key_values(CLAIMS_READ) {
             let partition = keys.parse_claim(key).and_then(|number| meta.record.partitions.get(number));
             let partition = partition.ok_or_else(|| CorruptRecord::at_key(key, "invalid partition number"))?;
             claims.insert(partition, Claim::see(key, value)?);
         }
-        Ok(Progress::Done(View { revision: answer.revision, meta, members, claims }))
+        Ok(Progress::Done(View { revision: response.revision, meta, members, claims }))
     }
 }

@@ -8,30 +8,33 @@ use crate::{
     schema::{ClusterState, Meta},
 };
 
-/// Why no store may be moved to where a cluster lies. The caller must name another place.
+/// Why a store cannot be imported under an etcd prefix. The operator must choose another prefix.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum Occupied {
-    /// A cluster lives there.
+    /// The prefix holds a cluster that is in use, or that awaits recovery from a restore.
     #[error("the prefix holds a live store")]
     Served,
-    /// Another store was moved from there, or is half moved to there: what is left may be all there is of it.
+    /// The store with this id was exported from the prefix, or partly imported into it. The data that remains there may
+    /// be that store's only copy.
     #[error("the prefix holds data of store {0}")]
     Other(Uuid),
-    /// What was moved from there went on further than the store that is to be moved there.
+    /// The same store was exported from the prefix with a higher load number, so the source may be an outdated copy.
     #[error("the prefix held a newer version of this store, so data_dir may be an old copy")]
     Newer,
 }
 
-/// Whether a store that was loaded so often may be moved to where this cluster lies.
+/// Checks that the store `cluster_id` may be imported under the prefix that `view` describes.
+///
+/// `loads` is the store's highest load number, which grows each time that a coordinator takes the store over.
 ///
 /// # Errors
 /// See [`Occupied`].
 pub fn check_vacant(view: &View, cluster_id: Uuid, loads: u64) -> Result<(), Occupied> {
-    let Meta { cluster_id: found, state, .. } = view.meta.record;
-    let newest = view.claims.values().map(|claim| claim.record.loads).max().unwrap_or_default();
+    let Meta { cluster_id: existing_id, state, .. } = view.meta.record;
+    let existing_loads = view.claims.values().map(|claim| claim.record.loads).max().unwrap_or_default();
     match state {
-        ClusterState::Importing | ClusterState::Moved if found != cluster_id => Err(Occupied::Other(found)),
-        ClusterState::Moved if newest > loads => Err(Occupied::Newer),
+        ClusterState::Importing | ClusterState::Moved if existing_id != cluster_id => Err(Occupied::Other(existing_id)),
+        ClusterState::Moved if existing_loads > loads => Err(Occupied::Newer),
         ClusterState::Importing | ClusterState::Moved => Ok(()),
         ClusterState::Ready | ClusterState::Accepting | ClusterState::Halted => Err(Occupied::Served),
     }

@@ -1,4 +1,7 @@
-//! Ends a migration: updates the cluster's metadata, provided that the migration still holds every claim.
+//! Ends a migration: updates the cluster's metadata, provided that the migration still holds every partition's claim.
+//!
+//! A node or another migration must replace a claim before it writes to that partition. Unchanged claims therefore
+//! prove that the data has not changed since this migration read or wrote it.
 
 use ratified_protocol::LoadNonce;
 
@@ -11,19 +14,23 @@ use crate::{
     schema::{ClusterState, Keys, Meta, Record, Stored},
 };
 
-/// Brings a cluster to its next state if these claims still own their partitions; whether it did.
+// The indexes of the reads that run if a compare fails.
+const META_READ: usize = 0;
+const FIRST_CLAIM_READ: usize = 1;
+
+/// Replaces the cluster's metadata if it and the given claims are unchanged. Returns whether it was replaced.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct FinishMigration {
     keys: Keys,
-    seen: Stored<Meta>,
+    expected: Stored<Meta>,
     wanted: Stored<Meta>,
     tokens: Vec<FencingToken>,
 }
 
 impl FinishMigration {
-    /// Makes this of the cluster that was seen so.
-    pub fn new(keys: Keys, seen: Stored<Meta>, wanted: Meta, holds: Vec<FencingToken>) -> Self {
-        Self { keys, seen, wanted: Stored { bytes: wanted.encode(), record: wanted }, tokens: holds }
+    /// Creates an update of the metadata from `expected` to `wanted`. `tokens` must be in partition order.
+    pub fn new(keys: Keys, expected: Stored<Meta>, wanted: Meta, tokens: Vec<FencingToken>) -> Self {
+        Self { keys, expected, wanted: Stored { bytes: wanted.encode(), record: wanted }, tokens }
     }
 }
 
@@ -31,28 +38,34 @@ impl Machine for FinishMigration {
     type Done = bool;
 
     fn command(&self) -> Txn {
-        let meta = self.keys.meta();
-        let mut compares = vec![Compare::Equals(meta.clone(), self.seen.bytes.clone())];
+        let meta_key = self.keys.meta();
+        let mut compares = vec![Compare::Equals(meta_key.clone(), self.expected.bytes.clone())];
         compares.extend(self.tokens.iter().map(FencingToken::claim_compare));
-        let first = self.keys.claim(Partition::FIRST);
-        let then = vec![Op::put(meta.clone(), self.wanted.bytes.clone())];
-        Txn { compares, then, otherwise: vec![Op::get(meta), Op::get(first)] }
+        let first_claim_key = self.keys.claim(Partition::FIRST);
+        let then = vec![Op::put(meta_key.clone(), self.wanted.bytes.clone())];
+        Txn { compares, then, otherwise: vec![Op::get(meta_key), Op::get(first_claim_key)] }
     }
 
-    fn answer(&mut self, answer: TxnResponse) -> Result<Progress<bool>, MachineError> {
-        // An earlier attempt may have landed, and its answer was lost. A cluster that is ready may have an owner by now.
+    fn answer(&mut self, response: TxnResponse) -> Result<Progress<bool>, MachineError> {
+        // An earlier attempt may have been applied, and its response lost. Another migration could have written the
+        // same metadata, so the first claim must still be this migration's. That check is skipped for a ready cluster,
+        // where a node may already have claimed the partition.
+        let has_wanted_meta = response.value(META_READ) == Some(&self.wanted.bytes);
         let is_ready = self.wanted.record.state == ClusterState::Ready;
-        let is_ours = is_ready || self.tokens.first().is_none_or(|hold| hold.is_same_claim(answer.value(1)));
-        let has_landed = answer.value(0) == Some(&self.wanted.bytes) && is_ours;
-        Ok(Progress::Done(answer.succeeded || has_landed))
+        let first_claim = response.value(FIRST_CLAIM_READ);
+        let holds_first_claim = self.tokens.first().is_none_or(|token| token.is_same_claim(first_claim));
+        let was_applied_earlier = has_wanted_meta && (is_ready || holds_first_claim);
+        Ok(Progress::Done(response.succeeded || was_applied_earlier))
     }
 }
 
-/// The claims of a cluster, if all of them are of the move that has drawn this nonce.
+/// Rebuilds the fencing tokens of an interrupted migration, which used `nonce` in all of its claims.
+///
+/// Returns `None` unless every partition still has a claim with that nonce.
 pub fn tokens_for_nonce(keys: &Keys, view: &View, nonce: LoadNonce) -> Option<Vec<FencingToken>> {
-    let hold = |partition: Partition| {
+    let token_for = |partition: Partition| {
         let claim = view.claims.get(&partition).filter(|claim| claim.record.nonce == nonce)?;
         Some(FencingToken::new(keys.clone(), partition, claim.clone()))
     };
-    view.meta.record.partitions.all().map(hold).collect()
+    view.meta.record.partitions.all().map(token_for).collect()
 }

@@ -1,4 +1,7 @@
-//! Writes a store's records to the map of a new partition.
+//! Imports a store's records into a new partition.
+//!
+//! The records bypass the log. They go straight to the partition's *map* of compacted records, in the form that log
+//! compaction would write: a client's own record and its outcomes are packed into one value, a [`Cell`].
 
 use std::collections::BTreeMap;
 
@@ -12,30 +15,32 @@ use crate::{
     schema::{Cell, Layout, map_key},
 };
 
-/// The records of a client do not fit a value of etcd.
+/// A client's [`Cell`], which holds its transaction outcomes, is too large for an etcd value.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error("the outcomes of client {client} take {bytes} bytes, but an etcd value is limited to {MAX_ENTRY_BYTES}")]
 pub struct OutcomesTooLarge {
-    /// Whose.
+    /// The client's name.
     pub client: String,
-    /// How many bytes they take.
+    /// The encoded size of the cell.
     pub bytes: usize,
 }
 
-/// Writes the records of a partition that was claimed for the first time, and has none.
+/// Returns the machine that writes `records` to a partition. The partition must be empty, and claimed for the first
+/// time.
 ///
 /// # Errors
-/// See [`OutcomesTooLarge`]; nothing was written.
+/// See [`OutcomesTooLarge`]. Nothing has been written in that case.
 pub fn import_records(
-    hold: FencingToken,
+    token: FencingToken,
     layout: Layout,
     records: &BTreeMap<Bytes, Bytes>,
 ) -> Result<CompactLog, OutcomesTooLarge> {
-    let (mut map, mut cells) = (BTreeMap::new(), BTreeMap::<_, Cell>::new());
-    for (record, value) in records {
-        let key = map_key(layout, record);
+    let mut map = BTreeMap::new();
+    let mut cells = BTreeMap::<_, Cell>::new();
+    for (record_key, value) in records {
+        let key = map_key(layout, record_key);
         if Cell::is_cell_key(&key) {
-            cells.entry(key).or_default().0.insert(record.clone(), value.clone());
+            cells.entry(key).or_default().0.insert(record_key.clone(), value.clone());
         } else {
             map.insert(key, value.clone());
         }
@@ -43,10 +48,11 @@ pub fn import_records(
     for (key, cell) in cells {
         let bytes = cell.encode();
         if bytes.len() > MAX_ENTRY_BYTES {
+            // A cell's key is a tag byte followed by the client's name.
             let client = key.get(1..).unwrap_or_default().escape_ascii().to_string();
             return Err(OutcomesTooLarge { client, bytes: bytes.len() });
         }
         map.insert(key, bytes);
     }
-    Ok(CompactLog::for_import(hold, map))
+    Ok(CompactLog::for_import(token, map))
 }

@@ -1,4 +1,4 @@
-//! Migrates a store into etcd or out of it.
+//! Migrates a store, which is all of a coordinator's data, into etcd or out of it.
 //!
 //! An import has these steps. An export claims and reads the partitions, then takes the last step.
 //!

@@ -1,4 +1,7 @@
 //! Deletes what an earlier migration left under the prefix, so that a store can be imported there.
+//!
+//! 1. Replace the cluster's metadata and delete all partition claims. This fences the earlier migration.
+//! 2. Delete the logs, compacted records and compaction states of all partitions.
 
 use bytes::Bytes;
 
@@ -10,24 +13,35 @@ use crate::{
     schema::{Keys, Meta, Record, Stored},
 };
 
-/// Takes the place of a cluster that nobody serves: it becomes what is wanted, and nothing of it is left, neither claims nor
-/// what partitions held. Whether it did: it does not if somebody else was there meanwhile.
+// The indexes of the reads that run if a compare fails.
+const META_READ: usize = 0;
+const FIRST_CLAIM_READ: usize = 1;
+
+/// Gives a cluster that no node serves new metadata, and deletes its claims and its partitions' data.
+///
+/// Returns `false` if another process changed the cluster concurrently.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct ResetCluster {
     keys: Keys,
-    seen: Stored<Meta>,
-    /// The claim of the first partition, which everybody takes first: without one nobody has written anything yet.
-    first: Option<Bytes>,
+    expected_meta: Stored<Meta>,
+    /// The claim of partition 0 in the view, if it had one. Every migration claims that partition first, so without
+    /// this claim no migration has written any data.
+    expected_first_claim: Option<Bytes>,
     wanted: Stored<Meta>,
-    is_taken: bool,
+    /// Whether step 1 is done.
+    has_replaced_meta: bool,
 }
 
 impl ResetCluster {
-    /// Makes this of the cluster that was seen so.
+    /// Creates a reset of the cluster in `view`, which writes `wanted` as its metadata.
     pub fn new(keys: Keys, view: &View, wanted: Meta) -> Self {
-        let first = view.claims.get(&Partition::FIRST).map(|claim| claim.bytes.clone());
-        let wanted = Stored { bytes: wanted.encode(), record: wanted };
-        Self { keys, seen: view.meta.clone(), first, wanted, is_taken: false }
+        Self {
+            keys,
+            expected_meta: view.meta.clone(),
+            expected_first_claim: view.claims.get(&Partition::FIRST).map(|claim| claim.bytes.clone()),
+            wanted: Stored { bytes: wanted.encode(), record: wanted },
+            has_replaced_meta: false,
+        }
     }
 }
 
@@ -35,26 +49,38 @@ impl Machine for ResetCluster {
     type Done = bool;
 
     fn command(&self) -> Txn {
-        let (meta, claim) = (self.keys.meta(), self.keys.claim(Partition::FIRST));
-        let otherwise = vec![Op::get(meta.clone()), Op::get(claim.clone())];
-        if self.is_taken {
-            let compares = vec![Compare::Equals(meta, self.wanted.bytes.clone()), Compare::Absent(claim)];
+        let meta_key = self.keys.meta();
+        let claim_key = self.keys.claim(Partition::FIRST);
+        let otherwise = vec![Op::get(meta_key.clone()), Op::get(claim_key.clone())];
+        if self.has_replaced_meta {
+            // Step 2. It requires the claim to be absent, so a delayed duplicate cannot delete newly imported data.
+            let compares = vec![Compare::Equals(meta_key, self.wanted.bytes.clone()), Compare::Absent(claim_key)];
             let then = self.keys.data_ranges().map(Op::Delete).into();
             return Txn { compares, then, otherwise };
         }
-        let as_seen = |bytes: &Bytes| Compare::Equals(claim.clone(), bytes.clone());
-        let first = self.first.as_ref().map_or_else(|| Compare::Absent(claim.clone()), as_seen);
-        let then = vec![Op::put(meta.clone(), self.wanted.bytes.clone()), Op::Delete(self.keys.claims())];
-        Txn { compares: vec![Compare::Equals(meta, self.seen.bytes.clone()), first], then, otherwise }
+        // Step 1.
+        let claim_unchanged = match &self.expected_first_claim {
+            Some(claim) => Compare::Equals(claim_key, claim.clone()),
+            None => Compare::Absent(claim_key),
+        };
+        let then = vec![Op::put(meta_key.clone(), self.wanted.bytes.clone()), Op::Delete(self.keys.claims())];
+        let meta_unchanged = Compare::Equals(meta_key, self.expected_meta.bytes.clone());
+        Txn { compares: vec![meta_unchanged, claim_unchanged], then, otherwise }
     }
 
-    fn answer(&mut self, answer: TxnResponse) -> Result<Progress<bool>, MachineError> {
-        // An earlier attempt may have landed, and its answer was lost.
-        let has_landed = || answer.value(0) == Some(&self.wanted.bytes) && answer.value(1).is_none();
-        if !answer.succeeded && !has_landed() {
-            return Ok(Progress::Done(false));
+    fn answer(&mut self, response: TxnResponse) -> Result<Progress<bool>, MachineError> {
+        if !response.succeeded {
+            // An earlier attempt may have been applied, and its response lost.
+            let was_applied_earlier =
+                response.value(META_READ) == Some(&self.wanted.bytes) && response.value(FIRST_CLAIM_READ).is_none();
+            if !was_applied_earlier {
+                return Ok(Progress::Done(false));
+            }
         }
-        let is_done = std::mem::replace(&mut self.is_taken, true);
-        Ok(if is_done { Progress::Done(true) } else { Progress::Goes })
+        if self.has_replaced_meta {
+            return Ok(Progress::Done(true));
+        }
+        self.has_replaced_meta = true;
+        Ok(Progress::Goes)
     }
 }

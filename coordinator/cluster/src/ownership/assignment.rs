@@ -1,5 +1,10 @@
-//! Who takes and gives up what. Every node decides it by itself from what it sees, and all come to the same; where they have
-//! seen different things, the claims decide.
+//! Decides which partitions a node claims or releases.
+//!
+//! The cluster has no leader. Each node runs the same deterministic function on its latest [`View`], so nodes with
+//! equal views agree. If their views differ, the compare-and-swap on the partition's claim decides.
+//!
+//! 1. Each free partition goes to the member that owns the fewest.
+//! 2. If no partition is free and the membership is stable, the member that owns the most releases one to rebalance.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,115 +15,138 @@ use crate::{
     schema::{ClaimState, ClusterState, Member, NodeId},
 };
 
-/// What a node knows of itself.
+/// The state of the node that calls [`assign`].
 #[derive(Debug, Clone)]
 pub struct LocalNode<'a> {
-    /// Which one it is.
+    /// The node's id.
     pub node: NodeId,
-    /// Every partition that it claims, loads, serves or is giving up.
+    /// Every partition that the node is claiming, loading, serving or releasing.
     pub busy: &'a BTreeSet<Partition>,
-    /// How many of these it claims or loads.
+    /// How many of those it is claiming or loading.
     pub loading: usize,
-    /// Whether the members have been the same for `rebalance_delay_seconds`.
+    /// Whether the membership has been stable for `rebalance_delay_seconds`.
     pub is_calm: bool,
 }
 
-/// What a node does next.
+/// A change of ownership that the local node must start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum OwnershipChange {
-    /// Claim this partition, see [`Claiming`](super::Claiming).
+    /// Claim this partition with [`ClaimPartition`](super::ClaimPartition).
     Claim(Partition),
-    /// Give this partition up, see [`Releasing`](super::Releasing): finish its batch and free it. One that the node is not busy with is
-    /// freed by the claim that the view has.
+    /// Finish this partition's current batch, then free it with [`ReleasePartition`](super::ReleasePartition). If the
+    /// partition is not in [`LocalNode::busy`], release it using the claim in the view.
     Release(Partition),
 }
 
-/// What a node does after this look at the cluster.
-pub fn assign(view: &View, own: &LocalNode<'_>) -> Vec<OwnershipChange> {
+/// Returns the claims and releases that the local node must start, given its latest view of the cluster.
+pub fn assign(view: &View, local: &LocalNode<'_>) -> Vec<OwnershipChange> {
     if view.meta.record.state != ClusterState::Ready {
         return Vec::new();
     }
-    let Some(me) = view.members.get(&own.node) else { return Vec::new() };
-    if me.is_leaving {
-        return own.busy.iter().copied().map(OwnershipChange::Release).collect();
+    let Some(member) = view.members.get(&local.node) else { return Vec::new() };
+    if member.is_leaving {
+        return local.busy.iter().copied().map(OwnershipChange::Release).collect();
     }
-    // A claim that this node made and gave up, whose release has not arrived.
-    let stray = |partition: &Partition| owner_of(view, *partition) == Some(own.node) && !own.busy.contains(partition);
-    let mut acts: Vec<_> = view.claims.keys().copied().filter(stray).map(OwnershipChange::Release).collect();
-    let shares = Shares::new(view);
-    if shares.free.is_empty() {
-        acts.extend(own.is_calm.then(|| shares.surplus(view, own.node)).flatten().map(OwnershipChange::Release));
-        return acts;
+
+    // This node may have stopped serving a partition without its release reaching etcd. No other node claims that
+    // partition while this one is a member, so release it again.
+    let is_abandoned =
+        |partition: &Partition| owner_of(view, *partition) == Some(local.node) && !local.busy.contains(partition);
+    let mut changes: Vec<_> = view.claims.keys().copied().filter(is_abandoned).map(OwnershipChange::Release).collect();
+
+    let distribution = Distribution::new(view);
+    if distribution.free.is_empty() {
+        if local.is_calm
+            && let Some(partition) = distribution.partition_to_rebalance(view, local.node)
+        {
+            changes.push(OwnershipChange::Release(partition));
+        }
+        return changes;
     }
-    let room = MAX_LOADS_AT_ONCE.saturating_sub(own.loading);
-    let mine = shares.deal(view).into_iter().filter(|(partition, to)| *to == own.node && !own.busy.contains(partition));
-    acts.extend(mine.map(|(partition, _)| OwnershipChange::Claim(partition)).take(room));
-    acts
+
+    let max_new_claims = MAX_LOADS_AT_ONCE.saturating_sub(local.loading);
+    let claims = distribution
+        .assign_free_partitions(view)
+        .into_iter()
+        .filter(|(partition, assignee)| *assignee == local.node && !local.busy.contains(partition))
+        .map(|(partition, _)| OwnershipChange::Claim(partition));
+    changes.extend(claims.take(max_new_claims));
+    changes
 }
 
-/// The member that owns a partition; nothing if it is free.
+/// Returns the member that owns a partition.
+///
+/// Returns `None` if the partition is free: it was never claimed, it was released, or its owner is no longer a member.
 pub fn owner_of(view: &View, partition: Partition) -> Option<NodeId> {
     let claim = &view.claims.get(&partition)?.record;
-    Some(claim.node).filter(|node| claim.tenure == ClaimState::Held && view.members.contains_key(node))
+    let is_owned = claim.tenure == ClaimState::Held && view.members.contains_key(&claim.node);
+    is_owned.then_some(claim.node)
 }
 
-/// How many partitions each member has that may take some.
-struct Shares {
-    held: BTreeMap<NodeId, usize>,
+/// How the partitions are distributed over the members.
+struct Distribution {
+    /// The number of partitions that each member owns. Members that are leaving are omitted.
+    owned_counts: BTreeMap<NodeId, usize>,
+    /// The partitions without an owner, in ascending order.
     free: Vec<Partition>,
 }
 
-impl Shares {
+impl Distribution {
     fn new(view: &View) -> Self {
-        let takers = view.members.iter().filter(|(_, member)| !member.is_leaving);
-        let mut shares = Self { held: takers.map(|(node, _)| (*node, 0)).collect(), free: Vec::new() };
+        let staying = view.members.iter().filter(|(_, member)| !member.is_leaving);
+        let mut distribution = Self { owned_counts: staying.map(|(node, _)| (*node, 0)).collect(), free: Vec::new() };
         for partition in view.meta.record.partitions.all() {
             match owner_of(view, partition) {
-                Some(node) => shares.add(node),
-                None => shares.free.push(partition),
+                Some(node) => distribution.increment(node),
+                None => distribution.free.push(partition),
             }
         }
-        shares
+        distribution
     }
 
-    fn add(&mut self, node: NodeId) {
-        if let Some(held) = self.held.get_mut(&node) {
-            *held += 1;
+    fn increment(&mut self, node: NodeId) {
+        if let Some(count) = self.owned_counts.get_mut(&node) {
+            *count += 1;
         }
     }
 
-    /// The member that would get a free partition now: the one with the fewest that does not refuse it.
-    fn taker(&self, members: &BTreeMap<NodeId, Member>, partition: Partition) -> Option<(usize, NodeId)> {
-        let takes = |node: &NodeId| members.get(node).is_some_and(|member| !member.refuses.contains(&partition));
-        let takers = self.held.iter().filter(|(node, _)| takes(node));
-        let chance = |node: &NodeId| fnv1a(&[node.as_bytes(), partition.number().to_le_bytes().as_slice()].concat());
-        takers.map(|(node, held)| (*held, *node)).min_by_key(|(held, node)| (*held, chance(node), *node))
+    /// Returns the partition count and the id of the member that would get `partition` if it were free.
+    ///
+    /// That is the member with the fewest partitions, excluding members that recently failed to serve this one.
+    fn best_candidate(&self, members: &BTreeMap<NodeId, Member>, partition: Partition) -> Option<(usize, NodeId)> {
+        let accepts = |node: &NodeId| members.get(node).is_some_and(|member| !member.refuses.contains(&partition));
+        let candidates = self.owned_counts.iter().filter(|(node, _)| accepts(node));
+        // A hash breaks ties, so that every node makes the same choice and no node is always preferred.
+        let tie_breaker =
+            |node: &NodeId| fnv1a(&[node.as_bytes(), partition.number().to_le_bytes().as_slice()].concat());
+        candidates.map(|(node, count)| (*count, *node)).min_by_key(|(count, node)| (*count, tie_breaker(node), *node))
     }
 
-    /// Each free partition and who gets it, in order of their numbers.
-    fn deal(mut self, view: &View) -> Vec<(Partition, NodeId)> {
-        let mut dealt = Vec::new();
+    /// Assigns the free partitions to members, in ascending order. A partition that no member accepts is omitted.
+    fn assign_free_partitions(mut self, view: &View) -> Vec<(Partition, NodeId)> {
+        let mut assignments = Vec::new();
         for partition in std::mem::take(&mut self.free) {
-            if let Some((_, node)) = self.taker(&view.members, partition) {
-                self.add(node);
-                dealt.push((partition, node));
+            if let Some((_, node)) = self.best_candidate(&view.members, partition) {
+                self.increment(node);
+                assignments.push((partition, node));
             }
         }
-        dealt
+        assignments
     }
 
-    /// The partition that this member gives up for one that has at least two fewer. Only the first of the fullest does, so
-    /// that one moves at a time; and only one that the other would get.
-    fn surplus(&self, view: &View, node: NodeId) -> Option<Partition> {
-        let most = *self.held.values().max()?;
-        let (fullest, _) = self.held.iter().find(|(_, held)| **held == most)?;
-        if *fullest != node {
+    /// Returns a partition that `node` should release because it would go to a member with at least two fewer.
+    ///
+    /// Of the members with the most partitions, only the first releases one, so that one partition moves at a time.
+    fn partition_to_rebalance(&self, view: &View, node: NodeId) -> Option<Partition> {
+        let max_count = *self.owned_counts.values().max()?;
+        let (busiest, _) = self.owned_counts.iter().find(|(_, count)| **count == max_count)?;
+        if *busiest != node {
             return None;
         }
-        let moves = |partition: &Partition| {
+        let improves_balance = |partition: &Partition| {
             owner_of(view, *partition) == Some(node)
-                && self.taker(&view.members, *partition).is_some_and(|(held, _)| held + 2 <= most)
+                && self.best_candidate(&view.members, *partition).is_some_and(|(count, _)| count + 2 <= max_count)
         };
-        view.claims.keys().copied().find(moves)
+        view.claims.keys().copied().find(improves_balance)
     }
 }

@@ -1,4 +1,6 @@
-//! Taking a partition.
+//! Takes ownership of a partition with a compare-and-swap on its *claim*, the etcd key that names its owner.
+//!
+//! Every write to the partition compares the claim, so replacing it fences the previous owner.
 
 use ratified_protocol::LoadNonce;
 
@@ -11,62 +13,86 @@ use crate::{
     schema::{Claim, ClaimState, CompactionState, Entry, Keys, NodeId, Part, Record, Seq, Stored},
 };
 
-/// Takes a partition that was free in a view. It fails, and nothing has happened, if the cluster was changed, if somebody
-/// else was faster, if this node is no member any more, or if the holder of the claim is one again: two views of the
-/// members would otherwise steal from each other in turn.
+/// Claims a partition that was free in a [`View`].
+///
+/// The claim fails without any effect if, since the view was read:
+///
+/// - the cluster's metadata has changed,
+/// - another node has claimed the partition,
+/// - this node has lost its membership, or
+/// - the previous owner has become a member again. Otherwise two nodes with different views of the members could keep
+///   taking the partition from each other.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct ClaimPartition {
+    /// The token that the node holds if the claim succeeds.
     token: FencingToken,
     compares: Vec<Compare>,
-    /// Whether the partition was never owned: its log has to begin.
-    is_first: bool,
+    /// Whether the partition was never claimed, so that this claim must also create its log.
+    is_first_claim: bool,
 }
 
-/// What came of a claim.
+/// The result of [`ClaimPartition`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ClaimResult {
-    /// The partition is ours; it can be loaded.
+    /// This node owns the partition, and can load it.
     Ours(Box<FencingToken>),
-    /// It is not. The next view tells more.
+    /// The claim failed. The next view shows the partition's current state.
     Missed,
 }
 
 impl ClaimPartition {
-    /// Takes a partition for a node that is reached there. The nonce must have been drawn at random for this claim.
+    /// Creates a claim for `node`, which is reachable at `url`. `nonce` must be a new random value.
     pub fn new(keys: Keys, view: &View, partition: Partition, node: NodeId, url: String, nonce: LoadNonce) -> Self {
         let claim = Claim { loads: view.revision.0, node, url, tenure: ClaimState::Held, nonce };
-        let holder = view.claims.get(&partition).map(|old| &old.record);
-        let holder = holder.filter(|old| old.tenure == ClaimState::Held && old.node != node);
         let mut compares = vec![Compare::Present(keys.member(node))];
-        compares.extend(holder.map(|holder| Compare::Absent(keys.member(holder.node))));
-        Self::unchanged(keys, view, partition, claim, compares)
+        // Another node that has not released the partition must have lost its membership.
+        if let Some(previous) = view.claims.get(&partition)
+            && previous.record.tenure == ClaimState::Held
+            && previous.record.node != node
+        {
+            compares.push(Compare::Absent(keys.member(previous.record.node)));
+        }
+        Self::if_unchanged(keys, view, partition, claim, compares)
     }
 
-    /// Takes a partition from whoever has it, for somebody who deals with the cluster as a whole and is no member of it: to move
-    /// it, or to mend it. The claim has to be free from the beginning, so that whoever lives may take it as soon as the cluster
-    /// is ready; its loads are raised if they are not above all before.
+    /// Creates a claim for a command that migrates or repairs the whole cluster. The command is not a member, and takes
+    /// the partition from any owner.
+    ///
+    /// `claim` must be [`ClaimState::Free`], so that any member can take the partition as soon as the cluster is ready.
+    /// If necessary, its load number is raised above that of the previous claim.
     pub fn for_maintenance(keys: Keys, view: &View, partition: Partition, claim: Claim) -> Self {
-        Self::unchanged(keys, view, partition, claim, Vec::new())
+        Self::if_unchanged(keys, view, partition, claim, Vec::new())
     }
 
-    /// Takes it if the cluster and the claim are as they were seen.
-    fn unchanged(keys: Keys, view: &View, partition: Partition, mut claim: Claim, mut compares: Vec<Compare>) -> Self {
-        let (old, key) = (view.claims.get(&partition), keys.claim(partition));
-        claim.loads = claim.loads.max(old.map_or(0, |old| old.record.loads).saturating_add(1));
+    /// Creates a claim that requires `compares` to hold, and the metadata and the previous claim to match `view`.
+    fn if_unchanged(
+        keys: Keys,
+        view: &View,
+        partition: Partition,
+        mut claim: Claim,
+        mut compares: Vec<Compare>,
+    ) -> Self {
+        let previous = view.claims.get(&partition);
+        let previous_loads = previous.map_or(0, |previous| previous.record.loads);
+        claim.loads = claim.loads.max(previous_loads.saturating_add(1));
+
+        let claim_key = keys.claim(partition);
         compares.push(Compare::Equals(keys.meta(), view.meta.bytes.clone()));
-        let as_seen = |old: &Stored<Claim>| Compare::Equals(key.clone(), old.bytes.clone());
-        compares.push(old.map_or_else(|| Compare::Absent(key.clone()), as_seen));
+        compares.push(match previous {
+            Some(previous) => Compare::Equals(claim_key, previous.bytes.clone()),
+            None => Compare::Absent(claim_key),
+        });
         let claim = Stored { bytes: claim.encode(), record: claim };
-        Self { token: FencingToken::new(keys, partition, claim), compares, is_first: old.is_none() }
+        Self { token: FencingToken::new(keys, partition, claim), compares, is_first_claim: previous.is_none() }
     }
 
-    /// The partition that it takes.
+    /// Returns the partition being claimed.
     pub const fn partition(&self) -> Partition {
         self.token.partition()
     }
 }
 
-/// The entry that a log begins with.
+/// Returns the empty batch that starts a new log. A log is never empty, so a load can detect that one was lost.
 fn first_entry(loads: u64) -> Entry {
     Entry { part: Part { loads, batch: 0, index: 0, is_last: true }, changes: Vec::new() }
 }
@@ -75,9 +101,10 @@ impl Machine for ClaimPartition {
     type Done = ClaimResult;
 
     fn command(&self) -> Txn {
-        let (keys, partition) = (self.token.keys(), self.token.partition());
+        let keys = self.token.keys();
+        let partition = self.token.partition();
         let mut then = vec![Op::put(self.token.claim_key(), self.token.claim_bytes())];
-        if self.is_first {
+        if self.is_first_claim {
             let entry = first_entry(self.token.claim().loads).encode(partition, Seq(0));
             then.push(Op::put(keys.entry(partition, Seq(0)), entry));
             then.push(Op::put(keys.compaction_state(partition), CompactionState::default().encode()));
@@ -85,10 +112,10 @@ impl Machine for ClaimPartition {
         Txn { compares: self.compares.clone(), then, otherwise: vec![Op::get(self.token.claim_key())] }
     }
 
-    fn answer(&mut self, answer: TxnResponse) -> Result<Progress<ClaimResult>, MachineError> {
-        // An earlier attempt may have landed, and its answer was lost.
-        let is_ours = answer.succeeded || self.token.is_same_claim(answer.value(0));
-        let ours = || ClaimResult::Ours(Box::new(self.token.clone()));
-        Ok(Progress::Done(if is_ours { ours() } else { ClaimResult::Missed }))
+    fn answer(&mut self, response: TxnResponse) -> Result<Progress<ClaimResult>, MachineError> {
+        // If the stored claim is this one, an earlier attempt was applied and its response was lost.
+        let is_ours = response.succeeded || self.token.is_same_claim(response.value(0));
+        let result = if is_ours { ClaimResult::Ours(Box::new(self.token.clone())) } else { ClaimResult::Missed };
+        Ok(Progress::Done(result))
     }
 }

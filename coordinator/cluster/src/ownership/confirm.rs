@@ -1,4 +1,7 @@
-//! Proof of ownership: what was stepped before it began may be told as the present.
+//! Confirms that this node still owns a partition, before it responds from its in-memory state.
+//!
+//! A node can be fenced without knowing it, and its state is then stale. If its claim in etcd is unchanged, every
+//! response that it computed before this check began was current, and may be sent.
 
 use super::FencingToken;
 use crate::{
@@ -6,15 +9,17 @@ use crate::{
     machine::{Machine, MachineError, Progress, WriteApplied},
 };
 
-/// One linearizable read of the claim, for all who wait. An append is a proof as well, if it began after what is to be
-/// told was stepped: one that was under way may have been carried out before.
+/// Reads the partition's claim linearizably. One read covers all responses that are waiting.
+///
+/// A successful append proves ownership too, but only if it began after the response was computed. etcd may have
+/// applied an append that was already in flight before that point.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct ConfirmOwnership(FencingToken);
 
 impl ConfirmOwnership {
-    /// A proof for this owner.
-    pub const fn new(hold: FencingToken) -> Self {
-        Self(hold)
+    /// Creates a check of the token's claim.
+    pub const fn new(token: FencingToken) -> Self {
+        Self(token)
     }
 }
 
@@ -25,12 +30,12 @@ impl Machine for ConfirmOwnership {
         Txn { then: vec![Op::get(self.0.claim_key())], ..Txn::default() }
     }
 
-    fn answer(&mut self, answer: TxnResponse) -> Result<Progress<()>, MachineError> {
-        let found = answer.value(0);
-        if self.0.is_same_claim(found) {
+    fn answer(&mut self, response: TxnResponse) -> Result<Progress<()>, MachineError> {
+        let stored_claim = response.value(0);
+        if self.0.is_same_claim(stored_claim) {
             Ok(Progress::Done(()))
         } else {
-            Err(self.0.fenced_error(found, WriteApplied::No))
+            Err(self.0.fenced_error(stored_claim, WriteApplied::No))
         }
     }
 }

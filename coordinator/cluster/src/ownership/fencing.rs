@@ -1,4 +1,7 @@
-//! What a node has of a partition that it owns: every write to it carries this.
+//! The fencing token that a partition's owner attaches to every write.
+//!
+//! The token holds the owner's *claim*, the unique value that it wrote to etcd to take the partition. Each write
+//! requires the stored claim to equal it, so etcd rejects the write once the claim has been replaced.
 
 use bytes::Bytes;
 
@@ -9,7 +12,7 @@ use crate::{
     schema::{Claim, Keys, Record, Stored},
 };
 
-/// A partition and the claim by which it is owned.
+/// A partition, and the claim under which this node owns it.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct FencingToken {
     keys: Keys,
@@ -22,17 +25,17 @@ impl FencingToken {
         Self { keys, partition, claim }
     }
 
-    /// Which partition.
+    /// Returns the owned partition.
     pub const fn partition(&self) -> Partition {
         self.partition
     }
 
-    /// By which claim.
+    /// Returns the owner's claim.
     pub const fn claim(&self) -> &Claim {
         &self.claim.record
     }
 
-    /// Where everything lies.
+    /// Returns the builder of the cluster's etcd keys.
     pub const fn keys(&self) -> &Keys {
         &self.keys
     }
@@ -41,25 +44,25 @@ impl FencingToken {
         self.keys.claim(self.partition)
     }
 
-    /// The claim as it is written.
+    /// Returns the encoded claim.
     pub(crate) fn claim_bytes(&self) -> Bytes {
         self.claim.bytes.clone()
     }
 
-    /// What a write is bound to.
+    /// Returns the compare that every write to the partition must include.
     pub(crate) fn claim_compare(&self) -> Compare {
         Compare::Equals(self.claim_key(), self.claim_bytes())
     }
 
-    /// Whether the claim that was read is this one.
+    /// Returns whether the value read from the claim's key is this token's claim. `None` means that the key is missing.
     pub(crate) fn is_same_claim(&self, found: Option<&Bytes>) -> bool {
         found == Some(&self.claim.bytes)
     }
 
-    /// The partition has another claim.
-    pub(crate) fn fenced_error(&self, found: Option<&Bytes>, landed: WriteApplied) -> MachineError {
-        // One that cannot be read is one of a newer program.
+    /// Returns the error for an owner that read `found` instead of its own claim.
+    pub(crate) fn fenced_error(&self, found: Option<&Bytes>, applied: WriteApplied) -> MachineError {
+        // A claim that cannot be decoded was written by a newer release. It fences this node all the same.
         let found = found.and_then(|bytes| Claim::decode(&self.claim_key(), bytes).ok()).map(Box::new);
-        MachineError::Lost { found, landed }
+        MachineError::Lost { found, landed: applied }
     }
 }

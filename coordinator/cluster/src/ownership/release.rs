@@ -1,4 +1,6 @@
-//! Giving a partition up: others may take it at once, not only when the lease has run out.
+//! Releases a partition by marking its *claim*, the etcd key that names its owner, as free.
+//!
+//! Another node can then take the partition at once, instead of waiting for this node's lease to expire.
 
 use bytes::Bytes;
 use ratified_protocol::LoadNonce;
@@ -11,22 +13,26 @@ use crate::{
     schema::{Claim, ClaimState, Keys, Record, Stored},
 };
 
-/// Frees a partition, if the claim is still ours. Nothing may be written to it any more by then: the last batch, with the
-/// uptime, has landed, or whether it has is not asked any more.
+/// Frees a partition, if this node's claim is still current.
+///
+/// The caller must have stopped writing to the partition. Its last batch, which records the uptime, must be durable, or
+/// the caller must have given up on that batch's outcome.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct ReleasePartition {
     token: FencingToken,
-    free: Bytes,
+    /// The encoded claim that marks the partition as free.
+    free_claim: Bytes,
 }
 
 impl ReleasePartition {
-    /// Frees this one. The nonce must have been drawn at random for it.
-    pub fn new(hold: FencingToken, nonce: LoadNonce) -> Self {
-        let free = Claim { tenure: ClaimState::Free, nonce, ..hold.claim().clone() };
-        Self { token: hold, free: free.encode() }
+    /// Creates a release of the token's partition. `nonce` must be a new random value.
+    pub fn new(token: FencingToken, nonce: LoadNonce) -> Self {
+        let free = Claim { tenure: ClaimState::Free, nonce, ..token.claim().clone() };
+        Self { token, free_claim: free.encode() }
     }
 
-    /// Frees what a node holds by a claim that it knows only from a view: see [`super::Act::Release`].
+    /// Creates a release of a claim that a view attributes to this node, but for which the node has no token. See
+    /// [`OwnershipChange::Release`](super::OwnershipChange::Release).
     pub fn from_view(keys: Keys, partition: Partition, claim: Stored<Claim>, nonce: LoadNonce) -> Self {
         Self::new(FencingToken::new(keys, partition, claim), nonce)
     }
@@ -39,13 +45,13 @@ impl Machine for ReleasePartition {
         let key = self.token.claim_key();
         Txn {
             compares: vec![self.token.claim_compare()],
-            then: vec![Op::put(key.clone(), self.free.clone())],
+            then: vec![Op::put(key.clone(), self.free_claim.clone())],
             otherwise: vec![Op::get(key)],
         }
     }
 
     fn answer(&mut self, _: TxnResponse) -> Result<Progress<()>, MachineError> {
-        // Ours no more, by whatever it was.
+        // A failed compare means that the claim was already replaced. Either way, this node is no longer the owner.
         Ok(Progress::Done(()))
     }
 }

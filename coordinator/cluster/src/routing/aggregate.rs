@@ -1,80 +1,93 @@
-//! One answer out of what several partitions, or nodes, say of the same thing.
+//! Combines the responses of several partitions or nodes to the same request into one response.
 
 use std::collections::BTreeMap;
 
 use ratified_protocol::{Oldest, OverviewAnswer, ParticipantAnswer, Point, Totals};
 
-/// What all partitions say to an act upon a participant; nothing if there is none.
+/// Merges the partitions' responses to an operator action on a participant, such as retiring it. Returns `None` if
+/// there are no responses.
 ///
-/// One that was broken off half-way is judged by the partitions that it has not reached.
-pub fn merge_participant_responses(answers: impl IntoIterator<Item = ParticipantAnswer>) -> Option<ParticipantAnswer> {
-    answers.into_iter().reduce(|mut all, one| {
-        all.retired |= one.retired;
-        all.reason = all.reason.or(one.reason);
-        if let (Some(all), Some(one)) = (&mut all.dry_run, one.dry_run) {
-            let affected = all.affected + one.affected;
-            if one.changes() && !all.changes() {
-                *all = one;
+/// A participant is a system that applies transaction decisions, and can have transactions in every partition. An
+/// interrupted action may have reached only some partitions. The preview of a dry run therefore comes from a partition
+/// that the action would still change, if there is one.
+pub fn merge_participant_responses(
+    responses: impl IntoIterator<Item = ParticipantAnswer>,
+) -> Option<ParticipantAnswer> {
+    responses.into_iter().reduce(|mut merged, response| {
+        merged.retired |= response.retired;
+        merged.reason = merged.reason.or(response.reason);
+        if let (Some(merged_preview), Some(preview)) = (&mut merged.dry_run, response.dry_run) {
+            let affected = merged_preview.affected + preview.affected;
+            if preview.changes() && !merged_preview.changes() {
+                *merged_preview = preview;
             }
-            all.affected = affected;
+            merged_preview.affected = affected;
         }
-        all
+        merged
     })
 }
 
-/// How all nodes are together; nothing if none has answered.
+/// Merges the nodes' overviews into one for the whole cluster. Returns `None` if there are no responses.
 ///
-/// Each ends its points at moments of its own: their newest ones are taken for the same, and those before.
-pub fn merge_overviews(answers: impl IntoIterator<Item = OverviewAnswer>) -> Option<OverviewAnswer> {
-    answers.into_iter().reduce(|mut all, one| {
-        all.ready &= one.ready;
-        for warning in one.warnings {
-            // Every coordinator reports the problems of the etcd that they share.
-            if !all.warnings.contains(&warning) {
-                all.warnings.push(warning);
+/// Each node samples its time series at its own moments, so the series are aligned at their newest points and not by
+/// timestamp.
+pub fn merge_overviews(responses: impl IntoIterator<Item = OverviewAnswer>) -> Option<OverviewAnswer> {
+    responses.into_iter().reduce(|mut merged, response| {
+        merged.ready &= response.ready;
+        for warning in response.warnings {
+            // All nodes share one etcd, so each of them reports the same warnings about it.
+            if !merged.warnings.contains(&warning) {
+                merged.warnings.push(warning);
             }
         }
-        all.serving_for_ms = all.serving_for_ms.max(one.serving_for_ms);
-        add_totals(&mut all.totals, one.totals);
-        add_oldest(&mut all.oldest, &one.oldest);
-        let (mut points, mut fewer) = (all.points, one.points);
-        if points.len() < fewer.len() {
-            std::mem::swap(&mut points, &mut fewer);
-        }
-        points.iter_mut().rev().zip(fewer.iter().rev()).for_each(|(point, more)| add_point(point, more));
-        all.points = points;
-        all
+        merged.serving_for_ms = merged.serving_for_ms.max(response.serving_for_ms);
+        merge_totals(&mut merged.totals, response.totals);
+        merge_oldest(&mut merged.oldest, &response.oldest);
+        merged.points = merge_series(merged.points, response.points);
+        merged
     })
 }
 
-fn add_totals(all: &mut Totals, one: Totals) {
-    fn add<K: Ord>(all: &mut BTreeMap<K, u64>, one: BTreeMap<K, u64>) {
-        one.into_iter().for_each(|(key, count)| *all.entry(key).or_default() += count);
+fn merge_totals(merged: &mut Totals, other: Totals) {
+    merged.clients += other.clients;
+    merged.tombstones += other.tombstones;
+    add_counts(&mut merged.transactions, other.transactions);
+    add_counts(&mut merged.outcomes, other.outcomes);
+    merged.pending_acks += other.pending_acks;
+    merged.queued += other.queued;
+    merged.waiting += other.waiting;
+}
+
+fn add_counts<K: Ord>(merged: &mut BTreeMap<K, u64>, other: BTreeMap<K, u64>) {
+    for (key, count) in other {
+        *merged.entry(key).or_default() += count;
     }
-    all.clients += one.clients;
-    all.tombstones += one.tombstones;
-    add(&mut all.transactions, one.transactions);
-    add(&mut all.outcomes, one.outcomes);
-    all.pending_acks += one.pending_acks;
-    all.queued += one.queued;
-    all.waiting += one.waiting;
 }
 
-fn add_oldest(all: &mut Oldest, one: &Oldest) {
-    all.open_ms = all.open_ms.max(one.open_ms);
-    all.prepared_ms = all.prepared_ms.max(one.prepared_ms);
-    all.ending_ms = all.ending_ms.max(one.ending_ms);
+fn merge_oldest(merged: &mut Oldest, other: &Oldest) {
+    merged.open_ms = merged.open_ms.max(other.open_ms);
+    merged.prepared_ms = merged.prepared_ms.max(other.prepared_ms);
+    merged.ending_ms = merged.ending_ms.max(other.ending_ms);
 }
 
-fn add_point(all: &mut Point, one: &Point) {
-    all.time = all.time.max(one.time);
-    all.begun += one.begun;
-    all.committed += one.committed;
-    all.aborted += one.aborted;
-    all.open += one.open;
-    all.prepared += one.prepared;
-    all.ending += one.ending;
-    all.oldest_prepared_ms = all.oldest_prepared_ms.max(one.oldest_prepared_ms);
+/// Sums two time series point by point, aligned at their newest points.
+fn merge_series(left: Vec<Point>, right: Vec<Point>) -> Vec<Point> {
+    let (mut longer, shorter) = if left.len() < right.len() { (right, left) } else { (left, right) };
+    for (merged, other) in longer.iter_mut().rev().zip(shorter.iter().rev()) {
+        merge_point(merged, other);
+    }
+    longer
+}
+
+fn merge_point(merged: &mut Point, other: &Point) {
+    merged.time = merged.time.max(other.time);
+    merged.begun += other.begun;
+    merged.committed += other.committed;
+    merged.aborted += other.aborted;
+    merged.open += other.open;
+    merged.prepared += other.prepared;
+    merged.ending += other.ending;
+    merged.oldest_prepared_ms = merged.oldest_prepared_ms.max(other.oldest_prepared_ms);
 }
 
 #[cfg(test)]
@@ -83,46 +96,53 @@ mod tests {
 
     use super::*;
 
-    fn tried(before: SubjectState, affected: u64) -> ParticipantAnswer {
-        let mut answer = ParticipantAnswer::new("p".parse().unwrap(), before == SubjectState::Retired, None);
+    /// Returns one partition's response to a dry run that retires a participant in the state `before`.
+    fn dry_run_response(before: SubjectState, affected: u64) -> ParticipantAnswer {
+        let mut response = ParticipantAnswer::new("p".parse().unwrap(), before == SubjectState::Retired, None);
         let preview =
             Preview::new(OperatorActionKind::Retire, before, SubjectState::Retired, affected, format!("{before:?}"));
-        answer.dry_run = Some(Box::new(preview));
-        answer
+        response.dry_run = Some(Box::new(preview));
+        response
     }
 
     #[test]
-    fn what_an_act_would_do_is_added_up_and_judged_where_it_changes_something() {
+    fn dry_run_sums_counts_and_uses_the_preview_of_a_partition_that_would_change() {
         for order in [[SubjectState::Retired, SubjectState::Active], [SubjectState::Active, SubjectState::Retired]] {
-            let told = merge_participant_responses(order.map(|before| tried(before, 3))).unwrap();
-            let preview = told.dry_run.unwrap();
+            let merged = merge_participant_responses(order.map(|before| dry_run_response(before, 3))).unwrap();
+            let preview = merged.dry_run.unwrap();
             assert_eq!((preview.changes(), preview.affected, preview.means.as_str()), (true, 6, "Active"));
         }
         assert_eq!(merge_participant_responses([]), None);
     }
 
-    fn node(begun: &[u64], open: u64, oldest: u64) -> OverviewAnswer {
-        let mut answer = OverviewAnswer::new("1".to_owned(), 10_000);
-        answer.totals.clients = 1;
-        answer.totals.transactions.insert(TxnState::Open.into(), open);
-        answer.oldest.open_ms = oldest;
-        let point = |(at, begun): (usize, &u64)| {
+    /// Returns one node's overview, with a point for each count in `begun`.
+    fn overview(begun: &[u64], open: u64, oldest: u64) -> OverviewAnswer {
+        let mut response = OverviewAnswer::new("1".to_owned(), 10_000);
+        response.totals.clients = 1;
+        response.totals.transactions.insert(TxnState::Open.into(), open);
+        response.oldest.open_ms = oldest;
+        let point = |(index, begun): (usize, &u64)| {
             let mut point = Point::default();
-            (point.time, point.begun) = (WallTime::from_unix_millis(at as u64), *begun);
+            point.time = WallTime::from_unix_millis(index as u64);
+            point.begun = *begun;
             point
         };
-        answer.points = begun.iter().enumerate().map(point).collect();
-        answer
+        response.points = begun.iter().enumerate().map(point).collect();
+        response
     }
 
     #[test]
-    fn totals_are_added_the_oldest_is_the_oldest_of_all_and_points_end_together() {
-        let mut lame = node(&[5], 2, 70);
-        (lame.ready, lame.warnings) = (false, vec!["its disk".to_owned()]);
-        let all = merge_overviews([node(&[1, 2, 3], 4, 30), lame, node(&[], 0, 0)]).unwrap();
-        assert_eq!((all.ready, all.warnings.len(), all.totals.clients, all.oldest.open_ms), (false, 1, 3, 70));
-        assert_eq!(all.totals.transactions.into_values().collect::<Vec<_>>(), [6]);
-        assert_eq!(all.points.iter().map(|point| point.begun).collect::<Vec<_>>(), [1, 2, 8]);
+    fn overviews_sum_totals_keep_the_maximum_age_and_align_the_newest_points() {
+        let mut not_ready = overview(&[5], 2, 70);
+        not_ready.ready = false;
+        not_ready.warnings = vec!["its disk".to_owned()];
+        let merged = merge_overviews([overview(&[1, 2, 3], 4, 30), not_ready, overview(&[], 0, 0)]).unwrap();
+        assert_eq!(
+            (merged.ready, merged.warnings.len(), merged.totals.clients, merged.oldest.open_ms),
+            (false, 1, 3, 70)
+        );
+        assert_eq!(merged.totals.transactions.into_values().collect::<Vec<_>>(), [6]);
+        assert_eq!(merged.points.iter().map(|point| point.begun).collect::<Vec<_>>(), [1, 2, 8]);
         assert_eq!(merge_overviews([]), None);
     }
 }

@@ -1,4 +1,10 @@
-//! The way of one request to the owner of its partition.
+//! Routes one request to the owner of its partition. The server does the I/O, and [`RequestRouter`] decides each step.
+//!
+//! 1. If this node owns the partition, it serves the request.
+//! 2. If another node owns it, this node forwards the request. A forwarded request is never forwarded again, so nodes
+//!    that disagree about the owner cannot form a loop.
+//! 3. If the partition has no owner or is still loading, the request waits until its deadline.
+//! 4. If forwarding fails and the request was certainly not applied, it is retried after the next poll of the cluster.
 
 use std::collections::BTreeMap;
 
@@ -12,115 +18,120 @@ use crate::{
     schema::NodeId,
 };
 
-/// Most nodes that a request is sent to: the owner as it was seen, and once more as it is seen after that one has said that
-/// it is not.
-const MAX_FORWARDS: u8 = 2;
+/// The number of "not the owner" responses after which a request fails. This allows one retry, with a newer view.
+const MAX_NOT_OWNER_RESPONSES: u8 = 2;
 
-/// Where a partition is served, as a node sees it.
+/// Where a partition is served, according to the local node.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum PartitionLocation {
-    /// By this node.
+    /// This node serves it.
     Here,
-    /// By this node, once it has read back what is stored.
+    /// This node will serve it, but is still loading it from the store.
     Loading,
-    /// By another node.
+    /// Another node owns it.
     There(Owner),
-    /// By nobody.
+    /// No node is known to serve it.
     Nowhere,
 }
 
-/// Another node that has a partition.
+/// The remote owner of a partition.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Owner {
-    /// Where it is reached.
+    /// The owner's URL.
     pub url: String,
-    /// The load that its claim was made for.
+    /// The load number in the owner's claim, which acts as its leader epoch.
     pub loads: u64,
 }
 
-/// What becomes of a request now.
+/// What the server must do next with a request.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum RoutingStep {
-    /// It is carried out here.
+    /// Handle the request on this node.
     Serve,
-    /// It is sent there, with what [`forwarding_target`] says.
+    /// Forward the request to this owner, together with its [`forwarding_target`].
     Forward(Owner),
-    /// It waits until the place has changed, or the cluster was looked at again.
+    /// Wait until the partition's location changes, or until the next poll of the cluster.
     Wait,
-    /// It is refused, and nothing was done.
+    /// Reject the request. It was not applied.
     Refuse(RoutingError),
 }
 
-/// What is heard of a request that was forwarded, if it is no answer for the caller.
+/// Why forwarding a request produced no response that can be returned to the caller.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum ForwardFailure {
-    /// The other node is not the owner, and has done nothing.
+    /// The other node does not own the partition, and did not apply the request.
     NotOwner,
-    /// There was no connection: nothing was sent.
+    /// The connection failed, so the request was not sent.
     Unreached,
-    /// It was sent, and no whole answer came: it may have been carried out.
+    /// The request was sent, but no complete response arrived. It may have been applied.
     Cut,
 }
 
-/// Why a request is not carried out, or nobody can tell whether it was.
+/// Why routing a request failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum RoutingError {
-    /// Nobody serves the partition yet.
+    /// The partition has no reachable owner yet. The request was not applied.
     Loading,
-    /// The request was forwarded to one that does not own the partition. The answer has to say so in a header.
+    /// This node received a forwarded request for a partition that it does not own. The response must report that in a
+    /// header, so that the forwarding node can retry.
     NotOwner,
-    /// It was sent to the owner, and may have been carried out.
+    /// The request was sent to the owner, and may have been applied.
     Unknown,
 }
 
-/// See the module.
+/// The routing state of one request.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct RequestRouter {
+    /// Whether another node forwarded the request to this one.
     was_forwarded: bool,
-    refused: u8,
-    /// The look at the cluster after which it was sent last.
-    sent_after: Option<u64>,
+    /// How many times the request was forwarded to a node that was not the owner.
+    not_owner_responses: u8,
+    /// The poll count when the request was last forwarded, or `None` if it has not been forwarded.
+    forwarded_at_poll: Option<u64>,
 }
 
 impl RequestRouter {
-    /// A request of a caller, or one that another node has forwarded.
+    /// Creates the router for a request. `was_forwarded` is whether it came from another node instead of a caller.
     pub const fn new(was_forwarded: bool) -> Self {
-        Self { was_forwarded, refused: 0, sent_after: None }
+        Self { was_forwarded, not_owner_responses: 0, forwarded_at_poll: None }
     }
 
-    /// What becomes of it, given where its partition is after so many looks at the cluster, and whether it has waited long
-    /// enough.
-    pub fn next(&mut self, place: &PartitionLocation, looks: u64, is_late: bool) -> RoutingStep {
-        match place {
+    /// Returns the next step for the request.
+    ///
+    /// `poll_count` is the number of times that this node has polled the cluster, and `location` reflects the latest
+    /// poll. `is_past_deadline` is whether the request has used up its time to wait for an owner.
+    pub fn next(&mut self, location: &PartitionLocation, poll_count: u64, is_past_deadline: bool) -> RoutingStep {
+        match location {
             PartitionLocation::Here => RoutingStep::Serve,
             PartitionLocation::There(_) | PartitionLocation::Nowhere if self.was_forwarded => {
                 RoutingStep::Refuse(RoutingError::NotOwner)
             }
-            _ if is_late => RoutingStep::Refuse(RoutingError::Loading),
-            // Who has just failed is not asked again before somebody has looked who it is by now.
-            PartitionLocation::There(owner) if self.sent_after.is_none_or(|before| looks > before) => {
-                self.sent_after = Some(looks);
+            _ if is_past_deadline => RoutingStep::Refuse(RoutingError::Loading),
+            // After a failed forward, wait for a newer poll, which may show a different owner.
+            PartitionLocation::There(owner) if self.forwarded_at_poll.is_none_or(|last| poll_count > last) => {
+                self.forwarded_at_poll = Some(poll_count);
                 RoutingStep::Forward(owner.clone())
             }
             PartitionLocation::There(_) | PartitionLocation::Loading | PartitionLocation::Nowhere => RoutingStep::Wait,
         }
     }
 
-    /// Takes what was heard of the last [`RoutingStep::Forward`]; nothing, and it goes on.
-    pub fn on_forward_failure(&mut self, heard: ForwardFailure) -> Option<RoutingError> {
-        match heard {
+    /// Handles a failure of the last [`RoutingStep::Forward`]. Returns the error for the caller, or `None` if routing
+    /// continues with [`next`](Self::next).
+    pub fn on_forward_failure(&mut self, failure: ForwardFailure) -> Option<RoutingError> {
+        match failure {
             ForwardFailure::Unreached => None,
             ForwardFailure::Cut => Some(RoutingError::Unknown),
             ForwardFailure::NotOwner => {
-                self.refused += 1;
-                (self.refused >= MAX_FORWARDS).then_some(RoutingError::Loading)
+                self.not_owner_responses += 1;
+                (self.not_owner_responses >= MAX_NOT_OWNER_RESPONSES).then_some(RoutingError::Loading)
             }
         }
     }
 }
 
 impl RoutingError {
-    /// What the caller is told: to send the same request again, in each case.
+    /// Returns the error response for the caller. In every case, the caller should retry the same request.
     pub fn problem(self) -> Problem {
         let (code, detail) = match self {
             Self::Loading => {
@@ -140,11 +151,13 @@ impl RoutingError {
 }
 
 impl View {
-    /// Where a partition is, as a node sees it that does not serve it.
-    pub fn locate(&self, partition: Partition, me: NodeId) -> PartitionLocation {
+    /// Returns the location of a partition that `local_node` is neither serving nor loading.
+    ///
+    /// If the view still names `local_node` as the owner, the result is [`PartitionLocation::Nowhere`].
+    pub fn locate(&self, partition: Partition, local_node: NodeId) -> PartitionLocation {
         let claim = self.claims.get(&partition).map(|claim| &claim.record);
         match (owner_of(self, partition), claim) {
-            (Some(holder), Some(claim)) if holder != me => {
+            (Some(owner), Some(claim)) if owner != local_node => {
                 PartitionLocation::There(Owner { url: claim.url.clone(), loads: claim.loads })
             }
             _ => PartitionLocation::Nowhere,
@@ -152,20 +165,22 @@ impl View {
     }
 }
 
-/// What a request that is forwarded says of the partition that it is for. The cluster belongs to it: there may be another
-/// one at the same URL by now.
+/// Returns the target that a forwarded request carries: the cluster id, the partition and the owner's load number.
+///
+/// The cluster id is included because a node of another cluster may have taken over the owner's URL.
 pub fn forwarding_target(cluster: Uuid, partition: Partition, owner: &Owner) -> Option<StoreId> {
     StoreId::partitioned(cluster, BTreeMap::from([(partition.number(), owner.loads)])).ok()
 }
 
-/// Which partition of this cluster a request that was forwarded is for.
+/// Returns the partition that a forwarded request is for, given its [`forwarding_target`].
 ///
 /// # Errors
-/// It is for another cluster, or for a partition that this one does not have.
-pub fn target_partition(cluster: Uuid, partitions: Partitions, named: &StoreId) -> Result<Partition, RoutingError> {
-    let mut parts = named.parts();
+/// The target names another cluster, or does not name exactly one of this cluster's partitions.
+pub fn target_partition(cluster: Uuid, partitions: Partitions, target: &StoreId) -> Result<Partition, RoutingError> {
+    // Each part is a partition number and a load number. An unpartitioned store has no partition number.
+    let mut parts = target.parts();
     match (parts.next(), parts.next()) {
-        (Some((Some(number), _)), None) if named.cluster_id() == cluster => {
+        (Some((Some(number), _)), None) if target.cluster_id() == cluster => {
             partitions.get(number).ok_or(RoutingError::NotOwner)
         }
         _ => Err(RoutingError::NotOwner),
@@ -185,21 +200,21 @@ mod tests {
     }
 
     #[test]
-    fn a_request_is_carried_out_by_the_owner_or_sent_to_it() {
+    fn request_is_served_by_the_owner_or_forwarded_to_it() {
         assert_eq!(RequestRouter::new(false).next(&PartitionLocation::Here, 1, true), RoutingStep::Serve);
         assert_eq!(RequestRouter::new(true).next(&PartitionLocation::Here, 1, true), RoutingStep::Serve);
         assert_eq!(RequestRouter::new(false).next(&there(5), 1, false), RoutingStep::Forward(owner(5)));
     }
 
     #[test]
-    fn what_was_forwarded_is_never_forwarded_again() {
-        for place in [there(5), PartitionLocation::Nowhere] {
-            assert_eq!(RequestRouter::new(true).next(&place, 1, false), RoutingStep::Refuse(RoutingError::NotOwner));
+    fn forwarded_request_is_never_forwarded_again() {
+        for location in [there(5), PartitionLocation::Nowhere] {
+            assert_eq!(RequestRouter::new(true).next(&location, 1, false), RoutingStep::Refuse(RoutingError::NotOwner));
         }
         assert_eq!(
             RequestRouter::new(true).next(&PartitionLocation::Loading, 1, false),
             RoutingStep::Wait,
-            "it is the right one, a moment too early"
+            "this node is the owner, but is still loading"
         );
         assert_eq!(
             RequestRouter::new(true).next(&PartitionLocation::Loading, 1, true),
@@ -208,53 +223,56 @@ mod tests {
     }
 
     #[test]
-    fn who_is_not_the_owner_is_followed_by_one_more() {
-        let mut way = RequestRouter::new(false);
-        assert_eq!(way.next(&there(5), 1, false), RoutingStep::Forward(owner(5)));
-        assert_eq!(way.on_forward_failure(ForwardFailure::NotOwner), None);
-        assert_eq!(way.next(&there(5), 1, false), RoutingStep::Wait, "nobody has looked who it is by now");
-        assert_eq!(way.next(&there(6), 2, false), RoutingStep::Forward(owner(6)));
-        assert_eq!(way.on_forward_failure(ForwardFailure::NotOwner), Some(RoutingError::Loading));
+    fn not_owner_response_is_retried_once_after_a_new_poll() {
+        let mut router = RequestRouter::new(false);
+        assert_eq!(router.next(&there(5), 1, false), RoutingStep::Forward(owner(5)));
+        assert_eq!(router.on_forward_failure(ForwardFailure::NotOwner), None);
+        assert_eq!(router.next(&there(5), 1, false), RoutingStep::Wait, "the cluster has not been polled again");
+        assert_eq!(router.next(&there(6), 2, false), RoutingStep::Forward(owner(6)));
+        assert_eq!(router.on_forward_failure(ForwardFailure::NotOwner), Some(RoutingError::Loading));
     }
 
     #[test]
-    fn who_cannot_be_reached_is_tried_again_until_it_is_late() {
-        let mut way = RequestRouter::new(false);
-        for looks in 1..=5 {
-            assert_eq!(way.next(&there(5), looks, false), RoutingStep::Forward(owner(5)));
-            assert_eq!(way.on_forward_failure(ForwardFailure::Unreached), None);
+    fn unreachable_owner_is_retried_until_the_deadline() {
+        let mut router = RequestRouter::new(false);
+        for poll_count in 1..=5 {
+            assert_eq!(router.next(&there(5), poll_count, false), RoutingStep::Forward(owner(5)));
+            assert_eq!(router.on_forward_failure(ForwardFailure::Unreached), None);
         }
-        assert_eq!(way.next(&there(5), 6, true), RoutingStep::Refuse(RoutingError::Loading));
+        assert_eq!(router.next(&there(5), 6, true), RoutingStep::Refuse(RoutingError::Loading));
         assert_eq!(
-            way.on_forward_failure(ForwardFailure::Cut),
+            router.on_forward_failure(ForwardFailure::Cut),
             Some(RoutingError::Unknown),
-            "it may have been carried out"
+            "the request may have been applied"
         );
     }
 
     #[test]
-    fn without_an_owner_a_request_waits_and_then_is_refused() {
-        for place in [PartitionLocation::Nowhere, PartitionLocation::Loading] {
-            assert_eq!(RequestRouter::new(false).next(&place, 1, false), RoutingStep::Wait);
-            assert_eq!(RequestRouter::new(false).next(&place, 1, true), RoutingStep::Refuse(RoutingError::Loading));
+    fn request_without_an_owner_waits_and_is_rejected_at_the_deadline() {
+        for location in [PartitionLocation::Nowhere, PartitionLocation::Loading] {
+            assert_eq!(RequestRouter::new(false).next(&location, 1, false), RoutingStep::Wait);
+            assert_eq!(RequestRouter::new(false).next(&location, 1, true), RoutingStep::Refuse(RoutingError::Loading));
         }
-        let code = |refusal: RoutingError| refusal.problem().code.known();
+        let code = |error: RoutingError| error.problem().code.known();
         assert_eq!(code(RoutingError::Loading), Some(Code::CoordinatorLoading));
         assert_eq!(code(RoutingError::NotOwner), Some(Code::CoordinatorLoading));
         assert_eq!(code(RoutingError::Unknown), Some(Code::StorageUnavailable));
     }
 
     #[test]
-    fn who_is_asked_by_a_node_of_another_cluster_or_of_other_partitions_is_not_the_owner() {
-        let (ours, four) = (Uuid::from_u128(1), Partitions::new(4).unwrap());
+    fn target_of_another_cluster_or_an_unknown_partition_is_rejected() {
+        let cluster_id = Uuid::from_u128(1);
+        let four = Partitions::new(4).unwrap();
         let three = four.get(3).unwrap();
-        let right = forwarding_target(ours, three, &owner(7)).unwrap();
-        assert_eq!(right.to_string(), "00000000-0000-0000-0000-000000000001.3:7");
-        assert_eq!(target_partition(ours, four, &right), Ok(three));
-        assert_eq!(target_partition(Uuid::from_u128(2), four, &right), Err(RoutingError::NotOwner));
-        assert_eq!(target_partition(ours, Partitions::new(3).unwrap(), &right), Err(RoutingError::NotOwner));
-        for wrong in [StoreId::new(ours, 7), StoreId::partitioned(ours, BTreeMap::from([(0, 1), (3, 7)])).unwrap()] {
-            assert_eq!(target_partition(ours, four, &wrong), Err(RoutingError::NotOwner));
+        let valid = forwarding_target(cluster_id, three, &owner(7)).unwrap();
+        assert_eq!(valid.to_string(), "00000000-0000-0000-0000-000000000001.3:7");
+        assert_eq!(target_partition(cluster_id, four, &valid), Ok(three));
+        assert_eq!(target_partition(Uuid::from_u128(2), four, &valid), Err(RoutingError::NotOwner));
+        assert_eq!(target_partition(cluster_id, Partitions::new(3).unwrap(), &valid), Err(RoutingError::NotOwner));
+        for invalid in
+            [StoreId::new(cluster_id, 7), StoreId::partitioned(cluster_id, BTreeMap::from([(0, 1), (3, 7)])).unwrap()]
+        {
+            assert_eq!(target_partition(cluster_id, four, &invalid), Err(RoutingError::NotOwner));
         }
     }
 }

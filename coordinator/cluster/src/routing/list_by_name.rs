@@ -1,4 +1,7 @@
-//! One page of a listing out of those of all partitions.
+//! Merges one page from each partition into one page of a list that is sorted by name.
+//!
+//! This covers the lists of clients, participants and transactions. Their page token is a position in the sort order,
+//! so the same token works for every partition.
 
 use std::{fmt, str::FromStr};
 
@@ -10,35 +13,36 @@ use thiserror::Error;
 const DEFAULT_PAGE_SIZE: u64 = 50;
 const MAX_PAGE_SIZE: u64 = 1000;
 
-/// How many items a page has, given what was asked for.
-pub fn page_size(asked: Option<u64>) -> usize {
-    usize::try_from(asked.unwrap_or(DEFAULT_PAGE_SIZE).clamp(1, MAX_PAGE_SIZE)).unwrap_or(1)
+/// Returns the page size to use: the requested size within its limits, or the default if none was requested.
+pub fn page_size(requested: Option<u64>) -> usize {
+    usize::try_from(requested.unwrap_or(DEFAULT_PAGE_SIZE).clamp(1, MAX_PAGE_SIZE)).unwrap_or(1)
 }
 
-/// A place in a listing: listings are in this order, and a page token is the place that the next page goes on behind.
+/// The sort key of a list item. A page token is such a position, and the next page starts after it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ListPosition {
-    /// Of a client, or of a participant.
+    /// The name of a client or participant.
     name: String,
-    /// Of listings of transactions.
+    /// The transaction id in a list of transactions, and `None` in other lists.
     txn: Option<TxnId>,
 }
 
-/// Not a page token.
+/// The `pageToken` parameter is not a valid token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[error("pageToken: must be the nextPageToken of an earlier response")]
 pub struct PageTokenError;
 
-/// An item of a listing over partitions.
+/// An item of a list that spans partitions and is sorted by name.
 pub trait Listed {
-    /// Its place.
+    /// Returns the item's position in the list.
     fn mark(&self) -> ListPosition;
 
-    /// Adds what another partition knows of the same; most things are in one partition alone.
+    /// Merges in another partition's item for the same position. Most items exist in only one partition, so the default
+    /// does nothing.
     fn join(&mut self, _other: &Self) {}
 
-    /// Leaves out what there is no room for; `room` is in bytes, and what stays is taken from it.
-    fn fit(&mut self, _room: &mut usize) {}
+    /// Drops the item's payload if it exceeds `remaining_bytes`, and otherwise subtracts its size from that budget.
+    fn fit(&mut self, _remaining_bytes: &mut usize) {}
 }
 
 impl Listed for ClientItem {
@@ -47,7 +51,7 @@ impl Listed for ClientItem {
     }
 }
 
-/// A participant may take part in transactions of every partition.
+/// A participant can have transactions in every partition, so its items are merged.
 impl Listed for ParticipantItem {
     fn mark(&self) -> ListPosition {
         ListPosition { name: self.name.to_string(), txn: None }
@@ -59,6 +63,7 @@ impl Listed for ParticipantItem {
         self.transactions += other.transactions;
         self.pending_acks += other.pending_acks;
         self.oldest_pending_ms = self.oldest_pending_ms.max(other.oldest_pending_ms);
+        // This is the time since the last poll, so the minimum is the most recent. A `None` is ignored.
         self.last_poll_ms = self.last_poll_ms.into_iter().chain(other.last_poll_ms).min();
     }
 }
@@ -68,10 +73,10 @@ impl Listed for Txn {
         ListPosition { name: self.client_name.to_string(), txn: Some(self.txn_id) }
     }
 
-    fn fit(&mut self, room: &mut usize) {
+    fn fit(&mut self, remaining_bytes: &mut usize) {
         let Some(payload) = &self.payload else { return };
-        if let Some(left) = room.checked_sub(payload.len()) {
-            *room = left;
+        if let Some(rest) = remaining_bytes.checked_sub(payload.len()) {
+            *remaining_bytes = rest;
         } else {
             self.payload = None;
             self.payload_omitted = true;
@@ -91,44 +96,62 @@ impl fmt::Display for ListPosition {
 impl FromStr for ListPosition {
     type Err = PageTokenError;
     fn from_str(token: &str) -> Result<Self, PageTokenError> {
-        let (name, txn) = token.split_once(',').map_or((token, None), |(name, txn)| (name, Some(txn)));
-        let txn = txn.map(str::parse).transpose().map_err(|_| PageTokenError)?;
-        // All names have the same form.
-        let name = name.parse().map_err(|_: IdError| PageTokenError).map(|name: ClientName| name.into())?;
-        Ok(Self { name, txn })
+        let (name, txn) = match token.split_once(',') {
+            Some((name, txn)) => (name, Some(txn.parse().map_err(|_| PageTokenError)?)),
+            None => (token, None),
+        };
+        // Participant names have the same syntax as client names, so this validates both.
+        let name: ClientName = name.parse().map_err(|_: IdError| PageTokenError)?;
+        Ok(Self { name: name.into(), txn })
     }
 }
 
-/// One page of at most `size` items out of the page of each partition; every partition must have been asked with the same
-/// size and the same token.
+/// Merges one page from each partition into a page of at most `size` items. Every partition must have received the same
+/// page size and page token.
 ///
-/// A partition has looked no further than its token: behind the least of them something may be missing, and so it is cut.
+/// A partition has scanned only as far as the token that it returned. Items after the smallest such token are left for
+/// the next page, because that partition may have items that sort before them.
 ///
 /// # Errors
-/// A partition has answered with what is no token.
+/// A partition returned a malformed token.
 pub fn merge_by_name<T: Listed>(pages: Vec<List<T>>, size: usize) -> Result<List<T>, PageTokenError> {
     let tokens = pages.iter().filter_map(|page| page.next_page_token.as_deref());
-    let seen = tokens.map(str::parse::<ListPosition>).collect::<Result<Vec<_>, _>>()?.into_iter().min();
+    let page_ends = tokens.map(str::parse::<ListPosition>).collect::<Result<Vec<_>, _>>()?;
+    // `None` if every partition has reached the end of its list.
+    let scanned_up_to = page_ends.into_iter().min();
+    // If the caller's permissions filtered any partition's page, the merged page reports that too.
     let visible = pages.iter().find_map(|page| page.visible.clone());
-    let items = pages.into_iter().flat_map(|page| page.items).map(|item| (item.mark(), item));
-    let mut items: Vec<_> = items.filter(|(mark, _)| seen.as_ref().is_none_or(|seen| mark <= seen)).collect();
-    items.sort_by(|(one, _), (other, _)| one.cmp(other));
-    items.dedup_by(|(mark, other), (kept, item)| {
-        let is_same = mark == kept;
-        if is_same {
-            item.join(other);
+
+    let mut items: Vec<_> = pages
+        .into_iter()
+        .flat_map(|page| page.items)
+        .map(|item| (item.mark(), item))
+        .filter(|(position, _)| scanned_up_to.as_ref().is_none_or(|end| position <= end))
+        .collect();
+    items.sort_by(|(left, _), (right, _)| left.cmp(right));
+    // Items at the same position are merged into the first of them.
+    items.dedup_by(|(position, item), (kept_position, kept_item)| {
+        let is_duplicate = position == kept_position;
+        if is_duplicate {
+            kept_item.join(item);
         }
-        is_same
+        is_duplicate
     });
-    let is_full = items.len() > size;
-    items.truncate(size);
-    let last = items.last().map(|(mark, _)| mark.clone()).filter(|_| is_full);
-    let mut room = MAX_RESPONSE_PAYLOAD_BYTES;
-    let fit = |(_, mut item): (ListPosition, T)| {
-        item.fit(&mut room);
-        item
-    };
-    let mut page = List::new(items.into_iter().map(fit).collect(), last.or(seen).map(|mark| mark.to_string()));
+
+    let mut resume_after = scanned_up_to;
+    if items.len() > size {
+        items.truncate(size);
+        if let Some((position, _)) = items.last() {
+            resume_after = Some(position.clone());
+        }
+    }
+
+    let mut items: Vec<T> = items.into_iter().map(|(_, item)| item).collect();
+    let mut remaining_bytes = MAX_RESPONSE_PAYLOAD_BYTES;
+    for item in &mut items {
+        item.fit(&mut remaining_bytes);
+    }
+    let mut page = List::new(items, resume_after.map(|position| position.to_string()));
     page.visible = visible;
     Ok(page)
 }
@@ -147,49 +170,52 @@ mod tests {
         List::new(names.iter().map(|name| client(name)).collect(), token.map(str::to_owned))
     }
 
+    /// Returns the client names and the next page token of the merged page.
     fn merged(pages: Vec<List<ClientItem>>, size: usize) -> (Vec<String>, Option<String>) {
         let list = merge_by_name(pages, size).unwrap();
         (list.items.iter().map(|item| item.client_name.to_string()).collect(), list.next_page_token)
     }
 
-    fn told(names: &[&str], token: Option<&str>) -> (Vec<String>, Option<String>) {
+    fn expected(names: &[&str], token: Option<&str>) -> (Vec<String>, Option<String>) {
         (names.iter().map(|name| (*name).to_owned()).collect(), token.map(str::to_owned))
     }
 
     #[test]
-    fn what_lies_behind_the_least_token_is_cut_and_asked_for_again() {
+    fn items_after_the_smallest_token_are_left_for_the_next_page() {
         let pages = vec![page(&["a", "c"], Some("d")), page(&["b", "e"], None)];
-        assert_eq!(merged(pages, 50), told(&["a", "b", "c"], Some("d")));
-        // A partition that has looked at much and found nothing.
-        assert_eq!(merged(vec![page(&[], Some("b")), page(&["b.1"], None)], 50), told(&[], Some("b")));
-        assert_eq!(merged(vec![page(&["b"], None), page(&["a"], None)], 50), told(&["a", "b"], None));
-        assert_eq!(merged(vec![], 50), told(&[], None));
+        assert_eq!(merged(pages, 50), expected(&["a", "b", "c"], Some("d")));
+        // The first partition scanned up to "b" without finding a match.
+        assert_eq!(merged(vec![page(&[], Some("b")), page(&["b.1"], None)], 50), expected(&[], Some("b")));
+        assert_eq!(merged(vec![page(&["b"], None), page(&["a"], None)], 50), expected(&["a", "b"], None));
+        assert_eq!(merged(vec![], 50), expected(&[], None));
     }
 
     #[test]
-    fn a_full_page_leads_on_from_its_last_item() {
+    fn full_page_resumes_after_its_last_item() {
         let pages = || vec![page(&["a", "c"], Some("c")), page(&["b", "d"], Some("x"))];
-        assert_eq!(merged(pages(), 2), told(&["a", "b"], Some("b")));
-        assert_eq!(merged(pages(), 3), told(&["a", "b", "c"], Some("c")));
+        assert_eq!(merged(pages(), 2), expected(&["a", "b"], Some("b")));
+        assert_eq!(merged(pages(), 3), expected(&["a", "b", "c"], Some("c")));
         assert_eq!([None, Some(0), Some(7), Some(9999)].map(page_size), [50, 1, 7, 1000]);
-        let wrong = List::<ClientItem>::new(Vec::new(), Some("a,".to_owned()));
-        assert_eq!(merge_by_name(vec![wrong], 1), Err(PageTokenError));
+        let malformed = List::<ClientItem>::new(Vec::new(), Some("a,".to_owned()));
+        assert_eq!(merge_by_name(vec![malformed], 1), Err(PageTokenError));
     }
 
     #[test]
-    fn what_is_hidden_from_the_caller_in_one_partition_is_said_of_the_whole() {
-        let mut cut = page(&["a"], None);
-        cut.visible = Some(vec!["a*".to_owned()]);
-        let merged = merge_by_name(vec![page(&["b"], None), cut], 50).unwrap();
+    fn merged_page_reports_the_permission_filter_of_any_partition() {
+        let mut filtered = page(&["a"], None);
+        filtered.visible = Some(vec!["a*".to_owned()]);
+        let merged = merge_by_name(vec![page(&["b"], None), filtered], 50).unwrap();
         assert_eq!(merged.visible, Some(vec!["a*".to_owned()]));
     }
 
     #[test]
-    fn a_participant_of_several_partitions_is_one() {
+    fn participant_in_several_partitions_is_merged_into_one_item() {
         let item = |name: &str, pending_acks, oldest_pending_ms, last_poll_ms| {
             let mut item = ParticipantItem::new(name.parse().unwrap());
-            (item.transactions, item.pending_acks) = (pending_acks + 1, pending_acks);
-            (item.oldest_pending_ms, item.last_poll_ms) = (oldest_pending_ms, last_poll_ms);
+            item.transactions = pending_acks + 1;
+            item.pending_acks = pending_acks;
+            item.oldest_pending_ms = oldest_pending_ms;
+            item.last_poll_ms = last_poll_ms;
             item
         };
         let pages = vec![
@@ -198,13 +224,16 @@ mod tests {
             List::new(vec![item("a", 0, None, Some(9))], None),
         ];
         let list = merge_by_name(pages, 50).unwrap();
-        let mut all = item("a", 5, Some(40), Some(5));
-        all.transactions = 8;
-        assert_eq!((list.items, list.next_page_token), (vec![all, item("b", 1, None, Some(7))], Some("b".to_owned())));
+        let mut combined = item("a", 5, Some(40), Some(5));
+        combined.transactions = 8;
+        assert_eq!(
+            (list.items, list.next_page_token),
+            (vec![combined, item("b", 1, None, Some(7))], Some("b".to_owned()))
+        );
     }
 
     #[test]
-    fn transactions_are_in_order_of_client_and_id_and_share_the_room_for_payloads() {
+    fn transactions_sort_by_client_and_id_and_share_the_payload_budget() {
         let id = |n: u8| format!("0190f2c4-7a61-7c3e-9d0a-0d0f6b1c2e{n:02x}");
         let txn = |name: &str, n: u8| {
             let mut txn = Txn::new(name.parse().unwrap(), id(n).parse().unwrap(), TxnState::Prepared);

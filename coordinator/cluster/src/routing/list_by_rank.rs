@@ -1,7 +1,12 @@
-//! Lists that are in another order than that of names: what is stuck, the longest first; what has happened, by its time.
+//! Merges lists that are sorted by a *rank* other than name: stuck transactions by age, events and audit items by time.
 //!
-//! Where such a list goes on is said by each partition in words of its own, and for the end of its page only. So a partition of
-//! whose page not all finds room is asked once more, for as many items as there is room for.
+//! Each partition has its own opaque page token, which marks only the end of a page that it returned. A page therefore
+//! cannot be used in part, and a merge takes these steps:
+//!
+//! 1. The server requests a full page from each partition.
+//! 2. [`allocate_page`] computes how many items each partition contributes.
+//! 3. If only part of a partition's page fits, the server repeats its request with that smaller size.
+//! 4. [`merge_by_rank`] interleaves the pages, and [`PartitionPageTokens`] combines their tokens.
 
 use std::{
     cmp::Reverse,
@@ -14,15 +19,17 @@ use ratified_protocol::{AuditItem, EventItem, Feed, List, StuckItem, WallTime};
 use super::PageTokenError;
 use crate::partition::{Partition, Partitions};
 
-/// An item that has a rank among those of other partitions; within its partition it comes when it comes.
+/// A list item with a rank, which orders it among the items of other partitions. The items of one partition keep the
+/// order in which it returned them.
 pub trait Ranked {
-    /// What is compared; the least comes first.
+    /// The sort key. The smallest comes first.
     type Rank: Ord + Copy;
 
-    /// Its rank.
+    /// Returns the item's rank.
     fn rank(&self) -> Self::Rank;
 }
 
+/// The transaction that has been stuck the longest comes first.
 impl Ranked for StuckItem {
     type Rank = Reverse<u64>;
 
@@ -47,12 +54,12 @@ impl Ranked for AuditItem {
     }
 }
 
-/// A page that tells where it ends, and nothing of the places of its items.
+/// A page that has a token for its end, but none for its individual items.
 pub trait Paged {
-    /// What it lists.
+    /// The type of the items.
     type Item: Ranked;
 
-    /// Its items.
+    /// Returns the page's items.
     fn items(&self) -> &[Self::Item];
 }
 
@@ -72,88 +79,94 @@ impl<T: Ranked> Paged for Feed<T> {
     }
 }
 
-/// What one page has room for, of those of all partitions.
+/// Each partition's share of a merged page. A partition that is in neither map is left for a later page.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PageAllocation<P> {
-    /// Pages that have room as they are.
+    /// The pages that fit completely.
     pub whole: BTreeMap<Partition, P>,
-    /// Partitions that are to be asked once more, from the same place, for so many items. One that is in neither is told the next
-    /// time.
+    /// The partitions whose page fits only in part, with the number of items that fit. The caller must request that
+    /// many items from each, with the same token as before.
     pub again: BTreeMap<Partition, usize>,
 }
 
-/// Leaves the first `size` items of all pages.
+/// Computes how many of the first `size` items, in merged order, come from each partition.
 pub fn allocate_page<P: Paged>(mut pages: BTreeMap<Partition, P>, size: usize) -> PageAllocation<P> {
     let items = pages.iter().map(|(partition, page)| (*partition, page.items())).collect();
     let mut shares: BTreeMap<_, _> = pages.keys().map(|partition| (*partition, 0)).collect();
-    for partition in order(&items).into_iter().take(size) {
+    for partition in merge_order(&items).into_iter().take(size) {
         *shares.entry(partition).or_default() += 1;
     }
+    // Keep the pages that fit completely. Any other partition with a share needs a second request.
     pages.retain(|partition, page| shares.get(partition) == Some(&page.items().len()));
     shares.retain(|partition, share| *share > 0 && !pages.contains_key(partition));
     PageAllocation { whole: pages, again: shares }
 }
 
-/// From which partition each item comes, of all in their order.
-fn order<T: Ranked>(pages: &BTreeMap<Partition, &[T]>) -> Vec<Partition> {
-    let next = |partition: Partition, at: usize| {
-        let item = pages.get(&partition)?.get(at)?;
-        Some(Reverse((item.rank(), partition, at)))
+/// Runs a k-way merge of the pages, and returns the partition of each item in merged order.
+fn merge_order<T: Ranked>(pages: &BTreeMap<Partition, &[T]>) -> Vec<Partition> {
+    let heap_entry = |partition: Partition, index: usize| {
+        let item = pages.get(&partition)?.get(index)?;
+        Some(Reverse((item.rank(), partition, index)))
     };
-    let mut heads: BinaryHeap<_> = pages.keys().filter_map(|partition| next(*partition, 0)).collect();
+    // A min-heap with the next item of each partition. Of two equal ranks, the lower partition comes first.
+    let mut heads: BinaryHeap<_> = pages.keys().filter_map(|partition| heap_entry(*partition, 0)).collect();
     let mut order = Vec::new();
-    while let Some(Reverse((_, partition, at))) = heads.pop() {
+    while let Some(Reverse((_, partition, index))) = heads.pop() {
         order.push(partition);
-        heads.extend(next(partition, at + 1));
+        if let Some(next) = heap_entry(partition, index + 1) {
+            heads.push(next);
+        }
     }
     order
 }
 
-/// All items in their order.
+/// Interleaves the partitions' items by rank, and keeps the order within each partition.
 pub fn merge_by_rank<T: Ranked>(pages: BTreeMap<Partition, Vec<T>>) -> Vec<T> {
-    let order = order(&pages.iter().map(|(partition, page)| (*partition, page.as_slice())).collect());
+    let slices = pages.iter().map(|(partition, page)| (*partition, page.as_slice())).collect();
+    let order = merge_order(&slices);
     let mut pages: BTreeMap<_, _> = pages.into_iter().map(|(partition, page)| (partition, page.into_iter())).collect();
     order.into_iter().filter_map(|partition| pages.get_mut(&partition)?.next()).collect()
 }
 
-/// Where a list goes on, in each partition that has more of it: `<partition>:<its own token>`, joined by semicolons. One
-/// without a token is asked from the beginning.
+/// The page token of a merged list. Its text form is `<partition>:<token>`, joined by semicolons.
+///
+/// It names only the partitions that have more items. A partition with an empty token is read from the beginning.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PartitionPageTokens(BTreeMap<Partition, Option<String>>);
 
 impl PartitionPageTokens {
-    /// Reads the token of an earlier answer; without one the list begins, in every partition.
+    /// Parses the token of an earlier response. With `None`, every partition starts from the beginning.
     ///
     /// # Errors
-    /// It is none.
+    /// The token is malformed, repeats a partition, or names one that the cluster does not have.
     pub fn parse(token: Option<&str>, partitions: Partitions) -> Result<Self, PageTokenError> {
         let Some(token) = token else { return Ok(Self(partitions.all().map(|partition| (partition, None)).collect())) };
-        let mut places = BTreeMap::new();
-        for piece in token.split(';') {
-            let (number, place) = piece.split_once(':').ok_or(PageTokenError)?;
+        let mut tokens = BTreeMap::new();
+        for pair in token.split(';') {
+            let (number, partition_token) = pair.split_once(':').ok_or(PageTokenError)?;
             let partition = number.parse().ok().and_then(|number| partitions.get(number)).ok_or(PageTokenError)?;
-            let place = (!place.is_empty()).then(|| place.to_owned());
-            if places.insert(partition, place).is_some() {
+            let partition_token = (!partition_token.is_empty()).then(|| partition_token.to_owned());
+            if tokens.insert(partition, partition_token).is_some() {
                 return Err(PageTokenError);
             }
         }
-        Ok(Self(places))
+        Ok(Self(tokens))
     }
 
-    /// The partitions that are asked, and from where on.
+    /// Returns each partition to query with its token, or with `None` to read it from the beginning.
     pub fn iter(&self) -> impl Iterator<Item = (Partition, Option<&str>)> {
-        self.0.iter().map(|(partition, place)| (*partition, place.as_deref()))
+        self.0.iter().map(|(partition, token)| (*partition, token.as_deref()))
     }
 
-    /// A partition goes on there; nothing, and it has no more.
-    pub fn advance(&mut self, partition: Partition, place: Option<String>) {
-        match place {
-            Some(place) => self.0.insert(partition, Some(place)),
+    /// Stores the next page token that a partition returned. `None` means that it has no more items, and removes it.
+    pub fn advance(&mut self, partition: Partition, next_token: Option<String>) {
+        match next_token {
+            Some(token) => self.0.insert(partition, Some(token)),
             None => self.0.remove(&partition),
         };
     }
 
-    /// The token of the next page, if there is one.
+    /// Returns the token for the next page, or `None` if no partition has more items.
     pub fn token(&self) -> Option<String> {
         (!self.0.is_empty()).then(|| self.to_string())
     }
@@ -161,9 +174,9 @@ impl PartitionPageTokens {
 
 impl fmt::Display for PartitionPageTokens {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (index, (partition, place)) in self.0.iter().enumerate() {
+        for (index, (partition, token)) in self.0.iter().enumerate() {
             let semicolon = if index == 0 { "" } else { ";" };
-            write!(f, "{semicolon}{partition}:{}", place.as_deref().unwrap_or_default())?;
+            write!(f, "{semicolon}{partition}:{}", token.as_deref().unwrap_or_default())?;
         }
         Ok(())
     }
@@ -173,7 +186,7 @@ impl fmt::Display for PartitionPageTokens {
 mod tests {
     use super::*;
 
-    /// A number, and whose it is.
+    /// A rank, and a letter that identifies the item's partition.
     #[derive(Debug, Clone, Copy, PartialEq)]
     struct Item(u64, char);
 
@@ -185,9 +198,10 @@ mod tests {
         }
     }
 
-    fn pages(of: &[&[u64]]) -> BTreeMap<Partition, Vec<Item>> {
+    /// Builds one page for each list of ranks. The partitions are lettered from `a`.
+    fn pages(ranks: &[&[u64]]) -> BTreeMap<Partition, Vec<Item>> {
         let page = |(numbers, name): (&&[u64], char)| numbers.iter().map(|number| Item(*number, name)).collect();
-        Partitions::MAX.all().zip(of.iter().zip('a'..).map(page)).collect()
+        Partitions::MAX.all().zip(ranks.iter().zip('a'..).map(page)).collect()
     }
 
     fn names(items: Vec<Item>) -> String {
@@ -195,45 +209,52 @@ mod tests {
     }
 
     #[test]
-    fn the_least_comes_first_and_a_partition_keeps_its_own_order() {
+    fn smallest_rank_comes_first_and_each_partition_keeps_its_order() {
         assert_eq!(names(merge_by_rank(pages(&[&[1, 4], &[2, 3], &[]]))), "abba");
-        assert_eq!(names(merge_by_rank(pages(&[&[5, 1], &[2, 6]]))), "baab", "a clock was set back");
+        assert_eq!(
+            names(merge_by_rank(pages(&[&[5, 1], &[2, 6]]))),
+            "baab",
+            "a partition keeps its order even if its clock went backwards"
+        );
         assert_eq!(names(merge_by_rank(pages(&[&[1, 1], &[1]]))), "aab");
     }
 
     #[test]
-    fn a_page_that_has_no_room_is_asked_for_again_as_far_as_it_has() {
-        let fitted = |size| {
+    fn page_that_fits_in_part_is_requested_again_with_its_share() {
+        // Returns the partitions whose pages fit completely, and the other partitions with their shares.
+        let allocate = |size| {
             let pages = pages(&[&[1, 4], &[2, 3], &[9], &[]]);
-            let fitted = allocate_page(
+            let allocation = allocate_page(
                 pages.into_iter().map(|(partition, page)| (partition, List::new(page, None))).collect(),
                 size,
             );
-            let whole: Vec<_> = fitted.whole.into_keys().map(Partition::number).collect();
+            let whole: Vec<_> = allocation.whole.into_keys().map(Partition::number).collect();
             let again: Vec<_> =
-                fitted.again.into_iter().map(|(partition, share)| (partition.number(), share)).collect();
+                allocation.again.into_iter().map(|(partition, share)| (partition.number(), share)).collect();
             (whole, again)
         };
-        assert_eq!(fitted(9), (vec![0, 1, 2, 3], vec![]));
-        assert_eq!(fitted(4), (vec![0, 1, 3], vec![]), "the last one is told the next time");
-        assert_eq!(fitted(3), (vec![1, 3], vec![(0, 1)]));
-        assert_eq!(fitted(1), (vec![3], vec![(0, 1)]));
+        assert_eq!(allocate(9), (vec![0, 1, 2, 3], vec![]));
+        assert_eq!(allocate(4), (vec![0, 1, 3], vec![]), "partition 2 is left for the next page");
+        assert_eq!(allocate(3), (vec![1, 3], vec![(0, 1)]));
+        assert_eq!(allocate(1), (vec![3], vec![(0, 1)]));
     }
 
     #[test]
-    fn a_token_names_the_partitions_that_have_more() {
+    fn token_names_only_the_partitions_with_more_items() {
         let four = Partitions::new(4).unwrap();
-        let mut places = PartitionPageTokens::parse(None, four).unwrap();
-        assert_eq!(places.iter().count(), 4);
-        places.advance(four.get(0).unwrap(), Some("17,a.0,x".to_owned()));
-        places.advance(four.get(2).unwrap(), None);
-        let token = places.token().unwrap();
+        let mut tokens = PartitionPageTokens::parse(None, four).unwrap();
+        assert_eq!(tokens.iter().count(), 4);
+        tokens.advance(four.get(0).unwrap(), Some("17,a.0,x".to_owned()));
+        tokens.advance(four.get(2).unwrap(), None);
+        let token = tokens.token().unwrap();
         assert_eq!(token, "0:17,a.0,x;1:;3:");
-        assert_eq!(PartitionPageTokens::parse(Some(&token), four), Ok(places.clone()));
-        four.all().for_each(|partition| places.advance(partition, None));
-        assert_eq!(places.token(), None);
-        for wrong in ["", "0", "17,a.0,x", "4:", "0:;0:", "x:", "0:;"] {
-            assert_eq!(PartitionPageTokens::parse(Some(wrong), four), Err(PageTokenError), "{wrong}");
+        assert_eq!(PartitionPageTokens::parse(Some(&token), four), Ok(tokens.clone()));
+        for partition in four.all() {
+            tokens.advance(partition, None);
+        }
+        assert_eq!(tokens.token(), None);
+        for invalid in ["", "0", "17,a.0,x", "4:", "0:;0:", "x:", "0:;"] {
+            assert_eq!(PartitionPageTokens::parse(Some(invalid), four), Err(PageTokenError), "{invalid}");
         }
     }
 }

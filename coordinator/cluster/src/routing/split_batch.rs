@@ -1,4 +1,4 @@
-//! A batch over many clients: each owner gets what is for its partitions.
+//! Splits a batch request with operations on many clients by partition, and reassembles the partitions' responses.
 
 use std::collections::BTreeMap;
 
@@ -7,54 +7,60 @@ use ratified_protocol::{BatchResult, ManyAnswer, Problem};
 use super::RoutingError;
 use crate::partition::Partition;
 
-/// Which operations of a batch go to which partition.
+/// The assignment of a batch's operations to partitions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SplitBatch {
-    places: BTreeMap<Partition, Vec<usize>>,
-    count: usize,
+    /// For each partition, the indexes of its operations in the batch.
+    indexes: BTreeMap<Partition, Vec<usize>>,
+    operation_count: usize,
 }
 
 impl SplitBatch {
-    /// Cuts a batch by the partition of each of its operations; one that has none is answered by who has found that out.
+    /// Splits a batch, given the partition of each operation in order.
+    ///
+    /// `None` marks an operation without a partition, such as a malformed one. The caller must pass its result to
+    /// [`join`](Self::join).
     pub fn new(partitions: impl IntoIterator<Item = Option<Partition>>) -> Self {
-        let mut parts = Self { places: BTreeMap::new(), count: 0 };
+        let mut split = Self { indexes: BTreeMap::new(), operation_count: 0 };
         for partition in partitions {
             if let Some(partition) = partition {
-                parts.places.entry(partition).or_default().push(parts.count);
+                split.indexes.entry(partition).or_default().push(split.operation_count);
             }
-            parts.count += 1;
+            split.operation_count += 1;
         }
-        parts
+        split
     }
 
-    /// The places of the operations that each partition gets.
+    /// Returns each partition with the indexes of its operations.
     pub fn iter(&self) -> impl Iterator<Item = (Partition, &[usize])> {
-        self.places.iter().map(|(partition, places)| (*partition, places.as_slice()))
+        self.indexes.iter().map(|(partition, indexes)| (*partition, indexes.as_slice()))
     }
 
-    /// Puts the answers together again, in the order of the operations. `known` are those that no partition was asked for.
+    /// Reassembles the partitions' responses in the order of the original operations.
     ///
-    /// A part that was not answered fails alone: its operations may have been carried out unless the refusal says otherwise.
+    /// `local_results` has the results of the operations that were sent to no partition, by index. If a partition
+    /// fails, only its own operations fail. They may have been applied, unless the error rules that out.
     pub fn join(
         &self,
-        known: BTreeMap<usize, BatchResult>,
-        mut answers: BTreeMap<Partition, Result<ManyAnswer, Problem>>,
+        local_results: BTreeMap<usize, BatchResult>,
+        mut responses: BTreeMap<Partition, Result<ManyAnswer, Problem>>,
     ) -> ManyAnswer {
-        let unknown = || BatchResult::rejected(RoutingError::Unknown.problem());
-        let mut results = known;
-        for (partition, places) in &self.places {
-            match answers.remove(partition) {
-                Some(Ok(answer)) if answer.results.len() == places.len() => {
-                    results.extend(places.iter().copied().zip(answer.results));
+        let outcome_unknown = || BatchResult::rejected(RoutingError::Unknown.problem());
+        let mut results = local_results;
+        for (partition, indexes) in &self.indexes {
+            match responses.remove(partition) {
+                Some(Ok(response)) if response.results.len() == indexes.len() => {
+                    results.extend(indexes.iter().copied().zip(response.results));
                 }
                 Some(Err(problem)) => {
-                    results.extend(places.iter().map(|place| (*place, BatchResult::rejected(problem.clone()))));
+                    results.extend(indexes.iter().map(|index| (*index, BatchResult::rejected(problem.clone()))));
                 }
-                // What answers so has not understood the question.
-                Some(Ok(_)) | None => results.extend(places.iter().map(|place| (*place, unknown()))),
+                // The response is missing, or has the wrong number of results and cannot be matched to the operations.
+                Some(Ok(_)) | None => results.extend(indexes.iter().map(|index| (*index, outcome_unknown()))),
             }
         }
-        ManyAnswer::new((0..self.count).map(|place| results.remove(&place).unwrap_or_else(unknown)).collect())
+        let in_order = (0..self.operation_count).map(|index| results.remove(&index).unwrap_or_else(outcome_unknown));
+        ManyAnswer::new(in_order.collect())
     }
 }
 
@@ -65,31 +71,32 @@ mod tests {
     use super::*;
     use crate::partition::Partitions;
 
-    fn done(name: &str) -> BatchResult {
+    fn committed(name: &str) -> BatchResult {
         let id = "0190f2c4-7a61-7c3e-9d0a-0d0f6b1c2e3f".parse().unwrap();
         BatchResult::succeeded(200, Txn::new(name.parse().unwrap(), id, TxnState::Committed))
     }
 
     #[test]
-    fn each_part_succeeds_or_fails_alone_and_results_keep_their_places() {
+    fn partitions_fail_independently_and_results_keep_their_order() {
         let [zero, one, two, three] = [0, 1, 2, 3].map(|number| Partitions::MAX.get(number).unwrap());
-        let parts = SplitBatch::new([Some(one), None, Some(zero), Some(one), Some(two), Some(three)]);
-        let asked: Vec<_> = parts.iter().map(|(partition, places)| (partition.number(), places.to_vec())).collect();
-        assert_eq!(asked, [(0, vec![2]), (1, vec![0, 3]), (2, vec![4]), (3, vec![5])]);
+        let split = SplitBatch::new([Some(one), None, Some(zero), Some(one), Some(two), Some(three)]);
+        let assigned: Vec<_> =
+            split.iter().map(|(partition, indexes)| (partition.number(), indexes.to_vec())).collect();
+        assert_eq!(assigned, [(0, vec![2]), (1, vec![0, 3]), (2, vec![4]), (3, vec![5])]);
         let malformed = BatchResult::rejected(Problem::new(Code::InvalidArgument, "op: missing"));
-        let answers = BTreeMap::from([
-            (one, Ok(ManyAnswer::new(vec![done("a"), done("d")]))),
+        let responses = BTreeMap::from([
+            (one, Ok(ManyAnswer::new(vec![committed("a"), committed("d")]))),
             (zero, Err(RoutingError::Loading.problem())),
             (two, Ok(ManyAnswer::new(Vec::new()))),
         ]);
-        let joined = parts.join(BTreeMap::from([(1, malformed)]), answers);
-        let told = |result: &BatchResult| match (&result.txn, &result.problem) {
+        let joined = split.join(BTreeMap::from([(1, malformed)]), responses);
+        let describe = |result: &BatchResult| match (&result.txn, &result.problem) {
             (Some(txn), None) => txn.client_name.to_string(),
             (None, Some(problem)) => format!("{} {}", result.status, problem.code),
             _ => String::new(),
         };
-        let told: Vec<_> = joined.results.iter().map(told).collect();
+        let results: Vec<_> = joined.results.iter().map(describe).collect();
         let unknown = "503 STORAGE_UNAVAILABLE";
-        assert_eq!(told, ["a", "400 INVALID_ARGUMENT", "503 COORDINATOR_LOADING", "d", unknown, unknown]);
+        assert_eq!(results, ["a", "400 INVALID_ARGUMENT", "503 COORDINATOR_LOADING", "d", unknown, unknown]);
     }
 }

@@ -1,5 +1,8 @@
-//! Cells: records of one client that share a key of the map. A client's record and its outcomes change together and are
-//! small, and a key of etcd costs about as much as its value.
+//! Packs several records of one client into one etcd value, called a *cell*.
+//!
+//! Log compaction writes the latest value of each record to a partition's *map*, normally under one etcd key each. A
+//! client's own record and its transaction outcomes are small and change together, and an etcd key costs about as much
+//! as such a value. These records therefore share a key.
 
 use std::{
     collections::BTreeMap,
@@ -10,29 +13,31 @@ use bytes::Bytes;
 
 use super::codec::{CorruptRecord, RawBytes, VERSION, decode_next, encode_into, strip_version};
 
-/// Where a record belongs.
+/// The client that a record belongs to, if any, and how the record is stored in the map.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Placement<'k> {
-    /// To the partition, under its own key.
+    /// The record belongs to no client, and has its own key.
     Partition,
-    /// To the client with this name, under its own key.
+    /// The record belongs to the named client, and has its own key.
     Client(&'k [u8]),
-    /// To the client with this name, in its cell.
+    /// The record belongs to the named client, and is stored in that client's [`Cell`].
     Cell(&'k [u8]),
 }
 
-/// Says of the key of a record where it belongs. Whoever makes the keys gives it; the first byte of none may be 0.
+/// A function from a record's key to its [`Placement`]. The server supplies it, because the server defines the keys.
+///
+/// No record key may start with a zero byte, which marks the key of a cell.
 #[derive(Debug, Clone, Copy)]
 pub struct Layout(pub fn(&[u8]) -> Placement<'_>);
 
 impl Layout {
-    /// Where the record with this key belongs.
+    /// Returns the placement of the record with this key.
     pub fn placement(self, key: &[u8]) -> Placement<'_> {
         (self.0)(key)
     }
 }
 
-// A program has one.
+// A program has only one layout, so all layouts compare equal.
 impl PartialEq for Layout {
     fn eq(&self, _: &Self) -> bool {
         true
@@ -45,59 +50,62 @@ impl Hash for Layout {
     fn hash<H: Hasher>(&self, _: &mut H) {}
 }
 
-/// Begins the key of a cell; its client's name follows.
-const TAG: u8 = 0;
+/// The first byte of a cell's key. The client's name follows it.
+const CELL_TAG: u8 = 0;
 
-/// The records of a client that share a key of the map, by their own keys.
+/// The records of one client that are stored in a single etcd value, indexed by record key.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct Cell(pub BTreeMap<Bytes, Bytes>);
 
-/// The key of the map in which a record lies.
+/// Returns the map key under which a record is stored: the key of its client's cell, or else its own key.
 pub fn map_key(layout: Layout, record: &Bytes) -> Bytes {
     match layout.placement(record) {
-        Placement::Cell(client) => [&[TAG], client].concat().into(),
+        Placement::Cell(client) => [&[CELL_TAG], client].concat().into(),
         Placement::Partition | Placement::Client(_) => record.clone(),
     }
 }
 
 impl Cell {
-    /// Whether this key of the map is one of a cell.
+    /// Returns whether this map key holds a cell.
     pub fn is_cell_key(key: &[u8]) -> bool {
-        key.first() == Some(&TAG)
+        key.first() == Some(&CELL_TAG)
     }
 
-    /// Each record as how much of its key it shares with the one before, the rest of its key, and its value.
+    /// Encodes the cell with prefix compression. Each record is written as the length of the prefix that its key shares
+    /// with the previous key, the rest of its key, and its value.
     pub fn encode(&self) -> Bytes {
         let mut bytes = vec![VERSION];
-        let mut before: &[u8] = &[];
+        let mut previous_key: &[u8] = &[];
         for (key, value) in &self.0 {
-            let shared = key.iter().zip(before).take_while(|(a, b)| a == b).count().min(usize::from(u8::MAX));
-            let rest = key.get(shared..).unwrap_or_default();
-            encode_into(&mut bytes, &(u8::try_from(shared).unwrap_or_default(), RawBytes(rest), RawBytes(value)));
-            before = key;
+            let common_len = key.iter().zip(previous_key).take_while(|(a, b)| a == b).count();
+            // The length is stored in one byte.
+            let prefix_len = common_len.min(usize::from(u8::MAX));
+            let suffix = key.get(prefix_len..).unwrap_or_default();
+            encode_into(&mut bytes, &(u8::try_from(prefix_len).unwrap_or_default(), RawBytes(suffix), RawBytes(value)));
+            previous_key = key;
         }
         bytes.into()
     }
 
-    /// Reads a cell back.
+    /// Decodes a cell. `cell_key` is only used in error messages.
     ///
     /// # Errors
-    /// An unknown version, or bytes that are not what was written.
-    pub fn decode(at: &[u8], bytes: &Bytes) -> Result<Self, CorruptRecord> {
-        let mut rest = strip_version(at, bytes)?;
+    /// The version is unknown, or the bytes are corrupt.
+    pub fn decode(cell_key: &[u8], bytes: &Bytes) -> Result<Self, CorruptRecord> {
+        let mut rest = strip_version(cell_key, bytes)?;
         let mut records = BTreeMap::new();
-        let mut before = Bytes::new();
+        let mut previous_key = Bytes::new();
         while !rest.is_empty() {
-            let (shared, suffix, value): (u8, &[u8], &[u8]) = decode_next(at, &mut rest)?;
-            let Some(shared) = before.get(..usize::from(shared)) else {
-                return Err(CorruptRecord::at_key(at, "a key's shared prefix is longer than the previous key"));
+            let (prefix_len, suffix, value): (u8, &[u8], &[u8]) = decode_next(cell_key, &mut rest)?;
+            let Some(prefix) = previous_key.get(..usize::from(prefix_len)) else {
+                return Err(CorruptRecord::at_key(cell_key, "a key's shared prefix is longer than the previous key"));
             };
-            let key = Bytes::from([shared, suffix].concat());
-            if !records.is_empty() && key <= before {
-                return Err(CorruptRecord::at_key(at, "the keys of the cell are not in order"));
+            let key = Bytes::from([prefix, suffix].concat());
+            if !records.is_empty() && key <= previous_key {
+                return Err(CorruptRecord::at_key(cell_key, "the keys of the cell are not in order"));
             }
             records.insert(key.clone(), bytes.slice_ref(value));
-            before = key;
+            previous_key = key;
         }
         Ok(Self(records))
     }

@@ -1,4 +1,4 @@
-//! Who owns a partition.
+//! The value of `claims/<partition>`, which names the owner of a partition and fences all earlier owners.
 
 use std::fmt;
 
@@ -8,30 +8,32 @@ use uuid::Uuid;
 
 use super::{NodeId, codec::PostcardRecord};
 
-/// Who owns a partition. Whatever is written to the partition compares it, byte by byte; no two are equal, so that
-/// nothing of an earlier owner, or of the same node's earlier claim, can land.
+/// The record of a partition's owner.
+///
+/// Every write to the partition compares the stored claim byte for byte, and no two claims are equal. etcd therefore
+/// rejects a write under an earlier claim, even if the same node made both claims.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Claim {
-    /// The number of the load that it was made for. Grows with each claim, and is greater than the revision that the
-    /// claim was decided at: it does not begin anew in an etcd that was restored.
+    /// The load number, which grows with each claim like a leader epoch in Kafka. It is at least the etcd revision at
+    /// which the node decided to claim, so the numbering does not start over in a restored etcd.
     pub loads: u64,
-    /// Whose it is, or was.
+    /// The owner, or the last owner if the partition was released.
     pub node: NodeId,
-    /// Where that node is reached.
+    /// The URL of that node.
     pub url: String,
-    /// Whether it still is.
+    /// Whether the node still holds the partition or has released it.
     pub tenure: ClaimState,
-    /// Drawn at random for it.
+    /// A random value that makes this claim unique.
     #[serde(with = "nonce")]
     pub nonce: LoadNonce,
 }
 
-/// Whether a partition is owned.
+/// Whether a claim is held or released.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum ClaimState {
-    /// By the node of the claim.
+    /// The claim's node owns the partition for as long as it is a member of the cluster.
     Held,
-    /// Its owner has given it up.
+    /// The partition was released, and any member may claim it.
     Free,
 }
 
@@ -46,7 +48,7 @@ impl fmt::Display for Claim {
     }
 }
 
-/// A nonce as sixteen bytes; on the wire it is text.
+/// Stores a nonce as 16 bytes. Its own serde form is text, for the HTTP API.
 mod nonce {
     use super::{Deserialize, LoadNonce, Serialize, Serializer, Uuid, de};
 

@@ -1,5 +1,7 @@
-//! What lies in etcd: each value is a version byte and the record. A record is written in the lowest version that can hold
-//! it, every version is read, and what is unknown is refused, never skipped.
+//! The encoding that all values in etcd share: a version byte, followed by the data in postcard format.
+//!
+//! A writer uses the lowest version that can represent the value. A reader accepts every known version, and rejects
+//! unknown data instead of skipping it.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize, Serializer, de::DeserializeOwned};
@@ -7,13 +9,15 @@ use thiserror::Error;
 
 pub(super) const VERSION: u8 = 1;
 
-/// What is in etcd cannot be what a node wrote. The caller must not serve it: a backup has to be restored.
+/// Data in etcd is corrupt or has an unknown format.
+///
+/// The caller must not serve it. Corrupt data has to be restored from a backup.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error("damaged or unknown data at {place}: {problem}")]
 pub struct CorruptRecord {
-    /// The key.
+    /// The etcd key, with non-ASCII bytes escaped.
     pub place: String,
-    /// What is wrong there.
+    /// A description of the defect.
     pub problem: String,
 }
 
@@ -23,27 +27,27 @@ impl CorruptRecord {
     }
 }
 
-/// A record as it was read, with its bytes: they are what it is compared by.
+/// A decoded value together with its stored bytes, which a later transaction needs for its compare.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Stored<T> {
-    /// What it says.
+    /// The decoded value.
     pub record: T,
-    /// How it is written.
+    /// The bytes in etcd.
     pub bytes: Bytes,
 }
 
-/// A record that is written with its version and read back.
+/// A value that is stored in etcd with a version byte.
 pub trait Record: Sized {
-    /// The record as bytes; the same record is the same bytes.
+    /// Encodes the value. Equal values have equal bytes, which compares rely on.
     fn encode(&self) -> Bytes;
 
-    /// Reads it back; `key` is where it lies, for the error.
+    /// Decodes a value. `key` is only used in error messages.
     ///
     /// # Errors
-    /// An unknown version, or bytes that are not what was written.
+    /// The version is unknown, or the bytes are corrupt.
     fn decode(key: &[u8], bytes: &[u8]) -> Result<Self, CorruptRecord>;
 
-    /// Reads it back, and keeps its bytes.
+    /// Decodes a value, and keeps its bytes for a later compare.
     ///
     /// # Errors
     /// See [`Record::decode`].
@@ -52,7 +56,7 @@ pub trait Record: Sized {
     }
 }
 
-/// Records in postcard form.
+/// Marks a type whose [`Record`] encoding is its serde form in postcard.
 pub(super) trait PostcardRecord: Serialize + DeserializeOwned {}
 
 impl<T: PostcardRecord> Record for T {
@@ -73,6 +77,7 @@ impl<T: PostcardRecord> Record for T {
     }
 }
 
+/// Checks the version byte, and returns the bytes after it.
 pub(super) fn strip_version<'a>(key: &[u8], bytes: &'a [u8]) -> Result<&'a [u8], CorruptRecord> {
     match bytes.split_first() {
         Some((&VERSION, rest)) => Ok(rest),
@@ -83,21 +88,22 @@ pub(super) fn strip_version<'a>(key: &[u8], bytes: &'a [u8]) -> Result<&'a [u8],
     }
 }
 
-/// Appends something in postcard form.
-pub(super) fn encode_into<T: Serialize + ?Sized>(bytes: &mut Vec<u8>, what: &T) {
-    let before = std::mem::take(bytes);
-    // Neither numbers nor texts nor lists of them can fail to be written to memory.
-    *bytes = postcard::to_extend(what, before).unwrap_or_default();
+/// Appends `value` to `bytes` in postcard format.
+pub(super) fn encode_into<T: Serialize + ?Sized>(bytes: &mut Vec<u8>, value: &T) {
+    let buffer = std::mem::take(bytes);
+    // Serializing numbers, strings and lists of them into memory cannot fail.
+    *bytes = postcard::to_extend(value, buffer).unwrap_or_default();
 }
 
-/// Takes something in postcard form off the front.
+/// Decodes one postcard value from the front of `rest`, and advances `rest` past it.
 pub(super) fn decode_next<'a, T: Deserialize<'a>>(key: &[u8], rest: &mut &'a [u8]) -> Result<T, CorruptRecord> {
-    let (what, behind) = postcard::take_from_bytes(rest).map_err(|e| CorruptRecord::at_key(key, e.to_string()))?;
-    *rest = behind;
-    Ok(what)
+    let (value, remaining) =
+        postcard::take_from_bytes(rest).map_err(|error| CorruptRecord::at_key(key, error.to_string()))?;
+    *rest = remaining;
+    Ok(value)
 }
 
-/// Bytes that are written as a whole, not one after the other.
+/// Serializes a byte slice with a single copy. serde's default would write it element by element.
 pub(super) struct RawBytes<'a>(pub(super) &'a [u8]);
 
 impl Serialize for RawBytes<'_> {

@@ -1,16 +1,18 @@
-//! How far a partition was folded.
+//! The value of `fold/<partition>`, which records the progress of the partition's [log compaction](crate::compaction).
 
 use serde::{Deserialize, Serialize};
 
 use super::{Seq, codec::PostcardRecord};
 
-/// Every write of a fold compares it and counts it up: a late one of an earlier step cannot set a record back whose log
-/// is gone.
+/// The progress of a partition's log compaction.
+///
+/// Every compaction write compares this value and increments its counter. Otherwise a delayed write could revert a
+/// record to an old value, after the log entries with the newer value were deleted.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct CompactionState {
-    /// Writes of folds that were carried out.
+    /// The number of compaction writes that etcd has applied.
     pub done: u64,
-    /// Where the log begins: what came before is in the map.
+    /// The first position of the log. The changes of all earlier entries are in the compacted records.
     pub log_from: Seq,
 }
 

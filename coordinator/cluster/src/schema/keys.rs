@@ -1,4 +1,6 @@
-//! Where everything lies in etcd.
+//! Builds and parses the etcd keys of a cluster. The [parent module](super) lists the keys and their values.
+//!
+//! Numbers in keys are padded with zeros, so that etcd's byte order is also their numeric order.
 
 use std::{fmt, str::FromStr};
 
@@ -9,39 +11,39 @@ use uuid::Uuid;
 
 use crate::{etcd::KeyRange, partition::Partition};
 
-/// Longest prefix, in characters.
+/// The maximum length of `etcd_prefix`, in characters.
 pub const MAX_PREFIX_CHARS: usize = 200;
 
-/// Not a prefix; the caller must name another.
+/// The configured `etcd_prefix` is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error(
     "etcd_prefix: {0:?} must be 1..={MAX_PREFIX_CHARS} characters of A-Z a-z 0-9 . _ - and single slashes between them"
 )]
 pub struct PrefixError(String);
 
-/// A process that serves, from its start to its end: its successor has another id.
+/// The id of one coordinator process. A restarted coordinator gets a new id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct NodeId(Uuid);
 
-/// The place of an entry in the log of a partition, from 0 and without gaps.
+/// The position of an entry in a partition's log, like an offset in Kafka. Positions start at 0 and have no gaps.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Seq(pub u64);
 
-/// The keys of one cluster: all that begin with its prefix and a slash.
+/// Builds the etcd keys of one cluster. All of them start with the cluster's prefix and a slash.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Keys {
     prefix: String,
 }
 
 impl NodeId {
-    /// An id from a UUID that the caller must have drawn at random for this process.
+    /// Wraps a UUID, which the caller must have generated randomly for this process.
     pub const fn new(uuid: Uuid) -> Self {
         Self(uuid)
     }
 
-    /// The id as bytes.
+    /// Returns the id as bytes.
     pub const fn as_bytes(&self) -> &[u8; 16] {
         self.0.as_bytes()
     }
@@ -54,16 +56,16 @@ impl fmt::Display for NodeId {
 }
 
 impl Seq {
-    /// The one behind it.
+    /// Returns the next position.
     #[must_use]
     pub const fn next(self) -> Self {
         Self(self.0.saturating_add(1))
     }
 
-    /// The one before it; the first one has none.
+    /// Returns the previous position, or `None` for position 0.
     pub const fn before(self) -> Option<Self> {
         match self.0.checked_sub(1) {
-            Some(before) => Some(Self(before)),
+            Some(previous) => Some(Self(previous)),
             None => None,
         }
     }
@@ -78,9 +80,9 @@ impl fmt::Display for Seq {
 impl FromStr for Keys {
     type Err = PrefixError;
     fn from_str(prefix: &str) -> Result<Self, PrefixError> {
-        let legal =
-            |part: &str| !part.is_empty() && part.bytes().all(|b| b.is_ascii_alphanumeric() || b"._-".contains(&b));
-        if prefix.len() <= MAX_PREFIX_CHARS && prefix.split('/').all(legal) {
+        let is_valid_byte = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
+        let is_valid_segment = |segment: &str| !segment.is_empty() && segment.bytes().all(is_valid_byte);
+        if prefix.len() <= MAX_PREFIX_CHARS && prefix.split('/').all(is_valid_segment) {
             Ok(Self { prefix: prefix.to_owned() })
         } else {
             Err(PrefixError(prefix.chars().take(MAX_PREFIX_CHARS).collect()))
@@ -95,7 +97,7 @@ impl Default for Keys {
 }
 
 impl Keys {
-    /// What all of them begin with, without the slash.
+    /// Returns the prefix, without a trailing slash.
     pub fn prefix(&self) -> &str {
         &self.prefix
     }
@@ -104,100 +106,101 @@ impl Keys {
         format!("{}/{rest}", self.prefix).into()
     }
 
-    /// All keys that begin so; `rest` ends with a slash.
-    fn below(&self, rest: fmt::Arguments<'_>) -> KeyRange {
+    /// Returns the range of all keys that start with `<prefix>/<rest>/`.
+    fn range_under(&self, rest: fmt::Arguments<'_>) -> KeyRange {
         let from = format!("{}/{rest}/", self.prefix);
-        // What follows the slash is the zero digit.
+        // '0' follows '/' in ASCII, so this is the exclusive end of the range.
         let to = format!("{}/{rest}0", self.prefix);
         KeyRange { from: from.into(), to: Some(to.into()) }
     }
 
-    /// Everything that a cluster has.
+    /// Returns the range of all of the cluster's keys.
     pub fn all(&self) -> KeyRange {
         KeyRange { from: format!("{}/", self.prefix).into(), to: Some(format!("{}0", self.prefix).into()) }
     }
 
-    /// What the cluster is.
+    /// Returns the key of the cluster's [`Meta`](super::Meta).
     pub fn meta(&self) -> Bytes {
         self.key(format_args!("meta"))
     }
 
-    /// The nodes that live.
+    /// Returns the range of the keys of all live nodes.
     pub fn members(&self) -> KeyRange {
-        self.below(format_args!("members"))
+        self.range_under(format_args!("members"))
     }
 
-    /// One of them; bound to its lease.
+    /// Returns the key of a node's [`Member`](super::Member), which is attached to the node's lease.
     pub fn member(&self, node: NodeId) -> Bytes {
         self.key(format_args!("members/{node}"))
     }
 
-    /// Who owns which partition.
+    /// Returns the range of the claims of all partitions.
     pub fn claims(&self) -> KeyRange {
-        self.below(format_args!("claims"))
+        self.range_under(format_args!("claims"))
     }
 
-    /// Who owns this one.
+    /// Returns the key of a partition's [`Claim`](super::Claim), which names its owner.
     pub fn claim(&self, partition: Partition) -> Bytes {
         self.key(format_args!("claims/{:02}", partition.number()))
     }
 
-    /// The log of a partition.
+    /// Returns the range of a partition's log entries.
     pub fn log(&self, partition: Partition) -> KeyRange {
-        self.below(format_args!("log/{:02}", partition.number()))
+        self.range_under(format_args!("log/{:02}", partition.number()))
     }
 
-    /// An entry of it.
+    /// Returns the key of one log entry.
     pub fn entry(&self, partition: Partition, seq: Seq) -> Bytes {
         self.key(format_args!("log/{:02}/{:020}", partition.number(), seq.0))
     }
 
-    /// What was folded out of the log of a partition.
+    /// Returns the range of a partition's *map*: the records that compaction has copied out of its log.
     pub fn map(&self, partition: Partition) -> KeyRange {
-        self.below(format_args!("map/{:02}", partition.number()))
+        self.range_under(format_args!("map/{:02}", partition.number()))
     }
 
-    /// A record, or a cell, of it.
+    /// Returns the etcd key of a record or [`Cell`](super::Cell) in a partition's map.
     pub fn record(&self, partition: Partition, record: &[u8]) -> Bytes {
         [format!("{}/map/{:02}/", self.prefix, partition.number()).as_bytes(), record].concat().into()
     }
 
-    /// What the partitions hold, of all of them: logs, records, and how often they were folded.
+    /// Returns the ranges that hold the logs, maps and compaction states of all partitions.
     pub(crate) fn data_ranges(&self) -> [KeyRange; 3] {
-        ["log", "map", "fold"].map(|what| self.below(format_args!("{what}")))
+        ["log", "map", "fold"].map(|name| self.range_under(format_args!("{name}")))
     }
 
-    /// How often a partition was folded.
+    /// Returns the key of a partition's [`CompactionState`](super::CompactionState).
     pub fn compaction_state(&self, partition: Partition) -> Bytes {
         self.key(format_args!("fold/{:02}", partition.number()))
     }
 
-    /// Whose key it is, of those of the members.
+    /// Returns the node id in a member's key, or `None` for any other key.
     pub(crate) fn parse_member(&self, key: &[u8]) -> Option<NodeId> {
-        let name = str::from_utf8(behind(key, &self.members())?).ok()?;
-        // One member has one spelling.
+        let name = str::from_utf8(strip_range_prefix(key, &self.members())?).ok()?;
+        // Only the canonical spelling is accepted, so that one node cannot have two keys.
         Uuid::try_parse(name).ok().map(NodeId).filter(|node| node.to_string() == name)
     }
 
-    /// Of which partition a claim is.
+    /// Returns the partition number in a claim's key, or `None` for any other key.
     pub(crate) fn parse_claim(&self, key: &[u8]) -> Option<u16> {
-        let number = str::from_utf8(behind(key, &self.claims())?).ok()?;
+        let number = str::from_utf8(strip_range_prefix(key, &self.claims())?).ok()?;
         number.parse().ok().filter(|parsed| format!("{parsed:02}") == number)
     }
 
-    /// Which entry of a log has this key.
+    /// Returns the position in a log entry's key, or `None` if the key is not in this partition's log.
     pub fn parse_entry(&self, partition: Partition, key: &[u8]) -> Option<Seq> {
-        let seq = str::from_utf8(behind(key, &self.log(partition))?).ok()?;
+        let seq = str::from_utf8(strip_range_prefix(key, &self.log(partition))?).ok()?;
         seq.parse().ok().filter(|parsed| format!("{parsed:020}") == seq).map(Seq)
     }
 
-    /// Which record or cell of the map has this key.
+    /// Returns the key of the record or cell that an etcd key holds, or `None` if it is not in this partition's map.
     pub fn parse_record(&self, partition: Partition, key: &Bytes) -> Option<Bytes> {
-        behind(key, &self.map(partition)).map(|record| key.slice_ref(record))
+        strip_range_prefix(key, &self.map(partition)).map(|record| key.slice_ref(record))
     }
 }
 
-fn behind<'a>(key: &'a [u8], range: &KeyRange) -> Option<&'a [u8]> {
+/// Strips the common prefix of a range that [`Keys::range_under`] built. Returns `None` if `key` is outside the range.
+fn strip_range_prefix<'a>(key: &'a [u8], range: &KeyRange) -> Option<&'a [u8]> {
     key.strip_prefix(range.from.as_ref())
 }
 
@@ -215,8 +218,9 @@ mod tests {
     }
 
     #[test]
-    fn everything_has_its_place() {
-        let (keys, three) = (keys(), partition(3));
+    fn keys_have_a_fixed_format_and_parse_back() {
+        let keys = keys();
+        let three = partition(3);
         let node = NodeId::new(Uuid::from_u128(0x0190_f2c4_7a61_7c3e_9d0a_0d0f_6b1c_2e3f));
         assert_eq!(keys.meta(), "ratified/prod/meta");
         assert_eq!(keys.member(node), "ratified/prod/members/0190f2c4-7a61-7c3e-9d0a-0d0f6b1c2e3f");
@@ -231,9 +235,10 @@ mod tests {
     }
 
     #[test]
-    fn a_range_holds_what_is_below_it_and_nothing_of_its_neighbours() {
+    fn range_contains_only_the_keys_under_its_prefix() {
         let keys = keys();
-        let (one, two) = (partition(1), partition(2));
+        let one = partition(1);
+        let two = partition(2);
         assert!(
             keys.map(one).contains(&keys.record(one, b"")) && keys.map(one).contains(&keys.record(one, b"\xff\xff"))
         );
@@ -244,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_spelled_otherwise_is_not_ours() {
+    fn non_canonical_keys_do_not_parse() {
         let keys = keys();
         assert_eq!(keys.parse_claim(b"ratified/prod/claims/3"), None);
         assert_eq!(keys.parse_claim(b"ratified/prod/claims/+3"), None);
@@ -254,12 +259,12 @@ mod tests {
     }
 
     #[test]
-    fn a_prefix_is_a_path() {
-        for right in ["ratified", "a/b.c/D_-9", &"x".repeat(200)] {
-            assert!(right.parse::<Keys>().is_ok(), "{right}");
+    fn prefix_must_be_a_slash_separated_path() {
+        for valid in ["ratified", "a/b.c/D_-9", &"x".repeat(200)] {
+            assert!(valid.parse::<Keys>().is_ok(), "{valid}");
         }
-        for wrong in ["", "/", "/a", "a/", "a//b", "a b", "a\0", "é", &"x".repeat(201)] {
-            assert!(wrong.parse::<Keys>().is_err(), "{wrong}");
+        for invalid in ["", "/", "/a", "a/", "a//b", "a b", "a\0", "é", &"x".repeat(201)] {
+            assert!(invalid.parse::<Keys>().is_err(), "{invalid}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! A node that lives.
+//! The value of `members/<node>`, which announces a live coordinator to the other nodes.
 
 use std::collections::BTreeSet;
 
@@ -7,16 +7,16 @@ use serde::{Deserialize, Serialize};
 use super::codec::PostcardRecord;
 use crate::partition::Partition;
 
-/// What a node says of itself, as long as its lease lives.
+/// A node's registration. etcd deletes it when the node's lease expires.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Member {
-    /// Where the others reach it, without a slash at the end.
+    /// The URL at which other nodes reach this one, without a trailing slash.
     pub url: String,
-    /// The version of its program.
+    /// The node's software version.
     pub version: String,
-    /// Whether it gives up what it has, and takes nothing more.
+    /// Whether the node is shutting down. It then releases its partitions and claims no others.
     pub is_leaving: bool,
-    /// What it does not take for now: it has just failed there.
+    /// The partitions that the node will not claim for a while, because it recently failed to serve them.
     pub refuses: BTreeSet<Partition>,
 }
 

@@ -1,4 +1,4 @@
-//! What the cluster is.
+//! The value of the key `meta`: the cluster's identity, partition count and state.
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -6,30 +6,30 @@ use uuid::Uuid;
 use super::codec::PostcardRecord;
 use crate::partition::Partitions;
 
-/// Written by the first node that serves, and compared by every claim.
+/// The cluster's metadata. The first node writes it, and every claim of a partition requires it to be unchanged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Meta {
-    /// Drawn once, when the cluster is made.
+    /// A random id, generated when the cluster is created and again when an operator accepts a restore of etcd.
     pub cluster_id: Uuid,
-    /// How many partitions there are, for ever.
+    /// The partition count, which never changes.
     pub partitions: Partitions,
-    /// Whether it may be served.
+    /// Whether nodes may serve the cluster.
     pub state: ClusterState,
 }
 
-/// Whether a cluster may be served.
+/// The state of a cluster. Nodes claim partitions only while it is [`Ready`](Self::Ready).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum ClusterState {
-    /// It may.
+    /// Nodes may serve requests.
     Ready,
-    /// A store is being copied into it.
+    /// A migration is copying a store into this cluster.
     Importing,
-    /// An operator has accepted that etcd was restored, and what follows from that is being written.
+    /// An operator has accepted a restore of etcd, and `ratifyd accept-restore` is still updating the partitions.
     Accepting,
-    /// Another store has taken its place.
+    /// The data was migrated to another store, which replaces this one.
     Moved,
-    /// etcd was restored from an older snapshot: an operator has to accept that.
+    /// etcd was restored from an older snapshot. The cluster stays halted until an operator accepts the data loss.
     Halted,
 }
 

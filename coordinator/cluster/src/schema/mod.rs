@@ -12,6 +12,8 @@
 //! | `map/<partition>/<key>` | Compacted records. A client and its outcomes share one key, its *cell* | `cell.rs` |
 //! | `fold/<partition>` | Compaction count and start of the log | `compaction_state.rs` |
 //!
+//! A *record* is one key and value of the coordinator's state, such as a transaction. This crate treats it as bytes.
+//!
 //! A *load* is one owner's start on a partition. Its number grows with each claim, like a leader epoch in Kafka.
 
 mod cell;

@@ -1,3 +1,5 @@
+//! Pins the stored bytes of each value, and checks that the decoders reject corrupt input.
+
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
@@ -8,7 +10,7 @@ use super::{codec::VERSION, *};
 use crate::partition::{Partition, Partitions};
 
 const ID: Uuid = Uuid::from_u128(0x0190_f2c4_7a61_7c3e_9d0a_0d0f_6b1c_2e3f);
-const ID_BYTES: &str = "0190f2c47a617c3e9d0a0d0f6b1c2e3f";
+const ID_HEX: &str = "0190f2c47a617c3e9d0a0d0f6b1c2e3f";
 
 fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|b| format!("{b:02x}")).collect()
@@ -22,23 +24,24 @@ fn change(key: &'static str, value: Option<&'static str>) -> Change {
     Change { key: key.into(), value: value.map(Bytes::from) }
 }
 
-fn is_written_as<T: Record + PartialEq + std::fmt::Debug>(record: &T, golden: &str) {
+/// Checks that a value encodes to the hex string `golden`, and decodes back to itself.
+fn check_encoding<T: Record + PartialEq + std::fmt::Debug>(record: &T, golden: &str) {
     assert_eq!(hex(&record.encode()), golden);
     assert_eq!(T::decode(b"k", &record.encode()).as_ref(), Ok(record));
 }
 
 #[test]
-fn the_bytes_of_version_1_are_these_for_ever() {
+fn version_1_values_match_their_golden_bytes() {
     let partitions = Partitions::new(16).unwrap();
     let meta = Meta { cluster_id: ID, partitions, state: ClusterState::Halted };
-    is_written_as(&meta, &format!("0110{ID_BYTES}1004"));
+    check_encoding(&meta, &format!("0110{ID_HEX}1004"));
     let member = Member {
         url: "http://a".to_owned(),
         version: "1.2.3".to_owned(),
         is_leaving: true,
         refuses: BTreeSet::from([partition(3)]),
     };
-    is_written_as(&member, "0108687474703a2f2f6105312e322e33010103");
+    check_encoding(&member, "0108687474703a2f2f6105312e322e33010103");
     let claim = Claim {
         loads: 300,
         node: NodeId::new(ID),
@@ -46,12 +49,12 @@ fn the_bytes_of_version_1_are_these_for_ever() {
         tenure: ClaimState::Free,
         nonce: LoadNonce::new(Uuid::from_u128(7)),
     };
-    is_written_as(&claim, &format!("01ac0210{ID_BYTES}08687474703a2f2f610100000000000000000000000000000007"));
-    is_written_as(&CompactionState { done: 300, log_from: Seq(5) }, "01ac0205");
+    check_encoding(&claim, &format!("01ac0210{ID_HEX}08687474703a2f2f610100000000000000000000000000000007"));
+    check_encoding(&CompactionState { done: 300, log_from: Seq(5) }, "01ac0205");
 }
 
 #[test]
-fn the_bytes_of_an_entry_and_of_a_cell_are_these_for_ever() {
+fn entry_and_cell_match_their_golden_bytes() {
     let part = Part { loads: 2, batch: 300, index: 1, is_last: true };
     let entry = Entry { part, changes: vec![change("ab", Some("x")), change("c", None)] };
     let bytes = entry.encode(partition(3), Seq(9));
@@ -64,26 +67,26 @@ fn the_bytes_of_an_entry_and_of_a_cell_are_these_for_ever() {
 }
 
 #[test]
-fn an_entry_that_was_changed_or_lies_elsewhere_is_refused() {
+fn corrupt_or_misplaced_entry_is_rejected() {
     let part = Part { loads: 1, batch: 0, index: 0, is_last: true };
     let entry = Entry { part, changes: vec![change("a", Some("x"))] };
     let bytes = entry.encode(partition(3), Seq(9));
-    let problem = |partition, seq, bytes: &[u8]| {
+    let decode_error = |partition, seq, bytes: &[u8]| {
         Entry::decode(partition, seq, b"k", &Bytes::copy_from_slice(bytes)).unwrap_err().to_string()
     };
-    let wrong = "damaged or unknown data at k: checksum mismatch";
-    assert_eq!(problem(partition(4), Seq(9), &bytes), wrong);
-    assert_eq!(problem(partition(3), Seq(10), &bytes), wrong);
-    for at in 1..bytes.len() {
+    let mismatch = "damaged or unknown data at k: checksum mismatch";
+    assert_eq!(decode_error(partition(4), Seq(9), &bytes), mismatch);
+    assert_eq!(decode_error(partition(3), Seq(10), &bytes), mismatch);
+    for index in 1..bytes.len() {
         let mut flipped = bytes.to_vec();
-        flipped[at] ^= 1;
-        assert_eq!(problem(partition(3), Seq(9), &flipped), wrong);
+        flipped[index] ^= 1;
+        assert_eq!(decode_error(partition(3), Seq(9), &flipped), mismatch);
     }
-    assert!(problem(partition(3), Seq(9), &bytes[..4]).ends_with("the entry is truncated"));
+    assert!(decode_error(partition(3), Seq(9), &bytes[..4]).ends_with("the entry is truncated"));
 }
 
 #[test]
-fn a_batch_is_cut_into_parts_that_fit() {
+fn large_batch_is_split_into_parts_within_the_limit() {
     let value = Bytes::from(vec![7; 100]);
     let changes: Vec<_> = (0..10).map(|n| Change { key: vec![n].into(), value: Some(value.clone()) }).collect();
     let batch = Batch { number: 8, changes };
@@ -91,14 +94,14 @@ fn a_batch_is_cut_into_parts_that_fit() {
     let parts: Vec<_> =
         (5..).zip(&entries).map(|(seq, bytes)| Entry::decode(partition(0), Seq(seq), b"k", bytes).unwrap()).collect();
     assert!(entries.iter().all(|entry| entry.len() <= 400));
-    let places: Vec<_> = parts.iter().map(|entry| (entry.part.index, entry.part.is_last)).collect();
-    assert_eq!(places, [(0, false), (1, false), (2, false), (3, true)]);
+    let headers: Vec<_> = parts.iter().map(|entry| (entry.part.index, entry.part.is_last)).collect();
+    assert_eq!(headers, [(0, false), (1, false), (2, false), (3, true)]);
     assert!(parts.iter().all(|entry| (entry.part.loads, entry.part.batch) == (2, 8)));
     assert_eq!(parts.into_iter().flat_map(|entry| entry.changes).collect::<Vec<_>>(), batch.changes);
 }
 
 #[test]
-fn a_batch_without_changes_is_one_entry_and_one_that_does_not_fit_is_refused() {
+fn empty_batch_takes_one_entry_and_an_oversized_change_is_rejected() {
     let empty = Batch { number: 0, changes: Vec::new() };
     assert_eq!(encode_batch(partition(0), Seq(0), 1, &empty, 400).unwrap().len(), 1);
     let large = Batch { number: 1, changes: vec![change("a", None), Change { key: vec![1; 400].into(), value: None }] };
@@ -107,22 +110,22 @@ fn a_batch_without_changes_is_one_entry_and_one_that_does_not_fit_is_refused() {
 }
 
 #[test]
-fn unknown_versions_and_superfluous_bytes_are_refused() {
-    let problem = |bytes: &[u8]| CompactionState::decode(b"a/fold/00", bytes).unwrap_err().to_string();
-    let place = "damaged or unknown data at a/fold/00: ";
-    assert_eq!(problem(&[]), format!("{place}the value is empty"));
-    assert_eq!(problem(&[2, 0, 0]), format!("{place}unknown version 2 of this record; upgrade ratifyd"));
-    assert_eq!(problem(&[1, 0, 0, 0]), format!("{place}1 trailing bytes"));
-    assert!(problem(&[1, 0]).starts_with(place));
+fn unknown_versions_and_malformed_values_are_rejected() {
+    let decode_error = |bytes: &[u8]| CompactionState::decode(b"a/fold/00", bytes).unwrap_err().to_string();
+    let prefix = "damaged or unknown data at a/fold/00: ";
+    assert_eq!(decode_error(&[]), format!("{prefix}the value is empty"));
+    assert_eq!(decode_error(&[2, 0, 0]), format!("{prefix}unknown version 2 of this record; upgrade ratifyd"));
+    assert_eq!(decode_error(&[1, 0, 0, 0]), format!("{prefix}1 trailing bytes"));
+    assert!(decode_error(&[1, 0]).starts_with(prefix));
     let unordered = Bytes::from_static(&[1, 0, 1, b'b', 0, 0, 1, b'a', 0]);
     assert!(Cell::decode(b"k", &unordered).unwrap_err().problem.contains("not in order"));
-    let too_much = Bytes::from_static(&[1, 1, 1, b'b', 0]);
-    assert!(Cell::decode(b"k", &too_much).unwrap_err().problem.contains("longer than the previous key"));
+    let prefix_too_long = Bytes::from_static(&[1, 1, 1, b'b', 0]);
+    assert!(Cell::decode(b"k", &prefix_too_long).unwrap_err().problem.contains("longer than the previous key"));
 }
 
 proptest::proptest! {
     #[test]
-    fn no_bytes_make_a_reader_panic(bytes: Vec<u8>) {
+    fn decoders_never_panic(bytes: Vec<u8>) {
         let mut versioned = vec![VERSION];
         versioned.extend(&bytes);
         let versioned = Bytes::from(versioned);
@@ -131,14 +134,15 @@ proptest::proptest! {
         let _ = Claim::decode(b"k", &versioned);
         let _ = CompactionState::decode(b"k", &versioned);
         let _ = Cell::decode(b"k", &versioned);
-        let mut summed = vec![VERSION];
-        summed.extend(entry::checksum(partition(0), Seq(0), &bytes).to_le_bytes());
-        summed.extend(bytes);
-        let _ = Entry::decode(partition(0), Seq(0), b"k", &summed.into());
+        // A valid checksum lets the input reach the rest of the decoder.
+        let mut checksummed = vec![VERSION];
+        checksummed.extend(entry::checksum(partition(0), Seq(0), &bytes).to_le_bytes());
+        checksummed.extend(bytes);
+        let _ = Entry::decode(partition(0), Seq(0), b"k", &checksummed.into());
     }
 
     #[test]
-    fn a_cell_is_read_back_as_it_was(records: std::collections::BTreeMap<Vec<u8>, Vec<u8>>) {
+    fn cell_round_trips(records: std::collections::BTreeMap<Vec<u8>, Vec<u8>>) {
         let cell = Cell(records.into_iter().map(|(k, v)| (k.into(), v.into())).collect());
         proptest::prop_assert_eq!(Cell::decode(b"k", &cell.encode()), Ok(cell));
     }
