@@ -23,93 +23,108 @@ use ratified_cluster::{
     machine::{Driver, Machine, MachineError, NextAction},
 };
 
-/// Most operations of a transaction, and most bytes of a request: etcd's defaults.
+// etcd's default limits on the operations of a transaction and on the size of a request.
 const MAX_OPERATIONS: usize = 128;
 const MAX_REQUEST_BYTES: usize = 1_572_864;
 
-/// What became of a key at a revision.
+/// One version of a key, written at `revision`.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct Version {
     revision: u64,
-    /// `None`: it was removed.
+    /// The value and the lease that it is attached to, or `None` if the key was deleted.
     value: Option<(Bytes, Option<LeaseId>)>,
 }
 
-/// See the module.
+impl Version {
+    /// Returns the lease that this version is attached to, if any.
+    fn lease(&self) -> Option<LeaseId> {
+        let (_, lease) = self.value.as_ref()?;
+        *lease
+    }
+}
+
+/// An in-memory etcd cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Etcd {
     revision: u64,
-    /// What was before this revision cannot be read any more.
+    /// The oldest revision that can still be read.
     compacted: u64,
+    /// The versions of each key, oldest first.
     keys: BTreeMap<Bytes, Vec<Version>>,
+    /// The leases that have not expired.
     leases: BTreeSet<LeaseId>,
-    /// Whether it has room.
+    /// The state of the storage quota. Tests set it to simulate a full database.
     pub quota: Quota,
 }
 
-/// Whether the quota of an etcd is used up.
+/// The state of etcd's storage quota.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub enum Quota {
-    /// It is not.
+    /// The database has free space.
     #[default]
     Available,
-    /// The next write exceeds it: it is carried out, and answered as if it had not been.
+    /// The next put exceeds the quota. As in real etcd, its transaction is applied but returns an error.
     ExceededByNextWrite,
-    /// It is: nothing that puts is carried out.
+    /// The database is full. Every transaction that contains a put is rejected.
     Exceeded,
 }
 
 impl Default for Etcd {
     fn default() -> Self {
-        let (keys, leases) = (BTreeMap::new(), BTreeSet::new());
-        Self { revision: 1, compacted: 0, keys, leases, quota: Quota::Available }
+        Self { revision: 1, compacted: 0, keys: BTreeMap::new(), leases: BTreeSet::new(), quota: Quota::Available }
     }
 }
 
+/// Builds an error with a gRPC status code, worded as etcd words it.
 fn error(code: u32, message: &str) -> EtcdError {
     EtcdError::Error { code, message: format!("etcdserver: {message}") }
 }
 
 impl Etcd {
-    /// Its present revision.
+    /// Returns the current revision.
     pub fn revision(&self) -> Revision {
         Revision(self.revision)
     }
 
-    /// The present value of a key.
+    /// Returns the current value of a key.
     pub fn get(&self, key: &[u8]) -> Option<&Bytes> {
         self.keys.get(key)?.last()?.value.as_ref().map(|(value, _)| value)
     }
 
-    /// The present keys and values of a range.
+    /// Returns the current keys and values in a range.
     pub fn range(&self, keys: &KeyRange) -> Vec<(Bytes, Bytes)> {
         self.read(keys, self.revision).collect()
     }
 
-    /// Changes a key by hand.
+    /// Sets a key, or deletes it if `value` is `None`, in a new revision. This bypasses all limits and checks.
     pub fn set(&mut self, key: Bytes, value: Option<Bytes>) {
         self.revision += 1;
         self.write(key, value.map(|value| (value, None)));
     }
 
-    /// The revision at which a key was written last; another key may have it, too, or the same one once more, after a restore.
+    /// Returns the revision at which a key was last written.
+    ///
+    /// This does not identify a write: the keys of one transaction share a revision, and a restore reuses revisions.
     pub fn mod_revision(&self, key: &[u8]) -> Option<Revision> {
         self.keys.get(key)?.last().map(|version| Revision(version.revision))
     }
 
-    /// Puts everything back to what it was at a revision, as a restore of a snapshot does: the revisions behind it are given out
-    /// again, and what was bound to a lease is so again. These leases; nothing if the revision is compacted.
-    pub fn restore(&mut self, to: Revision) -> Option<Vec<LeaseId>> {
-        if to.0 < self.compacted || to.0 > self.revision {
+    /// Rolls back to `revision`, like a restore from a snapshot. Later revision numbers will be reused.
+    ///
+    /// Returns the leases of the restored keys, which are live again. Returns `None` and changes nothing if the
+    /// revision is compacted or in the future.
+    pub fn restore(&mut self, revision: Revision) -> Option<Vec<LeaseId>> {
+        if revision.0 < self.compacted || revision.0 > self.revision {
             return None;
         }
-        self.revision = to.0;
-        self.keys.values_mut().for_each(|versions| versions.retain(|version| version.revision <= to.0));
+        self.revision = revision.0;
+        for versions in self.keys.values_mut() {
+            versions.retain(|version| version.revision <= revision.0);
+        }
         self.keys.retain(|_, versions| !versions.is_empty());
-        let bound = self.keys.values().filter_map(|versions| versions.last()?.value.as_ref()?.1);
-        let bound: Vec<_> = bound.collect();
-        self.leases = bound.iter().copied().collect();
-        Some(bound)
+        let leases: Vec<_> = self.keys.values().filter_map(|versions| versions.last()?.lease()).collect();
+        self.leases = leases.iter().copied().collect();
+        Some(leases)
     }
 
     /// Grants a lease.
@@ -117,63 +132,72 @@ impl Etcd {
         self.leases.insert(lease);
     }
 
-    /// Ends a lease, and removes what is bound to it.
+    /// Expires a lease, and deletes the keys that are attached to it.
     pub fn expire_lease(&mut self, lease: LeaseId) {
         self.leases.remove(&lease);
-        let is_bound = |versions: &Vec<Version>| {
-            versions.last().is_some_and(|v| v.value.as_ref().is_some_and(|(_, of)| *of == Some(lease)))
-        };
-        let gone: Vec<_> =
-            self.keys.iter().filter(|(_, versions)| is_bound(versions)).map(|(k, _)| k.clone()).collect();
-        for key in gone {
+        let attached_keys: Vec<_> = self
+            .keys
+            .iter()
+            .filter(|(_, versions)| versions.last().and_then(Version::lease) == Some(lease))
+            .map(|(key, _)| key.clone())
+            .collect();
+        for key in attached_keys {
             self.revision += 1;
             self.write(key, None);
         }
     }
 
-    /// Forgets what was before a revision.
+    /// Discards the history before `revision`, so that earlier revisions can no longer be read.
     pub fn compact(&mut self, revision: Revision) {
         self.compacted = self.compacted.max(revision.0.min(self.revision));
         let compacted = self.compacted;
         self.keys.retain(|_, versions| {
-            let newest = versions.iter().rposition(|v| v.revision <= compacted).unwrap_or_default();
-            versions.drain(..newest);
-            versions.len() > 1 || versions.iter().any(|v| v.value.is_some())
+            // Keep the version that was current at the compacted revision, and all later ones.
+            let first_kept = versions.iter().rposition(|version| version.revision <= compacted).unwrap_or_default();
+            versions.drain(..first_kept);
+            // Drop the key if only its deletion remains.
+            versions.len() > 1 || versions.iter().any(|version| version.value.is_some())
         });
     }
 
-    /// Carries a transaction out.
+    /// Applies a transaction.
     ///
     /// # Errors
-    /// Those of etcd.
+    /// The errors that etcd returns for an oversized request, a full database, an unknown lease or an unreadable
+    /// revision.
     pub fn txn(&mut self, txn: &Txn) -> Result<TxnResponse, EtcdError> {
-        let operations = txn.compares.len().max(txn.then.len()).max(txn.otherwise.len());
-        if operations > MAX_OPERATIONS {
+        let operation_count = txn.compares.len().max(txn.then.len()).max(txn.otherwise.len());
+        if operation_count > MAX_OPERATIONS {
             return Err(error(3, "too many operations in txn request"));
         }
         if txn.then.iter().chain(&txn.otherwise).map(Op::bytes).sum::<usize>() > MAX_REQUEST_BYTES {
             return Err(error(3, "request is too large"));
         }
-        assert!(!txn.then.is_empty() || !txn.otherwise.is_empty(), "answered by a member that may be behind: {txn:?}");
-        let puts = |operations: &[Op]| operations.iter().any(|op| matches!(op, Op::Put { .. }));
+        assert!(
+            !txn.then.is_empty() || !txn.otherwise.is_empty(),
+            "a transaction without operations is not linearizable: {txn:?}"
+        );
+        let has_put = |operations: &[Op]| operations.iter().any(|op| matches!(op, Op::Put { .. }));
         let no_space = || error(8, "mvcc: database space exceeded");
-        if self.quota == Quota::Exceeded && (puts(&txn.then) || puts(&txn.otherwise)) {
+        if self.quota == Quota::Exceeded && (has_put(&txn.then) || has_put(&txn.otherwise)) {
             return Err(no_space());
         }
-        let succeeded = txn.compares.iter().all(|compare| self.holds(compare));
+        let succeeded = txn.compares.iter().all(|compare| self.evaluate(compare));
         let operations = if succeeded { &txn.then } else { &txn.otherwise };
-        self.check(operations)?;
-        let removes = |op: &Op| matches!(op, Op::Delete(keys) if !self.range(keys).is_empty());
-        self.revision += u64::from(puts(operations) || operations.iter().any(removes));
+        self.validate(operations)?;
+        let deletes_a_key = |op: &Op| matches!(op, Op::Delete(keys) if !self.range(keys).is_empty());
+        if has_put(operations) || operations.iter().any(deletes_a_key) {
+            self.revision += 1;
+        }
         let results = operations.iter().map(|op| self.apply(op)).collect();
-        if self.quota == Quota::ExceededByNextWrite && puts(operations) {
+        if self.quota == Quota::ExceededByNextWrite && has_put(operations) {
             self.quota = Quota::Exceeded;
             return Err(no_space());
         }
         Ok(TxnResponse { revision: Revision(self.revision), succeeded, results })
     }
 
-    fn holds(&self, compare: &Compare) -> bool {
+    fn evaluate(&self, compare: &Compare) -> bool {
         match compare {
             Compare::Equals(key, value) => self.get(key) == Some(value),
             Compare::Present(key) => self.get(key).is_some(),
@@ -181,7 +205,8 @@ impl Etcd {
         }
     }
 
-    fn check(&self, operations: &[Op]) -> Result<(), EtcdError> {
+    /// Rejects a branch that uses an unknown lease, or reads a future or compacted revision.
+    fn validate(&self, operations: &[Op]) -> Result<(), EtcdError> {
         for op in operations {
             match op {
                 Op::Put { lease: Some(lease), .. } if !self.leases.contains(lease) => {
@@ -212,43 +237,45 @@ impl Etcd {
                 OpResult::Deleted
             }
             Op::Range { keys, limit, at } => {
-                let mut all = self.read(keys, at.map_or(self.revision, |at| at.0));
+                let mut matching = self.read(keys, at.map_or(self.revision, |at| at.0));
                 let limit = if *limit == 0 { usize::MAX } else { *limit as usize };
-                let pairs: Vec<_> = all.by_ref().take(limit).collect();
-                OpResult::Found(RangeResult { more: all.next().is_some(), pairs })
+                let pairs: Vec<_> = matching.by_ref().take(limit).collect();
+                OpResult::Found(RangeResult { more: matching.next().is_some(), pairs })
             }
         }
     }
 
+    /// Adds a version of `key` at the current revision. `None` deletes the key.
     fn write(&mut self, key: Bytes, value: Option<(Bytes, Option<LeaseId>)>) {
         let versions = self.keys.entry(key).or_default();
         assert!(versions.last().is_none_or(|last| last.revision < self.revision), "a key is written twice in a txn");
         versions.push(Version { revision: self.revision, value });
     }
 
-    fn read(&self, keys: &KeyRange, at: u64) -> impl Iterator<Item = (Bytes, Bytes)> {
+    /// Returns the keys and values of a range as they were at `revision`.
+    fn read(&self, keys: &KeyRange, revision: u64) -> impl Iterator<Item = (Bytes, Bytes)> {
         let to = match &keys.to {
             Some(to) => Bound::Excluded(to.clone()),
             None => Bound::Included(keys.from.clone()),
         };
-        let all = self.keys.range((Bound::Included(keys.from.clone()), to));
-        all.filter_map(move |(key, versions)| {
-            let version = versions.iter().rev().find(|version| version.revision <= at)?;
+        let in_range = self.keys.range((Bound::Included(keys.from.clone()), to));
+        in_range.filter_map(move |(key, versions)| {
+            let version = versions.iter().rev().find(|version| version.revision <= revision)?;
             version.value.as_ref().map(|(value, _)| (key.clone(), value.clone()))
         })
     }
 
-    /// Drives a machine to its end, without a fault.
+    /// Runs a machine to completion against this etcd, without injected faults or retries.
     ///
     /// # Errors
     /// See [`MachineError`].
     pub fn run<M: Machine>(&mut self, machine: M) -> Result<M::Done, MachineError> {
-        let mut exchange = Driver::new(machine, std::time::Duration::ZERO);
+        let mut driver = Driver::new(machine, std::time::Duration::ZERO);
         loop {
-            let txn = exchange.command(std::time::Duration::ZERO, self.revision());
-            let answer = self.txn(&txn);
-            if let NextAction::Done(done) = exchange.handle_response(std::time::Duration::ZERO, answer)? {
-                return Ok(done);
+            let txn = driver.command(std::time::Duration::ZERO, self.revision());
+            let result = self.txn(&txn);
+            if let NextAction::Done(output) = driver.handle_response(std::time::Duration::ZERO, result)? {
+                return Ok(output);
             }
         }
     }
