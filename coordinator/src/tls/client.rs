@@ -10,7 +10,7 @@ use rustls::{
 use rustls_platform_verifier::BuilderVerifierExt;
 use thiserror::Error;
 
-/// PEM files; used for `https` only.
+/// The PEM files of a TLS client. They are used only for `https` URLs.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TlsFiles {
     /// Trusted CA certificates; `None` uses the system's.
@@ -27,30 +27,32 @@ pub struct TlsError {
     problem: String,
 }
 
-/// What a client needs for TLS. Where TLS is not spoken, a host that trusts nobody is as good as any.
+/// Builds the rustls configuration of a client.
+///
+/// `uses_https` is `false` if all of the client's URLs are plain HTTP. The system's CA certificates are then not
+/// loaded, so a host without any still works.
 ///
 /// # Errors
 /// See [`TlsError`].
-pub(crate) fn client_config(files: &TlsFiles, speaks_tls: bool) -> Result<ClientConfig, TlsError> {
-    let refuse = |path: &Path, problem: String| TlsError { path: path.to_owned(), problem };
+pub(crate) fn client_config(files: &TlsFiles, uses_https: bool) -> Result<ClientConfig, TlsError> {
+    let file_error = |path: &Path, problem: String| TlsError { path: path.to_owned(), problem };
     let provider = crate::tls::crypto_provider();
     let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
-    let builder = builder.map_err(|e| refuse(Path::new("TLS"), e.to_string()))?;
+    let builder = builder.map_err(|e| file_error(Path::new("TLS"), e.to_string()))?;
     let builder = match &files.ca {
-        Some(path) => signed_by(builder, certificates(path)?).map_err(|e| refuse(path, e))?,
-        None if speaks_tls => {
-            let trusted = builder.with_platform_verifier();
-            trusted.map_err(|e| refuse(Path::new("system CA certificates"), e.to_string()))?
-        }
+        Some(path) => with_trusted_cas(builder, read_certificates(path)?).map_err(|e| file_error(path, e))?,
+        None if uses_https => builder
+            .with_platform_verifier()
+            .map_err(|e| file_error(Path::new("system CA certificates"), e.to_string()))?,
         None => builder.with_root_certificates(RootCertStore::empty()),
     };
     let Some((certificate, key)) = &files.identity else { return Ok(builder.with_no_client_auth()) };
-    let secret = PrivateKeyDer::from_pem_file(key).map_err(|e| refuse(key, e.to_string()))?;
-    let identity = builder.with_client_auth_cert(certificates(certificate)?, secret);
-    identity.map_err(|e| refuse(certificate, e.to_string()))
+    let private_key = PrivateKeyDer::from_pem_file(key).map_err(|e| file_error(key, e.to_string()))?;
+    let config = builder.with_client_auth_cert(read_certificates(certificate)?, private_key);
+    config.map_err(|e| file_error(certificate, e.to_string()))
 }
 
-fn signed_by(
+fn with_trusted_cas(
     builder: ConfigBuilder<ClientConfig, WantsVerifier>,
     trusted: Vec<CertificateDer<'static>>,
 ) -> Result<ConfigBuilder<ClientConfig, WantsClientCert>, String> {
@@ -61,12 +63,12 @@ fn signed_by(
     Ok(builder.with_root_certificates(roots))
 }
 
-fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    let refuse = |problem: String| TlsError { path: path.to_owned(), problem };
-    let read = CertificateDer::pem_file_iter(path).and_then(Iterator::collect);
-    let certificates: Vec<_> = read.map_err(|e| refuse(e.to_string()))?;
+fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+    let file_error = |problem: String| TlsError { path: path.to_owned(), problem };
+    let parsed = CertificateDer::pem_file_iter(path).and_then(Iterator::collect);
+    let certificates: Vec<_> = parsed.map_err(|e| file_error(e.to_string()))?;
     if certificates.is_empty() {
-        Err(refuse("the file contains no PEM certificate".to_owned()))
+        Err(file_error("the file contains no PEM certificate".to_owned()))
     } else {
         Ok(certificates)
     }

@@ -1,4 +1,4 @@
-//! Recognizes TLS misconfigurations in the errors of outgoing requests.
+//! Recognizes TLS misconfigurations in the errors of outgoing requests, so that a message can name the remedy.
 
 use std::error::Error;
 
@@ -29,7 +29,7 @@ impl TlsFailure {
     }
 }
 
-/// An error followed by its sources.
+/// Formats an error and its sources, separated by colons.
 pub(crate) fn error_chain(error: &dyn Error) -> String {
     let causes = std::iter::successors(error.source(), |&error| error.source());
     causes.fold(error.to_string(), |text, cause| format!("{text}: {cause}"))

@@ -38,176 +38,188 @@ use crate::{
     secure_file::{Reloaded, SETTLE_TIME, Sensitivity},
 };
 
-/// How long a caller may take to say hello.
-const HANDSHAKE: Duration = Duration::from_secs(10);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// rustls 0.23.48 deprecates its ring provider. Enabling aws-lc-rs beside it would make `ClientConfig::builder()` panic in
+/// Returns rustls's ring provider.
+///
+/// rustls 0.23.48 deprecates it. But enabling aws-lc-rs beside it would make `ClientConfig::builder()` panic in
 /// programs that embed the coordinator and rely on ring being the only provider.
 #[allow(deprecated, reason = "rustls offers no other constructor for ring")]
 pub(crate) fn crypto_provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
 
-/// What the configuration says about TLS.
+/// The server's `tls_*` configuration keys.
 #[derive(Debug)]
-struct Files {
+struct TlsSettings {
     certificate: PathBuf,
     key: PathBuf,
     client_ca: Option<PathBuf>,
     client_auth: ClientAuth,
-    oldest: TlsVersion,
+    min_version: TlsVersion,
 }
 
-/// What the files say.
+/// One validated version of the TLS files.
 #[derive(Debug)]
-struct Loaded {
-    /// The hash of all of them.
-    text: Vec<u8>,
+struct LoadedTls {
+    /// The hash of all the files, to detect changes.
+    content_hash: Vec<u8>,
     config: Arc<ServerConfig>,
-    /// The names of our certificate.
+    /// The names in the server's certificate.
     names: CertificateNames,
-    /// When it ends, in seconds since the Unix epoch.
+    /// The certificate's expiry, in seconds since the Unix epoch.
     expires: Option<u64>,
 }
 
-/// How connections are secured. What is in force is always whole.
+/// The listener's TLS configuration. A reload replaces the certificate, the key and the client CAs together.
 #[derive(Debug)]
 pub(crate) struct ServerTls {
-    files: Files,
-    loaded: watch::Sender<Arc<Loaded>>,
+    settings: TlsSettings,
+    loaded: watch::Sender<Arc<LoadedTls>>,
 }
 
-/// A connection that is secured.
+/// A connection that has completed its handshake.
 pub(crate) struct TlsConnection {
     pub(crate) stream: TlsStream<TcpStream>,
-    /// What its caller has shown.
+    /// The names in the client's certificate; empty if it presented none.
     pub(crate) certificate_names: CertificateNames,
-    /// By which it learns that the files say something else now.
+    /// Signals when the files that this handshake used have been replaced.
     pub(crate) reload_watch: ReloadWatch,
 }
 
-/// Tells a connection when it should be made anew.
+/// Notifies a connection or an HTTP client that the TLS files were reloaded.
 #[derive(Debug)]
-pub(crate) struct ReloadWatch(watch::Receiver<Arc<Loaded>>);
+pub(crate) struct ReloadWatch(watch::Receiver<Arc<LoadedTls>>);
 
 impl ReloadWatch {
-    /// Whether the files say something else than when this was last asked.
+    /// Returns whether the files were reloaded since the last call.
     pub(crate) fn take_changed(&mut self) -> bool {
         let has_changed = self.0.has_changed().unwrap_or_default();
         self.0.mark_unchanged();
         has_changed
     }
 
-    /// Waits until the connection should end: the files say something else than when it was made.
+    /// Waits for the next reload that changes the files.
     pub(crate) async fn changed(&mut self) {
         if self.0.changed().await.is_err() {
-            // Nothing will change any more.
+            // The `ServerTls` was dropped, so no reload will follow.
             std::future::pending::<()>().await;
         }
     }
 }
 
 impl ServerTls {
-    /// What the configuration names; `None` if it names no certificate.
+    /// Loads the configured files. Returns `None` if TLS is not configured.
     ///
     /// # Errors
-    /// What is wrong with which file; the operator must mend it.
+    /// A file is unreadable or invalid. The error names its configuration key.
     pub(crate) fn load(config: &Config) -> Result<Option<Self>, ConfigError> {
         let (Some(certificate), Some(key)) = (config.tls_certificate.clone(), config.tls_key.clone()) else {
             return Ok(None);
         };
-        let (client_ca, client_auth, oldest) =
-            (config.tls_client_ca.clone(), config.tls_client_auth, config.tls_min_version);
-        let files = Files { certificate, key, client_ca, client_auth, oldest };
-        let loaded = files.load(None).map_err(|(key, problem)| ConfigError::unusable_value(key, problem))?;
-        Ok(loaded.map(|loaded| Self { files, loaded: watch::Sender::new(Arc::new(loaded)) }))
+        let settings = TlsSettings {
+            certificate,
+            key,
+            client_ca: config.tls_client_ca.clone(),
+            client_auth: config.tls_client_auth,
+            min_version: config.tls_min_version,
+        };
+        let loaded =
+            settings.load(None).map_err(|(config_key, problem)| ConfigError::unusable_value(config_key, problem))?;
+        Ok(loaded.map(|loaded| Self { settings, loaded: watch::Sender::new(Arc::new(loaded)) }))
     }
 
-    /// Looks whether the files say something new, and puts that in force.
+    /// Rereads the files, and applies them if they have changed. In that case it blocks for [`SETTLE_TIME`].
     ///
     /// # Errors
-    /// What is wrong with which file, also while only one of two that belong together was exchanged; what was in force
-    /// still is.
+    /// A file is unreadable or invalid, or only one of the certificate and its key has been replaced so far. The
+    /// previous version stays in effect.
     pub(crate) fn reload(&self) -> Result<Reloaded, String> {
-        let look = |known: &[u8]| self.files.load(Some(known)).map_err(|(key, problem)| format!("{key}: {problem}"));
-        let in_force = self.loaded.borrow().clone();
-        if matches!(look(&in_force.text), Ok(None)) {
+        let current = self.loaded.borrow().clone();
+        let load_if_changed = || {
+            self.settings
+                .load(Some(&current.content_hash))
+                .map_err(|(config_key, problem)| format!("{config_key}: {problem}"))
+        };
+        if matches!(load_if_changed(), Ok(None)) {
             return Ok(Reloaded::Unchanged);
         }
+        // The files may be half written. Wait, and use only the second read.
         std::thread::sleep(SETTLE_TIME);
-        let Some(loaded) = look(&in_force.text)? else { return Ok(Reloaded::Unchanged) };
+        let Some(loaded) = load_if_changed()? else { return Ok(Reloaded::Unchanged) };
         self.loaded.send_replace(Arc::new(loaded));
         tracing::info!("reloaded TLS certificates");
         Ok(Reloaded::Changed)
     }
 
-    /// Speaks TLS with a caller.
+    /// Performs the server side of the handshake.
     ///
     /// # Errors
-    /// It does not speak it, took too long, or showed no certificate that is trusted.
+    /// The client does not use TLS, times out, or lacks a trusted certificate where one is needed.
     pub(crate) async fn accept(&self, tcp: TcpStream) -> std::io::Result<TlsConnection> {
-        let mut renewal = self.loaded.subscribe();
-        let config = renewal.borrow_and_update().config.clone();
-        let stream = tokio::time::timeout(HANDSHAKE, TlsAcceptor::from(config).accept(tcp)).await??;
-        let shown = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
-        let presented = shown.map(CertificateNames::from_certificate).unwrap_or_default();
-        Ok(TlsConnection { stream, certificate_names: presented, reload_watch: ReloadWatch(renewal) })
+        let mut reloads = self.loaded.subscribe();
+        let config = reloads.borrow_and_update().config.clone();
+        let stream = tokio::time::timeout(HANDSHAKE_TIMEOUT, TlsAcceptor::from(config).accept(tcp)).await??;
+        let (_, session) = stream.get_ref();
+        let client_certificate = session.peer_certificates().and_then(<[_]>::first);
+        let certificate_names = client_certificate.map(CertificateNames::from_certificate).unwrap_or_default();
+        Ok(TlsConnection { stream, certificate_names, reload_watch: ReloadWatch(reloads) })
     }
 
-    /// By which somebody learns that the files say something else.
     pub(crate) fn watch_reloads(&self) -> ReloadWatch {
         ReloadWatch(self.loaded.subscribe())
     }
 
-    /// Whether our certificate has this DNS name.
+    /// Returns whether the server's certificate covers this DNS name.
     pub(crate) fn has_name(&self, name: &str) -> bool {
         self.loaded.borrow().names.matches_dns_name(name)
     }
 
-    /// When our certificate ends, in seconds since the Unix epoch.
+    /// Returns the expiry of the server's certificate, in seconds since the Unix epoch.
     pub(crate) fn certificate_expiry(&self) -> Option<u64> {
         self.loaded.borrow().expires
     }
 }
 
-/// A problem with what a key names.
-type Problem = (&'static str, String);
+/// A configuration key, and a message that describes the problem with its value.
+type SettingError = (&'static str, String);
 
-impl Files {
-    /// Reads the files; `None` if they say what is known.
-    fn load(&self, known: Option<&[u8]>) -> Result<Option<Loaded>, Problem> {
-        let chain = read("tls_certificate", &self.certificate, Sensitivity::Public)?;
-        let key = read("tls_key", &self.key, Sensitivity::Secret)?;
+impl TlsSettings {
+    /// Reads and validates the files. Returns `None` if their content still has `previous_hash`.
+    fn load(&self, previous_hash: Option<&[u8]>) -> Result<Option<LoadedTls>, SettingError> {
+        let chain = read_file("tls_certificate", &self.certificate, Sensitivity::Public)?;
+        let key = read_file("tls_key", &self.key, Sensitivity::Secret)?;
         let client_ca = self.client_ca.as_ref();
-        let client_ca = client_ca.map(|path| read("tls_client_ca", path, Sensitivity::Public)).transpose()?;
-        let mut text = Context::new(&SHA256);
-        for file in [&chain, &key, client_ca.as_ref().unwrap_or(&Vec::new())] {
-            text.update(&file.len().to_be_bytes());
-            text.update(file);
+        let client_ca = client_ca.map(|path| read_file("tls_client_ca", path, Sensitivity::Public)).transpose()?;
+        let mut hasher = Context::new(&SHA256);
+        for content in [&chain, &key, client_ca.as_ref().unwrap_or(&Vec::new())] {
+            // The length keeps the boundaries between the files unambiguous.
+            hasher.update(&content.len().to_be_bytes());
+            hasher.update(content);
         }
-        let text = text.finish().as_ref().to_vec();
-        if known == Some(&*text) {
+        let content_hash = hasher.finish().as_ref().to_vec();
+        if previous_hash == Some(&*content_hash) {
             return Ok(None);
         }
-        let chain = certificates("tls_certificate", &self.certificate, &chain)?;
-        let (names, expires) = chain
-            .first()
-            .map(|own| (CertificateNames::from_certificate(own), certificate::expiry(own)))
-            .unwrap_or_default();
-        let key = PrivateKeyDer::from_pem_slice(&key).map_err(|e| in_file("tls_key", &self.key, &e))?;
-        let roots = client_ca.zip(self.client_ca.as_ref()).map(|(ca, path)| roots(path, &ca)).transpose()?;
-        let config = Arc::new(self.configure(chain, key, roots)?);
-        Ok(Some(Loaded { text, config, names, expires }))
+        let chain = parse_certificates("tls_certificate", &self.certificate, &chain)?;
+        let leaf = chain.first();
+        let names = leaf.map(CertificateNames::from_certificate).unwrap_or_default();
+        let expires = leaf.and_then(certificate::expiry);
+        let key = PrivateKeyDer::from_pem_slice(&key).map_err(|e| file_error("tls_key", &self.key, &e))?;
+        let roots =
+            client_ca.zip(self.client_ca.as_ref()).map(|(pem, path)| parse_client_cas(path, &pem)).transpose()?;
+        let config = Arc::new(self.server_config(chain, key, roots)?);
+        Ok(Some(LoadedTls { content_hash, config, names, expires }))
     }
 
-    fn configure(
+    fn server_config(
         &self,
         chain: Vec<CertificateDer<'static>>,
         key: PrivateKeyDer<'static>,
         roots: Option<RootCertStore>,
-    ) -> Result<ServerConfig, Problem> {
+    ) -> Result<ServerConfig, SettingError> {
         let provider = crypto_provider();
-        let versions: &[&SupportedProtocolVersion] = match self.oldest {
+        let versions: &[&SupportedProtocolVersion] = match self.min_version {
             TlsVersion::V1_2 => &[&TLS13, &TLS12],
             TlsVersion::V1_3 => &[&TLS13],
         };
@@ -224,30 +236,38 @@ impl Files {
                 builder.with_client_cert_verifier(verifier.build().map_err(|e| ("tls_client_ca", e.to_string()))?)
             }
         };
-        let mut config = builder.with_single_cert(chain, key).map_err(|e| in_file("tls_key", &self.key, &e))?;
+        let mut config = builder.with_single_cert(chain, key).map_err(|e| file_error("tls_key", &self.key, &e))?;
         config.alpn_protocols = vec![b"http/1.1".to_vec()];
         Ok(config)
     }
 }
 
-fn in_file(key: &'static str, path: &Path, problem: &dyn std::fmt::Display) -> Problem {
-    (key, format!("{}: {problem}", path.display()))
+fn file_error(config_key: &'static str, path: &Path, problem: &dyn std::fmt::Display) -> SettingError {
+    (config_key, format!("{}: {problem}", path.display()))
 }
 
-fn read(key: &'static str, path: &Path, privacy: Sensitivity) -> Result<Vec<u8>, Problem> {
-    secure_file::read(path, privacy).map_err(|e| in_file(key, path, &e))
+fn read_file(config_key: &'static str, path: &Path, sensitivity: Sensitivity) -> Result<Vec<u8>, SettingError> {
+    secure_file::read(path, sensitivity).map_err(|e| file_error(config_key, path, &e))
 }
 
-fn certificates(key: &'static str, path: &Path, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, Problem> {
-    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
-    let found = found.map_err(|e| in_file(key, path, &e))?;
-    if found.is_empty() { Err(in_file(key, path, &"the file contains no PEM certificate")) } else { Ok(found) }
+fn parse_certificates(
+    config_key: &'static str,
+    path: &Path,
+    pem: &[u8],
+) -> Result<Vec<CertificateDer<'static>>, SettingError> {
+    let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
+    let certificates = certificates.map_err(|e| file_error(config_key, path, &e))?;
+    if certificates.is_empty() {
+        Err(file_error(config_key, path, &"the file contains no PEM certificate"))
+    } else {
+        Ok(certificates)
+    }
 }
 
-fn roots(path: &Path, pem: &[u8]) -> Result<RootCertStore, Problem> {
+fn parse_client_cas(path: &Path, pem: &[u8]) -> Result<RootCertStore, SettingError> {
     let mut roots = RootCertStore::empty();
-    for certificate in certificates("tls_client_ca", path, pem)? {
-        roots.add(certificate).map_err(|e| in_file("tls_client_ca", path, &e))?;
+    for certificate in parse_certificates("tls_client_ca", path, pem)? {
+        roots.add(certificate).map_err(|e| file_error("tls_client_ca", path, &e))?;
     }
     Ok(roots)
 }
