@@ -1,4 +1,4 @@
-//! Making a token: its holder gets the token, the table of rights its hash.
+//! Creates a token, for `ratifyd token`. The caller gets the token, and `token_file` gets only its hash.
 
 use std::{
     fs::OpenOptions,
@@ -16,7 +16,7 @@ use super::token_file::token_hash_hex;
 /// that a job of this name needs.
 ///
 /// # Errors
-/// The file is there already, or cannot be written.
+/// The file already exists, or cannot be written.
 pub fn issue_token(name: &CallerName, out: &Path) -> io::Result<String> {
     let mut random = [0; 32];
     SystemRandom::new()

@@ -28,53 +28,54 @@ use crate::{
     tls::{CertificateNames, ServerTls},
 };
 
-/// Somebody who calls.
+/// An authenticated caller: one entry of `token_file`, or the unrestricted caller.
 #[derive(Debug)]
 pub(crate) struct Caller {
-    /// `None`: no rights are kept, and everybody may do everything.
+    /// `None` for the unrestricted caller.
     name: Option<CallerName>,
-    /// From when on its credential counts no more.
+    /// The time from which the credential is rejected.
     expires: Option<WallTime>,
     permissions: Permissions,
     rate_limit: Option<RateLimit>,
 }
 
 impl Caller {
+    /// Returns the caller with all permissions, which is used when no credential is required.
     fn unrestricted() -> Self {
         Self { name: None, expires: None, permissions: Grants::all().into(), rate_limit: None }
     }
 
-    /// Whether it may send another request now.
+    /// Counts a request against the rate limit. Returns `false` if the caller is over the limit.
     pub(crate) fn try_admit_request(&self) -> bool {
-        self.rate_limit.as_ref().is_none_or(|quota| quota.try_acquire(Instant::now()))
+        self.rate_limit.as_ref().is_none_or(|limit| limit.try_acquire(Instant::now()))
     }
 
+    /// Reads the clock only if the credential has an expiry time.
     fn has_expired(&self, now: impl Fn() -> WallTime) -> bool {
         self.expires.is_some_and(|expires| expires <= now())
     }
 
-    /// Its name in the table of rights.
+    /// Returns the caller's name in `token_file`.
     pub(crate) const fn name(&self) -> Option<&CallerName> {
         self.name.as_ref()
     }
 
-    /// What it may do.
     pub(crate) const fn permissions(&self) -> &Permissions {
         &self.permissions
     }
 
-    /// What it is told about itself.
+    /// Returns the response to `GET /v1/whoami`.
     pub(crate) fn who_am_i(&self) -> WhoAmIAnswer {
         WhoAmIAnswer::new(self.name.clone(), self.expires, self.permissions.granted().clone())
     }
 }
 
-/// Why a caller is not known. What is said tells nobody more than it sent.
+/// The reason authentication failed. The messages concern only the credential that the caller sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum AuthError {
-    /// It did not say who it is.
+    /// The request has no token and no client certificate.
     MissingCredential,
-    /// What it said is no credential, or none that counts.
+    /// The credential is malformed, unknown or expired. The text is the message for the caller.
     InvalidCredential(&'static str),
 }
 
@@ -87,89 +88,94 @@ pub fn check_files(config: &Config) -> Result<(), ConfigError> {
     Authenticator::load(config).map(drop)
 }
 
-/// Who may do what, as far as that is kept: what the file says, and always what is in force.
+/// Maps credentials to callers, according to the last valid version of `token_file`.
 #[derive(Debug)]
 pub(crate) struct Authenticator {
-    kept: Option<Kept>,
+    /// `None` if authentication is disabled.
+    token_file: Option<ReloadableTokenFile>,
     unrestricted_caller: Arc<Caller>,
 }
 
 #[derive(Debug)]
-struct Kept {
-    file: PathBuf,
-    table: RwLock<Arc<TokenFile>>,
+struct ReloadableTokenFile {
+    path: PathBuf,
+    current: RwLock<Arc<TokenFile>>,
 }
 
-impl Kept {
-    fn table(&self) -> Arc<TokenFile> {
-        self.table.read().unwrap_or_else(PoisonError::into_inner).clone()
+impl ReloadableTokenFile {
+    fn current(&self) -> Arc<TokenFile> {
+        self.current.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 }
 
 impl Authenticator {
-    /// What `token_file` says; without one everybody may do everything.
+    /// Loads `token_file`. If none is configured, every caller has all permissions.
     ///
     /// # Errors
-    /// What is wrong with the file, with the line and the field; the operator must mend it.
+    /// The file is unreadable or invalid. The message names the line and the field.
     pub(crate) fn load(config: &Config) -> Result<Self, ConfigError> {
-        let kept = |file: &PathBuf| {
-            let table =
-                TokenFile::load(file, None).map_err(|problem| ConfigError::unusable_value("token_file", problem))?;
-            Ok(table.map(|table| Kept { file: file.clone(), table: RwLock::new(Arc::new(table)) }))
+        let token_file = match &config.token_file {
+            Some(path) => TokenFile::load(path, None)
+                .map_err(|problem| ConfigError::unusable_value("token_file", problem))?
+                .map(|loaded| ReloadableTokenFile { path: path.clone(), current: RwLock::new(Arc::new(loaded)) }),
+            None => None,
         };
-        let kept = config.token_file.as_ref().map(kept).transpose()?.flatten();
-        Ok(Self { kept, unrestricted_caller: Arc::new(Caller::unrestricted()) })
+        Ok(Self { token_file, unrestricted_caller: Arc::new(Caller::unrestricted()) })
     }
 
-    /// Whether callers must authenticate.
+    /// Returns whether callers must authenticate.
     pub(crate) const fn is_enforced(&self) -> bool {
-        self.kept.is_some()
+        self.token_file.is_some()
     }
 
-    /// The caller of a call that needs no credential.
+    /// Returns the caller for a route that needs no credential.
     pub(crate) fn unrestricted_caller(&self) -> Arc<Caller> {
         self.unrestricted_caller.clone()
     }
 
-    /// Looks whether the file says something new, and puts that in force.
+    /// Rereads `token_file`, and applies it if it has changed. In that case it blocks for [`SETTLE_TIME`].
     ///
     /// # Errors
-    /// What is wrong with the file; what was in force still is.
+    /// The file is unreadable or invalid. The previous version stays in effect.
     pub(crate) fn reload(&self) -> Result<Reloaded, String> {
-        let Some(kept) = &self.kept else { return Ok(Reloaded::Unchanged) };
-        let look = |known: &TokenFile| TokenFile::load(&kept.file, Some(known));
-        let in_force = kept.table();
-        let first = look(&in_force);
-        if matches!(first, Ok(None)) {
+        let Some(token_file) = &self.token_file else { return Ok(Reloaded::Unchanged) };
+        let load_if_differs_from = |previous: &TokenFile| TokenFile::load(&token_file.path, Some(previous));
+        let current = token_file.current();
+        let first_read = load_if_differs_from(&current);
+        if matches!(first_read, Ok(None)) {
             return Ok(Reloaded::Unchanged);
         }
+        // The file may be half written, and half a file can be valid. So wait, and read it again.
         std::thread::sleep(SETTLE_TIME);
-        let Some(table) = (match first {
-            // Still as it was a moment ago: it is written. Else the next look takes it.
-            Ok(Some(table)) => look(&table)?.is_none().then_some(table),
-            _ => look(&in_force)?,
-        }) else {
-            return Ok(Reloaded::Unchanged);
+        let settled = match first_read {
+            Ok(Some(candidate)) => {
+                // If the file is still changing, leave it to the next reload.
+                let is_stable = load_if_differs_from(&candidate)?.is_none();
+                is_stable.then_some(candidate)
+            }
+            // The first read failed, perhaps only because the file was being written.
+            _ => load_if_differs_from(&current)?,
         };
-        let callers = table.caller_count();
-        *kept.table.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(table);
-        tracing::info!(file = %kept.file.display(), callers, "reloaded token_file");
+        let Some(updated) = settled else { return Ok(Reloaded::Unchanged) };
+        let callers = updated.caller_count();
+        *token_file.current.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(updated);
+        tracing::info!(file = %token_file.path.display(), callers, "reloaded token_file");
         Ok(Reloaded::Changed)
     }
 
-    /// Who calls with this `Authorization`.
+    /// Identifies a caller by the value of its `Authorization` header.
     ///
     /// # Errors
-    /// It is not known, and must not be told anything.
+    /// The token is missing, malformed, unknown or expired.
     pub(crate) fn authenticate_token(
         &self,
         authorization: Option<&[u8]>,
         now: impl Fn() -> WallTime,
     ) -> Result<Arc<Caller>, AuthError> {
-        let Some(kept) = &self.kept else { return Ok(self.unrestricted_caller.clone()) };
-        let token = bearer(authorization.ok_or(AuthError::MissingCredential)?)?;
-        let Some(caller) = kept.table().caller_by_token(token) else {
-            return Err(AuthError::InvalidCredential(unknown(token)));
+        let Some(token_file) = &self.token_file else { return Ok(self.unrestricted_caller.clone()) };
+        let token = bearer_token(authorization.ok_or(AuthError::MissingCredential)?)?;
+        let Some(caller) = token_file.current().caller_by_token(token) else {
+            return Err(AuthError::InvalidCredential(unknown_token_message(token)));
         };
         if caller.has_expired(now) {
             Err(AuthError::InvalidCredential("the token has expired; request a new one from the operator"))
@@ -178,19 +184,19 @@ impl Authenticator {
         }
     }
 
-    /// Who calls with this certificate, and without `Authorization`.
+    /// Identifies a caller that sent no token by the names in its client certificate.
     ///
     /// # Errors
-    /// It is not known, and must not be told anything.
+    /// `token_file` has none of the names, or their entry has expired.
     pub(crate) fn authenticate_certificate(
         &self,
-        presented: &CertificateNames,
+        names: &CertificateNames,
         now: impl Fn() -> WallTime,
     ) -> Result<Arc<Caller>, AuthError> {
         const UNKNOWN: &str =
             "no URI or DNS name of the client certificate is in token_file; add a [[certificate]] entry";
-        let Some(kept) = &self.kept else { return Ok(self.unrestricted_caller.clone()) };
-        let caller = kept.table().caller_by_certificate(presented).ok_or(AuthError::InvalidCredential(UNKNOWN))?;
+        let Some(token_file) = &self.token_file else { return Ok(self.unrestricted_caller.clone()) };
+        let caller = token_file.current().caller_by_certificate(names).ok_or(AuthError::InvalidCredential(UNKNOWN))?;
         if caller.has_expired(now) {
             Err(AuthError::InvalidCredential(
                 "the certificate's entry in token_file has expired; update its expires field",
@@ -201,15 +207,17 @@ impl Authenticator {
     }
 }
 
-fn bearer(authorization: &[u8]) -> Result<&[u8], AuthError> {
+/// Strips the `Bearer` scheme, in any letter case, from an `Authorization` value.
+fn bearer_token(authorization: &[u8]) -> Result<&[u8], AuthError> {
     let scheme_and_token = authorization.split_at_checked("Bearer ".len());
     let token = scheme_and_token.filter(|(scheme, _)| scheme.eq_ignore_ascii_case(b"Bearer ")).map(|(_, token)| token);
     token.ok_or(AuthError::InvalidCredential("Authorization: must be `Bearer` and a token"))
 }
 
-fn unknown(token: &[u8]) -> &'static str {
-    let is_whole = std::str::from_utf8(token).is_ok_and(|token| check_token(token).is_ok());
-    if is_whole {
+/// Chooses the message for a token that is not in the file. A malformed token was probably copied incompletely.
+fn unknown_token_message(token: &[u8]) -> &'static str {
+    let is_well_formed = std::str::from_utf8(token).is_ok_and(|token| check_token(token).is_ok());
+    if is_well_formed {
         "unknown token; check that its hash is in this coordinator's token_file"
     } else {
         "malformed token; check that it was copied completely"

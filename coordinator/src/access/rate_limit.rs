@@ -1,33 +1,35 @@
-//! How many requests a caller may send in a second.
+//! The per-caller rate limit, `requests_per_second` in `token_file`.
+//!
+//! It uses the generic cell rate algorithm, which behaves like a token bucket that holds one second of requests.
 
 use std::{
     sync::{Mutex, PoisonError},
     time::{Duration, Instant},
 };
 
-/// A bound on requests, of which as many as a second allows may come at once.
+/// Limits the request rate. A whole second's requests may arrive in one burst.
 #[derive(Debug)]
 pub(super) struct RateLimit {
-    /// What one request uses up.
-    each: Duration,
-    /// When all that was sent is used up.
-    paid_until: Mutex<Instant>,
+    /// The time in which the bucket regains one request.
+    cost_per_request: Duration,
+    /// When the bucket is full again, if no more requests arrive.
+    refilled_at: Mutex<Instant>,
 }
 
 impl RateLimit {
     pub(super) fn new(per_second: u32) -> Self {
-        Self { each: Duration::from_secs(1) / per_second.max(1), paid_until: Mutex::new(Instant::now()) }
+        Self { cost_per_request: Duration::from_secs(1) / per_second.max(1), refilled_at: Mutex::new(Instant::now()) }
     }
 
-    /// Whether a request may be sent now; it counts if it may.
+    /// Returns whether a request is allowed at `now`. Only an allowed request is counted.
     pub(super) fn try_acquire(&self, now: Instant) -> bool {
-        let mut paid_until = self.paid_until.lock().unwrap_or_else(PoisonError::into_inner);
-        let until = (*paid_until).max(now) + self.each;
-        let is_within = until.saturating_duration_since(now) <= Duration::from_secs(1);
-        if is_within {
-            *paid_until = until;
+        let mut refilled_at = self.refilled_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let next_refilled_at = (*refilled_at).max(now) + self.cost_per_request;
+        let is_allowed = next_refilled_at.saturating_duration_since(now) <= Duration::from_secs(1);
+        if is_allowed {
+            *refilled_at = next_refilled_at;
         }
-        is_within
+        is_allowed
     }
 }
 
@@ -36,10 +38,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_second_has_as_many_requests_as_it_may_and_they_may_come_at_once() {
-        let quota = RateLimit::new(4);
-        let began = Instant::now();
-        let taken = |millis: u64| (0..9).filter(|_| quota.try_acquire(began + Duration::from_millis(millis))).count();
-        assert_eq!([taken(0), taken(249), taken(250), taken(1000), taken(9000)], [4, 0, 1, 3, 4]);
+    fn allows_a_burst_of_one_second_and_refills_evenly() {
+        let limit = RateLimit::new(4);
+        let start = Instant::now();
+        let admitted_at =
+            |millis: u64| (0..9).filter(|_| limit.try_acquire(start + Duration::from_millis(millis))).count();
+        assert_eq!(
+            [admitted_at(0), admitted_at(249), admitted_at(250), admitted_at(1000), admitted_at(9000)],
+            [4, 0, 1, 3, 4]
+        );
     }
 }

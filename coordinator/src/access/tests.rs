@@ -1,3 +1,5 @@
+//! Tests of parsing and reloading `token_file`, and of issuing and authenticating tokens.
+
 use std::fs;
 
 use ratified_protocol::{RequestedAccess, encode_token};
@@ -17,27 +19,28 @@ fn parse(text: &str) -> Result<TokenFile, String> {
 }
 
 #[test]
-fn a_token_is_known_by_its_hash() {
+fn token_is_looked_up_by_its_hash() {
     // The same as `printf %s "$TOKEN" | sha256sum`.
     assert_eq!(hash(7), "8990306afbddd0cd57b6e3a2b51c8fbbf4ffdcdd3376fe00d6c0442aa4afb5b6");
-    let table = parse(&format!("[[token]]\nname = \"a\"\nsha256 = [\"{}\", \"{}\"]\nread = [\"x\"]", hash(1), hash(2)));
-    let table = table.unwrap();
+    let token_file =
+        parse(&format!("[[token]]\nname = \"a\"\nsha256 = [\"{}\", \"{}\"]\nread = [\"x\"]", hash(1), hash(2)));
+    let token_file = token_file.unwrap();
     for (number, is_known) in [(1, true), (2, true), (3, false)] {
-        assert_eq!(table.caller_by_token(token(number).as_bytes()).is_some(), is_known, "{number}");
+        assert_eq!(token_file.caller_by_token(token(number).as_bytes()).is_some(), is_known, "{number}");
     }
-    assert!(table.caller_by_token(b"").is_none() && table.caller_by_token(&[0; 32]).is_none());
-    let caller = table.caller_by_token(token(1).as_bytes()).unwrap();
+    assert!(token_file.caller_by_token(b"").is_none() && token_file.caller_by_token(&[0; 32]).is_none());
+    let caller = token_file.caller_by_token(token(1).as_bytes()).unwrap();
     assert!(caller.permissions().check(RequestedAccess::Read(&"x".parse().unwrap())).is_ok());
     assert_eq!(caller.who_am_i().name, Some("a".parse().unwrap()));
 }
 
 #[test]
-fn what_is_wrong_with_a_table_is_said_with_line_and_field() {
-    let known = hash(1);
-    let entry = |rest: &str| format!("[[token]]\nname = \"a\"\nsha256 = [\"{known}\"]\n{rest}");
-    let five = vec![format!("\"{known}\""); 5].join(",");
+fn parse_errors_name_the_line_and_field() {
+    let valid_hash = hash(1);
+    let entry = |rest: &str| format!("[[token]]\nname = \"a\"\nsha256 = [\"{valid_hash}\"]\n{rest}");
+    let five_hashes = vec![format!("\"{valid_hash}\""); 5].join(",");
     let patterns = vec!["\"a\""; 101].join(",");
-    for (text, problem) in [
+    for (text, expected) in [
         (String::new(), "the file has no entries; add at least one [[token]] or [[certificate]]"),
         ("[[token]\n".to_owned(), "line 1: TOML: "),
         (entry("read = [\"orders*\"]"), "line 4: token[0].read[0]: must be a name, a prefix that ends in one of"),
@@ -54,7 +57,10 @@ fn what_is_wrong_with_a_table_is_said_with_line_and_field() {
         ("[[token]]\nname = \"a\"\n".to_owned(), "line 1: token[0]: sha256: takes 1..=4 hashes, not 0"),
         ("[[token]]\nname = \"a b\"\nsha256 = []".to_owned(), "line 2: token[0].name: must be 1..=200 characters"),
         ("[[token]]\nname = \"a\"\nsha256 = []".to_owned(), "line 1: token[0]: sha256: takes 1..=4 hashes, not 0"),
-        (format!("[[token]]\nname = \"a\"\nsha256 = [{five}]"), "line 1: token[0]: sha256: takes 1..=4 hashes, not 5"),
+        (
+            format!("[[token]]\nname = \"a\"\nsha256 = [{five_hashes}]"),
+            "line 1: token[0]: sha256: takes 1..=4 hashes, not 5",
+        ),
         (format!("{}\n{}", entry(""), entry("")), "line 5: token[1]: name: a is already used by token[0]"),
         (
             format!("{}\n{}", entry(""), entry("").replace("\"a\"", "\"b\"")),
@@ -67,7 +73,7 @@ fn what_is_wrong_with_a_table_is_said_with_line_and_field() {
             "line 1: certificate[0]: requires exactly one of uri and dns",
         ),
         (
-            format!("[[certificate]]\nname = \"a\"\nuri = \"a:b\"\nsha256 = [\"{known}\"]"),
+            format!("[[certificate]]\nname = \"a\"\nuri = \"a:b\"\nsha256 = [\"{valid_hash}\"]"),
             "line 1: certificate[0]: sha256: only allowed in a [[token]] entry",
         ),
         (entry("dns = \"a.example\""), "line 1: token[0]: uri, dns: only allowed in a [[certificate]] entry"),
@@ -76,13 +82,13 @@ fn what_is_wrong_with_a_table_is_said_with_line_and_field() {
             "line 4: certificate[1]: dns: duplicate value; each may appear only once in the file",
         ),
     ] {
-        let found = parse(&text).unwrap_err();
-        assert!(found.starts_with(problem), "{text}\n{found}\n{problem}");
+        let error = parse(&text).unwrap_err();
+        assert!(error.starts_with(expected), "{text}\n{error}\n{expected}");
     }
 }
 
 #[test]
-fn a_token_that_is_written_where_its_hash_belongs_is_not_shown() {
+fn parse_errors_never_contain_a_token() {
     let secret = token(5);
     for text in [
         format!("[[token]]\nname = \"a\"\nsha256 = [\"{secret}\"]"),
@@ -93,13 +99,13 @@ fn a_token_that_is_written_where_its_hash_belongs_is_not_shown() {
         format!("[[token]]\nname = \"a\"\nmetrics = \"{secret}\""),
         secret.clone(),
     ] {
-        let found = parse(&text).unwrap_err();
-        assert!(!found.contains(&secret[5..]), "{found}");
+        let error = parse(&text).unwrap_err();
+        assert!(!error.contains(&secret[5..]), "{error}");
     }
 }
 
 #[test]
-fn a_file_that_cannot_be_taken_changes_nothing() {
+fn failed_reload_keeps_the_previous_tokens() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("tokens.toml");
     let write = |number: u8| {
@@ -107,64 +113,64 @@ fn a_file_that_cannot_be_taken_changes_nothing() {
     };
     write(1);
     let config = Config { token_file: Some(file.clone()), ..Config::default() };
-    let access = Authenticator::load(&config).unwrap();
-    let who = |number: u8| {
-        access
+    let authenticator = Authenticator::load(&config).unwrap();
+    let is_accepted = |number: u8| {
+        authenticator
             .authenticate_token(Some(format!("Bearer {}", token(number)).as_bytes()), || WallTime::from_unix_millis(0))
             .is_ok()
     };
-    assert_eq!(access.reload(), Ok(Reloaded::Unchanged));
+    assert_eq!(authenticator.reload(), Ok(Reloaded::Unchanged));
     for broken in ["", "[[token]]", "x"] {
         fs::write(&file, broken).unwrap();
-        assert!(access.reload().unwrap_err().starts_with(&format!("{}: ", file.display())), "{broken}");
-        assert!(who(1));
+        assert!(authenticator.reload().unwrap_err().starts_with(&format!("{}: ", file.display())), "{broken}");
+        assert!(is_accepted(1));
     }
     fs::remove_file(&file).unwrap();
-    assert!(access.reload().is_err() && who(1));
+    assert!(authenticator.reload().is_err() && is_accepted(1));
     write(2);
-    assert_eq!(access.reload(), Ok(Reloaded::Changed));
-    assert!(who(2) && !who(1), "a token that was removed must not live on");
+    assert_eq!(authenticator.reload(), Ok(Reloaded::Changed));
+    assert!(is_accepted(2) && !is_accepted(1), "a removed token must be rejected");
 }
 
 #[test]
-fn a_caller_is_known_by_a_whole_token_that_has_not_expired() {
+fn authentication_requires_a_complete_unexpired_bearer_token() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("tokens.toml");
     let text = format!("[[token]]\nname = \"a\"\nsha256 = [\"{}\"]\nexpires = 1970-01-01T00:00:01Z", hash(1));
     fs::write(&file, text).unwrap();
-    let access = Authenticator::load(&Config { token_file: Some(file), ..Config::default() }).unwrap();
-    let at = |millis: u64, authorization: &str| {
-        access.authenticate_token(Some(authorization.as_bytes()), || WallTime::from_unix_millis(millis)).err()
+    let authenticator = Authenticator::load(&Config { token_file: Some(file), ..Config::default() }).unwrap();
+    let error_at = |millis: u64, authorization: &str| {
+        authenticator.authenticate_token(Some(authorization.as_bytes()), || WallTime::from_unix_millis(millis)).err()
     };
     let bearer = format!("bearer {}", token(1));
-    assert_eq!(at(999, &bearer), None);
+    assert_eq!(error_at(999, &bearer), None);
     assert_eq!(
-        at(1000, &bearer),
+        error_at(1000, &bearer),
         Some(AuthError::InvalidCredential("the token has expired; request a new one from the operator"))
     );
     assert_eq!(
-        at(0, &format!("Bearer {}", token(2))),
+        error_at(0, &format!("Bearer {}", token(2))),
         Some(AuthError::InvalidCredential("unknown token; check that its hash is in this coordinator's token_file"))
     );
     for wrong in [bearer[..bearer.len() - 1].to_owned(), format!("{bearer} "), "Bearer ".to_owned()] {
-        let told = AuthError::InvalidCredential("malformed token; check that it was copied completely");
-        assert_eq!(at(0, &wrong), Some(told), "{wrong}");
+        let expected = AuthError::InvalidCredential("malformed token; check that it was copied completely");
+        assert_eq!(error_at(0, &wrong), Some(expected), "{wrong}");
     }
     for wrong in [token(1), format!("Basic {}", token(1)), String::new()] {
         assert_eq!(
-            at(0, &wrong),
+            error_at(0, &wrong),
             Some(AuthError::InvalidCredential("Authorization: must be `Bearer` and a token")),
             "{wrong}"
         );
     }
     assert_eq!(
-        access.authenticate_token(None, || WallTime::from_unix_millis(0)).err(),
+        authenticator.authenticate_token(None, || WallTime::from_unix_millis(0)).err(),
         Some(AuthError::MissingCredential)
     );
 }
 
 #[test]
-fn a_made_token_is_known_by_what_was_printed_and_its_file_is_the_owners() {
+fn issued_token_matches_its_entry_and_its_file_is_private() {
     use std::os::unix::fs::MetadataExt as _;
     let directory = tempfile::tempdir().unwrap();
     let out = directory.path().join("orders.token");
@@ -181,6 +187,6 @@ fn a_made_token_is_known_by_what_was_printed_and_its_file_is_the_owners() {
             "{client}"
         );
     }
-    assert!(issue_token(&"orders".parse().unwrap(), &out).is_err(), "a token that is there is never overwritten");
+    assert!(issue_token(&"orders".parse().unwrap(), &out).is_err(), "an existing token file must not be overwritten");
     assert_eq!(fs::read_to_string(&out).unwrap(), written);
 }
